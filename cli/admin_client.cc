@@ -3,8 +3,11 @@
 #include <CLI/CLI.hpp>
 
 #include "base/bytes.h"
+#include "base/uv/acceptor.h"
 #include "config/load_admin.h"
+#include "config/source.h"
 #include "config/syntax.h"
+#include "proxy/pod.h"
 
 namespace outrider::cli {
 
@@ -20,10 +23,12 @@ std::string check_address(const std::string& text) {
 }  // namespace
 
 void add_admin_options(CLI::App& command, AdminTarget& target) {
-    auto* address = command
-                        .add_option("--admin", target.address,
-                                    "Admin endpoint, host:port or unix:/path (default 127.0.0.1:9901)")
-                        ->check(check_address);
+    auto* address =
+        command
+            .add_option(
+                "--admin", target.address,
+                "Admin endpoint, host:port or unix:/path (default $OUTRIDER_SOCKET, or 127.0.0.1:9901)")
+            ->check(check_address);
     command.add_option("-c,--config", target.config_path, "Take the admin endpoint from this configuration")
         ->excludes(address);
 }
@@ -40,11 +45,14 @@ Result<config::HostPort> admin_address(const AdminTarget& target) {
         if (host.size() > 2 && host.front() == '[') host = host.substr(1, host.size() - 2);
         return config::HostPort{host, static_cast<std::uint16_t>(*port)};
     }
-    if (target.config_path.empty()) return config::AdminSettings().listen;
-    return config::load_admin_address(target.config_path);
+    if (!target.config_path.empty()) return config::load_admin_address(target.config_path);
+    const auto socket = proxy::admin_socket(config::process_environment());
+    if (!socket) return Error{socket.error()};
+    return socket->value_or(config::AdminSettings().listen);
 }
 
 config::HostPort reachable_address(config::HostPort address) {
+    if (address.host == "::") address.host = uv::fit_to_machine(*uv::SocketAddress::parse("::", 0)).ip();
     if (address.host == "0.0.0.0") address.host = "127.0.0.1";
     if (address.host == "::") address.host = "::1";
     return address;

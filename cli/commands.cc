@@ -185,19 +185,19 @@ int inject_manifests(const std::string& path, const std::string& image) {
     return written && std::fflush(stdout) == 0 ? 0 : failed("standard output cannot be written");
 }
 
-int ready(const AdminTarget& target, Duration timeout) {
+int probe(const AdminTarget& target, const std::string& path, Duration timeout) {
     const auto address = admin_address(target);
     if (!address) return failed(address.error());
-    const auto response = admin_call(*address, "GET", "/ready", timeout);
+    const auto response = admin_call(*address, "GET", path, timeout);
     if (!response) return failed(unreachable_message(*address, response.error()));
     std::fputs(response->body.c_str(), response->status == 200 ? stdout : stderr);
     return response->status == 200 ? 0 : 1;
 }
 
-int drain(const AdminTarget& target, Duration timeout, Duration wait) {
+int drain(const AdminTarget& target, bool inbound, Duration timeout, Duration wait) {
     const auto address = admin_address(target);
     if (!address) return failed(address.error());
-    const auto response = admin_call(*address, "POST", "/drain", timeout);
+    const auto response = admin_call(*address, "POST", inbound ? "/drain?inbound" : "/drain", timeout);
     if (!response) return failed(unreachable_message(*address, response.error()));
     if (response->status != 200) return failed("drain refused: " + response->body);
     for (Instant end = uv::read_clock() + wait; wait > 0s && uv::read_clock() < end;) {
@@ -237,7 +237,7 @@ int wait_and_exec(const AdminTarget& target, Duration timeout, const std::vector
     const Instant end = uv::read_clock() + timeout;
     std::string last = "never asked";
     for (;;) {
-        const auto response = admin_call(*address, "GET", "/ready", 1s);
+        const auto response = admin_call(*address, "GET", "/ready?sidecar", 1s);
         if (response && response->status == 200) break;
         last = response ? response->body : response.error();
         if (uv::read_clock() >= end) {

@@ -27,18 +27,21 @@ int print_postgres_schema();
 // nothing if a manifest is invalid.
 int inject_manifests(const std::string& path, const std::string& image);
 
-// Locates the admin endpoint, directly or through a configuration file. With both empty, the default applies.
+// Locates the admin endpoint, directly or through a configuration file. With both empty, OUTRIDER_SOCKET
+// or else the default applies.
 struct AdminTarget {
     std::string address;  // host:port
     std::string config_path;
 };
-// Returns 0 when /ready returns 200.
-int ready(const AdminTarget& target, Duration timeout);
+// Returns 0 when `path`, which is /ready or /live, returns 200. Prints the response.
+int probe(const AdminTarget& target, const std::string& path, Duration timeout);
 // Requests a drain. With `wait`, returns when the sidecar's admin endpoint is gone, or fails after `wait`.
-int drain(const AdminTarget& target, Duration timeout, Duration wait);
+// With `inbound`, the sidecar serves outgoing calls until SIGTERM.
+int drain(const AdminTarget& target, bool inbound, Duration timeout, Duration wait);
 // Asks the sidecar to read its file again, and prints the mistakes and warnings.
 int reload(const AdminTarget& target, Duration timeout);
-// Polls /ready until it returns 200, then execs `command`.
+// Waits until the sidecar itself is ready, then execs `command`. That may be the application, so the wait
+// does not include the application.
 int wait_and_exec(const AdminTarget& target, Duration timeout, const std::vector<std::string>& command);
 // Runs `command` while the sidecar holds the requests of `clusters`; without any, those of the application.
 // Returns the command's exit code if the command fails.

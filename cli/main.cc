@@ -161,19 +161,31 @@ int main(int argc, char** argv) {
 
     cli::AdminTarget target;
     std::string timeout = "2s";
-    auto* ready = app.add_subcommand("ready", "Exit 0 when the sidecar is ready (for probes)");
+    auto* ready =
+        app.add_subcommand("ready", "Exit 0 when the sidecar and its application can serve (for probes)");
     cli::add_admin_options(*ready, target);
     ready->add_option("--timeout", timeout, "Wait at most this long for the response")->check(check_duration);
-    ready->callback([&] { code = cli::ready(target, *outrider::parse_duration(timeout)); });
+    ready->callback([&] { code = cli::probe(target, "/ready", *outrider::parse_duration(timeout)); });
+
+    auto* live =
+        app.add_subcommand("live", "Exit 0 when the sidecar runs and its ports are open (for probes)");
+    cli::add_admin_options(*live, target);
+    live->add_option("--timeout", timeout, "Wait at most this long for the response")->check(check_duration);
+    live->callback([&] { code = cli::probe(target, "/live", *outrider::parse_duration(timeout)); });
 
     std::string wait = "0s";
     auto* drain = app.add_subcommand("drain", "Ask the sidecar to drain (for preStop hooks)");
     cli::add_admin_options(*drain, target);
     drain->add_option("--timeout", timeout, "Wait at most this long for the response")->check(check_duration);
+    bool inbound = false;
+    auto* inbound_flag =
+        drain->add_flag("--inbound", inbound, "Keep serving the application's outgoing calls until SIGTERM");
     drain->add_option("--wait", wait, "Return when the sidecar has ended, or after this time, such as 40s")
-        ->check(check_duration);
+        ->check(check_duration)
+        ->excludes(inbound_flag);
     drain->callback([&] {
-        code = cli::drain(target, *outrider::parse_duration(timeout), *outrider::parse_duration(wait));
+        code =
+            cli::drain(target, inbound, *outrider::parse_duration(timeout), *outrider::parse_duration(wait));
     });
 
     std::string reload_timeout = "30s";

@@ -133,7 +133,7 @@ class Checks {
         return host;
     }
 
-    // An IPv4 wildcard and an IPv6 wildcard are kept apart, as sockets with IPV6_V6ONLY are.
+    // A listener on [::] may share its port with an IPv4 listener, which then gets the IPv4 clients.
     static bool collide(const HostPort& a, const HostPort& b) {
         if (is_unix_socket(a.host)) return a.host == b.host;
         if (a.port == 0 || a.port != b.port) return false;

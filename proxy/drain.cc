@@ -19,9 +19,11 @@ constexpr Duration kStreamGrace = std::chrono::seconds(1);
 constexpr Duration kLoadPollInterval = std::chrono::milliseconds(50);
 }  // namespace
 
-void Drain::start(const config::DrainSettings& settings, uv::SocketOrigin origin, Leadership& leadership) {
+void Drain::start(Scope scope, const config::DrainSettings& settings, uv::SocketOrigin origin,
+                  Leadership& leadership) {
     require(!started(), "a sidecar drains once");
     phase_ = Phase::kHandOver;
+    scope_ = scope;
     timeout_ = settings.timeout;
     ends_streams_ = origin == uv::SocketOrigin::kInherited;
     const Duration for_callers = origin == uv::SocketOrigin::kInherited ? Duration(0) : settings.delay;
@@ -36,17 +38,31 @@ void Drain::start(const config::DrainSettings& settings, uv::SocketOrigin origin
         const Duration overrun = spent + delay - planned_delay;
         timeout_ = std::max(timeout_ - overrun, std::min(timeout_, kAfterHandOverMin));
         phase_ = Phase::kDelay;
-        log_info("draining: not ready any more, listeners close in {}", to_string(delay));
+        log_info("draining: not ready any more, {}listeners close in {}",
+                 scope_ == Scope::kInbound ? "inbound " : "", to_string(delay));
         loop_.schedule(*this, delay);
     });
 }
 
+void Drain::widen(Scope scope) {
+    if (scope != Scope::kAll || std::exchange(scope_, scope) == Scope::kAll) return;
+    if (phase_ != Phase::kOutgoingOnly) return;
+    phase_ = Phase::kDelay;
+    loop_.schedule(*this, Duration(0));
+}
+
 void Drain::abort() {
+    scope_ = Scope::kAll;
     phase_ = Phase::kDone;
     loop_.cancel(*this);
 }
 
 void Drain::on_timeout(Instant now) {
+    if (phase_ == Phase::kDelay && scope_ == Scope::kInbound) {
+        phase_ = Phase::kOutgoingOnly;
+        log_info("draining: outgoing calls are served until SIGTERM");
+        return hooks_.close_inbound();
+    }
     if (phase_ == Phase::kDelay) {
         phase_ = Phase::kClosing;
         closed_at_ = now;

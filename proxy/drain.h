@@ -6,6 +6,9 @@
 //
 // Both times count from the start, so a long hand-over shortens steps 2 and 3 instead of delaying the exit.
 //
+// An inbound drain serves the application's outgoing calls until the application has ended. So it closes only
+// the inbound listeners after step 2, and step 3 waits for widen().
+//
 // With an inherited socket, new clients wait in its queue until this process has ended. So step 2 is skipped,
 // and event streams and tunnels get only one second in step 3.
 #pragma once
@@ -25,12 +28,14 @@ class Leadership;
 
 class Drain final : private Timer {
   public:
+    enum class Scope : std::uint8_t { kInbound, kAll };
     struct Load {
         bool accepting = false;  // a listener is still open
         std::int64_t connections = 0;
         std::int64_t exchanges = 0;  // with detached requests
     };
     struct Hooks {
+        std::function<void()> close_inbound;
         std::function<void()> close_listeners;
         // Runs repeatedly, because a request in flight may become a stream later.
         std::function<void()> end_streams;
@@ -42,18 +47,23 @@ class Drain final : private Timer {
     Drain(uv::Loop& loop, Hooks hooks) : loop_(loop), hooks_(std::move(hooks)) {}
 
     // Requires !started().
-    void start(const config::DrainSettings& settings, uv::SocketOrigin origin, Leadership& leadership);
+    void start(Scope scope, const config::DrainSettings& settings, uv::SocketOrigin origin,
+               Leadership& leadership);
+    // With kAll, turns an inbound drain into a whole one. No step is repeated.
+    void widen(Scope scope);
     // Skips the remaining steps: no hook runs any more. The drain counts as started afterwards.
     void abort();
     bool started() const { return phase_ != Phase::kServing; }
+    bool ends_process() const { return started() && scope_ == Scope::kAll; }
 
   private:
-    enum class Phase : std::uint8_t { kServing, kHandOver, kDelay, kClosing, kDone };
+    enum class Phase : std::uint8_t { kServing, kHandOver, kDelay, kOutgoingOnly, kClosing, kDone };
     void on_timeout(Instant now) override;
 
     uv::Loop& loop_;
     const Hooks hooks_;
     Phase phase_ = Phase::kServing;
+    Scope scope_ = Scope::kAll;
     bool ends_streams_ = false;
     Duration timeout_{};
     Instant closed_at_{};

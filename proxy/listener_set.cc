@@ -20,6 +20,14 @@ bool is_same_listener(const ListenerSet::Listener& listener, const config::Liste
     return listener.name == settings.name && listener.configured == settings.listen;
 }
 
+// A socket on [::] also occupies its port for IPv4.
+bool overlap(const uv::SocketAddress& a, const uv::SocketAddress& b) {
+    const auto covers = [](const uv::SocketAddress& any, const uv::SocketAddress& other) {
+        return any.ip() == "::" && other.storage.ss_family == AF_INET && any.port() == other.port();
+    };
+    return a.text() == b.text() || covers(a, b) || covers(b, a);
+}
+
 Error listener_error(const config::ListenerSettings& settings, const std::string& reason) {
     return {"listener " + settings.name + ": " + reason};
 }
@@ -48,11 +56,26 @@ bool ListenerSet::has(const config::ListenerSettings& settings) const {
 
 // An address that this process uses under another name is not in use by a stranger.
 bool ListenerSet::owns(const uv::SocketAddress& address) const {
-    const std::string text = address.text();
-    return std::ranges::any_of(listeners_, [&](const Listener& l) { return l.address.text() == text; }) ||
+    return std::ranges::any_of(listeners_, [&](const Listener& l) { return overlap(l.address, address); }) ||
            std::ranges::any_of(removed_, [&](const Removed& r) {
-               return r.address.text() == text && loop_.now() <= r.owned_until;
+               return overlap(r.address, address) && loop_.now() <= r.owned_until;
            });
+}
+
+// A wildcard that has its port to itself takes the family that clients can use.
+Result<uv::SocketAddress> ListenerSet::address_of(const config::ListenerSettings& settings,
+                                                  const Wanted& wanted) const {
+    const std::uint16_t port = settings.listen.port;
+    const auto address = uv::SocketAddress::to_listen(settings.listen.host, port);
+    const auto shares_port = [&](const config::ListenerSettings& other) {
+        return port != 0 && other.listen.port == port && other.name != settings.name;
+    };
+    if (!address || inherited_.find(*address) != nullptr || std::ranges::any_of(wanted, shares_port))
+        return address;
+    // Services reach an IPv6 pod only by IPv6.
+    if (pod_.ipv6 && port == pod_.port && address->ip() == "0.0.0.0")
+        return uv::SocketAddress::parse("::", port);
+    return uv::fit_to_machine(*address);
 }
 
 // 0.0.0.0 and [::] may find the same dual-stack socket. Each listener would then get the other's clients.
@@ -73,7 +96,7 @@ Result<void> ListenerSet::check(const Wanted& wanted) const {
     if (auto ok = check_inherited(wanted); !ok) return ok;
     for (const config::ListenerSettings& settings : wanted) {
         if (has(settings)) continue;
-        const auto address = uv::SocketAddress::to_listen(settings.listen.host, settings.listen.port);
+        const auto address = address_of(settings, wanted);
         if (!address) return listener_error(settings, address.error());
         if (owns(*address) || inherited_.find(*address) != nullptr) continue;
         if (auto ok = uv::check_can_listen(*address); !ok)
@@ -82,9 +105,14 @@ Result<void> ListenerSet::check(const Wanted& wanted) const {
     return {};
 }
 
-Result<ListenerSet::Listener> ListenerSet::open_one(const config::ListenerSettings& settings) const {
-    const auto address = uv::SocketAddress::to_listen(settings.listen.host, settings.listen.port);
+Result<ListenerSet::Listener> ListenerSet::open_one(const config::ListenerSettings& settings,
+                                                    const Wanted& wanted,
+                                                    const std::vector<Listener>& opened) const {
+    const auto address = address_of(settings, wanted);
     if (!address) return Error{address.error()};
+    const bool ours = owns(*address) || std::ranges::any_of(opened, [&](const Listener& other) {
+                          return overlap(other.address, *address);
+                      });
     Listener listener{settings.name, settings.listen, *address, {}};
     const uv::InheritedSocket* const inherited = inherited_.find(*address);
     if (inherited != nullptr) listener.origin = uv::SocketOrigin::kInherited;
@@ -94,7 +122,7 @@ Result<ListenerSet::Listener> ListenerSet::open_one(const config::ListenerSettin
         const auto fd = inherited != nullptr ? uv::share_socket(inherited->fd)
                         : address->is_unix() && i != 0
                             ? uv::share_socket(listener.sockets.front().fd())
-                            : uv::open_listening_socket(listener.address, true, i == 0 && !owns(*address));
+                            : uv::open_listening_socket(listener.address, true, i == 0 && !ours);
         if (!fd) return Error{fd.error() + inherited_port_hint(inherited_, *address)};
         listener.sockets.emplace_back(*fd);
         if (i == 0) listener.address = uv::local_address(*fd);
@@ -107,7 +135,7 @@ Result<std::vector<ListenerSet::Listener>> ListenerSet::open(const Wanted& wante
     std::vector<Listener> opened;
     for (const config::ListenerSettings& settings : wanted) {
         if (has(settings)) continue;
-        Result<Listener> listener = open_one(settings);
+        Result<Listener> listener = open_one(settings, wanted, opened);
         if (!listener) return listener_error(settings, listener.error());
         opened.push_back(std::move(*listener));
     }

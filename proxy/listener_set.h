@@ -16,6 +16,7 @@
 #include "base/uv/service_manager.h"
 #include "base/uv/tcp_stream.h"
 #include "config/settings.h"
+#include "proxy/pod.h"
 
 namespace outrider::proxy {
 
@@ -48,8 +49,8 @@ class ListenerSet {
 
     // All arguments must outlive this object.
     ListenerSet(uv::Loop& loop, const std::vector<std::unique_ptr<Worker>>& workers,
-                const uv::InheritedSockets& inherited)
-        : loop_(loop), workers_(workers), inherited_(inherited) {}
+                const uv::InheritedSockets& inherited, const Pod& pod)
+        : loop_(loop), workers_(workers), inherited_(inherited), pod_(pod) {}
 
     // Tests whether the new listeners could be opened. No client can connect to them meanwhile.
     Result<void> check(const Wanted& wanted) const;
@@ -70,11 +71,15 @@ class ListenerSet {
     bool has(const config::ListenerSettings& settings) const;
     bool owns(const uv::SocketAddress& address) const;
     Result<void> check_inherited(const Wanted& wanted) const;
-    Result<Listener> open_one(const config::ListenerSettings& settings) const;
+    Result<uv::SocketAddress> address_of(const config::ListenerSettings& settings,
+                                         const Wanted& wanted) const;
+    Result<Listener> open_one(const config::ListenerSettings& settings, const Wanted& wanted,
+                              const std::vector<Listener>& opened) const;
 
     uv::Loop& loop_;
     const std::vector<std::unique_ptr<Worker>>& workers_;
     const uv::InheritedSockets& inherited_;
+    const Pod& pod_;
     std::vector<Listener> listeners_;
     // The workers finish the last handshakes of a removed listener, so its address stays in use for a moment.
     struct Removed {

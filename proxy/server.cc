@@ -10,7 +10,9 @@
 #include "base/log.h"
 #include "base/process_limits.h"
 #include "config/resources.h"
+#include "config/source.h"
 #include "proxy/admin/admin.h"
+#include "proxy/application_watch.h"
 #include "proxy/gossip/gossip.h"
 #include "proxy/leadership/leader_cluster.h"
 #include "proxy/rollout/rollouts.h"
@@ -47,7 +49,8 @@ client::ClientOptions quorum_options(const config::Settings& settings,
 Server::Server(std::string config_path, std::optional<std::string> text)
     : config_path_(std::move(config_path)),
       fixed_text_(std::move(text)),
-      drain_(loop_, {.close_listeners = [this] { close_listeners(); },
+      drain_(loop_, {.close_inbound = [this] { close_inbound(); },
+                     .close_listeners = [this] { close_listeners(); },
                      .end_streams = [this] { end_streams(); },
                      .load = [this] { return remaining_load(); },
                      .on_done = [this] { finish(kSpanFlushTimeout); }}) {}
@@ -70,6 +73,9 @@ std::vector<std::string> Server::start() {
     if (!loaded.settings) return problems;
     const config::Settings& settings = *loaded.settings;
     if (auto level = set_log_level(settings.log.level); !level) return {level.error()};
+    const Result<Pod> pod = read_pod(config::process_environment());
+    if (!pod) return {pod.error()};
+    pod_ = *pod;
     started_at_ = loop_.now();
     if (auto ok = inherited_.take(); !ok) return {ok.error()};
     for (const uv::InheritedSocket& one : inherited_.all())
@@ -99,10 +105,12 @@ std::vector<std::string> Server::start() {
                 worker->health_changed(cluster);
             discovery_->health_changed(cluster);
             check_leaders_health();
+            if (application_->watches(cluster)) observe_readiness();
         },
         [this](const std::string& cluster, const std::string& applied) {
             leader_poll_.on_applied(cluster, applied);
         });
+    application_ = std::make_unique<ApplicationWatch>(loop_, *health_, [this] { observe_readiness(); });
     discovery_ = std::make_unique<Discovery>(loop_, *health_, certificates_.identity(),
                                              [this](const std::string& cluster, const EndpointSet& set) {
                                                  leader_poll_.on_endpoints(cluster, set);
@@ -241,6 +249,11 @@ std::shared_ptr<const Snapshot> Server::make_snapshot(config::LoadResult& loaded
 
 void Server::activate(std::shared_ptr<const Snapshot> snapshot) {
     snapshot_ = std::move(snapshot);
+    application_->configure(*snapshot_);
+    if (const std::string problem = port_problem(pod_, snapshot_->settings); !problem.empty())
+        log_error("{}", problem);
+    for (const std::string& warning : store_warnings(pod_, snapshot_->settings))
+        log_warning("{}", warning);
     const std::int64_t clients_max =
         descriptors_.connections_max(snapshot_->settings.runtime.max_connections);
     placement_->max.store(clients_max, std::memory_order_relaxed);
@@ -268,7 +281,7 @@ Result<void> Server::open_gossip(const config::Settings& settings) {
     if (!settings.gossip) return {};
     Gossip::Hooks hooks{
         [this] { return advertised_address(snapshot_->settings, listeners_.bound()); },
-        [this] { return not_ready_reason().empty(); },
+        [this] { return ready_for_callers(); },
         [this](const std::string& sha256) { return rollouts_ ? rollouts_->text_of(sha256) : std::nullopt; }};
     gossip_ = std::make_unique<Gossip>(loop_, settings, *discovery_, *health_, std::move(hooks));
     if (rollouts_) rollouts_->ask_neighbours_first(std::bind_front(&Gossip::fetch_text, gossip_.get()));
@@ -435,51 +448,36 @@ void Server::on_signal(int signum) {
     }
 }
 
-// The first keyed requests must not be refused only because the connections to their store are still being
-// made.
-bool Server::stores_settled() const {
-    for (const ListenerEntry& listener : snapshot_->listeners) {
-        for (const RouteEntry& route : listener.routes) {
-            if (route.idempotency && !route.idempotency->store->settled(worker_count())) return false;
-        }
-    }
-    return true;
-}
-
-std::string Server::not_ready_reason() const {
-    if (draining()) return "draining";
-    if (health_failing_) return "failed by an operator (POST /health/ok reverts this)";
-    if (certificates_.missing()) return "waiting for usable certificates: " + certificates_.problem();
-    if (std::string why = rollouts_ ? rollouts_->participant().not_ready() : ""; !why.empty()) return why;
-    if (!settled_ && !discovery_->settled())
-        return "waiting for the first DNS responses, the registry or gossip";
-    if (!settled_ && !stores_settled()) return "waiting for the stores of idempotency keys";
-    if (!settled_ && !health_->settled()) return "waiting for the first health checks";
-    if (std::string why = leadership_->waits_for(); !settled_ && !why.empty()) return why;
-    // A cluster that a reload adds must not make the whole sidecar unready.
-    settled_ = true;
-    for (const ReachWatch::Finding& finding : leadership_->reach_findings()) {
-        if (finding.unready) return finding.what + ". " + finding.action;
-    }
-    return {};
-}
-
 void Server::set_health_override(bool failing) {
     health_failing_ = failing;
     leadership_->set_failed(failing);
     if (rollouts_) rollouts_->refresh();
 }
 
-void Server::begin_drain() {
-    if (draining()) return;
-    uv::notify_service_manager("STOPPING=1");
-    drain_.start(snapshot_->settings.drain,
+void Server::begin_drain(Drain::Scope scope) {
+    if (scope == Drain::Scope::kAll && !drain_.ends_process()) uv::notify_service_manager("STOPPING=1");
+    if (draining()) return drain_.widen(scope);
+    config::DrainSettings times = snapshot_->settings.drain;
+    // Without an inbound listener, no load balancer has to notice the drain.
+    if (scope == Drain::Scope::kInbound && std::ranges::none_of(snapshot_->settings.listeners, is_inbound))
+        times.delay = Duration(0);
+    drain_.start(scope, times,
                  listeners_.uses_inherited_socket() ? uv::SocketOrigin::kInherited : uv::SocketOrigin::kOwn,
                  *leadership_);
     // Held requests must end before drain.timeout aborts them, which would make their keys unknown.
     pauses_->end_within(snapshot_->settings.drain.timeout / 2);
     if (gossip_) gossip_->refresh();
     if (rollouts_) rollouts_->refresh();
+}
+
+// A listener that the application may call keeps accepting, but its clients must not stay connected.
+void Server::close_inbound() {
+    for (const config::ListenerSettings& listener : snapshot_->settings.listeners) {
+        if (!is_inbound(listener)) continue;
+        const bool shared = has_outgoing_route(snapshot_->settings, listener);
+        for (auto& worker : workers_)
+            shared ? worker->drain_connections(listener.name) : worker->unlisten(listener.name);
+    }
 }
 
 void Server::close_listeners() {
@@ -504,7 +502,7 @@ Drain::Load Server::remaining_load() const {
 }
 
 void Server::shutdown_now() {
-    if (!draining()) uv::notify_service_manager("STOPPING=1");
+    if (!drain_.ends_process()) uv::notify_service_manager("STOPPING=1");
     log_info("shutting down immediately");
     drain_.abort();
     finish(Duration(0));
@@ -514,6 +512,7 @@ void Server::finish(Duration span_flush_timeout) {
     if (finishing_) return;
     finishing_ = true;
     pauses_->close();
+    application_->close();
     if (rollouts_) rollouts_->leave();
     auto left = std::make_shared<std::size_t>(workers_.size());
     auto total = std::make_shared<std::size_t>(0);

@@ -16,12 +16,14 @@
 #include "base/uv/loop.h"
 #include "base/uv/service_manager.h"
 #include "config/load.h"
+#include "filters/policy/readiness.h"
 #include "proxy/descriptor_budget.h"
 #include "proxy/drain.h"
 #include "proxy/leadership/leader_poll.h"
 #include "proxy/leadership/leadership.h"
 #include "proxy/listener_set.h"
 #include "proxy/pause.h"
+#include "proxy/pod.h"
 #include "proxy/snapshot.h"
 #include "proxy/stores.h"
 #include "proxy/telemetry/access_log_writer.h"
@@ -33,6 +35,7 @@
 namespace outrider::proxy {
 
 class Admin;
+class ApplicationWatch;
 class Gossip;
 class Rollouts;
 
@@ -56,11 +59,17 @@ class Server {
 
     // --- for admin and signals
     ReloadResult reload(bool dry_run);
-    void begin_drain();
+    void begin_drain(Drain::Scope scope = Drain::Scope::kAll);
     void shutdown_now();
     void set_health_override(bool failing);
     // Empty when ready, else the reason why not.
-    std::string not_ready_reason() const;
+    std::string not_ready_reason(policy::Readiness::Scope scope = policy::Readiness::Scope::kAll) const;
+    // Calls `then` once not_ready_reason() covers an application without a health check, perhaps at once.
+    void watch_application(std::function<void()> then = {});
+    // Reads the file, and says how it differs from the configuration in use. Empty if it does not.
+    std::string file_difference() const;
+    // Lists the settings that a reload has changed, and that take effect only at the next start.
+    std::vector<std::string> pending_restart() const;
     bool draining() const { return drain_.started(); }
 
     uv::Loop& loop() { return loop_; }
@@ -77,6 +86,7 @@ class Server {
     const Leadership& leadership() const { return *leadership_; }
     Gossip* gossip() { return gossip_.get(); }  // null without [gossip]
     const std::string& config_path() const { return config_path_; }
+    const Pod& pod() const { return pod_; }
     Instant started_at() const { return started_at_; }
     unsigned worker_count() const { return static_cast<unsigned>(workers_.size()); }
     std::int64_t connections() const {
@@ -121,11 +131,19 @@ class Server {
     void check_leaders_health();
     void mark_cold_clusters();
     bool stores_settled() const;
+    std::string refusal_reason() const;
+    std::string starting_reason() const;
+    policy::Readiness::Facts readiness_facts() const;
+    bool ready_for_callers();
+    void observe_readiness();
+    // Compares a text with the configuration in use, as far as the served version leaves it in force.
+    bool would_change_settings(const std::string& text) const;
     void collect_budget(Samples& s) const;
     void collect_health(Samples& samples) const;
     void register_metrics();
     void trim_memory();
     void on_signal(int signum);
+    void close_inbound();
     void close_listeners();
     void end_streams();
     Drain::Load remaining_load() const;
@@ -135,6 +153,7 @@ class Server {
     std::string config_path_;
     const std::optional<std::string> fixed_text_;
     std::string own_text_;  // as last accepted
+    Pod pod_;
     uv::Loop loop_;
     uv::IdentityFiles certificates_{loop_, [this] {
                                         if (!finishing_) check_leaders_health();
@@ -145,9 +164,10 @@ class Server {
     std::unique_ptr<Placement> placement_;
     std::vector<std::unique_ptr<Worker>> workers_;
     uv::InheritedSockets inherited_;
-    ListenerSet listeners_{loop_, workers_, inherited_};
+    ListenerSet listeners_{loop_, workers_, inherited_, pod_};
     DescriptorBudget descriptors_;
     std::unique_ptr<HealthChecker> health_;
+    std::unique_ptr<ApplicationWatch> application_;
     std::unique_ptr<Stores> stores_;
     std::unique_ptr<client::Client> quorum_;  // null without [control]
     std::unique_ptr<Leadership> leadership_;
@@ -169,7 +189,14 @@ class Server {
     std::uint64_t rejected_ = 0;
     std::optional<Rejection> rejection_;
     bool sigterm_seen_ = false;
-    mutable bool settled_ = false;  // startup readiness was reached
+    mutable policy::Readiness readiness_;
+    std::string logged_reason_;
+    // Remembers the last result of would_change_settings(), which parses the whole file.
+    mutable struct {
+        std::string text;
+        std::uint64_t generation = 0;
+        bool differs = false;
+    } compared_;
     bool finishing_ = false;
     bool health_failing_ = false;
 };

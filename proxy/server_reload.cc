@@ -1,8 +1,10 @@
 // Checks and changes the configuration of a running sidecar.
+#include <filesystem>
 #include <map>
 #include <tuple>
 
 #include "base/log.h"
+#include "config/source.h"
 #include "config/validate.h"
 #include "proxy/rollout/rollouts.h"
 #include "proxy/server.h"
@@ -23,10 +25,7 @@ std::vector<std::string> needs_restart(const config::Settings& now, const config
     if (now.control && std::tie(now.node.name, now.node.service, now.node.state) !=
                            std::tie(next.node.name, next.node.service, next.node.state))
         keys.emplace_back("node, as the quorum knows it,");
-    std::vector<std::string> out;
-    for (const std::string& key : keys)
-        out.push_back("warning: " + key + " changed; it takes effect at the next start");
-    return out;
+    return keys;
 }
 
 // An old and a new majority could each elect a leader. Empty: nothing differs.
@@ -100,6 +99,19 @@ ReloadResult Server::reload(bool dry_run) {
     return result;
 }
 
+std::string Server::file_difference() const {
+    // A pipe has no second reading, and opening one could block.
+    std::error_code ignored;
+    if (fixed_text_ || std::filesystem::is_other(config_path_, ignored)) return {};
+    const Result<std::string> text = config::read_file(config_path_);
+    if (!text) return text.error();
+    return would_change_settings(*text) ? "differs from the configuration in use" : "";
+}
+
+std::vector<std::string> Server::pending_restart() const {
+    return needs_restart(started_with_, snapshot_->settings);
+}
+
 // Finds the first part of the running sidecar that cannot follow `next`.
 Result<void> Server::check_parts(const config::Settings& next) const {
     if (std::string why = leadership_differs(started_with_, next); !why.empty()) return Error{std::move(why)};
@@ -130,8 +142,8 @@ ReloadResult Server::check(const config::LoadResult& loaded) const {
         return result;
     }
     result.ok = true;
-    for (std::string& m : needs_restart(started_with_, *loaded.settings))
-        result.messages.push_back(std::move(m));
+    for (const std::string& key : needs_restart(started_with_, *loaded.settings))
+        result.messages.push_back("warning: " + key + " changed; it takes effect at the next start");
     return result;
 }
 

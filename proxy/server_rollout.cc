@@ -69,10 +69,21 @@ Result<void> Server::open_rollouts(const config::Settings& settings) {
     };
     hooks.condition = [this] {
         return rollout::Participant::Condition{advertised_address(snapshot_->settings, listeners_.bound()),
-                                               not_ready_reason().empty(), draining(), totals_of(workers_)};
+                                               ready_for_callers(), draining(), totals_of(workers_)};
     };
     rollouts_ = std::make_unique<Rollouts>(*quorum_, *discovery_, settings, std::move(hooks));
     return rollouts_->open(settings.node.state);
+}
+
+// A rollout's file is usually copied into the ConfigMap afterwards, which changes nothing that is in use.
+bool Server::would_change_settings(const std::string& text) const {
+    if (text == own_text_) return false;
+    if (!rollouts_ || !rollouts_->participant().serving().text) return true;
+    if (compared_.text != text || compared_.generation != generation_) {
+        const auto loaded = load_version({config_path_, text}, rollouts_->participant().serving());
+        compared_ = {text, generation_, loaded.settings != snapshot_->settings};
+    }
+    return compared_.differs;
 }
 
 config::LoadResult Server::load_own_file(std::string& text) const {

@@ -105,7 +105,6 @@ class Worker::Listener final : public http2::ServerHandler {
 
     // The listener is gone from the configuration, or the process is draining.
     void retire() {
-        retired_ = true;
         if (acceptor_ != nullptr) {
             acceptor_->refuse_new();
             // The listener lives as long as its worker, so it outlives the timer.
@@ -113,6 +112,10 @@ class Worker::Listener final : public http2::ServerHandler {
                 if (acceptor_ == leaving) close();
             });
         }
+        drain_connections();
+    }
+    void drain_connections() {
+        retired_ = true;
         for (http::AcceptedConnection& c : connections_)
             c.drain();
     }
@@ -402,6 +405,12 @@ void Worker::listen(const std::string& name, int fd, uv::SocketOrigin origin) {
 void Worker::unlisten(const std::string& name) {
     loop_.post([this, name] {
         if (const auto it = listeners_.find(name); it != listeners_.end()) it->second->retire();
+    });
+}
+
+void Worker::drain_connections(const std::string& name) {
+    loop_.post([this, name] {
+        if (const auto it = listeners_.find(name); it != listeners_.end()) it->second->drain_connections();
     });
 }
 

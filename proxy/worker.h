@@ -100,6 +100,8 @@ class Worker {
     // gets a socket.
     void listen(const std::string& listener, int fd, uv::SocketOrigin origin = uv::SocketOrigin::kOwn);
     void unlisten(const std::string& listener);
+    // The listener keeps accepting, but each of its connections closes after its response.
+    void drain_connections(const std::string& listener);
     // Stops accepting. Connections close after their response.
     void drain();
     // Ends the event streams, tunnels and gRPC streams that are open now (Call::end_stream).

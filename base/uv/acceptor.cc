@@ -3,6 +3,7 @@
 #include <algorithm>
 #include <atomic>
 #include <cerrno>
+#include <fstream>
 
 #include <fcntl.h>
 #include <linux/filter.h>
@@ -93,17 +94,37 @@ int unix_bind_error(const SocketAddress& address) {
     return ::faccessat(AT_FDCWD, directory.c_str(), W_OK | X_OK, AT_EACCESS) == 0 ? 0 : errno;
 }
 
+// The default depends on net.ipv6.bindv6only.
+void accept_both_families(int fd, const SocketAddress& address) {
+    const int off = 0;
+    if (address.storage.ss_family == AF_INET6) ::setsockopt(fd, IPPROTO_IPV6, IPV6_V6ONLY, &off, sizeof off);
+}
+
+// With net.ipv6.conf.all.disable_ipv6 a socket binds to [::], but not even loopback has an IPv6 address.
+bool has_ipv6() {
+    const int fd = ::socket(AF_INET6, SOCK_STREAM | SOCK_CLOEXEC, 0);
+    if (fd < 0) return errno != EAFNOSUPPORT;
+    ::close(fd);
+    std::ifstream addresses("/proc/net/if_inet6");
+    return !addresses || addresses.peek() != std::ifstream::traits_type::eof();
+}
+
 // A socket without SO_REUSEPORT cannot bind to a port on which any other socket listens.
 int tcp_bind_error(const SocketAddress& address) {
     const int fd = ::socket(address.storage.ss_family, SOCK_STREAM | SOCK_CLOEXEC, 0);
     if (fd < 0) return errno;
     const int on = 1;
     ::setsockopt(fd, SOL_SOCKET, SO_REUSEADDR, &on, sizeof on);
+    accept_both_families(fd, address);
     const int error = ::bind(fd, address.raw(), address.size()) == 0 ? 0 : errno;
     ::close(fd);
     return error;
 }
 }  // namespace
+
+SocketAddress fit_to_machine(const SocketAddress& address) {
+    return address.ip() == "::" && !has_ipv6() ? *SocketAddress::parse("0.0.0.0", address.port()) : address;
+}
 
 Result<void> check_can_listen(const SocketAddress& address) {
     const int error = address.is_unix() ? unix_bind_error(address) : tcp_bind_error(address);
@@ -125,7 +146,8 @@ void set_client_options(int fd) {
     ::setsockopt(fd, IPPROTO_TCP, TCP_KEEPCNT, &kProbes, sizeof kProbes);
 }
 
-Result<int> open_listening_socket(const SocketAddress& address, bool reuse_port, bool check_in_use) {
+Result<int> open_listening_socket(const SocketAddress& wanted, bool reuse_port, bool check_in_use) {
+    const SocketAddress address = reuse_port ? wanted : fit_to_machine(wanted);
     const auto failed = [&](const char* what, int fd) {
         const int error = errno;
         if (fd >= 0) ::close(fd);
@@ -146,7 +168,7 @@ Result<int> open_listening_socket(const SocketAddress& address, bool reuse_port,
     const int on = 1;
     ::setsockopt(fd, SOL_SOCKET, SO_REUSEADDR, &on, sizeof on);
     if (reuse_port) ::setsockopt(fd, SOL_SOCKET, SO_REUSEPORT, &on, sizeof on);
-    if (address.storage.ss_family == AF_INET6) ::setsockopt(fd, IPPROTO_IPV6, IPV6_V6ONLY, &on, sizeof on);
+    accept_both_families(fd, address);
     set_client_options(fd);
     if (::bind(fd, address.raw(), address.size()) != 0) return failed("listen on", fd);
     if (::listen(fd, kBacklog) != 0) return failed("listen on", fd);

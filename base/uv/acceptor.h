@@ -16,7 +16,11 @@ namespace outrider::uv {
 // Opens, binds and listens; the socket is closed on exec and does not block. Port 0: the kernel picks one.
 // A Unix socket's file is created, and replaces a stale one. With `reuse_port`, other sockets of this process
 // share the address. With `check_in_use`, an existing listener on the address is an error.
+// A socket on [::] also accepts IPv4. The kernel prefers an IPv4 socket that shares its port.
 Result<int> open_listening_socket(const SocketAddress& address, bool reuse_port, bool check_in_use = true);
+// Replaces [::] by 0.0.0.0 where IPv6 is missing or disabled. Without `reuse_port`, open_listening_socket()
+// does so itself.
+SocketAddress fit_to_machine(const SocketAddress& address);
 // Predicts whether open_listening_socket() would fail for the address. It does not listen, so no client can
 // connect, and it neither creates nor removes a Unix socket's file.
 Result<void> check_can_listen(const SocketAddress& address);

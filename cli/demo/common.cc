@@ -28,6 +28,10 @@ void catch_signals() {
         std::signal(signum, [](int) { interrupted = 1; });
 }
 
+void leave_pod() {
+    ::unsetenv("OUTRIDER_SOCKET");
+}
+
 HttpResponse send_request(std::uint16_t port, std::string method, std::string path, std::string body,
                           std::string fields) {
     const auto response = http_call({"127.0.0.1", port}, {.method = std::move(method),

@@ -18,6 +18,8 @@ constexpr const char* kSelf = "/proc/self/exe";
 // SIGINT, SIGTERM and SIGHUP set this. Every loop of a demonstration checks it, so that cleanup always runs.
 extern volatile std::sig_atomic_t interrupted;
 void catch_signals();
+// In a pod, the demonstration's sidecars must not take the admin socket of the real one.
+void leave_pod();
 
 // Sends one request to loopback, and waits at most 10 s. `fields` has extra header lines, each with its CRLF.
 // The status is 0 if no response came.

@@ -128,6 +128,7 @@ void wait_for_end(Child& ledger, Child& sidecar) {
 
 int demo(const DemoOptions& options) {
     catch_signals();
+    leave_pod();
     const DemoFolder temporary;
     const fs::path& folder = temporary.path;
     if (folder.empty()) return 1;

@@ -312,6 +312,7 @@ bool LeaderDemo::show() {
 
 int demo_leader(const DemoOptions& options) {
     catch_signals();
+    leave_pod();
     const DemoFolder folder;
     if (folder.path.empty()) return 1;
     bool shown = false;

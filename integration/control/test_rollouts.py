@@ -121,6 +121,18 @@ def all_sidecars_go_on_without_the_quorum(service):
 
 
 @scene
+def a_file_differs_only_where_the_version_leaves_it_in_force(service):
+    one, *_ = service.start()
+    service.apply(says("one"), "--now").ends(0)
+    one.routes = says("one")
+    one.write()
+    assert "differs from" not in one.page("/overview")[1]
+    one.drain_keys["timeout"] = "6s"
+    one.write()
+    assert "differs from" in one.page("/overview")[1]
+
+
+@scene
 def expired_registrations_never_empty_a_cluster(service):
     sidecars = service.start(size=max(4, service.size))
     caller = service.new("shop-0", CALLER, "shop").start()
@@ -266,8 +278,8 @@ def one_no_stops_all_also_that_of_a_newcomer(service):
     picky.routes += STORE
     picky.write()
     picky.signal(signal.SIGHUP)
-    wait_until(lambda: picky.word() == "three" and picky.page("/ready")[0] == 200, TIMEOUT, "the version",
-               POLL_INTERVAL)
+    wait_until(lambda: picky.word() == "three" and picky.page("/ready?sidecar")[0] == 200, TIMEOUT,
+               "the version", POLL_INTERVAL)
     service.apply(says("four")).ends(1, "--now allows the change")
 
 

@@ -115,8 +115,9 @@ class Sidecar(Process):
             self.choose_ports()
 
     def ready(self):
+        """Leaves out the application and other members, which a test may start later or never."""
         try:
-            return self.admin("/ready").status == 200
+            return self.admin("/ready?sidecar").status == 200
         except (OSError, ProtocolError):
             return False
 

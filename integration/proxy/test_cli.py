@@ -18,7 +18,7 @@ from harness import free_port
 from harness.sidecar import PROGRAM, Sidecar, cluster, route, run, wait_until
 from harness.upstream import ScriptedUpstream
 
-COMMANDS = ["run", "validate", "ready", "drain", "reload", "wait", "pause", "exec", "ctl"]
+COMMANDS = ["run", "validate", "live", "ready", "drain", "reload", "wait", "pause", "exec", "ctl"]
 BODY = route("all", respond={"body": "hello"})
 
 

@@ -1,9 +1,12 @@
 #include "proxy/admin/admin.h"
 
 #include <algorithm>
+#include <cerrno>
 #include <optional>
 #include <utility>
 #include <variant>
+
+#include <sys/stat.h>
 
 #include "base/bytes.h"
 #include "base/log.h"
@@ -201,7 +204,18 @@ Result<void> Admin::listen(const config::AdminSettings& settings) {
     };
     host_ = settings.listen.host;
     if (auto ok = open(settings.listen, false); !ok) return ok;
-    if (settings.status_listen) return open(*settings.status_listen, true);
+    if (settings.status_listen) {
+        if (auto ok = open(*settings.status_listen, true); !ok) return ok;
+    }
+    const std::optional<config::HostPort>& socket = server_.pod().socket;
+    if (!socket) return {};
+    if (*socket != settings.listen) {
+        if (auto ok = open(*socket, false); !ok) return Error{"OUTRIDER_SOCKET: " + ok.error()};
+        if (config::is_unix_socket(settings.listen.host)) return {};
+    }
+    const std::string path = uv::SocketAddress::to_listen(socket->host, 0)->path();
+    if (::chmod(path.c_str(), 0666) != 0)
+        log_warning("only this user may be able to reach {}: {}", path, uv::error_text(-errno));
     return {};
 }
 
@@ -260,7 +274,9 @@ const std::vector<Admin::Route>& Admin::routes() {
          "the same as JSON; ?after=POINT leaves out the points of the hour up to that one", &Admin::overview,
          kAsIs},
         {"/help", "GET", "this list", &Admin::help, kHtml},
-        {"/ready", "GET", "200 when this sidecar should receive traffic, else 503 with the reason",
+        {"/ready", "GET",
+         "200 when this sidecar should receive traffic, else 503 with the reason; ?sidecar leaves out the "
+         "application and other members",
          &Admin::ready, kStatus},
         {"/live", "GET", "200 while the process works", &Admin::live, kStatus},
         {"/metrics", "GET", "Prometheus text, OpenMetrics when asked for", &Admin::metrics, kStatus},
@@ -306,7 +322,9 @@ const std::vector<Admin::Route>& Admin::routes() {
          kHtml},
         {"/server_info", "GET", "version, node, uptime, generation", &Admin::server_info, kHtml},
         {"/reload", "POST", "read the configuration again; ?dry_run only checks it", &Admin::reload, kAsIs},
-        {"/drain", "POST", "become unready, stop accepting, end when idle", &Admin::drain, kAsIs},
+        {"/drain", "POST",
+         "become unready, stop accepting, end when idle; ?inbound serves outgoing calls until SIGTERM",
+         &Admin::drain, kAsIs},
         {"/pause", "POST", "?cluster=A,B&timeout=60s holds requests for `outrider pause`",
          &Admin::begin_pause, kAsIs},
         {"/pause/{id}/renew", "POST", "keep a pause for 5 s more, and return its state", &Admin::renew_pause,

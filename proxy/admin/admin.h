@@ -3,6 +3,10 @@
 // There are two listeners. `listen` serves everything, but accepts changes only from loopback peers.
 // `status_listen` serves /ready, /live, /metrics and /leader/GROUP.
 //
+// The socket of OUTRIDER_SOCKET serves the same as `listen`, and admits the same local users. Beside a TCP
+// `listen` those are all users, so that a wrapper may run as another one. Beside another Unix socket, the
+// umask decides for both.
+//
 // No web page may drain a sidecar or read its configuration. So these requests are refused:
 //   * a change with an Origin field
 //   * on `listen`, any request whose Host is not one of this node's names (DNS rebinding)
@@ -70,7 +74,6 @@ class Admin {
 
     // These handlers return their reply.
     AdminReply help(const AdminRequest& request);
-    AdminReply ready(const AdminRequest& request);
     AdminReply live(const AdminRequest& request);
     AdminReply metrics(const AdminRequest& request);
     AdminReply config(const AdminRequest& request);
@@ -94,6 +97,7 @@ class Admin {
     AdminReply restore_health(const AdminRequest& request);
     AdminReply shutdown(const AdminRequest& request);
     // These handlers may wait for a worker, a store or another member.
+    void ready(const AdminRequest& request, const Done& done);
     void overview(const AdminRequest& request, const Done& done);
     void clusters(const AdminRequest& request, const Done& done);
     void stores(const AdminRequest& request, const Done& done);

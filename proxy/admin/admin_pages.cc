@@ -24,9 +24,14 @@ namespace outrider::proxy {
 
 using namespace std::chrono_literals;
 
-AdminReply Admin::ready(const AdminRequest&) {
-    const std::string reason = server_.not_ready_reason();
-    return reason.empty() ? text_reply(200, "ready\n") : text_reply(503, "not ready: " + reason + "\n");
+void Admin::ready(const AdminRequest& request, const Done& done) {
+    using Scope = policy::Readiness::Scope;
+    const Scope scope = query_parameter(request.query, "sidecar").empty() ? Scope::kAll : Scope::kSidecar;
+    const auto respond = [this, scope, done] {
+        const std::string reason = server_.not_ready_reason(scope);
+        done(reason.empty() ? text_reply(200, "ready\n") : text_reply(503, "not ready: " + reason + "\n"));
+    };
+    scope == Scope::kAll && !server_.draining() ? server_.watch_application(respond) : respond();
 }
 
 AdminReply Admin::live(const AdminRequest&) {
@@ -388,8 +393,9 @@ void Admin::reload(const AdminRequest& request, const Done& done) {
     server_.collect_reports([reply, done](const WorkerReport&) { done(reply); });
 }
 
-AdminReply Admin::drain(const AdminRequest&) {
-    server_.begin_drain();
+AdminReply Admin::drain(const AdminRequest& request) {
+    const bool inbound = !query_parameter(request.query, "inbound").empty();
+    server_.begin_drain(inbound ? Drain::Scope::kInbound : Drain::Scope::kAll);
     return json_reply({{"draining", true}});
 }
 

@@ -287,6 +287,25 @@ void check_rollouts(std::vector<Alert>& out, const Rollouts& rollouts) {
     }
 }
 
+void check_file(std::vector<Alert>& out, const Server& server) {
+    if (const auto& rejection = server.rejection()) {
+        std::vector<std::string> why = rejection->messages;
+        if (why.size() > kDetailsMax) why.resize(kDetailsMax);
+        out.push_back({"configuration", false, "The new configuration was rejected; the old one stays in use",
+                       "Correct " + server.config_path() + ", then run `outrider reload` or send SIGHUP.",
+                       std::move(why), rejection->since});
+    } else if (const std::string difference = server.file_difference(); !difference.empty()) {
+        out.push_back({"file", false, "The file " + server.config_path() + " " + difference,
+                       std::string("Run `") +
+                           (server.pod().in_kubernetes ? "kubectl exec POD -c outrider -- " : "") +
+                           "outrider reload`, or restore the file. A restart uses the file as it is."});
+    }
+    if (std::vector<std::string> keys = server.pending_restart(); !keys.empty()) {
+        out.push_back({"restart", false, "Some reloaded settings differ from those in use",
+                       "Restart the sidecar: these settings take effect only at a start.", std::move(keys)});
+    }
+}
+
 void check_unknown_keys(std::vector<Alert>& out, const StoreReport& store) {
     const std::uint64_t unknown = store.status.unknown.value_or(0);
     if (unknown == 0) return;
@@ -387,13 +406,7 @@ std::vector<Alert> find_alerts(const Server& server, const std::map<std::string,
                        "Look at the program that renews them. /certificates shows the certificates in use."});
     }
     if (server.rollouts() != nullptr) check_rollouts(out, *server.rollouts());
-    if (const auto& rejection = server.rejection()) {
-        std::vector<std::string> why = rejection->messages;
-        if (why.size() > kDetailsMax) why.resize(kDetailsMax);
-        out.push_back({"configuration", false, "The new configuration was rejected; the old one stays in use",
-                       "Correct " + server.config_path() + ", then run `outrider reload` or send SIGHUP.",
-                       std::move(why), rejection->since});
-    }
+    check_file(out, server);
     return out;
 }
 

@@ -39,6 +39,8 @@ class ElectionBackend {
     virtual bool has_same_name(const leadership::Leader&) const { return false; }
     // Says in a few words why this sidecar has not joined the election yet. Empty once it has joined.
     virtual std::string waits_for() const = 0;
+    // True while the settings list other members, and none of them has ever been heard.
+    virtual bool alone() const { return false; }
     // Describes a problem of the group for the log. Empty if there is none.
     virtual std::string problem() const { return {}; }
     // While this sidecar leads with a token that may be too low, says how the members' clocks differed.

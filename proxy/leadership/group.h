@@ -46,6 +46,7 @@ class Leadership::Group final : public Partitions::Candidate, private Timer {
     void drain();
     void request_transfer(const leadership::TransferCommand& command, TransferDone done);
     std::map<std::string, bool> members() const;
+    bool alone() const { return backend_->alone(); }
     std::string waits_for() const { return backend_->waits_for(); }
     View view() const;
 

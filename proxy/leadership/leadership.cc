@@ -211,6 +211,16 @@ std::string Leadership::waits_for() const {
     return {};
 }
 
+bool Leadership::alone(const std::string& group) const {
+    const auto it = groups_.find(group);
+    return it != groups_.end() && !it->second.empty() && it->second.front()->alone();
+}
+
+bool Leadership::lacks_wrapper(const std::string& group) const {
+    const auto it = groups_.find(group);
+    return it != groups_.end() && !it->second.empty() && it->second.front()->view().lacks_wrapper;
+}
+
 std::vector<Leadership::View> Leadership::view() const {
     std::vector<View> out;
     for (const Group* const partition : all_groups())

@@ -100,6 +100,9 @@ class Leadership {
     std::map<std::string, bool> members(const std::string& group) const;
     // Says in a few words what this member waits for. Empty once it has joined the elections of all groups.
     std::string waits_for() const;
+    // See ElectionBackend::alone() and View::lacks_wrapper.
+    bool alone(const std::string& group) const;
+    bool lacks_wrapper(const std::string& group) const;
     // Lists the groups in which this member and another one cannot reach each other.
     std::vector<ReachWatch::Finding> reach_findings() const;
     std::vector<View> view() const;

@@ -410,6 +410,14 @@ void HealthChecker::probe(const std::string& cluster, const ProbeDone& done,
         out.push_back(start_probe(loop_, it->second->settings(), endpoint, it->second->protocol, done));
 }
 
+void HealthChecker::probe_ports(const std::string& cluster, const ProbeDone& done,
+                                std::vector<http::Fetch>& out) const {
+    const auto it = clusters_.find(cluster);
+    if (it == clusters_.end() || !it->second->members()) return;
+    for (const EndpointAddress& endpoint : *it->second->members())
+        out.push_back(start_probe(loop_, tcp_check_settings(), endpoint, it->second->protocol, done));
+}
+
 std::set<std::string> HealthChecker::unhealthy(const std::string& cluster) const {
     std::set<std::string> out;
     const auto it = clusters_.find(cluster);

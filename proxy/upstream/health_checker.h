@@ -55,6 +55,8 @@ class HealthChecker {
     // Sends the cluster's check to each endpoint now, and adds the checks to `out`. Their results do not
     // affect health. Does nothing without [cluster.health].
     void probe(const std::string& cluster, const ProbeDone& done, std::vector<http::Fetch>& out) const;
+    // Does the same with a TCP connection, whether the cluster has [cluster.health] or not.
+    void probe_ports(const std::string& cluster, const ProbeDone& done, std::vector<http::Fetch>& out) const;
     // Lists the endpoints that refused a connection or failed their checks.
     std::set<std::string> unhealthy(const std::string& cluster) const;
     // True when every endpoint of the clusters with [cluster.health] has been checked once.
@@ -62,6 +64,7 @@ class HealthChecker {
     // A paused cluster is not checked, so its endpoints keep their health. Afterwards they are checked at
     // once.
     void set_paused(const std::string& cluster, bool paused);
+    bool paused(const std::string& cluster) const { return paused_.contains(cluster); }
     // Takes all clusters whose program does not run (standby = "cold"). They are neither usable nor checked.
     // A cluster that leaves the set is probed in quick succession, and its first success decides.
     void set_cold(std::set<std::string> clusters);

@@ -1,0 +1,133 @@
+"""Ready means "can serve": the application, a cold standby's wrapper, and the other members."""
+import socket
+import time
+
+import pytest
+
+from harness import free_port, toml_table
+from harness.sidecar import Sidecar, app, cluster, route, run, wait_until
+from harness.upstream import ScriptedUpstream
+from harness.wrapped import SECRET, Wrapper
+
+TIMEOUT = 30
+
+
+def reason(sidecar):
+    """Returns the body of a 503, or "" for a ready sidecar."""
+    response = sidecar.admin("/ready")
+    return "" if response.status == 200 else response.body.decode()
+
+
+def becomes_ready(sidecar):
+    wait_until(lambda: not reason(sidecar), TIMEOUT, "readiness", 0.05)
+
+
+def becomes_unready(sidecar, text):
+    wait_until(lambda: text in reason(sidecar), TIMEOUT, f"the reason '{text}'", 0.05)
+
+
+def member(name, members, body="", **keys):
+    sidecar = Sidecar("")
+    sidecar.body = (toml_table("[node]", {"name": name, "state": str(sidecar.directory / "state")})
+                    + toml_table("[leadership.app]",
+                                 {"secret": SECRET, "lease": "2s", **keys, "members": members}) + body)
+    return sidecar
+
+
+@pytest.mark.parametrize("keys", [{}, {"health": {"interval": "500ms"}}], ids=["unchecked", "checked"])
+def test_readiness_follows_the_application_without_traffic(keys):
+    port = free_port()
+    with Sidecar(route(cluster="app") + cluster("app", port, limits={"hold": "500ms"}, **keys)) as sidecar:
+        probe = run("ready", "-c", sidecar.config)
+        assert probe.returncode == 1 and f"does not respond at 127.0.0.1:{port} (cluster app" in probe.stderr
+        assert run("live", "-c", sidecar.config).returncode == 0
+        assert run("wait", "-c", sidecar.config, "--", "echo", "application").stdout == "application\n"
+        for _ in range(2):
+            with ScriptedUpstream(port=port):
+                becomes_ready(sidecar)
+            becomes_unready(sidecar, "connection refused")
+
+
+def test_an_application_on_a_unix_socket_counts(tmp_path):
+    path = tmp_path / "app.sock"
+    with Sidecar(route(cluster="app") + cluster("app", f"unix:{path}", limits={"hold": "0s"})) as sidecar:
+        assert "app.sock" in reason(sidecar)
+        with socket.socket(socket.AF_UNIX) as server:
+            server.bind(str(path))
+            server.listen(100)
+            becomes_ready(sidecar)
+        path.unlink()
+        becomes_unready(sidecar, "app.sock")
+
+
+def test_an_application_that_listens_but_fails_its_check_has_not_responded():
+    status = [503]
+    with ScriptedUpstream(lambda exchange: exchange.reply(status[0], body=b"")) as upstream:
+        body = route(cluster="app") + cluster("app", upstream.port, health={}, limits={"hold": "0s"})
+        with Sidecar(body) as sidecar:
+            assert "503" in reason(sidecar)
+            status[0] = 200
+            becomes_ready(sidecar)
+
+
+def test_probes_begin_with_the_first_question_and_rest_beside_open_connections():
+    with app() as upstream, Sidecar(route(cluster="app") + cluster("app", upstream.port)) as sidecar:
+        sidecar.admin("/overview")
+        assert upstream.wait_for(upstream.settled) and not upstream.connections
+        assert reason(sidecar) == ""
+        with sidecar.client() as client:
+            assert client.request(b"GET / HTTP/1.1\r\nHost: a\r\n\r\n").status == 200
+            before = len(upstream.connections)
+            time.sleep(3.2)  # what is tested: three rounds
+            assert reason(sidecar) == "" and len(upstream.connections) <= before + 1
+
+
+def test_a_restart_within_hold_keeps_the_sidecar_ready():
+    first = app()
+    with Sidecar(route(cluster="app") + cluster("app", first.port, limits={"hold": "1m"})) as sidecar:
+        assert reason(sidecar) == ""
+        first.stop()
+        with sidecar.client() as client:
+            client.send(b"GET / HTTP/1.1\r\nHost: a\r\n\r\n")
+            wait_until(lambda: "is unhealthy" in sidecar.log(), TIMEOUT, "the refusal")
+            assert reason(sidecar) == ""
+            with ScriptedUpstream(port=first.port):
+                assert client.response().status == 200 and reason(sidecar) == ""
+        assert "not ready" not in sidecar.log()
+
+
+def test_other_clusters_and_added_ones_do_not_count():
+    with app() as upstream:
+        # The name makes a cluster foreign, although it leads to a closed port of this machine.
+        body = (route("other", match={"path": "/other"}, cluster="other")
+                + route(cluster="app", mirror={"cluster": "copy"}) + cluster("app", upstream.port)
+                + cluster("copy", free_port())
+                + cluster("other", discover=f"dns:other.localhost:{free_port()}", health={}))
+        with Sidecar(body) as sidecar:
+            assert reason(sidecar) == ""
+            assert sidecar.reload(body + cluster("added", free_port(), health={},
+                                                 limits={"hold": "0s"}))[0] == 200
+            wait_until(lambda: "cluster added: " in sidecar.log(), TIMEOUT, "the failed check")
+            assert reason(sidecar) == ""
+
+
+def test_a_member_must_have_heard_another_one_once():
+    members = {f"app-{number}": f"127.0.0.1:{free_port()}" for number in range(3)}
+    with app() as upstream:
+        body = route(cluster="app", leader_guard="app") + cluster("app", upstream.port, health={})
+        with member("app-0", members, body) as first:
+            assert "`podManagementPolicy: Parallel`" in reason(first)
+            with member("app-1", members, body) as second:
+                becomes_ready(first)
+                becomes_ready(second)
+            assert reason(first) == ""
+
+
+def test_a_cold_standby_needs_its_wrapper_and_not_its_program():
+    body = (route("metrics", match={"path": "/metrics"}, cluster="metrics") + cluster("metrics", free_port())
+            + route(cluster="app", leader_guard="app") + cluster("app", free_port(), health={}))
+    with member("app-0", {"app-0": f"127.0.0.1:{free_port()}"}, body, standby="cold", hold="1s") as sidecar:
+        assert "no wrapper is connected" in reason(sidecar)
+        with Wrapper(f"127.0.0.1:{sidecar.admin_port}", ["sleep", "600"]):
+            becomes_ready(sidecar)
+        becomes_unready(sidecar, "no wrapper is connected")

@@ -1,0 +1,104 @@
+#include "proxy/pod.h"
+
+#include <algorithm>
+
+#include <fmt/format.h>
+#include <fmt/ranges.h>
+
+#include "base/bytes.h"
+#include "config/syntax.h"
+
+namespace outrider::proxy {
+
+namespace {
+bool is_inside_pod(const config::HostPort& endpoint) {
+    // The kernel connects the wildcard addresses to loopback.
+    return config::is_unix_socket(endpoint.host) || config::is_loopback(endpoint.host) ||
+           endpoint.host == "0.0.0.0" || endpoint.host == "::";
+}
+
+bool leads_to(const config::RouteSettings& route, const config::ClusterSettings& cluster) {
+    return std::ranges::count(route.clusters, cluster.name, &config::WeightedCluster::name) != 0;
+}
+}  // namespace
+
+Result<std::optional<config::HostPort>> admin_socket(const config::EnvLookup& env) {
+    const std::string path = env("OUTRIDER_SOCKET").value_or("");
+    if (path.empty()) return std::optional<config::HostPort>();
+    const auto address = config::parse_endpoint(config::is_unix_socket(path) ? path : "unix:" + path);
+    if (!address) return Error{"OUTRIDER_SOCKET: " + address.error()};
+    return std::optional(*address);
+}
+
+Result<Pod> read_pod(const config::EnvLookup& env) {
+    const auto socket = admin_socket(env);
+    if (!socket) return Error{socket.error()};
+    Pod pod{.in_kubernetes = env("KUBERNETES_SERVICE_HOST") || env("POD_NAME"),
+            .ipv6 = env("POD_IP").value_or("").find(':') != std::string::npos,
+            .socket = *socket};
+    // For a Service named `outrider`, Kubernetes itself sets OUTRIDER_PORT to "tcp://IP:PORT".
+    if (const auto port = parse_decimal(env("OUTRIDER_PORT").value_or("")); port && *port <= UINT16_MAX)
+        pod.port = static_cast<std::uint16_t>(*port);
+    return pod;
+}
+
+bool is_application(const config::Settings& settings, const config::ClusterSettings& cluster) {
+    if (cluster.discover || cluster.endpoints.empty() ||
+        !std::ranges::all_of(cluster.endpoints, is_inside_pod))
+        return false;
+    bool mirrored = false;
+    for (const config::RouteSettings& route : settings.routes) {
+        if (leads_to(route, cluster)) return true;
+        mirrored |= route.mirror && route.mirror->cluster == cluster.name;
+    }
+    return !mirrored;
+}
+
+bool is_inbound(const config::ListenerSettings& listener) {
+    return !config::is_unix_socket(listener.listen.host) && !config::is_loopback(listener.listen.host);
+}
+
+bool has_outgoing_route(const config::Settings& settings, const config::ListenerSettings& listener) {
+    for (const config::RouteSettings& route : settings.routes) {
+        if (route.listener != listener.name) continue;
+        for (const config::ClusterSettings& cluster : settings.clusters) {
+            if (leads_to(route, cluster) && !is_application(settings, cluster)) return true;
+        }
+    }
+    return false;
+}
+
+std::string port_problem(const Pod& pod, const config::Settings& settings) {
+    if (pod.port == 0) return {};
+    const config::ListenerSettings* first = nullptr;
+    for (const config::ListenerSettings& listener : settings.listeners) {
+        if (!is_inbound(listener)) continue;
+        if (listener.listen.port == pod.port) return {};
+        if (first == nullptr) first = &listener;
+    }
+    if (first == nullptr) return {};
+    return fmt::format(
+        "Services reach this sidecar at port {} (OUTRIDER_PORT), but listener {} is on {}; write listen = "
+        "\"[::]:${{OUTRIDER_PORT}}\"",
+        pod.port, first->name, config::to_string(first->listen));
+}
+
+std::vector<std::string> store_warnings(const Pod& pod, const config::Settings& settings) {
+    std::vector<std::string> out;
+    for (const config::StoreSettings& store : settings.stores) {
+        if (!pod.in_kubernetes || config::is_shared(store.kind)) continue;
+        std::vector<std::string> routes;
+        for (const config::RouteSettings& route : settings.routes) {
+            if (route.idempotency && route.idempotency->store == store.name) routes.push_back(route.name);
+        }
+        if (routes.empty()) continue;
+        out.push_back(fmt::format(
+            "store {} keeps its keys in this pod alone. With several replicas, and in a rolling update, a "
+            "retry that reaches another pod is executed twice (route {}). Use a store of kind \"redis\" or "
+            "\"postgres\"; `outrider inject --keys-secret` sets one up",
+            store.name, fmt::join(routes, ", ")));
+    }
+    return out;
+}
+
+}  // namespace outrider::proxy
