@@ -65,6 +65,11 @@ set(nightly
     # Servers freeze, crash and fail over.
     fence_slow keys_under_faults leaders_under_faults postgres_store_slow redis_failover)
 
+# These move 100 MB and measure resident memory.
+list(APPEND release control_large kubernetes_on_quorum_figure)
+list(APPEND load control_large kubernetes_on_quorum_figure)
+list(APPEND nightly kubernetes_on_quorum_figure)
+
 list(APPEND release ${whole_cluster})
 list(APPEND nightly ${whole_cluster})
 list(APPEND load ${whole_cluster})

@@ -126,11 +126,15 @@ std::string timeout_text(Duration time) {
     return std::to_string(std::max<std::int64_t>(1, time / unit->length)) + unit->letter;
 }
 
-void append_message(std::string& out, std::string_view message) {
-    require(message.size() <= UINT32_MAX, "a gRPC message is smaller than 4 GiB");
+void append_prefix(std::string& out, std::uint64_t size) {
+    require(size <= UINT32_MAX, "a gRPC message is smaller than 4 GiB");
     out += '\0';
     for (const int shift : {24, 16, 8, 0})
-        out += static_cast<char>(message.size() >> shift & 0xFF);
+        out += static_cast<char>(size >> shift & 0xFF);
+}
+
+void append_message(std::string& out, std::string_view message) {
+    append_prefix(out, message.size());
     out += message;
 }
 

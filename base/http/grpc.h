@@ -76,7 +76,9 @@ std::string timeout_text(Duration time);
 
 // A message's prefix is a one-byte "compressed" flag and a four-byte big-endian size.
 inline constexpr std::size_t kPrefixSize = 5;
-// Appends the prefix and the message, which is not compressed and smaller than 4 GiB.
+// Appends the prefix of a message that is not compressed and smaller than 4 GiB.
+void append_prefix(std::string& out, std::uint64_t size);
+// Appends the prefix and the message.
 void append_message(std::string& out, std::string_view message);
 
 struct Message {

@@ -1,5 +1,9 @@
 #include "control/api/convert.h"
 
+#include <google/protobuf/util/json_util.h>
+
+#include "base/check.h"
+
 namespace outrider::api {
 namespace {
 
@@ -208,6 +212,17 @@ void to_proto(const store::KeyValue& in, v3::KeyValue& out) {
     out.set_lease(in.lease.value);
 }
 
+void to_proto(const store::Record& in, v3::KeyValue& out, bool keys_only) {
+    const store::Record::Fields f = in.fields();
+    out.set_key(f.key.data(), f.key.size());
+    out.set_mod_revision(f.mod.value);
+    if (f.tombstone) return;
+    out.set_create_revision(f.create.value);
+    out.set_version(f.version);
+    if (!keys_only) out.set_value(f.value.data(), f.value.size());
+    out.set_lease(f.lease.value);
+}
+
 void to_proto(const store::RangeResponse& in, v3::RangeResponse& out) {
     for (const store::KeyValue& kv : in.kvs)
         to_proto(kv, *out.add_kvs());
@@ -229,6 +244,15 @@ void to_proto(const store::TxnResponse& in, v3::TxnResponse& out) {
     out.set_succeeded(in.succeeded);
     for (const store::OpResponse& response : in.responses)
         write_op(response, *out.add_responses());
+}
+
+std::string to_json(const google::protobuf::Message& message) {
+    std::string text;
+    google::protobuf::util::JsonPrintOptions options;
+    options.preserve_proto_field_names = true;
+    const auto status = google::protobuf::util::MessageToJsonString(message, &text, options);
+    require(status.ok(), "a response must serialize to JSON, since its strings are UTF-8");
+    return text;
 }
 
 }  // namespace outrider::api

@@ -319,7 +319,8 @@ Parsed parse_member_call(Call call, Encoded body) {
             return parse_as<v3::MemberPromoteRequest>(
                 body, [](const v3::MemberPromoteRequest& in) { return MemberPromote{in.id()}; });
         default:
-            return parse_empty<v3::MemberListRequest, MemberList>(body);
+            return parse_as<v3::MemberListRequest>(
+                body, [](const v3::MemberListRequest& in) { return MemberList{in.linearizable()}; });
     }
 }
 

@@ -100,7 +100,9 @@ struct HashCall {};
 struct DefragmentCall {};
 struct AlarmCall {};
 struct SnapshotCall {};
-struct MemberList {};
+struct MemberList {
+    bool linearizable = false;
+};
 struct MemberAdd {
     std::vector<std::string> peer_urls;
     bool learner = false;

@@ -1,8 +1,5 @@
 #include "control/api/responses.h"
 
-#include <google/protobuf/util/json_util.h>
-
-#include "base/check.h"
 #include "control/api/convert.h"
 #include "control/api/session.h"
 #include "control/proto/election.pb.h"
@@ -12,35 +9,11 @@
 namespace outrider::api {
 namespace {
 
-std::string json(const google::protobuf::Message& message) {
-    std::string text;
-    google::protobuf::util::JsonPrintOptions options;
-    options.preserve_proto_field_names = true;
-    const auto status = google::protobuf::util::MessageToJsonString(message, &text, options);
-    require(status.ok(), "a response must serialize to JSON, since its strings are UTF-8");
-    return text;
-}
-
 template <typename Message>
 Message with_header(const Identity& identity, store::Revision revision) {
     Message message;
-    v3::ResponseHeader& header = *message.mutable_header();
-    header.set_cluster_id(identity.cluster_id);
-    header.set_member_id(identity.member_id);
-    header.set_revision(revision.value);
-    header.set_raft_term(identity.raft_term);
+    write_header(identity, revision, *message.mutable_header());
     return message;
-}
-
-void write_record(const store::Record& in, v3::KeyValue& out) {
-    const store::Record::Fields f = in.fields();
-    out.set_key(f.key.data(), f.key.size());
-    out.set_mod_revision(f.mod.value);
-    if (f.tombstone) return;
-    out.set_create_revision(f.create.value);
-    out.set_version(f.version);
-    out.set_value(f.value.data(), f.value.size());
-    out.set_lease(f.lease.value);
 }
 
 v3::LeaderResponse leader_message(const Identity& identity, store::Revision revision,
@@ -62,6 +35,13 @@ void write_member(const Member& in, v3::Member& out) {
 
 }  // namespace
 
+void write_header(const Identity& identity, store::Revision revision, v3::ResponseHeader& header) {
+    header.set_cluster_id(identity.cluster_id);
+    header.set_member_id(identity.member_id);
+    header.set_revision(revision.value);
+    header.set_raft_term(identity.raft_term);
+}
+
 HttpResponse refuse(Call call, const Problem& problem) {
     // kUnavailable is kept even for elections, because another node may be able to serve the call.
     const bool lost = is_election(call) && problem.code != Code::kUnavailable;
@@ -69,14 +49,14 @@ HttpResponse refuse(Call call, const Problem& problem) {
 }
 
 std::string Responder::streamed(const google::protobuf::Message& message) const {
-    if (encoding_ == Encoding::kJson) return "{\"result\":" + json(message) + "}\n";
+    if (encoding_ == Encoding::kJson) return "{\"result\":" + to_json(message) + "}\n";
     std::string out;
     grpc::append_message(out, message.SerializeAsString());
     return out;
 }
 
 HttpResponse Responder::respond(const google::protobuf::Message& message) const {
-    if (encoding_ == Encoding::kJson) return {200, "application/json", json(message)};
+    if (encoding_ == Encoding::kJson) return {200, "application/json", to_json(message)};
     return {200, grpc::kContentType, streamed(message)};
 }
 
@@ -132,13 +112,6 @@ HttpResponse Responder::command(Call call, const store::Response& response) cons
             if (!std::holds_alternative<std::monostate>(response.body)) return refuse(kSequenceReused);
             return respond(with_header<v3::CompactionResponse>(identity_, response.revision));
     }
-}
-
-HttpResponse Responder::range(store::Revision revision, const store::Store::RangeResult& result) const {
-    if (result.status != store::Status::kOk) return refuse(result.status);
-    auto message = with_header<v3::RangeResponse>(identity_, revision);
-    to_proto(result.response, message);
-    return respond(message);
 }
 
 HttpResponse Responder::time_to_live(store::Revision revision, store::LeaseId id,
@@ -268,8 +241,8 @@ std::string Responder::watch_batch(std::int64_t watch_id, const store::WatchBatc
     for (const store::WatchBatch::Event& event : batch.events) {
         v3::Event& out = *message.add_events();
         out.set_type(event.record->tombstone() ? v3::Event::DELETE : v3::Event::PUT);
-        write_record(*event.record, *out.mutable_kv());
-        if (event.prev != nullptr) write_record(*event.prev, *out.mutable_prev_kv());
+        to_proto(*event.record, *out.mutable_kv());
+        if (event.prev != nullptr) to_proto(*event.prev, *out.mutable_prev_kv());
     }
     return streamed(message);
 }

@@ -17,6 +17,10 @@ namespace google::protobuf {
 class Message;
 }
 
+namespace outrider::control::v3 {
+class ResponseHeader;
+}
+
 namespace outrider::api {
 
 // Every response header carries these fields and a revision.
@@ -25,6 +29,8 @@ struct Identity {
     std::uint64_t member_id = 0;
     std::uint64_t raft_term = 0;
 };
+
+void write_header(const Identity& identity, store::Revision revision, control::v3::ResponseHeader& header);
 
 struct Status {
     std::string version;           // etcd API version
@@ -50,7 +56,8 @@ struct Member {
 // Uses the code that etcd returns for this problem on this call.
 HttpResponse refuse(Call call, const Problem& problem);
 
-// Builds the responses of one member. `identity` is the member's current identity.
+// Builds the responses of one member, except for ranges (range_reply.h). `identity` is the member's current
+// identity.
 class Responder {
   public:
     explicit Responder(const Identity& identity, Encoding encoding = Encoding::kJson)
@@ -58,7 +65,6 @@ class Responder {
 
     // Responds to the command that `call` proposed. A status other than kOk becomes an error response.
     HttpResponse command(Call call, const store::Response& response) const;
-    HttpResponse range(store::Revision revision, const store::Store::RangeResult& result) const;
     // For an unknown or expired lease, `ttl_seconds_left` is -1 and `granted_seconds` is 0.
     HttpResponse time_to_live(store::Revision revision, store::LeaseId id, std::int64_t ttl_seconds_left,
                               std::int64_t granted_seconds, const std::vector<std::string>& keys) const;

@@ -120,6 +120,10 @@ void Node::dispatch(std::uint64_t sequence, RequestTable::Entry& entry) {
         parked_.push_back(sequence);
         return;
     }
+    if (!requests_.enter_window(entry)) {
+        queue_.push_back(sequence);  // each applied command brings a turn
+        return;
+    }
     entry.sent = true;
     entry.term = core_->term();
     if (entry.kind == Kind::kMembers) {

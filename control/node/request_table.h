@@ -3,6 +3,8 @@
 // Invariants
 //   * Sequence numbers increase and are never reused.
 //   * The number of requests and the bytes of their commands are bounded; see full().
+//   * Only a window of commands is on its way through consensus. A burst of large writes would otherwise
+//     overflow the link to the leader, or the leader's bound on uncommitted bytes.
 //   * Deadlines are in sequence order, because every request has the same timeout.
 #pragma once
 
@@ -28,12 +30,15 @@ class RequestTable {
     struct Limits {
         std::size_t requests_max = 100'000;
         std::uint64_t bytes_max = std::uint64_t{256} << 20;
+        // The last command to enter may exceed the window.
+        std::uint64_t window_bytes = std::uint64_t{8} << 20;
     };
     enum class Kind : std::uint8_t { kCommand, kRead, kLease, kMembers };
     struct Entry {
         Request* request = nullptr;
         Kind kind = Kind::kRead;
-        bool sent = false;                        // may have reached a log
+        bool sent = false;  // may have reached a log
+        bool in_window = false;
         raft::Term term;                          // in which it was sent
         raft::LogIndex index;                     // kMembers: log index, once known
         store::Command command;                   // kCommand: saves decoding at apply
@@ -63,6 +68,14 @@ class RequestTable {
         const auto it = entries_.find(sequence);
         return it == entries_.end() ? nullptr : &it->second;
     }
+    // Returns whether the request may be sent. A command then stays in the window until it leaves the table.
+    bool enter_window(Entry& entry) {
+        if (entry.data == nullptr || entry.in_window) return true;
+        if (window_bytes_ >= limits_.window_bytes) return false;
+        window_bytes_ += entry.data->size();
+        entry.in_window = true;
+        return true;
+    }
     // Removes the request from the table.
     std::optional<Entry> take(std::uint64_t sequence) {
         const auto it = entries_.find(sequence);
@@ -70,6 +83,7 @@ class RequestTable {
         Entry entry = std::move(it->second);
         entries_.erase(it);
         if (entry.data != nullptr) bytes_ -= entry.data->size();
+        if (entry.in_window) window_bytes_ -= entry.data->size();
         --kind_counts_[static_cast<std::size_t>(entry.kind)];
         entry.request->sequence_ = 0;
         return entry;
@@ -121,6 +135,7 @@ class RequestTable {
     const Limits limits_;
     std::uint64_t last_ = 0;
     std::uint64_t bytes_ = 0;
+    std::uint64_t window_bytes_ = 0;
     std::array<std::size_t, 4> kind_counts_{};
     std::unordered_map<std::uint64_t, Entry> entries_;
     std::deque<std::pair<Instant, std::uint64_t>> deadlines_;

@@ -36,6 +36,8 @@ enum class Bug : int {
     kFutureWatchStartsNow = 114,
     // The expiry of one grant revokes the next grant of the same id.
     kExpiryTakesNextGrant = 115,
+    // A node that lags reports progress below the revision at which the watch starts.
+    kProgressBeforeStart = 116,
     // The following bugs are in the node around the store, or in clients.
     //
     // A leader serves a keepalive without confirming its leadership.

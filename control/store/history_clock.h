@@ -7,8 +7,10 @@
 //
 // Invariants
 //   * History within its bound is kept for `keep`, plus at most a tenth.
-//   * The bound is 64 MiB, because history is in memory, or half of the space that the newest values leave
-//     free, if that is less. So history alone never fills the store while compaction keeps up with the
+//   * The bound is the size of the newest values, and at least 64 MiB. History is in memory, but a client
+//   that reads a large store needs a long history to watch from that read's revision.
+//   * The bound is at most half of the space that the newest values leave free. So history alone never fills
+//   the store while compaction keeps up with the
 //     writers.
 //   * History above its bound is cut to half the bound, so that a slightly lagging watcher can continue.
 #pragma once
@@ -25,7 +27,7 @@ namespace outrider::store {
 
 class HistoryClock {
   public:
-    static constexpr std::uint64_t kHistoryBytesMax = std::uint64_t{64} << 20;
+    static constexpr std::uint64_t kSmallStoreHistoryBytes = std::uint64_t{64} << 20;
     static constexpr int kSamples = 10;  // per `keep`
     // The command may be lost with its leader.
     static constexpr Duration kRetryAfter = std::chrono::seconds(1);
@@ -72,7 +74,7 @@ class HistoryClock {
     Revision by_size(const Usage& usage) const {
         const std::uint64_t newest_bytes = usage.bytes - usage.history_bytes;
         const std::uint64_t free = store_bytes_max_ - std::min(newest_bytes, store_bytes_max_);
-        const std::uint64_t bound = std::min(free / 2, kHistoryBytesMax);
+        const std::uint64_t bound = std::min(free / 2, std::max(kSmallStoreHistoryBytes, newest_bytes));
         if (usage.history_bytes <= bound) return {};
         const double kept = static_cast<double>(bound) / 2 / static_cast<double>(usage.history_bytes);
         const auto revisions = static_cast<double>(usage.revision.value - usage.compacted.value);

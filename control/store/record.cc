@@ -56,8 +56,8 @@ Record* Record::make(const Fields& f, Record* prev) {
     return record;
 }
 
-void Record::destroy(Record* record) {
-    ::operator delete(record);
+void Record::release(const Record* record) {
+    if (--record->holders_ == 0) ::operator delete(const_cast<Record*>(record));
 }
 
 std::string_view Record::key() const {

@@ -2,11 +2,12 @@
 //
 // Each key has a chain of records, newest first. KeyIndex holds the heads; the store's history also holds all
 // records since the last compaction. A record is immutable except for `prev`, which compaction cuts.
+// A reader may hold a record beyond the store's use of it, but must not follow `prev` then.
 //
-// In memory: prev (8 bytes), mod revision (8), then packed without padding: flags (1), key length, key,
-// number in its transaction, and for a value: mod - create revision, version, value length, value, lease (8,
-// if any). Lengths and small numbers are LEB128 varints. A key of 20 bytes with a value of 100 takes 142
-// bytes, where a struct of two strings takes 216 in three allocations.
+// In memory: prev (8 bytes), mod revision (8), holders (4), then packed without padding: flags (1), key
+// length, key, number in its transaction, and for a value: mod - create revision, version, value length,
+// value, lease (8, if any). Lengths and small numbers are LEB128 varints. A key of 20 bytes with a value of
+// 100 takes 146 bytes, where a struct of two strings takes 216 in three allocations.
 #pragma once
 
 #include <cstddef>
@@ -32,7 +33,9 @@ class Record {
     };
 
     static Record* make(const Fields& fields, Record* prev);
-    static void destroy(Record* record);
+    // make() gives the store the first hold. The last release frees the record.
+    void hold() const { ++holders_; }
+    static void release(const Record* record);
 
     Record* prev() const { return prev_; }
     void cut(Record* prev) { prev_ = prev; }
@@ -49,11 +52,12 @@ class Record {
     static constexpr std::uint8_t kLeased = 2;
 
     Record() = default;
-    static constexpr std::size_t kHead = 17;  // prev_, mod_, flags_
+    static constexpr std::size_t kHead = 21;  // up to flags_
     const unsigned char* packed() const { return reinterpret_cast<const unsigned char*>(this) + kHead; }
 
     Record* prev_ = nullptr;
     std::int64_t mod_ = 0;
+    mutable std::uint32_t holders_ = 1;
     std::uint8_t flags_ = 0;
 };
 

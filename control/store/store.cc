@@ -14,7 +14,7 @@ Store::~Store() {
     require(walks_ == 0, "a store outlives the walks over it");
     for (auto at = index_.begin(); at.valid(); at.next()) {
         for (Record* record = at.record(); record != nullptr;)
-            Record::destroy(std::exchange(record, record->prev()));
+            Record::release(std::exchange(record, record->prev()));
     }
 }
 

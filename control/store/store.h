@@ -48,6 +48,7 @@ class HashWalk;
 class SnapshotWriter;
 class SnapshotReader;
 class PlannedWrites;
+class RangeRead;
 class Transaction;
 
 class Store {
@@ -84,6 +85,7 @@ class Store {
         Status status = Status::kOk;
         RangeResponse response;
     };
+    // Copies the whole result. RangeRead serves ranges whose size a client chooses.
     RangeResult range(const RangeRequest& request, const Limits& limits) const;
     // A transaction that writes nothing need not go through the log.
     static bool read_only(const TxnRequest& txn);
@@ -126,6 +128,7 @@ class Store {
 
   private:
     friend class HashWalk;
+    friend class RangeRead;
     friend class SnapshotWriter;
     friend class SnapshotReader;
     friend class Transaction;
@@ -134,11 +137,17 @@ class Store {
         std::vector<const Record*> records;
         std::int64_t count = 0;
         bool more = false;
+        std::string next_key;  // resume here, unless empty
     };
+    Status check_revision(const RangeRequest& request) const;
+    // Visits up to `keys` further keys of the range. Returns true at its end. The caller then sorts the
+    // records and cuts them to the limit.
+    bool find_more(const RangeRequest& request, Revision revision, const PlannedWrites* planned,
+                   std::size_t keys, Found& found) const;
     // Returns the keys in the range, except those that `planned` (if any) touches.
     Found find(const RangeRequest& request, const PlannedWrites* planned) const;
     // Reads at a valid revision. A revision above all others includes uncommitted changes.
-    RangeResult range_at(const RangeRequest& request, const Limits& limits) const;
+    RangeResponse range_at(const RangeRequest& request) const;
 
     Response execute(std::uint64_t index, const Command& command);
     Response execute(const PutRequest& put);

@@ -28,7 +28,7 @@ void Store::drop(Record* record) {
     bytes_ -= record->charge();
     history_bytes_ -= record->charge();
     --records_;
-    Record::destroy(record);
+    Record::release(record);
 }
 
 void Store::drop_below(Record* record) {

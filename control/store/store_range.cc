@@ -1,6 +1,7 @@
 // Reading at a revision.
 #include <algorithm>
 
+#include "control/store/range_read.h"
 #include "control/store/store.h"
 #include "control/store/transaction.h"
 
@@ -43,6 +44,10 @@ void sort(const RangeRequest& request, std::vector<const Record*>& found) {
     });
 }
 
+std::size_t limit_of(const RangeRequest& request) {
+    return request.limit > 0 ? static_cast<std::size_t>(request.limit) : SIZE_MAX;
+}
+
 }  // namespace
 
 Status Store::check(const RangeRequest& request, const Limits& limits) {
@@ -54,62 +59,100 @@ Status Store::check(const RangeRequest& request, const Limits& limits) {
     return large ? Status::kRequestTooLarge : Status::kOk;
 }
 
-Store::RangeResult Store::range(const RangeRequest& request, const Limits& limits) const {
-    if (const Status status = check(request, limits); status != Status::kOk) return {status, {}};
-    if (request.revision.value > 0) {
-        if (request.revision > revision_) return {Status::kFutureRevision, {}};
-        if (request.revision < compacted_) return {Status::kCompacted, {}};
-    }
-    return range_at(request, limits);
+Status Store::check_revision(const RangeRequest& request) const {
+    if (request.revision.value <= 0) return Status::kOk;
+    if (request.revision > revision_) return Status::kFutureRevision;
+    return request.revision < compacted_ ? Status::kCompacted : Status::kOk;
 }
 
-Store::Found Store::find(const RangeRequest& request, const PlannedWrites* planned) const {
-    const Revision revision = request.revision.value > 0 ? request.revision : revision_;
+Store::RangeResult Store::range(const RangeRequest& request, const Limits& limits) const {
+    if (const Status status = check(request, limits); status != Status::kOk) return {status, {}};
+    if (const Status status = check_revision(request); status != Status::kOk) return {status, {}};
+    return {Status::kOk, range_at(request)};
+}
+
+bool Store::find_more(const RangeRequest& request, Revision revision, const PlannedWrites* planned,
+                      std::size_t keys, Found& found) const {
     const bool prunes = request.min_mod_revision.value != 0 || request.max_mod_revision.value != 0 ||
                         request.min_create_revision.value != 0 || request.max_create_revision.value != 0;
-    const std::size_t limit = request.limit > 0 ? static_cast<std::size_t>(request.limit) : SIZE_MAX;
+    const std::size_t limit = limit_of(request);
     // One record beyond the limit shows that there are more. Sorting and filtering need all records.
     const bool needs_all = prunes || request.order != RangeRequest::Order::kNone || limit == SIZE_MAX;
     const std::size_t wanted = request.count_only ? 0 : needs_all ? SIZE_MAX : limit + 1;
 
-    Found result;
-    std::vector<const Record*>& found = result.records;
-    for (auto at = index_.lower_bound(request.range.key); at.valid(); at.next()) {
-        if (!request.range.contains(at.record()->key())) break;
+    auto at = index_.lower_bound(found.next_key.empty() ? request.range.key : found.next_key);
+    for (; at.valid() && request.range.contains(at.record()->key()); at.next(), --keys) {
+        if (keys == 0) {
+            found.next_key = at.record()->key();
+            return false;
+        }
         const Record* record = at_revision(at.record(), revision);
         if (record == nullptr || record->tombstone()) continue;
         if (planned != nullptr && planned->touches(record->key())) continue;
-        ++result.count;
-        if (found.size() >= wanted) continue;
+        ++found.count;
+        if (found.records.size() >= wanted) continue;
         if (prunes && pruned(request, record->fields())) continue;
-        found.push_back(record);
+        found.records.push_back(record);
     }
-    if (request.order != RangeRequest::Order::kNone || request.target != RangeRequest::Target::kKey) {
-        sort(request, found);
-    }
-    if (found.size() > limit) {
-        found.resize(limit);
-        result.more = true;
-    }
-    return result;
+    found.more = found.records.size() > limit;
+    return true;
 }
 
-Store::RangeResult Store::range_at(const RangeRequest& request, const Limits& limits) const {
+Store::Found Store::find(const RangeRequest& request, const PlannedWrites* planned) const {
+    Found found;
+    find_more(request, request.revision.value > 0 ? request.revision : revision_, planned, SIZE_MAX, found);
+    sort(request, found.records);
+    if (found.more) found.records.resize(limit_of(request));
+    return found;
+}
+
+RangeResponse Store::range_at(const RangeRequest& request) const {
     const Found found = find(request, nullptr);
-    RangeResult result;
-    result.response.count = found.count;
-    result.response.more = found.more;
-    std::size_t bytes = 0;
-    result.response.kvs.reserve(found.records.size());
+    RangeResponse response;
+    response.count = found.count;
+    response.more = found.more;
+    response.kvs.reserve(found.records.size());
     for (const Record* record : found.records) {
         const Record::Fields f = record->fields();
-        bytes += f.key.size() + (request.keys_only ? 0 : f.value.size());
-        if (bytes > limits.response_bytes_max) return {Status::kResponseTooLarge, {}};
-        KeyValue& kv = result.response.kvs.emplace_back();
+        KeyValue& kv = response.kvs.emplace_back();
         kv = {std::string(f.key), f.create, f.mod, f.version, {}, f.lease};
         if (!request.keys_only) kv.value = f.value;
     }
-    return result;
+    return response;
+}
+
+// ---- reading in steps ----
+
+bool RangeRead::scan(const Store& store, std::size_t keys) {
+    if (complete_) return true;
+    const bool again = revision_.value != 0 && overtaken(store);
+    if (again) {
+        release(records().size());
+        found_ = {};
+        released_ = 0;
+    }
+    if (again || revision_.value == 0) {
+        revision_ = store.revision();
+        status_ = store.check_revision(request_);
+        complete_ = status_ != Status::kOk;
+        if (complete_) return true;
+    }
+    std::vector<const Record*>& list = found_.records;
+    const std::size_t held = list.size();
+    complete_ = store.find_more(request_, revision_read(), nullptr, again ? SIZE_MAX : keys, found_);
+    for (const Record* record : records().subspan(held))
+        record->hold();
+    if (!complete_) return false;
+    sort(request_, list);
+    for (; list.size() > limit_of(request_); list.pop_back())
+        Record::release(list.back());
+    return true;
+}
+
+void RangeRead::release(std::size_t count) {
+    for (const Record* record : records().first(count))
+        Record::release(record);
+    released_ += count;
 }
 
 }  // namespace outrider::store

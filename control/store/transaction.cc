@@ -65,10 +65,7 @@ Status Transaction::check(const PutRequest& put) const {
 }
 
 Status Transaction::check(const RangeRequest& range) const {
-    if (range.revision.value <= 0) return Status::kOk;
-    if (range.revision > store_.revision_) return Status::kFutureRevision;
-    if (range.revision < store_.compacted_) return Status::kCompacted;
-    return Status::kOk;
+    return store_.check_revision(range);
 }
 
 Status Transaction::check(const DeleteRequest& request) {
@@ -173,12 +170,10 @@ void Transaction::erase_key(std::string_view key) {
 }
 
 RangeResponse Transaction::range(const RangeRequest& request) const {
-    Limits none;  // check() has counted it
-    none.response_bytes_max = SIZE_MAX;
     RangeRequest unbounded = request;
     // The transaction's own changes are above revision_, so it reads the newest records.
     if (unbounded.revision.value <= 0) unbounded.revision = {INT64_MAX};
-    return store_.range_at(unbounded, none).response;
+    return store_.range_at(unbounded);
 }
 
 bool Transaction::holds(const Compare& compare) {

@@ -229,8 +229,6 @@ struct Limits {
     std::size_t txn_ops_max = 128;
     std::size_t txn_depth_max = 8;
     std::uint64_t store_bytes_max = std::uint64_t{2} << 30;  // as Store::bytes() counts
-    // Bounds a range outside of a transaction; for a transaction see kTxnResponseBytesMax.
-    std::size_t response_bytes_max = std::size_t{64} << 20;
 };
 
 }  // namespace outrider::store

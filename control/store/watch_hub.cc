@@ -38,6 +38,7 @@ void WatchHub::remove(WatchId id) {
         group->second.erase(id);
         if (group->second.empty()) by_range_.erase(group);
     }
+    early_.erase({it->second.request.start, id});
     watchers_.erase(it);  // next_ready() skips removed ids
 }
 
@@ -49,6 +50,17 @@ void WatchHub::wake(WatchId id, Watcher& watcher) {
 
 void WatchHub::wake(WatchId id) {
     if (const auto it = watchers_.find(id.value); it != watchers_.end()) wake(id, it->second);
+}
+
+void WatchHub::wake_early(Revision reached) {
+    for (; !early_.empty() && early_.begin()->first <= reached + 1; early_.erase(early_.begin()))
+        wake(early_.begin()->second);
+}
+
+bool WatchHub::up_to_date(const Store& store, WatchId id) const {
+    const Watcher& watcher = watchers_.at(id.value);
+    return (watcher.synced || bug(Bug::kProgressWhileBehind)) &&
+           (watcher.request.start <= store.revision() + 1 || bug(Bug::kProgressBeforeStart));
 }
 
 bool WatchHub::wants(const Watcher& watcher, const Record& record) {
@@ -78,6 +90,7 @@ void WatchHub::applied(std::span<const Record* const> events) {
             if (unbounded || key_ < range.second) notice(*record, ids);
         }
     }
+    if (!events.empty()) wake_early(events.back()->mod());
 }
 
 void WatchHub::restored(Revision before, const Store& store) {
@@ -89,6 +102,7 @@ void WatchHub::restored(Revision before, const Store& store) {
         watcher.synced = watcher.next > store.revision();
         if (!watcher.synced) wake({id}, watcher);
     }
+    wake_early(store.revision());
 }
 
 std::optional<WatchId> WatchHub::next_ready() {
@@ -117,13 +131,14 @@ WatchBatch WatchHub::poll(const Store& store, WatchId id) {
     }
     if (!watcher.synced) batch = read_history(store, id, watcher);
     if (batch.kind == WatchBatch::Kind::kEvents) watcher.quiet = false;
-    if (watcher.progress && (watcher.synced || bug(Bug::kProgressWhileBehind))) {
-        if (batch.kind == WatchBatch::Kind::kNothing) {
-            batch.kind = WatchBatch::Kind::kProgress;
-            watcher.progress = false;
-        } else {
-            wake(id, watcher);
-        }
+    if (!watcher.progress) return batch;
+    if (!up_to_date(store, id)) {
+        if (watcher.synced) early_.emplace(watcher.request.start, id);
+    } else if (batch.kind == WatchBatch::Kind::kNothing) {
+        batch.kind = WatchBatch::Kind::kProgress;
+        watcher.progress = false;
+    } else {
+        wake(id, watcher);
     }
     return batch;
 }

@@ -13,6 +13,8 @@
 //   * A watcher gets every change that matches its range and filters, from its start revision on, once and in
 //     order.
 //   * The changes of one revision are in one batch, unless the watcher asked for fragments.
+//   * A progress notification at R follows all of the watcher's events up to R. R + 1 is never below the
+//     watcher's start, so a client that resumes there gets no event twice, even from a node that lags.
 //   * next_ready() returns a watcher exactly when poll() has something for it or must scan further.
 //
 // A change costs one lookup for the watchers of its key, and one comparison per distinct watched range.
@@ -107,10 +109,10 @@ class WatchHub {
     // Call this once per interval. Synced watchers with progress_notify and no event since the last round get
     // a progress notification.
     void progress_round();
-    // Sends one watcher a progress notification as soon as it is synced, for a client's progress_request.
+    // Sends one watcher a progress notification as soon as it is up_to_date().
     void request_progress(WatchId id);
-    // Returns whether the watcher has got all its events up to the store's current revision.
-    bool synced(WatchId id) const { return watchers_.at(id.value).synced; }
+    // Returns whether the watcher has all its events, and the store has reached the watcher's start.
+    bool up_to_date(const Store& store, WatchId id) const;
 
   private:
     struct Watcher {
@@ -127,6 +129,7 @@ class WatchHub {
     using Ids = std::set<WatchId>;
 
     void wake(WatchId id, Watcher& watcher);
+    void wake_early(Revision reached);
     void notice(const Record& record, const Ids& ids);
     static bool wants(const Watcher& watcher, const Record& record);
     WatchBatch read_history(const Store& store, WatchId id, Watcher& watcher);
@@ -136,6 +139,8 @@ class WatchHub {
     std::unordered_map<std::string, Ids> by_key_;
     std::map<Range, Ids> by_range_;
     std::deque<WatchId> ready_;
+    // These watchers owe a progress notification, but start in the future. The first member is their start.
+    std::set<std::pair<Revision, WatchId>> early_;
     std::uint64_t last_id_ = 0;
     std::string key_;
 };

@@ -340,7 +340,7 @@ def test_pages(quorum):
     node = quorum.nodes[1]
     assert node.get("/health") == (200, b'{"health":"true"}')
     assert node.get("/ready")[0] == 200
-    assert json.loads(node.get("/version")[1])["etcdcluster"] == "3.4.0"
+    assert json.loads(node.get("/version")[1])["etcdcluster"] == "3.5.0"
     for name in ("control_commit_index", "control_term", "control_apply_seconds_count",
                  "wal_sync_seconds_count"):
         assert node.metric("outrider_" + name) > 0, name

@@ -191,7 +191,11 @@ void WatchClient::take(const store::WatchBatch& batch, const store::Store& store
         if (next < changes.size() && changes[next].kv.mod_revision <= batch.revision)
             broken("is told that all up to " + std::to_string(batch.revision.value) +
                    " was delivered, but it lacks " + std::to_string(changes[next].kv.mod_revision.value));
-        next_ = std::max(next_, batch.revision + 1);
+        // etcd's clients resume after this revision, even if they have seen a later one.
+        if (batch.revision + 1 < next_)
+            broken("is told of progress to " + std::to_string(batch.revision.value) + ", but is at " +
+                   std::to_string(next_.value));
+        next_ = batch.revision + 1;
         skip_to(next_);
         return;
     }

@@ -38,7 +38,7 @@ api::HttpResponse certificates_page(ApiServer& server, const http::RequestHead&)
 api::HttpResponse version_page(ApiServer& server, const http::RequestHead&) {
     const api::Status status = server.status();
     return {200, "application/json",
-            R"({"etcdserver":")" + status.version + R"(","etcdcluster":"3.4.0","outrider":")" +
+            R"({"etcdserver":")" + status.version + R"(","etcdcluster":"3.5.0","outrider":")" +
                 status.outrider_version + "\"}"};
 }
 
@@ -108,6 +108,8 @@ std::optional<api::HttpResponse> websocket_refusal(const http::RequestHead& head
 
 ApiCall* new_call(CallSetup setup) {
     switch (setup.call) {
+        case api::Call::kRange:
+            return new_range_call(std::move(setup));
         case api::Call::kWatch:
             return new_watch_call(std::move(setup));
         case api::Call::kLeaseKeepAlive:

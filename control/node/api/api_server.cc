@@ -17,8 +17,12 @@ namespace {
 
 using namespace std::chrono_literals;
 
-// The version of etcd whose API this node speaks; clients look at it.
-constexpr std::string_view kEtcdVersion = "3.4.23";
+// Kubernetes trusts progress notifications from this version of etcd on (control/store/stream_progress.h).
+constexpr std::string_view kEtcdVersion = "3.5.13";
+
+// Between two rounds of steps the loop serves peers and other clients.
+constexpr Duration kStepsRound = 5ms;
+constexpr Duration kStepsPause = 1ms;
 
 constexpr std::size_t kPagesConnectionsMax = 256;
 
@@ -126,9 +130,26 @@ void ApiServer::port_drained() {
     if (connections() == 0 && drained_) std::exchange(drained_, nullptr)();
 }
 
-api::Responder ApiServer::responder(api::Encoding encoding) const {
-    return api::Responder(
-        {node_.identity().cluster_id, node_.identity().node.value, node_.core().term().value}, encoding);
+void ApiServer::run_later(std::function<void()> step) {
+    if (steps_.empty()) loop_.schedule(steps_alarm_, kStepsPause);
+    steps_.push_back(std::move(step));
+}
+
+void ApiServer::run_steps() {
+    const uv::Loop::Event event(loop_);
+    const Instant end = uv::read_clock() + kStepsRound;
+    while (!steps_.empty() && uv::read_clock() < end) {
+        const std::function<void()> step = std::move(steps_.front());
+        steps_.pop_front();
+        step();
+        // The call's next step must see whether its client is blocked.
+        loop_.flush();
+    }
+    if (!steps_.empty()) loop_.schedule(steps_alarm_, kStepsPause);
+}
+
+api::Identity ApiServer::identity() const {
+    return {node_.identity().cluster_id, node_.identity().node.value, node_.core().term().value};
 }
 
 api::Status ApiServer::status() const {

@@ -12,6 +12,7 @@
 #pragma once
 
 #include <cstdint>
+#include <deque>
 #include <functional>
 #include <memory>
 #include <string>
@@ -34,8 +35,8 @@ inline constexpr Duration kSlowReader = std::chrono::seconds(30);
 class ApiCall;
 class WatchSet;
 
-// Bounds the bytes of all requests that are arriving or waiting. A slow client or a leaderless cluster must
-// not exhaust the node's memory.
+// Bounds the bytes of all requests that are arriving or waiting, and of large ranges that are being sent. A
+// slow client or a leaderless cluster must not exhaust the node's memory.
 inline constexpr std::uint64_t kReservedBytesMax = std::uint64_t{256} << 20;
 // A request below this size is never refused for the bytes of others: keepalives and most writes.
 inline constexpr std::uint64_t kReservedBytesFree = std::uint64_t{64} << 10;
@@ -61,7 +62,10 @@ class ApiServer final : private WatchSink {
     // ---- for its calls ----
     uv::Loop& loop() { return loop_; }
     Node& node() { return node_; }
-    api::Responder responder(api::Encoding encoding) const;
+    api::Identity identity() const;
+    api::Responder responder(api::Encoding encoding) const { return api::Responder(identity(), encoding); }
+    // Queues one step of a long call. All such steps together get a few milliseconds per turn of the loop.
+    void run_later(std::function<void()> step);
     const uv::IdentityFiles& certificates() const { return certificates_; }
     const config::ControlSettings& settings() const { return settings_; }
     Registry& metrics() { return metrics_; }
@@ -96,6 +100,7 @@ class ApiServer final : private WatchSink {
 
     bool on_watch(store::WatchId id) override;
     void port_drained();
+    void run_steps();
 
     uv::Loop& loop_;
     Node& node_;
@@ -107,6 +112,8 @@ class ApiServer final : private WatchSink {
     std::unordered_map<std::uint64_t, Watch> watches_;  // by the hub's id
     std::unordered_set<ApiCall*> streams_;
     std::uint64_t reserved_bytes_ = 0;
+    std::deque<std::function<void()>> steps_;
+    Alarm steps_alarm_{[this](Instant) { run_steps(); }};
     bool draining_ = false;
     std::function<void()> drained_;
 

@@ -1,11 +1,11 @@
 // Serves the calls with a sequence of request messages: watches and lease keepalives.
 #include <algorithm>
-#include <set>
 #include <utility>
 
 #include "control/api/operators.h"
 #include "control/node/api/handlers.h"
 #include "control/node/api/watch_set.h"
+#include "control/store/stream_progress.h"
 
 namespace outrider::node {
 namespace {
@@ -152,15 +152,13 @@ class WatchCall final : public StreamCall, private WatchSet::Listener {
 
     void create(const api::WatchCreate& watch);
     void cancel(std::int64_t watch_id);
-    void request_progress();
-    void await_progress(std::int64_t watch_id, store::WatchId id);
-    bool settle_progress(std::int64_t watch_id);
+    void settle_progress(std::int64_t watch_id);
+    void notify_progress(bool due);
     store::Revision revision() const { return node().store().revision(); }
 
     WatchSet watches_{server_, client_, *this};
     std::int64_t next_watch_id_ = 0;
-    // These watches must report progress before one notification covers all of them.
-    std::set<std::int64_t> progress_owed_;
+    store::StreamProgress progress_;
 };
 
 void WatchCall::on_message(const api::Request& request) {
@@ -169,7 +167,7 @@ void WatchCall::on_message(const api::Request& request) {
     } else if (const auto* cancelled = std::get_if<api::WatchCancel>(&request)) {
         cancel(cancelled->watch_id);
     } else if (std::holds_alternative<api::WatchProgress>(request)) {
-        request_progress();
+        notify_progress(progress_.request(node().watches(), watches_.all()));
     }
 }
 
@@ -198,37 +196,18 @@ void WatchCall::cancel(std::int64_t watch_id) {
 
 void WatchCall::on_batch(std::int64_t watch_id, const store::WatchBatch& batch) {
     using Kind = store::WatchBatch::Kind;
-    if (batch.kind == Kind::kProgress && settle_progress(watch_id)) return;
+    if (batch.kind == Kind::kProgress && progress_.awaits(watch_id)) return settle_progress(watch_id);
     write(server_.batch_text(watch_id, batch, transport_->encoding()));
     if (batch.kind == Kind::kCancelled) settle_progress(watch_id);
 }
 
-// Each watch reports when it has delivered everything; then one notice covers all of them. Requests that
-// arrive meanwhile share that notice, because each would cost a pass over all watches.
-void WatchCall::request_progress() {
-    if (!progress_owed_.empty()) return;
-    for (const auto& [watch_id, id] : watches_.all())
-        await_progress(watch_id, id);
-    if (progress_owed_.empty()) write(responder().watch_progress(revision()));
+void WatchCall::settle_progress(std::int64_t watch_id) {
+    notify_progress(progress_.settle(node().watches(), node().store(), watches_.all(), watch_id));
 }
 
-void WatchCall::await_progress(std::int64_t watch_id, store::WatchId id) {
-    progress_owed_.insert(watch_id);
-    node().watches().request_progress(id);
-    node().schedule_turn();
-}
-
-// Stops waiting for this watch's report. Returns false if no progress request waited for it.
-bool WatchCall::settle_progress(std::int64_t watch_id) {
-    if (progress_owed_.erase(watch_id) == 0) return false;
-    if (!progress_owed_.empty()) return true;
-    // The notice speaks for every watch at this moment. A watch may have fallen behind since its report, or
-    // may be newer than the request.
-    for (const auto& [other, id] : watches_.all()) {
-        if (!node().watches().synced(id)) await_progress(other, id);
-    }
-    if (progress_owed_.empty()) write(responder().watch_progress(revision()));
-    return true;
+// A notification that is not due yet waits for reports, which the next turn collects.
+void WatchCall::notify_progress(bool due) {
+    due ? write(responder().watch_progress(revision())) : node().schedule_turn();
 }
 
 }  // namespace

@@ -34,14 +34,13 @@ class UnaryCall final : public BufferedCall {
     }
     void propose(store::Command command);
 
-    void begin_range();
     void begin_txn();
     void begin_hash();
     void revoke();
-    void send_range();
     void send_txn();
     void send_leases();
     void send_leader();
+    void send_members() { respond(responder().members(server_.members())); }
     void send_without_space();
 
     Step after_read_ = nullptr;
@@ -49,8 +48,6 @@ class UnaryCall final : public BufferedCall {
 
 void UnaryCall::run() {
     switch (call_) {
-        case api::Call::kRange:
-            return begin_range();
         case api::Call::kPut:
             return propose_request<store::PutRequest>();
         case api::Call::kDeleteRange:
@@ -89,7 +86,8 @@ void UnaryCall::run() {
         case api::Call::kHash:
             return begin_hash();
         case api::Call::kMemberList:
-            return respond(responder().members(server_.members()));
+            return std::get<api::MemberList>(*request_).linearizable ? read_then(&UnaryCall::send_members)
+                                                                     : send_members();
         case api::Call::kDefragment:
         case api::Call::kAlarm:
             return respond(responder().empty());
@@ -132,18 +130,6 @@ void UnaryCall::revoke() {
 }
 
 // ---- reads ----
-
-void UnaryCall::begin_range() {
-    const auto& range = std::get<store::RangeRequest>(*request_);
-    const store::Status status = store::Store::check(range, node().limits());
-    if (status != store::Status::kOk) return refuse(api::problem_of(status));
-    range.serializable ? send_range() : read_then(&UnaryCall::send_range);
-}
-
-void UnaryCall::send_range() {
-    const auto result = node().store().range(std::get<store::RangeRequest>(*request_), node().limits());
-    respond(responder().range(node().store().revision(), result));
-}
 
 void UnaryCall::begin_txn() {
     const auto& txn = std::get<store::TxnRequest>(*request_);

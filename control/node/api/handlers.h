@@ -11,6 +11,8 @@ ApiCall* route_request(ApiServer& server, http::ServerStream& client, bool pages
 
 // api_unary.cc
 ApiCall* new_unary_call(CallSetup setup);
+// api_range.cc
+ApiCall* new_range_call(CallSetup setup);
 // api_members.cc
 ApiCall* new_member_call(CallSetup setup);
 ApiCall* new_move_leader_call(CallSetup setup);

@@ -10,6 +10,7 @@
 #include <gtest/gtest.h>
 #include <nlohmann/json.hpp>
 
+#include "control/api/range_reply.h"
 #include "control/api/requests.h"
 #include "control/api/responses.h"
 #include "control/store/lease_clock.h"
@@ -85,7 +86,12 @@ class Member {
     }
 
     HttpResponse serve(const store::RangeRequest& r) {
-        return responder_.range(store_.revision(), store_.range(r, limits_));
+        if (const auto status = store::Store::check(r, limits_); status != store::Status::kOk)
+            return refuse(status);
+        RangeReply reply(r, Encoding::kJson);
+        reply.prepare(store_);
+        if (reply.status() != store::Status::kOk) return refuse(reply.status());
+        return {200, "application/json", reply.next(identity_)};
     }
     HttpResponse serve(const store::PutRequest& r) { return run(r); }
     HttpResponse serve(const store::DeleteRequest& r) { return run(r); }
@@ -158,7 +164,8 @@ class Member {
     store::WatchHub hub_;
     store::LeaseClock clock_;
     store::Limits limits_;
-    Responder responder_{{1, 2, 3}};
+    const Identity identity_{1, 2, 3};
+    Responder responder_{identity_};
     Instant now_{1h};
     std::uint64_t index_ = 0;
     Call call_ = Call::kRange;

@@ -38,6 +38,25 @@ TEST(RequestTable, GivesARequestBackOnce) {
     EXPECT_EQ(table.bytes(), 0U);
 }
 
+TEST(RequestTable, ACommandWaitsWhileTheWindowIsFull) {
+    RequestTable table({.window_bytes = 100});
+    Waits first;
+    Waits second;
+    Waits third;
+    RequestTable::Entry& large = *table.find(table.add(entry(first, 500), t0 + 5s));
+    RequestTable::Entry& small = *table.find(table.add(entry(second, 1), t0 + 5s));
+    RequestTable::Entry& last = *table.find(table.add(entry(third, 1), t0 + 5s));
+    RequestTable::Entry lease;
+    EXPECT_TRUE(table.enter_window(large));
+    EXPECT_TRUE(table.enter_window(large)) << "a command may be sent again";
+    EXPECT_FALSE(table.enter_window(small));
+    EXPECT_TRUE(table.enter_window(lease));
+    table.forget(second);
+    EXPECT_FALSE(table.enter_window(last)) << "a command outside the window frees nothing";
+    table.forget(first);
+    EXPECT_TRUE(table.enter_window(last));
+}
+
 TEST(RequestTable, ForgetsAClientThatHasGone) {
     RequestTable table;
     Waits request;

@@ -50,12 +50,20 @@ TEST(HistoryClock, HistoryAboveItsBoundIsCutToHalfOfIt) {
         << "200 of 800, a quarter, stay";
 }
 
-TEST(HistoryClock, HistoryNeverTakesMoreThan64MiBHoweverLargeTheStoreMayBe) {
+TEST(HistoryClock, ASmallStoreKeeps64MiBHoweverLargeItMayBecome) {
     constexpr std::uint64_t kMiB = 1 << 20;
     HistoryClock clock(1h, 2048 * kMiB);
-    EXPECT_EQ(clock.due(kStart, {{1001}, {1}, 164 * kMiB, 64 * kMiB}), std::nullopt);
-    EXPECT_EQ(clock.due(kStart, {{1001}, {1}, 228 * kMiB, 128 * kMiB}), Revision{751})
+    EXPECT_EQ(clock.due(kStart, {{1001}, {1}, 74 * kMiB, 64 * kMiB}), std::nullopt);
+    EXPECT_EQ(clock.due(kStart, {{1001}, {1}, 138 * kMiB, 128 * kMiB}), Revision{751})
         << "32 of 128 MiB, a quarter, stay";
+}
+
+TEST(HistoryClock, ALargeStoreKeepsAsMuchHistoryAsItHasNewestValues) {
+    constexpr std::uint64_t kMiB = 1 << 20;
+    HistoryClock clock(1h, 2048 * kMiB);
+    EXPECT_EQ(clock.due(kStart, {{1001}, {1}, 600 * kMiB, 300 * kMiB}), std::nullopt);
+    EXPECT_EQ(clock.due(kStart, {{1001}, {1}, 900 * kMiB, 600 * kMiB}), Revision{751})
+        << "150 of 600 MiB, a quarter, stay";
 }
 
 TEST(HistoryClock, AStoreFullOfNewestValuesKeepsNoHistory) {

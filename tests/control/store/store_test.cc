@@ -86,16 +86,6 @@ TEST(Store, ARangeIsCutSortedAndPruned) {
     EXPECT_FALSE(result.more);
 }
 
-TEST(Store, ARangeBeyondItsBoundIsRefused) {
-    Driver apply;
-    apply(put("a", std::string(100, 'x')));
-    Limits limits;
-    limits.response_bytes_max = 100;
-    EXPECT_EQ(apply.store->range(get("a"), limits).status, Status::kResponseTooLarge);
-    limits.response_bytes_max = 101;
-    EXPECT_EQ(apply.store->range(get("a"), limits).status, Status::kOk);
-}
-
 // A mebibyte a value, so that the bound is met after a few dozen.
 TxnRequest reads_of(const RangeRequest& range, int times) {
     TxnRequest txn;

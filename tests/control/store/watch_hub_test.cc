@@ -215,15 +215,49 @@ TEST(WatchHub, OneThatIsBehindTellsItsProgressWhenItHasCaughtUp) {
     EXPECT_EQ(w.drain(), "11:a |progress:11|");
 }
 
-TEST(WatchHub, AWatcherIsSyncedOnlyWhileItHasAllItsEvents) {
+TEST(WatchHub, AWatcherIsUpToDateOnlyWhileItHasAllItsEvents) {
     Watching w;
     const WatchId id = w.watch(on("a"));
     w.write(put("b", ""));
-    EXPECT_TRUE(w.hub.synced(id));
+    EXPECT_TRUE(w.hub.up_to_date(*w.store, id));
     w.write(put("a", ""));
-    EXPECT_FALSE(w.hub.synced(id));
+    EXPECT_FALSE(w.hub.up_to_date(*w.store, id));
     w.drain();
-    EXPECT_TRUE(w.hub.synced(id));
+    EXPECT_TRUE(w.hub.up_to_date(*w.store, id));
+}
+
+// A client that has seen revision 4 resumes at a node that lags (etcd's issue 20221).
+TEST(WatchHub, ProgressWaitsUntilTheStoreHasReachedTheWatchersStart) {
+    for (const bool periodic : {false, true}) {
+        Watching w;
+        WatchRequest request = on("a", {}, 5);
+        request.progress_notify = true;
+        const WatchId id = w.watch(request);
+        periodic ? w.hub.progress_round() : w.hub.request_progress(id);
+        EXPECT_EQ(w.drain(), "");
+        w.write(put("a", ""));
+        w.write(put("b", ""));
+        EXPECT_EQ(w.drain(), "");
+        w.write(put("b", ""));
+        EXPECT_EQ(w.drain(), "progress:4|");
+    }
+}
+
+TEST(WatchHub, ASnapshotThatReachesTheWatchersStartBringsItsProgress) {
+    Watching w;
+    w.hub.request_progress(w.watch(on("a", {}, 3)));
+    EXPECT_EQ(w.drain(), "");
+    w(put("b", ""));
+    w.hub.restored({1}, *w.store);
+    EXPECT_EQ(w.drain(), "progress:2|");
+}
+
+// This is etcd's issue 17507.
+TEST(WatchHub, AWatcherFromThePastGetsItsProgressWithoutAnyEvent) {
+    Watching w;
+    w.write(put("b", ""));
+    w.hub.request_progress(w.watch(on("a", {}, 1)));
+    EXPECT_EQ(w.drain(), "progress:2|");
 }
 
 TEST(WatchHub, IsBoundedAndForgetsWhoLeft) {

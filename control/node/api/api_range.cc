@@ -1,0 +1,95 @@
+// Serves ranges. A small one gets its response at once. A large one advances in steps between the node's
+// other work, and as fast as its client reads.
+#include <optional>
+#include <string>
+#include <utility>
+
+#include "control/api/range_reply.h"
+#include "control/node/api/handlers.h"
+
+namespace outrider::node {
+namespace {
+
+// A compaction may overtake a reply while its client is not reading.
+constexpr Duration kRecountInterval = std::chrono::seconds(1);
+
+class RangeCall final : public BufferedCall, private Timer {
+  public:
+    using BufferedCall::BufferedCall;
+
+  private:
+    void run() override;
+    void on_readable() override { step(); }
+    void on_response_drained() override {
+        if (active() && sending_) step_later();
+    }
+    void on_timeout(Instant now) override;
+    void release() override { reply_.reset(); }
+
+    void step();
+    void step_later();
+    bool count_memory();
+
+    std::optional<api::RangeReply> reply_;
+    bool sending_ = false;
+    bool step_queued_ = false;
+};
+
+void RangeCall::run() {
+    auto& range = std::get<store::RangeRequest>(*request_);
+    const store::Status status = store::Store::check(range, node().limits());
+    if (status != store::Status::kOk) return refuse(api::problem_of(status));
+    const bool serializable = range.serializable;
+    reply_.emplace(std::move(range), transport_->encoding());
+    serializable ? step() : node().read(*this);
+}
+
+void RangeCall::step() {
+    if (!reply_->prepare(node().store())) {
+        if (count_memory()) step_later();
+        return;
+    }
+    if (reply_->status() != store::Status::kOk) return refuse(api::problem_of(reply_->status()));
+    if (sending_ && client_.blocked()) return;
+    std::string piece = reply_->next(server_.identity());
+    const bool last = reply_->done();
+    if (last && !sending_) return respond({200, "application/json", std::move(piece)});
+    if (!count_memory()) return;
+    sending_ = true;
+    const ActiveFlag still_active = active_flag();
+    write(piece);
+    if (*still_active) last ? end_stream() : step_later();
+}
+
+void RangeCall::step_later() {
+    if (std::exchange(step_queued_, true)) return;
+    server_.run_later([this, still_active = active_flag()] {
+        if (!*still_active) return;
+        step_queued_ = false;
+        step();
+    });
+}
+
+// Returns false if it ended the call, because the server has no room for the reply.
+bool RangeCall::count_memory() {
+    if (reserve(reply_->memory_bytes(node().store()))) {
+        server_.loop().schedule(*this, kRecountInterval);
+        return true;
+    }
+    sending_ ? abort() : refuse(api::kTooManyRequests);
+    return false;
+}
+
+void RangeCall::on_timeout(Instant) {
+    if (!active()) return;
+    const uv::Loop::Event event(server_.loop());
+    count_memory();
+}
+
+}  // namespace
+
+ApiCall* new_range_call(CallSetup setup) {
+    return new RangeCall(std::move(setup));
+}
+
+}  // namespace outrider::node

@@ -1,0 +1,125 @@
+"""More data than one response or one round of consensus may hold in memory, on three real nodes."""
+import concurrent.futures
+import contextlib
+import json
+import pathlib
+import re
+import socket
+
+import grpc
+import pytest
+from etcd3 import etcdrpc
+
+from harness.quorum import TIMEOUT, Quorum, raw, text
+from harness.sidecar import wait_until
+
+COUNT = 100
+SIZE = 1_000_000
+EVERYTHING = {"key": text("k/"), "range_end": text("k0")}
+
+
+def value(number):
+    return b"%03d" % number + b"x" * SIZE
+
+
+def channel(node):
+    return grpc.insecure_channel(f"127.0.0.1:{node.port}", options=[("grpc.enable_http_proxy", 0),
+                                                                    ("grpc.max_receive_message_length", -1)])
+
+
+def fill(node, numbers):
+    with channel(node) as connection:
+        for number in numbers:
+            etcdrpc.KVStub(connection).Put(etcdrpc.PutRequest(key=b"k/%03d" % number, value=value(number)))
+
+
+def resident_bytes(node):
+    status = pathlib.Path(f"/proc/{node.child.pid}/status").read_text()
+    return int(re.search(r"VmRSS:\s*(\d+)", status)[1]) << 10
+
+
+@contextlib.contextmanager
+def begun_range(node):
+    """Yields a response whose body the client has not read."""
+    with contextlib.closing(node.connect(TIMEOUT)) as connection:
+        connection.request("POST", "/v3/kv/range", json.dumps(EVERYTHING))
+        response = connection.getresponse()
+        assert response.status == 200
+        yield response
+
+
+def delete_and_compact(node):
+    node.call("/kv/deleterange", EVERYTHING)
+    node.call("/kv/compaction", {"revision": node.put("other", "")["header"]["revision"]})
+
+
+@pytest.fixture(scope="module")
+def quorum():
+    quorum = Quorum().start()
+    fill(quorum.leader(), range(COUNT))
+    yield quorum
+    quorum.stop()
+
+
+def test_grpc_clients_read_100_mb_at_once_and_the_leader_stays(quorum):
+    leader = quorum.leader()
+    term = leader.status()["raftTerm"]
+
+    def read(_):
+        with channel(leader) as connection:
+            found = etcdrpc.KVStub(connection).Range(etcdrpc.RangeRequest(key=b"k/", range_end=b"k0"))
+        return found.count == len(found.kvs) == COUNT and all(
+            kv.value == value(number) for number, kv in enumerate(found.kvs))
+
+    with concurrent.futures.ThreadPoolExecutor(3) as pool:
+        assert all(pool.map(read, range(3)))
+    assert leader.status()["raftTerm"] == term
+
+
+def test_clients_that_do_not_read_their_ranges_cost_little_memory(quorum):
+    node = quorum.leader()
+    before = resident_bytes(node)
+    with contextlib.ExitStack() as stack:
+        for _ in range(10):
+            stack.enter_context(begun_range(node))
+        node.put("other", "the node serves meanwhile")
+        assert resident_bytes(node) - before < COUNT * SIZE
+
+
+def test_a_burst_of_large_writes_waits_instead_of_failing(quorum):
+    """Together they exceed the link to the leader, and the leader's bound on uncommitted bytes."""
+    node = quorum.followers()[0]
+    body = json.dumps({"key": text("burst"), "value": text("x" * SIZE)}).encode()
+    request = b"POST /v3/kv/put HTTP/1.1\r\nHost: x\r\nContent-Length: %d\r\n\r\n%s" % (len(body), body)
+    with contextlib.ExitStack() as stack:
+        clients = [stack.enter_context(socket.create_connection((node.host, node.port), TIMEOUT))
+                   for _ in range(80)]
+        for client in clients:
+            client.sendall(request[:-1])
+        for client in clients:
+            client.sendall(request[-1:])
+        responses = [client.recv(1000) for client in clients]
+    # A slow disk may need more than the five seconds that a request has.
+    assert all(b" 200 " in response or b"request timed out" in response for response in responses)
+    assert "does not read" not in node.log(100_000)
+
+
+def test_a_range_keeps_its_revision_while_its_keys_are_deleted_and_compacted(quorum):
+    node = quorum.followers()[0]
+    with begun_range(node) as response:
+        delete_and_compact(node)
+        wait_until(lambda: node.metric("outrider_control_store_bytes") < 2 * SIZE, TIMEOUT, "the collection")
+        found = json.load(response)
+    assert found["count"] == str(COUNT)
+    assert all(raw(found["kvs"][number]["value"]) == value(number) for number in range(COUNT))
+
+
+def test_ranges_that_keep_too_much_compacted_data_are_cut_off(quorum):
+    node = quorum.leader()
+    fill(node, range(COUNT))
+    with contextlib.ExitStack() as stack:
+        for _ in range(4):
+            stack.enter_context(begun_range(node))
+        delete_and_compact(node)
+        # The request for the metric has a connection too. A client that does not read has 30 s.
+        wait_until(lambda: node.metric("outrider_control_connections") <= 2 + 1, 20, "the end of two ranges")
