@@ -15,6 +15,8 @@ namespace {
 constexpr Duration kLeaderDelayMin = std::chrono::milliseconds(500);
 // The requests that waited for the next leader get this long, even if the hand-over took all the time.
 constexpr Duration kAfterHandOverMin = std::chrono::seconds(3);
+// The holder of a Lease waits at least this long for a successor, because that takes two writes.
+constexpr Duration kSuccessorWaitMin = std::chrono::seconds(1);
 constexpr Duration kStreamGrace = std::chrono::seconds(1);
 constexpr Duration kLoadPollInterval = std::chrono::milliseconds(50);
 }  // namespace
@@ -30,7 +32,12 @@ void Drain::start(Scope scope, const config::DrainSettings& settings, uv::Socket
     const bool leads = std::ranges::any_of(leadership.view(), &Leadership::View::leads);
     const Duration delay_min = leads ? kLeaderDelayMin : Duration(0);
     const Duration planned_delay = std::max(for_callers, delay_min);
-    leadership.drain([this, began = loop_.now(), planned_delay, delay_min, leads] {
+    const Duration successor_wait = std::max(planned_delay, kSuccessorWaitMin);
+    leadership_ = &leadership;
+    loop_.schedule(*this, successor_wait);
+    const Duration lead_max = successor_wait + kLeaderDelayMin;
+    leadership.drain(lead_max, [this, began = loop_.now(), planned_delay, delay_min, leads] {
+        handed_over_ = true;
         if (phase_ != Phase::kHandOver) return;
         const Duration spent =
             leads ? std::chrono::floor<std::chrono::milliseconds>(loop_.now() - began) : Duration(0);
@@ -58,6 +65,12 @@ void Drain::abort() {
 }
 
 void Drain::on_timeout(Instant now) {
+    if (phase_ == Phase::kHandOver) {
+        if (!leadership_->awaits_successor()) return;
+        log_warning(
+            "draining: no other member can take over, so this sidecar leads until its listeners close");
+        phase_ = Phase::kDelay;
+    }
     if (phase_ == Phase::kDelay && scope_ == Scope::kInbound) {
         phase_ = Phase::kOutgoingOnly;
         log_info("draining: outgoing calls are served until SIGTERM");
@@ -70,7 +83,7 @@ void Drain::on_timeout(Instant now) {
         return loop_.schedule(*this, kLoadPollInterval);
     }
     const Load load = hooks_.load();
-    if (!load.accepting && load.connections == 0 && load.exchanges == 0) {
+    if (handed_over_ && !load.accepting && load.connections == 0 && load.exchanges == 0) {
         log_info("drained");
     } else if (now - closed_at_ >= timeout_) {
         log_warning("drain.timeout is over with {} connections open, {} exchanges in flight",

@@ -9,6 +9,9 @@
 // An inbound drain serves the application's outgoing calls until the application has ended. So it closes only
 // the inbound listeners after step 2, and step 3 waits for widen().
 //
+// The holder of a Lease that finds no successor leads until the listeners have closed, and releases in
+// step 3.
+//
 // With an inherited socket, new clients wait in its queue until this process has ended. So step 2 is skipped,
 // and event streams and tunnels get only one second in step 3.
 #pragma once
@@ -64,6 +67,8 @@ class Drain final : private Timer {
     const Hooks hooks_;
     Phase phase_ = Phase::kServing;
     Scope scope_ = Scope::kAll;
+    const Leadership* leadership_ = nullptr;
+    bool handed_over_ = false;
     bool ends_streams_ = false;
     Duration timeout_{};
     Instant closed_at_{};

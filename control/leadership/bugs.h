@@ -1,5 +1,5 @@
-// Deliberate bugs that prove the simulators find them: sim_paxos up to 299, sim_leader_keys from 301 on. See
-// control/raft/bugs.h.
+// Deliberate bugs that prove the simulators find them: sim_paxos up to 299, sim_leader_keys from 301 on, and
+// sim_leader_lease from 701 on. See control/raft/bugs.h.
 #pragma once
 
 #include "base/deliberate_bug.h"
@@ -70,6 +70,35 @@ enum class Bug : int {
     kLeadsOnOldGrant = 309,
     // A process that does not lead renews its lease for ever, although no response arrives.
     kRenewsUnheard = 310,
+
+    kLeaseTrustedWhole = 701,        // as 201
+    kLeaseCountsFromResponse = 702,  // as 302
+    // The holder is a node's name, so a second process of that name inherits the Lease.
+    kHolderIsName = 703,
+    // A process waits for its own lease, not for the one that the holder has recorded.
+    kWaitsOwnLease = 704,
+    // A Lease without a holder is free at once, even if it replaces a deleted one.
+    kTakesNewLease = 705,
+    // A renewal may repeat the former one, so the version stays.
+    kRenewsUnchanged = 706,
+    // The wait for a holder starts again only when the holder changes.
+    kIgnoresRenewals = 707,
+    // A PUT has no uid, so it creates a deleted Lease again.
+    kPutWithoutUid = 708,
+    // A process trusts an old copy of the Lease that names it.
+    kOwnsCopy = 709,
+    // The late response to a renewal revives a leadership that has ended.
+    kRenewalRevivesLead = 710,
+    // A token ignores the Lease's token.
+    kTokenIsClock = 711,
+    // A token ignores the clock.
+    kTokenWithoutClock = 712,
+    // A former leader leaves its Lease to expire.
+    kNeverReleases = 713,
+    // A process repeats a failed write without reading the Lease.
+    kWritesWithoutRead = 714,
+    // A member that volunteers as the successor records its own lease.
+    kVolunteerShortensLease = 715,
 };
 
 }  // namespace outrider::leadership

@@ -1,7 +1,7 @@
 // Tracks whether a sidecar wants to lead its group, and whether it does. Pure.
 //
-// Two subclasses decide who leads: Election by the members' votes, and KeyElection by keys in a quorum. Both
-// acquire and renew leadership in rounds.
+// Three subclasses decide who leads: Election by the members' votes, KeyElection by keys in a quorum, and
+// LeaseElection by a Kubernetes Lease. All acquire and renew leadership in rounds.
 //
 // All instants use CLOCK_BOOTTIME, which keeps running while the machine sleeps. `wall` is used only for
 // tokens.

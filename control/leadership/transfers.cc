@@ -10,6 +10,8 @@ using namespace std::chrono_literals;
 
 // A member that has just become healthy gets this long to say so, before the leader refuses.
 constexpr Duration kStatusGrace = 500ms;
+// With a Lease, the leader's question and a member's response are two writes to the API server.
+constexpr Duration kVolunteerGrace = 2s;
 // The leader delays its release at most this long for a member that does not acknowledge the successor.
 constexpr Duration kAnnounceMax = 250ms;
 // A command fails after this time if the leader accepts its transfer and no result follows.
@@ -17,6 +19,8 @@ constexpr Duration kTransferMax = 1h;
 // Each refused transfer may have paused writes, so a failed leader tries less and less often.
 constexpr Duration kLeavePauseMin = 5s;
 constexpr Duration kLeavePauseMax = 5min;
+// A vacant Lease is taken well within this time, which the default `hold` covers.
+constexpr Duration kLastResortWait = 1s;
 constexpr std::size_t kSeenIdsMax = 256;
 
 // Returns how long a running member may take to respond to a status, or to win a vacant lead.
@@ -66,8 +70,13 @@ std::optional<TransferResult> Transfers::request(const TransferCommand& command,
         (current != nullptr && current->stage == Stage::kAccepted && current->request.leader == input.token))
         return TransferResult{"a hand-over is in progress; try again when it has ended"};
     if (input.token != 0 && to == input.leader) return TransferResult{{}, input.leader, input.token};
-    if (!input.has_statuses && (!input.leads || !to.empty()))
-        return TransferResult{"this backend transfers only at the leader, and to no named member"};
+    if (!input.has_statuses && !to.empty())
+        return TransferResult{
+            "the members of a Lease do not know each other, so a transfer cannot name a "
+            "successor; run the command at the leader without --to"};
+    if (!input.has_statuses && !input.leads && input.token != 0)
+        return TransferResult{"with a Lease only the leader takes a transfer; run the command at " +
+                              input.leader};
     if (!to.empty() && to != self_ && !input.others.contains(to)) {
         std::string names = self_;
         for (const auto& [name, status] : input.others)
@@ -187,7 +196,8 @@ void Transfers::consider(const Input& input, Instant now, Decision& out) {
     // The deadline comes first, because a leader that was frozen reads old confirmations.
     const bool late = reached(replied_at_ + 2 * reply_time(lease_), now);
     if (const std::string why = objection(input); !why.empty()) {
-        if (reached(replied_at_ + kStatusGrace, now)) refuse(why, now);
+        const Duration grace = input.has_statuses ? kStatusGrace : kVolunteerGrace;
+        if (reached(replied_at_ + grace, now)) refuse(why, now);
     } else if (late) {
         refuse(silent.empty() ? "the request has expired" : silent + " does not respond", now);
     } else if (silent.empty()) {
@@ -289,8 +299,10 @@ bool Transfers::holds_back(const Input& input, Instant now) {
         const Duration wait = (named_->leader == stepped_down_ ? 2 : 1) * reply_time(lease_);
         if (!named_since_ || !reached(*named_since_ + wait, now)) return true;
     }
-    return failed_ && another_may_lead(input) &&
-           !(vacant_since_ && reached(*vacant_since_ + vacancy_limit(lease_), now));
+    if (!failed_ || (input.has_statuses && !another_may_lead(input))) return false;
+    // Without statuses only a vacancy shows that no other member may lead. Requests wait meanwhile.
+    const Duration wait = input.has_statuses ? vacancy_limit(lease_) : kLastResortWait;
+    return !(vacant_since_ && reached(*vacant_since_ + wait, now));
 }
 
 std::uint64_t Transfers::confirmation(const Input& input) const {
@@ -316,8 +328,9 @@ bool Transfers::may_lead(const std::string& member, const Input& input) const {
 }
 
 bool Transfers::another_may_lead(const Input& input) const {
-    return !input.has_statuses || std::any_of(input.others.begin(), input.others.end(),
-                                              [](const auto& other) { return other.second.may_lead; });
+    if (!input.has_statuses) return input.has_successor;
+    return std::any_of(input.others.begin(), input.others.end(),
+                       [](const auto& other) { return other.second.may_lead; });
 }
 
 // A member knows of a leader as soon as that one proposes itself, and the proposal may still fail.

@@ -47,8 +47,9 @@ class Transfers {
   public:
     struct Input {
         const MemberStatuses& others;
-        // False for a backend without statuses. Its leader accepts a transfer without any check.
+        // False for a backend without statuses. Its leader accepts a transfer once it has a successor.
         bool has_statuses = true;
+        bool has_successor = true;
         bool delivered = true;  // see ElectionBackend::status_delivered()
         bool willing = false;   // may lead, unless failed
         std::string leader{};
@@ -90,6 +91,8 @@ class Transfers {
 
     // Returns the transfer that this leader has accepted.
     std::optional<TransferRequest> accepted() const;
+    // True while a hand-over waits for Input::has_successor.
+    bool seeks_successor() const { return failed_ || own_; }
     bool failed() const { return failed_; }
 
   private:

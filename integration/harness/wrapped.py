@@ -70,26 +70,29 @@ class ColdGroup:
     """Three sidecars, each with its `wrapper`. The programs share the directory `shared`.
 
     `program(port, shared)` returns a command. With `health` = None the group has no route. A `quorum` of
-    coordination.py may keep the leases.
+    coordination.py may keep the leases. With `kubernetes`, the environment of a service account, a Lease
+    decides.
 
     Each program's processes hold a file lock. A program that starts while the lock is held fails the test.
     """
     LOCKED = 'exec 9>>"$0/lock"; flock -n 9 || echo "$OUTRIDER_FENCING_TOKEN" >>"$0/overlaps"; ' \
              'echo "$OUTRIDER_FENCING_TOKEN" >>"$0/tokens"; "$@"; exit'
 
-    def __init__(self, program, health="/healthz", quorum=None, lease="2s", options=()):
+    def __init__(self, program, health="/healthz", quorum=None, lease="2s", options=(), kubernetes=None,
+                 size=3):
         self.shared = pathlib.Path(tempfile.mkdtemp(prefix="shared-"))
-        addresses = {f"app-{number}": f"127.0.0.1:{free_port()}" for number in range(3)}
-        agreement = {"backend": "control"} if quorum else {"members": addresses}
+        addresses = {f"app-{number}": f"127.0.0.1:{free_port()}" for number in range(size)}
+        agreement = {"secret": SECRET, **({"backend": "control"} if quorum else {"members": addresses})}
+        if kubernetes:
+            agreement = {"backend": "kubernetes"}
         control = quorum and toml_table("[control]", {"endpoints": quorum.endpoints.split(","),
                                                       "prefix": f"{uuid.uuid4()}/"})
         self.members = []
         for name in addresses:
-            member, port = Member("", drain={"timeout": "30s"}), free_port()
+            member, port = Member("", drain={"timeout": "30s"}, environment=kubernetes), free_port()
             member.body = (toml_table("[node]", {"name": name, "state": str(member.directory / "state")})
                            + (control or "")
-                           + toml_table("[leadership.app]",
-                                        {"secret": SECRET, "lease": lease, "standby": "cold", **agreement}))
+                           + toml_table("[leadership.app]", {"lease": lease, "standby": "cold", **agreement}))
             if health:
                 member.body += (route(cluster="app", leader_guard="app")
                                 + cluster("app", port, health={"path": health}))

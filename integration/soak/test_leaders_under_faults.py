@@ -22,12 +22,13 @@ import pytest
 
 from harness import accepts
 from harness.coordination import KINDS
+from harness.kubernetes import rule
 from harness.over_http2 import Http2Socket
 from harness.sidecar import request_bytes, wait_until
 from harness.wire import RawClient, Truncated
 from harness.wrapped import ColdGroup, Restartable
 
-SECONDS = float(os.environ.get("OUTRIDER_EVERYTHING_SECONDS", 0)) / 4  # for each of the four groups
+SECONDS = float(os.environ.get("OUTRIDER_EVERYTHING_SECONDS", 0)) / 6  # for each of the six groups
 TIMEOUT = 60
 LEASE = 2
 GONE = (ConnectionError, Truncated)
@@ -102,9 +103,10 @@ class Application(Restartable):
 
 
 class World(ColdGroup):
-    def __init__(self, rng, is_cold, quorum):
+    def __init__(self, rng, is_cold, quorum, kubernetes):
         super().__init__(lambda port, shared: [sys.executable, "-c", PROGRAM, port, shared], quorum=quorum,
-                         lease=f"{LEASE}s", options=["--stop-timeout", "1s", "--start-timeout", "5s"])
+                         lease=f"{LEASE}s", options=["--stop-timeout", "1s", "--start-timeout", "5s"],
+                         kubernetes=kubernetes)
         self.rng, self.is_cold, self.stopping = rng, is_cold, threading.Event()
         self.outcomes, self.acknowledged, self.refused = [], set(), set()
         self.grants, self.sightings = [], []  # (token, end of the grant) and (token, when it had led)
@@ -325,16 +327,42 @@ class World(ColdGroup):
             assert "invariant broken" not in member.log(None)
 
 
-@pytest.mark.parametrize("backend", ["members", "outrider"])
+def meddle(world, namespace):
+    """Returns the faults that only a Lease has."""
+    server, path = namespace.server, namespace.path("leases", "app")
+
+    def delete_lease(_):
+        server.request("DELETE", path)
+
+    def remove_holder(_):
+        server.request("PATCH", path, {"spec": {"holderIdentity": None}})
+
+    def freeze_api_server(_):
+        server.signal("apiserver", signal.SIGSTOP)
+        world.a_while()
+        server.signal("apiserver", signal.SIGCONT)
+
+    def restart_api_server(_):
+        server.restart()
+
+    return [delete_lease, remove_holder, freeze_api_server, restart_api_server]
+
+
+@pytest.mark.parametrize("backend", ["members", "outrider", "kubernetes"])
 @pytest.mark.parametrize("standby", ["cold", "hot"])
-def test_leaders_under_faults(rng, standby, backend):
+def test_leaders_under_faults(request, rng, standby, backend):
+    namespace = request.getfixturevalue("namespace") if backend == "kubernetes" else None
+    role = [rule("leases", "get,watch,create,update", "app")]
+    account = namespace and namespace.service_account("app", role)
     with (KINDS[backend]() if backend in KINDS else contextlib.nullcontext() as quorum,
-          World(rng, standby == "cold", quorum) as world,
+          World(rng, standby == "cold", quorum, account) as world,
           concurrent.futures.ThreadPoolExecutor(8) as threads):
         world.serves()
         faults = [world.drain_sidecar, world.kill_sidecar, world.freeze_sidecar, world.end_wrapper,
                   world.kill_wrapper, world.freeze_wrapper, world.drain_two_sidecars]
-        faults += [world.kill_program, world.freeze_program] if world.is_cold else [world.cut_replica] * 2
+        faults += [world.kill_program, world.freeze_program] if world.is_cold else []
+        # The members of a Lease do not compare positions.
+        faults += meddle(world, namespace) if namespace else [] if world.is_cold else [world.cut_replica] * 2
         clients = [threads.submit(world.repeat, work, random.Random(rng.random()))
                    for work in [world.writer] * 4 + [world.reader, world.job] + [world.operator] * 2]
         until = time.monotonic() + SECONDS

@@ -153,11 +153,16 @@ std::string wrapper_advice(const std::string& group) {
            " -- PROGRAM` beside each member, and compare its --admin with admin.listen.";
 }
 
-Alert no_leader_alert(const std::string& group, const Leadership::View& view) {
+Alert no_leader_alert(const config::LeadershipSettings& settings, const Leadership::View& view) {
+    const std::string& group = settings.name;
     Alert alert{
         "no leader " + group, true, "This sidecar knows no leader of " + group,
         "Run `outrider ctl leadership list` at each member. A member leads only while its application is "
-        "healthy and it reaches a majority: look at the UDP ports and the secret."};
+        "healthy and it reaches "};
+    alert.action +=
+        settings.backend == config::LeadershipBackend::kKubernetes
+            ? "the API server. After the Lease is created, the members first wait for one `lease`."
+            : "a majority: look at the UDP ports and the secret.";
     // Each orderly change has a moment without a leader.
     alert.grace = kGrace;
     if (!view.detail.empty()) alert.details.push_back("This member: " + view.detail);
@@ -218,7 +223,15 @@ void check_groups(std::vector<Alert>& out, const Server& server) {
         const Leadership::View& first = *std::ranges::find_if(views, belongs);
         if (std::ranges::none_of(views,
                                  [&](const auto& view) { return belongs(view) && !view.leader.empty(); }))
-            out.push_back(no_leader_alert(group.name, first));
+            out.push_back(no_leader_alert(group, first));
+        if (group.backend == config::LeadershipBackend::kKubernetes && !first.problem.empty()) {
+            out.push_back({"lease " + group.name, first.leader.empty(),
+                           "Group " + group.name + ": " + first.problem,
+                           "Run `kubectl describe lease " + group.name +
+                               "`. A leader that cannot renew the Lease "
+                               "stops when its lease ends."});
+            out.back().grace = kGrace;
+        }
         check_standby(out, first);
     }
 }

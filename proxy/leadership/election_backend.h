@@ -1,5 +1,6 @@
-// Defines how the sidecars of a group elect a leader: by votes among themselves, or by keys in the quorum.
-// Each backend drives a leadership::Candidacy and carries its messages. Runs on the main thread.
+// Defines how the sidecars of a group elect a leader: by votes among themselves, by keys in the quorum, or by
+// a Kubernetes Lease. Each backend drives a leadership::Candidacy and carries its messages. Runs on the main
+// thread.
 #pragma once
 
 #include <functional>
@@ -48,6 +49,8 @@ class ElectionBackend {
     // Returns the secret that the Lease holds for a group whose file has none. Empty until it is known. It
     // may change when the Lease is deleted.
     virtual std::string shared_secret() const { return {}; }
+    // True while a release is on its way. If this process ended now, the others would wait for a whole lease.
+    virtual bool blocks_others() const { return false; }
 
     virtual bool has_statuses() const { return false; }
     // Tells the other members this member's status. Does nothing if it is unchanged. A change arrives within
@@ -59,6 +62,9 @@ class ElectionBackend {
         static const leadership::MemberStatuses none;
         return none;
     }
+    // A backend without statuses may ask whether another member could take over, before a hand-over begins.
+    virtual void seek_successor(bool) {}
+    virtual bool has_successor() const { return true; }
     // True once the members in statuses() will learn of this member's latest status before a release.
     virtual bool status_delivered() const { return true; }
 
@@ -67,7 +73,7 @@ class ElectionBackend {
     virtual void set_takeover_delay(Duration) {}
 };
 
-// Holds what both backends need. A backend calls `changed` after each external input.
+// Holds what all backends need. A backend calls `changed` after each external input.
 struct ElectionContext {
     uv::Loop& loop;
     const config::LeadershipSettings& group;
@@ -84,5 +90,6 @@ std::unique_ptr<ElectionBackend> make_vote_backend(ElectionContext context, Toke
 // do not lead.
 std::unique_ptr<ElectionBackend> make_quorum_backend(ElectionContext context, client::Client& quorum,
                                                      std::string keys, std::shared_ptr<unsigned> campaigns);
+std::unique_ptr<ElectionBackend> make_lease_backend(ElectionContext context);
 
 }  // namespace outrider::proxy

@@ -94,6 +94,7 @@ void Leadership::Group::advance() {
     const Instant now = uv::read_boot_clock();
     report_health(now);
     read_statuses(now);
+    advance_drain(now);
     backend_->carry_out();
     // Workers need the password before they learn where to forward requests.
     if (std::string secret = backend_->shared_secret(); !secret.empty() && secret != shared_secret_) {
@@ -111,6 +112,7 @@ void Leadership::Group::advance() {
     Duration wait = std::min(candidacy().wake_at(), abort_forwarded_at_) - now;
     wait = std::min(wait, std::min(transfers_.wake_at(), succession_.decision().wake_at) - now);
     if (standby_) wait = std::min(wait, standby_->program().wake_at() - now);
+    if (drain_by_) wait = std::min(wait, *drain_by_ - now);
     if (handing_over()) wait = std::min(wait, kDrainPoll);
     owner_.loop_.schedule(*this, std::clamp(wait, Duration(0), Duration(std::chrono::seconds(1))));
 }
@@ -287,9 +289,18 @@ bool Leadership::Group::reserve(Duration time) {
 
 // 4. Beginning a hand-over
 
-void Leadership::Group::drain() {
-    candidacy().drain(uv::read_boot_clock());
+void Leadership::Group::drain(Duration successor_wait) {
+    drain_by_ = uv::read_boot_clock() + successor_wait;
     advance();
+}
+
+// Without a successor, a release would only make the last requests wait for a leader that may never come.
+void Leadership::Group::advance_drain(Instant now) {
+    if (drain_by_ && (!routed_ || !leads_ || backend_->has_successor() || now >= *drain_by_)) {
+        drain_by_.reset();
+        candidacy().drain(now);
+    }
+    backend_->seek_successor(drain_by_ || transfers_.seeks_successor());
 }
 
 bool Leadership::Group::transfer() {
@@ -309,6 +320,7 @@ leadership::Transfers::Input Leadership::Group::transfer_input(Instant now) cons
     const leadership::Leader leader = candidacy().leader(now).value_or(leadership::Leader{});
     return {.others = backend_->statuses(),
             .has_statuses = backend_->has_statuses(),
+            .has_successor = backend_->has_successor(),
             .delivered = backend_->status_delivered(),
             .willing = willing(),
             .leader = leader.name,
@@ -418,6 +430,7 @@ Leadership::View Leadership::Group::view() const {
     const Instant now = uv::read_boot_clock();
     View out;
     out.group = name_;
+    out.problem = backend_->problem();
     out.token_doubt = backend_->token_doubt();
     out.state = name_of(candidacy().state());
     out.leads = candidacy().lead(now).has_value();
@@ -430,6 +443,7 @@ Leadership::View Leadership::Group::view() const {
     } else if (handing_over() && now < reserved_until_) {
         out.detail = "waiting for the time that was granted to a job";
     }
+    if (drain_by_) out.detail = "draining; waiting for a member that can take over";
     if (only_votes()) out.detail = "other members have a route for this group, and this member has none";
     out.granted = std::max(reserved_until_ - now, Duration(0));
     out.gap = succession_.decision().gap;

@@ -43,7 +43,8 @@ class Leadership::Group final : public Partitions::Candidate, private Timer {
     void set_program_healthy(bool healthy, const std::string& start_failure);
     std::optional<leadership::WrapperOrder> on_wrapper_report(const leadership::WrapperReport& report);
     bool reserve(Duration time);
-    void drain();
+    void drain(Duration successor_wait);
+    bool awaits_successor() const { return drain_by_.has_value(); }
     void request_transfer(const leadership::TransferCommand& command, TransferDone done);
     std::map<std::string, bool> members() const;
     bool alone() const { return backend_->alone(); }
@@ -87,6 +88,7 @@ class Leadership::Group final : public Partitions::Candidate, private Timer {
 
     leadership::Transfers::Input transfer_input(Instant now) const;
     void advance_transfers(Instant now);
+    void advance_drain(Instant now);
     // Lets the term go on and tells the operator why, unless the hand-over also has another reason.
     void refuse_transfer(const std::string& reason, Instant now);
 
@@ -123,6 +125,8 @@ class Leadership::Group final : public Partitions::Candidate, private Timer {
     leadership::RequestWait request_wait_;
     // Until this time, the present hand-over does not count against `hold`.
     std::optional<Instant> planned_until_;
+    // A draining leader without a successor serves until this time.
+    std::optional<Instant> drain_by_;
     std::optional<Standby> standby_;  // only with standby = "cold"
     Instant reserved_until_{};        // by jobs; see reserve()
     bool healthy_ = false;

@@ -57,6 +57,8 @@ Result<void> Leadership::start(const config::Settings& settings,
                 const Result<std::uint64_t> known = files_.read(group.name);
                 if (!known) return Error{known.error()};
                 backend = make_vote_backend(std::move(context), files_, *known);
+            } else if (group.backend == config::LeadershipBackend::kKubernetes) {
+                backend = make_lease_backend(std::move(context));
             } else {
                 backend = make_quorum_backend(std::move(context), *quorum, keys + partition + "/", campaigns);
             }
@@ -163,21 +165,28 @@ bool Leadership::reserve(const std::string& partition, Duration time) {
     return false;
 }
 
-void Leadership::drain(std::function<void()> done) {
+void Leadership::drain(Duration successor_wait, std::function<void()> done) {
     draining_ = true;
     drained_ = std::move(done);
     for (auto& [name, partitions] : partitions_)
         partitions->set_healthy(false);
     for (Group* const partition : all_groups())
-        partition->drain();
+        partition->drain(successor_wait);
     check_drained();
+}
+
+bool Leadership::awaits_successor() const {
+    const std::vector<Group*> all = all_groups();
+    return std::ranges::any_of(all, &Group::awaits_successor) &&
+           std::ranges::none_of(all, &Group::handing_over);
 }
 
 void Leadership::check_drained() {
     if (!drained_) return;
     const std::vector<Group*> all = all_groups();
-    const bool leads =
-        std::any_of(all.begin(), all.end(), [](const Group* partition) { return partition->view().leads; });
+    const bool leads = std::any_of(all.begin(), all.end(), [](const Group* partition) {
+        return partition->view().leads || partition->backend().blocks_others();
+    });
     if (!leads) loop_.post(std::exchange(drained_, nullptr));
 }
 

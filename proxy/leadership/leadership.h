@@ -60,7 +60,9 @@ class Leadership {
         bool several_wrappers = false;
         bool port_taken = false;
         std::string program_problem{};
-        std::string token_doubt{};  // see ElectionBackend
+        // ElectionBackend describes these two.
+        std::string problem{};
+        std::string token_doubt{};
         std::optional<leadership::Succession::Gap> gap{};
         std::optional<leadership::Succession::Deadlock> deadlock{};
     };
@@ -88,8 +90,11 @@ class Leadership {
                                                               const leadership::WrapperReport& report);
     // Returns true if no other member will lead `partition` for `time`. No release happens before then.
     bool reserve(const std::string& partition, Duration time);
-    // Hands over every leadership, then calls `done`. This member keeps voting.
-    void drain(std::function<void()> done);
+    // Hands over every leadership, then calls `done`. This member keeps voting. The holder of a Lease goes
+    // on serving until another member can take over, but for at most `successor_wait`.
+    void drain(Duration successor_wait, std::function<void()> done);
+    // True if each lead that a drain has not ended yet still has no successor.
+    bool awaits_successor() const;
     // Asks the leader of a group without partitions to hand over. Calls `done` once, perhaps at once, unless
     // close() comes first.
     using TransferDone = std::function<void(const leadership::TransferResult&)>;

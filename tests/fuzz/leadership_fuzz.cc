@@ -1,5 +1,5 @@
-// Any bytes as an election message or a status from another sidecar, and as a message between a wrapper and
-// its sidecar.
+// Any bytes as an election message or a status from another sidecar, as a message between a wrapper and
+// its sidecar, and as a Kubernetes Lease.
 //
 // The bytes are refused, or they are a message that survives encoding and decoding.
 #include <cstddef>
@@ -7,8 +7,11 @@
 #include <string>
 #include <string_view>
 
+#include <nlohmann/json.hpp>
+
 #include "base/check.h"
 #include "control/leadership/exec_protocol.h"
+#include "control/leadership/lease_record.h"
 #include "control/leadership/status_exchange.h"
 #include "control/leadership/wire.h"
 
@@ -25,6 +28,12 @@ extern "C" int LLVMFuzzerTestOneInput(const std::uint8_t* data, std::size_t size
         require(leadership::status_from_json(status_to_json(*status)) == status, "its JSON comes back, too");
     if (const auto datagram = leadership::decode_status_message(bytes))
         require(leadership::decode_status_message(encode(*datagram)).has_value(), "a datagram comes back");
+    if (const auto lease = leadership::decode_lease(nlohmann::json::parse(bytes, nullptr, false))) {
+        const std::string put = encode_lease(*lease, "name");
+        const auto back = leadership::decode_lease(nlohmann::json::parse(put));
+        require(back && encode_lease(*back, "name") == put, "a Lease comes back as it was");
+        require(leadership::node_of_holder(lease->holder).size() <= lease->holder.size(), "a name is a part");
+    }
     const auto message = leadership::decode(bytes);
     if (!message) return 0;
     const std::string once = leadership::encode(*message);

@@ -7,7 +7,7 @@ foreach(target sim_cluster sim_clients)
   target_link_libraries(${target} PUBLIC outrider_node)
   outrider_optimised(${target})
 endforeach()
-foreach(target sim_leader_keys sim_paxos sim_raft sim_store)
+foreach(target sim_leader_keys sim_leader_lease sim_paxos sim_raft sim_store)
   add_executable(${target} ${target}.cc $<TARGET_OBJECTS:sim_cluster> $<TARGET_OBJECTS:sim_clients>)
   target_link_libraries(${target} PRIVATE outrider_leadership outrider_node)
 endforeach()
@@ -33,11 +33,12 @@ target_link_libraries(sim_proxy PRIVATE sim_proxy_world)
 # Under sanitizers too:
 add_test(NAME sim_proxy_replays COMMAND sim_proxy --seeds 1..300 --twice)
 add_test(NAME sim_leader_keys_replays COMMAND sim_leader_keys --seeds 1..200 --twice)
+add_test(NAME sim_leader_lease_replays COMMAND sim_leader_lease --seeds 1..200 --twice)
 add_test(NAME sim_paxos_replays COMMAND sim_paxos --seeds 1..200 --twice)
 add_test(NAME sim_raft_replays COMMAND sim_raft --seeds 1..50 --twice)
 add_test(NAME sim_store_replays COMMAND sim_store --seeds 1..100 --twice)
-set_tests_properties(sim_leader_keys_replays sim_paxos_replays sim_proxy_replays sim_raft_replays
-                     sim_store_replays PROPERTIES TIMEOUT 300)
+set_tests_properties(sim_leader_keys_replays sim_leader_lease_replays sim_paxos_replays sim_proxy_replays
+                     sim_raft_replays sim_store_replays PROPERTIES TIMEOUT 300)
 if(OUTRIDER_SANITIZE)
   return()
 endif()
@@ -51,7 +52,7 @@ add_library(sim_bugs OBJECT active_bug.cc ${leadership} ${raft} ${store}
 target_link_libraries(sim_bugs PUBLIC outrider_leadership outrider_node)
 target_compile_definitions(sim_bugs PRIVATE OUTRIDER_BUGS)
 outrider_optimised(sim_bugs)
-foreach(target sim_leader_keys sim_paxos sim_raft sim_store)
+foreach(target sim_leader_keys sim_leader_lease sim_paxos sim_raft sim_store)
   # The objects come before the libraries, so that nothing of the clean cores is linked.
   add_executable(${target}_bugs ${target}.cc $<TARGET_OBJECTS:sim_cluster> $<TARGET_OBJECTS:sim_bugs>)
   target_link_libraries(${target}_bugs PRIVATE outrider_leadership outrider_node)
@@ -80,6 +81,7 @@ target_compile_options(sim_proxy_bugs PRIVATE -O0)  # it runs few seeds
 
 # These seeds run once, in about a minute of one core in total. scripts/soak sim runs other seeds.
 add_test(NAME sim_leader_keys_seeds COMMAND sim_leader_keys --seeds 1..5000)
+add_test(NAME sim_leader_lease_seeds COMMAND sim_leader_lease --seeds 1..5000)
 add_test(NAME sim_paxos_seeds COMMAND sim_paxos --seeds 1..5000)
 add_test(NAME sim_proxy_seeds COMMAND sim_proxy --seeds 1..100000)
 add_test(NAME sim_raft_seeds COMMAND sim_raft --seeds 1..5000)
@@ -88,5 +90,5 @@ if(PYTHON3)
   add_test(NAME sim_bite COMMAND ${PYTHON3} -B ${CMAKE_CURRENT_SOURCE_DIR}/bite.py --no-build --build ${CMAKE_BINARY_DIR})
   set_tests_properties(sim_bite PROPERTIES TIMEOUT 900 COST 100 LABELS release)
 endif()
-set_tests_properties(sim_leader_keys_seeds sim_paxos_seeds sim_proxy_seeds sim_raft_seeds sim_store_seeds PROPERTIES
-                     TIMEOUT 900 COST 100 LABELS release)
+set_tests_properties(sim_leader_keys_seeds sim_leader_lease_seeds sim_paxos_seeds sim_proxy_seeds sim_raft_seeds
+                     sim_store_seeds PROPERTIES TIMEOUT 900 COST 100 LABELS release)

@@ -23,7 +23,7 @@ BUG = re.compile(r"^\s*k(\w+) =\s+(\d+),", re.M)
 FOUND = re.compile(r"^seed (\d+): .*$", re.M)
 # By the hundreds of their bugs' numbers.
 PROGRAMS = ("sim_raft_bugs", "sim_store_bugs", "sim_paxos_bugs", "sim_leader_keys_bugs", "sim_rollout_bugs",
-            "sim_swim_bugs", "sim_proxy_bugs")
+            "sim_swim_bugs", "sim_proxy_bugs", "sim_leader_lease_bugs")
 CORES = ("control/leadership", "control/raft", "control/rollout", "control/store", "control/swim",
          "filters/policy")
 

@@ -1,5 +1,5 @@
 // A group of candidates on virtual time, every choice drawn from one seed. How the processes talk is up to
-// the two programs that stand on this class: sim_paxos and sim_leader_keys.
+// the programs that stand on this class: sim_paxos, sim_leader_keys and sim_leader_lease.
 //
 // Processes restart, stand still, drain, transfer, and have applications that are not well. Clocks differ by
 // 5 % in speed and 30 s in time. Leases start at 1 s. A disk write and three round trips take up to 60 % of

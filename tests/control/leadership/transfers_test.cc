@@ -47,8 +47,15 @@ struct Group {
     }
     Transfers::Input input(const std::string& name, const MemberStatuses& others) {
         const Member& member = members.at(name);
-        return {others, true,  member.delivered, member.willing,
-                leader, token, leader == name,   leader == name && hands_over};
+        return {others,
+                true,
+                true,
+                member.delivered,
+                member.willing,
+                leader,
+                token,
+                leader == name,
+                leader == name && hands_over};
     }
     void step(const std::string& name, const MemberStatuses& others) {
         Member& member = members.at(name);
@@ -327,15 +334,48 @@ TEST(Transfers, ALeaderThatSteppedDownStandsLastIfItsSuccessorDoesNotTakeOver) {
     EXPECT_EQ(group.standing(), "abc");
 }
 
-TEST(Transfers, WithoutStatusesOnlyTheLeaderTransfers) {
+TEST(Transfers, WithoutStatusesOnlyTheLeaderTransfersAndOnlyToAVolunteer) {
     Transfers transfers("a", kLease, 1);
     const MemberStatuses none;
-    Transfers::Input input{none, false, true, true, "b", 7, false, false};
-    EXPECT_FALSE(transfers.request({}, input, Instant{1s})->failure.empty());
+    Transfers::Input input{
+        .others = none, .has_statuses = false, .has_successor = false, .leader = "b", .token = 7};
+    EXPECT_TRUE(transfers.request({}, input, Instant{1s})->failure.ends_with("run the command at b"));
     input.leader = "a";
     input.leads = true;
+    EXPECT_TRUE(transfers.request({"b"}, input, Instant{1s})->failure.ends_with("without --to"));
+
     EXPECT_FALSE(transfers.request({}, input, Instant{1s}));
-    EXPECT_TRUE(transfers.step(input, Instant{1s}).hands_over);
+    EXPECT_FALSE(transfers.step(input, Instant{1s}).hands_over);
+    EXPECT_TRUE(transfers.seeks_successor());
+    EXPECT_EQ(transfers.step(input, Instant{3s}).result.value().failure, "no other member may lead");
+    EXPECT_FALSE(transfers.seeks_successor());
+
+    EXPECT_FALSE(transfers.request({}, input, Instant{4s}));
+    EXPECT_FALSE(transfers.step(input, Instant{4s}).hands_over);
+    input.has_successor = true;
+    EXPECT_TRUE(transfers.step(input, Instant{5s}).hands_over);
+}
+
+TEST(Transfers, WithoutStatusesAFailedMemberKeepsItsLeadOrStandsAfterASecond) {
+    Transfers transfers("a", kLease, 1);
+    const MemberStatuses none;
+    Transfers::Input input{.others = none,
+                           .has_statuses = false,
+                           .has_successor = false,
+                           .leader = "a",
+                           .token = 7,
+                           .leads = true};
+    transfers.set_failed(true);
+    EXPECT_FALSE(transfers.step(input, Instant{1s}).hands_over);
+    EXPECT_TRUE(transfers.seeks_successor());
+    input.has_successor = true;
+    EXPECT_TRUE(transfers.step(input, Instant{2s}).hands_over);
+
+    const Transfers::Input vacant{.others = none, .has_statuses = false, .has_successor = false};
+    transfers.step(vacant, Instant{3s});
+    EXPECT_FALSE(transfers.stands());
+    transfers.step(vacant, Instant{4s});
+    EXPECT_TRUE(transfers.stands());
 }
 
 }  // namespace

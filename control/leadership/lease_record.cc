@@ -1,0 +1,162 @@
+#include "control/leadership/lease_record.h"
+
+#include <algorithm>
+#include <charconv>
+#include <ctime>
+#include <string_view>
+
+#include <fmt/format.h>
+#include <nlohmann/json.hpp>
+
+namespace outrider::leadership {
+namespace {
+
+using LeaseJson = nlohmann::json;
+
+constexpr const char* kTokenAnnotation = "outrider/token";
+constexpr const char* kAddressAnnotation = "outrider/address";
+constexpr const char* kReleasedAnnotation = "outrider/released";
+constexpr const char* kSuccessorAnnotation = "outrider/successor";
+constexpr const char* kSecretAnnotation = "outrider/secret";
+
+constexpr std::size_t kProcessDigits = 16;
+constexpr std::size_t kLeaseTextMax = 512;
+constexpr std::size_t kLeaseSecretMin = 32;
+constexpr std::uint64_t kLeaseSecondsMax = 3600;
+// Writing JSON is recursive. The API server's managedFields have about eight levels.
+constexpr int kLeaseDepthMax = 32;
+
+bool is_within_depth(const LeaseJson& value, int depth) {
+    if (!value.is_structured()) return true;
+    return depth > 0 && std::all_of(value.begin(), value.end(), [depth](const LeaseJson& inner) {
+               return is_within_depth(inner, depth - 1);
+           });
+}
+
+const LeaseJson& lease_field(const LeaseJson& object, const char* key) {
+    static const LeaseJson absent;
+    const auto found = object.find(key);
+    return found != object.end() ? *found : absent;
+}
+
+// Cuts a long text instead of dropping it, because a holder with a long identity is still a holder.
+std::string lease_text(const LeaseJson& object, const char* key) {
+    const LeaseJson& value = lease_field(object, key);
+    if (!value.is_string()) return {};
+    std::string out = value.get_ref<const std::string&>().substr(0, kLeaseTextMax);
+    std::replace_if(out.begin(), out.end(), [](char c) { return c < ' ' || c > '~'; }, '?');
+    return out;
+}
+
+template <typename Number>
+Number decimal_or_zero(std::string_view text) {
+    Number out = 0;
+    const auto [end, error] = std::from_chars(text.data(), text.data() + text.size(), out);
+    return error == std::errc() && end == text.data() + text.size() ? out : Number{0};
+}
+
+void read_lease_address(std::string_view text, LeaseRecord& out) {
+    const std::size_t colon = text.rfind(':');
+    if (colon == std::string_view::npos) return;
+    std::string_view host = text.substr(0, colon);
+    if (host.starts_with('[') && host.ends_with(']')) host = host.substr(1, host.size() - 2);
+    if (host.empty() || host.find_first_not_of("0123456789abcdefABCDEF.:") != std::string_view::npos) return;
+    out.port = decimal_or_zero<std::uint16_t>(text.substr(colon + 1));
+    if (out.port != 0) out.host = host;
+}
+
+std::string lease_address(const LeaseRecord& record) {
+    if (record.port == 0) return {};
+    const bool ipv6 = record.host.find(':') != std::string::npos;
+    return (ipv6 ? "[" + record.host + "]" : record.host) + ":" + std::to_string(record.port);
+}
+
+// The API server requires exactly six decimals.
+std::string micro_time(WallTime wall) {
+    const std::int64_t micros = std::max<std::int64_t>(wall.unix_micros, 0);
+    const std::time_t seconds = micros / 1'000'000;
+    std::tm utc{};
+    gmtime_r(&seconds, &utc);
+    return fmt::format("{:04}-{:02}-{:02}T{:02}:{:02}:{:02}.{:06}Z", utc.tm_year + 1900, utc.tm_mon + 1,
+                       utc.tm_mday, utc.tm_hour, utc.tm_min, utc.tm_sec, micros % 1'000'000);
+}
+
+LeaseJson& lease_table(LeaseJson& object, const char* key) {
+    LeaseJson& out = object[key];
+    if (!out.is_object()) out = LeaseJson::object();
+    return out;
+}
+
+void set_or_erase(LeaseJson& object, const char* key, const std::string& text) {
+    if (text.empty()) {
+        object.erase(key);
+    } else {
+        object[key] = text;
+    }
+}
+
+}  // namespace
+
+std::string holder_identity(const std::string& node, std::uint64_t process) {
+    return fmt::format("{}_{:016x}", node, process);
+}
+
+std::string node_of_holder(const std::string& identity) {
+    const std::size_t mark = identity.find_last_not_of("0123456789abcdef");
+    const bool ours =
+        mark != std::string::npos && identity[mark] == '_' && identity.size() - mark - 1 == kProcessDigits;
+    return ours ? identity.substr(0, mark) : std::string();
+}
+
+std::optional<LeaseRecord> decode_lease(const LeaseJson& object) {
+    const LeaseJson& metadata = lease_field(object, "metadata");
+    const LeaseJson& annotations = lease_field(metadata, "annotations");
+    const LeaseJson& spec = lease_field(object, "spec");
+    LeaseRecord out;
+    out.uid = lease_text(metadata, "uid");
+    out.version = lease_text(metadata, "resourceVersion");
+    if (out.uid.empty() || out.version.empty() || !is_within_depth(object, kLeaseDepthMax)) return {};
+    out.holder = lease_text(spec, "holderIdentity");
+    if (const LeaseJson& seconds = lease_field(spec, "leaseDurationSeconds"); seconds.is_number_unsigned())
+        out.lease = std::chrono::seconds(std::min(seconds.get<std::uint64_t>(), kLeaseSecondsMax));
+    out.token = decimal_or_zero<Token>(lease_text(annotations, kTokenAnnotation));
+    // A token near the maximum counts as garbage, because later tokens could not rise above it.
+    if (out.token >= kTokenMax / 4 * 3) out.token = 0;
+    read_lease_address(lease_text(annotations, kAddressAnnotation), out);
+    out.released = out.holder.empty() && lease_text(annotations, kReleasedAnnotation) == out.uid;
+    out.successor = lease_text(annotations, kSuccessorAnnotation);
+    out.secret = lease_text(annotations, kSecretAnnotation);
+    if (out.secret.size() < kLeaseSecretMin) out.secret.clear();
+    out.object = object.dump(-1, ' ', false, LeaseJson::error_handler_t::replace);
+    return out;
+}
+
+std::string encode_lease(const LeaseRecord& record, const std::string& name) {
+    LeaseJson out = LeaseJson::parse(record.object, nullptr, false);
+    if (!out.is_object()) out = LeaseJson::object();
+    out["apiVersion"] = "coordination.k8s.io/v1";
+    out["kind"] = "Lease";
+
+    LeaseJson& metadata = lease_table(out, "metadata");
+    metadata["name"] = name;
+    // Without the uid, a PUT with an old version would create a deleted Lease again.
+    set_or_erase(metadata, "uid", record.uid);
+    set_or_erase(metadata, "resourceVersion", record.version);
+    // The API server keeps this list up to date by itself.
+    metadata.erase("managedFields");
+
+    LeaseJson& annotations = lease_table(metadata, "annotations");
+    annotations[kTokenAnnotation] = std::to_string(record.token);
+    set_or_erase(annotations, kAddressAnnotation, lease_address(record));
+    set_or_erase(annotations, kReleasedAnnotation, record.released ? record.uid : std::string());
+    set_or_erase(annotations, kSuccessorAnnotation, record.successor);
+    set_or_erase(annotations, kSecretAnnotation, record.secret);
+
+    LeaseJson& spec = lease_table(out, "spec");
+    set_or_erase(spec, "holderIdentity", record.holder);
+    spec["leaseDurationSeconds"] = std::chrono::ceil<std::chrono::seconds>(record.lease).count();
+    spec["renewTime"] = micro_time(record.renewed);
+    return out.dump(-1, ' ', false, LeaseJson::error_handler_t::replace);
+}
+
+}  // namespace outrider::leadership

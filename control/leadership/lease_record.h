@@ -1,0 +1,51 @@
+// Reads and writes a Kubernetes Lease (coordination.k8s.io/v1) as LeaseElection uses it. Pure.
+//
+//   spec.holderIdentity          NODE_0123456789abcdef: the node's name, and a random number of the process
+//   spec.leaseDurationSeconds    how long the others wait after they have seen a change
+//   spec.renewTime               only makes each renewal a change; no member reads it
+//   outrider/token               annotation: the highest fencing token so far
+//   outrider/address             annotation: the holder's guarded listener
+//   outrider/released            annotation: the Lease's uid, once the holder has stopped leading
+//   outrider/successor           annotation: "wanted" before a hand-over, then the identity of a volunteer
+//   outrider/secret              annotation: the group's secret, unless the holder's file has one
+#pragma once
+
+#include <cstdint>
+#include <optional>
+#include <string>
+
+#include <nlohmann/json_fwd.hpp>
+
+#include "base/time.h"
+#include "control/leadership/message.h"
+
+namespace outrider::leadership {
+
+struct LeaseRecord {
+    std::string uid{};      // empty: no Lease exists
+    std::string version{};  // opaque
+    std::string holder{};   // empty: none
+    Duration lease{};       // whole seconds; 0: unknown
+    WallTime renewed{};     // only written
+    Token token = 0;
+    std::string host{};  // an IP address
+    std::uint16_t port = 0;
+    // True only after a holder's own release. A Lease that a person has created, emptied or copied also has
+    // no holder, but a member may still lead.
+    bool released = false;
+    std::string successor{};
+    std::string secret{};
+    // Holds the JSON text that was read, so that a write keeps the labels and annotations of other programs.
+    std::string object{};
+};
+
+std::string holder_identity(const std::string& node, std::uint64_t process);
+// Returns the node's name, or an empty string if no sidecar has this identity.
+std::string node_of_holder(const std::string& identity);
+
+// Returns nothing for an object without a uid or a version. A malformed field counts as absent.
+std::optional<LeaseRecord> decode_lease(const nlohmann::json& object);
+// Returns the body of a PUT. With a uid the PUT is a compare-and-swap. Without one it only creates the Lease.
+std::string encode_lease(const LeaseRecord& record, const std::string& name);
+
+}  // namespace outrider::leadership

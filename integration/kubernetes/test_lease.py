@@ -1,0 +1,241 @@
+"""Groups that elect through a Lease of a real API server, with the smallest Role."""
+import contextlib
+import json
+import signal
+import sys
+import time
+import types
+
+import pytest
+
+from harness import toml_table
+from harness.kubernetes import rule
+from harness.ledger_group import SECRET, Group, Ledger, Writers, post
+from harness.sidecar import cluster, route, run, wait_until
+from harness.wrapped import ColdGroup, Member
+
+VERBS = "get,watch,create,update"
+TIMEOUT = 60
+
+
+class Replicas:
+    """Starts sidecars with a ledger each. With the default lease, a busy machine costs no leader its lead."""
+    freezes, check = 0, Group.check
+
+    def __init__(self, namespace, stack):
+        self.namespace, self.stack, self.api = namespace, stack, namespace.server
+        self.path = namespace.path("leases", "ledger")
+        self.account = namespace.service_account("ledger", [rule("leases", VERBS, "ledger")])
+        self.sidecars, self.written = [], []
+
+    def shorten_first_wait(self, **metadata):
+        """Creates a Lease without a secret, whose holder is gone after a second."""
+        self.api.put(self.path, {"metadata": {"name": "ledger", **metadata},
+                                 "spec": {"holderIdentity": "a person", "leaseDurationSeconds": 1}})
+
+    def add(self, healthy=True, host="127.0.0.1", delay="0s", **keys):
+        ledger = Ledger()
+        ledger.healthy, ledger.everywhere = healthy, self.written
+        self.stack.callback(ledger.stop)
+        name = f"ledger-{len(self.sidecars)}"
+        sidecar = Member(toml_table("[node]", {"name": name})
+                         + toml_table("[leadership.ledger]", {"backend": "kubernetes", **keys})
+                         + route(cluster="app", leader_guard="ledger")
+                         + cluster("app", ledger.port, health={"path": "/healthz", "interval": "100ms",
+                                                               "timeout": "5s", "healthy_after": 1}),
+                         inbound={"host": host}, drain={"delay": delay, "timeout": "30s"},
+                         environment=self.account)
+        sidecar.member, sidecar.ledger = name, ledger
+        self.sidecars.append(sidecar)
+        self.stack.callback(lambda: (print(f"--- {name}\n{sidecar.log(3000)}"), sidecar.kill()))
+        return sidecar.start()
+
+    def pair(self, **options):
+        """Returns a leader and a follower that is ready."""
+        self.shorten_first_wait()
+        leader = leads(self.add(**options))
+        return leader, ready(self.add(**options))
+
+    def lease(self):
+        return self.api.get(self.path)
+
+    def annotation(self, name):
+        return self.lease()["metadata"]["annotations"].get(f"outrider/{name}")
+
+
+@pytest.fixture
+def replicas(namespace):
+    with contextlib.ExitStack() as stack:
+        yield Replicas(namespace, stack)
+
+
+def leads(sidecar):
+    wait_until(lambda: sidecar.admin("/leader/ledger").status == 200, TIMEOUT, "the lead", 0.02)
+    return sidecar
+
+
+def ready(sidecar):
+    wait_until(lambda: sidecar.admin("/ready").status == 200, TIMEOUT, "a ready sidecar", 0.02)
+    return sidecar
+
+
+def says(sidecar, page, text):
+    wait_until(lambda: text.encode() in sidecar.admin(page).body, TIMEOUT, f"'{text}' in {page}", 0.05)
+
+
+def token(sidecar):
+    return json.loads(sidecar.admin("/leader/ledger").body)["token"]
+
+
+def transfer(sidecar, *options):
+    return run("ctl", "leadership", "transfer", "ledger", "--admin", f"127.0.0.1:{sidecar.admin_port}",
+               *options, timeout=TIMEOUT)
+
+
+@contextlib.contextmanager
+def losing_no_write(replicas, *sidecars):
+    with Writers(types.SimpleNamespace(sidecars=sidecars), pause=0.01) as writers:
+        wait_until(writers.acknowledged, TIMEOUT, "a write")
+        yield
+    assert not writers.refused()
+    replicas.check(writers.acknowledged())
+
+
+def test_two_replicas_hand_over_without_a_failed_request(replicas):
+    first, second = replicas.pair()
+    assert replicas.lease()["spec"]["leaseDurationSeconds"] == 15
+    assert replicas.annotation("token") == str(token(first))
+    assert abs(token(first) / 1000 - time.time()) < 10 * TIMEOUT
+    assert "run the command at ledger-0" in transfer(second).stderr
+    assert "without --to" in transfer(first, "--to", "ledger-1").stderr
+    with losing_no_write(replicas, first, second):
+        assert "ledger-1" in transfer(first).stdout
+        second.admin("/health/fail", "POST")
+        leads(first)
+        second.admin("/health/ok", "POST")
+        first.terminate()
+        assert replicas.lease()["spec"]["holderIdentity"].startswith("ledger-1_")
+    assert len({token for token, _ in replicas.written}) >= 2
+    assert replicas.annotation("secret") not in first.log(None) + second.log(None)
+
+
+def test_a_leader_without_a_successor_serves_until_its_listener_closes(replicas):
+    replicas.shorten_first_wait()
+    leader, other = leads(replicas.add(delay="1s")), replicas.add(healthy=False)
+    before = token(leader)
+    with losing_no_write(replicas, leader):
+        assert "no other member may lead" in transfer(leader).stderr
+        leader.admin("/health/fail", "POST")
+        leader.terminate()
+    assert "leads until its listeners close" in leader.log(None)
+    assert {token for token, _ in replicas.written} == {before}
+    assert "holderIdentity" not in replicas.lease()["spec"]
+    other.ledger.healthy = True
+    assert post(leads(other), b"next").status == 200
+
+
+def test_a_draining_leader_hands_over_to_a_replacement_that_starts_late(replicas):
+    replicas.shorten_first_wait()
+    old = leads(replicas.add(delay="60s"))
+    with losing_no_write(replicas, old):
+        old.signal(signal.SIGTERM)
+        wait_until(lambda: replicas.annotation("successor"), TIMEOUT, "the leader's question")
+        new = leads(replicas.add())
+        wait_until(lambda: new.ledger.writes, TIMEOUT, "a write through the old sidecar")
+
+
+def test_a_restarted_sidecar_waits_for_the_lease_that_its_former_process_recorded(replicas):
+    sidecar = leads(replicas.add(lease="3s"))
+    before = token(sidecar)
+    sidecar.kill()
+    sidecar.body = sidecar.body.replace('"3s"', '"2s"')
+    began = time.monotonic()
+    assert token(leads(sidecar.start())) > before
+    assert time.monotonic() - began >= 3
+
+
+def test_edits_of_the_lease_change_neither_the_leader_nor_the_secret(replicas):
+    leader, follower = replicas.pair()
+    before, secret, api = token(leader), replicas.annotation("secret"), replicas.api
+
+    def restored():
+        status, lease = api.request("GET", replicas.path)
+        return status == 200 and lease["spec"].get("holderIdentity", "").startswith("ledger-0_")
+
+    with losing_no_write(replicas, follower):
+        api.patch(replicas.path, {"metadata": {"labels": {"team": "x"}}, "spec": {"holderIdentity": None}})
+        wait_until(restored, TIMEOUT)
+        assert replicas.lease()["metadata"]["labels"] == {"team": "x"}
+        api.delete(replicas.path)
+        wait_until(restored, TIMEOUT)
+        assert post(follower, b"after the deletion").status == 200
+    assert (token(leader), replicas.annotation("secret")) == (before, secret)
+
+
+def test_a_group_moves_its_secret_from_the_lease_to_the_file(replicas):
+    replicas.shorten_first_wait()
+    leader = leads(replicas.add())
+    stranger = replicas.add(secret=SECRET, healthy=False)
+    says(stranger, "/overview", "uses the secret in the Lease")
+    stranger.kill()
+    both = ready(replicas.add(secret=[replicas.annotation("secret"), SECRET]))
+    assert post(both, b"to the old leader").status == 200
+    assert transfer(leader).returncode == 0
+    assert post(leader, b"to the new leader").status == 200
+    assert replicas.annotation("secret") is None
+    assert post(ready(replicas.add(secret=SECRET)), b"with the new secret").status == 200
+    says(replicas.add(), "/ready", "has a `secret` in its file")
+
+
+def test_a_follower_forwards_to_an_ipv6_address(replicas):
+    replicas.shorten_first_wait()
+    leader = leads(replicas.add(host="[::1]"))
+    assert replicas.annotation("address") == f"[::1]:{leader.port}"
+    assert post(ready(replicas.add()), b"write").status == 200
+
+
+def test_a_missing_permission_is_named_until_it_is_granted(replicas):
+    def grant(verbs):
+        replicas.namespace.grant("ledger", [rule("leases", verbs, "ledger")])
+
+    grant("watch")
+    sidecar = replicas.add(lease="2s")
+    says(sidecar, "/ready", "verbs: [get, watch, create, update]")
+    grant("get,update")
+    says(sidecar, "/overview", "cannot write the Lease")
+    grant("get,create,update")
+    ready(leads(sidecar))
+    sidecar.kill()
+    says(sidecar.start(), "/overview", "cannot watch the Lease")
+
+
+def test_a_cold_standby_moves_and_survives_a_crash(namespace):
+    account = namespace.service_account("app", [rule("leases", VERBS, "app")])
+
+    def serve(port, shared):
+        return [sys.executable, "-m", "http.server", "-b", "127.0.0.1", "-d", shared, port]
+
+    with ColdGroup(serve, health="/", kubernetes=account, size=2, lease="3s") as group:
+        first = group.leader()
+        group.transfer(first)
+        assert first.get().status == 200
+        second = group.leader(besides=[first])
+        second.kill()
+        assert group.leader(besides=[second]).get().status == 200
+        for member in group.members:
+            member.wrapper.kill()  # the program would not stop cleanly
+
+
+def test_the_lead_lapses_without_the_api_server_and_returns_with_a_higher_token(replicas):
+    leader, follower = replicas.pair(lease="3s", hold="2m")
+    before = token(leader)
+    replicas.api.kill()
+    try:
+        wait_until(lambda: leader.admin("/leader/ledger").status == 503, TIMEOUT, "the end of the lease")
+        says(follower, "/overview", "cannot read the Lease")
+        assert follower.admin("/ready").status == 200
+    finally:
+        replicas.api.start()
+        replicas.api.await_ready()
+    assert post(follower, b"after the restart").status == 200
+    assert replicas.written[-1][0] > before

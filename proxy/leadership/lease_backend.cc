@@ -1,0 +1,210 @@
+// Elects through Kubernetes: runs leadership::LeaseElection on the Lease that has the group's name, in the
+// pod's namespace. control/leadership/lease_record.h describes the Lease.
+#include <algorithm>
+#include <utility>
+
+#include <fmt/format.h>
+
+#include "base/log.h"
+#include "base/uv/acceptor.h"
+#include "config/syntax.h"
+#include "control/leadership/lease_election.h"
+#include "control/mesh/sealing.h"
+#include "proxy/kubernetes/api.h"
+#include "proxy/leadership/election_backend.h"
+#include "proxy/leadership/listener_address.h"
+
+namespace outrider::proxy {
+namespace {
+
+using leadership::LeaseRecord;
+
+// A watch that has ended starts again after this time.
+constexpr Duration kLeaseWatchPause = std::chrono::milliseconds(500);
+
+leadership::LeaseElection::Settings lease_election_settings(const ElectionContext& context) {
+    leadership::LeaseElection::Settings out;
+    out.self = context.node.name;
+    out.host = published_host(context.listener.host, context.node.address);
+    out.port = context.listener.port;
+    out.lease = context.group.lease;
+    if (!context.group.secrets.empty()) return out;
+    for (const char byte : mesh::new_id() + mesh::new_id())
+        out.new_secret += fmt::format("{:02x}", static_cast<unsigned char>(byte));
+    return out;
+}
+
+class LeaseBackend final : public ElectionBackend, private Timer {
+  public:
+    explicit LeaseBackend(ElectionContext context)
+        : loop_(context.loop),
+          group_(context.group.name),
+          name_(context.node.name),
+          address_{published_host(context.listener.host, context.node.address), context.listener.port},
+          secrets_(context.group.secrets),
+          election_(lease_election_settings(context), uv::random_seed(), uv::read_boot_clock()),
+          changed_(std::move(context.changed)) {}
+    ~LeaseBackend() override { loop_.cancel(*this); }
+
+    Result<void> open() override {
+        Result<std::shared_ptr<kubernetes::Api>> api = kubernetes::Api::open(loop_);
+        if (!api) return Error{api.error()};
+        api_ = std::move(*api);
+        leases_ = {"coordination.k8s.io", "leases", api_->own_namespace(), group_,
+                   "get, watch, create, update"};
+        watch();
+        return {};
+    }
+    void close() override {
+        loop_.cancel(*this);
+        call_.cancel();
+        watch_.cancel();
+    }
+    leadership::Candidacy& candidacy() override { return election_; }
+    void carry_out() override {
+        const std::optional<leadership::LeaseRequest> request = election_.take_request();
+        if (!request) return;
+        const bool writes = request->write.has_value();
+        const bool creates = writes && request->write->uid.empty();
+        // A Role for one name allows no POST, so a PUT also creates the Lease.
+        call_ = api_->call(leases_, writes ? "PUT" : "GET", "/" + group_,
+                           writes ? encode_lease(*request->write, group_) : std::string(), request->timeout,
+                           [this, writes, creates](kubernetes::Reply& reply) {
+                               writes ? on_written(reply, creates) : on_read(reply);
+                               changed_();
+                           });
+    }
+    std::optional<config::HostPort> address_of(const leadership::Leader& leader) const override {
+        if (leader.port == 0 || !config::is_ip_literal(leader.host)) return std::nullopt;
+        return config::HostPort{leader.host, leader.port};
+    }
+    bool has_same_name(const leadership::Leader& leader) const override {
+        return leader.name == name_ && leader.port != 0 && address_of(leader) != address_;
+    }
+    std::string shared_secret() const override { return secrets_.empty() ? election_.secret() : ""; }
+    bool blocks_others() const override {
+        return election_.may_hold() && read_failure_.empty() && write_failure_.empty();
+    }
+    void seek_successor(bool seeks) override { election_.seek_successor(seeks, uv::read_boot_clock()); }
+    bool has_successor() const override { return election_.has_successor(); }
+
+    std::string waits_for() const override {
+        if (election_.informed()) return secret_mismatch();
+        const std::string& failure = read_failure_.empty() ? write_failure_ : read_failure_;
+        return "waiting for the Lease " + group_ + (failure.empty() ? "" : ": " + failure);
+    }
+    std::string problem() const override {
+        if (!read_failure_.empty()) return "cannot read the Lease: " + read_failure_;
+        if (!write_failure_.empty()) return "cannot write the Lease: " + write_failure_;
+        const std::string& holder = election_.record().holder;
+        if (!holder.empty() && leadership::node_of_holder(holder).empty() && !election_.expired())
+            return "the Lease is held by " + holder +
+                   ", which is not a sidecar; if another program uses this Lease, rename the group";
+        if (std::string mismatch = secret_mismatch(); !mismatch.empty()) return mismatch;
+        if (!watch_failure_.empty())
+            return "cannot watch the Lease, so hand-overs are slow: " + watch_failure_;
+        return {};
+    }
+
+  private:
+    // A member that cannot forward to the leader does not become ready, so a rolling update stops there.
+    std::string secret_mismatch() const {
+        const LeaseRecord& record = election_.record();
+        const std::string node = leadership::node_of_holder(record.holder);
+        if (node.empty() || election_.expired() || election_.may_hold() || address_.port == 0) return {};
+        if (secrets_.empty() && election_.secret().empty())
+            return "the leader " + node + " has a `secret` in its file; give this sidecar the same one";
+        if (!secrets_.empty() && !record.secret.empty() && std::ranges::count(secrets_, record.secret) == 0)
+            return "the leader " + node +
+                   " uses the secret in the Lease; add that one to `secret`, or remove the key "
+                   "(docs/leadership.md, \"With a Kubernetes Lease\")";
+        return {};
+    }
+
+    void on_read(const kubernetes::Reply& reply) {
+        const std::optional<LeaseRecord> record = reply.status == 404 ? LeaseRecord{} : record_of(reply);
+        if (!record) return fail(reply, read_failure_);
+        if (!std::exchange(read_failure_, {}).empty()) log_info("{}: the Lease can be read again", group_);
+        election_.on_response(*record, uv::read_boot_clock());
+        forget_write_failure();
+        // A watch may fall silent without an end.
+        if (watch_.in_flight() && record->version != watched_version_ && std::exchange(watch_lags_, true))
+            watch();
+    }
+    void on_written(const kubernetes::Reply& reply, bool creates) {
+        const Instant now = uv::read_boot_clock();
+        if (const std::optional<LeaseRecord> record = record_of(reply)) {
+            write_failure_.clear();
+            if (creates)
+                log_info(
+                    "{}: created the Lease; a member that does not lead yet waits {} for a former leader",
+                    group_, to_string(record->lease));
+            return election_.on_response(*record, now);
+        }
+        // Another member was first. If it has created the Lease, the API server misses this PUT's version.
+        const bool lost_race =
+            reply.status == 409 ||
+            (creates && reply.status == 422 && reply.failure.find("resourceVersion") != std::string::npos);
+        lost_race ? election_.on_failed(now) : fail(reply, write_failure_);
+    }
+    static std::optional<LeaseRecord> record_of(const kubernetes::Reply& reply) {
+        return reply.failure.empty() ? leadership::decode_lease(reply.body) : std::nullopt;
+    }
+    void fail(const kubernetes::Reply& reply, std::string& failure) {
+        failure = reply.failure.empty() ? "the API server's response is not a Lease" : reply.failure;
+        election_.on_failed(uv::read_boot_clock());
+    }
+    // A follower writes nothing, so no success would end its failure.
+    void forget_write_failure() {
+        const Instant now = uv::read_boot_clock();
+        if (election_.leader(now) && !election_.lead(now)) write_failure_.clear();
+    }
+
+    // Version 0 is never too old. The watch begins with the Lease as the API server has cached it.
+    void watch() {
+        watch_lags_ = false;
+        watch_ =
+            api_->watch(leases_, "fieldSelector=metadata.name%3D" + group_, "0",
+                        std::bind_front(&LeaseBackend::on_event, this), [this](const std::string& failure) {
+                            watch_failure_ = failure;
+                            loop_.schedule(*this, kLeaseWatchPause);
+                        });
+    }
+    void on_timeout(Instant) override {
+        const uv::Loop::Event event(loop_);
+        watch();
+    }
+    void on_event(const std::string& type, const nlohmann::json& object) {
+        const std::optional<LeaseRecord> record =
+            type == "DELETED" ? LeaseRecord{} : leadership::decode_lease(object);
+        if (!record) return;
+        watch_failure_.clear();
+        watch_lags_ = false;
+        watched_version_ = record->version;
+        election_.on_watch_event(*record, uv::read_boot_clock());
+        forget_write_failure();
+        changed_();
+    }
+
+    uv::Loop& loop_;
+    const std::string group_;
+    const std::string name_;
+    const config::HostPort address_;
+    const std::vector<std::string> secrets_;  // from the file
+    leadership::LeaseElection election_;
+    const std::function<void()> changed_;
+    std::shared_ptr<kubernetes::Api> api_;
+    kubernetes::Resource leases_;
+    http::Fetch call_, watch_;
+    std::string watched_version_;
+    bool watch_lags_ = false;  // a read was ahead of it
+    std::string read_failure_, write_failure_, watch_failure_;
+};
+
+}  // namespace
+
+std::unique_ptr<ElectionBackend> make_lease_backend(ElectionContext context) {
+    return std::make_unique<LeaseBackend>(std::move(context));
+}
+
+}  // namespace outrider::proxy

@@ -1,0 +1,224 @@
+// The election by a Kubernetes Lease (control/leadership/lease_election.h): see candidates.h and progress.h
+// for the promises, and runner.h for the arguments.
+//
+// The API server has one object, and behaves as Kubernetes 1.34 does. A write compares the version and the
+// uid, and a write that changes nothing keeps the version. Requests and responses are lost or late, also by
+// more than a lease. Watch events are lost, late and out of order. The server may be away as a whole.
+//
+// A group may have only two members. One member may have a longer lease, and one a wall clock that stands
+// still. A person may label the Lease, remove its holder, delete it, or create it again from an old copy.
+// None of this excuses two open gates.
+#include <set>
+#include <tuple>
+
+#include "control/leadership/bugs.h"
+#include "control/leadership/lease_election.h"
+#include "tests/sim/progress.h"
+
+namespace outrider::sim {
+namespace {
+
+using leadership::LeaseElection;
+using leadership::LeaseRecord;
+using leadership::LeaseRequest;
+
+class Holders final : public Progress<LeaseElection> {
+  public:
+    Holders(std::uint64_t seed, bool calm, bool trace) : Progress(seed, calm, trace) {
+        has_statuses_ = has_positions_ = false;
+        if (one_in(2)) members_.resize(2);
+        // A request takes at most a quarter of the lease, so a renewal can be repeated after a conflict.
+        disk_ = std::min(disk_, lease_ / 4 - 2 * delay_);
+        // A new process cannot know the lease that a deleted Lease recorded.
+        longest_ = !forgets_ && one_in(3) ? 2 * lease_ : lease_;
+        // A time before 1970 is written as 1970, so this clock seems to stand still.
+        if (!forgets_ && one_in(4)) members_[1].wall = -24h;
+    }
+
+  private:
+    using Result = std::optional<LeaseRecord>;  // none: a failure
+
+    std::unique_ptr<LeaseElection> make(std::size_t who) override {
+        const std::string secret = "secret " + std::to_string(random_.next());
+        return std::make_unique<LeaseElection>(
+            LeaseElection::Settings{name(who), "host", 1, who == 0 ? longest_ : lease_, secret},
+            random_.next(), local(members_[who]));
+    }
+
+    void carry(std::size_t who, Duration late) override {
+        if (const std::optional<LeaseRequest> request = members_[who].process->take_request())
+            ask(who, *request, late);
+    }
+
+    // The process gets exactly one result: the server's, or a timeout.
+    void ask(std::size_t who, const LeaseRequest& request, Duration late) {
+        const auto tell = [this, who, waits = std::make_shared<bool>(true),
+                           life = members_[who].life](const Result& result) {
+            Member& member = members_[who];
+            if (!std::exchange(*waits, false) || life != member.life) return;
+            result ? member.process->on_response(*result, local(member))
+                   : member.process->on_failed(local(member));
+            settle(who);
+        };
+        const Duration disk = request.write ? between(disk_ / 2, disk_) : 0s;
+        send(who, kNoMember, late + disk, [=, this] { serve(who, request, tell); });
+        const Duration timeout = request.timeout;
+        push({now_ + (harming_ && one_in(20) ? between(0s, timeout) : timeout), who, [tell] { tell({}); }});
+    }
+
+    // Between a process and the API server, which is kNoMember.
+    void send(std::size_t process, std::size_t to, Duration late, std::function<void()> arrives) {
+        if (!(to == kNoMember ? sends(process) : receives(process))) return;
+        if (harming_ && (cut_.count({process, to}) != 0 || random_.below(100) < lost_)) return;
+        if (harming_ && one_in(20)) late += between(0s, one_in(4) ? lease_ * 2 : 400ms);
+        const Duration delay = members_[process].delay;
+        push({now_ + late + between(delay / 2, delay), to, std::move(arrives), true,
+              to == kNoMember ? 0 : members_[to].life});
+    }
+
+    // ---- the API server ----
+
+    void serve(std::size_t who, const LeaseRequest& request, const std::function<void(const Result&)>& tell) {
+        if (now_ < away_until_) {
+            if (harming_ && one_in(2))
+                push({away_until_, kNoMember, [=, this] { serve(who, request, tell); }, true});
+            return;
+        }
+        ++summary_.messages;
+        const Result result = request.write ? put(who, *request.write) : stored_;
+        if (!request.write) note(who, "reads version %s", stored_.version.c_str());
+        send(who, who, 0s, [tell, result] { tell(result); });
+    }
+
+    Result put(std::size_t who, LeaseRecord record) {
+        const bool matches = (record.uid == stored_.uid && record.version == stored_.version) ||
+                             (stored_.uid.empty() && bug(leadership::Bug::kPutWithoutUid));
+        note(who, "writes holder '%s' and token %llu over version %s: %d", record.holder.c_str(),
+             number(record.token), record.version.c_str(), matches);
+        if (!matches) return std::nullopt;
+        const auto content = [](const LeaseRecord& r) {
+            return std::tie(r.uid, r.holder, r.lease, r.renewed.unix_micros, r.token, r.released, r.successor,
+                            r.secret);
+        };
+        if (stored_.uid.empty()) {
+            create(std::move(record));
+        } else if (content(record) != content(stored_)) {
+            change(std::move(record));
+        }
+        return stored_;
+    }
+
+    void create(LeaseRecord record) {
+        record.uid = "uid " + std::to_string(revision_);
+        record.released = false;  // it names the former uid
+        change(std::move(record));
+    }
+
+    void change(LeaseRecord record) {
+        if (!record.uid.empty()) record.version = std::to_string(++revision_);
+        stored_ = std::move(record);
+        for (std::size_t i = 0; i < members_.size(); ++i) {
+            if (harming_ && one_in(4)) continue;
+            send(i, i, 0s, [this, i, event = stored_] {
+                members_[i].process->on_watch_event(event, local(members_[i]));
+                settle(i);
+            });
+        }
+    }
+
+    // ---- what goes wrong ----
+
+    void harm_network(std::size_t who, std::size_t other, std::uint64_t what) override {
+        if (what <= 3) {
+            cut_.emplace(who, other == who ? who : kNoMember);
+        } else if (what == 4 && now_ >= away_until_) {
+            note(kNoMember, "is away");
+            away_until_ = now_ + between(0s, one_in(2) ? lease_ * 2 : 500ms);
+        } else if (what <= 6) {
+            if (!stored_.uid.empty()) interfere();
+        } else if (what == 7 && members_[who].process) {
+            seek_successor(who, !one_in(3));
+        } else {
+            cut_.clear();
+        }
+    }
+
+    void seek_successor(std::size_t who, bool seeks) {
+        note(who, seeks ? "seeks a successor" : "seeks no successor");
+        members_[who].process->seek_successor(seeks, local(members_[who]));
+        settle(who);
+    }
+
+    // Tokens outlast a deletion only with clocks that are right.
+    void interfere() {
+        const std::uint64_t what = random_.below(forgets_ ? 5 : 2);
+        LeaseRecord record = stored_;
+        if (what <= 1) {
+            note(kNoMember, what == 0 ? "gets a label" : "loses its holder");
+            if (what == 1) record.holder.clear();
+            change(record);
+        } else if (what == 2) {
+            note(kNoMember, "is deleted");
+            change({});
+        } else if (what == 3 && !copy_.uid.empty()) {
+            note(kNoMember, "is created again from version %s", copy_.version.c_str());
+            change({});
+            create(copy_);
+        } else {
+            copy_ = record;
+        }
+    }
+
+    void heal_network() override {
+        cut_.clear();
+        away_until_ = now_;
+    }
+
+    std::optional<Duration> status_delay(std::size_t, std::size_t) override { return std::nullopt; }
+    bool joined(const Member& member) const override { return member.process->informed(); }
+    Duration timeout_max() const { return std::max<Duration>(longest_ / 3, 1s); }
+    // A process that missed the last renewal finds it with a read, which may first have to time out.
+    Duration expiry_max() const override {
+        const Duration recorded = std::chrono::ceil<std::chrono::seconds>(longest_);
+        return (recorded + (watch_was_sound_ ? 0s : longest_ * 3 / 2 + timeout_max())) * 103 / 100;
+    }
+    // The writes are a renewal in flight, a release and the successor's.
+    Duration election_max() const override { return 100ms + 10 * delay_ + 3 * disk_; }
+    // The holder may have stopped renewing, and a request may have to time out and back off.
+    Duration interrupt(Duration time) override {
+        note(kNoMember, "is away");
+        away_until_ = now_ + time;
+        return timeout_max() + longest_ / 10;
+    }
+    // The group is calm by now.
+    void check_redundancy() override {
+        watch_was_sound_ = true;
+        for (const Member& member : members_) {
+            if (member.process->secret() != stored_.secret) fail("a member does not have the Lease's secret");
+        }
+        const std::size_t leader = leader_or_any();
+        for (const bool seeks : {false, true, false}) {
+            seek_successor(leader, seeks);
+            run_until(now_ + 2 * election_max());
+            if (members_[leader].process->has_successor() != seeks) fail("the leader finds no successor");
+        }
+    }
+
+    Duration longest_{};
+    bool watch_was_sound_ = false;
+    LeaseRecord stored_, copy_;
+    std::uint64_t revision_ = 0;
+    Instant away_until_{};
+    std::set<std::pair<std::size_t, std::size_t>> cut_;  // from a process or to it
+};
+
+Summary simulate_lease(std::uint64_t seed, bool calm, bool trace) {
+    return Holders(seed, calm, trace).run();
+}
+
+}  // namespace
+}  // namespace outrider::sim
+
+int main(int argc, char** argv) {
+    return outrider::sim::run(argc, argv, {"sim_leader_lease", outrider::sim::simulate_lease});
+}
