@@ -26,7 +26,7 @@ set(leases fencing positions positions_control reach reach_mixed transfer_contro
 set(figures exec_programs handover_figure positions_postgres rounds_slow)
 
 # These start a whole Kubernetes cluster. They run one at a time, in the stage `cluster` of .ci/nightly.
-set(whole_cluster kubernetes_figures kubernetes_docs kubernetes_discovery_figure)
+set(whole_cluster kubernetes_figures kubernetes_docs kubernetes_discovery_figure kubernetes_quorum_restart)
 
 # Memory pools are off under AddressSanitizer, and resident memory means nothing there. So these run in both presets.
 set(both budget clients everything framing_roundtrip http2 http2_bounds ledger reload_storm)
@@ -44,7 +44,7 @@ set(release
     # This suite needs systemd's tools.
     systemd
     # These test real servers and clients; the suite `differential` runs the same code under a sanitizer.
-    differential_long git npm recipes recipes_long webhook_recipes
+    differential_long etcd_go git npm recipes recipes_long webhook_recipes
     # These wait for a minute or more.
     grpc_go grpc_slow http2_timeouts keys_late_slow keys_slow leadership_faults slow uploads_slow
     # These wait for leases, or preload a slow disk.
@@ -59,7 +59,7 @@ set(nightly
     # These wait for long timers.
     grpc_go grpc_slow http2_timeouts keys_late_slow keys_slow leadership_faults pause_slow slow uploads_slow
     # These need heavy programs.
-    differential_long image npm page patroni recipes_long systemd valkey webhook_recipes
+    differential_long etcd_go image npm page patroni recipes_long systemd valkey webhook_recipes
     # These measure many changes of leader.
     ${figures}
     # Servers freeze, crash and fail over.

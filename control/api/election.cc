@@ -39,27 +39,35 @@ store::TxnRequest enter(const Candidate& candidate) {
     put.lease = candidate.lease;
     store::RangeRequest own;
     own.range.key = put.key;
-    store::Compare same_value;
-    same_value.range.key = put.key;
-    same_value.target = store::Compare::Target::kValue;
-    same_value.value = put.value;
-    store::TxnRequest proclaim;
-    proclaim.compare = {same_value};
-    proclaim.failure = {{put}};
+    own.keys_only = true;
     store::TxnRequest txn;
-    txn.compare = {created(put.key, {})};
-    txn.success = {{put}};
-    txn.failure = {{own}, {proclaim}};
+    txn.success = {{put}, {own}};
     return txn;
 }
 
-store::Revision entered_at(const store::Response& response) {
+Entered entered_at(const store::Response& response) {
     const auto* txn = std::get_if<store::TxnResponse>(&response.body);
-    require(txn != nullptr && !txn->responses.empty(), "the response must belong to enter()");
-    if (txn->succeeded) return response.revision;
-    const auto* own = std::get_if<store::RangeResponse>(&txn->responses.front().body);
-    require(own != nullptr && own->kvs.size() == 1, "an existing candidate key must be in the response");
-    return own->kvs.front().create_revision;
+    require(txn != nullptr && txn->responses.size() == 2, "the response must belong to enter()");
+    const auto* own = std::get_if<store::RangeResponse>(&txn->responses.back().body);
+    require(own != nullptr && own->kvs.size() == 1, "the candidate's key must be in the response");
+    return {own->kvs.front().create_revision, own->kvs.front().mod_revision};
+}
+
+store::TxnRequest withdraw(const Candidate& candidate, Entered entered) {
+    store::Compare no_later_call = created(candidate.key(), entered.written);
+    no_later_call.target = store::Compare::Target::kMod;
+    store::TxnRequest erase;
+    erase.compare = {no_later_call};
+    erase.success = {{store::DeleteRequest{{candidate.key(), {}}, false}}};
+    if (entered.created == entered.written) return erase;
+    // The earlier call may have got the lock, unless an older key still exists.
+    store::Compare first_in_line = created({}, {entered.created.value - 1});
+    first_in_line.range = election_range(candidate.name);
+    first_in_line.result = store::Compare::Result::kGreater;
+    store::TxnRequest txn;
+    txn.compare = {first_in_line};
+    txn.failure = {{erase}};
+    return txn;
 }
 
 store::RangeRequest before(const Candidate& candidate, store::Revision entered) {

@@ -24,10 +24,20 @@ struct Candidate {
     std::string key() const;
 };
 
-// Creates the candidate's key, or updates its value if the key exists.
+// The revisions of a candidate's key after enter(). They differ if an earlier call created the key.
+struct Entered {
+    store::Revision created;
+    store::Revision written;
+};
+
+// Writes the candidate's key. A key that exists keeps its place in line. Unlike in etcd, the key is written
+// even if its value is the same, which voids the withdrawal of every earlier call.
 store::TxnRequest enter(const Candidate& candidate);
-// Extracts the key's create revision from the response to enter().
-store::Revision entered_at(const store::Response& response);
+// Reads the response to enter().
+Entered entered_at(const store::Response& response);
+// Deletes the key of a call that ended without a result, unless another call with the same lease may hold
+// the lock. So the transaction may be repeated, and may arrive at any later time.
+store::TxnRequest withdraw(const Candidate& candidate, Entered entered);
 // Reads the newest key that is older than the candidate's. An empty result means that the candidate leads.
 store::RangeRequest before(const Candidate& candidate, store::Revision entered);
 // Reads the leader's key.

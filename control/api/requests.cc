@@ -15,7 +15,7 @@
 namespace outrider::api {
 namespace {
 
-constexpr std::array<std::pair<std::string_view, Call>, 35> kCalls{{
+constexpr std::array<std::pair<std::string_view, Call>, 36> kCalls{{
     {"/v3/kv/range", Call::kRange},
     {"/v3/kv/put", Call::kPut},
     {"/v3/kv/deleterange", Call::kDeleteRange},
@@ -42,6 +42,7 @@ constexpr std::array<std::pair<std::string_view, Call>, 35> kCalls{{
     {"/v3/cluster/member/promote", Call::kMemberPromote},
     {"/v3/kv/lease/grant", Call::kLeaseGrant},  // outrider's own alias
     {"/v3/auth/authenticate", Call::kAuthenticate},
+    {"/v3/auth/status", Call::kAuthStatus},
     {"/v3/lock/lock", Call::kLock},
     {"/v3/lock/unlock", Call::kUnlock},
     {"/v3/election/campaign", Call::kCampaign},
@@ -77,6 +78,15 @@ constexpr std::pair<std::string_view, Call> kGrpcCalls[] = {
     {"/etcdserverpb.Maintenance/Snapshot", Call::kSnapshot},
     {"/etcdserverpb.Maintenance/MoveLeader", Call::kMoveLeader},
     {"/etcdserverpb.Maintenance/HashKV", Call::kHash},
+    {"/etcdserverpb.Auth/Authenticate", Call::kAuthenticate},
+    {"/etcdserverpb.Auth/AuthStatus", Call::kAuthStatus},
+    {"/v3lockpb.Lock/Lock", Call::kLock},
+    {"/v3lockpb.Lock/Unlock", Call::kUnlock},
+    {"/v3electionpb.Election/Campaign", Call::kCampaign},
+    {"/v3electionpb.Election/Proclaim", Call::kProclaim},
+    {"/v3electionpb.Election/Resign", Call::kResign},
+    {"/v3electionpb.Election/Leader", Call::kLeader},
+    {"/v3electionpb.Election/Observe", Call::kObserve},
     {"/grpc.health.v1.Health/Check", Call::kHealth},
 };
 
@@ -371,6 +381,7 @@ std::variant<Request, HttpResponse> parse_request(Call call, std::string_view by
         case Call::kWatch:
             return parse_as<v3::WatchRequest>(body, watch_message);
         case Call::kStatus:
+        case Call::kAuthStatus:
             return parse_empty<v3::StatusRequest, StatusCall>(body);
         case Call::kHealth:
             return parse_empty<v3::HealthCheckRequest, StatusCall>(body);

@@ -58,6 +58,7 @@ enum class Call : std::uint8_t {
     kSessionOpen,  // outrider only, see session.h
     kSessionClose,
     kAuthenticate,
+    kAuthStatus,
     kLock,
     kUnlock,
     kCampaign,

@@ -81,7 +81,8 @@ class NodePeers {
     struct Status {
         std::string name;
         std::string api_address;  // "": not heard yet
-        bool connected = false;
+        // The handshake has crossed the open connection in both directions.
+        bool two_way = false;
     };
 
     virtual ~NodePeers() = default;

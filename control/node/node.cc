@@ -144,6 +144,11 @@ void Node::post(raft::Message message) {
 
 void Node::on_role(const raft::RoleChange& change) {
     leader_known_ = leader_known_ || change.leader != raft::kNoNode;
+    if (change.leader != raft::kNoNode) {
+        leader_lost_at_.reset();
+    } else if (!leader_lost_at_) {
+        leader_lost_at_ = loop_.now();
+    }
     if (metrics_.leader_changes != nullptr) metrics_.leader_changes->add();
     const std::string leader = change.leader == identity_.node  ? identity_.name
                                : change.leader == raft::kNoNode ? "unknown"
@@ -248,6 +253,12 @@ void Node::on_frame(raft::NodeId from, proto::Frame& frame) {
         case proto::Frame::kMemberTell:
             on_member_tell(frame.member_tell());
             break;
+        case proto::Frame::kHeardAsk:
+            on_heard_ask(from);
+            break;
+        case proto::Frame::kHeardTell:
+            on_heard_tell(from, frame.heard_tell());
+            break;
         default:
             break;  // sent by a newer version
     }
@@ -260,6 +271,7 @@ void Node::on_peer_connected(raft::NodeId) {
 // Requests to this peer may be lost, so reads and lease requests are retried. A command's outcome is known
 // once it is applied or another leader starts.
 void Node::on_peer_lost(raft::NodeId peer, bool replaced) {
+    heard_by_.erase(peer);
     if (closed_ || peer != core_->leader()) return;
     if (!replaced) step(raft::LeaderGone{peer});
     retry_reads(Duration(0));

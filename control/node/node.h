@@ -41,6 +41,7 @@
 #include "control/node/environment.h"
 #include "control/node/peers/bootstrap.h"
 #include "control/node/read_rounds.h"
+#include "control/node/readiness.h"
 #include "control/node/request.h"
 #include "control/node/request_table.h"
 #include "control/raft/core.h"
@@ -113,6 +114,10 @@ class Node final : private PeersHandler, private StorageHandler, private TurnHan
     void hand_over(std::function<void()> done);
     // Asks this voter to lead. core().leader() shows later whether it does.
     void transfer_to(raft::NodeId voter) { step(raft::TransferLeadership{voter}); }
+
+    // Asks the connected voters which members they hear. contacts() shows their responses later.
+    void ask_who_is_heard();
+    Contacts contacts() const;
 
     // Writes the current state, once collected, to an unlinked file (Storage::save_backup). Returns false
     // while another snapshot is being written.
@@ -240,6 +245,8 @@ class Node final : private PeersHandler, private StorageHandler, private TurnHan
     void tell_if_removed(raft::NodeId from);
     void leave();
     void promote_ready();
+    void on_heard_ask(raft::NodeId from);
+    void on_heard_tell(raft::NodeId from, const proto::HeardTell& tell);
 
     NodeLoop& loop_;
     const config::ControlSettings settings_;
@@ -269,6 +276,8 @@ class Node final : private PeersHandler, private StorageHandler, private TurnHan
     std::uint64_t bytes_since_snapshot_ = 0;
     Instant no_snapshot_before_{};  // backoff after a failed snapshot
     bool leader_known_ = false;     // at least once since startup
+    std::optional<Instant> leader_lost_at_;
+    std::map<raft::NodeId, std::vector<raft::NodeId>> heard_by_;  // told on the open connection
     bool lease_leading_ = false;
     bool member_ = false;   // in the last applied configuration
     bool retired_ = false;  // removed, and about to stop

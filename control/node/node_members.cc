@@ -1,4 +1,4 @@
-// Changes of members, and handing the leadership over.
+// Changes the members, hands the leadership over, and finds out which members hear each other.
 #include <algorithm>
 #include <utility>
 
@@ -164,6 +164,50 @@ void Node::hand_over(std::function<void()> done) {
     log_info("handing the leadership to {}", peers_->status(best->id()).name);
     loop_.schedule(hand_over_alarm_, settings_.election_timeout);
     step(raft::TransferLeadership{best->id()});
+}
+
+// ---- contacts (readiness.h) ----
+
+void Node::ask_who_is_heard() {
+    outgoing_.Clear();
+    outgoing_.mutable_heard_ask();
+    for (const raft::Member& member : members().members) {
+        if (member.voter && peers_->supports(member.id, kFeatureHeard)) peers_->send(member.id, outgoing_);
+    }
+    schedule_turn();
+}
+
+void Node::on_heard_ask(raft::NodeId from) {
+    outgoing_.Clear();
+    proto::HeardTell& tell = *outgoing_.mutable_heard_tell();
+    for (const raft::Member& member : members().members) {
+        if (peers_->status(member.id).two_way) tell.add_members(member.id.value);
+    }
+    peers_->send(from, outgoing_);
+    schedule_turn();
+}
+
+void Node::on_heard_tell(raft::NodeId from, const proto::HeardTell& tell) {
+    if (tell.members_size() > static_cast<int>(raft::kMembersMax)) return;
+    std::vector<raft::NodeId>& heard = heard_by_[from];
+    heard.clear();
+    for (const std::uint64_t id : tell.members())
+        heard.push_back({id});
+}
+
+Contacts Node::contacts() const {
+    Contacts out{.self = identity_.node, .leader = core_->leader(), .leader_lost_at = leader_lost_at_};
+    for (const raft::Member& member : members().members) {
+        if (!member.voter) continue;
+        const NodePeers::Status status = peers_->status(member.id);
+        Contacts::Voter voter{.id = member.id,
+                              .name = status.name,
+                              .two_way = status.two_way,
+                              .can_tell = peers_->supports(member.id, kFeatureHeard)};
+        if (const auto told = heard_by_.find(member.id); told != heard_by_.end()) voter.hears = told->second;
+        out.voters.push_back(std::move(voter));
+    }
+    return out;
 }
 
 }  // namespace outrider::node

@@ -122,9 +122,9 @@ spec:
             periodSeconds: 2
             timeoutSeconds: 3
             failureThreshold: 150
-          readinessProbe:
+          readinessProbe:                 # not /health: the next pod may stop only when this one reaches the others
             httpGet: { path: /ready, port: status }
-            periodSeconds: 5
+            periodSeconds: 2
             timeoutSeconds: 3
           livenessProbe:                  # not /ready: without a majority no restart helps
             httpGet: { path: /live, port: status }

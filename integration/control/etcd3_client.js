@@ -1,4 +1,4 @@
-// npm's etcd3 against the quorum (test_etcd_grpc.py): node etcd3_client.js HOST:PORT
+// npm's etcd3 against the quorum (test_etcd_grpc.py): node etcd3_client.js URL
 const assert = require('assert'), { once } = require('events'), { Etcd3 } = require('etcd3')
 
 async function main(client) {
@@ -16,6 +16,9 @@ async function main(client) {
   const election = client.election('boss')
   await once(election.campaign('me'), 'elected')
   assert.equal((await election.observe()).leader(), 'me')
+  // Each namespace has one watch stream, and all of them share one connection.
+  const others = await Promise.all(Array.from({ length: 150 }, () => client.namespace('many/').watch().key('k').create()))
+  await Promise.all([...others.map(other => once(other, 'put')), client.put('many/k').value('1').exec()])
   console.log('done')
   process.exit(0)
 }

@@ -74,6 +74,8 @@ def test_etcdctl(node):
                                "--dial-timeout", "10s", *files_of(own), *arguments],
                               env={"PATH": os.environ["PATH"]}, capture_output=True, text=True, timeout=30)
     assert etcdctl(ADMIN, "put", "outrider/versions/etcdctl/1", "x").stdout == "OK\n"
+    assert etcdctl(WEB, "endpoint", "status").returncode == 0  # its :authority is the whole URL
+    assert "permission denied" in etcdctl(WEB, "--user", "root:x", "del", "--prefix", "outrider/").stderr
     assert "permission denied" in etcdctl(WEB, "del", "--prefix", "outrider/").stderr
     assert etcdctl(WEB, "get", "--print-value-only", "outrider/versions/etcdctl/1").stdout == "x\n"
 

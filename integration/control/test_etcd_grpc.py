@@ -2,6 +2,7 @@
 what no client sends."""
 import concurrent.futures
 import contextlib
+import functools
 import json
 import os
 import queue
@@ -18,6 +19,7 @@ from etcd3 import etcdrpc
 
 from harness import node_environment
 from harness.coordination import TIMEOUT, EtcdCluster, OutriderCluster, closed_port, key
+from harness.quorum import Quorum
 from harness.sidecar import run, wait_until
 
 ETCDCTL = os.environ.get("OUTRIDER_ETCDCTL", "etcdctl")  # for another version than Debian's
@@ -79,6 +81,47 @@ def test_etcdctl_prints_the_same_for_etcd_and_for_outrider():
         assert ours.get("a") == "4"
 
 
+def test_credentials_protect_nothing_and_the_log_says_so_once():
+    def session(server):
+        with pytest.raises(grpc.RpcError) as raised:  # this library gives up, also with etcd
+            etcd3.client("127.0.0.1", server.ports[0], user="ann", password="sesame", timeout=TIMEOUT,
+                         grpc_options=[("grpc.enable_http_proxy", 0)])
+        return [raised.value.code(), raised.value.details(),
+                *(etcdctl(server.endpoints, "--user", "ann:sesame", *line.split())
+                  for line in ("put a b", "get a", "lock door echo inside"))]
+
+    with EtcdCluster(1) as theirs, OutriderCluster(1) as ours:
+        assert session(ours) == session(theirs)
+        assert ours.get("a") == "b"
+        assert ours.ok("/v3/auth/status", {}) == {}
+        log = ours.members[0].log(None)
+        assert log.count("which protect nothing") == 1 and "sesame" not in log
+
+
+def test_one_connection_carries_more_watch_streams_than_a_proxy_allows(cluster):
+    with channel(cluster.members[0]) as connection:
+        streams = [watch(connection, b"many") for _ in range(1100)]
+        etcdrpc.KVStub(connection).Put(etcdrpc.PutRequest(key=b"many"), timeout=TIMEOUT)
+        assert all(next(stream).events[0].kv.key == b"many" for stream in streams)
+
+
+def test_the_bounds_on_watches_and_calls_refuse_and_leave_no_call_hanging():
+    quorum = Quorum(1, max_watchers=20, max_connections=2)
+    try:
+        with channel(quorum.start().nodes[0]) as connection:
+            create = etcdrpc.WatchRequest(create_request=etcdrpc.WatchCreateRequest(key=b"k"))
+            streams = [watch(connection, b"k") for _ in range(20)]
+            for _ in range(200):
+                streams.append(etcdrpc.WatchStub(connection).Watch(iter([create]), timeout=TIMEOUT))
+                assert next(streams[-1]).cancel_reason == "etcdserver: too many requests"
+            put = functools.partial(etcdrpc.KVStub(connection).Put, etcdrpc.PutRequest(key=b"k"), TIMEOUT)
+            assert failure(put) == (Code.RESOURCE_EXHAUSTED, "etcdserver: too many requests")
+            streams.pop().cancel()
+            wait_until(lambda: put.func.future(*put.args).code() == Code.OK, TIMEOUT, "room for a call")
+    finally:
+        quorum.stop()
+
+
 def test_etcdctl_keeps_leases_and_locks(cluster):
     lease = etcdctl(cluster.endpoints, "lease", "grant", 100).split()[1]
     etcdctl(cluster.endpoints, "put", "leased", "x", "--lease", lease)
@@ -89,16 +132,19 @@ def test_etcdctl_keeps_leases_and_locks(cluster):
     assert etcdctl(cluster.endpoints, "lock", "door", "echo", "inside") == "inside\n"
 
 
-def test_etcdctl_operates_the_cluster(cluster):
-    etcdctl(cluster.endpoints, "endpoint", "health")
-    etcdctl(cluster.endpoints, "defrag")
+@pytest.mark.parametrize("scheme", ["", "http://"])
+def test_etcdctl_operates_the_cluster(cluster, scheme):
+    endpoints = ",".join(scheme + at(member) for member in cluster.members)
+    etcdctl(endpoints, "endpoint", "health")
+    etcdctl(endpoints, "endpoint", "status")
+    etcdctl(endpoints, "defrag")
     wait_until(lambda: len({line.split(", ")[1]
-                            for line in etcdctl(cluster.endpoints, "endpoint", "hashkv").splitlines()}) == 1)
+                            for line in etcdctl(endpoints, "endpoint", "hashkv").splitlines()}) == 1)
     ids = {member["name"]: member["ID"]
            for member in json.loads(etcdctl(cluster.endpoints, "member", "list", "-w", "json"))["members"]}
     assert sorted(ids) == ["m0", "m1", "m2"]
     target = (cluster.leader() + 1) % 3
-    etcdctl(cluster.endpoints, "move-leader", f"{ids[f'm{target}']:x}")
+    etcdctl(endpoints, "move-leader", f"{ids[f'm{target}']:x}")
     assert cluster.leader() == target
     assert "bad leader transferee" in etcdctl(cluster.endpoints, "move-leader", "7b", check=False)
     added = etcdctl(cluster.endpoints, "member", "add", "m3", "--learner", "--peer-urls",
@@ -109,7 +155,7 @@ def test_etcdctl_operates_the_cluster(cluster):
 def test_a_backup_of_etcdctl_is_one_that_outrider_reads(cluster, tmp_path):
     revision = cluster.put("large", "x" * 900_000)
     cluster.ok("/v3/kv/range", key("x"), cluster.members[0])  # this node has the write now
-    etcdctl(at(cluster.members[0]), "snapshot", "save", tmp_path / "backup")
+    etcdctl("http://" + at(cluster.members[0]), "snapshot", "save", tmp_path / "backup")
     assert (json.loads(run("ctl", "--json", "snapshot", "status", tmp_path / "backup").stdout)["revision"]
             == revision)
 
@@ -132,8 +178,8 @@ def test_a_watch_of_etcdctl_misses_nothing_in_a_rolling_restart(cluster):
 
 def test_npms_etcd3(cluster):
     script = os.path.join(os.path.dirname(__file__), "etcd3_client.js")
-    assert subprocess.check_output(["node", script, at(cluster.members[0])], env=node_environment("etcd3"),
-                                   timeout=60) == b"done\n"
+    assert subprocess.check_output(["node", script, "http://" + at(cluster.members[0])],
+                                   env=node_environment("etcd3"), timeout=60) == b"done\n"
 
 
 # The library's thread outlives its channel.
@@ -162,8 +208,7 @@ def test_other_services_and_malformed_messages_are_refused(cluster):
             return failure(
                 lambda: list(connection.stream_stream(path)(iter(messages), timeout=TIMEOUT, **options)))[0]
 
-        for path in ("/etcdserverpb.Auth/UserList", "/v3lockpb.Lock/Lock", "/v3electionpb.Election/Campaign",
-                     "/v3/kv/range"):
+        for path in ("/etcdserverpb.Auth/UserAdd", "/etcdserverpb.Auth/AuthEnable", "/v3/kv/range"):
             assert code(path, b"") == Code.UNIMPLEMENTED
         put = etcdrpc.PutRequest(key=b"never", value=b"x" * 1000).SerializeToString()
         for messages in ([b"\xff"], [], [put, put], [b"x" * (5 << 20)]):

@@ -8,16 +8,29 @@
 #include "control/api/operators.h"
 
 namespace outrider::node {
+namespace {
+
+// A stream that requires a leader ends when two polls in a row find none, so an ordinary election does not
+// end it.
+constexpr Duration kLeaderPollInterval = std::chrono::seconds(1);
+constexpr unsigned kLeaderlessPollsMax = 2;
+
+}  // namespace
 
 ApiCall::ApiCall(CallSetup setup)
     : server_(setup.server),
       client_(setup.client),
       transport_(std::move(setup.transport)),
-      call_(setup.call) {}
+      call_(setup.call),
+      admitted_(server_.call_began()) {}
 
 // ---- admission ----
 
 bool ApiCall::accept_head() {
+    if (!admitted_) {
+        refuse(api::kTooManyRequests);
+        return false;
+    }
     std::vector<std::string_view> sessions;
     std::vector<std::string_view> sequences;
     const http::RequestHead& head = client_.request();
@@ -39,6 +52,18 @@ bool ApiCall::accept_head() {
     }
     client_.send_continue();
     return true;
+}
+
+void ApiCall::poll_leader() {
+    if (requires_leader()) server_.loop().schedule(leader_poll_, kLeaderPollInterval);
+}
+
+void ApiCall::check_leader() {
+    if (!active()) return;
+    const uv::Loop::Event event(server_.loop());
+    leaderless_polls_ = node().has_leader() ? 0 : leaderless_polls_ + 1;
+    if (leaderless_polls_ == kLeaderlessPollsMax) return on_refused(api::kNoLeader);
+    poll_leader();
 }
 
 bool ApiCall::reserve(std::size_t bytes) {
@@ -118,6 +143,7 @@ bool ApiCall::deactivate() {
 void ApiCall::on_closed() {
     deactivate();
     reserve(0);
+    server_.call_ended();
     server_.count(transport_->status());
     delete this;
 }

@@ -22,6 +22,7 @@
 #include "control/api/requests.h"
 #include "control/api/responses.h"
 #include "control/api/session.h"
+#include "control/node/alarm.h"
 #include "control/node/api/api_server.h"
 #include "control/node/api/transport.h"
 #include "control/node/request.h"
@@ -60,6 +61,8 @@ class ApiCall : public http::RequestHandler, public Request {
     bool accept_head();
     // etcd's clients send `hasleader` so that they do not wait at a node that is cut off.
     bool requires_leader() const { return client_.request().value_of("hasleader") == "true"; }
+    // Ends a stream that requires a leader once the node has lost its leader.
+    void poll_leader();
     // Records that the request now holds `bytes`. Returns false if the server has no room for them.
     bool reserve(std::size_t bytes);
 
@@ -87,11 +90,15 @@ class ApiCall : public http::RequestHandler, public Request {
     void on_bad_request(int status, const char* reason) final;
     void on_aborted(http::AbortReason) final { deactivate(); }
     void on_closed() final;
+    void check_leader();
     // Returns false if the call had ended before.
     bool deactivate();
 
     const std::shared_ptr<bool> active_ = std::make_shared<bool>(true);
+    const bool admitted_;  // within the bound on calls
     std::uint64_t reserved_bytes_ = 0;
+    Alarm leader_poll_{[this](Instant) { check_leader(); }};
+    unsigned leaderless_polls_ = 0;
 };
 
 // Collects the body, parses it and checks the caller's access. Then it calls run().

@@ -1,6 +1,7 @@
 // Serves the calls of locks and elections that wait (control/api/election.h). A candidate waits at the node
 // that its client called, which watches the preceding key. Nothing in the log depends on that node. If a
 // waiting client disconnects, its candidate is withdrawn.
+#include <optional>
 #include <utility>
 
 #include "control/node/api/handlers.h"
@@ -9,13 +10,57 @@
 namespace outrider::node {
 namespace {
 
-// A command whose response is discarded.
-class FireAndForget final : public Request {
-    void on_applied(const store::Response&) override { delete this; }
-    void on_refused(const api::Problem&) override { delete this; }
+// Returns true if the node may succeed later, with another leader.
+bool awaits_leader(const api::Problem& problem) {
+    return problem.code == api::Code::kUnavailable && problem.text != api::kStopped.text;
+}
+
+// Writes a candidate's key for a call, and deletes the key if the call ends without the lock. Otherwise the
+// key would block the other candidates for as long as its lease lives. A Candidacy may outlive its call, and
+// deletes itself.
+class Candidacy final : private Request {
+  public:
+    Candidacy(ApiServer& server, Request& call, api::Candidate candidate)
+        : server_(server), call_(&call), candidate_(std::move(candidate)) {
+        server_.candidacy_began();
+    }
+
+    // Ends with the call's on_applied() or on_refused().
+    void enter() { server_.node().propose(*this, {{}, 0, api::enter(candidate_)}); }
+    // Ends the call's use of this object.
+    void end(bool elected) {
+        call_ = nullptr;
+        if (elected) entered_.reset();
+        if (!waiting()) withdraw();
+    }
+
+  private:
+    ~Candidacy() override { server_.candidacy_ended(); }
+
+    void on_applied(const store::Response& response) override {
+        const bool entering = !entered_;
+        entered_.reset();
+        if (entering && response.status == store::Status::kOk) entered_ = api::entered_at(response);
+        call_ != nullptr ? call_->on_applied(response) : withdraw();
+    }
+    void on_refused(const api::Problem& problem) override {
+        if (call_ != nullptr)
+            return problem.text == api::kLeaderChanged.text ? enter() : call_->on_refused(problem);
+        if (!awaits_leader(problem)) entered_.reset();
+        withdraw();
+    }
+    void withdraw() {
+        if (!entered_) return delete this;
+        server_.node().propose(*this, {{}, 0, api::withdraw(candidate_, *entered_)});
+    }
+
+    ApiServer& server_;
+    Request* call_;
+    const api::Candidate candidate_;
+    std::optional<api::Entered> entered_;  // while the key must be deleted
 };
 
-// Waits on one watch, for as long as the client stays.
+// Waits on watches, for as long as the client stays.
 class ElectionCall : public BufferedCall, private WatchSet::Listener {
   public:
     using BufferedCall::BufferedCall;
@@ -41,81 +86,80 @@ class CampaignCall final : public ElectionCall {
   private:
     void run() override;
     void on_applied(const store::Response& response) override;
-    void on_batch(std::int64_t, const store::WatchBatch&) override;
-    void on_readable() override { confirm_turn(); }
+    void on_batch(std::int64_t, const store::WatchBatch&) override { check_turn(false); }
+    void on_readable() override { check_turn(true); }
+    void on_refused(const api::Problem& problem) override;
     void stop() override { refuse(api::kStopped); }
     void release() override;
 
     api::Candidate& candidate() { return std::get<api::Candidate>(*request_); }
-    void propose(store::Command command);
-    bool wait_for_predecessor();
-    void confirm_turn();
+    void check_turn(bool current);
+    bool await_deletion(std::int64_t watch_id, std::string key);
 
-    store::Revision entered_;  // the key's create revision
-    // The candidate's key may exist, but the client has no result. It must not block the other candidates.
-    bool must_withdraw_ = false;
+    Candidacy* candidacy_ = nullptr;
+    std::optional<store::Revision> entered_;  // the key's create revision
+    bool elected_ = false;
 };
 
 void CampaignCall::run() {
     server_.add_stream(*this);
-    if (candidate().lease.value == 0)
-        return propose({{}, 0, store::LeaseGrantRequest{{}, api::kCandidateTtlSeconds}});
-    propose({{}, 0, api::enter(candidate())});
-}
-
-void CampaignCall::propose(store::Command command) {
-    const store::Status status = admit(command);
-    if (status != store::Status::kOk) return refuse(api::problem_of(status));
-    must_withdraw_ = candidate().lease.value != 0;
-    node().propose(*this, std::move(command));
+    const bool has_lease = candidate().lease.value != 0;
+    store::Command command{{}, 0, store::LeaseGrantRequest{{}, api::kCandidateTtlSeconds}};
+    if (has_lease) command.request = api::enter(candidate());
+    if (const store::Status status = admit(command); status != store::Status::kOk)
+        return refuse(api::problem_of(status));
+    if (!has_lease) return node().propose(*this, std::move(command));
+    candidacy_ = new Candidacy(server_, *this, candidate());
+    candidacy_->enter();
 }
 
 void CampaignCall::on_applied(const store::Response& response) {
-    if (response.status != store::Status::kOk) {
-        must_withdraw_ = false;
-        refuse(api::problem_of(response.status));
-    } else if (const auto* granted = std::get_if<store::LeaseGrantResponse>(&response.body)) {
+    if (response.status != store::Status::kOk) return refuse(api::problem_of(response.status));
+    if (const auto* granted = std::get_if<store::LeaseGrantResponse>(&response.body)) {
         candidate().lease = granted->id;
-        propose({{}, 0, api::enter(candidate())});
-    } else {
-        entered_ = api::entered_at(response);
-        if (!wait_for_predecessor()) confirm_turn();
+        return run();
     }
+    entered_ = api::entered_at(response).created;
+    check_turn(true);
 }
 
-// The preceding key is gone on this node. The node may lag, so the candidate's own key may be gone too.
-void CampaignCall::on_batch(std::int64_t, const store::WatchBatch&) {
-    if (!wait_for_predecessor()) node().read(*this);
+// A candidate keeps its place while the quorum elects a leader.
+void CampaignCall::on_refused(const api::Problem& problem) {
+    entered_&& awaits_leader(problem) && !requires_leader() ? node().read(*this) : refuse(problem);
 }
 
-// Returns false if the candidate is first in line. A deleted predecessor never comes back.
-bool CampaignCall::wait_for_predecessor() {
+// Without `current` the node may lag, and the candidate's lease may have expired meanwhile. A deleted key
+// never regains its place, so only the success needs a linearizable read.
+void CampaignCall::check_turn(bool current) {
     watches_.clear();
-    const auto before = node().store().range(api::before(candidate(), entered_), node().limits());
-    if (before.response.kvs.empty()) return false;
-    store::WatchRequest watch;
-    watch.range.key = before.response.kvs.front().key;
-    watch.no_put = true;
-    if (!watches_.add(0, std::move(watch))) refuse(api::kTooManyRequests);
-    return true;
-}
-
-// The candidate's lease may have expired while it waited.
-void CampaignCall::confirm_turn() {
-    must_withdraw_ = false;
     store::RangeRequest own;
     own.range.key = candidate().key();
+    own.keys_only = true;
     const auto found = node().store().range(own, node().limits());
-    const auto& kvs = found.response.kvs;
-    if (kvs.empty() || kvs.front().create_revision != entered_)
+    if (found.response.kvs.empty() || found.response.kvs.front().create_revision != *entered_)
         return refuse(api::problem_of(store::Status::kLeaseNotFound));
-    respond(responder().elected(call_, node().store().revision(), candidate(), entered_));
+    const auto before = node().store().range(api::before(candidate(), *entered_), node().limits());
+    if (before.status != store::Status::kOk) return refuse(api::problem_of(before.status));
+    if (!before.response.kvs.empty()) {
+        if (!await_deletion(0, before.response.kvs.front().key) || !await_deletion(1, own.range.key))
+            refuse(api::kTooManyRequests);
+        return;
+    }
+    if (!current) return node().read(*this);
+    elected_ = true;
+    respond(responder().elected(call_, node().store().revision(), candidate(), *entered_));
+}
+
+bool CampaignCall::await_deletion(std::int64_t watch_id, std::string key) {
+    store::WatchRequest watch;
+    watch.range.key = std::move(key);
+    watch.no_put = true;
+    return watches_.add(watch_id, std::move(watch));
 }
 
 void CampaignCall::release() {
     ElectionCall::release();
-    if (!must_withdraw_) return;
-    node().propose(*new FireAndForget, {{}, 0, store::DeleteRequest{{candidate().key(), {}}, false}});
+    if (candidacy_ != nullptr) candidacy_->end(elected_);
 }
 
 // Sends the leader, or its new proclamation, after each change. Of changes in quick succession only the last
@@ -127,6 +171,7 @@ class ObserveCall final : public ElectionCall {
   private:
     void run() override {
         server_.add_stream(*this);
+        poll_leader();
         node().read(*this);
     }
     void on_readable() override { observe(); }

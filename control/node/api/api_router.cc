@@ -17,13 +17,13 @@ namespace {
 using Page = api::HttpResponse (*)(ApiServer&, const http::RequestHead&);
 
 api::HttpResponse health_page(ApiServer& server, const http::RequestHead&) {
-    if (server.ready()) return {200, "application/json", R"({"health":"true"})"};
+    if (server.healthy()) return {200, "application/json", R"({"health":"true"})"};
     return {503, "application/json", R"({"health":"false"})"};
 }
 
 api::HttpResponse ready_page(ApiServer& server, const http::RequestHead&) {
-    if (server.certificates().missing()) return {503, kPlainText, "waiting for usable certificates\n"};
-    if (!server.ready()) return {503, kPlainText, "no leader is known\n"};
+    if (const std::string obstacle = server.obstacle(); !obstacle.empty())
+        return {503, kPlainText, obstacle + "\n"};
     return {200, kPlainText, "ready\n"};
 }
 

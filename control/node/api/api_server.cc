@@ -26,9 +26,19 @@ constexpr Duration kStepsPause = 1ms;
 
 constexpr std::size_t kPagesConnectionsMax = 256;
 
-http::ServerLimits port_limits(bool pages_only, const tls::Options& api_tls) {
+// Beside the watches, a node serves this many calls for each of its max_connections.
+constexpr std::size_t kCallsPerConnection = 100;
+
+http::ServerLimits port_limits(bool pages_only, const tls::Options& api_tls, std::size_t watchers_max) {
     http::ServerLimits limits;
-    if (!pages_only) limits.tls = api_tls;
+    if (!pages_only) {
+        limits.tls = api_tls;
+        // etcd's clients use one connection, often with a stream for each watch. At the limit on streams all
+        // their calls would hang, so the limit on watches must come first.
+        limits.streams_max += static_cast<std::uint32_t>(watchers_max);
+        // etcd's clients send the endpoint as the user wrote it, such as a whole URL.
+        limits.any_grpc_authority = true;
+    }
     limits.header_timeout = 10s;
     limits.idle_timeout = pages_only ? 60s : 300s;
     limits.body_idle_timeout = kSlowReader;
@@ -44,10 +54,12 @@ http::ServerLimits port_limits(bool pages_only, const tls::Options& api_tls) {
 class ApiServer::Port final : public http2::Server {
   public:
     Port(ApiServer& server, bool pages_only)
-        : http2::Server(server.loop_,
-                        port_limits(pages_only, {server.settings_.tls, server.certificates_.identity(),
-                                                 tls::Offer::kBoth}),
-                        pages_only ? kPagesConnectionsMax : server.settings_.max_connections),
+        : http2::Server(
+              server.loop_,
+              port_limits(pages_only,
+                          {server.settings_.tls, server.certificates_.identity(), tls::Offer::kBoth},
+                          server.settings_.max_watchers),
+              pages_only ? kPagesConnectionsMax : server.settings_.max_connections),
           server_(server),
           pages_only_(pages_only) {
         if (pages_only || server.settings_.tls == tls::Mode::kOff) return;
@@ -82,7 +94,8 @@ ApiServer::ApiServer(uv::Loop& loop, Node& node, Registry& metrics, const config
       metrics_(metrics),
       responses_(metrics.status_counters("control_requests_total", "Responses to API clients").at({}, 0)),
       settings_(settings),
-      certificates_(certificates) {
+      certificates_(certificates),
+      readiness_(loop, node, settings) {
     node_.set_watch_sink(this);
 }
 
@@ -127,7 +140,30 @@ void ApiServer::kill() {
 }
 
 void ApiServer::port_drained() {
-    if (connections() == 0 && drained_) std::exchange(drained_, nullptr)();
+    if (connections() == 0 && candidacies_ == 0 && drained_) std::exchange(drained_, nullptr)();
+}
+
+void ApiServer::candidacy_ended() {
+    // The end of the drain closes the node, which may be applying entries now.
+    if (--candidacies_ == 0 && draining_) loop_.post([this] { port_drained(); });
+}
+
+bool ApiServer::call_began() {
+    return ++calls_ <= settings_.max_watchers + kCallsPerConnection * settings_.max_connections;
+}
+
+std::string ApiServer::obstacle() const {
+    if (draining_) return "the node is stopping";
+    if (certificates_.missing()) return "waiting for usable certificates";
+    return readiness_.obstacle();
+}
+
+void ApiServer::note_credentials() {
+    if (std::exchange(credentials_noted_, true)) return;
+    log_warning(
+        "a client sent a user name and a password, which protect nothing: the quorum has no users, and "
+        "serves "
+        "clients without them. To restrict access, set control.tls = \"mutual\" and control.operators");
 }
 
 void ApiServer::run_later(std::function<void()> step) {

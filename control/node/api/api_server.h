@@ -5,10 +5,10 @@
 // lease keepalive) are ordinary requests with an open-ended response: one JSON object per line, or gRPC
 // messages.
 //
-// Connections (503 above the limit), bodies (control/api/requests.h), waiting requests (RequestTable) and
-// watchers (WatchHub) are bounded. A watch whose client does not read costs one batch and its position in
-// history. Its connection is closed after kSlowReader without progress. A hang-up during a write is an
-// ordinary disconnect.
+// Connections (503 above the limit), calls (429), bodies (control/api/requests.h), waiting requests
+// (RequestTable) and watchers (WatchHub) are bounded. A watch whose client does not read costs one batch and
+// its position in history. Its connection is closed after kSlowReader without progress. A hang-up during a
+// write is an ordinary disconnect.
 #pragma once
 
 #include <cstdint>
@@ -26,6 +26,7 @@
 #include "base/uv/identity_files.h"
 #include "config/control_settings.h"
 #include "control/api/responses.h"
+#include "control/node/api/readiness_check.h"
 #include "control/node/node.h"
 
 namespace outrider::node {
@@ -74,7 +75,17 @@ class ApiServer final : private WatchSink {
     std::optional<store::WatchId> add_watch(WatchSet& owner, std::int64_t watch_id,
                                             store::WatchRequest request);
     void remove_watch(store::WatchId id);
-    bool ready() const { return node_.has_leader() && !draining_; }
+    bool healthy() const { return node_.has_leader() && !draining_; }
+    // Returns why the node is not ready, or "" if it is ready.
+    std::string obstacle() const;
+    // Warns once that the credentials of clients protect nothing.
+    void note_credentials();
+    // Counts the calls in progress. call_began() returns false if there are too many.
+    bool call_began();
+    void call_ended() { --calls_; }
+    // Counts the candidates whose keys this node may still have to delete. drain() waits for them.
+    void candidacy_began() { ++candidacies_; }
+    void candidacy_ended();
     api::Status status() const;
     // Registered streams are ended gracefully when the server stops.
     void add_stream(ApiCall& call) { streams_.insert(&call); }
@@ -108,12 +119,16 @@ class ApiServer final : private WatchSink {
     StatusCounters& responses_;
     const config::ControlSettings& settings_;
     const uv::IdentityFiles& certificates_;
+    ReadinessCheck readiness_;
     std::vector<std::unique_ptr<Port>> ports_;
     std::unordered_map<std::uint64_t, Watch> watches_;  // by the hub's id
     std::unordered_set<ApiCall*> streams_;
     std::uint64_t reserved_bytes_ = 0;
     std::deque<std::function<void()>> steps_;
     Alarm steps_alarm_{[this](Instant) { run_steps(); }};
+    std::size_t calls_ = 0;
+    std::size_t candidacies_ = 0;
+    bool credentials_noted_ = false;
     bool draining_ = false;
     std::function<void()> drained_;
 

@@ -13,14 +13,9 @@ namespace {
 // Bounds the watches of one stream, and so the work for a progress request and for the stream's end.
 constexpr std::size_t kStreamWatchesMax = 10'000;
 
-// A stream that requires a leader ends when two polls in a row find none, so an ordinary election does not
-// end it.
-constexpr Duration kLeaderPollInterval = std::chrono::seconds(1);
-constexpr unsigned kLeaderlessPollsMax = 2;
-
 // Splits the input into messages and handles them one at a time. The next message waits while the node works
 // on one, or while the client is not reading.
-class StreamCall : public ApiCall, private Timer {
+class StreamCall : public ApiCall {
   public:
     using ApiCall::ApiCall;
 
@@ -38,7 +33,6 @@ class StreamCall : public ApiCall, private Timer {
     void on_request_body(std::span<const std::string_view> slices) final;
     void on_request_end(std::span<const http::Field> trailers) final;
     void on_refused(const api::Problem& problem) final { end_stream(api::refuse(problem)); }
-    void on_timeout(Instant now) final;
 
     void handle(std::string_view message);
     bool busy() const { return waiting() || client_.blocked(); }
@@ -48,7 +42,6 @@ class StreamCall : public ApiCall, private Timer {
     bool started_ = false;
     bool input_ended_ = false;
     bool handling_ = false;  // handle_messages() is running
-    unsigned leaderless_polls_ = 0;
 };
 
 void StreamCall::on_request() {
@@ -56,7 +49,7 @@ void StreamCall::on_request() {
     server_.add_stream(*this);
     if (transport_->upgrade() || !accept_head()) return;
     client_.disable_body_timeouts();
-    if (requires_leader()) server_.loop().schedule(*this, kLeaderPollInterval);
+    poll_leader();
     if (client_.request_complete()) on_request_end({});
 }
 
@@ -99,14 +92,6 @@ void StreamCall::handle(std::string_view message) {
     const auto& request = std::get<api::Request>(parsed);
     if (!allowed(request)) return on_refused(api::kPermissionDenied);
     on_message(request);
-}
-
-void StreamCall::on_timeout(Instant) {
-    if (!active()) return;
-    const uv::Loop::Event event(server_.loop());
-    leaderless_polls_ = node().has_leader() ? 0 : leaderless_polls_ + 1;
-    if (leaderless_polls_ == kLeaderlessPollsMax) return on_refused(api::kNoLeader);
-    server_.loop().schedule(*this, kLeaderPollInterval);
 }
 
 // ---- keepalives ----

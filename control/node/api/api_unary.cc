@@ -82,7 +82,7 @@ void UnaryCall::run() {
         case api::Call::kStatus:
             return respond(responder().status(node().store().revision(), server_.status()));
         case api::Call::kHealth:
-            return respond(responder().health(server_.ready()));
+            return respond(responder().health(server_.healthy()));
         case api::Call::kHash:
             return begin_hash();
         case api::Call::kMemberList:
@@ -90,8 +90,10 @@ void UnaryCall::run() {
                                                                      : send_members();
         case api::Call::kDefragment:
         case api::Call::kAlarm:
+        case api::Call::kAuthStatus:
             return respond(responder().empty());
         case api::Call::kAuthenticate:
+            server_.note_credentials();
             return refuse(api::kAuthNotEnabled);
         default:
             return respond(api::refuse(api::Code::kUnimplemented, "unknown call"));

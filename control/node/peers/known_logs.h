@@ -42,8 +42,9 @@ inline constexpr std::size_t kKnownLogsBytesMax = std::size_t{64} << 10;
 // These are bit flags. A value is never reused.
 enum Feature : std::uint32_t {
     kFeatureSessions = 1,  // client sessions, and store::SessionsAgeRequest
+    kFeatureHeard = 2,     // responds to HeardAsk
 };
-inline constexpr std::uint32_t kOwnFeatures = kFeatureSessions;
+inline constexpr std::uint32_t kOwnFeatures = kFeatureSessions | kFeatureHeard;
 
 class KnownLogs {
   public:

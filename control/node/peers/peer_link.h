@@ -29,6 +29,8 @@ class Peers::Link final : public uv::TcpStream {
     raft::NodeId peer() const { return peer_; }
     bool dialled() const { return dialled_; }
     bool open() const { return open_; }
+    // An inbound link opens before the dialling node has received anything.
+    bool two_way() const { return dialled_ || handshake_accepted_; }
     void become_open(raft::NodeId peer) {
         peer_ = peer;
         open_ = true;

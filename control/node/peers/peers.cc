@@ -238,7 +238,7 @@ Peers::Status Peers::status(raft::NodeId id) const {
     if (id == self_.id) return {self_.name, self_.api_address, true};
     const Peer* known = find(id);
     if (known == nullptr) return {};
-    return {known->name, known->api_address, known->link != nullptr};
+    return {known->name, known->api_address, known->link != nullptr && known->link->two_way()};
 }
 
 void Peers::close(std::function<void()> done) {

@@ -1,0 +1,33 @@
+// Feeds Readiness (control/node/readiness.h) until the node first becomes ready. Each round asks the voters
+// whom they hear, and then makes a linearizable read. The read completes when the node has caught up.
+#pragma once
+
+#include <string>
+
+#include "base/uv/loop.h"
+#include "control/node/node.h"
+#include "control/node/readiness.h"
+
+namespace outrider::node {
+
+class ReadinessCheck final : private Request, private Timer {
+  public:
+    ReadinessCheck(uv::Loop& loop, Node& node, const config::ControlSettings& settings);
+    ~ReadinessCheck() override { node_.forget(*this); }
+
+    // Returns why the node is not ready, or "" if it is ready.
+    std::string obstacle() const { return readiness_.obstacle(loop_.now(), node_.contacts()); }
+
+  private:
+    void on_timeout(Instant now) override;
+    void on_readable() override;
+    void on_refused(const api::Problem& problem) override;
+
+    uv::Loop& loop_;
+    Node& node_;
+    const Duration interval_;
+    Readiness readiness_;
+    std::string logged_;  // the last obstacle in the log
+};
+
+}  // namespace outrider::node

@@ -1,0 +1,52 @@
+#include "control/node/readiness.h"
+
+#include <algorithm>
+
+#include <fmt/format.h>
+
+namespace outrider::node {
+
+void Readiness::on_caught_up(Instant now, const Contacts& contacts) {
+    if (!first_caught_up_) first_caught_up_ = now;
+    if (contacts.leader != raft::kNoNode && missing_contact(now, contacts).empty()) starting_ = false;
+}
+
+std::string Readiness::obstacle(Instant now, const Contacts& contacts) const {
+    if (contacts.leader == raft::kNoNode) {
+        const auto reached = std::count_if(contacts.voters.begin(), contacts.voters.end(),
+                                           [](const Contacts::Voter& voter) { return voter.two_way; });
+        const bool electing = 2 * static_cast<std::size_t>(reached) > contacts.voters.size() &&
+                              now < contacts.leader_lost_at.value_or(now) + leaderless_max_;
+        return electing && !starting_ ? "" : "no leader is known";
+    }
+    if (!starting_) return "";
+    const std::string missing = first_caught_up_ ? missing_contact(now, contacts) : "";
+    return missing.empty() ? "catching up with the leader" : missing;
+}
+
+std::string Readiness::missing_contact(Instant now, const Contacts& contacts) const {
+    const bool leads = contacts.leader == contacts.self;
+    for (const Contacts::Voter& voter : contacts.voters) {
+        if (voter.two_way) continue;
+        if (voter.id == contacts.leader) return "waiting for a connection with the leader " + voter.name;
+        for (const Contacts::Voter& witness : contacts.voters) {
+            const bool asked = leads ? witness.two_way : witness.id == contacts.leader;
+            if (!asked || witness.id == contacts.self) continue;
+            if (!witness.can_tell && now >= *first_caught_up_ + kUntoldWait) continue;
+            if (!witness.hears) {
+                return fmt::format(
+                    "waiting for a connection with {}; {} has not told whether it hears that node",
+                    voter.name, witness.name);
+            }
+            if (std::count(witness.hears->begin(), witness.hears->end(), voter.id) == 0) continue;
+            return fmt::format(
+                "waiting for a connection with {}, which {} hears; DNS may still have an old address. If "
+                "this "
+                "lasts, check control.peers and the network",
+                voter.name, witness.name);
+        }
+    }
+    return "";
+}
+
+}  // namespace outrider::node

@@ -1,0 +1,105 @@
+"""What /ready says at a node of the quorum (docs/control.md, "When a node is ready")."""
+import contextlib
+
+import pytest
+
+from harness import free_port
+from harness.quorum import TIMEOUT, ControlNode, text
+from harness.quorum_torture import RelayedQuorum
+from harness.sidecar import wait_until
+
+
+class Node(ControlNode):
+    election_timeout = "1s"
+
+
+@pytest.fixture
+def quorum():
+    running = RelayedQuorum(3, Node)
+    with contextlib.closing(running.relay):
+        try:
+            yield running
+        finally:
+            running.stop(check=False)
+
+
+def reason(node):
+    status, body = node.get("/ready", TIMEOUT)
+    assert (status == 200) == (body == b"ready\n")
+    return body.decode().strip()
+
+
+def await_ready(*nodes):
+    for node in nodes:
+        wait_until(lambda n=node: reason(n) == "ready", TIMEOUT, f"{node.node_name} being ready", 0.02)
+
+
+def kill(node):
+    node.child.kill()
+    node.child.wait(TIMEOUT)
+
+
+@pytest.mark.parametrize("directions", ["both", "outbound", "inbound"])
+def test_a_started_node_waits_for_a_voter_that_the_leader_hears(quorum, directions):
+    await_ready(*quorum.start().nodes)
+    started, other = quorum.followers()
+    started.stop_keeping_data()
+    if directions != "inbound":
+        quorum.relay.hold(started.node_name, other.node_name)
+    if directions != "outbound":
+        quorum.relay.hold(other.node_name, started.node_name)
+    started.start()
+
+    def waits():
+        said = reason(started)
+        assert said != "ready"
+        return f"waiting for a connection with {other.node_name}, which" in said
+
+    wait_until(waits, TIMEOUT, "the reason", 0.02)
+    # Both nodes have dialled by the time that one of them gives up.
+    wait_until(lambda: waits() and "no response" in started.log(None), TIMEOUT, "a failed handshake", 0.02)
+    started.put("it", "serves all the same")
+    assert reason(other) == "ready"
+    quorum.relay.heal()
+    await_ready(started)
+
+
+def test_a_dead_voter_and_a_learner_delay_no_node(quorum):
+    first, second, _ = quorum.nodes
+    await_ready(first.start(), second.start())
+    port = free_port()
+    quorum.leader([first, second]).call("/cluster/member/add",
+                                        {"peerURLs": [f"http://127.0.0.1:{port}"], "isLearner": True})
+    learner = Node("core-3", free_port(), port, {**quorum.peers, "core-3": f"127.0.0.1:{port}"}, join=True)
+    quorum.nodes.append(learner)
+    await_ready(learner.start())
+    second.stop_keeping_data()
+    quorum.relay.hold("core-3", second.node_name)
+    await_ready(second.start())
+
+
+def test_a_ready_node_has_every_write_from_before_its_start(quorum):
+    late = quorum.start().followers()[0]
+    late.stop_keeping_data()
+    for index in range(20):
+        quorum.leader().put(f"k{index:02}", "x" * 500_000)
+    quorum.relay.delay(50)
+    await_ready(late.start())
+    assert len(late.range("k", range_end=text("l"), serializable=True, keys_only=True)) == 20
+
+
+def test_only_the_loss_of_the_majority_makes_a_node_unready(quorum):
+    await_ready(*quorum.start().nodes)
+    survivors = quorum.followers()
+    term = int(survivors[0].status()["raftTerm"])
+    kill(quorum.leader())
+
+    def elected():
+        assert [reason(node) for node in survivors] == ["ready", "ready"]
+        return all(status.get("leader") and int(status["raftTerm"]) > term
+                   for status in map(Node.status, survivors))
+
+    wait_until(elected, TIMEOUT, "a new leader")
+    kill(survivors[1])
+    wait_until(lambda: reason(survivors[0]) == "no leader is known", TIMEOUT, "the loss of the majority")
+    await_ready(survivors[1].start(), survivors[0])
