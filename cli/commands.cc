@@ -173,13 +173,13 @@ int validate(const std::string& config_path) {
     return 0;
 }
 
-int inject_manifests(const std::string& path, const std::string& image) {
+int inject_manifests(const std::string& path, const InjectOptions& options) {
     const auto text = config::read_file(path == "-" ? "/dev/stdin" : path);
     if (!text) return failed(path + " " + text.error());
-    const auto injected = inject(*text, image);
+    const auto injected = inject(*text, options);
     if (!injected) return failed(path + ":" + injected.error());
     for (const std::string& note : injected->notes)
-        std::fprintf(stderr, "outrider: %s: unchanged\n", note.c_str());
+        std::fprintf(stderr, "outrider: %s\n", note.c_str());
     const bool written =
         std::fwrite(injected->text.data(), 1, injected->text.size(), stdout) == injected->text.size();
     return written && std::fflush(stdout) == 0 ? 0 : failed("standard output cannot be written");

@@ -6,6 +6,7 @@
 #include <vector>
 
 #include "base/time.h"
+#include "cli/inject/inject.h"
 #include "config/shorthand.h"
 
 namespace outrider::cli {
@@ -25,7 +26,7 @@ int print_postgres_schema();
 
 // Prints the manifests in the file ("-": standard input) with the sidecar added to their workloads. Prints
 // nothing if a manifest is invalid.
-int inject_manifests(const std::string& path, const std::string& image);
+int inject_manifests(const std::string& path, const InjectOptions& options);
 
 // Locates the admin endpoint, directly or through a configuration file. With both empty, OUTRIDER_SOCKET
 // or else the default applies.

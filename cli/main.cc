@@ -46,8 +46,10 @@ std::string check_name(const std::string& text) {
     return parsed ? std::string() : parsed.error();
 }
 
-std::string check_image(const std::string& text) {
-    return cli::is_image(text) ? std::string() : "'" + text + "' is not the name of an image";
+// The message omits the text, which may be a store's URL with its password.
+std::function<std::string(const std::string&)> check_with(bool (*is_valid)(std::string_view),
+                                                          const char* what) {
+    return [=](const std::string& text) { return is_valid(text) ? "" : std::string("expected ") + what; };
 }
 
 // Returns a message that lists the valid commands if one is missing or unknown, or else an empty string.
@@ -151,13 +153,24 @@ int main(int argc, char** argv) {
         code = cli::print_postgres_schema();
     });
 
-    std::string manifests, image;
+    std::string manifests;
+    cli::InjectOptions inject_options;
     auto* inject =
         app.add_subcommand("inject", "Add the sidecar to Kubernetes workloads; prints the manifests");
     inject->add_option("-f,--file", manifests, "Manifests (YAML, JSON); - is standard input")->required();
-    inject->add_option("--image", image, "The sidecar's image, where your cluster pulls it from")
-        ->check(check_image);
-    inject->callback([&] { code = cli::inject_manifests(manifests, image); });
+    inject
+        ->add_option("--image", inject_options.image, "The sidecar's image, where your cluster pulls it from")
+        ->check(check_with(cli::is_image, "the name of an image"));
+    inject
+        ->add_option("--keys-secret", inject_options.keys_secret,
+                     "Share idempotency keys in the store whose URL this Secret has under `url`; or NAME/KEY")
+        ->check(check_with(cli::is_secret_reference, "a Secret's NAME or NAME/KEY"));
+    inject->add_flag("--leader", inject_options.leader,
+                     "Send all requests to one replica, elected by a Lease");
+    inject->add_flag("--exec", inject_options.exec, "Like --leader, and only that replica runs the program");
+    inject->add_option("--config", inject_options.config, "Use sidecar.toml of this ConfigMap")
+        ->check(check_with(cli::is_object_name, "the name of a ConfigMap"));
+    inject->callback([&] { code = cli::inject_manifests(manifests, inject_options); });
 
     cli::AdminTarget target;
     std::string timeout = "2s";
@@ -231,16 +244,27 @@ int main(int argc, char** argv) {
     std::string stop_timeout = outrider::to_string(outrider::leadership::kDefaultStopTimeout);
     auto* exec = app.add_subcommand(
         "exec", "Run a program only while the sidecar leads: exec --group NAME -- CMD ARG…");
-    exec->add_option("--group", exec_options.group, "The NAME of a [leadership.NAME] with standby = \"cold\"")
-        ->required()
-        ->check(check_name);
+    auto* group = exec->add_option("--group", exec_options.group,
+                                   "The NAME of a [leadership.NAME] with standby = \"cold\"")
+                      ->check(check_name);
     cli::add_admin_options(*exec, exec_options.admin);
     exec->add_option("--start-timeout", start_timeout, "The program must be healthy this soon (default 60s)")
         ->check(check_exec_timeout);
     exec->add_option("--stop-timeout", stop_timeout, "The time between SIGTERM and SIGKILL (default 10s)")
         ->check(check_exec_timeout);
-    exec->add_option("command", command, "What to run; it must stay in the foreground")->required();
+    auto* program = exec->add_option("command", command, "What to run; it must stay in the foreground");
+    std::string copy_path;
+    auto* copy_to =
+        exec->add_option("--copy-to", copy_path, "Only copy this binary to a path, for another container")
+            ->excludes(group, program);
     exec->callback([&] {
+        if (!copy_to->empty()) {
+            code = cli::copy_own_binary(copy_path);
+            return;
+        }
+        for (const CLI::Option* needed : {group, program}) {
+            if (needed->empty()) throw CLI::RequiredError(needed->get_name());
+        }
         exec_options.command = trailing_command(*exec, arguments);
         exec_options.start_timeout = *outrider::parse_duration(start_timeout);
         exec_options.stop_timeout = *outrider::parse_duration(stop_timeout);

@@ -269,6 +269,19 @@ class WrapperShell final : uv::Poll::Handler, Timer {
 
 }  // namespace
 
+int copy_own_binary(const std::string& path) {
+    namespace fs = std::filesystem;
+    const std::string draft = path + ".part";
+    std::error_code error;
+    fs::copy_file("/proc/self/exe", draft, fs::copy_options::overwrite_existing, error);
+    if (!error) fs::permissions(draft, static_cast<fs::perms>(0755), error);
+    if (!error) fs::rename(draft, path, error);
+    if (!error) return 0;
+    ::unlink(draft.c_str());
+    return failed("cannot copy this binary to " + path + ": " + error.message() +
+                  "; name a file in a directory that this user may write to");
+}
+
 int exec_while_leading(const ExecOptions& options) {
     open_standard_streams();
     const int signals = take_signals();

@@ -1,7 +1,9 @@
-// Adds the sidecar to the workloads in a file of Kubernetes manifests.
+// Adds the sidecar to the workloads in a file of Kubernetes manifests. docs/inject.md says what changes.
 //
-// The text is parsed only to find the insertion points. Nothing else changes: comments, order, quotes and
-// line ends stay. A workload that has a container named "outrider" is skipped, so injection is idempotent.
+// Invariants:
+//   * The result depends on the text and the options alone. A second injection changes nothing.
+//   * A workload keeps the options of its earlier injection, unless new ones replace them.
+//   * Comments, order, quotes and line ends stay.
 #pragma once
 
 #include <string>
@@ -12,16 +14,27 @@
 
 namespace outrider::cli {
 
+// An empty option was not given.
+struct InjectOptions {
+    std::string image{};
+    std::string config{};       // a ConfigMap's name
+    std::string keys_secret{};  // NAME or NAME/KEY
+    bool leader = false;
+    bool exec = false;
+};
+
 struct Injected {
     std::string text;
-    // Says what was skipped and why, such as "Service/ledger is no workload".
+    // Each is a message for the user. A warning begins with "warning: ".
     std::vector<std::string> notes;
 };
 
-// Returns whether the text is a valid image name for a manifest; the image need not exist.
+// These check the options. The image and the objects need not exist.
 bool is_image(std::string_view text);
+bool is_object_name(std::string_view text);
+bool is_secret_reference(std::string_view text);
 
-// `image` replaces the sidecar's own, unless it is empty. An error is "LINE:COLUMN: reason".
-Result<Injected> inject(std::string_view text, std::string_view image = {});
+// An error is "LINE:COLUMN: reason".
+Result<Injected> inject(const std::string& text, const InjectOptions& options = {});
 
 }  // namespace outrider::cli

@@ -383,7 +383,7 @@ def namespace_or_skip(pytest, **options):
 def run(*arguments, timeout=20, **options):
     """Runs outrider with these arguments until it exits."""
     return subprocess.run([PROGRAM, *map(str, arguments)], capture_output=True, text=True, timeout=timeout,
-                          stdin=subprocess.DEVNULL, **options)
+                          stdin=None if "input" in options else subprocess.DEVNULL, **options)
 
 
 def run_unprivileged(*arguments):

@@ -155,6 +155,10 @@ def each_pod_replays(reader):
         assert reader.executions([address] * 3) == 1
 
 
+def all_pods_share_keys(reader):
+    assert reader.executions(reader.addresses("shop")) == 1
+
+
 def the_example_replays(reader):
     assert reader.output.count("HTTP/1.1 201") == 2
     assert reader.output.lower().count("idempotent-replayed: true") == 1
@@ -210,7 +214,9 @@ def the_sidecar_has_spoken(reader):
 CHECKS = {
     "The example": (None, the_example_replays),
     "The example with a leader": (None, one_pod_executes("ledger")),
-    "I have a Deployment": (deploy_shop, each_pod_replays),
+    "I have a Deployment": (deploy_shop, all_pods_share_keys),
+    "One leader among the replicas": (deploy_shop, one_pod_executes("shop")),
+    "A program that may run only once": (deploy_shop, one_pod_executes("shop")),
     "I use kustomize": (write_kustomization, each_pod_replays),
     "Every pod of a namespace": (deploy_shop, each_pod_replays),
     "The quorum": (None, the_quorum_has_a_leader),

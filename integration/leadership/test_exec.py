@@ -1,5 +1,6 @@
 """`outrider exec` and its program's processes. The sidecar is a fake; see also test_exec_group.py."""
 import contextlib
+import filecmp
 import json
 import os
 import pathlib
@@ -387,3 +388,16 @@ def test_a_mistake_ends_the_wrapper_at_its_start(sidecar, arguments, code, messa
     sidecar.refusal = "the group is not cold"
     result = run("exec", "--group", "app", "--admin", sidecar.admin, *arguments)
     assert (result.returncode, message in result.stderr) == (code, True), result.stderr
+
+
+def test_the_binary_copies_itself_for_any_user(tmp_path):
+    copy = tmp_path / "outrider"
+    copy.write_text("from an earlier start of the init container")
+    assert run("exec", "--copy-to", copy, umask=0o077).returncode == 0
+    assert list(tmp_path.iterdir()) == [copy] and copy.stat().st_mode & 0o777 == 0o755
+    assert filecmp.cmp(copy, PROGRAM, shallow=False)
+
+    refused = run("exec", "--copy-to", tmp_path / "missing/outrider")
+    assert refused.returncode == 1 and "cannot copy this binary" in refused.stderr
+    assert run("exec", "--copy-to", copy, "--group", "a", "--", "true").returncode == 2
+    assert run("exec", "--", "true").returncode == run("exec", "--group", "a").returncode == 2

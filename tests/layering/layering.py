@@ -46,7 +46,7 @@ LAYERS: Dict[str, Sequence[str]] = {
     "cli": (*BASE, "base/wal", "config", "control/client", "control/node", "control/proto",
             "filters", "filters/policy", "proxy", "cli/demo/ledger", "cli/inject", "control/rollout",
             "control/leadership"),
-    "cli/inject": ("base",),
+    "cli/inject": ("base", "config"),
     # The demo's application and the bench's peers are programs of their own beside the proxy.
     "cli/demo/ledger": BASE, "bench": BASE, "tests": ALL, "integration": ALL,
 }

@@ -1,44 +1,9 @@
-#include "cli/inject/inject.h"
+// Tests the layouts that `outrider inject` takes, a plain injection, and a second one.
+#include "tests/cli/inject/injection.h"
 
-#include <string>
-
-#include <gtest/gtest.h>
-#include <yaml-cpp/yaml.h>
-
-namespace outrider::cli::inject_test {
+namespace outrider::cli::injection {
 namespace {
 
-const std::string kDeployment = R"(# The shop.
-apiVersion: apps/v1
-kind: Deployment
-metadata: { name: shop }   # "quotes", order and comments stay
-spec:
-  template:
-    spec:
-      # The only container.
-      containers:
-        - name: app
-          image: 'shop:1'
-)";
-
-std::string injected(const std::string& text) {
-    const auto result = inject(text);
-    EXPECT_TRUE(result.ok()) << (result.ok() ? "" : result.error()) << "\n" << text;
-    return result.ok() ? result->text : "";
-}
-
-std::string replaced(std::string text, const std::string& from, const std::string& to) {
-    for (std::size_t at = 0; (at = text.find(from, at)) != std::string::npos; at += to.size())
-        text.replace(at, from.size(), to);
-    return text;
-}
-
-// The pod's specification of the first document.
-YAML::Node pod_of(const std::string& text) {
-    return YAML::LoadAll(text).at(0)["spec"]["template"]["spec"];
-}
-
-// What was there is still there, in its order.
 bool only_added(std::string_view before, std::string_view after) {
     std::size_t kept = 0;
     for (const char c : after)
@@ -46,154 +11,319 @@ bool only_added(std::string_view before, std::string_view after) {
     return kept == before.size();
 }
 
-TEST(Inject, AddsTheSidecarBelowTheKeyAndKeepsTheRest) {
-    const std::string text = injected(kDeployment);
-    const std::size_t at = kDeployment.find("      # The only container.");
-    EXPECT_EQ(text.substr(0, at), kDeployment.substr(0, at));
-    EXPECT_TRUE(text.ends_with(kDeployment.substr(at)));
-    EXPECT_EQ(text.substr(at, 47), "      initContainers:\n        - name: outrider\n") << text;
-    const YAML::Node pod = pod_of(text);
-    EXPECT_EQ(pod["initContainers"][0]["restartPolicy"].Scalar(), "Always");
-    EXPECT_EQ(pod["volumes"][0]["configMap"]["name"].Scalar(), "outrider");
-    EXPECT_EQ(pod["volumes"][1]["emptyDir"]["medium"].Scalar(), "Memory");
-    EXPECT_EQ(pod["containers"].size(), 1u);
+std::string own_file(const std::string& listen, const std::string& upstream, const std::string& rest = "") {
+    return "[[listener]]\nname = 'in'\nlisten = '" + listen + "'\n[[cluster]]\nname = 'app'\nendpoints = ['" +
+           upstream + "']\nhealth = {}\n[[route]]\nname = 'r'\nlistener = 'in'\ncluster = 'app'\n" + rest;
 }
 
-TEST(Inject, ChangesNothingTheSecondTime) {
-    const std::string once = injected(kDeployment);
-    const auto twice = inject(once);
-    ASSERT_TRUE(twice.ok());
-    EXPECT_EQ(twice->text, once);
-    EXPECT_EQ(twice->notes,
-              std::vector<std::string>{"Deployment/shop has a container named outrider already"});
+// This is the output of the version whose sidecar always read the ConfigMap outrider.
+const std::string kOldSidecar = R"(initContainers:
+  - name: outrider
+    image: mine/outrider:0.0.9
+    env:
+      - { name: UPSTREAM, valueFrom: { fieldRef: { fieldPath: "metadata.annotations['outrider/upstream']" } } }
+      - { name: MINE, value: x }   # my variable
+    ports: [{ name: outrider, containerPort: 8080 }, { name: outrider-status, containerPort: 9902 }]
+    livenessProbe: { httpGet: { path: /live, port: outrider-status } }
+    resources: { limits: { memory: 1Gi } }
+    volumeMounts: [{ name: identity, mountPath: /run/identity }]
+volumes:
+  - { name: outrider, configMap: { name: outrider } })";
+
+TEST(Inject, NeedsNoConfigMapAndKeepsTheText) {
+    const Output out(deployment() + service("{ port: 80, targetPort: outrider }"));
+    EXPECT_TRUE(only_added(deployment(), out.text)) << out.text;
+    EXPECT_EQ(out.notes, "");
+    EXPECT_EQ(out.sidecar()["restartPolicy"], "Always");
+    EXPECT_VALUE(named(out.pod()["volumes"], "outrider"), R"(
+name: outrider
+downwardAPI: { items: [{ path: sidecar.toml, fieldRef: { fieldPath: "metadata.annotations['outrider/config']" } }] })");
+    EXPECT_EQ(config::to_string(out.settings.listeners.at(0).listen), "[::]:8080");
+    EXPECT_EQ(config::to_string(out.settings.clusters.at(0).endpoints.at(0)), "localhost:8000");
+    EXPECT_TRUE(out.settings.routes.at(0).idempotency);
+    EXPECT_EQ(out.settings.stores.at(0).kind, config::StoreKind::kMemory);
 }
 
 TEST(Inject, KnowsEveryWorkload) {
-    for (const std::string kind : {"StatefulSet", "DaemonSet"})
-        EXPECT_EQ(
-            pod_of(injected(replaced(kDeployment, "kind: Deployment", "kind: " + kind)))["volumes"].size(),
-            2u);
-    const std::string job = replaced(kDeployment, "apps/v1\nkind: Deployment", "batch/v1\nkind: Job");
-    EXPECT_EQ(pod_of(injected(job))["initContainers"].size(), 1u);
-    const YAML::Node cron =
-        YAML::Load(injected("apiVersion: batch/v1\nkind: CronJob\nspec:\n  jobTemplate:\n    spec:\n      "
-                            "template:\n        spec:\n"
-                            "          containers: [{ name: a }]\n"));
-    EXPECT_EQ(cron["spec"]["jobTemplate"]["spec"]["template"]["spec"]["initContainers"].size(), 1u);
+    for (const std::string kind :
+         {"apps/v1\nkind: StatefulSet", "apps/v1\nkind: DaemonSet", "batch/v1\nkind: Job"})
+        EXPECT_FALSE(Output(replaced(deployment(), "apps/v1\nkind: Deployment", kind)).sidecar().is_null());
+    const Output cron(
+        "apiVersion: batch/v1\nkind: CronJob\nmetadata: { name: a }\n"
+        "spec: { jobTemplate: { spec: { template: { spec: { containers: [{ name: a }] } } } } }\n");
+    EXPECT_EQ(at(cron.objects[0], "spec", "jobTemplate", "spec", "template", "spec", "initContainers").size(),
+              1u);
+    EXPECT_EQ(cron.notes, "");
 }
 
-TEST(Inject, StandsFirstInListsThatAreThere) {
-    const std::string lists =
-        "      initContainers:   # in this order\n      # The first one.\n      - name: migrate\n      "
-        "volumes:\n"
-        "          - name: data\n";
-    const std::string text = injected(kDeployment + lists);
-    EXPECT_TRUE(only_added(kDeployment + lists, text));
-    EXPECT_NE(text.find("# in this order\n      - name: outrider\n"), std::string::npos) << text;
-    EXPECT_NE(text.find("      # The first one.\n      - name: migrate\n"), std::string::npos) << text;
-    const YAML::Node pod = pod_of(text);
-    EXPECT_EQ(pod["initContainers"].size(), 2u);
-    EXPECT_EQ(pod["volumes"][2]["name"].Scalar(), "data");
-}
-
-TEST(Inject, WritesFlowStyleWhereTheFileDoes) {
-    const std::string json =
-        R"({"apiVersion": "apps/v1", "kind": "Deployment", "spec": {"template": {"spec": {
-  "volumes": [], "containers": [{"name": "app"}]}}}})";
-    const std::string text = injected(json);
-    EXPECT_TRUE(only_added(json, text));
-    EXPECT_EQ(text.find('#'), std::string::npos);
-    // Both styles say the same.
-    const YAML::Node block = pod_of(injected(kDeployment));
-    const YAML::Node flow = pod_of(text);
-    EXPECT_EQ(flow["initContainers"][0]["ports"][0]["containerPort"].as<int>(), 8080);
-    EXPECT_NE(text.find(R"("containerPort": 8080)"), std::string::npos);
-    EXPECT_NE(text.find(R"("cpu": "1")"), std::string::npos);
-    EXPECT_NE(text.find(R"("readOnlyRootFilesystem": true)"), std::string::npos);
-    EXPECT_EQ(flow["initContainers"][0].size(), block["initContainers"][0].size());
-    EXPECT_EQ(flow["volumes"].size(), block["volumes"].size());
-}
-
-TEST(Inject, TakesSeveralDocumentsAndSaysWhatIsNoWorkload) {
-    const std::string service = "apiVersion: v1\nkind: Service\nmetadata:\n  name: shop\n";
-    const std::string text =
-        service + "---\n" + kDeployment + "---\n# nothing\n---\na: b\n---\n" + kDeployment;
-    const auto result = inject(text);
-    ASSERT_TRUE(result.ok()) << result.error();
-    EXPECT_TRUE(only_added(text, result->text));
-    EXPECT_EQ(YAML::LoadAll(result->text).back()["spec"]["template"]["spec"]["volumes"].size(), 2u);
-    EXPECT_EQ(result->notes, (std::vector<std::string>{"Service/shop is no workload",
-                                                       "line 20: a document without a kind is no workload"}));
-    EXPECT_EQ(injected(service), service);
-    EXPECT_EQ(injected(""), "");
-    // Others have a Job too.
-    const std::string other =
-        replaced(kDeployment, "apps/v1\nkind: Deployment", "batch.volcano.sh/v1\nkind: Job");
-    EXPECT_EQ(injected(other), other);
-}
-
-TEST(Inject, KeepsLineEndsAndTheLastLineAsTheyAre) {
-    const std::string open = kDeployment.substr(0, kDeployment.size() - 1);
-    EXPECT_EQ(injected(open) + "\n", injected(kDeployment));
-    const std::string windows = replaced(kDeployment, "\n", "\r\n");
-    EXPECT_EQ(injected(windows), replaced(injected(kDeployment), "\n", "\r\n"));
-    EXPECT_EQ(injected("\xEF\xBB\xBF" + kDeployment), "\xEF\xBB\xBF" + injected(kDeployment));
-    const std::string umlauts = replaced(kDeployment, "The shop.", "Der Bäcker €.");
-    EXPECT_EQ(injected(umlauts), replaced(injected(kDeployment), "The shop.", "Der Bäcker €."));
-}
-
-TEST(Inject, LeavesAnchorsWhereTheyAre) {
-    const std::string labels =
-        replaced(kDeployment, "spec:\n  template:",
-                 "spec:\n  selector: { matchLabels: &labels { app: shop } }\n  template:\n    "
-                 "metadata: { labels: *labels }");
-    EXPECT_EQ(pod_of(injected(labels))["volumes"].size(), 2u);
-    const std::string anchored = replaced(kDeployment, "    spec:\n      #", "    spec: &pod\n      #");
-    EXPECT_EQ(injected(anchored),
-              replaced(injected(kDeployment), "    spec:\n      i", "    spec: &pod\n      i"));
-}
-
-TEST(Inject, TakesTheImageThatIsAskedFor) {
-    const auto result = inject(kDeployment, "registry.example:5000/team/outrider@sha256:0a");
-    ASSERT_TRUE(result.ok());
-    EXPECT_EQ(pod_of(result->text)["initContainers"][0]["image"].Scalar(),
-              "registry.example:5000/team/outrider@sha256:0a");
-    for (const std::string wrong : {"a\nb: c", "a:", "@a", "a b"})
-        EXPECT_FALSE(is_image(wrong)) << wrong;
-}
-
-TEST(Inject, TellsWhereAFileIsWrong) {
-    const std::string head = "apiVersion: apps/v1\nkind: Deployment\nmetadata: { name: a }\n";
-    const std::string pod = head + "spec:\n  template:\n    spec:\n";
-    const struct {
-        std::string text;
-        std::string error;
-    } cases[] = {
-        {"a: [1, 2\n", "2:1: end of sequence flow not found"},
-        {", a\n", "1:1: a document cannot begin with this"},
-        {"a: b: c\n", "1:5: illegal map value"},
-        {"a:\n\tb: c\n", "2:3: illegal map value"},
-        {"a: *nobody\n", "1:4: the referenced anchor is not defined"},
-        {head, "1:1: Deployment/a has no spec with keys in it"},
-        {head + "spec:\n  template: 3\n", "5:3: Deployment/a has no template with keys in it"},
-        {pod + "      volumes:\n      containers: []\n",
-         "7:7: volumes is no list; correct it or delete the line"},
-        {pod + "      volumes: [{ name: outrider }]\n", "7:7: Deployment/a has a volume named outrider, "},
-        {pod + "      volumes: [{ name: outrider-run }]\n",
-         "7:7: Deployment/a has a volume named outrider-run, "},
-        {pod + "      <<: { containers: [] }\n", "7:7: the pod's spec merges another one; write it out"},
-        {head + "x: &x { containers: [] }\nspec:\n  template:\n    spec: *x\n",
-         "7:5: spec is an alias; write it out"},
-        {pod + "      &x\n      containers: []\n", "7:7: an anchor or tag stands where the sidecar must go"},
-        {pod + "      volumes: &x []\n", "7:16: an anchor or tag stands where the sidecar must go"},
-        {std::string("a\0b", 3), "1:1: the file is not UTF-8 text"},
-    };
-    for (const auto& c : cases) {
-        const auto result = inject(c.text);
-        ASSERT_FALSE(result.ok()) << c.text;
-        EXPECT_EQ(result.error().substr(0, c.error.size()), c.error) << c.text;
+TEST(Inject, SkipsOtherObjectsDatabasesAndWorkloadsThatOptOut) {
+    for (const std::string& text :
+         {std::string(), service("{ port: 80 }") + "---\n# nothing\n---\na: b\n",
+          replaced(deployment(), "apps/v1\nkind: Deployment", "batch.volcano.sh/v1\nkind: Job"),
+          replaced(deployment(), "{ app: shop }", "{ outrider: none }"),
+          deployment("") + service("{ port: 5432 }"),
+          deployment("ports: [{ containerPort: 6379 }, { name: metrics, containerPort: 9121 }]")}) {
+        const Output out(text);
+        EXPECT_EQ(out.text, text);
+        EXPECT_TRUE(out.says("unchanged"));
+        EXPECT_NE(refusal(text, {.leader = true}).find("no workload"), std::string::npos);
     }
 }
 
+TEST(Inject, StandsBeforeOtherInitContainers) {
+    const std::string text =
+        deployment("", "initContainers:   # in this order\n# The first.\n- name: migrate");
+    const Output out(text);
+    EXPECT_TRUE(only_added(text, out.text));
+    EXPECT_NE(out.text.find("# in this order\n      - name: outrider\n"), std::string::npos) << out.text;
+    EXPECT_NE(out.text.find("      # The first.\n      - name: migrate\n"), std::string::npos) << out.text;
+}
+
+TEST(Inject, KeepsJsonValidAndMakesAListOfItForNewObjects) {
+    for (const int indent : {-1, 4}) {
+        const std::string json = yaml(deployment()).dump(indent);
+        const Output plain(json);
+        EXPECT_TRUE(only_added(json, plain.text));
+        EXPECT_TRUE(same_value(Json::parse(plain.text), Output(deployment()).objects[0]));
+        const Json list = Json::parse(Output(json, {.exec = true}).text);
+        EXPECT_TRUE(same_value(list["items"], Output(deployment(), {.exec = true}).objects));
+    }
+}
+
+TEST(Inject, TakesAListAsKubectlGetPrintsIt) {
+    const Output out(R"(apiVersion: v1
+items:
+- apiVersion: apps/v1
+  kind: Deployment
+  metadata:
+    name: shop
+    namespace: prod
+  spec:
+    template:
+      metadata:
+        creationTimestamp: null
+        labels:
+          app: shop
+      spec:
+        containers:
+        - command:
+          - serve
+          livenessProbe:
+            tcpSocket:
+              port: http
+          name: app
+          ports:
+          - containerPort: 80
+            name: http
+            protocol: TCP
+          resources: {}
+        serviceAccount: default
+        serviceAccountName: default
+  status: {}
+- apiVersion: v1
+  kind: Service
+  metadata:
+    name: shop
+    namespace: prod
+  spec:
+    ports:
+    - port: 80
+      targetPort: 80
+    selector:
+      app: shop
+kind: List
+)",
+                     {.exec = true});
+    EXPECT_EQ(out.text.find("---"), std::string::npos);
+    EXPECT_EQ(out.target(), "outrider");
+    EXPECT_EQ(out.pod()["serviceAccount"], "shop-outrider");
+    EXPECT_VALUE(out.object("RoleBinding")["subjects"],
+                 "[{ kind: ServiceAccount, name: shop-outrider, namespace: prod }]");
+}
+
+TEST(Inject, KeepsLineEndsAndTheLastLineAsTheyAre) {
+    const std::string text = Output(deployment()).text;
+    EXPECT_EQ(Output(deployment().substr(0, deployment().size() - 1)).text + "\n", text);
+    EXPECT_EQ(Output(replaced(deployment(), "\n", "\r\n")).text, replaced(text, "\n", "\r\n"));
+    EXPECT_EQ(Output("\xEF\xBB\xBF" + deployment()).text, "\xEF\xBB\xBF" + text);
+    EXPECT_EQ(Output(replaced(deployment(), "The shop.", "Bäcker €")).text,
+              replaced(text, "The shop.", "Bäcker €"));
+}
+
+TEST(Inject, ChecksItsOptions) {
+    const std::string image = "registry.example:5000/team/outrider@sha256:0a";
+    EXPECT_EQ(Output(deployment(), {.image = image}).sidecar()["image"], image);
+    for (const char* wrong : {"", "a\nb: c", "a:", "@a", "a b"})
+        EXPECT_FALSE(is_image(wrong)) << wrong;
+    for (const char* wrong : {"", "redis://a:b@c", "a/", "A"})
+        EXPECT_FALSE(is_secret_reference(wrong)) << wrong;
+}
+
+TEST(Inject, TellsWhereAFileIsWrong) {
+    const std::string head = "\napiVersion: apps/v1\nkind: Deployment\nmetadata: { name: a }\n";
+    const std::pair<std::string, std::string> cases[] = {
+        {"a: [1, 2\n", "2:1: did not find expected ',' or ']'"},
+        {", a\n", "1:1: did not find expected node content"},
+        {"a: b: c\n", "1:5: mapping values are not allowed"},
+        {"a: *other\n", "1:4: the referenced anchor is not defined"},
+        {std::string("a\0b", 3), "1:2: the file is not UTF-8 text"},
+        {head, "2:1: Deployment/a: spec is missing, or is not a map"},
+        {head + "spec: { template: {} }\n", "2:1: Deployment/a: the pod template has no containers"},
+        {deployment("", "volumes: 3"), "2:1: Deployment/shop: volumes is not a list of maps"},
+        {deployment("lifecycle: 3"), "2:1: Deployment/shop: a field has the wrong type"},
+        {deployment("", "volumes: [{ name: outrider }]"),
+         "2:1: Deployment/shop: `outrider inject` adds a volume"},
+    };
+    for (const auto& [text, error] : cases)
+        EXPECT_EQ(refusal(text).substr(0, error.size()), error) << text;
+}
+
+TEST(InjectShutdown, EachContainerPausesAndKeepsItsTimeAfterSigterm) {
+    const Output out(deployment() + "        - { name: proxy }\n");
+    for (const Json& container : out.pod()["containers"])
+        EXPECT_VALUE(container["lifecycle"], "preStop: { sleep: { seconds: 10 } }");
+    EXPECT_EQ(out.pod()["terminationGracePeriodSeconds"], 40);
+    EXPECT_EQ(
+        Output(deployment("", "terminationGracePeriodSeconds: 0")).pod()["terminationGracePeriodSeconds"],
+        35);
+}
+
+TEST(InjectShutdown, AShortPauseGrowsAndAnotherHookStays) {
+    const auto with = [](const std::string& hook) {
+        return Output(deployment("lifecycle: { preStop: " + hook + " }"));
+    };
+    EXPECT_VALUE(with("{ sleep: { seconds: 2 } }").app()["lifecycle"]["preStop"], "sleep: { seconds: 10 }");
+    EXPECT_VALUE(with("{ sleep: { seconds: 20 } }").app()["lifecycle"]["preStop"], "sleep: { seconds: 20 }");
+    const Output own = with("{ exec: { command: [quit] } }");
+    EXPECT_VALUE(own.app()["lifecycle"]["preStop"], "exec: { command: [quit] }");
+    EXPECT_TRUE(own.says("must wait 10 s"));
+}
+
+TEST(InjectKeys, TheSecretsUrlChoosesTheStore) {
+    Output out(deployment("", "", "replicas: 3"), {.keys_secret = "keys"});
+    EXPECT_VALUE(out.variable("KEYS_URL")["valueFrom"], "secretKeyRef: { name: keys, key: url }");
+    EXPECT_TRUE(out.says("the key url of Secret keys"));
+    EXPECT_FALSE(out.says("twice"));
+    out.load("rediss://keys");
+    EXPECT_EQ(out.settings.stores.at(0).kind, config::StoreKind::kRedis);
+    out.load("postgres://keys/shop");
+    EXPECT_EQ(out.settings.stores.at(0).kind, config::StoreKind::kPostgres);
+}
+
+TEST(InjectKeys, TheKeyComesFromTheOptionOrFromTheSecret) {
+    const auto key = [](const std::string& more, const std::string& option) {
+        return Output(deployment() + more, {.keys_secret = option})
+            .variable("KEYS_URL")["valueFrom"]["secretKeyRef"]["key"];
+    };
+    const std::string secret = "---\nkind: Secret\nmetadata: { name: keys }\nstringData:\n  REDIS_URL: x\n";
+    EXPECT_EQ(key("", "keys/uri"), "uri");
+    EXPECT_EQ(key(secret, "keys"), "REDIS_URL");
+    EXPECT_NE(refusal(deployment() + secret + "  b: y\n", {.keys_secret = "keys"}).find("keys/KEY"),
+              std::string::npos);
+}
+
+TEST(InjectKeys, AStoreForOneSidecarAmongSeveralGetsAWarning) {
+    const std::string scaler =
+        "---\nkind: HorizontalPodAutoscaler\nspec: { scaleTargetRef: { name: shop }, maxReplicas: 4 }\n";
+    for (const std::string& text : {deployment("", "", "replicas: 2"), deployment() + scaler,
+                                    replaced(deployment(), "Deployment", "DaemonSet")})
+        EXPECT_TRUE(Output(text).says("is executed twice")) << text;
+    EXPECT_FALSE(Output(deployment("", "", "replicas: 1")).says("twice"));
+    const std::string log = "idempotency.store = 's'\n[store.s]\nkind = 'log'\npath = '/k'\n";
+    EXPECT_TRUE(Output(deployment("", "", "replicas: 2") + config_map(own_file("[::]:81", "[::1]:80", log)),
+                       {.config = "own"})
+                    .says("its own store s"));
+}
+
+TEST(InjectAgain, KeepsEarlierOptionsUnlessNewOnesReplaceThem) {
+    const Output first(deployment(), {.image = "a:1", .keys_secret = "keys", .exec = true});
+    const Output second(first.text, {.image = "a:2", .leader = true});
+    EXPECT_EQ(second.text, replaced(first.text, "a:1", "a:2"));
+    EXPECT_EQ(Output(first.text, {.keys_secret = "other"}).text,
+              replaced(first.text, "name: keys,", "name: other,"));
+}
+
+TEST(InjectAgain, OptionsThatComeOneByOneGiveTheSameSidecar) {
+    const std::string text = deployment(
+                                 "ports: [{ name: http, containerPort: 8080 }]\n"
+                                 "readinessProbe: { httpGet: { path: /up, port: http } }") +
+                             service("{ port: 80, targetPort: http }");
+    const Output steps(Output(Output(text).text, {.leader = true}).text, {.exec = true});
+    const Output once(text, {.exec = true});
+    EXPECT_EQ(steps.file(), once.file());
+    EXPECT_TRUE(same_value(steps.app(), once.app())) << steps.app().dump();
+    EXPECT_TRUE(same_value(steps.sidecar(), once.sidecar()));
+}
+
+TEST(InjectAgain, FollowsAPortThatHasChanged) {
+    const Output out(replaced(Output(deployment()).text, "containerPort: 8000", "containerPort: 8080"));
+    EXPECT_EQ(out.settings.clusters.at(0).endpoints.at(0).port, 8080);
+    EXPECT_EQ(out.settings.listeners.at(0).listen.port, 8081);
+}
+
+TEST(InjectAgain, UpdatesAnOldSidecarAndKeepsItsConfigMapAndTheUsersAdditions) {
+    const Output out(deployment("ports: [{ containerPort: 8000 }]", kOldSidecar));
+    EXPECT_VALUE(named(out.pod()["volumes"], "outrider")["configMap"], "name: outrider");
+    EXPECT_EQ(out.file(), "");
+    EXPECT_EQ(out.sidecar()["image"], "mine/outrider:0.0.9");
+    EXPECT_VALUE(out.sidecar()["livenessProbe"]["exec"], "command: [outrider, live]");
+    EXPECT_FALSE(out.sidecar()["livenessProbe"].contains("httpGet"));
+    EXPECT_VALUE(out.sidecar()["resources"], "limits: { memory: 1Gi }");
+    EXPECT_FALSE(named(out.sidecar()["volumeMounts"], "identity").is_null());
+    EXPECT_NE(out.text.find("value: x }   # my variable"), std::string::npos);
+    EXPECT_EQ(out.variable("UPSTREAM")["value"], "127.0.0.1:3000");
+}
+
+TEST(InjectAgain, KeepsAFileThatWasEdited) {
+    const std::string edited =
+        replaced(Output(deployment()).text, "kind = \"memory\"", "kind = \"memory\" # mine");
+    EXPECT_EQ(Output(edited).text, edited);
+    EXPECT_NE(refusal(edited, {.leader = true}).find("the edited annotation"), std::string::npos);
+}
+
+TEST(InjectConfig, MountsTheConfigMapAndSaysWhatAnUnknownFileMustDo) {
+    const Output out(Output(deployment("ports: [{ containerPort: 8080 }]")).text, {.config = "own"});
+    EXPECT_VALUE(named(out.pod()["volumes"], "outrider"), "{ name: outrider, configMap: { name: own } }");
+    EXPECT_EQ(out.file(), "");
+    EXPECT_TRUE(out.says("must listen on port 8081")) << out.notes;
+}
+
+TEST(InjectConfig, TakesBothPortsAndTheDrainFromTheFile) {
+    const Output out(deployment("ports: [{ containerPort: 8000 }, { containerPort: 8080 }]") +
+                         service("{ port: 8080 }") +
+                         config_map(own_file("0.0.0.0:7000", "127.0.0.1:8080", "[drain]\ndelay = '20s'\n")),
+                     {.config = "own"});
+    EXPECT_VALUE(out.sidecar()["ports"], "[{ name: outrider, containerPort: 7000 }]");
+    EXPECT_EQ(out.variable("OUTRIDER_PORT")["value"], "7000");
+    EXPECT_EQ(out.target(), "outrider");
+    EXPECT_EQ(at(out.app(), "lifecycle", "preStop", "sleep", "seconds"), 25);
+}
+
+TEST(InjectConfig, RefusesAFileThatTakesAPortOfThePod) {
+    for (const std::string port : {"8080", "9901"}) {
+        const std::string text = deployment("ports: [{ containerPort: " + port + " }]") +
+                                 config_map(own_file("0.0.0.0:8080", "${UPSTREAM}"));
+        EXPECT_NE(refusal(text, {.config = "own"}).find("the pod uses port " + port), std::string::npos);
+    }
+}
+
+TEST(InjectConfig, OtherOptionsNeedTheirLinesInTheFile) {
+    const InjectOptions options{.config = "own", .keys_secret = "keys", .exec = true};
+    const auto with = [](const std::string& rest) {
+        return deployment() + config_map(own_file("[::]:${OUTRIDER_PORT}", "${UPSTREAM}", rest));
+    };
+    const std::string tables =
+        "[node]\naddress = '${POD_IP}'\n[leadership.shop]\nbackend = 'kubernetes'\nstandby = 'cold'\n"
+        "[store.keys]\nkind = 'postgres'\nurl = '${KEYS_URL}'\n";
+    const std::string guard = "leader_guard = 'shop'\n";
+    const std::string store = "idempotency.store = 'keys'\n";
+    for (const std::string& text : {deployment(), with(""), with(guard + tables), with(store + tables)})
+        EXPECT_NE(refusal(text, options).find("leader_guard = \"shop\""), std::string::npos) << text;
+    const Output out(with(guard + store + tables), options);
+    EXPECT_FALSE(out.object("Role").is_null());
+    // The options were checked once, so an update of the image needs no ConfigMap.
+    EXPECT_TRUE(inject(out.objects[0].dump(), {.image = "a:2"}).ok());
+}
+
 }  // namespace
-}  // namespace outrider::cli::inject_test
+}  // namespace outrider::cli::injection

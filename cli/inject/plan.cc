@@ -1,0 +1,260 @@
+#include "cli/inject/plan.h"
+
+#include <algorithm>
+
+#include <fmt/format.h>
+
+#include "cli/inject/ports.h"
+#include "cli/inject/sidecar_file.h"
+#include "cli/inject/wrapping.h"
+#include "config/syntax.h"
+
+namespace outrider::cli {
+namespace {
+
+constexpr std::size_t kLeaseNameMax = 64;  // as for any group
+
+std::string lease_name(const Workload& workload) {
+    const std::string name = name_of(workload.object());
+    if (!is_object_name(name))
+        throw InjectRefusal{"the Lease is named after metadata.name, which is not valid"};
+    if (name.size() <= kLeaseNameMax) return name;
+    return name.substr(0, name.find_last_not_of("-.", kLeaseNameMax - 10) + 1) + "-" + short_digest(name);
+}
+
+// Returns `url`, unless the input has the Secret and shows a better key.
+std::string key_in_secret(const Workload& workload, const std::string& name) {
+    const Manifest* const secret = workload.beside("Secret", name);
+    if (secret == nullptr) return "url";
+    std::vector<std::string> keys;
+    for (const char* part : {"data", "stringData"}) {
+        const Json& data = at(*secret->given, part);
+        for (auto entry = data.begin(); data.is_object() && entry != data.end(); ++entry)
+            keys.push_back(entry.key());
+    }
+    if (keys.empty() || std::ranges::count(keys, "url") > 0) return "url";
+    if (keys.size() == 1) return keys.front();
+    throw InjectRefusal{fmt::format("Secret {0} has no key url; name the key: --keys-secret {0}/KEY", name)};
+}
+
+InjectPlan earlier_options(const Workload& workload) {
+    InjectPlan plan;
+    const Json& volume = named(at(workload.pod(), "volumes"), "outrider");
+    if (workload.earlier_sidecar().is_null() && !volume.is_null())
+        throw InjectRefusal{"`outrider inject` adds a volume named outrider; delete or rename yours"};
+    const Json& variable = named(at(workload.earlier_sidecar(), "env"), kKeysVariable);
+    plan.keys_secret = text_of(at(variable, "valueFrom", "secretKeyRef", "name"));
+    plan.keys_key = text_of(at(variable, "valueFrom", "secretKeyRef", "key"));
+    for (const auto& choice : config::kStandbys) {
+        if (workload.annotation(kStandbyAnnotation) == choice.word) plan.standby = choice.value;
+    }
+    if (!volume.is_null() && !volume.contains("downwardAPI")) {
+        plan.own_file = true;
+        plan.config_map = text_of(at(volume, "configMap", "name"));
+    } else if (const std::string file = workload.annotation(kFileAnnotation);
+               !file.empty() && !is_unedited(file)) {
+        plan.own_file = true;
+        plan.file = file;
+    }
+    return plan;
+}
+
+// Returns whether a user's own file must now do more than before.
+bool take_options(const Workload& workload, const InjectOptions& options, InjectPlan& plan) {
+    const InjectPlan earlier = plan;
+    plan.image = options.image;
+    // --leader never turns a cold standby into a hot one, because then several programs would run.
+    if (options.leader && !plan.standby) plan.standby = config::Standby::kHot;
+    if (options.exec) plan.standby = config::Standby::kCold;
+    if (plan.standby) plan.lease = lease_name(workload);
+    if (!options.keys_secret.empty()) {
+        const std::size_t slash = options.keys_secret.find('/');
+        plan.keys_secret = options.keys_secret.substr(0, slash);
+        if (slash != std::string::npos) {
+            plan.keys_key = options.keys_secret.substr(slash + 1);
+        } else if (plan.keys_secret != earlier.keys_secret) {
+            plan.keys_key = key_in_secret(workload, plan.keys_secret);
+        }
+        workload.note(
+            fmt::format("the store's URL (redis://, rediss:// or postgres://) is the key {} of Secret {}",
+                        plan.keys_key, plan.keys_secret));
+    }
+    if (!options.config.empty()) {
+        plan.own_file = true;
+        plan.config_map = options.config;
+        plan.file.clear();
+    }
+    const Manifest* const config_map =
+        plan.config_map.empty() ? nullptr : workload.beside("ConfigMap", plan.config_map);
+    if (config_map != nullptr) {
+        plan.file = text_of(at(*config_map->given, "data", "sidecar.toml"));
+        if (plan.file.empty() && plan.config_map != earlier.config_map)
+            throw InjectRefusal{"ConfigMap " + plan.config_map + " has no key sidecar.toml"};
+    }
+    return plan.standby != earlier.standby || plan.keys_secret.empty() != earlier.keys_secret.empty() ||
+           plan.config_map != earlier.config_map;
+}
+
+std::string file_title(const InjectPlan& plan) {
+    if (!plan.config_map.empty()) return "sidecar.toml of ConfigMap " + plan.config_map;
+    return plan.file.empty() ? "sidecar.toml of the volume outrider"
+                             : fmt::format("the edited annotation {}", kFileAnnotation);
+}
+
+bool is_on_this_pod(const config::HostPort& address) {
+    return config::is_loopback(address.host) || config::is_unix_socket(address.host);
+}
+
+struct InboundPath {
+    std::uint16_t port = 0;  // 0: no listener for other pods
+    std::optional<config::HostPort> application{};
+};
+
+// Prefers a listener with a route to the application, and then one on `port`.
+InboundPath inbound_path(const config::Settings& settings, std::uint16_t port) {
+    InboundPath best;
+    for (const config::ListenerSettings& listener : settings.listeners) {
+        if (is_on_this_pod(listener.listen)) continue;
+        InboundPath path{listener.listen.port};
+        for (const config::RouteSettings& route : settings.routes) {
+            if (route.listener != listener.name || route.clusters.empty()) continue;
+            const auto cluster = std::ranges::find(settings.clusters, route.clusters.front().name,
+                                                   &config::ClusterSettings::name);
+            // The last route is the most general one.
+            if (cluster != settings.clusters.end() && cluster->endpoints.size() == 1 &&
+                is_on_this_pod(cluster->endpoints.front()))
+                path.application = cluster->endpoints.front();
+        }
+        const auto rank = [port](const InboundPath& one) {
+            return std::tuple(one.application.has_value(), one.port == port, one.port != 0);
+        };
+        if (rank(path) > rank(best)) best = path;
+    }
+    return best;
+}
+
+void refuse_collisions(const Workload& workload, const InjectPlan& plan) {
+    const std::set<std::uint16_t> used = ports_in_use(workload, plan);
+    const auto check = [&](const config::HostPort& address, const std::string& key, const char* advice) {
+        if (!used.contains(address.port)) return;
+        throw InjectRefusal{fmt::format("the pod uses port {}, and so does {} in {}; {}", address.port, key,
+                                        file_title(plan), advice)};
+    };
+    for (const config::ListenerSettings& listener : plan.settings->listeners) {
+        check(listener.listen, "listener " + listener.name,
+              "choose another port, or write listen = \"[::]:${OUTRIDER_PORT}\" for the inbound listener");
+    }
+    check(plan.settings->admin.listen, "[admin] listen", "choose another port");
+    if (plan.settings->admin.status_listen)
+        check(*plan.settings->admin.status_listen, "[admin] status_listen", "choose another port");
+}
+
+// Takes the ports from the user's file. An error says why the file is not known.
+Result<void> follow_own_file(const Workload& workload, InjectPlan& plan) {
+    if (plan.file.empty()) return Error{"is not in the input"};
+    Result<config::Settings> loaded = load_sidecar_file(workload, plan);
+    const auto application = loaded ? inbound_path(*loaded, plan.port).application : std::nullopt;
+    if (application && application != plan.upstream) {
+        plan.upstream = application;
+        choose_sidecar_ports(workload, plan);
+        loaded = load_sidecar_file(workload, plan);
+    }
+    if (!loaded) return Error{"does not load (" + loaded.error() + ")"};
+    plan.settings = std::move(*loaded);
+    const std::uint16_t port = inbound_path(*plan.settings, plan.port).port;
+    plan.inbound = port != 0;
+    if (plan.inbound) plan.port = port;
+    plan.status_port = plan.settings->admin.status_listen.value_or(config::HostPort{}).port;
+    refuse_collisions(workload, plan);
+    return {};
+}
+
+bool fulfils_options(const InjectPlan& plan) {
+    const config::Settings& settings = *plan.settings;
+    if (!plan.keys_secret.empty()) {
+        const auto has_keys = [](const config::RouteSettings& route) {
+            return route.idempotency.has_value();
+        };
+        if (plan.file.find(std::string("${") + kKeysVariable) == std::string::npos ||
+            std::ranges::none_of(settings.routes, has_keys))
+            return false;
+    }
+    if (!plan.standby) return true;
+    const auto group = std::ranges::find(settings.leadership, plan.lease, &config::LeadershipSettings::name);
+    return group != settings.leadership.end() && group->standby == plan.standby &&
+           group->backend == config::LeadershipBackend::kKubernetes &&
+           (!plan.inbound ||
+            std::ranges::count(settings.routes, plan.lease, &config::RouteSettings::leader_guard) > 0);
+}
+
+void plan_with_own_file(const Workload& workload, InjectPlan& plan, bool needs_more) {
+    const Result<void> known = follow_own_file(workload, plan);
+    const bool has_options = plan.standby || !plan.keys_secret.empty();
+    if (has_options && (known ? !fulfils_options(plan) : needs_more)) {
+        throw InjectRefusal{fmt::format(
+            "{} {}, and inject does not change it. For --leader, --exec or --keys-secret the input must have "
+            "the file, with these lines:\n{}",
+            file_title(plan), known ? "lacks a setting" : known.error(), lines_for_options(plan))};
+    }
+    if (known) return;
+    const std::set<std::uint16_t> used = ports_in_use(workload, plan);
+    const bool admin_collides = used.contains(9901) || used.contains(9902);
+    workload.warn(fmt::format(
+        "{} {}, so inject cannot check it. It must listen on port {} (\"[::]:${{OUTRIDER_PORT}}\") and "
+        "forward "
+        "to {} (\"${{UPSTREAM}}\"){}",
+        file_title(plan), known.error(), plan.port, config::to_string(*plan.upstream),
+        admin_collides ? fmt::format(". The pod uses 9901 or 9902, so give [admin] the ports {} and {}",
+                                     plan.admin_port, plan.status_port)
+                       : ""));
+}
+
+void plan_with_written_file(const Workload& workload, InjectPlan& plan) {
+    if (speaks_tls(workload, plan)) {
+        throw InjectRefusal{
+            fmt::format("port {} of the application seems to speak TLS, and the sidecar would serve plain "
+                        "HTTP in its place. "
+                        "Name a plain port in the pod annotation {}: \"localhost:PORT\", or use --config "
+                        "with a file for TLS",
+                        plan.application_port(), kUpstreamAnnotation)};
+    }
+    plan.inbound = plan.upstream.has_value();
+    plan.file = write_sidecar_file(workload, plan);
+    Result<config::Settings> loaded = load_sidecar_file(workload, plan);
+    if (!loaded)
+        throw InjectRefusal{"the sidecar's file would be invalid (" + loaded.error() +
+                            "); correct the manifest, or use --config"};
+    plan.settings = std::move(*loaded);
+}
+
+// A port has only one name. The application's name wins, because pods with and without a sidecar have it.
+std::string sidecar_port_name(const Workload& workload, const InjectPlan& plan) {
+    const std::string earlier = text_of(at(earlier_port(workload), "name"));
+    for (const Manifest* service : workload.services()) {
+        for (const Json& port : items_of(at(*service->given, "spec", "ports"))) {
+            const Json& target = target_of(port);
+            if (plan.inbound && target.is_string() && plan.application_port() != 0 &&
+                port_number(target, plan.containers) == plan.application_port())
+                return text_of(target);
+        }
+    }
+    return earlier.empty() ? "outrider" : earlier;
+}
+
+}  // namespace
+
+InjectPlan plan_injection(const Workload& workload, const InjectOptions& options) {
+    InjectPlan plan = earlier_options(workload);
+    const bool needs_more = take_options(workload, options, plan);
+    plan.containers = containers_with_probes(workload);
+    plan.upstream = find_upstream(workload, plan);
+    choose_sidecar_ports(workload, plan);
+    if (plan.own_file) plan_with_own_file(workload, plan, needs_more);
+    plan.application = find_application(workload, plan);
+    plan.port_name = sidecar_port_name(workload, plan);
+    if (plan.cold()) plan_wrapper(workload, plan);
+    if (!plan.own_file) plan_with_written_file(workload, plan);
+    return plan;
+}
+
+}  // namespace outrider::cli

@@ -1,0 +1,218 @@
+#include "cli/inject/pod.h"
+
+#include <algorithm>
+
+#include <fmt/format.h>
+
+#include "cli/inject/ports.h"
+#include "cli/inject/sidecar_text.h"
+#include "cli/inject/wrapping.h"
+#include "cli/inject/yaml_reader.h"
+
+namespace outrider::cli {
+namespace {
+
+// Added to drain.delay for the application's pause, and to the whole drain for the grace period.
+constexpr std::int64_t kMarginSeconds = 5;
+constexpr const char* kRbacVersion = "rbac.authorization.k8s.io/v1";
+
+const Json& shipped_pod() {
+    static const Json pod = at(read_yaml(kSidecarText)->front().value, "spec", "template", "spec");
+    return pod;
+}
+
+std::int64_t whole_seconds(Duration time) {
+    return std::chrono::ceil<std::chrono::seconds>(time).count();
+}
+
+void put_named(Json& list, const Json& item) {
+    named_entry(list, text_of(at(item, "name"))) = item;
+}
+
+void set_sidecar_ports(const Workload& workload, const InjectPlan& plan, Json& ports) {
+    const Json& earlier = earlier_port(workload);
+    Json& own = named_entry(ports, earlier.is_null() ? plan.port_name : text_of(at(earlier, "name")));
+    own["name"] = plan.port_name;
+    own["containerPort"] = plan.port;
+    if (plan.status_port == 0) return erase_named(ports, "outrider-status");
+    named_entry(ports, "outrider-status")["containerPort"] = plan.status_port;
+}
+
+Json sidecar_container(const Workload& workload, const InjectPlan& plan) {
+    const Json& shipped = named(at(shipped_pod(), "initContainers"), "outrider");
+    Json sidecar = workload.earlier_sidecar();
+    for (auto entry = shipped.begin(); entry != shipped.end(); ++entry) {
+        const std::string& key = entry.key();
+        Json& value = sidecar[key];
+        if (key == "env" || key == "volumeMounts") {
+            for (const Json& item : *entry)
+                put_named(value, item);
+        } else if (key == "ports") {
+            set_sidecar_ports(workload, plan, value);
+        } else if (value.is_null() || (key != "image" && key != "resources" && key != "securityContext")) {
+            value = *entry;
+        }
+    }
+    if (!plan.image.empty()) sidecar["image"] = plan.image;
+    Json& env = sidecar["env"];
+    put_named(env, {{"name", "OUTRIDER_PORT"}, {"value", std::to_string(plan.port)}});
+    if (plan.upstream && workload.annotation(kUpstreamAnnotation).empty())
+        put_named(env, {{"name", "UPSTREAM"}, {"value", config::to_string(*plan.upstream)}});
+    if (!plan.keys_secret.empty()) {
+        const Json reference = {{"name", plan.keys_secret}, {"key", plan.keys_key}};
+        put_named(env, {{"name", kKeysVariable}, {"valueFrom", {{"secretKeyRef", reference}}}});
+    }
+    return sidecar;
+}
+
+Json file_of_field(const char* path, const std::string& field) {
+    return {{"items", Json::array({{{"path", path}, {"fieldRef", {{"fieldPath", field}}}}})}};
+}
+
+void add_volumes(const InjectPlan& plan, Json& pod_template) {
+    Json& volumes = pod_template["spec"]["volumes"];
+    if (!plan.config_map.empty()) {
+        if (at(named(volumes, "outrider"), "configMap", "name") != plan.config_map)
+            put_named(volumes, {{"name", "outrider"}, {"configMap", {{"name", plan.config_map}}}});
+    } else if (named(volumes, "outrider").is_null()) {
+        named_entry(volumes, "outrider")["downwardAPI"] =
+            file_of_field("sidecar.toml", fmt::format("metadata.annotations['{}']", kFileAnnotation));
+    }
+    for (const Json& volume : at(shipped_pod(), "volumes")) {
+        if (named(volumes, text_of(at(volume, "name"))).is_null()) volumes.push_back(volume);
+    }
+}
+
+void annotate(const InjectPlan& plan, Json& pod_template) {
+    if (plan.standby)
+        pod_template["metadata"]["annotations"][kStandbyAnnotation] = plan.cold() ? "cold" : "hot";
+    if (!plan.own_file) pod_template["metadata"]["annotations"][kFileAnnotation] = plan.file;
+    if (plan.config_map.empty() || at(pod_template, "metadata", "annotations", kFileAnnotation).is_null())
+        return;
+    pod_template["metadata"]["annotations"].erase(kFileAnnotation);
+}
+
+// Probes and hooks look a name up in their own container, so they get the number.
+void take_port_name(const std::string& name, Json& container) {
+    const Json number = at(named(at(container, "ports"), name), "containerPort");
+    if (number.is_null()) return;
+    named_entry(container["ports"], name).erase("name");
+    const auto use_number = [&](Json& handler) {
+        for (const char* action : {"httpGet", "tcpSocket"}) {
+            if (at(handler, action, "port") == name) handler[action]["port"] = number;
+        }
+    };
+    for (const char* key : kProbeKeys) {
+        if (container.contains(key)) use_number(container[key]);
+    }
+    if (!at(container, "lifecycle").is_object()) return;
+    for (Json& hook : container["lifecycle"])
+        use_number(hook);
+}
+
+// Requests keep coming for drain.delay after a pod's deletion. All containers pause, because the application
+// may need the others. The pause is added to the grace period, so that each keeps its time after SIGTERM.
+void fit_shutdown(const Workload& workload, const InjectPlan& plan, Json& pod) {
+    const config::DrainSettings drain = plan.settings ? plan.settings->drain : config::DrainSettings{};
+    const std::int64_t pause = whole_seconds(drain.delay) + kMarginSeconds;
+    std::int64_t added = 0;
+    for (Json& container : pod["containers"]) {
+        if (is_wrapped(container) || !plan.inbound) continue;
+        const Json& hook = at(container, "lifecycle", "preStop");
+        if (hook.empty() || (hook.contains("sleep") && pause_of(container) < pause)) {
+            added = std::max(added, pause - pause_of(container));
+            container["lifecycle"]["preStop"]["sleep"]["seconds"] = pause;
+        } else if (hook.dump().find("sleep") == std::string::npos) {
+            workload.warn(
+                fmt::format("container {} keeps its own preStop hook; that hook must wait {} s before the "
+                            "container stops, "
+                            "or requests fail in each rollout",
+                            text_of(at(container, "name")), pause));
+        }
+    }
+    const std::int64_t given = number_of(at(pod, "terminationGracePeriodSeconds"), 30);
+    const std::int64_t needed =
+        whole_seconds(drain.delay + std::max(drain.timeout, plan.stop_timeout)) + kMarginSeconds;
+    if (added > 0 || given < needed) pod["terminationGracePeriodSeconds"] = std::max(given + added, needed);
+}
+
+// A service account outside the input may mount no token, so the sidecar always brings its own.
+void mount_token(Json& pod) {
+    const char* const path = "/var/run/secrets/kubernetes.io/serviceaccount";
+    Json& mounts = named_entry(pod["initContainers"], "outrider")["volumeMounts"];
+    if (std::ranges::any_of(items_of(mounts), [&](const Json& one) { return at(one, "mountPath") == path; }))
+        return;
+    mounts.push_back({{"name", "outrider-token"}, {"mountPath", path}, {"readOnly", true}});
+    const Json roots = {{"name", "kube-root-ca.crt"},
+                        {"items", Json::array({{{"key", "ca.crt"}, {"path", "ca.crt"}}})}};
+    named_entry(pod["volumes"], "outrider-token")["projected"]["sources"] =
+        Json::array({{{"serviceAccountToken", {{"path", "token"}}}},
+                     {{"configMap", roots}},
+                     {{"downwardAPI", file_of_field("namespace", "metadata.namespace")}}});
+}
+
+// Returns the pod's service account. All other pods of the namespace share `default`, so it gets no rights.
+std::string choose_account(Workload& workload, const std::string& own) {
+    Json& pod = workload.wanted_template()["spec"];
+    std::string account = text_of(at(pod, "serviceAccountName"));
+    if (account.empty()) account = text_of(at(pod, "serviceAccount"));
+    if (account.empty() || account == "default") {
+        pod["serviceAccountName"] = account = own;
+        if (pod.contains("serviceAccount")) pod["serviceAccount"] = own;
+        workload.note("the pods get the service account " + own +
+                      "; give it the imagePullSecrets and permissions of `default`, if they need any");
+    }
+    if (account != own) return account;
+    const Manifest* const shared = workload.beside("ServiceAccount", "default");
+    const Json pull_secrets = shared != nullptr ? at(*shared->given, "imagePullSecrets") : Json();
+    Json& object = workload.add("v1", "ServiceAccount", own);
+    object.emplace("automountServiceAccountToken", false);
+    if (!pull_secrets.is_null()) object.emplace("imagePullSecrets", Json(pull_secrets));
+    return account;
+}
+
+void grant_lease(Workload& workload, const InjectPlan& plan) {
+    mount_token(workload.wanted_template()["spec"]);
+    const std::string name = plan.lease + "-outrider";
+    const std::string account = choose_account(workload, name);
+
+    const Json rule = {{"apiGroups", Json::array({"coordination.k8s.io"})},
+                       {"resources", Json::array({"leases"})},
+                       {"resourceNames", Json::array({plan.lease})},
+                       {"verbs", Json::array({"get", "watch", "create", "update"})}};
+    Json& rules = workload.add(kRbacVersion, "Role", name)["rules"];
+    if (std::ranges::none_of(items_of(rules), [&](const Json& one) { return same_value(one, rule); }))
+        rules.push_back(rule);
+
+    Json& binding = workload.add(kRbacVersion, "RoleBinding", name);
+    binding["roleRef"] = {{"apiGroup", "rbac.authorization.k8s.io"}, {"kind", "Role"}, {"name", name}};
+    if (!named(at(binding, "subjects"), account).is_null()) return;
+    // A subject without a namespace is in the binding's.
+    Json subject = {{"kind", "ServiceAccount"}, {"name", account}};
+    if (const Json& space = at(binding, "metadata", "namespace"); !space.is_null())
+        subject["namespace"] = space;
+    binding["subjects"].push_back(std::move(subject));
+}
+
+}  // namespace
+
+void change_pod(Workload& workload, const InjectPlan& plan) {
+    Json& pod_template = workload.wanted_template();
+    annotate(plan, pod_template);
+    {
+        Json& containers = pod_template["spec"]["initContainers"];
+        // The sidecar starts first, so that other init containers can make calls through it.
+        if (containers.is_null()) containers = Json::array();
+        if (workload.earlier_sidecar().is_null())
+            containers.insert(containers.begin(), Json{{"name", "outrider"}});
+        put_named(containers, sidecar_container(workload, plan));
+    }
+    add_volumes(plan, pod_template);
+    if (plan.cold()) wrap_application(plan, pod_template);
+    for (Json& container : pod_template["spec"]["containers"])
+        take_port_name(plan.port_name, container);
+    fit_shutdown(workload, plan, pod_template["spec"]);
+    if (plan.standby) grant_lease(workload, plan);
+}
+
+}  // namespace outrider::cli

@@ -1,0 +1,188 @@
+#include "cli/inject/sidecar_file.h"
+
+#include <algorithm>
+#include <map>
+
+#include <fmt/format.h>
+
+#include "base/bytes.h"
+#include "base/sha256.h"
+#include "base/units.h"
+#include "cli/inject/ports.h"
+#include "config/environment.h"
+#include "config/field_printer.h"
+#include "config/load.h"
+#include "config/syntax.h"
+
+namespace outrider::cli {
+namespace {
+
+// In a hand-over, requests have this long before the program gets SIGTERM.
+constexpr Duration kHandOverRequestWait = std::chrono::seconds(20);
+
+std::string toml_literal(std::string_view text) {
+    return config::toml_string(config::escape_environment(text));
+}
+
+std::string first_line_for(std::string_view rest) {
+    return fmt::format("# `outrider inject` updates this file until you edit it. Checksum: {}\n",
+                       short_digest(rest));
+}
+
+std::string http_check(const Json& get) {
+    const std::string path = text_of(at(get, "path"));
+    std::string lines = "path            = " + toml_literal(path.starts_with('/') ? path : "/" + path) + "\n";
+    lines += "expect_status   = [\"2xx\", \"3xx\"]\n";
+    std::map<std::string, std::string> fields;
+    for (const Json& header : items_of(at(get, "httpHeaders"))) {
+        std::string name = text_of(at(header, "name"));
+        std::ranges::transform(name, name.begin(), [](unsigned char c) { return std::tolower(c); });
+        std::string& value = fields[name];
+        value += (value.empty() ? "" : ", ") + text_of(at(header, "value"));
+    }
+    std::vector<std::string> headers;
+    for (const auto& [name, value] : fields) {
+        if (name == "host") {
+            lines += "host            = " + toml_literal(value) + "\n";
+        } else if (!config::is_framing_field(name)) {
+            headers.push_back(config::toml_string(name) + " = " + toml_literal(value));
+        }
+    }
+    return headers.empty() ? lines : lines + "headers         = " + config::inline_table(headers) + "\n";
+}
+
+// Returns "" if the sidecar can make the same check as the probe.
+const char* why_only_tcp(const InjectPlan& plan, const Json& probe, std::uint16_t port) {
+    const Json& action = network_action(probe);
+    const std::string host = text_of(at(action, "host"));
+    if (action.is_null()) return "runs a command";
+    if (port == 0) return "names a port that its container does not declare";
+    if (plan.application_port() == 0) return "does not use the application's Unix socket";
+    if (!host.empty() && !config::is_loopback(host)) return "asks another host";
+    return at(action, "scheme") == "HTTPS" ? "uses HTTPS without checking the certificate" : "";
+}
+
+std::string health_check(const Workload& workload, const InjectPlan& plan) {
+    const Json& probe = at(plan.container(), "readinessProbe");
+    const std::string tcp = "kind            = \"tcp\"\n";
+    if (!probe.is_object()) return tcp;
+    const std::uint16_t port = port_number(at(network_action(probe), "port"), plan.containers);
+    std::string lines = tcp;
+    if (const std::string why = why_only_tcp(plan, probe, port); !why.empty()) {
+        workload.warn("the readiness probe " + why +
+                      ", so the sidecar's health check only opens a connection; an application that hangs "
+                      "keeps the lead. Use a plain httpGet or grpc probe");
+    } else {
+        if (at(probe, "httpGet").is_object()) {
+            lines = http_check(probe["httpGet"]);
+        } else if (at(probe, "grpc").is_object()) {
+            lines = "kind            = \"grpc\"\n";
+            lines += "service         = " + toml_literal(text_of(at(probe, "grpc", "service"))) + "\n";
+        }
+        if (port != plan.application_port()) lines += fmt::format("port            = {}\n", port);
+    }
+    // For Kubernetes, 0 means the default.
+    const auto value = [&](const char* key, std::int64_t preset, std::int64_t bound) {
+        const std::int64_t number = number_of(at(probe, key));
+        return number == 0 ? preset : std::min(number, bound);
+    };
+    const std::int64_t timeout = value("timeoutSeconds", 1, 3600);
+    return lines + fmt::format(
+                       "interval        = \"{}s\"\ntimeout         = \"{}s\"\nunhealthy_after = {}\n"
+                       "healthy_after   = {}\n",
+                       std::max(value("periodSeconds", 10, 3600), timeout), timeout,
+                       value("failureThreshold", 3, 100), value("successThreshold", 1, 100));
+}
+
+std::string leadership_table(const InjectPlan& plan) {
+    const bool dotted = plan.lease.find('.') != std::string::npos;
+    return fmt::format("\n[leadership.{}]\nbackend = \"kubernetes\"\n{}",
+                       dotted ? config::toml_string(plan.lease) : plan.lease,
+                       plan.cold() ? "standby = \"cold\"\n" : "");
+}
+
+std::string shared_store_table() {
+    return fmt::format("\n[store.keys]\nurl = \"${{{}}}\"\n", kKeysVariable);
+}
+
+std::string routing_tables(const Workload& workload, const InjectPlan& plan) {
+    // The next leader would not know the keys in a sidecar's memory, so a guarded route refuses that store.
+    const bool shared = !plan.keys_secret.empty();
+    const bool keys = shared || !plan.standby;
+    std::string text = fmt::format("\n[[listener]]\nname   = \"inbound\"\nlisten = \"[::]:{}\"\n", plan.port);
+    // Stored keys contain the route's name. A canary must find them too, so all workloads use one name.
+    text += "\n[[route]]\nname         = \"app\"\nlistener     = \"inbound\"\ncluster      = \"app\"\n";
+    if (plan.standby) text += "leader_guard = " + toml_literal(plan.lease) + "\n";
+    if (keys) text += "idempotency  = { store = \"keys\" }\n";
+    text += "\n[[cluster]]\nname      = \"app\"\n";
+    const std::string upstream = config::to_string(*plan.upstream);
+    text += "endpoints = [" + config::toml_string("${UPSTREAM:-" + upstream + "}") + "]\n";
+    if (speaks_h2c(workload, plan)) text += "protocol  = \"http2\"\n";
+    if (plan.standby) text += "\n[cluster.health]\n" + health_check(workload, plan);
+    if (keys) text += shared ? shared_store_table() : "\n[store.keys]\nkind = \"memory\"\n";
+    return text;
+}
+
+}  // namespace
+
+std::string short_digest(std::string_view text) {
+    Sha256 hash;
+    hash.add(text);
+    const Sha256::Digest digest = hash.finish();
+    return fmt::format("{:02x}{:02x}{:02x}{:02x}", digest[0], digest[1], digest[2], digest[3]);
+}
+
+std::string write_sidecar_file(const Workload& workload, const InjectPlan& plan) {
+    std::string text = "[node]\nname    = \"${POD_NAME}\"\naddress = \"${POD_IP}\"\n";
+    text += fmt::format("\n[admin]\nlisten        = \"127.0.0.1:{}\"\nstatus_listen = \"[::]:{}\"\n",
+                        plan.admin_port, plan.status_port);
+    if (plan.cold())
+        text += "\n[drain]\ntimeout = \"" + to_string(kHandOverRequestWait + plan.stop_timeout) + "\"\n";
+    if (plan.standby) text += leadership_table(plan);
+    if (plan.upstream) text += routing_tables(workload, plan);
+    return first_line_for(text) + text;
+}
+
+bool is_unedited(const std::string& file) {
+    return file.starts_with(first_line_for(std::string_view(file).substr(file.find('\n') + 1)));
+}
+
+std::string lines_for_options(const InjectPlan& plan) {
+    std::string text;
+    if (plan.standby) text += "\n[node]\naddress = \"${POD_IP}\"\n" + leadership_table(plan);
+    if (!plan.keys_secret.empty()) text += shared_store_table();
+    text += "\n# In the application's [[route]]:\n";
+    if (plan.standby) text += "leader_guard = " + toml_literal(plan.lease) + "\n";
+    if (!plan.keys_secret.empty()) text += "idempotency = { store = \"keys\" }\n";
+    if (plan.standby) text += "\n# In its [[cluster]]:\nhealth = { kind = \"tcp\" }\n";
+    text.pop_back();
+    return text;
+}
+
+Result<config::Settings> load_sidecar_file(const Workload& workload, const InjectPlan& plan) {
+    std::map<std::string, std::string> known{{"POD_NAME", name_of(workload.object()) + "-0"},
+                                             {"POD_IP", "192.0.2.1"},
+                                             {"OUTRIDER_PORT", std::to_string(plan.port)}};
+    if (plan.upstream) known["UPSTREAM"] = config::to_string(*plan.upstream);
+    std::string error;
+    // Each of these is long enough for a group's secret.
+    for (const char* secret :
+         {"redis://a-value-that-only-the-cluster-knows", "postgres://a-value-that-only-the-cluster-knows"}) {
+        const auto lookup = [&](const std::string& name) -> std::optional<std::string> {
+            if (const auto found = known.find(name); found != known.end()) return found->second;
+            const Json& variable = named(at(workload.earlier_sidecar(), "env"), name);
+            if (variable.contains("valueFrom") || (name == kKeysVariable && !plan.keys_secret.empty()))
+                return secret;
+            return variable.is_null() ? std::nullopt : std::optional(text_of(at(variable, "value")));
+        };
+        config::LoadResult loaded = config::parse(plan.file, "sidecar.toml", lookup, known["POD_NAME"]);
+        if (loaded.settings) return std::move(*loaded.settings);
+        for (const config::Diagnostic& diagnostic : loaded.diagnostics) {
+            if (error.empty() && diagnostic.severity == config::Diagnostic::Severity::kError)
+                error = config::to_string(diagnostic);
+        }
+    }
+    return Error{error};
+}
+
+}  // namespace outrider::cli

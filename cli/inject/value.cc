@@ -1,0 +1,61 @@
+#include "cli/inject/value.h"
+
+#include <algorithm>
+#include <limits>
+
+namespace outrider::cli {
+
+bool same_value(const Json& a, const Json& b) {
+    if (a.is_array() && b.is_array()) return std::equal(a.begin(), a.end(), b.begin(), b.end(), same_value);
+    if (!a.is_object() || !b.is_object()) return a == b;
+    if (a.size() != b.size()) return false;
+    for (auto one = a.begin(), beside = b.begin(); one != a.end(); ++one, ++beside) {
+        const auto other = one.key() == beside.key() ? beside : b.find(one.key());
+        if (other == b.end() || !same_value(*one, *other)) return false;
+    }
+    return true;
+}
+
+const Json& at(const Json& map, const char* key) {
+    static const Json null;
+    const auto found = map.find(key);
+    return found == map.end() ? null : *found;
+}
+
+std::string text_of(const Json& value) {
+    return value.is_string() ? value.get<std::string>() : std::string();
+}
+
+std::int64_t number_of(const Json& value, std::int64_t otherwise) {
+    if (!value.is_number_integer()) return otherwise;
+    return std::clamp<std::int64_t>(value.get<std::int64_t>(), 0, std::numeric_limits<std::int32_t>::max());
+}
+
+const Json& items_of(const Json& value) {
+    static const Json empty = Json::array();
+    return value.is_array() ? value : empty;
+}
+
+const Json& named(const Json& list, std::string_view name) {
+    static const Json null;
+    for (const Json& item : items_of(list)) {
+        if (text_of(at(item, "name")) == name) return item;
+    }
+    return null;
+}
+
+Json& named_entry(Json& list, std::string_view name) {
+    for (Json& item : list) {
+        if (text_of(at(item, "name")) == name) return item;
+    }
+    list.push_back(Json{{"name", name}});
+    return list.back();
+}
+
+void erase_named(Json& list, std::string_view name) {
+    for (std::size_t i = items_of(list).size(); i-- > 0;) {
+        if (text_of(at(list[i], "name")) == name) list.erase(i);
+    }
+}
+
+}  // namespace outrider::cli

@@ -1,0 +1,108 @@
+#include "cli/inject/warnings.h"
+
+#include <algorithm>
+
+#include <fmt/format.h>
+
+#include "cli/inject/wrapping.h"
+
+namespace outrider::cli {
+namespace {
+
+// Returns why the workload has several pods, or "".
+std::string several_pods(const Workload& workload) {
+    if (workload.kind() == "DaemonSet") return "a pod on each node";
+    if (const std::int64_t replicas = number_of(at(workload.object(), "spec", "replicas")); replicas > 1)
+        return fmt::format("{} replicas", replicas);
+    for (const char* kind : {"HorizontalPodAutoscaler", "ScaledObject"}) {
+        for (const Manifest* scaler : workload.beside(kind)) {
+            const Json& target = at(*scaler->given, "spec", "scaleTargetRef");
+            if (at(target, "name") == name_of(workload.object()) &&
+                at(*scaler->given, "spec", "maxReplicas") != 1)
+                return "an autoscaler";
+        }
+    }
+    return "";
+}
+
+void warn_about_keys(const Workload& workload, const InjectPlan& plan) {
+    if (plan.standby && plan.inbound && !plan.own_file && plan.keys_secret.empty()) {
+        workload.warn(
+            "idempotency keys are off, because the next leader would not know them: a request that is sent "
+            "twice "
+            "is executed twice. Add --keys-secret NAME for a shared store");
+    }
+    const std::string pods = several_pods(workload);
+    if (pods.empty() || !plan.settings) return;
+    for (const config::StoreSettings& store : plan.settings->stores) {
+        if (config::is_shared(store.kind)) continue;
+        workload.warn(
+            fmt::format("the workload has {}, and each sidecar has its own store {}. A retry with the same "
+                        "Idempotency-Key "
+                        "that reaches another pod is executed twice: a payment is doubled. {}",
+                        pods, store.name,
+                        plan.own_file ? "Use a store of kind redis or postgres"
+                                      : "Add --keys-secret NAME for a shared store"));
+    }
+}
+
+// Says whether an update stops the last pod before the next one runs.
+bool update_leaves_no_standby(const Workload& workload) {
+    const Json& strategy = at(workload.object(), "spec", "strategy");
+    const Json& surge = at(strategy, "rollingUpdate", "maxSurge");
+    const Json& unavailable = at(strategy, "rollingUpdate", "maxUnavailable");
+    if (at(strategy, "type") == "Recreate" || unavailable == "100%") return true;
+    return several_pods(workload).empty() &&
+           (workload.kind() == "StatefulSet" || surge == 0 || surge == "0%" || number_of(unavailable) > 0);
+}
+
+void warn_about_cold_standby(const Workload& workload, const InjectPlan& plan) {
+    const Json& container = plan.container();
+    if (!is_wrapped(container)) {
+        workload.warn(
+            "scale to zero before you apply the first injection: a pod without the wrapper runs its program "
+            "beside the new leader's");
+    }
+    workload.warn(
+        "every replica must be able to mount the volumes, also on another node; a standby that cannot mount "
+        "them never starts");
+    workload.warn(
+        "a standby runs no program, so a broken image shows only when it leads; a rollout may then have "
+        "replaced all working pods");
+    // The strategy stays: Recreate is what keeps two programs apart in the first rollout.
+    if (update_leaves_no_standby(workload)) {
+        workload.warn(workload.kind() == "StatefulSet"
+                          ? "with one replica, requests fail in each update; use two replicas"
+                          : "with this update strategy, requests fail in each update; once the wrapper runs, "
+                            "use RollingUpdate with maxUnavailable: 0");
+    }
+    if (!at(workload.object(), "spec", "volumeClaimTemplates").empty())
+        workload.warn(
+            "volumeClaimTemplates give each replica its own data, so the next leader lacks the "
+            "last one's; use one shared volume");
+    const Json& pre_stop = at(container, "lifecycle", "preStop");
+    if (!pre_stop.is_null() && !pre_stop.contains("sleep"))
+        workload.warn(
+            "the application's preStop hook is removed; the program gets SIGTERM in each hand-over");
+    if (!at(container, "lifecycle", "postStart").is_null())
+        workload.warn("the postStart hook also runs in a standby, where no program runs");
+    if (plan.containers.size() > 1) {
+        workload.warn(fmt::format("only container {} is wrapped; the others run in every replica",
+                                  text_of(at(container, "name"))));
+    }
+}
+
+}  // namespace
+
+void warn_about_plan(const Workload& workload, const InjectPlan& plan) {
+    warn_about_keys(workload, plan);
+    if (plan.cold()) {
+        warn_about_cold_standby(workload, plan);
+    } else if (plan.standby && workload.annotation(kStandbyAnnotation).empty()) {
+        workload.warn(
+            "pods from before this injection have no guard, and write beside the leader until the "
+            "rollout ends; scale to zero first if that must not happen");
+    }
+}
+
+}  // namespace outrider::cli

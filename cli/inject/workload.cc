@@ -1,0 +1,116 @@
+#include "cli/inject/workload.h"
+
+#include <algorithm>
+
+namespace outrider::cli {
+namespace {
+
+std::vector<const char*> template_path(const Json& object) {
+    const std::string version = text_of(at(object, "apiVersion"));
+    const std::string type = version.substr(0, version.find('/') + 1) + text_of(at(object, "kind"));
+    if (type == "batch/CronJob") return {"spec", "jobTemplate", "spec", "template"};
+    for (const char* known : {"apps/Deployment", "apps/StatefulSet", "apps/DaemonSet", "batch/Job"}) {
+        if (type == known) return {"spec", "template"};
+    }
+    return {};
+}
+
+std::string namespace_of(const Json& object) {
+    return text_of(at(object, "metadata", "namespace"));
+}
+
+}  // namespace
+
+std::string name_of(const Json& object) {
+    return text_of(at(object, "metadata", "name"));
+}
+
+std::string title_of(const Json& object) {
+    return text_of(at(object, "kind")) + "/" + name_of(object);
+}
+
+bool is_workload(const Json& object) {
+    return !template_path(object).empty();
+}
+
+bool selects(const Json& selector, const Json& labels) {
+    if (!selector.is_object()) return selector.is_null();
+    for (auto label = selector.begin(); label != selector.end(); ++label) {
+        if (at(labels, label.key().c_str()) != *label) return false;
+    }
+    return true;
+}
+
+Workload::Workload(std::vector<Manifest>& all, std::size_t index, std::vector<std::string>& notes)
+    : all_(all), index_(index), notes_(notes), template_(&object()) {
+    for (const char* key : template_path(object())) {
+        template_ = &at(*template_, key);
+        if (!template_->is_object()) throw InjectRefusal{std::string(key) + " is missing, or is not a map"};
+    }
+    if (items_of(at(pod(), "containers")).empty()) throw InjectRefusal{"the pod template has no containers"};
+    for (const char* key : {"containers", "initContainers", "volumes"}) {
+        const Json& list = at(pod(), key);
+        const auto is_map = [](const Json& item) { return item.is_object(); };
+        if (!list.is_null() && !(list.is_array() && std::all_of(list.begin(), list.end(), is_map)))
+            throw InjectRefusal{std::string(key) + " is not a list of maps"};
+    }
+}
+
+std::string Workload::annotation(const char* key) const {
+    return text_of(at(*template_, "metadata", "annotations", key));
+}
+
+Json& Workload::wanted_template() {
+    Json* value = &all_[index_].wanted;
+    for (const char* key : template_path(object()))
+        value = &(*value)[key];
+    return *value;
+}
+
+std::vector<Manifest*> Workload::beside(std::string_view kind) const {
+    const std::string own = namespace_of(object());
+    std::vector<Manifest*> found;
+    for (Manifest& other : all_) {
+        if (other.given == nullptr || text_of(at(*other.given, "kind")) != kind) continue;
+        const std::string theirs = namespace_of(*other.given);
+        if (own.empty() || theirs.empty() || own == theirs) found.push_back(&other);
+    }
+    return found;
+}
+
+Manifest* Workload::beside(std::string_view kind, std::string_view name) const {
+    for (Manifest* other : beside(kind)) {
+        if (name_of(*other->given) == name) return other;
+    }
+    return nullptr;
+}
+
+std::vector<Manifest*> Workload::services() const {
+    std::vector<Manifest*> found = beside("Service");
+    std::erase_if(found, [&](const Manifest* service) {
+        const Json& selector = at(*service->given, "spec", "selector");
+        return selector.empty() || !selects(selector, labels());
+    });
+    return found;
+}
+
+Json& Workload::add(const char* api_version, const char* kind, const std::string& name) {
+    const std::string own = namespace_of(object());
+    for (Manifest* other : beside(kind)) {
+        if (name_of(*other->given) == name && namespace_of(*other->given) == own) return other->wanted;
+    }
+    Json created = {{"apiVersion", api_version}, {"kind", kind}, {"metadata", {{"name", name}}}};
+    if (!own.empty()) created["metadata"]["namespace"] = own;
+    all_.push_back({nullptr, std::move(created)});
+    return all_.back().wanted;
+}
+
+void Workload::note(const std::string& text) const {
+    notes_.push_back(title_of(object()) + ": " + text);
+}
+
+void Workload::warn(const std::string& text) const {
+    notes_.push_back("warning: " + title_of(object()) + ": " + text);
+}
+
+}  // namespace outrider::cli

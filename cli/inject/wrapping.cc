@@ -1,0 +1,157 @@
+#include "cli/inject/wrapping.h"
+
+#include <algorithm>
+
+#include <fmt/format.h>
+
+#include "base/units.h"
+#include "cli/inject/ports.h"
+#include "cli/inject/yaml_reader.h"
+
+namespace outrider::cli {
+namespace {
+
+using std::chrono::seconds;
+
+constexpr const char* kWrapperVolume = "outrider-bin";
+constexpr const char* kWrapperDirectory = "/outrider-bin";
+constexpr const char* kWrapperPath = "/outrider-bin/outrider";
+// These are the wrapper's defaults, and its bound.
+constexpr std::int64_t kStartSecondsMin = 60;
+constexpr std::int64_t kStopSecondsMin = 10;
+constexpr std::int64_t kWrapperSecondsMax = 3600;
+
+Json::const_iterator end_of_wrapper(const Json& command) {
+    return std::find(command.begin(), command.end(), "--");
+}
+
+// Returns the value of an option of the earlier wrapper, or "".
+std::string wrapper_option(const Json& container, const char* name) {
+    if (!is_wrapped(container)) return "";
+    const Json& command = at(container, "command");
+    const auto option = std::find(command.begin(), end_of_wrapper(command), name);
+    return option == end_of_wrapper(command) ? "" : text_of(*std::next(option));
+}
+
+Duration wrapper_timeout(const Json& container, const char* option, std::int64_t wanted, std::int64_t least) {
+    const Result<Duration> earlier = parse_duration(wrapper_option(container, option));
+    if (earlier) return std::min<Duration>(*earlier, seconds(kWrapperSecondsMax));
+    return seconds(std::clamp(wanted, least, kWrapperSecondsMax));
+}
+
+// Returns how long the probe lets a program start before it has failed.
+std::int64_t seconds_allowed_by(const Json& probe) {
+    if (!probe.is_object()) return 0;
+    return number_of(at(probe, "initialDelaySeconds")) +
+           number_of(at(probe, "periodSeconds"), 10) * number_of(at(probe, "failureThreshold"), 3);
+}
+
+Json wrapped_command(const InjectPlan& plan, const std::string& socket) {
+    Json wrapped = Json::array({kWrapperPath, "exec", "--group", plan.lease, "--admin", "unix:" + socket,
+                                "--start-timeout", to_string(plan.start_timeout), "--stop-timeout",
+                                to_string(plan.stop_timeout), "--"});
+    const Json& command = at(plan.container(), "command");
+    wrapped.insert(wrapped.end(),
+                   is_wrapped(plan.container()) ? std::next(end_of_wrapper(command)) : command.begin(),
+                   command.end());
+    return wrapped;
+}
+
+void mount_once(Json& container, const Json& mount) {
+    Json& mounts = container["volumeMounts"];
+    const auto is_there = [&](const Json& one) { return at(one, "mountPath") == mount["mountPath"]; };
+    if (std::none_of(mounts.begin(), mounts.end(), is_there)) mounts.push_back(mount);
+}
+
+// Returns the probes with numbers for ports, because a port's name may move to the sidecar.
+Json take_probes(const InjectPlan& plan, Json& container) {
+    Json probes = Json::object();
+    for (const char* key : kProbeKeys) {
+        container.erase(key);
+        Json probe = at(plan.container(), key);
+        if (!probe.is_object()) continue;
+        for (const char* action : {"httpGet", "tcpSocket"}) {
+            if (const std::uint16_t port = port_number(at(probe, action, "port"), plan.containers))
+                probe[action]["port"] = port;
+        }
+        probes[key] = std::move(probe);
+    }
+    return probes;
+}
+
+}  // namespace
+
+bool is_wrapped(const Json& container) {
+    const Json& command = items_of(at(container, "command"));
+    return command.size() > 2 && text_of(command[0]).find("outrider") != std::string::npos &&
+           command[1] == "exec" && end_of_wrapper(command) != command.end();
+}
+
+std::int64_t pause_of(const Json& container) {
+    return number_of(at(container, "lifecycle", "preStop", "sleep", "seconds"));
+}
+
+Json containers_with_probes(const Workload& workload) {
+    Json containers = at(workload.pod(), "containers");
+    const auto saved = read_yaml(workload.annotation(kProbesAnnotation));
+    if (!saved) throw InjectRefusal{fmt::format("{}: {}", kProbesAnnotation, saved.error())};
+    const auto wrapped = std::find_if(containers.begin(), containers.end(), is_wrapped);
+    if (saved->empty() || wrapped == containers.end()) return containers;
+    for (const char* key : kProbeKeys) {
+        const Json& probe = at(saved->front().value, key);
+        if (probe.is_object() && at(*wrapped, key).is_null()) (*wrapped)[key] = probe;
+    }
+    return containers;
+}
+
+void plan_wrapper(const Workload& workload, InjectPlan& plan) {
+    const Json& container = plan.container();
+    if (workload.is_job())
+        throw InjectRefusal{
+            "--exec starts a program again when it ends, so a Job would never complete; give "
+            "this workload the label `outrider: none`"};
+    const Json& command = items_of(at(container, "command"));
+    if (command.empty() || (is_wrapped(container) && end_of_wrapper(command) + 1 == command.end())) {
+        throw InjectRefusal{fmt::format(
+            "--exec needs an explicit `command` in container {}; write the image's ENTRYPOINT there, and its "
+            "CMD into `args`. This shows both: docker inspect -f '{{{{json .Config}}}}' {}",
+            text_of(at(container, "name")), text_of(at(container, "image")))};
+    }
+    std::int64_t start = 0;
+    for (const char* key : kProbeKeys)
+        start += seconds_allowed_by(at(container, key));
+    // A user's own file has a drain.timeout that fits the wrapper's default.
+    const std::int64_t grace = number_of(at(workload.pod(), "terminationGracePeriodSeconds"), 30);
+    const std::int64_t stop = plan.own_file ? 0 : grace - pause_of(container);
+    plan.start_timeout = wrapper_timeout(container, "--start-timeout", start, kStartSecondsMin);
+    plan.stop_timeout = wrapper_timeout(container, "--stop-timeout", stop, kStopSecondsMin);
+}
+
+void wrap_application(const InjectPlan& plan, Json& pod_template) {
+    Json& pod = pod_template["spec"];
+    const Json sidecar = named(at(pod, "initContainers"), "outrider");
+    Json& copier = named_entry(pod["initContainers"], "outrider-copy");
+    copier["image"] = at(sidecar, "image");
+    copier["command"] = Json::array({"/usr/bin/outrider-static", "exec", "--copy-to", kWrapperPath});
+    for (const char* key : {"imagePullPolicy", "resources", "securityContext"}) {
+        if (sidecar.contains(key)) copier[key] = sidecar[key];
+    }
+    mount_once(copier, {{"name", kWrapperVolume}, {"mountPath", kWrapperDirectory}});
+    if (named(at(pod, "volumes"), kWrapperVolume).is_null())
+        named_entry(pod["volumes"], kWrapperVolume)["emptyDir"] = Json::object();
+
+    Json& container = pod["containers"][plan.application];
+    const std::string socket = text_of(at(named(at(sidecar, "env"), "OUTRIDER_SOCKET"), "value"));
+    container["command"] = wrapped_command(plan, socket);
+    mount_once(container, {{"name", kWrapperVolume}, {"mountPath", kWrapperDirectory}, {"readOnly", true}});
+    mount_once(container, {{"name", "outrider-run"}, {"mountPath", socket.substr(0, socket.rfind('/'))}});
+    // The wrapper stops the program when its requests have finished. A hook would delay or forestall that.
+    if (!at(container, "lifecycle", "preStop").is_null()) {
+        container["lifecycle"].erase("preStop");
+        if (container["lifecycle"].empty()) container.erase("lifecycle");
+    }
+    const Json probes = take_probes(plan, container);
+    if (!probes.empty()) pod_template["metadata"]["annotations"][kProbesAnnotation] = probes.dump();
+}
+
+}  // namespace outrider::cli

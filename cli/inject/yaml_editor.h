@@ -1,0 +1,21 @@
+// Changes a YAML or JSON text so that it has other values. It knows nothing of Kubernetes.
+//
+// Invariants:
+//   * Only the text of values that differ changes. Comments, order, quotes and line ends stay.
+//   * New text has the style of its place: block, flow or JSON. New keys follow the existing ones.
+//   * The result was parsed again, and has exactly the wanted values.
+#pragma once
+
+#include <string>
+#include <vector>
+
+#include "base/result.h"
+#include "cli/inject/value.h"
+
+namespace outrider::cli {
+
+// `documents` has one value for each document of `text`. Further values become new documents at the end.
+// An error is "LINE:COLUMN: reason".
+Result<std::string> rewrite_yaml(const std::string& text, const std::vector<Json>& documents);
+
+}  // namespace outrider::cli

@@ -1,0 +1,46 @@
+// Parses YAML, and so JSON, into values, and records where each value stands in the text.
+//
+// Kubernetes reads YAML 1.1 with a port of libyaml, so both take the same texts. Aliases and merge keys are
+// resolved in the value. Of two equal keys the later one counts. Depth and expanded size have bounds.
+#pragma once
+
+#include <cstddef>
+#include <cstdint>
+#include <string>
+#include <string_view>
+#include <vector>
+
+#include "base/result.h"
+#include "cli/inject/value.h"
+
+namespace outrider::cli {
+
+struct YamlNode {
+    // kText is a scalar in block style, after `|` or `>`.
+    enum class Kind : std::uint8_t { kScalar, kText, kAlias, kList, kMap };
+    Kind kind = Kind::kScalar;
+    bool flow = false;  // in brackets or braces
+    // Byte offsets. They include an anchor or tag, and no comment or line end that follows.
+    std::size_t begin = 0;
+    std::size_t end = 0;
+    // In a map these say which key the node belongs to, and where that key begins.
+    std::string key{};
+    std::size_t key_begin = 0;
+    std::vector<YamlNode> children{};
+};
+
+struct YamlDocument {
+    Json value;
+    YamlNode root;
+};
+
+// An error is "LINE:COLUMN: reason".
+Result<std::vector<YamlDocument>> read_yaml(std::string_view text);
+
+// Returns what a scalar without quotes means: null, a boolean, a number or the text.
+Json plain_scalar(const std::string& text);
+
+// Returns "LINE:COLUMN" for a byte offset. Both count from 1.
+std::string position_in(std::string_view text, std::size_t offset);
+
+}  // namespace outrider::cli

@@ -1,0 +1,114 @@
+// Tests how `outrider inject` finds the application's port, and what it does to Services.
+#include "tests/cli/inject/injection.h"
+
+namespace outrider::cli::injection {
+namespace {
+
+int upstream_port(const std::string& text) {
+    return Output(text).settings.clusters.at(0).endpoints.at(0).port;
+}
+
+std::string with_upstream(const std::string& text, const std::string& address) {
+    return replaced(
+        text, "      labels:", "      annotations: { outrider/upstream: '" + address + "' }\n      labels:");
+}
+
+TEST(InjectPorts, FindsTheApplicationAmongSeveralPorts) {
+    const std::string ports =
+        "ports: [{ name: metrics, containerPort: 1 }, { containerPort: 2, protocol: UDP },\n"
+        "  { name: https, containerPort: 3 }, { containerPort: 4 }, { name: http, containerPort: 5 }]";
+    EXPECT_EQ(upstream_port(deployment(ports)), 5);
+    EXPECT_EQ(upstream_port(deployment(ports) + service("{ port: 1 }, { port: 4 }")), 4);
+    EXPECT_TRUE(Output(deployment(ports)).says("serves the application's port 5"));
+    EXPECT_EQ(upstream_port(with_upstream(deployment(ports), "127.0.0.1:4")), 4);
+}
+
+TEST(InjectPorts, FindsAPortThatNoContainerDeclares) {
+    EXPECT_EQ(upstream_port(deployment("") + service("{ port: 80, targetPort: 8080 }")), 8080);
+    EXPECT_EQ(upstream_port(deployment("readinessProbe: { tcpSocket: { port: 81 } }")), 81);
+    EXPECT_EQ(upstream_port(deployment("")), 3000);
+    EXPECT_TRUE(Output(deployment("")).says("no container declares a port"));
+}
+
+TEST(InjectPorts, NeverCollide) {
+    const Output out(deployment("ports: [{ containerPort: 8080 }, { name: metrics, containerPort: 9902 }]\n"
+                                "livenessProbe: { httpGet: { port: 9901 } }",
+                                "initContainers: [{ name: mesh, ports: [{ containerPort: 8081 }] }]") +
+                         service("{ port: 8080 }, { port: 8082 }"),
+                     {.exec = true});
+    EXPECT_VALUE(out.sidecar()["ports"],
+                 "[{ name: outrider, containerPort: 8083 }, { name: outrider-status, containerPort: 9903 }]");
+    EXPECT_EQ(out.variable("OUTRIDER_PORT")["value"], "8083");
+    EXPECT_EQ(out.settings.listeners.at(0).listen.port, 8083);
+    EXPECT_EQ(out.settings.admin.status_listen->port, 9903);
+    EXPECT_EQ(out.settings.admin.listen.port, 9904);
+}
+
+TEST(InjectPorts, TlsIsRefusedAndH2cIsKept) {
+    for (const char* container :
+         {"ports: [{ containerPort: 443 }]", "readinessProbe: { httpGet: { port: 81, scheme: HTTPS } }"})
+        EXPECT_NE(refusal(deployment(container)).find("seems to speak TLS"), std::string::npos);
+    EXPECT_EQ(upstream_port(with_upstream(deployment("ports: [{ containerPort: 443 }]"), "localhost:443")),
+              443);
+    const Output h2c(deployment() + service("{ port: 8000, appProtocol: kubernetes.io/h2c }"));
+    EXPECT_EQ(h2c.settings.clusters.at(0).protocol, config::Protocol::kHttp2);
+}
+
+TEST(InjectServices, ANumberOrNoTargetPortIsPointedAtTheSidecarWithAWarning) {
+    for (const char* port : {"{ port: 80, targetPort: 8000 }", "{ port: 8000 }"}) {
+        const Output out(deployment() + service(port));
+        EXPECT_EQ(out.target(), "outrider");
+        EXPECT_TRUE(out.says("there is a gap") && out.says("\n  1. ") && out.says("\n  2. ")) << out.notes;
+        EXPECT_EQ(Output(out.text).notes, "");
+    }
+}
+
+TEST(InjectServices, ANameMovesToTheSidecarAndTheApplicationsProbesGetTheNumber) {
+    const Output out(deployment("ports:\n  - name: web\n    containerPort: 8080\n"
+                                "readinessProbe: &probe { httpGet: { port: web } }\nlivenessProbe: *probe\n"
+                                "lifecycle: { postStart: { httpGet: { port: web } } }") +
+                     service("{ port: 80, targetPort: web }") + service("{ port: 8080 }", "second") +
+                     service("{ port: 80, targetPort: outrider }", "third"));
+    EXPECT_EQ(out.notes, "");
+    EXPECT_VALUE(out.sidecar()["ports"][0], "{ name: web, containerPort: 8081 }");
+    EXPECT_VALUE(out.app()["ports"], "[{ containerPort: 8080 }]");
+    for (const Json& handler :
+         {out.app()["readinessProbe"], out.app()["livenessProbe"], out.app()["lifecycle"]["postStart"]})
+        EXPECT_VALUE(handler, "httpGet: { port: 8080 }");
+    for (std::size_t i = 0; i < 3; ++i)
+        EXPECT_EQ(out.target(0, i), "web");
+}
+
+TEST(InjectServices, OtherPortsAndOtherPodsServicesStay) {
+    const Output out(deployment() + service("{ port: 8000 }, { port: 9000 }, { port: 8000, protocol: UDP }") +
+                     replaced(service("{ port: 8000 }"), "app: shop", "app: other"));
+    EXPECT_TRUE(out.target(1).is_null() && out.target(2).is_null() && out.target(0, 1).is_null());
+    EXPECT_TRUE(out.says("port 9000 of Service/shop leads to 9000, past the sidecar"));
+}
+
+TEST(InjectServices, EachWayPastTheSidecarGetsAWarning) {
+    EXPECT_TRUE(Output(deployment()).says("the input has no Service"));
+    EXPECT_TRUE(Output(replaced(deployment(), "name: shop }", "name: shop, namespace: a }") +
+                       service("{ port: 8000 }", "shop, namespace: b"))
+                    .says("the input has no Service"));
+    EXPECT_TRUE(Output(deployment() + service("{ port: 8000 }") + "  clusterIP: None\n").says("is headless"));
+    EXPECT_TRUE(Output(deployment("ports: [{ containerPort: 80, hostPort: 80 }]")).says("hostPort"));
+    EXPECT_TRUE(
+        Output(deployment() + "---\nkind: NetworkPolicy\nspec: { ingress: [{ ports: [{ port: 8000 }] }] }")
+            .says("add port 8080"));
+}
+
+TEST(InjectServices, AServiceOfTwoWorkloadsKeepsReachingBoth) {
+    const std::string canary =
+        "---\n" + replaced(deployment("ports: [{ containerPort: 8000 }]"), "name: shop", "name: new");
+    const Output out(deployment() + canary + service("{ port: 8000 }"));
+    EXPECT_EQ(out.target(), "outrider");
+    EXPECT_EQ(at(out.object("Deployment", 1), "spec", "template"), out.pod_template());
+    EXPECT_NE(refusal(deployment() + replaced(canary, "app: shop", "app: shop, outrider: none") +
+                      service("{ port: 8000 }"))
+                  .find("would no longer reach this one"),
+              std::string::npos);
+}
+
+}  // namespace
+}  // namespace outrider::cli::injection
