@@ -96,7 +96,8 @@ void annotate(const InjectPlan& plan, Json& pod_template) {
 void take_port_name(const std::string& name, Json& container) {
     const Json number = at(named(at(container, "ports"), name), "containerPort");
     if (number.is_null()) return;
-    named_entry(container["ports"], name).erase("name");
+    // `kubectl apply` would not remove a name that it has not written, and the Service would find that one.
+    named_entry(container["ports"], name)["name"] = "app-" + number.dump();
     const auto use_number = [&](Json& handler) {
         for (const char* action : {"httpGet", "tcpSocket"}) {
             if (at(handler, action, "port") == name) handler[action]["port"] = number;
@@ -208,7 +209,7 @@ void change_pod(Workload& workload, const InjectPlan& plan) {
         put_named(containers, sidecar_container(workload, plan));
     }
     add_volumes(plan, pod_template);
-    if (plan.cold()) wrap_application(plan, pod_template);
+    if (plan.cold()) wrap_application(workload, plan);
     for (Json& container : pod_template["spec"]["containers"])
         take_port_name(plan.port_name, container);
     fit_shutdown(workload, plan, pod_template["spec"]);

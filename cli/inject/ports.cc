@@ -208,7 +208,8 @@ std::optional<config::HostPort> find_upstream(const Workload& workload, const In
     const std::vector<DeclaredPort> candidates = declared_candidates(workload, plan.containers);
     // The first injection changes the Services and names from which it chose, so its choice stays.
     if (const auto earlier = earlier_upstream(workload, plan)) {
-        const bool declared = std::ranges::count(candidates, earlier->port, &DeclaredPort::number) > 0;
+        const bool declared =
+            std::ranges::count(declared_ports(plan.containers), earlier->port, &DeclaredPort::number) > 0;
         if (declared || candidates.empty() || plan.own_file) return earlier;
     }
     const std::string advice =

@@ -63,11 +63,20 @@ void mount_once(Json& container, const Json& mount) {
     if (std::none_of(mounts.begin(), mounts.end(), is_there)) mounts.push_back(mount);
 }
 
+// `kubectl apply` removes only fields that it has written, or that are null. Another tool may have written
+// an object that comes from a cluster.
+void remove_field(const Workload& workload, Json& map, const char* key) {
+    if (at(workload.object(), "metadata", "resourceVersion").is_null()) {
+        map.erase(key);
+    } else if (map.contains(key)) {
+        map[key] = nullptr;
+    }
+}
+
 // Returns the probes with numbers for ports, because a port's name may move to the sidecar.
-Json take_probes(const InjectPlan& plan, Json& container) {
+Json probes_with_numbers(const InjectPlan& plan) {
     Json probes = Json::object();
     for (const char* key : kProbeKeys) {
-        container.erase(key);
         Json probe = at(plan.container(), key);
         if (!probe.is_object()) continue;
         for (const char* action : {"httpGet", "tcpSocket"}) {
@@ -127,7 +136,8 @@ void plan_wrapper(const Workload& workload, InjectPlan& plan) {
     plan.stop_timeout = wrapper_timeout(container, "--stop-timeout", stop, kStopSecondsMin);
 }
 
-void wrap_application(const InjectPlan& plan, Json& pod_template) {
+void wrap_application(Workload& workload, const InjectPlan& plan) {
+    Json& pod_template = workload.wanted_template();
     Json& pod = pod_template["spec"];
     const Json sidecar = named(at(pod, "initContainers"), "outrider");
     Json& copier = named_entry(pod["initContainers"], "outrider-copy");
@@ -145,12 +155,14 @@ void wrap_application(const InjectPlan& plan, Json& pod_template) {
     container["command"] = wrapped_command(plan, socket);
     mount_once(container, {{"name", kWrapperVolume}, {"mountPath", kWrapperDirectory}, {"readOnly", true}});
     mount_once(container, {{"name", "outrider-run"}, {"mountPath", socket.substr(0, socket.rfind('/'))}});
+    for (const char* key : kProbeKeys)
+        remove_field(workload, container, key);
     // The wrapper stops the program when its requests have finished. A hook would delay or forestall that.
     if (!at(container, "lifecycle", "preStop").is_null()) {
-        container["lifecycle"].erase("preStop");
+        remove_field(workload, container["lifecycle"], "preStop");
         if (container["lifecycle"].empty()) container.erase("lifecycle");
     }
-    const Json probes = take_probes(plan, container);
+    const Json probes = probes_with_numbers(plan);
     if (!probes.empty()) pod_template["metadata"]["annotations"][kProbesAnnotation] = probes.dump();
 }
 

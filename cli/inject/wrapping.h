@@ -13,7 +13,7 @@ std::int64_t pause_of(const Json& container);
 Json containers_with_probes(const Workload& workload);
 // Gives the program the times that Kubernetes gave it to start and to stop. Throws InjectRefusal.
 void plan_wrapper(const Workload& workload, InjectPlan& plan);
-// The template must have the sidecar already.
-void wrap_application(const InjectPlan& plan, Json& pod_template);
+// The wanted template must have the sidecar already.
+void wrap_application(Workload& workload, const InjectPlan& plan);
 
 }  // namespace outrider::cli

@@ -113,6 +113,22 @@ def test_a_restricted_namespace_accepts_what_inject_prints(restricted, flags):
     assert_accepted(restricted, objects)
 
 
+@pytest.mark.parametrize("form", ["yaml", "json"])
+def test_inject_updates_objects_that_kubectl_apply_has_not_written(namespace, tmp_path, form):
+    def inject_live(*flags):
+        (tmp_path / "live").write_text(namespace.kubectl("get", "deployment,service", "-o", form).stdout)
+        namespace.apply(outrider("inject", "-f", tmp_path / "live", *flags))
+        return namespace.server.get(namespace.path("deployments", "shop"))
+
+    namespace.kubectl("create", "-f", DEPLOYMENT)
+    once = inject_live("--exec")
+    spec = spec_of([once])
+    assert "readinessProbe" not in spec["containers"][0]
+    assert [port["name"] for port in spec["containers"][0]["ports"]] == ["app-3000"]
+    assert spec["initContainers"][0]["ports"][0]["name"] == "http"
+    assert inject_live()["spec"] == once["spec"]
+
+
 def test_a_restricted_namespace_accepts_the_pod_that_restores_a_backup(restricted):
     block = re.search(r"```yaml\n(apiVersion: v1\nkind: Pod\n.*?)```",
                       (REPOSITORY / "docs/control.md").read_text(), re.S)

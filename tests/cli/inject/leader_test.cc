@@ -109,7 +109,7 @@ image: shop:1
 command: [/outrider-bin/outrider, exec, --group, shop, --admin, "unix:/run/outrider/admin.sock",
           --start-timeout, 330s, --stop-timeout, 40s, --, serve]
 args: [--, x]
-ports: [{ containerPort: 80 }]
+ports: [{ name: app-80, containerPort: 80 }]
 volumeMounts:
   - { name: outrider-bin, mountPath: /outrider-bin, readOnly: true }
   - { name: outrider-run, mountPath: /run/outrider })");

@@ -71,7 +71,7 @@ TEST(InjectServices, ANameMovesToTheSidecarAndTheApplicationsProbesGetTheNumber)
                      service("{ port: 80, targetPort: outrider }", "third"));
     EXPECT_EQ(out.notes, "");
     EXPECT_VALUE(out.sidecar()["ports"][0], "{ name: web, containerPort: 8081 }");
-    EXPECT_VALUE(out.app()["ports"], "[{ containerPort: 8080 }]");
+    EXPECT_VALUE(out.app()["ports"], "[{ name: app-8080, containerPort: 8080 }]");
     for (const Json& handler :
          {out.app()["readinessProbe"], out.app()["livenessProbe"], out.app()["lifecycle"]["postStart"]})
         EXPECT_VALUE(handler, "httpGet: { port: 8080 }");
