@@ -3,6 +3,7 @@
 A section's ```sh blocks are one script, in which every command must succeed. Afterwards every workload must
 be ready, and the section must have done what its text says.
 """
+import contextlib
 import json
 import pathlib
 import re
@@ -159,6 +160,13 @@ def all_pods_share_keys(reader):
     assert reader.executions(reader.addresses("shop")) == 1
 
 
+def the_pods_share_their_keys(app):
+    def check(reader):
+        addresses = reader.addresses(app)
+        assert len(addresses) > 1 and reader.executions(addresses) == 1
+    return check
+
+
 def the_example_replays(reader):
     assert reader.output.count("HTTP/1.1 201") == 2
     assert reader.output.lower().count("idempotent-replayed: true") == 1
@@ -190,8 +198,18 @@ def the_quorum_has_a_leader(reader):
                 "kubectl exec outrider-control-2 -- outrider ctl kv get a"])
 
 
-def the_rollout_is_done(reader):
-    assert reader.executions(reader.addresses("ledger")) == 1
+def one_program_runs(reader):
+    one_pod_executes("shop")(reader)
+    listening = []
+    for address, _ in reader.addresses("shop"):
+        with contextlib.suppress(ConnectionRefusedError):
+            listening.append(reader.namespace.fetch(address, 3000, "/healthz")[0])
+    assert listening == [200]
+
+
+def the_account_may_discover(reader):
+    account = f"system:serviceaccount:{reader.namespace.name}:ledger"
+    reader.run([f"kubectl auth can-i {verb} endpointslices --as {account}" for verb in ("list", "watch")])
 
 
 def the_certificates_can_be_mounted(reader):
@@ -218,11 +236,15 @@ CHECKS = {
     "One leader among the replicas": (deploy_shop, one_pod_executes("shop")),
     "A program that may run only once": (deploy_shop, one_pod_executes("shop")),
     "I use kustomize": (write_kustomization, each_pod_replays),
-    "Every pod of a namespace": (deploy_shop, each_pod_replays),
+    "Every pod of a namespace": (deploy_shop, the_pods_share_their_keys("shop")),
+    "One leader among the replicas": (deploy_shop, one_pod_executes("shop")),
+    "A program that may run only once": (deploy_shop, one_program_runs),
+    "Calling another Service": (None, the_account_may_discover),
     "The quorum": (None, the_quorum_has_a_leader),
-    "Rollouts": (None, the_rollout_is_done),
+    "Rollouts": (None, the_pods_share_their_keys("ledger")),
     "Certificates": (write_certificates, the_certificates_can_be_mounted),
     "Changing the file": (deploy_shop, each_sidecar_logs_requests),
+    "When a pod is ready": (inject_shop, each_pod_replays),
     "What the sidecar expects": (inject_shop, the_sidecar_has_spoken)}
 
 

@@ -238,6 +238,9 @@ def test_the_policy_adds_what_sidecar_yaml_has(policed, restricted):
     ([], None, "localhost:3000", 8080),
     ([8000, 9090], None, "localhost:8000", 8080),
     ([{"containerPort": 53, "protocol": "UDP"}, 8000], None, "localhost:8000", 8080),
+    ([{"containerPort": 8080, "name": "http-metrics"}, 8000], None, "localhost:8000", 8081),
+    ([6379, {"containerPort": 8000, "name": "http"}], None, "localhost:8000", 8080),
+    ([6379], "localhost:8000", "localhost:8000", 8080),
     ([8080], None, "localhost:8080", 8081),
     ([8081, 8080, 8083], None, "localhost:8081", 8082),
     ([9090], "[::1]:8080", "[::1]:8080", 8081),
@@ -274,7 +277,7 @@ def test_the_policy_leaves_other_pods_alone(policed, restricted):
     excused["metadata"]["labels"]["outrider"] = "none"
     own = [pod_of(item) for source in (".", "example") for item in render(policed.server, source)
            if "template" in item.get("spec", {})]
-    for pod in (excused, *own):
+    for pod in (excused, shop([5432, 9187]), *own):
         assert admit(policed, pod)["spec"] == admit(restricted, pod)["spec"]
 
 

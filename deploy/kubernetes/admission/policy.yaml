@@ -14,20 +14,29 @@ spec:
       expression: (object.spec.containers + object.spec.?initContainers.orValue([])).all(c, c.name != "outrider")
     - name: has-its-own-network         # otherwise the sidecar would take ports of the host
       expression: "!object.spec.?hostNetwork.orValue(false)"
+    - name: is-no-database              # nor a broker: the ports that `outrider inject` skips
+      expression: |
+        object.metadata.?annotations["outrider/upstream"].hasValue() ||
+        !object.spec.containers.exists(c, c.?ports.orValue([]).exists(p,
+          p.containerPort in [1433, 1883, 3306, 4222, 5432, 5672, 6379, 6432, 9042, 9092, 11211, 26379, 27017])) ||
+        object.spec.containers.exists(c, c.?ports.orValue([]).exists(p, p.?name.orValue("") == "http"))
   failurePolicy: Fail
   reinvocationPolicy: Never
   variables:
-    - name: declared                    # the TCP ports of each container that has some
+    - name: declared                    # the TCP ports, in a list for each container
       expression: |
-        (object.spec.containers + object.spec.?initContainers.orValue([]))
-          .map(c, c.?ports.orValue([]).filter(p, p.protocol == "TCP").map(p, p.containerPort)).filter(ports, size(ports) > 0)
-    - name: upstream                    # the annotation, or else the first declared port
+        (object.spec.containers + object.spec.?initContainers.orValue([])).map(c, c.?ports.orValue([]).filter(p, p.protocol == "TCP"))
+    - name: upstream                    # the annotation, the port named http, or the first one that is not for operators
       expression: |
-        object.metadata.?annotations["outrider/upstream"].orValue("localhost:" + string((variables.declared + [[3000]])[0][0]))
+        object.metadata.?annotations["outrider/upstream"].orValue("localhost:" + string((
+          variables.declared.map(ports, ports.map(p, p.?name.orValue("") == "http", p.containerPort)) +
+          variables.declared.map(ports, ports.map(p,
+            !p.?name.orValue("").matches("(^|-)(metrics|prometheus|prom|exporter|debug|pprof|jmx)(-|$)"), p.containerPort)) +
+          [[3000]]).filter(numbers, size(numbers) > 0)[0][0]))
     - name: port                        # 8080, or the next higher port that the pod does not use
       expression: |
         [8080, 8081, 8082, 8083, 8084, 8085, 8086, 8087, 8088, 8089, 8090, 8091, 8092, 8093, 8094, 8095]
-          .filter(p, !variables.declared.exists(ports, p in ports) && !variables.upstream.endsWith(":" + string(p)))[0]
+          .filter(n, variables.declared.all(ports, ports.all(p, p.containerPort != n)) && !variables.upstream.endsWith(":" + string(n)))[0]
     - name: unhooked                    # these containers get a pause: new requests come for some seconds after a deletion
       expression: object.spec.containers.transformList(i, c, !c.?lifecycle.preStop.hasValue(), i)
   mutations:
