@@ -3,13 +3,12 @@
     cluster-image.py NAME:TAG PROGRAM… [-- ARGUMENT…]
 
 The programs go into /usr/bin, with their shared libraries. The first one is the entry point. NAME=PROGRAM
-renames a program. The user is 65532, as in the Dockerfile.
+renames a program, and /PATH=SOURCE copies a file or a directory. The user is 65532, as in the Dockerfile.
 """
 import hashlib
 import io
 import json
 import os
-import pathlib
 import platform
 import re
 import shutil
@@ -19,33 +18,42 @@ import tarfile
 
 
 def add(archive, name, data):
-    entry = tarfile.TarInfo(name.lstrip("/"))
-    entry.size, entry.mode = len(data), 0o755
+    entry = tarfile.TarInfo(name)
+    entry.size = len(data)
     archive.addfile(entry, io.BytesIO(data))
+
+
+def readable_by_all(entry):
+    entry.uid = entry.gid = 0
+    entry.mode |= 0o555 if entry.mode & 0o100 else 0o444
+    return entry
 
 
 def layer_of(files):
     layer = io.BytesIO()
-    with tarfile.open(fileobj=layer, mode="w") as archive:
+    with tarfile.open(fileobj=layer, mode="w", dereference=True) as archive:
         tmp = tarfile.TarInfo("tmp")
         tmp.type, tmp.mode = tarfile.DIRTYPE, 0o1777
         archive.addfile(tmp)
         for name, source in files.items():
-            add(archive, name, pathlib.Path(source).read_bytes())
+            archive.add(source, name, filter=readable_by_all)
     return layer.getvalue()
 
 
 def main(tag, *words):
     end = words.index("--") if "--" in words else len(words)
-    programs, libraries = {}, {}
+    programs, copies, libraries = {}, {}, {}
     for word in words[:end]:
         name, _, source = word.rpartition("=")
+        if name.startswith("/"):
+            copies[name] = source
+            continue
         path = shutil.which(source) or sys.exit(f"cluster: {source} is not a program")
         programs["/usr/bin/" + (name or os.path.basename(source))] = path
         linked = subprocess.run(["ldd", path], capture_output=True, text=True).stdout
         libraries.update((os.path.normpath(found), found) for found in re.findall(r"(/\S+) \(0x", linked))
 
-    layer = layer_of({**programs, **libraries})
+    layer = layer_of({**programs, **libraries, **copies})
     library_path = ":".join(sorted(set(map(os.path.dirname, libraries))))
     config = {
         "os": "linux",
