@@ -156,10 +156,6 @@ def each_pod_replays(reader):
         assert reader.executions([address] * 3) == 1
 
 
-def all_pods_share_keys(reader):
-    assert reader.executions(reader.addresses("shop")) == 1
-
-
 def the_pods_share_their_keys(app):
     def check(reader):
         addresses = reader.addresses(app)
@@ -232,13 +228,11 @@ def the_sidecar_has_spoken(reader):
 CHECKS = {
     "The example": (None, the_example_replays),
     "The example with a leader": (None, one_pod_executes("ledger")),
-    "I have a Deployment": (deploy_shop, all_pods_share_keys),
-    "One leader among the replicas": (deploy_shop, one_pod_executes("shop")),
-    "A program that may run only once": (deploy_shop, one_pod_executes("shop")),
-    "I use kustomize": (write_kustomization, each_pod_replays),
-    "Every pod of a namespace": (deploy_shop, the_pods_share_their_keys("shop")),
+    "I have a Deployment": (deploy_shop, the_pods_share_their_keys("shop")),
     "One leader among the replicas": (deploy_shop, one_pod_executes("shop")),
     "A program that may run only once": (deploy_shop, one_program_runs),
+    "I use kustomize": (write_kustomization, each_pod_replays),
+    "Every pod of a namespace": (deploy_shop, each_pod_replays),
     "Calling another Service": (None, the_account_may_discover),
     "The quorum": (None, the_quorum_has_a_leader),
     "Rollouts": (None, the_pods_share_their_keys("ledger")),
