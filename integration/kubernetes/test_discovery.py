@@ -152,7 +152,7 @@ def test_outside_a_pod_the_file_is_valid_but_does_not_run(monkeypatch):
         sidecar.choose_ports()
         other = sidecar.directory / "other.toml"
         other.write_text(sidecar.text())
-        assert run("check", "-c", other).returncode == 0
+        assert run("validate", "-c", other).returncode == 0
         refused = run("run", "-c", other)
         assert refused.returncode == 1 and "cluster app: this process runs in no Kub" in refused.stderr
 
