@@ -20,7 +20,7 @@ namespace {
 using leadership::LeaseRecord;
 
 // A watch that has ended starts again after this time.
-constexpr Duration kLeaseWatchPause = std::chrono::milliseconds(500);
+constexpr Duration kLeaseWatchPause = std::chrono::seconds(1);
 
 leadership::LeaseElection::Settings lease_election_settings(const ElectionContext& context) {
     leadership::LeaseElection::Settings out;
