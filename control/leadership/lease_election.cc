@@ -184,6 +184,13 @@ void LeaseElection::on_watch_event(const LeaseRecord& record, Instant now) {
     plan_next_step();
 }
 
+// A request in flight, or one that follows a failure, is soon enough.
+void LeaseElection::refresh(Instant now) {
+    if (step_ != Step::kNone || must_read_) return;
+    must_read_ = true;
+    try_at_ = now;
+}
+
 void LeaseElection::observe(const LeaseRecord& record) {
     if (record.uid == record_.uid && record.version == record_.version) return;
     const bool held = !record.holder.empty();

@@ -55,6 +55,8 @@ class LeaseElection final : public Candidacy {
     void on_failed(Instant now);
     // A deletion passes an empty record.
     void on_watch_event(const LeaseRecord& record, Instant now);
+    // Reads the Lease soon, because the watch has ended.
+    void refresh(Instant now);
 
     // While `seeks` is true, a leader asks for a successor.
     void seek_successor(bool seeks, Instant now);

@@ -16,6 +16,8 @@ from harness.wrapped import ColdGroup, Member
 
 VERBS = "get,watch,create,update"
 TIMEOUT = 60
+HEALTH = {"path": "/healthz", "interval": "500ms", "timeout": "500ms", "healthy_after": 1,
+          "unhealthy_after": 20}
 
 
 class Replicas:
@@ -28,9 +30,9 @@ class Replicas:
         self.account = namespace.service_account("ledger", [rule("leases", VERBS, "ledger")])
         self.sidecars, self.written = [], []
 
-    def shorten_first_wait(self, **metadata):
+    def shorten_first_wait(self):
         """Creates a Lease without a secret, whose holder is gone after a second."""
-        self.api.put(self.path, {"metadata": {"name": "ledger", **metadata},
+        self.api.put(self.path, {"metadata": {"name": "ledger"},
                                  "spec": {"holderIdentity": "a person", "leaseDurationSeconds": 1}})
 
     def add(self, healthy=True, host="127.0.0.1", delay="0s", **keys):
@@ -41,8 +43,7 @@ class Replicas:
         sidecar = Member(toml_table("[node]", {"name": name})
                          + toml_table("[leadership.ledger]", {"backend": "kubernetes", **keys})
                          + route(cluster="app", leader_guard="ledger")
-                         + cluster("app", ledger.port, health={"path": "/healthz", "interval": "100ms",
-                                                               "timeout": "5s", "healthy_after": 1}),
+                         + cluster("app", ledger.port, health=HEALTH),
                          inbound={"host": host}, drain={"delay": delay, "timeout": "30s"},
                          environment=self.account)
         sidecar.member, sidecar.ledger = name, ledger
@@ -116,7 +117,8 @@ def test_two_replicas_hand_over_without_a_failed_request(replicas):
         first.terminate()
         assert replicas.lease()["spec"]["holderIdentity"].startswith("ledger-1_")
     assert len({token for token, _ in replicas.written}) >= 2
-    assert replicas.annotation("secret") not in first.log(None) + second.log(None)
+    logs = first.log(None) + second.log(None)
+    assert replicas.annotation("secret") not in logs and "cannot watch" not in logs
 
 
 def test_a_leader_without_a_successor_serves_until_its_listener_closes(replicas):
@@ -205,8 +207,9 @@ def test_a_missing_permission_is_named_until_it_is_granted(replicas):
     says(sidecar, "/overview", "cannot write the Lease")
     grant("get,create,update")
     ready(leads(sidecar))
-    sidecar.kill()
-    says(sidecar.start(), "/overview", "cannot watch the Lease")
+    says(sidecar, "/overview", "cannot watch the Lease")
+    grant(VERBS)
+    wait_until(lambda: b"cannot" not in sidecar.admin("/overview").body, TIMEOUT, "the alert's end", 0.1)
 
 
 def test_a_cold_standby_moves_and_survives_a_crash(namespace):

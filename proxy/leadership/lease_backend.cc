@@ -19,8 +19,10 @@ namespace {
 
 using leadership::LeaseRecord;
 
-// A watch that has ended starts again after this time.
-constexpr Duration kLeaseWatchPause = std::chrono::seconds(1);
+// After a watch has ended, a read and another watch follow. So without a watch the Lease is read this often.
+constexpr Duration kLeaseWatchPause = std::chrono::milliseconds(500);
+// A watch that has not failed again within this time works, even if the Lease is quiet.
+constexpr Duration kLeaseWatchProvenAfter = std::chrono::seconds(3);
 
 leadership::LeaseElection::Settings lease_election_settings(const ElectionContext& context) {
     leadership::LeaseElection::Settings out;
@@ -52,7 +54,6 @@ class LeaseBackend final : public ElectionBackend, private Timer {
         api_ = std::move(*api);
         leases_ = {"coordination.k8s.io", "leases", api_->own_namespace(), group_,
                    "get, watch, create, update"};
-        watch();
         return {};
     }
     void close() override {
@@ -101,7 +102,7 @@ class LeaseBackend final : public ElectionBackend, private Timer {
             return "the Lease is held by " + holder +
                    ", which is not a sidecar; if another program uses this Lease, rename the group";
         if (std::string mismatch = secret_mismatch(); !mismatch.empty()) return mismatch;
-        if (!watch_failure_.empty())
+        if (!watch_failure_.empty() && uv::read_boot_clock() < watch_ended_at_ + kLeaseWatchProvenAfter)
             return "cannot watch the Lease, so hand-overs are slow: " + watch_failure_;
         return {};
     }
@@ -124,28 +125,33 @@ class LeaseBackend final : public ElectionBackend, private Timer {
     void on_read(const kubernetes::Reply& reply) {
         const std::optional<LeaseRecord> record = reply.status == 404 ? LeaseRecord{} : record_of(reply);
         if (!record) return fail(reply, read_failure_);
-        if (!std::exchange(read_failure_, {}).empty()) log_info("{}: the Lease can be read again", group_);
-        election_.on_response(*record, uv::read_boot_clock());
-        forget_write_failure();
+        if (!std::exchange(read_failure_, {}).empty()) {
+            log_info("{}: the Lease can be read again", group_);
+            write_failure_.clear();
+        }
         // A watch may fall silent without an end.
-        if (watch_.in_flight() && record->version != watched_version_ && std::exchange(watch_lags_, true))
-            watch();
+        if (record->version != watched_version_) watch_.cancel();
+        on_record(*record);
+        forget_write_failure();
+    }
+    void on_record(const LeaseRecord& record) {
+        election_.on_response(record, uv::read_boot_clock());
+        if (!watch_.in_flight() && !watch_pauses_ && !record.uid.empty()) watch(record.version);
     }
     void on_written(const kubernetes::Reply& reply, bool creates) {
-        const Instant now = uv::read_boot_clock();
         if (const std::optional<LeaseRecord> record = record_of(reply)) {
             write_failure_.clear();
             if (creates)
                 log_info(
                     "{}: created the Lease; a member that does not lead yet waits {} for a former leader",
                     group_, to_string(record->lease));
-            return election_.on_response(*record, now);
+            return on_record(*record);
         }
         // Another member was first. If it has created the Lease, the API server misses this PUT's version.
         const bool lost_race =
             reply.status == 409 ||
             (creates && reply.status == 422 && reply.failure.find("resourceVersion") != std::string::npos);
-        lost_race ? election_.on_failed(now) : fail(reply, write_failure_);
+        lost_race ? election_.on_failed(uv::read_boot_clock()) : fail(reply, write_failure_);
     }
     static std::optional<LeaseRecord> record_of(const kubernetes::Reply& reply) {
         return reply.failure.empty() ? leadership::decode_lease(reply.body) : std::nullopt;
@@ -160,26 +166,29 @@ class LeaseBackend final : public ElectionBackend, private Timer {
         if (election_.leader(now) && !election_.lead(now)) write_failure_.clear();
     }
 
-    // Version 0 is never too old. The watch begins with the Lease as the API server has cached it.
-    void watch() {
-        watch_lags_ = false;
+    // The version of a quiet Lease may be too old. Version 0 would not be, but a server on etcd 3.4 refuses
+    // it.
+    void watch(const std::string& version) {
+        watched_version_ = version;
         watch_ =
-            api_->watch(leases_, "fieldSelector=metadata.name%3D" + group_, "0",
+            api_->watch(leases_, "fieldSelector=metadata.name%3D" + group_, version,
                         std::bind_front(&LeaseBackend::on_event, this), [this](const std::string& failure) {
                             watch_failure_ = failure;
+                            watch_ended_at_ = uv::read_boot_clock();
+                            watch_pauses_ = true;
                             loop_.schedule(*this, kLeaseWatchPause);
                         });
     }
     void on_timeout(Instant) override {
         const uv::Loop::Event event(loop_);
-        watch();
+        watch_pauses_ = false;
+        election_.refresh(uv::read_boot_clock());
+        changed_();
     }
     void on_event(const std::string& type, const nlohmann::json& object) {
         const std::optional<LeaseRecord> record =
             type == "DELETED" ? LeaseRecord{} : leadership::decode_lease(object);
         if (!record) return;
-        watch_failure_.clear();
-        watch_lags_ = false;
         watched_version_ = record->version;
         election_.on_watch_event(*record, uv::read_boot_clock());
         forget_write_failure();
@@ -197,7 +206,8 @@ class LeaseBackend final : public ElectionBackend, private Timer {
     kubernetes::Resource leases_;
     http::Fetch call_, watch_;
     std::string watched_version_;
-    bool watch_lags_ = false;  // a read was ahead of it
+    bool watch_pauses_ = false;
+    Instant watch_ended_at_{};
     std::string read_failure_, write_failure_, watch_failure_;
 };
 

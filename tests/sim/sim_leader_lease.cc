@@ -118,6 +118,7 @@ class Holders final : public Progress<LeaseElection> {
         if (!record.uid.empty()) record.version = std::to_string(++revision_);
         stored_ = std::move(record);
         for (std::size_t i = 0; i < members_.size(); ++i) {
+            if (harming_ && one_in(20)) push({now_, i, [this, i] { end_watch(i); }, true});
             if (harming_ && one_in(4)) continue;
             send(i, i, 0s, [this, i, event = stored_] {
                 members_[i].process->on_watch_event(event, local(members_[i]));
@@ -127,6 +128,11 @@ class Holders final : public Progress<LeaseElection> {
     }
 
     // ---- what goes wrong ----
+
+    void end_watch(std::size_t who) {
+        members_[who].process->refresh(local(members_[who]));
+        settle(who);
+    }
 
     void harm_network(std::size_t who, std::size_t other, std::uint64_t what) override {
         if (what <= 3) {
