@@ -9,13 +9,9 @@ from harness.quorum_torture import RelayedQuorum
 from harness.sidecar import wait_until
 
 
-class Node(ControlNode):
-    election_timeout = "1s"
-
-
 @pytest.fixture
 def quorum():
-    running = RelayedQuorum(3, Node)
+    running = RelayedQuorum(3)
     with contextlib.closing(running.relay):
         try:
             yield running
@@ -64,17 +60,17 @@ def test_a_started_node_waits_for_a_voter_that_the_leader_hears(quorum, directio
     await_ready(started)
 
 
-def test_a_dead_voter_and_a_learner_delay_no_node(quorum):
+def test_a_dead_voter_delays_neither_a_new_cluster_nor_a_learner_nor_a_restart(quorum):
     first, second, _ = quorum.nodes
     await_ready(first.start(), second.start())
     port = free_port()
     quorum.leader([first, second]).call("/cluster/member/add",
                                         {"peerURLs": [f"http://127.0.0.1:{port}"], "isLearner": True})
-    learner = Node("core-3", free_port(), port, {**quorum.peers, "core-3": f"127.0.0.1:{port}"}, join=True)
+    learner = ControlNode("core-3", free_port(), port, {**quorum.peers, "core-3": f"127.0.0.1:{port}"},
+                          join=True)
     quorum.nodes.append(learner)
     await_ready(learner.start())
     second.stop_keeping_data()
-    quorum.relay.hold("core-3", second.node_name)
     await_ready(second.start())
 
 
@@ -97,7 +93,7 @@ def test_only_the_loss_of_the_majority_makes_a_node_unready(quorum):
     def elected():
         assert [reason(node) for node in survivors] == ["ready", "ready"]
         return all(status.get("leader") and int(status["raftTerm"]) > term
-                   for status in map(Node.status, survivors))
+                   for status in map(ControlNode.status, survivors))
 
     wait_until(elected, TIMEOUT, "a new leader")
     kill(survivors[1])

@@ -50,8 +50,8 @@ def at(member):
     return f"127.0.0.1:{member.port}"
 
 
-def channel(member):
-    return grpc.insecure_channel(at(member), options=[("grpc.enable_http_proxy", 0)])
+def channel(member, *options):
+    return grpc.insecure_channel(at(member), options=[("grpc.enable_http_proxy", 0), *options])
 
 
 def failure(call):
@@ -98,26 +98,34 @@ def test_credentials_protect_nothing_and_the_log_says_so_once():
         assert log.count("which protect nothing") == 1 and "sesame" not in log
 
 
+def many_watches(connection, count):
+    """Opens a stream for each watch, without a thread for each. Returns them with their first responses."""
+    call = connection.unary_stream("/etcdserverpb.Watch/Watch", etcdrpc.WatchRequest.SerializeToString,
+                                   etcdrpc.WatchResponse.FromString)
+    request = etcdrpc.WatchRequest(create_request=etcdrpc.WatchCreateRequest(key=b"many"))
+    streams = [call(request, timeout=4 * TIMEOUT) for _ in range(count)]
+    return streams, [next(stream) for stream in streams]
+
+
 def test_one_connection_carries_more_watch_streams_than_a_proxy_allows(cluster):
     with channel(cluster.members[0]) as connection:
-        streams = [watch(connection, b"many") for _ in range(1100)]
+        streams, _ = many_watches(connection, 1100)
         etcdrpc.KVStub(connection).Put(etcdrpc.PutRequest(key=b"many"), timeout=TIMEOUT)
         assert all(next(stream).events[0].kv.key == b"many" for stream in streams)
 
 
-def test_the_bounds_on_watches_and_calls_refuse_and_leave_no_call_hanging():
-    quorum = Quorum(1, max_watchers=20, max_connections=2)
+def test_watches_and_calls_above_their_bounds_are_refused():
+    too_many, quorum = "etcdserver: too many requests", Quorum(1, max_watchers=20, max_connections=16)
     try:
-        with channel(quorum.start().nodes[0]) as connection:
-            create = etcdrpc.WatchRequest(create_request=etcdrpc.WatchCreateRequest(key=b"k"))
-            streams = [watch(connection, b"k") for _ in range(20)]
-            for _ in range(200):
-                streams.append(etcdrpc.WatchStub(connection).Watch(iter([create]), timeout=TIMEOUT))
-                assert next(streams[-1]).cancel_reason == "etcdserver: too many requests"
-            put = functools.partial(etcdrpc.KVStub(connection).Put, etcdrpc.PutRequest(key=b"k"), TIMEOUT)
-            assert failure(put) == (Code.RESOURCE_EXHAUSTED, "etcdserver: too many requests")
+        node = quorum.start().nodes[0]
+        with channel(node) as one, channel(node, ("grpc.use_local_subchannel_pool", 1)) as other:
+            streams, responses = many_watches(one, 810)
+            assert sorted(each.cancel_reason for each in responses) == [""] * 20 + [too_many] * 790
+            streams += many_watches(other, 810)[0]
+            put = functools.partial(etcdrpc.KVStub(one).Put.future, etcdrpc.PutRequest(key=b"k"), TIMEOUT)
+            assert failure(put().result) == (Code.RESOURCE_EXHAUSTED, too_many)
             streams.pop().cancel()
-            wait_until(lambda: put.func.future(*put.args).code() == Code.OK, TIMEOUT, "room for a call")
+            wait_until(lambda: put().code() == Code.OK, TIMEOUT, "room for a call")
     finally:
         quorum.stop()
 
