@@ -26,7 +26,7 @@ set(leases fencing positions positions_control reach reach_mixed transfer_contro
 set(figures exec_programs handover_figure positions_postgres rounds_slow)
 
 # These start a whole Kubernetes cluster. They run one at a time, in the stage `cluster` of .ci/nightly.
-set(whole_cluster kubernetes_inject kubernetes_figures kubernetes_docs kubernetes_discovery_figure kubernetes_quorum_restart)
+set(whole_cluster kubernetes_pods kubernetes_inject kubernetes_figures kubernetes_docs kubernetes_discovery_figure kubernetes_quorum_restart)
 
 # Memory pools are off under AddressSanitizer, and resident memory means nothing there. So these run in both presets.
 set(both budget clients everything framing_roundtrip http2 http2_bounds ledger reload_storm)

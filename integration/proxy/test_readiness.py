@@ -1,4 +1,5 @@
 """Ready means "can serve": the application, a cold standby's wrapper, and the other members."""
+import signal
 import socket
 import time
 
@@ -131,3 +132,19 @@ def test_a_cold_standby_needs_its_wrapper_and_not_its_program():
         with Wrapper(f"127.0.0.1:{sidecar.admin_port}", ["sleep", "600"]):
             becomes_ready(sidecar)
         becomes_unready(sidecar, "no wrapper is connected")
+
+
+def test_a_cold_program_calls_out_while_an_inbound_drain_stops_it():
+    with app() as other:
+        sidecar = member("app-0", {"app-0": f"127.0.0.1:{free_port()}"},
+                         route(cluster="other") + cluster("other", other.port), standby="cold")
+        script = (f"trap 'sleep 1; curl -s 127.0.0.1:{sidecar.port}/last; exit 0' TERM; echo up >started; "
+                  "while :; do sleep 0.1; done")
+        with sidecar, Wrapper(f"127.0.0.1:{sidecar.admin_port}", ["sh", "-c", script]) as wrapper:
+            wait_until(lambda: wrapper.words("started"), TIMEOUT, "the program")
+            assert run("drain", "--inbound", "-c", sidecar.config).returncode == 0
+            wait_until(lambda: "until SIGTERM" in sidecar.log(), TIMEOUT, "the end of the hand-over")
+            assert [request.target for request in other.requests] == [b"/last"]
+            assert sidecar.get().status == 200
+            sidecar.signal(signal.SIGTERM)
+            assert sidecar.wait() == 0
