@@ -18,7 +18,8 @@ bool is_inside_pod(const config::HostPort& endpoint) {
 }
 
 bool leads_to(const config::RouteSettings& route, const config::ClusterSettings& cluster) {
-    return std::ranges::count(route.clusters, cluster.name, &config::WeightedCluster::name) != 0;
+    return std::ranges::any_of(route.clusters,
+                               [&](const auto& one) { return one.name == cluster.name && one.weight != 0; });
 }
 }  // namespace
 
@@ -46,12 +47,13 @@ bool is_application(const config::Settings& settings, const config::ClusterSetti
     if (cluster.discover || cluster.endpoints.empty() ||
         !std::ranges::all_of(cluster.endpoints, is_inside_pod))
         return false;
-    bool mirrored = false;
+    bool on_the_side = false;
     for (const config::RouteSettings& route : settings.routes) {
         if (leads_to(route, cluster)) return true;
-        mirrored |= route.mirror && route.mirror->cluster == cluster.name;
+        on_the_side |= route.mirror && route.mirror->cluster == cluster.name;
+        on_the_side |= std::ranges::count(route.clusters, cluster.name, &config::WeightedCluster::name) != 0;
     }
-    return !mirrored;
+    return !on_the_side;
 }
 
 bool is_inbound(const config::ListenerSettings& listener) {

@@ -119,9 +119,10 @@ def view(sidecar):
 
 
 def alerts(sidecar):
-    """Omits the alert of a follower without a wrapper, which depends on how long a test takes."""
+    """Omits the alerts of a follower without a wrapper, which depend on how long a test takes."""
     found = [alert["what"] for alert in sidecar.json("/overview")["alerts"]]
-    return [what for what in found if "cannot take over" not in what]
+    return [what for what in found
+            if "cannot take over" not in what and "not ready: ledger: no wrapper" not in what]
 
 
 def wait_for_alert(sidecar, text):
@@ -148,8 +149,10 @@ def test_requests_wait_for_the_program_and_the_release_waits_for_its_end():
         assert {token for token, _ in group.written} == {old.state["token"]}
 
         new = group.wrap(second)
+        wait_until(lambda: second.admin("/ready").status == 200)
+        assert b"no wrapper is connected" in third.admin("/ready").body
         for follower in second, third:
-            assert follower.admin("/ready").status == 200 and not follower.ledger.heads
+            assert not follower.ledger.heads
             wait_until(lambda follower=follower: not alerts(follower))
             assert b'outrider_endpoint_healthy{cluster="app"' not in follower.admin("/metrics").body
 
@@ -207,6 +210,8 @@ def test_gossip_announces_cold_followers_as_ready_and_reloads_keep_the_program()
         leader, follower, _ = group.sidecars
         wrapper = group.start_program(leader)
         group.leader()
+        for sidecar in group.sidecars[1:]:
+            group.wrap(sidecar)
         wait_until(lambda: [one["ready"] for one in leader.json("/members")["members"]] == [True] * 3, 30)
         for old, new in ('"1h"', '"30m"'), ('"app"', '"renamed"'):
             for sidecar in leader, follower:

@@ -99,8 +99,9 @@ def test_requests_that_wait_and_a_cluster_without_endpoints():
                  + cluster("app", free_port(), limits={"hold": "30s"})) as sidecar:
         with RawClient(sidecar.port) as client:
             client.send(request_bytes("/", last=True))
-            alerts = wait_until(lambda: len(found := overview(sidecar)["alerts"]) == 2 and found, 10,
+            alerts = wait_until(lambda: len(found := overview(sidecar)["alerts"]) == 3 and found, 10,
                                 "the alert")
+        assert alerts.pop()["what"].startswith("This sidecar is not ready: the application does not respond")
         assert {a["what"] for a in alerts} == {"Cluster app: no endpoint is usable",
                                                "Cluster app: 1 request waits for an endpoint or a connection"}
         assert all(a["failing"] for a in alerts)

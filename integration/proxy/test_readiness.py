@@ -1,4 +1,5 @@
 """Ready means "can serve": the application, a cold standby's wrapper, and the other members."""
+import contextlib
 import signal
 import socket
 import time
@@ -33,6 +34,20 @@ def member(name, members, body="", **keys):
                     + toml_table("[leadership.app]",
                                  {"secret": SECRET, "lease": "2s", **keys, "members": members}) + body)
     return sidecar
+
+
+def three_members():
+    return {f"app-{number}": f"127.0.0.1:{free_port()}" for number in range(3)}
+
+
+@contextlib.contextmanager
+def cold_member(body, **keys):
+    """Yields a cold standby, beside a second one that has no wrapper and completes the majority."""
+    members = three_members()
+    sidecar, voter = (member(name, members, body, standby="cold", **keys) for name in ("app-0", "app-1"))
+    voter.ready = lambda: "serves with" in voter.log()
+    with voter, sidecar:
+        yield sidecar
 
 
 @pytest.mark.parametrize("keys", [{}, {"health": {"interval": "500ms"}}], ids=["unchecked", "checked"])
@@ -101,8 +116,9 @@ def test_other_clusters_and_added_ones_do_not_count():
     with app() as upstream:
         # The name makes a cluster foreign, although it leads to a closed port of this machine.
         body = (route("other", match={"path": "/other"}, cluster="other")
-                + route(cluster="app", mirror={"cluster": "copy"}) + cluster("app", upstream.port)
-                + cluster("copy", free_port())
+                + route(clusters=[{"name": "app", "weight": 1}, {"name": "idle", "weight": 0}],
+                        mirror={"cluster": "copy"})
+                + cluster("app", upstream.port) + cluster("copy", free_port()) + cluster("idle", free_port())
                 + cluster("other", discover=f"dns:other.localhost:{free_port()}", health={}))
         with Sidecar(body) as sidecar:
             assert reason(sidecar) == ""
@@ -113,7 +129,7 @@ def test_other_clusters_and_added_ones_do_not_count():
 
 
 def test_a_member_must_have_heard_another_one_once():
-    members = {f"app-{number}": f"127.0.0.1:{free_port()}" for number in range(3)}
+    members = three_members()
     with app() as upstream:
         body = route(cluster="app", leader_guard="app") + cluster("app", upstream.port, health={})
         with member("app-0", members, body) as first:
@@ -127,7 +143,7 @@ def test_a_member_must_have_heard_another_one_once():
 def test_a_cold_standby_needs_its_wrapper_and_not_its_program():
     body = (route("metrics", match={"path": "/metrics"}, cluster="metrics") + cluster("metrics", free_port())
             + route(cluster="app", leader_guard="app") + cluster("app", free_port(), health={}))
-    with member("app-0", {"app-0": f"127.0.0.1:{free_port()}"}, body, standby="cold", hold="1s") as sidecar:
+    with cold_member(body, hold="1s") as sidecar:
         assert "no wrapper is connected" in reason(sidecar)
         with Wrapper(f"127.0.0.1:{sidecar.admin_port}", ["sleep", "600"]):
             becomes_ready(sidecar)
@@ -135,12 +151,10 @@ def test_a_cold_standby_needs_its_wrapper_and_not_its_program():
 
 
 def test_a_cold_program_calls_out_while_an_inbound_drain_stops_it():
-    with app() as other:
-        sidecar = member("app-0", {"app-0": f"127.0.0.1:{free_port()}"},
-                         route(cluster="other") + cluster("other", other.port), standby="cold")
+    with app() as other, cold_member(route(cluster="other") + cluster("other", other.port)) as sidecar:
         script = (f"trap 'sleep 1; curl -s 127.0.0.1:{sidecar.port}/last; exit 0' TERM; echo up >started; "
                   "while :; do sleep 0.1; done")
-        with sidecar, Wrapper(f"127.0.0.1:{sidecar.admin_port}", ["sh", "-c", script]) as wrapper:
+        with Wrapper(f"127.0.0.1:{sidecar.admin_port}", ["sh", "-c", script]) as wrapper:
             wait_until(lambda: wrapper.words("started"), TIMEOUT, "the program")
             assert run("drain", "--inbound", "-c", sidecar.config).returncode == 0
             wait_until(lambda: "until SIGTERM" in sidecar.log(), TIMEOUT, "the end of the hand-over")

@@ -190,7 +190,7 @@ def test_the_admin_interface(tmp_path):
     with subprocess.Popen([PROGRAM, "run", "-c", str(config)], stderr=subprocess.DEVNULL) as sidecar:
         try:
             wait_until(admin.exists)
-            wait_until(lambda: ask(admin, "/ready")[0] == 200)
+            wait_until(lambda: ask(admin, "/ready?sidecar")[0] == 200)
             assert ask(admin, "/reload", "POST")[0] == 200
             for where in (["-c", str(config)], ["--admin", f"unix:{admin}"]):
                 subprocess.run([PROGRAM, "drain", *where], check=True, timeout=20)

@@ -64,7 +64,6 @@ class VoteBackend final : public ElectionBackend, private Timer {
         : loop_(context.loop),
           group_(context.group.name),
           self_(context.node.name),
-          has_others_(context.group.members.size() > 1),
           write_time_max_(context.group.lease * 6 / 10),
           files_(files),
           written_(known),
@@ -112,7 +111,7 @@ class VoteBackend final : public ElectionBackend, private Timer {
                    ? election_.disagreement()
                    : "listening to the other members for one lease before it votes";
     }
-    bool alone() const override { return has_others_ && hosts_.size() == 1; }
+    bool alone() const override { return hosts_.size() == 1; }
     std::string problem() const override { return election_.disagreement(); }
     std::string token_doubt() const override { return std::string(election_.token_doubt()); }
 
@@ -198,7 +197,6 @@ class VoteBackend final : public ElectionBackend, private Timer {
     uv::Loop& loop_;
     const std::string group_;
     const std::string self_;
-    const bool has_others_;
     const Duration write_time_max_;  // see election.h
     TokenFiles& files_;
     std::uint64_t written_;                                   // highest durable token
