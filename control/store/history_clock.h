@@ -8,10 +8,9 @@
 // Invariants
 //   * History within its bound is kept for `keep`, plus at most a tenth.
 //   * The bound is the size of the newest values, and at least 64 MiB. History is in memory, but a client
-//   that reads a large store needs a long history to watch from that read's revision.
+//     that reads a large store needs a long history to watch from that read's revision.
 //   * The bound is at most half of the space that the newest values leave free. So history alone never fills
-//   the store while compaction keeps up with the
-//     writers.
+//     the store while compaction keeps up with the writers.
 //   * History above its bound is cut to half the bound, so that a slightly lagging watcher can continue.
 #pragma once
 
