@@ -406,12 +406,15 @@ def test_without_a_majority_nothing_is_promised(quorum):
                                            "etcdserver: leader changed")
         assert leader.get("/health")[0] == 503
         assert leader.range("before", serializable=True) == {"before": "x"}
+        assert len(leader.call("/cluster/member/list")["members"]) == 3
+        assert refused(leader.call, "/cluster/member/list", {"linearizable": True})[0] == 503
     finally:
         for node in others:
             node.resume()
     quorum.leader()
     quorum.nodes[0].put("alone", "y")
     assert quorum.nodes[1].range("alone") == {"alone": "y"}
+    assert len(quorum.nodes[1].call("/cluster/member/list", {"linearizable": True})["members"]) == 3
 
 
 def test_all_killed_at_once_lose_nothing_that_was_acknowledged():

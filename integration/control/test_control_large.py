@@ -1,6 +1,8 @@
 """More data than one response or one round of consensus may hold in memory, on three real nodes."""
 import concurrent.futures
 import contextlib
+import http.client
+import itertools
 import json
 import pathlib
 import re
@@ -51,6 +53,13 @@ def begun_range(node):
 def delete_and_compact(node):
     node.call("/kv/deleterange", EVERYTHING)
     node.call("/kv/compaction", {"revision": node.put("other", "")["header"]["revision"]})
+
+
+def is_complete(response):
+    try:
+        return len(response.read()) > COUNT * SIZE
+    except http.client.IncompleteRead:
+        return False
 
 
 @pytest.fixture(scope="module")
@@ -117,9 +126,18 @@ def test_a_range_keeps_its_revision_while_its_keys_are_deleted_and_compacted(quo
 def test_ranges_that_keep_too_much_compacted_data_are_cut_off(quorum):
     node = quorum.leader()
     fill(node, range(COUNT))
+    calls = itertools.count()
+
+    def ended():
+        """Counts the responses that have ended, except those for the metrics."""
+        page = node.get("/metrics")[1].decode()
+        counts = re.findall(r"^outrider_control_requests_total.* (\d+)$", page, re.M)
+        return sum(map(int, counts)) - next(calls)
+
     with contextlib.ExitStack() as stack:
-        for _ in range(4):
-            stack.enter_context(begun_range(node))
+        responses = [stack.enter_context(begun_range(node)) for _ in range(4)]
+        before = ended()
         delete_and_compact(node)
-        # The request for the metric has a connection too. A client that does not read has 30 s.
-        wait_until(lambda: node.metric("outrider_control_connections") <= 2 + 1, 20, "the end of two ranges")
+        # That took three calls. A client that does not read is cut off after 30 s anyway.
+        wait_until(lambda: ended() >= before + 3 + 2, 20, "the end of two ranges")
+        assert sorted(map(is_complete, responses)) == [False, False, True, True]
