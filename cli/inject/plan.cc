@@ -233,7 +233,8 @@ std::string sidecar_port_name(const Workload& workload, const InjectPlan& plan) 
     for (const Manifest* service : workload.services()) {
         for (const Json& port : items_of(at(*service->given, "spec", "ports"))) {
             const Json& target = target_of(port);
-            if (plan.inbound && target.is_string() && plan.application_port() != 0 &&
+            if (plan.inbound && target.is_string() && target != kStatusPortName &&
+                plan.application_port() != 0 &&
                 port_number(target, plan.containers) == plan.application_port())
                 return text_of(target);
         }

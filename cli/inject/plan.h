@@ -19,6 +19,7 @@ inline constexpr const char* kStandbyAnnotation = "outrider/standby";
 // Keeps the probes that --exec removes, because each injection makes the health check from them.
 inline constexpr const char* kProbesAnnotation = "outrider/probes";
 inline constexpr const char* kKeysVariable = "KEYS_URL";
+inline constexpr const char* kStatusPortName = "outrider-status";
 inline constexpr const char* kProbeKeys[] = {"startupProbe", "readinessProbe", "livenessProbe"};
 
 struct InjectPlan {

@@ -29,13 +29,24 @@ void put_named(Json& list, const Json& item) {
     named_entry(list, text_of(at(item, "name"))) = item;
 }
 
-void set_sidecar_ports(const Workload& workload, const InjectPlan& plan, Json& ports) {
-    const Json& earlier = earlier_port(workload);
-    Json& own = named_entry(ports, earlier.is_null() ? plan.port_name : text_of(at(earlier, "name")));
-    own["name"] = plan.port_name;
-    own["containerPort"] = plan.port;
-    if (plan.status_port == 0) return erase_named(ports, "outrider-status");
-    named_entry(ports, "outrider-status")["containerPort"] = plan.status_port;
+// The port for requests comes first, because its name varies.
+Json sidecar_ports(const Workload& workload, const InjectPlan& plan) {
+    const Json& given = at(workload.earlier_sidecar(), "ports");
+    Json ports = Json::array();
+    const auto add = [&ports](Json port, const std::string& name, std::uint16_t number) {
+        port["name"] = name;
+        port["containerPort"] = number;
+        ports.push_back(std::move(port));
+    };
+    add(earlier_port(workload), plan.port_name, plan.port);
+    if (plan.status_port != 0) add(named(given, kStatusPortName), kStatusPortName, plan.status_port);
+    for (const Json& port : items_of(given)) {
+        const Json& name = at(port, "name");
+        if (&port != &earlier_port(workload) && name != kStatusPortName && name != plan.port_name &&
+            name != "outrider")
+            ports.push_back(port);
+    }
+    return ports;
 }
 
 Json sidecar_container(const Workload& workload, const InjectPlan& plan) {
@@ -48,7 +59,7 @@ Json sidecar_container(const Workload& workload, const InjectPlan& plan) {
             for (const Json& item : *entry)
                 put_named(value, item);
         } else if (key == "ports") {
-            set_sidecar_ports(workload, plan, value);
+            value = sidecar_ports(workload, plan);
         } else if (value.is_null() || (key != "image" && key != "resources" && key != "securityContext")) {
             value = *entry;
         }
@@ -97,7 +108,9 @@ void take_port_name(const std::string& name, Json& container) {
     const Json number = at(named(at(container, "ports"), name), "containerPort");
     if (number.is_null()) return;
     // `kubectl apply` would not remove a name that it has not written, and the Service would find that one.
-    named_entry(container["ports"], name)["name"] = "app-" + number.dump();
+    for (Json& port : container["ports"]) {
+        if (at(port, "name") == name) port["name"] = fmt::format("app-{}", number_of(number));
+    }
     const auto use_number = [&](Json& handler) {
         for (const char* action : {"httpGet", "tcpSocket"}) {
             if (at(handler, action, "port") == name) handler[action]["port"] = number;

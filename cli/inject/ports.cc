@@ -191,12 +191,13 @@ bool speaks_tls(const Workload& workload, const InjectPlan& plan) {
 }
 
 const Json& earlier_port(const Workload& workload) {
-    const Json& sidecar = workload.earlier_sidecar();
-    const std::string number = text_of(at(named(at(sidecar, "env"), "OUTRIDER_PORT"), "value"));
-    for (const Json& port : items_of(at(sidecar, "ports"))) {
-        if (std::to_string(number_of(at(port, "containerPort"))) == number) return port;
+    const Json& ports = at(workload.earlier_sidecar(), "ports");
+    const Json& usual = named(ports, "outrider");
+    if (!usual.is_null()) return usual;
+    for (const Json& port : items_of(ports)) {
+        if (port.is_object() && at(port, "name") != kStatusPortName) return port;
     }
-    return named(at(sidecar, "ports"), "outrider");
+    return usual;
 }
 
 std::optional<config::HostPort> find_upstream(const Workload& workload, const InjectPlan& plan) {
@@ -210,7 +211,8 @@ std::optional<config::HostPort> find_upstream(const Workload& workload, const In
     if (const auto earlier = earlier_upstream(workload, plan)) {
         const bool declared =
             std::ranges::count(declared_ports(plan.containers), earlier->port, &DeclaredPort::number) > 0;
-        if (declared || candidates.empty() || plan.own_file) return earlier;
+        const bool from_file = plan.own_file && *earlier != on_loopback(earlier->port);
+        if (declared || candidates.empty() || from_file) return earlier;
     }
     const std::string advice =
         fmt::format("set the pod annotation {}: \"localhost:PORT\"", kUpstreamAnnotation);
@@ -290,7 +292,7 @@ void choose_sidecar_ports(const Workload& workload, InjectPlan& plan) {
     };
     plan.port = take(earlier_or(earlier_port(workload), 8080));
     plan.status_port =
-        take(earlier_or(named(at(workload.earlier_sidecar(), "ports"), "outrider-status"), 9902));
+        take(earlier_or(named(at(workload.earlier_sidecar(), "ports"), kStatusPortName), 9902));
     plan.admin_port = take(9901);
 }
 

@@ -28,7 +28,7 @@ bool point_service(const Workload& workload, const InjectPlan& plan, Manifest& s
     for (std::size_t i = 0; i < ports.size(); ++i) {
         const Json& target = target_of(ports[i]);
         const std::uint16_t number = port_number(target, plan.containers);
-        if (target.is_null() || target == "outrider-status" || (number != 0 && number == plan.status_port))
+        if (target.is_null() || target == kStatusPortName || (number != 0 && number == plan.status_port))
             continue;
         const bool to_application = number != 0 && number == plan.application_port();
         if (!to_application && target != plan.port_name && target != plan.port && target != "outrider" &&

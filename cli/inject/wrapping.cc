@@ -104,7 +104,10 @@ Json containers_with_probes(const Workload& workload) {
     Json containers = at(workload.pod(), "containers");
     const auto saved = read_yaml(workload.annotation(kProbesAnnotation));
     if (!saved) throw InjectRefusal{fmt::format("{}: {}", kProbesAnnotation, saved.error())};
-    const auto wrapped = std::find_if(containers.begin(), containers.end(), is_wrapped);
+    // A user who changes the command may overwrite the wrapper.
+    const auto wrapped = std::find_if(containers.begin(), containers.end(), [](const Json& container) {
+        return is_wrapped(container) || !named(at(container, "volumeMounts"), kWrapperVolume).is_null();
+    });
     if (saved->empty() || wrapped == containers.end()) return containers;
     for (const char* key : kProbeKeys) {
         const Json& probe = at(saved->front().value, key);
@@ -163,7 +166,8 @@ void wrap_application(Workload& workload, const InjectPlan& plan) {
         if (container["lifecycle"].empty()) container.erase("lifecycle");
     }
     const Json probes = probes_with_numbers(plan);
-    if (!probes.empty()) pod_template["metadata"]["annotations"][kProbesAnnotation] = probes.dump();
+    if (!probes.empty() || !workload.annotation(kProbesAnnotation).empty())
+        pod_template["metadata"]["annotations"][kProbesAnnotation] = probes.dump();
 }
 
 }  // namespace outrider::cli

@@ -210,7 +210,7 @@ class YamlEditor {
         if (change_children(child, *step.before, *step.after)) return;
         const bool fits_line = !step.after->is_structured() && text_of(*step.after).find('\n') == kNone;
         if (child.kind == YamlNode::Kind::kScalar && child.begin < child.end && fits_line) {
-            replace(child.begin, child.end, one_line(*step.after));
+            replace(child.begin, child.end, parent.flow ? one_line(*step.after) : block_scalar(*step.after));
         } else {
             const std::size_t begin = head(parent, step.child);
             replace(begin, child.end, child_text(parent, step, begin));

@@ -10,9 +10,9 @@ namespace {
 
 constexpr std::size_t kFlowColumnsMax = 80;
 
-bool needs_no_quotes(const std::string& text) {
-    const auto is_safe = [](unsigned char c) {
-        return std::isalnum(c) != 0 || c == '/' || c == '.' || c == '-' || c == '_';
+bool needs_no_quotes(const std::string& text, std::string_view marks = "/.-_") {
+    const auto is_safe = [marks](char c) {
+        return std::isalnum(static_cast<unsigned char>(c)) != 0 || marks.find(c) != std::string_view::npos;
     };
     return !text.empty() && (std::isalpha(static_cast<unsigned char>(text[0])) != 0 || text[0] == '/') &&
            std::all_of(text.begin(), text.end(), is_safe) && plain_scalar(text).is_string();
@@ -70,11 +70,17 @@ std::string flow_yaml(const Json& value) {
     return value.is_object() ? "{ " + items + " }" : "[" + items + "]";
 }
 
+std::string block_scalar(const Json& value) {
+    // Older parsers refuse these marks in flow style.
+    const std::string text = text_of(value);
+    return needs_no_quotes(text, "/.-_:@") && !text.ends_with(':') ? text : flow_yaml(value);
+}
+
 std::string block_entry(const std::string& key, const Json& value) {
     const std::string head = scalar_yaml(key) + ":";
     if (const std::string text = text_of(value); fits_literal_style(text))
         return indented(head + " |\n" + text.substr(0, text.size() - 1), "\n  ");
-    if (stays_on_line(value)) return head + " " + flow_yaml(value);
+    if (stays_on_line(value)) return head + " " + block_scalar(value);
     return indented(head + "\n" + block_yaml(value), "\n  ");
 }
 

@@ -9,6 +9,8 @@ namespace outrider::cli {
 
 // Returns one line, such as `{ name: app, ports: [80] }`.
 std::string flow_yaml(const Json& value);
+// Returns the same line, with fewer quotes, for a place outside of brackets and braces.
+std::string block_scalar(const Json& value);
 
 // These return one entry of a map, or one item of a list, in block style and without indentation.
 std::string block_entry(const std::string& key, const Json& value);

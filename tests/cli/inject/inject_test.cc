@@ -259,6 +259,9 @@ TEST(InjectAgain, FollowsAPortThatHasChanged) {
     const Output out(replaced(Output(deployment()).text, "containerPort: 8000", "containerPort: 8080"));
     EXPECT_EQ(out.settings.clusters.at(0).endpoints.at(0).port, 8080);
     EXPECT_EQ(out.settings.listeners.at(0).listen.port, 8081);
+    const std::string own = Output(deployment(), {.config = "own"}).text;
+    EXPECT_EQ(Output(replaced(own, "containerPort: 8000", "containerPort: 81")).variable("UPSTREAM")["value"],
+              "localhost:81");
 }
 
 TEST(InjectAgain, UpdatesAnOldSidecarAndKeepsItsConfigMapAndTheUsersAdditions) {
@@ -272,6 +275,15 @@ TEST(InjectAgain, UpdatesAnOldSidecarAndKeepsItsConfigMapAndTheUsersAdditions) {
     EXPECT_FALSE(named(out.sidecar()["volumeMounts"], "identity").is_null());
     EXPECT_NE(out.text.find("value: x }   # my variable"), std::string::npos);
     EXPECT_EQ(out.variable("UPSTREAM")["value"], "127.0.0.1:3000");
+}
+
+TEST(InjectAgain, WrapsANewCommandAndKeepsTheHealthCheck) {
+    Json workload =
+        Output(deployment("readinessProbe: { httpGet: { port: 80 } }"), {.exec = true}).objects[0];
+    workload["spec"]["template"]["spec"]["containers"][0]["command"] = Json::array({"other"});
+    const Output out(workload.dump());
+    EXPECT_EQ(out.app()["command"][1], "exec");
+    EXPECT_EQ(out.settings.clusters.at(0).health->kind, config::HealthKind::kHttp);
 }
 
 TEST(InjectAgain, KeepsAFileThatWasEdited) {
