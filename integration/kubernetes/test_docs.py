@@ -99,8 +99,9 @@ class Reader:
 
     def send(self, address, key):
         body = json.dumps({"from": 1, "to": 2, "amount": 1, "reference": key})
-        return self.namespace.fetch(*address, "/transfers", "POST", body,
-                                    {"Content-Type": "application/json", "Idempotency-Key": key})
+        # A key belongs to one host, so each pod gets the same name, as through a Service.
+        headers = {"Host": "service", "Content-Type": "application/json", "Idempotency-Key": key}
+        return self.namespace.fetch(*address, "/transfers", "POST", body, headers)
 
     def transfer(self, address, key):
         """Returns the response's body, which has a new id for each execution."""
