@@ -49,7 +49,10 @@ void ApplicationWatch::close() {
 void ApplicationWatch::on_timeout(Instant) {
     const uv::Loop::Event event(loop_);
     probes_.clear();
-    for (const auto& [name, watched] : clusters_) {
+    for (auto& [name, watched] : clusters_) {
+        // A paused cluster gets no probe, so its earlier responses must speak for it.
+        if (!probed_ && health_.paused(name))
+            watched.listens = any_worker_counts(*watched.cluster, &ClusterMetrics::success);
         if (watched.cluster->settings->health || health_.paused(name)) continue;
         // Probes could fill the accept queue of a small server that is busy with its requests.
         if (watched.listens && any_worker_counts(*watched.cluster, &ClusterMetrics::connections)) continue;
@@ -92,9 +95,7 @@ policy::Readiness::Dependency ApplicationWatch::describe(const std::string& name
     const std::vector<EndpointStatus> statuses = watched.cluster->health->statuses();
     State state = State::kDown;
     std::string why = watched.failure;
-    if (health_.paused(name)) {
-        state = State::kPaused;
-    } else if (std::ranges::none_of(statuses, &EndpointStatus::usable)) {
+    if (std::ranges::none_of(statuses, &EndpointStatus::usable)) {
         if (!statuses.empty()) why = statuses.front().reason;
     } else if (settings.health) {
         // With hold = "0s" an endpoint is usable before its first check.
@@ -105,6 +106,7 @@ policy::Readiness::Dependency ApplicationWatch::describe(const std::string& name
         state =
             any_worker_counts(*watched.cluster, &ClusterMetrics::success) ? State::kUp : State::kUnwatched;
     }
+    if (state == State::kDown && health_.paused(name)) state = State::kPaused;
     return {"cluster " + name, state, settings.limits.hold,
             "the application does not respond at " + config::to_string(settings.endpoints.front()) +
                 " (cluster " + name + (why.empty() ? "" : ": " + why) + ")"};

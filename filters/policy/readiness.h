@@ -29,7 +29,7 @@ class Readiness {
         enum class State : std::uint8_t {
             kUp,
             kDown,
-            kPaused,     // `outrider pause` holds its requests
+            kPaused,     // down during `outrider pause`
             kUnwatched,  // nothing has tested it
         };
         std::string id;  // unique and stable
