@@ -9,6 +9,7 @@ import http.client
 import json
 import os
 import pathlib
+import re
 import secrets
 import shutil
 import ssl
@@ -24,6 +25,7 @@ REPOSITORY = pathlib.Path(__file__).resolve().parents[2]
 TIMEOUT = 180.0
 POLL_INTERVAL = 0.2
 MISSING_TOOL = 77
+SUCCESSFUL_REQUEST = re.compile(r'"status":2\d\d,| 2\d\d$')
 RBAC = "rbac.authorization.k8s.io"
 # Any other resource is in the core group.
 GROUPS = {"leases": "coordination.k8s.io", "endpointslices": "discovery.k8s.io", "roles": RBAC,
@@ -306,8 +308,8 @@ class Namespace:
         parts = [self.kubectl("get", "pods", "-o", "wide", check=False).stdout,
                  self.kubectl("events", "--types=Warning", check=False).stdout[-4000:]]
         for name in (pod["metadata"]["name"] for pod in self.pods()):
-            parts.append(self.kubectl("logs", name, "--all-containers", "--prefix", "--tail=25",
-                                      "--ignore-errors", check=False).stdout)
+            log = self.kubectl("logs", name, "--all-containers", "--prefix", "--ignore-errors", check=False)
+            parts += [line for line in log.stdout.splitlines() if not SUCCESSFUL_REQUEST.search(line)][-40:]
         return "\n".join(parts)
 
     def delete(self):
