@@ -26,16 +26,18 @@ def workload(name, replicas, container, **pod):
 
 def deploy(namespace):
     image = namespace.server.outrider_image()
-    probe = {"readinessProbe": {"tcpSocket": {"port": 8080}, "periodSeconds": 1}}
+    listens = {"tcpSocket": {"port": 8080}, "periodSeconds": 1}
+    ready = {"httpGet": {"port": ADMIN_PORT, "path": "/ready"}, "periodSeconds": 1, "timeoutSeconds": 10}
     namespace.kubectl("create", "serviceaccount", "ledger")
     namespace.kubectl("create", "configmap", "caller", f"--from-literal=sidecar.toml={CALLER}")
     namespace.apply((REPOSITORY / "deploy/kubernetes/discovery.yaml").read_text())
-    # The pause is as short as the goal allows: a caller that is late sends requests to a closed port.
+    # The pause is short, so a caller that is late sends requests to a closed port.
     namespace.apply(workload("ledger", 3, {"image": image, "args": ["ledger", "--listen", "0.0.0.0:8080"],
-                                           "lifecycle": {"preStop": {"sleep": {"seconds": 2}}}, **probe}))
+                                           "lifecycle": {"preStop": {"sleep": {"seconds": 2}}},
+                                           "readinessProbe": listens}))
     namespace.apply(workload("caller", 2, {"image": image, "args": ["run", "-c", "/config/sidecar.toml"],
                                            "volumeMounts": [{"name": "config", "mountPath": "/config"}],
-                                           **probe},
+                                           "readinessProbe": ready},
                              serviceAccountName="ledger",
                              volumes=[{"name": "config", "configMap": {"name": "caller"}}]))
     namespace.rollout("deployment/ledger")
@@ -51,12 +53,16 @@ def test_a_deleted_pod_leaves_its_callers_clusters_within_a_second(cluster_names
         _, body = namespace.fetch(caller, ADMIN_PORT, "/clusters", headers={"Host": "localhost"})
         return {one["endpoint"] for one in json.loads(body)["clusters"][0]["endpoints"]}
 
+    def await_three_endpoints():
+        namespace.rollout("deployment/ledger")
+        wait_until(lambda: all(len(endpoints(one)) == 3 for one in callers), TIMEOUT, "three endpoints",
+                   POLL_INTERVAL)
+
     delays = []
+    await_three_endpoints()
     with Load(namespace, "caller", 80) as load:
         for number in range(ROUNDS):
-            namespace.rollout("deployment/ledger")
-            wait_until(lambda: all(len(endpoints(one)) == 3 for one in callers), TIMEOUT, "three endpoints",
-                       POLL_INTERVAL)
+            await_three_endpoints()
             pod, forced = namespace.pods("app=ledger")[0], number % 2
             address = f"{pod['status']['podIP']}:8080"
             assert all(address in endpoints(one) for one in callers)
