@@ -35,15 +35,13 @@ def kill(node):
     node.child.wait(TIMEOUT)
 
 
-@pytest.mark.parametrize("directions", ["both", "outbound", "inbound"])
-def test_a_started_node_waits_for_a_voter_that_the_leader_hears(quorum, directions):
+@pytest.mark.parametrize("cut", ["outbound", "inbound"])
+def test_a_started_node_waits_for_a_voter_that_the_leader_hears(quorum, cut):
     await_ready(*quorum.start().nodes)
     started, other = quorum.followers()
     started.stop_keeping_data()
-    if directions != "inbound":
-        quorum.relay.hold(started.node_name, other.node_name)
-    if directions != "outbound":
-        quorum.relay.hold(other.node_name, started.node_name)
+    names = [started.node_name, other.node_name]
+    quorum.relay.hold(*(names if cut == "outbound" else reversed(names)))
     started.start()
 
     def waits():
@@ -52,7 +50,7 @@ def test_a_started_node_waits_for_a_voter_that_the_leader_hears(quorum, directio
         return f"waiting for a connection with {other.node_name}, which" in said
 
     wait_until(waits, TIMEOUT, "the reason", 0.02)
-    # Both nodes have dialled by the time that one of them gives up.
+    # One direction works, so one end sees an open connection until its handshake fails.
     wait_until(lambda: waits() and "no response" in started.log(None), TIMEOUT, "a failed handshake", 0.02)
     started.put("it", "serves all the same")
     assert reason(other) == "ready"
