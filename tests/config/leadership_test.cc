@@ -114,7 +114,10 @@ TEST(ConfigLeadership, AGroupNeedsNoRouteAndNoListener) {
 
 TEST(ConfigLeadership, TheEndpointsOfAQuorumMayBeUrls) {
     const auto with = [](const std::string& lines) {
-        return parse_text(std::string(kRight) + "[control]\n" + lines + "\n");
+        return parse_text(
+            "node.service = 'ledger'\n[[listener]]\nname = 'in'\nlisten = '127.0.0.1:8080'\n"
+            "[[route]]\nlistener = 'in'\nrespond = { body = 'x' }\n[control]\n" +
+            lines);
     };
     const LoadResult result = with("tls = 'public'\nendpoints = ['http://a:1/', 'https://[::1]:2', 'c:3']");
     ASSERT_TRUE(result.settings) << testing::PrintToString(lines_of(result));
