@@ -176,7 +176,8 @@ void LeaseElection::on_watch_event(const LeaseRecord& record, Instant now) {
     if (step_ != Step::kNone && event_versions_.size() < 2) event_versions_.insert(record.version);
     if (record.version == record_.version) return;
     // An old event must not end a lead, or bring a former leader back.
-    if (lead_ || (!record.uid.empty() && record.token < recorded_token_)) {
+    const bool old = record.token < recorded_token_ || (record_.released && record.token == recorded_token_);
+    if (lead_ || (old && !record.uid.empty())) {
         must_read_ = true;
         return try_after(0ms, kTryWithin);
     }
