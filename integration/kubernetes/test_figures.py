@@ -18,7 +18,7 @@ import yaml
 from harness import json_lines, node_environment
 from harness.kubernetes import POLL_INTERVAL, REPOSITORY, TIMEOUT, Cluster
 from harness.kubernetes_load import Load
-from harness.sidecar import run, wait_until
+from harness.sidecar import PROGRAM, run, wait_until
 
 EXAMPLE = REPOSITORY / "deploy/kubernetes/example"
 ORDERLY = ("start", "rolling restart", "scaling")
@@ -56,6 +56,7 @@ class Workload:
         """Returns what somebody would write who has never heard of outrider."""
         labels = {"app": self.name}
         container = {"name": "app", "image": image, "command": command,
+                     "resources": {"requests": {"cpu": "500m"}},
                      "ports": [{"name": "http", "containerPort": 3000}],
                      "readinessProbe": {"httpGet": {"path": probe, "port": "http"}, "periodSeconds": 2,
                                         "timeoutSeconds": 5}}
@@ -70,7 +71,8 @@ class Workload:
     def node_manifests(self, arguments, replicas, probe="/", mounts=()):
         # Debian's Node.js keeps some of its own modules in this directory.
         mounts = [*mounts, *filter(os.path.isdir, ["/usr/share/nodejs"])]
-        image = self.cluster.image("node:1", "node")
+        # Without a static program, the wrapper of --exec needs outrider's libraries in this image.
+        image = self.cluster.image("node:1", "node", PROGRAM)
         return self.manifests(image, ["node", *arguments], replicas, probe, mounts)
 
     @staticmethod
