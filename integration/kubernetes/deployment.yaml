@@ -18,7 +18,7 @@ spec:
       containers:
         - name: app
           image: registry.example/outrider:0.1.0
-          command: ["outrider", "ledger", "--listen", "0.0.0.0:3000", "--quiet"]
+          command: ["outrider", "ledger", "--listen", "[::]:3000", "--quiet"]
           ports:
             - { name: http, containerPort: 3000 }
           readinessProbe:
