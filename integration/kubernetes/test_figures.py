@@ -134,7 +134,7 @@ def processes(cluster, program):
 
     def matches(process):
         with contextlib.suppress(OSError), open(f"{process}/cmdline", "rb") as arguments:
-            return arguments.read().startswith(prefix)
+            return arguments.read().removeprefix(b"/usr/bin/").startswith(prefix)
 
     found = list(filter(matches, (f"{table}/{name}" for name in os.listdir(table) if name.isdigit())))
     # A process that passes this second check was alive when the last one was found.
