@@ -31,7 +31,7 @@ data:
   sidecar.toml: |
     [node]
     name    = "${POD_NAME:-}"
-    address = "${POD_IP:-127.0.0.1}"  # the other replica forwards requests to this address
+    address = "${POD_IP}"             # the other replica forwards requests to this address
 
     [admin]
     status_listen = "[::]:9902"       # for Prometheus; [::] is IPv4 and IPv6
