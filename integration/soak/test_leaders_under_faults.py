@@ -22,7 +22,7 @@ import pytest
 
 from harness import accepts
 from harness.coordination import KINDS
-from harness.kubernetes import rule
+from harness.kubernetes import ApiServer, rule
 from harness.over_http2 import Http2Socket
 from harness.sidecar import request_bytes, wait_until
 from harness.wire import RawClient, Truncated
@@ -348,10 +348,15 @@ def meddle(world, namespace):
     return [delete_lease, remove_holder, freeze_api_server, restart_api_server]
 
 
+@pytest.fixture
+def namespace(backend):
+    with ApiServer() if backend == "kubernetes" else contextlib.nullcontext() as server:
+        yield server and server.namespace()
+
+
 @pytest.mark.parametrize("backend", ["members", "outrider", "kubernetes"])
 @pytest.mark.parametrize("standby", ["cold", "hot"])
-def test_leaders_under_faults(request, rng, standby, backend):
-    namespace = request.getfixturevalue("namespace") if backend == "kubernetes" else None
+def test_leaders_under_faults(rng, standby, backend, namespace):
     role = [rule("leases", "get,watch,create,update", "app")]
     account = namespace and namespace.service_account("app", role)
     with (KINDS[backend]() if backend in KINDS else contextlib.nullcontext() as quorum,
