@@ -51,8 +51,19 @@ def cpu_seconds(store):
 
 
 def mebibytes(store, field):
-    return sum(int(re.search(field + r":\s*(\d+)", pathlib.Path(f"/proc/{m.child.pid}/status").read_text())[1])
-               for m in store.members) / 1024
+    texts = [pathlib.Path(f"/proc/{member.child.pid}/status").read_text() for member in store.members]
+    return sum(int(re.search(field + r":\s*(\d+)", text)[1]) for text in texts) / 1024
+
+
+def watch_all(server, path, start):
+    """The API server ends the watch of a client that reads slowly. Like any client, this one then resumes."""
+    watched = []
+    while len(watched) < OBJECTS:
+        with server.watch(f"{path}?watch=1&resourceVersion={watched[-1][1] if watched else start}") as events:
+            for event in itertools.islice(events, OBJECTS - len(watched)):
+                assert event["type"] == "ADDED", event
+                watched += versions_of([event["object"]])
+    return watched
 
 
 def measure(store):
@@ -62,10 +73,9 @@ def measure(store):
         start = server.get(path)["metadata"]["resourceVersion"]
         names = [f"m{number:05}" for number in range(OBJECTS)]
         cpu, began = cpu_seconds(store), time.monotonic()
-        with server.watch(f"{path}?watch=1&resourceVersion={start}") as events:
-            writers = [pool.submit(create_all, server, path, names[n::WRITERS], {"data": {"x": "x" * 1000}})
-                       for n in range(WRITERS)]
-            watched = versions_of(event["object"] for event in itertools.islice(events, OBJECTS))
+        writers = [pool.submit(create_all, server, path, names[n::WRITERS], {"data": {"x": "x" * 1000}})
+                   for n in range(WRITERS)]
+        watched = watch_all(server, path, start)
         created = sorted(item for writer in writers for item in writer.result().items())
         seconds = time.monotonic() - began
         # The peak includes mapped files, such as etcd's database and program. Anonymous memory does not.
