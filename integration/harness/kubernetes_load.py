@@ -87,13 +87,16 @@ class Load:
         """The step lasts until the Service works again, so that its failures never count for the next one."""
         self.current_step = name
         yield
-        ended = time.monotonic()
+        self.await_successes()
+
+    def await_successes(self):
+        began = time.monotonic()
 
         def recovered():
             last = self.results[-40:]
             return (len({one.client for one in last}) == len(self.clients)
-                    and all(one.sent > ended and one.outcome in SUCCESSES for one in last))
-        wait_until(recovered, TIMEOUT, f"successes of all clients after the step {name!r}", POLL_INTERVAL)
+                    and all(one.sent > began and one.outcome in SUCCESSES for one in last))
+        wait_until(recovered, TIMEOUT, f"successes of all clients in {self.current_step!r}", POLL_INTERVAL)
 
     def failed(self, *steps):
         """Returns the failed requests of these steps, or of all."""

@@ -199,9 +199,13 @@ class Writers(Workload):
     def __init__(self, namespace):
         super().__init__(namespace, "writer")
 
+    @contextlib.contextmanager
     def start(self, *inject_flags):
         self.apply(self.node_manifests(["-e", RECORDER], 2), *inject_flags)
-        return Load(self.namespace, self.name, 80, copies=3)
+        with Load(self.namespace, self.name, 80, copies=3) as load:
+            # Requests wait for the first election, which takes a lease.
+            load.await_successes()
+            yield load
 
     def records(self):
         return sorted(json_lines(self.data / "records"), key=lambda record: record["began"])
@@ -310,6 +314,7 @@ def measure_json_server(namespace, title, report, *inject_flags, strategy="Rolli
     with census(notes.cluster, ["node", *arguments]) as samples:
         notes.apply(manifests, *inject_flags)
         with Load(namespace, "notes", 80, request=note) as load:
+            load.await_successes()
             for count, _ in itertools.product(replicas, range(2)):
                 with load.step(f"rolling update of {count}"):
                     notes.scale(count)
