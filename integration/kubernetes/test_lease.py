@@ -156,6 +156,21 @@ def test_a_restarted_sidecar_waits_for_the_lease_that_its_former_process_recorde
     assert time.monotonic() - began >= 3
 
 
+def test_a_sidecar_that_has_not_read_the_secret_lets_forwarded_requests_wait(replicas):
+    def reason(sidecar):
+        response = post(sidecar, b"forwarded", fields=[("Outrider-Member", "any")])
+        assert response.status == 421
+        return response.one("outrider-member")
+
+    replicas.shorten_first_wait()
+    replicas.namespace.grant("ledger", [])
+    sidecar = replicas.add()
+    assert reason(sidecar) == b"aside"
+    replicas.namespace.grant("ledger", [rule("leases", VERBS, "ledger")])
+    assert reason(leads(sidecar)) == b"refused"
+    assert not replicas.written
+
+
 def test_edits_of_the_lease_change_neither_the_leader_nor_the_secret(replicas):
     leader, follower = replicas.pair()
     before, secret, api = token(leader), replicas.annotation("secret"), replicas.api

@@ -102,7 +102,7 @@ std::optional<Failed> Exchange::check_head() {
         return Failed{Failure::kConnectMethod};
     }
     if (!context().from_member && head.find(http::kMemberField) != nullptr)
-        return refuse_wrong_member(context(), worker_.loop().now());
+        return refuse_wrong_member(*request_, worker_.loop().now());
     if (context().grpc && grpc::has_bad_binary_field(head))
         return Failed{Failure::kBadRequest, "Metadata whose name ends in -bin must be base64."};
     return {};

@@ -78,7 +78,14 @@ std::optional<int> serve_member_poll(Request& request) {
     return {};
 }
 
-Failed refuse_wrong_member(filters::Context& context, Instant now) {
+Failed refuse_wrong_member(Request& request, Instant now) {
+    filters::Context& context = request.context;
+    // A restarted leader gets its members' requests before it has read the secret from the Lease.
+    for (const std::shared_ptr<LeaderState>& leader_state : request.listener->leader_states) {
+        if (!leader_state->password().empty()) continue;
+        context.response_fields.add(http::kMemberField, kMemberAside);
+        return {Failure::kMisdirected};
+    }
     static LogThrottle throttle;
     if (throttle.allows(now)) {
         log_warning(

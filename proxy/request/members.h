@@ -34,7 +34,7 @@ std::string_view forwarded_client(const http::RequestHead& head);
 std::optional<int> serve_member_poll(Request& request);
 
 // Refuses a request whose Outrider-Member matches no group. Its sender is a sidecar of another group, which
-// takes this one for its leader.
-Failed refuse_wrong_member(filters::Context& context, Instant now);
+// takes this one for its leader. While a group's secret is unknown, the sender is told to wait instead.
+Failed refuse_wrong_member(Request& request, Instant now);
 
 }  // namespace outrider::proxy
