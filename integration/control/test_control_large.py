@@ -95,6 +95,21 @@ def test_clients_that_do_not_read_their_ranges_cost_little_memory(quorum):
         assert resident_bytes(node) - before < COUNT * SIZE
 
 
+def test_pipelined_ranges_are_complete_after_the_client_has_finished_sending(quorum):
+    node = quorum.leader()
+    body = json.dumps({**EVERYTHING, "limit": 3}).encode()
+    request = b"POST /v3/kv/range HTTP/1.1\r\nHost: x\r\nContent-Length: %d\r\n\r\n%s" % (len(body), body)
+    with socket.create_connection((node.host, node.port), TIMEOUT) as client, client.makefile("rb") as stream:
+        client.sendall(3 * request)
+        client.shutdown(socket.SHUT_WR)
+        _, *responses = stream.read().split(b"HTTP/1.1 200 OK\r\n")
+    assert len(responses) == 3
+    for response in responses:
+        chunks = response.partition(b"\r\n\r\n")[2].split(b"\r\n")[1::2]
+        found = json.loads(b"".join(chunks))
+        assert [raw(kv["value"]) for kv in found["kvs"]] == [value(number) for number in range(3)]
+
+
 def test_a_burst_of_large_writes_waits_instead_of_failing(quorum):
     """Together they exceed the link to the leader, and the leader's bound on uncommitted bytes."""
     node = quorum.followers()[0]
