@@ -40,9 +40,8 @@ std::string Readiness::missing_contact(Instant now, const Contacts& contacts) co
             }
             if (std::count(witness.hears->begin(), witness.hears->end(), voter.id) == 0) continue;
             return fmt::format(
-                "waiting for a connection with {}, which {} hears; DNS may still have an old address. If "
-                "this "
-                "lasts, check control.peers and the network",
+                "waiting for a connection with {}, which {} hears; DNS may still have an old address. "
+                "If this lasts, check control.peers and the network",
                 voter.name, witness.name);
         }
     }

@@ -11,7 +11,8 @@
 //   * A leader of an earlier version cannot tell whom it hears. The node then waits for every voter, until
 //     kUntoldWait has passed.
 //   * From then on the loss of a minority changes nothing, even if it includes the leader. The node is
-//     unready while it knows no leader and reaches no majority, or after kElectionsMax without a leader.
+//     unready while it knows no leader and reaches no majority, or after kElectionsMax election timeouts
+//     without a leader.
 #pragma once
 
 #include <optional>

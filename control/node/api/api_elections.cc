@@ -125,7 +125,8 @@ void CampaignCall::on_applied(const store::Response& response) {
 
 // A candidate keeps its place while the quorum elects a leader.
 void CampaignCall::on_refused(const api::Problem& problem) {
-    entered_&& awaits_leader(problem) && !requires_leader() ? node().read(*this) : refuse(problem);
+    if (entered_ && awaits_leader(problem) && !requires_leader()) return node().read(*this);
+    refuse(problem);
 }
 
 // Without `current` the node may lag, and the candidate's lease may have expired meanwhile. A deleted key

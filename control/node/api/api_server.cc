@@ -162,8 +162,8 @@ void ApiServer::note_credentials() {
     if (std::exchange(credentials_noted_, true)) return;
     log_warning(
         "a client sent a user name and a password, which protect nothing: the quorum has no users, and "
-        "serves "
-        "clients without them. To restrict access, set control.tls = \"mutual\" and control.operators");
+        "serves clients without them. To restrict access, set control.tls = \"mutual\" and "
+        "control.operators");
 }
 
 void ApiServer::run_later(std::function<void()> step) {
