@@ -84,43 +84,12 @@ std::vector<std::string> Server::start() {
     if (auto ok = check_roots(settings.clusters); !ok) return {ok.error()};
     const unsigned workers = config::worker_count(settings.runtime, processor_count());
     if (auto opened = open_access_log(settings.log, workers); !opened) return {opened.error()};
-    metrics_ = std::make_unique<Registry>(workers + 1);
-    placement_ = std::make_unique<Placement>(workers, config::budget_bytes_max(workers, memory_limit()));
-    traces_ = std::make_unique<TraceExporter>(loop_, workers);
-    std::vector<Worker*> peers;
-    for (unsigned i = 0; i < workers; ++i) {
-        workers_.push_back(std::make_unique<Worker>(
-            i, *placement_, access_log_ ? &access_log_->worker(i) : nullptr, traces_->buffer(i)));
-        peers.push_back(workers_.back().get());
-    }
-    for (auto& worker : workers_)
-        worker->set_peers(peers);
+    make_workers(workers);
     auto opened = listeners_.open(settings.listeners);
     if (!opened) return {opened.error()};
     listeners_.apply(settings.listeners, std::move(*opened));
-    health_ = std::make_unique<HealthChecker>(
-        loop_,
-        [this](const std::string& cluster) {
-            for (auto& worker : workers_)
-                worker->health_changed(cluster);
-            discovery_->health_changed(cluster);
-            check_leaders_health();
-            if (application_->watches(cluster)) observe_readiness();
-        },
-        [this](const std::string& cluster, const std::string& applied) {
-            leader_poll_.on_applied(cluster, applied);
-        });
-    application_ = std::make_unique<ApplicationWatch>(loop_, *health_, [this] { observe_readiness(); });
-    discovery_ = std::make_unique<Discovery>(loop_, *health_, certificates_.identity(),
-                                             [this](const std::string& cluster, const EndpointSet& set) {
-                                                 leader_poll_.on_endpoints(cluster, set);
-                                                 const EndpointSet checked = health_->attach(cluster, set);
-                                                 for (auto& worker : workers_)
-                                                     worker->publish_endpoints(cluster, checked);
-                                             });
+    make_upstream_parts();
     if (auto ok = discovery_->check(settings.clusters); !ok) return {ok.error()};
-    pauses_ = std::make_unique<Pauses>(loop_, workers_, *health_, *discovery_,
-                                       [this]() -> const Snapshot& { return *snapshot_; });
     stores_ = std::make_unique<Stores>(loop_, *metrics_);
     if (auto ok = stores_->open(settings.stores); !ok) return {ok.error()};
     if (auto ok = open_leadership(settings); !ok) return {ok.error()};
@@ -141,19 +110,62 @@ std::vector<std::string> Server::start() {
     // Until the service's version is known, connections wait in the kernel: the routes of the own file may be
     // stale.
     if (!rollouts_) begin_accepting();
+    announce_start();
+    return {};
+}
+
+void Server::make_workers(unsigned workers) {
+    metrics_ = std::make_unique<Registry>(workers + 1);
+    placement_ = std::make_unique<Placement>(workers, config::budget_bytes_max(workers, memory_limit()));
+    traces_ = std::make_unique<TraceExporter>(loop_, workers);
+    std::vector<Worker*> peers;
+    for (unsigned i = 0; i < workers; ++i) {
+        workers_.push_back(std::make_unique<Worker>(
+            i, *placement_, access_log_ ? &access_log_->worker(i) : nullptr, traces_->buffer(i)));
+        peers.push_back(workers_.back().get());
+    }
+    for (auto& worker : workers_)
+        worker->set_peers(peers);
+}
+
+void Server::make_upstream_parts() {
+    health_ = std::make_unique<HealthChecker>(
+        loop_,
+        [this](const std::string& cluster) {
+            for (auto& worker : workers_)
+                worker->health_changed(cluster);
+            discovery_->health_changed(cluster);
+            check_leaders_health();
+            if (application_->watches(cluster)) observe_readiness();
+        },
+        [this](const std::string& cluster, const std::string& applied) {
+            leader_poll_.on_applied(cluster, applied);
+        });
+    application_ = std::make_unique<ApplicationWatch>(loop_, *health_, [this] { observe_readiness(); });
+    discovery_ = std::make_unique<Discovery>(loop_, *health_, certificates_.identity(),
+                                             [this](const std::string& cluster, const EndpointSet& set) {
+                                                 leader_poll_.on_endpoints(cluster, set);
+                                                 const EndpointSet checked = health_->attach(cluster, set);
+                                                 for (auto& worker : workers_)
+                                                     worker->publish_endpoints(cluster, checked);
+                                             });
+    pauses_ = std::make_unique<Pauses>(loop_, workers_, *health_, *discovery_,
+                                       [this]() -> const Snapshot& { return *snapshot_; });
+}
+
+void Server::announce_start() const {
     for (const auto& [name, address] : listeners_.bound())
         log_info("listener {} on {}", name, address.text());
     if (fixed_text_) {
         for (const config::ClusterSettings& cluster : snapshot_->settings.clusters)
             log_info("forwarding to the application at {}", config::to_string(cluster.endpoints.front()));
     }
-    log_info("outrider {} serves with {} worker{}, admin on {}", OUTRIDER_VERSION, workers,
-             workers == 1 ? "" : "s", admin_->address_text());
+    log_info("outrider {} serves with {} worker{}, admin on {}", OUTRIDER_VERSION, worker_count(),
+             worker_count() == 1 ? "" : "s", admin_->address_text());
     warn_of_unused_sockets();
     // Units that are ordered after this one need open ports. They must not wait for /ready, which may depend
     // on them.
     uv::notify_service_manager("READY=1");
-    return {};
 }
 
 // The clients in the queue of an inherited socket never asked /ready. Their keyed requests would get 503

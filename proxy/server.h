@@ -108,6 +108,9 @@ class Server {
     const uv::OpenFiles& open_files() const { return descriptors_.open_files(); }
 
   private:
+    void make_workers(unsigned workers);
+    void make_upstream_parts();
+    void announce_start() const;
     Result<void> open_access_log(const config::LogSettings& settings, unsigned workers);
     std::vector<config::ClusterSettings> clusters_in_use(const config::Settings& newest) const;
     void release_unused_clusters();
