@@ -125,6 +125,10 @@ Result<void> Server::check_parts(const config::Settings& next) const {
         if (const auto identity = uv::read_identity(*next.tls); !identity)
             return Error{"tls: " + identity.error()};
     }
+    // The sidecar would become unready, and a rollout would do that to all replicas.
+    if (std::string why = port_problem(pod_, next);
+        !why.empty() && port_problem(pod_, snapshot_->settings).empty())
+        return Error{std::move(why)};
     if (auto ok = check_roots(next.clusters, snapshot_->settings.clusters); !ok) return ok;
     if (auto ok = discovery_->check(next.clusters); !ok) return ok;
     if (auto ok = listeners_.check(next.listeners); !ok) return ok;

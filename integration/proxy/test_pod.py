@@ -83,6 +83,13 @@ def test_a_sidecar_that_services_would_miss_is_not_ready(network):
             assert sidecar.reload()[0] == 200 and sidecar.admin("/ready").status == 200
 
 
+def test_a_reload_cannot_move_the_listener_away_from_services(network):
+    with Sidecar(OK, listeners=listener(8080, host="[::]"), environment={"OUTRIDER_PORT": "8080"}) as sidecar:
+        sidecar.listeners = listener(8081, host="[::]")
+        assert sidecar.reload()[0] != 200 and "reload refused: Services reach" in sidecar.log()
+        assert get("127.0.0.1", 8080) == 200 and sidecar.admin("/ready").status == 200
+
+
 def test_the_ipv6_wildcard_serves_both_families(network):
     pathlib.Path("/proc/sys/net/ipv6/bindv6only").write_text("1")
     with app() as upstream, Sidecar(route(cluster="app") + cluster("app", upstream.port), workers=2,
