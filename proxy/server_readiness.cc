@@ -28,7 +28,8 @@ std::string Server::refusal_reason() const {
 }
 
 std::string Server::starting_reason() const {
-    if (!discovery_->settled()) return "waiting for the first DNS responses, the registry or gossip";
+    if (!discovery_->settled())
+        return "waiting for the first DNS responses, EndpointSlices, the registry or gossip";
     if (!stores_settled()) return "waiting for the stores of idempotency keys";
     if (!health_->settled()) return "waiting for the first health checks";
     return leadership_->waits_for();

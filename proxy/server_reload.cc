@@ -24,7 +24,7 @@ std::vector<std::string> needs_restart(const config::Settings& now, const config
     if (now.gossip && now.node != next.node) keys.emplace_back("node");
     if (now.control && std::tie(now.node.name, now.node.service, now.node.state) !=
                            std::tie(next.node.name, next.node.service, next.node.state))
-        keys.emplace_back("node, as the quorum knows it,");
+        keys.emplace_back("node (as the quorum knows it)");
     return keys;
 }
 

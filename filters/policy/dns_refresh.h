@@ -11,9 +11,8 @@
 //     min(backoff_max, 2^n * backoff_min). The defaults give 1-2 s, 2-4, 4-8, 8-16, then 15-30. The jitter
 //     keeps a fleet from querying a recovering server in lockstep.
 //   * While all endpoints are unhealthy, the name has probably moved, so it is resolved early. The pause
-//   after
-//     a lookup is then 125-250 ms, and doubles up to 1-2 s. So a request that is held for 5 s sees two
-//     lookups.
+//     after a lookup is then 125-250 ms, and doubles up to 1-2 s. So a request that is held for 5 s sees at
+//     least two lookups.
 #pragma once
 
 #include <set>

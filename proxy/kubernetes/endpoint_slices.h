@@ -65,7 +65,7 @@ class EndpointSlices {
     struct Slice {
         bool ipv6 = false;
         std::vector<Port> ports;  // only TCP
-        bool has_ports = false;   // the Service has
+        bool has_ports = false;   // the Service declares ports
         std::vector<Endpoint> endpoints;
         std::size_t entries() const { return 1 + ports.size() + endpoints.size(); }
     };
