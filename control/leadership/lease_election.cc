@@ -33,6 +33,7 @@ void LeaseElection::on_time(Instant now, WallTime wall) {
     if (step_ != Step::kNone || now < try_at_ || !renews_) return;
     step_ = next_step();
     sent_at_ = now;
+    sent_expires_at_ = expires_at_;
     event_versions_.clear();
     // A renewal that times out leaves time for a second one.
     request_ = LeaseRequest{.timeout = std::max(settings_.lease / 3, kLeaseTimeoutMin)};
@@ -129,6 +130,8 @@ void LeaseElection::on_response(const LeaseRecord& record, Instant now) {
         failures_ = 0;
         observe(record);
         if (step == Step::kTake || step == Step::kRenew) on_claimed(step);
+        // This write was the only change, so a dead holder gains no time from it.
+        if (step == Step::kVolunteer) expires_at_ = sent_expires_at_;
     } else if (!must_read_) {
         on_read(record);
     }

@@ -6,7 +6,8 @@
 // A Lease never expires, and a write to it is a compare-and-swap. So each process counts on its own clock:
 //   1. A leader counts its lease from before its write, less the drift. Each write changes the Lease.
 //   2. Another process takes the Lease only at a version that it has known for the recorded lease, or that
-//      the holder has released. The write fails if the leader has renewed meanwhile.
+//      the holder has released. The write fails if the leader has renewed meanwhile. A volunteer's own
+//      write (see below) does not restart its wait.
 //   3. A Lease without a holder and without a release may replace a deleted one, so rule 2 applies to it. A
 //      new Lease is always of this kind. A leader whose lease still runs takes it at once, and keeps its
 //      token.
@@ -121,6 +122,7 @@ class LeaseElection final : public Candidacy {
     // These describe the request in flight.
     Step step_ = Step::kNone;
     Instant sent_at_{};
+    Instant sent_expires_at_{};             // of the replaced version
     std::set<std::string> event_versions_;  // at most two
 };
 

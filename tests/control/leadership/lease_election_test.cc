@@ -143,6 +143,20 @@ TEST(LeaseElection, VolunteersOnceAndOnlyWhileItMayLead) {
     EXPECT_EQ(a.stored.holder, kOther);
 }
 
+TEST(LeaseElection, AVolunteerDoesNotProlongItsWaitForADeadHolder) {
+    LeaseRecord asking = held();
+    asking.successor = "wanted";
+    Process a(asking);
+    a.election.set_healthy(false, a.now);
+    a.run(kLease - 1s);
+    a.election.set_healthy(true, a.now);
+    a.run(1s);
+    EXPECT_EQ(node_of_holder(a.stored.successor), "a");
+    EXPECT_EQ(a.token(), 0u);
+    a.run(100ms);
+    EXPECT_NE(a.token(), 0u);
+}
+
 TEST(LeaseRecord, AWriteKeepsWhatOtherProgramsHaveWritten) {
     const Json read =
         Json::parse(R"({"metadata": {"uid": "u", "resourceVersion": "5", "labels": {"team": "x"},
