@@ -133,6 +133,8 @@ std::optional<Reachability::Problem> Reachability::find_problem(const Elections&
             status != others.end() && status->second.reach.reporters.contains(settings_.self);
         if (settings_.hears_renewals || acknowledged)
             return Problem{Problem::Kind::kUnreachable, leader, unready};
+        // No acknowledgement will come. The leader may be dead, so this member stays ready.
+        if (!settings_.has_statuses) return Problem{Problem::Kind::kUnreachable, leader, false};
     }
     return {};
 }

@@ -40,6 +40,7 @@ class Reachability {
         // do. A quorum's key may outlast its leader.
         bool hears_renewals = false;
         bool partitioned = false;
+        bool has_statuses = true;  // false with a Lease
     };
     // Describes the elections of a group as this member sees them.
     struct Elections {

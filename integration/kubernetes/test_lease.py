@@ -211,6 +211,16 @@ def test_a_follower_forwards_to_an_ipv6_address(replicas):
     assert post(ready(replicas.add()), b"write").status == 200
 
 
+def test_a_follower_that_cannot_reach_the_holder_raises_an_alert_and_stays_ready(replicas):
+    annotations = {"outrider/token": "7", "outrider/address": "127.0.0.1:1", "outrider/secret": "s" * 32}
+    replicas.api.put(replicas.path, {"metadata": {"name": "ledger", "annotations": annotations},
+                                     "spec": {"holderIdentity": "far_" + "0" * 16,
+                                              "leaseDurationSeconds": 600}})
+    follower = ready(replicas.add(lease="1s"))
+    says(follower, "/overview", "cannot reach the leader far at 127.0.0.1:1")
+    assert follower.admin("/ready").status == 200
+
+
 def test_a_missing_permission_is_named_until_it_is_granted(replicas):
     def grant(verbs):
         replicas.namespace.grant("ledger", [rule("leases", verbs, "ledger")])

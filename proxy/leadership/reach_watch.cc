@@ -35,7 +35,8 @@ ReachWatch::ReachWatch(uv::Loop& loop, const config::LeadershipSettings& group,
       listener_{(votes_ ? advertised_host : published_host)(listener.host, node.address), listener.port},
       elections_(std::move(elections)),
       hooks_(std::move(hooks)),
-      reachability_({self_, group.lease, votes_, group.partitions != 0}) {
+      reachability_({self_, group.lease, votes_, group.partitions != 0,
+                     group.backend != config::LeadershipBackend::kKubernetes}) {
     loop_.schedule(*this, Duration(0));
 }
 

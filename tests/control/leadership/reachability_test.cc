@@ -18,7 +18,7 @@ using testing::IsEmpty;
 
 constexpr Duration kLease = 3s;
 constexpr Duration kStep = kLease / 10;
-enum Backend : std::uint8_t { kMembers, kQuorum, kPartitions };
+enum Backend : std::uint8_t { kMembers, kQuorum, kPartitions, kKubernetes };
 
 // Members exchange statuses without delay. A probe over a cut link ends at its timeout.
 struct Group {
@@ -36,8 +36,9 @@ struct Group {
     explicit Group(Backend backend, std::string_view names = "abc") {
         for (const char letter : names) {
             const std::string name(1, letter);
-            members.emplace(
-                name, Member{Reachability({name, kLease, backend == kMembers, backend == kPartitions})});
+            members.emplace(name, Member{Reachability({name, kLease, backend == kMembers,
+                                                       backend == kPartitions, backend != kKubernetes})});
+            members.at(name).hears = backend != kKubernetes;
         }
     }
     void elect(const std::set<std::string>& now_leading) {
@@ -205,6 +206,20 @@ TEST_P(EachBackend, ARefusedMemberIsUnreadyButTakesNoLead) {
     EXPECT_EQ(group.unready(), "bc");
     EXPECT_EQ(group["b"].problem()->kind, Kind::kRefused);
     EXPECT_THAT(group.step_downs, IsEmpty());
+}
+
+TEST(Reachability, WithALeaseAMemberNamesAnUnreachableLeaderAndStaysReady) {
+    Group group(kKubernetes);
+    group.cut.emplace("b", "a");
+    group.run(kLease);
+    EXPECT_FALSE(group["b"].problem());
+    group.run(kLease);
+    EXPECT_EQ(group["b"].problem().value().kind, Kind::kUnreachable);
+    EXPECT_FALSE(group["c"].problem());
+    EXPECT_EQ(group.unready(), "");
+    group.cut.clear();
+    group.run(kLease);
+    EXPECT_FALSE(group["b"].problem());
 }
 
 TEST(Reachability, PausesDoubleUpToALimitAndAreForgotten) {
