@@ -67,15 +67,18 @@ std::vector<Json> documents_of(const std::vector<YamlDocument>& given, std::vect
 }
 
 // Returns "" for a workload that gets a sidecar.
-const char* why_skipped(const Workload& workload) {
+const char* why_skipped(const Workload& workload, const InjectOptions& options) {
     if (at(workload.labels(), "outrider") == "none" ||
         at(workload.object(), "metadata", "labels", "outrider") == "none")
         return "it has the label `outrider: none`";
     if (!named(at(workload.pod(), "containers"), "outrider").is_null())
         return "one of its own containers is named outrider";
-    if (workload.earlier_sidecar().is_null() && workload.annotation(kUpstreamAnnotation).empty() &&
-        serves_no_http(workload))
-        return "its port is that of a database or broker; if the port speaks HTTP, give it the name `http`";
+    if (!workload.earlier_sidecar().is_null() || !workload.annotation(kUpstreamAnnotation).empty()) return "";
+    if (serves_no_http(workload))
+        return "it seems to speak no HTTP, like a database or broker; if a port speaks HTTP, name it `http`";
+    // Such a pod would never be ready. A wrapper or a user's own file needs no port, and a Job no readiness.
+    if (!options.exec && options.config.empty() && !workload.is_job() && takes_no_requests(workload))
+        return "it has no port for requests; if it takes any, add the port to the container's `ports`";
     return "";
 }
 
@@ -91,7 +94,9 @@ class Injector {
         if (injected_ == 0 && (options.leader || options.exec || !options.keys_secret.empty()))
             return Error{"1:1: the input has no workload to which the options can apply" +
                          (notes.empty() ? "" : "; " + notes.front())};
-        if (injected_ == 0 && notes.empty()) notes.emplace_back("the input has no workload; unchanged");
+        if (injected_ == 0 && notes.empty())
+            notes.emplace_back(
+                "the input has no Deployment, StatefulSet, DaemonSet, Job or CronJob; unchanged");
         return for_each_workload(check_services);
     }
 
@@ -120,7 +125,7 @@ class Injector {
     }
 
     void change(Workload& workload, const InjectOptions& options) {
-        if (const std::string why = why_skipped(workload); !why.empty())
+        if (const std::string why = why_skipped(workload, options); !why.empty())
             return workload.note("unchanged, because " + why);
         const InjectPlan plan = plan_injection(workload, options);
         const std::string space = text_of(at(workload.object(), "metadata", "namespace"));

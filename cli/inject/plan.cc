@@ -201,8 +201,7 @@ void plan_with_own_file(const Workload& workload, InjectPlan& plan, bool needs_m
     const bool admin_collides = used.contains(9901) || used.contains(9902);
     workload.warn(fmt::format(
         "{} {}, so inject cannot check it. It must listen on port {} (\"[::]:${{OUTRIDER_PORT}}\") and "
-        "forward "
-        "to {} (\"${{UPSTREAM}}\"){}",
+        "forward to {} (\"${{UPSTREAM}}\"){}",
         file_title(plan), known.error(), plan.port, config::to_string(*plan.upstream),
         admin_collides ? fmt::format(". The pod uses 9901 or 9902, so give [admin] the ports {} and {}",
                                      plan.admin_port, plan.status_port)
@@ -211,12 +210,11 @@ void plan_with_own_file(const Workload& workload, InjectPlan& plan, bool needs_m
 
 void plan_with_written_file(const Workload& workload, InjectPlan& plan) {
     if (speaks_tls(workload, plan)) {
-        throw InjectRefusal{
-            fmt::format("port {} of the application seems to speak TLS, and the sidecar would serve plain "
-                        "HTTP in its place. "
-                        "Name a plain port in the pod annotation {}: \"localhost:PORT\", or use --config "
-                        "with a file for TLS",
-                        plan.application_port(), kUpstreamAnnotation)};
+        throw InjectRefusal{fmt::format(
+            "port {} of the application seems to speak TLS, and the sidecar would serve plain HTTP in its "
+            "place. Name a plain port in the pod annotation {}: \"localhost:PORT\", or use --config with a "
+            "file for TLS, or give the workload the label `outrider: none`",
+            plan.application_port(), kUpstreamAnnotation)};
     }
     plan.inbound = plan.upstream.has_value();
     plan.file = write_sidecar_file(workload, plan);

@@ -139,8 +139,7 @@ void fit_shutdown(const Workload& workload, const InjectPlan& plan, Json& pod) {
         } else if (hook.dump().find("sleep") == std::string::npos) {
             workload.warn(
                 fmt::format("container {} keeps its own preStop hook; that hook must wait {} s before the "
-                            "container stops, "
-                            "or requests fail in each rollout",
+                            "container stops, or requests fail in each rollout",
                             text_of(at(container, "name")), pause));
         }
     }
@@ -173,8 +172,10 @@ std::string choose_account(Workload& workload, const std::string& own) {
     if (account.empty() || account == "default") {
         pod["serviceAccountName"] = account = own;
         if (pod.contains("serviceAccount")) pod["serviceAccount"] = own;
-        workload.note("the pods get the service account " + own +
-                      "; give it the imagePullSecrets and permissions of `default`, if they need any");
+        workload.note(
+            "the pods get the service account " + own +
+            "; give it the imagePullSecrets and permissions of `default`, if they need any. An application "
+            "that calls the API server also needs `automountServiceAccountToken: true` in its pod");
     }
     if (account != own) return account;
     const Manifest* const shared = workload.beside("ServiceAccount", "default");

@@ -13,9 +13,10 @@ namespace outrider::cli {
 namespace {
 
 constexpr std::uint16_t kFallbackPort = 3000;
-// MySQL, PostgreSQL, AMQP, Redis, PgBouncer, Kafka, NATS, MQTT, SQL Server, Cassandra, memcached, MongoDB.
-constexpr std::uint16_t kPortsWithoutHttp[] = {3306, 5432, 5672, 6379, 26379, 6432, 9092,
-                                               4222, 1883, 1433, 9042, 11211, 27017};
+// MySQL, PostgreSQL, AMQP, Redis, PgBouncer, Kafka, NATS, MQTT, SQL Server, Cassandra, memcached, MongoDB,
+// ZooKeeper, SSH, SMTP, DNS, LDAP.
+constexpr std::uint16_t kPortsWithoutHttp[] = {3306, 5432, 5672,  6379,  26379, 6432, 9092, 4222, 1883,
+                                               1433, 9042, 11211, 27017, 2181,  22,   25,   53,   389};
 
 bool is_tcp(const Json& port) {
     const std::string protocol = text_of(at(port, "protocol"));
@@ -50,12 +51,19 @@ bool has_word(const std::string& name, std::initializer_list<const char*> words)
     });
 }
 
-bool is_without_http(const DeclaredPort& port) {
-    return !has_word(port.name, {"http", "grpc"}) && std::ranges::count(kPortsWithoutHttp, port.number) > 0;
-}
-
 bool is_for_operators(const std::string& name) {
     return has_word(name, {"metrics", "prometheus", "prom", "exporter", "debug", "pprof", "jmx"});
+}
+
+bool says_http(const std::string& name) {
+    return has_word(name, {"http", "http2", "h2c", "grpc", "web", "api"});
+}
+
+bool is_without_http(const DeclaredPort& port) {
+    if (says_http(port.name) || is_for_operators(port.name)) return false;
+    return std::ranges::count(kPortsWithoutHttp, port.number) > 0 ||
+           has_word(port.name, {"mysql", "postgres", "postgresql", "redis", "mongodb", "amqp", "kafka",
+                                "mqtt", "ssh", "smtp", "dns", "ldap", "fastcgi", "fpm"});
 }
 
 // Returns the ports of the pod's Services, apart from those that lead to the earlier sidecar.
@@ -73,6 +81,10 @@ std::vector<const Json*> service_ports(const Workload& workload) {
     return all;
 }
 
+bool leads_to_sidecar(const Json* service_port) {
+    return target_of(*service_port) == "outrider";
+}
+
 // Returns the names and application protocols that the manifests give the application's port.
 std::vector<std::string> descriptions_of_port(const Workload& workload, const InjectPlan& plan) {
     std::vector<std::string> all{port_name(plan.application_port(), plan.containers),
@@ -80,8 +92,11 @@ std::vector<std::string> descriptions_of_port(const Workload& workload, const In
     for (const Json* port : service_ports(workload)) {
         const std::uint16_t target = port_number(target_of(*port), plan.containers);
         if ((target != 0 && target == plan.application_port()) || target_of(*port) == plan.port_name ||
-            target_of(*port) == "outrider")
-            all.push_back(text_of(at(*port, "appProtocol")));
+            leads_to_sidecar(port)) {
+            // Istio's users name the protocol in the name of the Service's port.
+            const std::string protocol = text_of(at(*port, "appProtocol"));
+            all.push_back(protocol.empty() ? text_of(at(*port, "name")) : protocol);
+        }
     }
     return all;
 }
@@ -89,15 +104,28 @@ std::vector<std::string> descriptions_of_port(const Workload& workload, const In
 // Returns the ports on which the application may listen, the likeliest first.
 std::vector<DeclaredPort> declared_candidates(const Workload& workload, const Json& containers) {
     std::vector<DeclaredPort> all = declared_ports(containers);
-    std::erase_if(all, [](const auto& port) { return is_without_http(port) || is_for_operators(port.name); });
     std::set<std::uint16_t> targets;
-    for (const Json* port : service_ports(workload))
-        targets.insert(port_number(target_of(*port), containers));
+    std::set<std::uint16_t> http;
+    for (const Json* port : service_ports(workload)) {
+        const std::uint16_t target = port_number(target_of(*port), containers);
+        targets.insert(target);
+        if (says_http(text_of(at(*port, "name")))) http.insert(target);
+    }
+    // The other ports of a database or broker mostly serve its peers, so they count only by their name.
+    std::set<std::size_t> databases;
+    for (const DeclaredPort& port : all) {
+        if (says_http(port.name)) http.insert(port.number);
+        if (is_without_http(port)) databases.insert(port.container);
+    }
+    std::erase_if(all, [&](const DeclaredPort& port) {
+        return is_without_http(port) || is_for_operators(port.name) ||
+               (databases.contains(port.container) && !http.contains(port.number));
+    });
     const auto rank = [&](const DeclaredPort& port) {
         return std::tuple(has_word(port.name, {"https", "tls"}) || port.number == 443 || port.number == 8443,
                           !targets.contains(port.number),
                           has_word(port.name, {"admin", "health", "healthz", "management", "status"}),
-                          !has_word(port.name, {"http", "web", "api"}));
+                          !has_word(port.name, {"http", "web", "api"}), !http.contains(port.number));
     };
     std::ranges::stable_sort(all, {}, rank);
     return all;
@@ -172,6 +200,16 @@ bool serves_no_http(const Workload& workload) {
            std::ranges::any_of(service_ports(workload), is_target_without_http);
 }
 
+bool takes_no_requests(const Workload& workload) {
+    const Json& containers = at(workload.pod(), "containers");
+    if (!declared_candidates(workload, containers).empty() || undeclared_port(workload, containers) != 0 ||
+        std::ranges::any_of(service_ports(workload), leads_to_sidecar))
+        return false;
+    // An input without any port or Service does not show whether the pod takes requests.
+    return !workload.beside("Service").empty() ||
+           std::ranges::any_of(containers, [](const Json& one) { return !at(one, "ports").empty(); });
+}
+
 bool speaks_h2c(const Workload& workload, const InjectPlan& plan) {
     return std::ranges::any_of(descriptions_of_port(workload, plan), [](const std::string& text) {
         return text == "kubernetes.io/h2c" || has_word(text, {"h2c", "http2"});
@@ -187,7 +225,10 @@ bool speaks_tls(const Workload& workload, const InjectPlan& plan) {
     }
     if (!workload.annotation(kUpstreamAnnotation).empty()) return false;
     const auto says_tls = [](const std::string& text) { return has_word(text, {"https", "tls"}); };
-    return port == 443 || port == 8443 || std::ranges::any_of(descriptions_of_port(workload, plan), says_tls);
+    const std::vector<std::string> descriptions = descriptions_of_port(workload, plan);
+    // A load balancer that ends TLS sends the Service's ports `http` and `https` to one plain port.
+    return port == 443 || port == 8443 ||
+           (std::ranges::any_of(descriptions, says_tls) && std::ranges::count(descriptions, "http") == 0);
 }
 
 const Json& earlier_port(const Workload& workload) {
@@ -223,7 +264,6 @@ std::optional<config::HostPort> find_upstream(const Workload& workload, const In
     if (!candidates.empty()) return on_loopback(candidates.front().number);
     if (const std::uint16_t port = undeclared_port(workload, plan.containers)) return on_loopback(port);
 
-    const auto leads_to_sidecar = [](const Json* port) { return target_of(*port) == "outrider"; };
     if (plan.cold() && !plan.own_file && std::ranges::none_of(service_ports(workload), leads_to_sidecar)) {
         workload.warn(
             "no container declares a port, so the sidecar takes no requests; if the program has a port, add "
@@ -231,10 +271,11 @@ std::optional<config::HostPort> find_upstream(const Workload& workload, const In
         return std::nullopt;
     }
     if (!workload.is_job() && !plan.own_file) {
-        workload.warn(fmt::format(
-            "no container declares a port, so the pod is ready only if the application listens on {}; add "
-            "the port to the container's `ports`, or {}",
-            kFallbackPort, advice));
+        workload.warn(
+            fmt::format("no container declares a port, so the pod is ready only if the application listens "
+                        "on {}; add the port to the container's `ports`, or {}. If the pod takes no "
+                        "requests, give it the label `outrider: none`",
+                        kFallbackPort, advice));
     }
     return on_loopback(kFallbackPort);
 }

@@ -18,8 +18,10 @@ const Json& target_of(const Json& service_port);
 // Returns the action of a probe that has a port (httpGet, tcpSocket, grpc), or null.
 const Json& network_action(const Json& probe);
 
-// Says whether the pod's only ports, apart from metrics, are the usual ones of databases and brokers.
+// Says whether the pod has a port of a database, a broker or the like, and none that may speak HTTP.
 bool serves_no_http(const Workload& workload);
+// Says whether the manifests show a worker: they have ports or Services, but none for requests to this pod.
+bool takes_no_requests(const Workload& workload);
 // Says whether the Service or the port's name asks for HTTP/2 without TLS.
 bool speaks_h2c(const Workload& workload, const InjectPlan& plan);
 bool speaks_tls(const Workload& workload, const InjectPlan& plan);

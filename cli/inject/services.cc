@@ -1,5 +1,7 @@
 #include "cli/inject/services.h"
 
+#include <algorithm>
+
 #include <fmt/format.h>
 
 #include "cli/inject/ports.h"
@@ -53,24 +55,58 @@ bool point_service(const Workload& workload, const InjectPlan& plan, Manifest& s
     return leads_to_sidecar;
 }
 
-void warn_of_network_policies(const Workload& workload, const InjectPlan& plan) {
-    for (const Manifest* policy : workload.beside("NetworkPolicy")) {
-        const Json& spec = at(*policy->given, "spec");
-        if (!selects(at(spec, "podSelector", "matchLabels"), workload.labels())) continue;
-        bool admits_sidecar = false;
-        for (const Json& rule : items_of(at(spec, "ingress"))) {
-            admits_sidecar |= at(rule, "ports").empty();
-            for (const Json& port : items_of(at(rule, "ports")))
-                admits_sidecar |= at(port, "port") == plan.port || at(port, "port") == plan.port_name;
-        }
-        const std::string title = title_of(*policy->given);
-        if (!admits_sidecar && !at(spec, "ingress").empty())
-            workload.warn(
-                fmt::format("{} does not admit requests to the sidecar; add port {}", title, plan.port));
+// Says whether a NetworkPolicy's rule admits this TCP port. `name` is the port's name, or "".
+bool admits_port(const Json& rule, std::uint16_t number, const std::string& name) {
+    const Json& ports = items_of(at(rule, "ports"));
+    const auto admits = [&](const Json& entry) {
+        const Json& port = at(entry, "port");
+        if (!at(entry, "protocol").is_null() && at(entry, "protocol") != "TCP") return false;
+        if (!port.is_number()) return port.is_null() || port == name;
+        return number_of(port) <= number && number <= number_of(at(entry, "endPort"), number_of(port));
+    };
+    return ports.empty() || std::ranges::any_of(ports, admits);
+}
+
+// Probes pass any policy, so a rollout would replace all pods with ones that no request reaches.
+void admit_sidecar(const Workload& workload, const InjectPlan& plan, Manifest& policy) {
+    const Json& spec = at(*policy.given, "spec");
+    const Json& own = at(workload.object(), "spec", "selector", "matchLabels");
+    // In a policy that selects other pods too, the number would open their port.
+    const bool only_these_pods = !own.empty() && selects(own, at(spec, "podSelector", "matchLabels"));
+    const std::string name = port_name(plan.application_port(), plan.containers);
+    const Json& rules = items_of(at(spec, "ingress"));
+    bool blocks = false;
+    for (std::size_t i = 0; i < rules.size(); ++i) {
+        if (admits_port(rules[i], plan.port, plan.port_name) ||
+            !admits_port(rules[i], plan.application_port(), name))
+            continue;
+        blocks = true;
+        if (!only_these_pods) continue;
+        Json& ports = policy.wanted["spec"]["ingress"][i]["ports"];
+        const Json added = {{"port", plan.port}};
+        if (std::ranges::count(ports, added) == 0) ports.push_back(added);
+    }
+    const std::string title = title_of(*policy.given);
+    const auto admits_sidecar = [&](const Json& rule) {
+        return admits_port(rule, plan.port, plan.port_name);
+    };
+    if (blocks && only_these_pods) {
+        workload.note(fmt::format("{} now admits the sidecar's port {} wherever it admits the application's",
+                                  title, plan.port));
+    } else if (blocks || (!rules.empty() && std::ranges::none_of(rules, admits_sidecar))) {
+        workload.warn(
+            fmt::format("{} does not admit requests to the sidecar; add port {}", title, plan.port));
+    }
+}
+
+void fit_network_policies(const Workload& workload, const InjectPlan& plan) {
+    for (Manifest* policy : workload.beside("NetworkPolicy")) {
+        if (!selects(at(*policy->given, "spec", "podSelector", "matchLabels"), workload.labels())) continue;
+        admit_sidecar(workload, plan, *policy);
         if (plan.standby) {
             workload.warn(
                 fmt::format("check that {} lets the pods reach each other on port {}, and the API server",
-                            title, plan.port));
+                            title_of(*policy->given), plan.port));
         }
     }
 }
@@ -85,15 +121,20 @@ void point_services(const Workload& workload, const InjectPlan& plan) {
     if (!served && !workload.is_job()) {
         workload.warn(
             fmt::format("the input has no Service that leads to the application's port, so requests may go "
-                        "past the sidecar; "
-                        "add the Service to the input, or give it `targetPort: {}`",
+                        "past the sidecar; add the Service to the input, or give it `targetPort: {}`",
                         plan.port_name));
     }
     for (const Json& port : items_of(at(plan.container(), "ports"))) {
         if (at(port, "containerPort") == plan.application_port() && port.contains("hostPort"))
             workload.warn("the application's hostPort leads past the sidecar; move it to the sidecar's port");
     }
-    warn_of_network_policies(workload, plan);
+    if (at(workload.pod(), "hostNetwork") == true) {
+        workload.warn(
+            fmt::format("with hostNetwork the sidecar listens on the node's ports, such as {}; the pod "
+                        "cannot start on a node where another program uses them",
+                        plan.port));
+    }
+    fit_network_policies(workload, plan);
 }
 
 void check_services(Workload& workload) {

@@ -29,20 +29,18 @@ void warn_about_keys(const Workload& workload, const InjectPlan& plan) {
     if (plan.standby && plan.inbound && !plan.own_file && plan.keys_secret.empty()) {
         workload.warn(
             "idempotency keys are off, because the next leader would not know them: a request that is sent "
-            "twice "
-            "is executed twice. Add --keys-secret NAME for a shared store");
+            "twice is executed twice. Add --keys-secret NAME for a shared store");
     }
     const std::string pods = several_pods(workload);
     if (pods.empty() || !plan.settings) return;
     for (const config::StoreSettings& store : plan.settings->stores) {
         if (config::is_shared(store.kind)) continue;
-        workload.warn(
-            fmt::format("the workload has {}, and each sidecar has its own store {}. A retry with the same "
-                        "Idempotency-Key "
-                        "that reaches another pod is executed twice: a payment is doubled. {}",
-                        pods, store.name,
-                        plan.own_file ? "Use a store of kind redis or postgres"
-                                      : "Add --keys-secret NAME for a shared store"));
+        workload.warn(fmt::format(
+            "the workload has {}, and each sidecar has its own store {}. A retry with the same "
+            "Idempotency-Key that reaches another pod is executed twice: a payment is doubled. {}",
+            pods, store.name,
+            plan.own_file ? "Use a store of kind redis or postgres"
+                          : "Add --keys-secret NAME for a shared store"));
     }
 }
 
@@ -78,8 +76,8 @@ void warn_about_cold_standby(const Workload& workload, const InjectPlan& plan) {
     }
     if (!at(workload.object(), "spec", "volumeClaimTemplates").empty())
         workload.warn(
-            "volumeClaimTemplates give each replica its own data, so the next leader lacks the "
-            "last one's; use one shared volume");
+            "volumeClaimTemplates give each replica its own data, so the next leader lacks the last one's; "
+            "use one shared volume");
     const Json& pre_stop = at(container, "lifecycle", "preStop");
     if (!pre_stop.is_null() && !pre_stop.contains("sleep"))
         workload.warn(
@@ -100,8 +98,8 @@ void warn_about_plan(const Workload& workload, const InjectPlan& plan) {
         warn_about_cold_standby(workload, plan);
     } else if (plan.standby && workload.annotation(kStandbyAnnotation).empty()) {
         workload.warn(
-            "pods from before this injection have no guard, and write beside the leader until the "
-            "rollout ends; scale to zero first if that must not happen");
+            "pods from before this injection have no guard, and write beside the leader until the rollout "
+            "ends; scale to zero first if that must not happen");
     }
 }
 

@@ -14,11 +14,11 @@ spec:
       expression: (object.spec.containers + object.spec.?initContainers.orValue([])).all(c, c.name != "outrider")
     - name: has-its-own-network         # otherwise the sidecar would take ports of the host
       expression: "!object.spec.?hostNetwork.orValue(false)"
-    - name: is-no-database              # nor a broker: the ports that `outrider inject` skips
+    - name: is-no-database              # nor a broker
       expression: |
         object.metadata.?annotations["outrider/upstream"].hasValue() ||
         !object.spec.containers.exists(c, c.?ports.orValue([]).exists(p,
-          p.containerPort in [1433, 1883, 3306, 4222, 5432, 5672, 6379, 6432, 9042, 9092, 11211, 26379, 27017])) ||
+          p.containerPort in [1433, 1883, 2181, 3306, 4222, 5432, 5672, 6379, 6432, 9042, 9092, 11211, 26379, 27017])) ||
         object.spec.containers.exists(c, c.?ports.orValue([]).exists(p, p.?name.orValue("") == "http"))
   failurePolicy: Fail
   reinvocationPolicy: Never

@@ -30,6 +30,33 @@ TEST(InjectPorts, FindsAPortThatNoContainerDeclares) {
     EXPECT_TRUE(Output(deployment("")).says("no container declares a port"));
 }
 
+TEST(InjectPorts, AWorkerOrABrokerWithSeveralPortsStaysUnchanged) {
+    const std::string broker = "ports: [{ containerPort: 5672 }, { name: dist, containerPort: 25672 }]";
+    for (const std::string& text :
+         {deployment(broker) + service("{ port: 25672 }"),
+          deployment("ports: [{ name: smtp, containerPort: 1025 }]"),
+          deployment("ports: [{ name: metrics, containerPort: 9090 }]"),
+          deployment("") + replaced(service("{ port: 80 }"), "app: shop", "app: other")})
+        EXPECT_EQ(Output(text).text, text);
+    EXPECT_EQ(upstream_port(deployment("") + service("{ port: 80, targetPort: outrider }")), 3000);
+    EXPECT_EQ(upstream_port(deployment() + "        - { name: cache, ports: [{ containerPort: 6379 }] }\n"),
+              8000);
+    EXPECT_EQ(
+        upstream_port(deployment("ports: [{ containerPort: 80 }, { name: metrics, containerPort: 9092 }]")),
+        80);
+}
+
+TEST(InjectPorts, TheNameOfAServicesPortShowsTheProtocol) {
+    EXPECT_EQ(upstream_port(deployment("ports: [{ containerPort: 1025 }, { containerPort: 8025 }]") +
+                            service("{ name: mail, port: 1025 }, { name: http, port: 8025 }")),
+              8025);
+    const std::string https = "{ name: https, port: 443, targetPort: 8000 }";
+    EXPECT_NE(refusal(deployment() + service(https)).find("seems to speak TLS"), std::string::npos);
+    EXPECT_EQ(upstream_port(deployment() + service(https + ", { name: http, port: 8000 }")), 8000);
+    EXPECT_EQ(Output(deployment() + service("{ name: http2, port: 8000 }")).settings.clusters.at(0).protocol,
+              config::Protocol::kHttp2);
+}
+
 TEST(InjectPorts, NeverCollide) {
     const Output out(deployment("ports: [{ containerPort: 8080 }, { name: metrics, containerPort: 9902 }]\n"
                                 "livenessProbe: { httpGet: { port: 9901 } }",
@@ -93,9 +120,26 @@ TEST(InjectServices, EachWayPastTheSidecarGetsAWarning) {
                     .says("the input has no Service"));
     EXPECT_TRUE(Output(deployment() + service("{ port: 8000 }") + "  clusterIP: None\n").says("is headless"));
     EXPECT_TRUE(Output(deployment("ports: [{ containerPort: 80, hostPort: 80 }]")).says("hostPort"));
+    EXPECT_TRUE(Output(deployment("", "hostNetwork: true")).says("the node's ports"));
     EXPECT_TRUE(
         Output(deployment() + "---\nkind: NetworkPolicy\nspec: { ingress: [{ ports: [{ port: 8000 }] }] }")
             .says("add port 8080"));
+}
+
+TEST(InjectServices, ANetworkPolicyOfTheWorkloadAloneAdmitsTheSidecar) {
+    const std::string shop =
+        deployment("ports: [{ containerPort: 8000 }]", "", "selector: { matchLabels: { app: shop } }");
+    const std::string policy =
+        "---\nkind: NetworkPolicy\nspec:\n  podSelector: { matchLabels: { app: shop } }\n  ingress:\n"
+        "    - ports: [{ port: 8000 }]\n    - ports: [{ port: 9000 }]\n    - ports: [{ port: 1, endPort: "
+        "9000 }]\n";
+    const Output out(shop + policy);
+    EXPECT_VALUE(at(out.object("NetworkPolicy"), "spec", "ingress"),
+                 "- ports: [{ port: 8000 }, { port: 8080 }]\n- ports: [{ port: 9000 }]\n"
+                 "- ports: [{ port: 1, endPort: 9000 }]");
+    const std::string for_all = replaced(policy, "{ matchLabels: { app: shop } }", "{}");
+    const Output shared(shop + for_all);
+    EXPECT_TRUE(shared.text.ends_with(for_all) && shared.says("add port 8080")) << shared.notes;
 }
 
 TEST(InjectServices, AServiceOfTwoWorkloadsKeepsReachingBoth) {
