@@ -21,6 +21,36 @@ bool leads_to(const config::RouteSettings& route, const config::ClusterSettings&
     return std::ranges::any_of(route.clusters,
                                [&](const auto& one) { return one.name == cluster.name && one.weight != 0; });
 }
+
+std::string port_problem(const Pod& pod, const config::Settings& settings) {
+    if (pod.port == 0) return {};
+    const config::ListenerSettings* first = nullptr;
+    for (const config::ListenerSettings& listener : settings.listeners) {
+        if (!is_inbound(listener)) continue;
+        if (listener.listen.port == pod.port) return {};
+        if (first == nullptr) first = &listener;
+    }
+    if (first == nullptr) return {};
+    return fmt::format(
+        "Services reach this sidecar at port {} (OUTRIDER_PORT), but listener {} is on {}; write listen = "
+        "\"[::]:${{OUTRIDER_PORT}}\"",
+        pod.port, first->name, config::to_string(first->listen));
+}
+
+bool has_guard(const config::Settings& settings, const std::string& group) {
+    if (std::ranges::none_of(settings.listeners, is_inbound))
+        return std::ranges::count(settings.leadership, group, &config::LeadershipSettings::name) != 0;
+    return std::ranges::count(settings.routes, group, &config::RouteSettings::leader_guard) != 0;
+}
+
+bool has_shared_keys(const config::Settings& settings) {
+    return std::ranges::any_of(settings.routes, [&](const config::RouteSettings& route) {
+        if (!route.idempotency) return false;
+        const auto store =
+            std::ranges::find(settings.stores, route.idempotency->store, &config::StoreSettings::name);
+        return store != settings.stores.end() && config::is_shared(store->kind);
+    });
+}
 }  // namespace
 
 Result<std::optional<config::HostPort>> admin_socket(const config::EnvLookup& env) {
@@ -40,6 +70,9 @@ Result<Pod> read_pod(const config::EnvLookup& env) {
     // For a Service named `outrider`, Kubernetes itself sets OUTRIDER_PORT to "tcp://IP:PORT".
     if (const auto port = parse_decimal(env("OUTRIDER_PORT").value_or("")); port && *port <= UINT16_MAX)
         pod.port = static_cast<std::uint16_t>(*port);
+    pod.guard = env("OUTRIDER_GUARD").value_or("");
+    // Outside an injected pod, KEYS_URL may mean something else.
+    pod.shared_keys = pod.port != 0 && env("KEYS_URL");
     return pod;
 }
 
@@ -70,19 +103,20 @@ bool has_outgoing_route(const config::Settings& settings, const config::Listener
     return false;
 }
 
-std::string port_problem(const Pod& pod, const config::Settings& settings) {
-    if (pod.port == 0) return {};
-    const config::ListenerSettings* first = nullptr;
-    for (const config::ListenerSettings& listener : settings.listeners) {
-        if (!is_inbound(listener)) continue;
-        if (listener.listen.port == pod.port) return {};
-        if (first == nullptr) first = &listener;
+std::string pod_problem(const Pod& pod, const config::Settings& settings) {
+    if (std::string why = port_problem(pod, settings); !why.empty()) return why;
+    if (!pod.guard.empty() && !has_guard(settings, pod.guard)) {
+        return fmt::format(
+            "one replica must lead (OUTRIDER_GUARD), but the file lacks that guard; it needs "
+            "[leadership.{0}], and leader_guard = \"{0}\" in the application's route",
+            pod.guard);
     }
-    if (first == nullptr) return {};
-    return fmt::format(
-        "Services reach this sidecar at port {} (OUTRIDER_PORT), but listener {} is on {}; write listen = "
-        "\"[::]:${{OUTRIDER_PORT}}\"",
-        pod.port, first->name, config::to_string(first->listen));
+    if (pod.shared_keys && !has_shared_keys(settings)) {
+        return "the replicas must share their keys (KEYS_URL), but no route has a shared store; write url = "
+               "\"${KEYS_URL}\" in [store.keys], and idempotency = { store = \"keys\" } in the application's "
+               "route";
+    }
+    return {};
 }
 
 std::vector<std::string> store_warnings(const Pod& pod, const config::Settings& settings) {

@@ -19,6 +19,9 @@ struct Pod {
     bool ipv6 = false;                         // POD_IP is an IPv6 address
     std::uint16_t port = 0;                    // OUTRIDER_PORT, where Services lead
     std::optional<config::HostPort> socket{};  // OUTRIDER_SOCKET
+    // `outrider inject` may not see the file, so it sets these for the options that the file must fulfil.
+    std::string guard{};       // OUTRIDER_GUARD, a group
+    bool shared_keys = false;  // KEYS_URL is set
 };
 Result<Pod> read_pod(const config::EnvLookup& env);
 // Returns the admin socket that OUTRIDER_SOCKET names, with or without "unix:". Empty counts as unset.
@@ -33,8 +36,9 @@ bool is_inbound(const config::ListenerSettings& listener);
 // True if a route of the listener leads elsewhere than to the application, which may then be its client.
 bool has_outgoing_route(const config::Settings& settings, const config::ListenerSettings& listener);
 
-// Explains that Services miss all inbound listeners. Empty if one has the pod's port, or if there is none.
-std::string port_problem(const Pod& pod, const config::Settings& settings);
+// Explains what the pod expects and the file lacks: the port of its Services, its guard or its shared store.
+// Empty if nothing is missing. A file without inbound listeners needs no port and no guarded route.
+std::string pod_problem(const Pod& pod, const config::Settings& settings);
 // Returns a warning for each store whose keys the other replicas of a workload do not see.
 std::vector<std::string> store_warnings(const Pod& pod, const config::Settings& settings);
 

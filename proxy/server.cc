@@ -262,7 +262,7 @@ std::shared_ptr<const Snapshot> Server::make_snapshot(config::LoadResult& loaded
 void Server::activate(std::shared_ptr<const Snapshot> snapshot) {
     snapshot_ = std::move(snapshot);
     application_->configure(*snapshot_);
-    if (const std::string problem = port_problem(pod_, snapshot_->settings); !problem.empty())
+    if (const std::string problem = pod_problem(pod_, snapshot_->settings); !problem.empty())
         log_error("{}", problem);
     for (const std::string& warning : store_warnings(pod_, snapshot_->settings))
         log_warning("{}", warning);

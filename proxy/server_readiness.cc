@@ -24,7 +24,7 @@ std::string Server::refusal_reason() const {
     if (health_failing_) return "failed by an operator (POST /health/ok reverts this)";
     if (certificates_.missing()) return "waiting for usable certificates: " + certificates_.problem();
     if (std::string why = rollouts_ ? rollouts_->participant().not_ready() : ""; !why.empty()) return why;
-    return port_problem(pod_, snapshot_->settings);
+    return pod_problem(pod_, snapshot_->settings);
 }
 
 std::string Server::starting_reason() const {

@@ -126,8 +126,8 @@ Result<void> Server::check_parts(const config::Settings& next) const {
             return Error{"tls: " + identity.error()};
     }
     // The sidecar would become unready, and a rollout would do that to all replicas.
-    if (std::string why = port_problem(pod_, next);
-        !why.empty() && port_problem(pod_, snapshot_->settings).empty())
+    if (std::string why = pod_problem(pod_, next);
+        !why.empty() && pod_problem(pod_, snapshot_->settings).empty())
         return Error{std::move(why)};
     if (auto ok = check_roots(next.clusters, snapshot_->settings.clusters); !ok) return ok;
     if (auto ok = discovery_->check(next.clusters); !ok) return ok;

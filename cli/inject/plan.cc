@@ -190,13 +190,17 @@ bool fulfils_options(const InjectPlan& plan) {
 void plan_with_own_file(const Workload& workload, InjectPlan& plan, bool needs_more) {
     const Result<void> known = follow_own_file(workload, plan);
     const bool has_options = plan.standby || !plan.keys_secret.empty();
-    if (has_options && (known ? !fulfils_options(plan) : needs_more)) {
+    if (has_options && (known ? !fulfils_options(plan) : needs_more && !plan.file.empty())) {
         throw InjectRefusal{fmt::format(
-            "{} {}, and inject does not change it. For --leader, --exec or --keys-secret the input must have "
-            "the file, with these lines:\n{}",
+            "{} {}, and inject does not change it. For --leader, --exec or --keys-secret it needs these "
+            "lines:\n{}",
             file_title(plan), known ? "lacks a setting" : known.error(), lines_for_options(plan))};
     }
     if (known) return;
+    if (has_options && needs_more) {
+        workload.warn(fmt::format("no new pod becomes ready unless {} has these lines:{}", file_title(plan),
+                                  lines_for_options(plan)));
+    }
     const std::set<std::uint16_t> used = ports_in_use(workload, plan);
     const bool admin_collides = used.contains(9901) || used.contains(9902);
     workload.warn(fmt::format(

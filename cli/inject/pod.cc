@@ -69,6 +69,8 @@ Json sidecar_container(const Workload& workload, const InjectPlan& plan) {
     put_named(env, {{"name", "OUTRIDER_PORT"}, {"value", std::to_string(plan.port)}});
     if (plan.upstream && workload.annotation(kUpstreamAnnotation).empty())
         put_named(env, {{"name", "UPSTREAM"}, {"value", config::to_string(*plan.upstream)}});
+    // A user's own file may change, or be outside the input, so the sidecar checks its guard.
+    if (plan.standby && plan.own_file) put_named(env, {{"name", "OUTRIDER_GUARD"}, {"value", plan.lease}});
     if (!plan.keys_secret.empty()) {
         const Json reference = {{"name", plan.keys_secret}, {"key", plan.keys_key}};
         put_named(env, {{"name", kKeysVariable}, {"valueFrom", {{"secretKeyRef", reference}}}});

@@ -126,6 +126,17 @@ def test_services_reach_the_ipv4_wildcard_of_an_ipv6_pod(network):
         assert (get("127.0.0.1", 8080), get("::1", 8080)) == (200, 200)
 
 
+@pytest.mark.parametrize("variable, reason", [("OUTRIDER_GUARD", b'leader_guard = "shop"'),
+                                              ("KEYS_URL", b"no route has a shared store")])
+def test_a_file_without_what_inject_asked_for_is_not_ready(network, variable, reason):
+    sidecar = Sidecar(OK, listeners=listener(8080, host="0.0.0.0"),
+                      environment={"OUTRIDER_PORT": "8080", variable: "shop"})
+    sidecar.ready = lambda: "serves with" in sidecar.log()
+    with sidecar:
+        response = sidecar.admin("/ready")
+        assert response.status == 503 and reason in response.body
+
+
 # ---- drain --inbound ----
 
 

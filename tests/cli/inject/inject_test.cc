@@ -329,10 +329,14 @@ TEST(InjectConfig, OtherOptionsNeedTheirLinesInTheFile) {
         "[store.keys]\nkind = 'postgres'\nurl = '${KEYS_URL}'\n";
     const std::string guard = "leader_guard = 'shop'\n";
     const std::string store = "idempotency.store = 'keys'\n";
-    for (const std::string& text : {deployment(), with(""), with(guard + tables), with(store + tables)})
+    for (const std::string& text : {with(""), with(guard + tables), with(store + tables)})
         EXPECT_NE(refusal(text, options).find("leader_guard = \"shop\""), std::string::npos) << text;
     const Output out(with(guard + store + tables), options);
     EXPECT_FALSE(out.object("Role").is_null());
+    const Output unseen(deployment(), options);
+    EXPECT_TRUE(unseen.says("no new pod becomes ready") && unseen.says("leader_guard = \"shop\""))
+        << unseen.notes;
+    EXPECT_EQ(unseen.variable("OUTRIDER_GUARD")["value"], "shop");
     // The options were checked once, so an update of the image needs no ConfigMap.
     EXPECT_TRUE(inject(out.objects[0].dump(), {.image = "a:2"}).ok());
 }
