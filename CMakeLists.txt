@@ -64,6 +64,8 @@ if(OUTRIDER_STATIC)
   file(CREATE_LINK ${simdjson_archive} ${CMAKE_BINARY_DIR}/archives/libsimdjson.a SYMBOLIC)
   link_directories(${CMAKE_BINARY_DIR}/archives)
   add_link_options(-static -Wl,--gc-sections)
+  # CMake does not know that libssl needs libcrypto, and Debian 13's libcrypto needs the other two. So they come last.
+  string(APPEND CMAKE_CXX_STANDARD_LIBRARIES " -lcrypto -lzstd -lz")
   add_compile_options(-ffunction-sections -fdata-sections)
   # Debian's libpq does not link statically, so this binary lacks the PostgreSQL store.
   add_compile_definitions(OUTRIDER_NO_POSTGRES)

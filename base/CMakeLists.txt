@@ -1,8 +1,5 @@
 pkg_check_modules(CRYPTO REQUIRED IMPORTED_TARGET GLOBAL libcrypto)
 outrider_layer(outrider_base ${OUTRIDER_SPDLOG} Threads::Threads PkgConfig::CRYPTO)
-if(OUTRIDER_STATIC)
-  target_link_libraries(outrider_base PUBLIC zstd z)  # for Debian 13's static libcrypto
-endif()
 add_subdirectory(tls)
 add_subdirectory(uv)
 add_subdirectory(http)
