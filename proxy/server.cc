@@ -240,6 +240,7 @@ void Server::release_unused_clusters() {
     const std::vector<config::ClusterSettings> clusters = clusters_in_use(snapshot_->settings);
     health_->configure(clusters);
     discovery_->configure(clusters);
+    mark_cold_clusters();
 }
 
 std::shared_ptr<const Snapshot> Server::make_snapshot(config::LoadResult& loaded) {
@@ -398,12 +399,18 @@ void Server::check_leaders_health() {
 void Server::mark_cold_clusters() {
     if (!snapshot_) return;
     std::set<std::string> cold;
-    for (const config::RouteSettings& route : snapshot_->settings.routes) {
-        if (!is_cold(snapshot_->settings, route.leader_guard) ||
-            leadership_->wants_checks(route.leader_guard))
-            continue;
-        for (const config::WeightedCluster& cluster : route.clusters)
-            cold.insert(cluster.name);
+    const auto mark = [&](const config::Settings& settings) {
+        for (const config::RouteSettings& route : settings.routes) {
+            if (!is_cold(settings, route.leader_guard) || leadership_->wants_checks(route.leader_guard))
+                continue;
+            for (const config::WeightedCluster& cluster : route.clusters)
+                cold.insert(cluster.name);
+        }
+    };
+    mark(snapshot_->settings);
+    // A cluster that a reload has removed stays configured while an old snapshot is in use.
+    for (const auto& old : old_snapshots_) {
+        if (const auto snapshot = old.lock()) mark(snapshot->settings);
     }
     health_->set_cold(std::move(cold));
 }
