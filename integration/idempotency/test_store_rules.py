@@ -306,6 +306,18 @@ def test_unknown_keys_are_reported_although_nobody_retries(subject):
         assert sidecar.log(limit=None).count(f'outcome of key "{keys[0]}"') == 1
 
 
+def test_an_unknown_key_is_reported_although_another_was_resolved_meanwhile():
+    with StoreKind("memory", movable_clock=True) as store, endpoints(closes) as (app,), \
+         sidecar_with(store, keyed_body(app.port, timeout=f"{TIMEOUT}s")) as sidecar:
+        first = cut(sidecar)
+        store.pass_time(ATTEMPT)
+        assert_reported(sidecar, [first], 1)
+        second = cut(sidecar)
+        assert forget(sidecar, first).status == 200
+        store.pass_time(5)
+        wait_until(lambda: f'outcome of key "{second}"' in sidecar.log(limit=None), 15, "the second key")
+
+
 def unknown_gauge(sidecar):
     return scrape(sidecar).sum("outrider_idempotency_unknown_keys", store="keys")
 

@@ -18,12 +18,14 @@ namespace outrider::proxy {
 struct StoreMonitor::Polled {
     static constexpr std::size_t kLoggedMax = 20;
     static constexpr std::size_t kReportedMax = 10;
-    // The count stays the same if one key is resolved while another becomes unknown.
-    static constexpr Duration kListAgainAfter = std::chrono::seconds(30);
+    // The count stays the same if one key is resolved while another becomes unknown. So the keys are listed
+    // again: a few in every poll, and many less often.
+    static constexpr Duration kListPausePerKey = std::chrono::milliseconds(300);
+    static constexpr std::uint64_t kListPauseKeysMax = 100;
     // A log whose disk hangs never reports its status.
     static constexpr Duration kSilenceMax = std::chrono::seconds(15);
 
-    // Returns true if the unknown keys must be listed.
+    // Returns true if a listing of the unknown keys must begin.
     bool on_status(idempotency::StoreStatus status, Instant now);
     void on_unknown_keys(std::vector<idempotency::KeyView> keys);
     void on_silence();
@@ -43,7 +45,10 @@ bool StoreMonitor::Polled::on_status(idempotency::StoreStatus status, Instant no
     report.status = std::move(status);
     has_status = true;
     if (report.status.unknown == 0U) on_unknown_keys({});
-    return has_count && report.status.unknown != 0U && now >= list_at;
+    if (!has_count || report.status.unknown == 0U || now < list_at || listing) return false;
+    listing = true;
+    list_at = now + kListPausePerKey * std::min(*report.status.unknown, kListPauseKeysMax);
+    return true;
 }
 
 void StoreMonitor::Polled::on_unknown_keys(std::vector<idempotency::KeyView> keys) {
@@ -83,16 +88,14 @@ void StoreMonitor::poll(const Stores& stores, Instant now) {
         polled->asked_at = now;
         const auto on_page = [polled, now](Result<idempotency::KeyPage> page) {
             polled->listing = false;
-            if (!page) return;
-            polled->list_at = now + Polled::kListAgainAfter;
-            polled->on_unknown_keys(std::move(page->keys));
+            if (page) return polled->on_unknown_keys(std::move(page->keys));
+            polled->list_at = now;
         };
         const std::shared_ptr<idempotency::Store> store = stores.find(name);
         store->status([polled, now, on_page, weak = std::weak_ptr(store)](idempotency::StoreStatus status) {
             const auto open = weak.lock();
             polled->asked_at.reset();
             if (!open || !polled->on_status(std::move(status), now)) return;
-            if (std::exchange(polled->listing, true)) return;
             search_keys(open, {{idempotency::KeyPhase::kUnknown, {}, {}}}, on_page);
         });
     }
