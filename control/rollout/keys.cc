@@ -110,6 +110,8 @@ std::string encode(const Report& value) {
     if (!value.checked.sha256.empty()) out["sha256"] = value.checked.sha256;
     if (!value.warnings.empty()) out["warnings"] = cut_lines(value.warnings);
     if (value.draining) out["draining"] = true;
+    if (!value.own_file.weaker.empty()) out["own_file_weaker"] = value.own_file.weaker;
+    if (!value.own_file.stricter.empty()) out["own_file_stricter"] = value.own_file.stricter;
     if (const Counts& counts = value.counts; counts.version != 0) {
         out["trial"] = {{"version", counts.version},   {"canary", counts.canary},
                         {"millis", counts.millis},     {"requests", counts.requests},
@@ -128,6 +130,8 @@ void decode(std::string_view text, Report& out) {
     out.why = as_lines(field(in, "why"), kLinesMax);
     out.warnings = as_lines(field(in, "warnings"), kLinesMax);
     out.draining = as_flag(field(in, "draining"));
+    out.own_file = {as_lines(field(in, "own_file_weaker"), kLinesMax),
+                    as_lines(field(in, "own_file_stricter"), kLinesMax)};
     out.counts = as_counts(field(in, "trial"));
 }
 

@@ -59,6 +59,13 @@ struct Counts {
     std::map<std::string, std::uint64_t> failures;  // the commonest ones, by description
 };
 
+// Compares a sidecar's own file with the version that the sidecar serves. Entries are words of `--allow`.
+struct OwnFile {
+    Lines weaker{};    // serving the file would lose these
+    Lines stricter{};  // the version lacks these
+    friend bool operator==(const OwnFile&, const OwnFile&) = default;
+};
+
 // reports/SERVICE/NAME
 struct Report {
     std::string process;
@@ -69,6 +76,7 @@ struct Report {
     Lines warnings;
     bool draining = false;
     Counts counts;
+    OwnFile own_file{};
 };
 
 // rollouts/SERVICE/next
