@@ -91,14 +91,18 @@ Result<leadership::TransferCommand> transfer_command(const AdminRequest& request
 
 }  // namespace
 
-AdminReply Admin::leaders(const AdminRequest&) {
+Json leaders_json(Server& server) {
     Json all = Json::array();
-    for (const Leadership::View& group : server_.leadership().view()) {
+    for (const Leadership::View& group : server.leadership().view()) {
         all.push_back(group_json(group));
-        for (const auto& [name, may_lead] : server_.leadership().members(group.group))
+        for (const auto& [name, may_lead] : server.leadership().members(group.group))
             all.back()["members"].push_back({{"name", name}, {"may_lead", may_lead}});
     }
-    return json_reply({{"groups", all}});
+    return all;
+}
+
+AdminReply Admin::leaders(const AdminRequest&) {
+    return json_reply({{"groups", leaders_json(server_)}});
 }
 
 AdminReply Admin::leader(const AdminRequest& request) {

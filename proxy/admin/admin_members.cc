@@ -1,5 +1,6 @@
 // /members shows the members of gossip, and the endpoints that operators have marked.
 #include <algorithm>
+#include <functional>
 #include <optional>
 #include <tuple>
 
@@ -15,17 +16,25 @@ namespace outrider::proxy {
 
 namespace {
 
-Json members_json(const Gossip& gossip) {
+bool is_ready_member(const swim::Member* member) {
+    return member->ready && member->state == swim::State::kAlive;
+}
+
+std::vector<const swim::Member*> sorted_members(const Gossip& gossip) {
     std::vector<const swim::Member*> members = gossip.members();
     std::sort(members.begin(), members.end(), [](const auto* a, const auto* b) {
         return std::tie(a->service, a->name, a->address) < std::tie(b->service, b->name, b->address);
     });
+    return members;
+}
+
+Json members_json(const std::vector<const swim::Member*>& members) {
     Json out = Json::array();
     for (const swim::Member* member : members) {
         out.push_back({{"name", member->name},
                        {"service", member->service},
                        {"state", name_of(member->state)},
-                       {"ready", member->ready && member->state == swim::State::kAlive},
+                       {"ready", is_ready_member(member)},
                        {"address", member->endpoint},
                        {"gossip", member->address},
                        {"process", fmt::format("{:016x}{:016x}", member->id.high, member->id.low)},
@@ -84,6 +93,16 @@ AdminReply set_mark(Server& server, const AdminRequest& request, std::optional<D
 
 }  // namespace
 
+Json members_summary_json(Server& server, std::size_t listed_max) {
+    if (server.gossip() == nullptr) return nullptr;
+    std::vector<const swim::Member*> members = sorted_members(*server.gossip());
+    const auto ready = std::stable_partition(members.begin(), members.end(), std::not_fn(is_ready_member));
+    Json out{{"count", members.size()}, {"ready", members.end() - ready}};
+    members.resize(std::min(members.size(), listed_max));
+    out["listed"] = members_json(members);
+    return out;
+}
+
 AdminReply Admin::avoid_endpoint(const AdminRequest& request) {
     const std::string text = query_parameter(request.query, "for");
     const Result<Duration> time = parse_duration(text.empty() ? "1h" : text);
@@ -102,7 +121,7 @@ AdminReply Admin::members(const AdminRequest&) {
     const swim::Swim& core = gossip->core();
     return json_reply({{"self", core.self().name},
                        {"prober", core.living().find(core.prober())->name},
-                       {"members", members_json(*gossip)},
+                       {"members", members_json(sorted_members(*gossip))},
                        {"marks", marks_json(core.marks(), server_.loop().now())}});
 }
 

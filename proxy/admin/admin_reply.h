@@ -22,6 +22,11 @@ using Json = nlohmann::ordered_json;
 Json clusters_json(const Server& server, const std::vector<ClusterReport>& reports);
 Json routes_json(const Snapshot& snapshot);
 Json server_json(Server& server);
+// These build the groups of /leader, and the contents of /rollout (null without rollouts).
+Json leaders_json(Server& server);
+Json rollout_json(Server& server);
+// Counts the members of gossip, and lists the first `listed_max`: those that are not ready come first.
+Json members_summary_json(Server& server, std::size_t listed_max);
 
 AdminReply json_reply(const Json& json, int status = 200);
 AdminReply admin_problem(int status, std::string_view detail);

@@ -6,9 +6,9 @@
 
 namespace outrider::proxy {
 
-AdminReply Admin::rollout_page(const AdminRequest&) {
-    const Rollouts* const rollouts = server_.rollouts();
-    if (rollouts == nullptr) return admin_problem(404, "rollouts need [control] and node.service");
+Json rollout_json(Server& server) {
+    const Rollouts* const rollouts = server.rollouts();
+    if (rollouts == nullptr) return nullptr;
     const rollout::Participant& participant = rollouts->participant();
     const rollout::View& view = participant.presence().view();
     const rollout::Report report = participant.report();
@@ -24,7 +24,12 @@ AdminReply Admin::rollout_page(const AdminRequest&) {
     if (participant.presence().informed()) out["current"] = view.current->id.number;
     if (view.next) out["next"] = view.next->id.number;
     if (!rollouts->failure().empty()) out["failure"] = rollouts->failure();
-    return json_reply(out);
+    return out;
+}
+
+AdminReply Admin::rollout_page(const AdminRequest&) {
+    const Json out = rollout_json(server_);
+    return out.is_null() ? admin_problem(404, "rollouts need [control] and node.service") : json_reply(out);
 }
 
 }  // namespace outrider::proxy

@@ -116,6 +116,32 @@ Json points_json(const TrafficHour& hour, std::int64_t from, std::int64_t last) 
     return {{"requests", requests}, {"failures", failures}, {"p50_us", p50}, {"p99_us", p99}};
 }
 
+constexpr std::size_t kMembersListedMax = 20;
+// A file of roots may be a bundle of hundreds.
+constexpr std::size_t kRootsListedMax = 3;
+
+Json expiry_json(const uv::IdentityFiles& files) {
+    Json out = Json::array();
+    const auto context = files.identity()->context();
+    if (!context) return out;
+    const auto list = [&](const char* role, const tls::Certificate& certificate) {
+        const std::vector<std::string>& uris = certificate.names.uris;
+        out.push_back({{"role", role},
+                       {"name", uris.empty() ? certificate.subject : uris.front()},
+                       {"not_before", rfc3339(certificate.not_before)},
+                       {"not_after", rfc3339(certificate.not_after)}});
+    };
+    for (const tls::Certificate& certificate : context->chain())
+        list(out.empty() ? "own" : "intermediate", certificate);
+    std::vector<const tls::Certificate*> roots;
+    for (const tls::Certificate& root : context->roots())
+        roots.push_back(&root);
+    std::ranges::stable_sort(roots, {}, [](const auto* root) { return root->not_after.unix_micros; });
+    for (std::size_t i = 0; i < std::min(roots.size(), kRootsListedMax); ++i)
+        list("root", *roots[i]);
+    return out;
+}
+
 }  // namespace
 
 Overview::Overview(Server& server) : server_(server), history_(server.loop().wall()) {
@@ -186,6 +212,7 @@ Json Overview::hour_json(std::int64_t after) const {
         if (!name.empty()) routes[name] = points_json(hour, from, last);
     }
     return {{"step_seconds", TrafficHour::kStep / 1s},
+            {"begin", std::max(all.first(), oldest)},
             {"first", from},
             {"last", last},
             {"last_time", rfc3339({server_.loop().wall().unix_micros - age / 1us})},
@@ -219,6 +246,10 @@ Json Overview::overview_json(const WorkerReport& report, std::int64_t after) {
     out["stores"] = Json::array();
     for (const StoreReport& store : stores_.reports())
         out["stores"].push_back(store_json(store.name, store.status, server_.loop().wall()));
+    out["rollout"] = rollout_json(server_);
+    out["leaders"] = leaders_json(server_);
+    out["members"] = members_summary_json(server_, kMembersListedMax);
+    out["certificates"] = expiry_json(server_.certificates());
     out["hour"] = hour_json(after);
     return out;
 }

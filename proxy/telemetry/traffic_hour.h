@@ -50,6 +50,8 @@ class TrafficHour {
     // Call it at each multiple of kStep.
     void sample(Instant now, const TrafficCounts& counts);
 
+    // Before the first sample, first() is last() + 1.
+    std::int64_t first() const { return first_; }
     std::int64_t last() const { return last_; }
     // Returns zeros for a point outside the hour.
     TrafficPoint point(std::int64_t number) const;
