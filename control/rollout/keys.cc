@@ -77,6 +77,35 @@ Counts as_counts(const Json& in) {
     return out;
 }
 
+// A field with its default is left out, so a sidecar without news writes no more than it must.
+void add_health(Json& out, const Health& health) {
+    if (health.application != Health::Application::kUnknown) out["application"] = name_of(health.application);
+    for (std::size_t i = 0; i < std::min(health.leads.size(), kLeadsMax); ++i)
+        out["leads"].push_back(cut_line(health.leads[i], kNameBytesMax));
+    for (std::size_t i = 0; i < std::min(health.alerts.size(), kLinesMax); ++i) {
+        const Health::Alert& alert = health.alerts[i];
+        out["alerts"].push_back({{"id", cut_line(alert.id, kNameBytesMax)},
+                                 {"failing", alert.failing},
+                                 {"what", cut_line(alert.what)}});
+    }
+}
+
+Health as_health(const Json& in) {
+    Health out;
+    for (const auto known : {Health::Application::kHealthy, Health::Application::kUnhealthy}) {
+        if (as_text(field(in, "application")) == name_of(known)) out.application = known;
+    }
+    for (const Json& group : field(in, "leads")) {
+        if (out.leads.size() < kLeadsMax) out.leads.push_back(as_text(group, kNameBytesMax));
+    }
+    for (const Json& alert : field(in, "alerts")) {
+        if (out.alerts.size() == kLinesMax) break;
+        out.alerts.push_back({as_text(field(alert, "id"), kNameBytesMax), as_flag(field(alert, "failing")),
+                              as_text(field(alert, "what"))});
+    }
+    return out;
+}
+
 template <typename T>
 void take(const store::KeyValue& key, Stored<T>& out) {
     decode(key.value, out.value);
@@ -90,6 +119,15 @@ std::string sha256_of(std::string_view text) {
     Sha256 hash;
     hash.add(text);
     return fmt::format("{:02x}", fmt::join(hash.finish(), ""));
+}
+
+std::string_view name_of(Health::Application application) {
+    if (application == Health::Application::kUnknown) return "unknown";
+    return application == Health::Application::kHealthy ? "healthy" : "unhealthy";
+}
+
+bool worse_alert(const Health::Alert& a, const Health::Alert& b) {
+    return a.failing != b.failing ? a.failing : a.id < b.id;
 }
 
 std::string encode(const Registration& value) {
@@ -110,6 +148,7 @@ std::string encode(const Report& value) {
     if (!value.checked.sha256.empty()) out["sha256"] = value.checked.sha256;
     if (!value.warnings.empty()) out["warnings"] = cut_lines(value.warnings);
     if (value.draining) out["draining"] = true;
+    add_health(out, value.health);
     if (!value.own_file.weaker.empty()) out["own_file_weaker"] = value.own_file.weaker;
     if (!value.own_file.stricter.empty()) out["own_file_stricter"] = value.own_file.stricter;
     if (const Counts& counts = value.counts; counts.version != 0) {
@@ -130,6 +169,7 @@ void decode(std::string_view text, Report& out) {
     out.why = as_lines(field(in, "why"), kLinesMax);
     out.warnings = as_lines(field(in, "warnings"), kLinesMax);
     out.draining = as_flag(field(in, "draining"));
+    out.health = as_health(in);
     out.own_file = {as_lines(field(in, "own_file_weaker"), kLinesMax),
                     as_lines(field(in, "own_file_stricter"), kLinesMax)};
     out.counts = as_counts(field(in, "trial"));

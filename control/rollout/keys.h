@@ -23,8 +23,11 @@ inline constexpr std::size_t kVersionsKept = 20;
 inline constexpr std::size_t kCanariesMax = 50;  // and as many others
 inline constexpr std::size_t kLinesMax = 10;     // of reasons, and of warnings
 inline constexpr std::size_t kLineBytesMax = 500;
+inline constexpr std::size_t kNameBytesMax = 260;  // of an alert's id, or a group
+inline constexpr std::size_t kLeadsMax = 32;
 inline constexpr std::uint64_t kNumberMax = std::uint64_t{1} << 53;
 inline constexpr Duration kLease = 10s;
+inline constexpr Duration kSeenLease = 1h;
 inline constexpr Duration kReportEvery = 5s;
 
 using Lines = std::vector<std::string>;
@@ -40,7 +43,7 @@ struct VersionId {
     friend auto operator<=>(const VersionId&, const VersionId&) = default;
 };
 
-// registry/SERVICE/NAME
+// registry/SERVICE/NAME, and seen/SERVICE/NAME
 struct Registration {
     std::string process;  // drawn at each start
     std::string address;  // empty: callers cannot reach it
@@ -66,6 +69,25 @@ struct OwnFile {
     friend bool operator==(const OwnFile&, const OwnFile&) = default;
 };
 
+// Says how a sidecar is. A report may lag behind by kReportEvery (health_pacer.h).
+struct Health {
+    enum class Application : std::uint8_t { kUnknown, kHealthy, kUnhealthy };
+    struct Alert {
+        std::string id{};      // equal on all sidecars
+        bool failing = false;  // requests fail because of it
+        std::string what{};
+        friend bool operator==(const Alert&, const Alert&) = default;
+    };
+    Application application = Application::kUnknown;
+    Lines leads{};                // groups and partitions
+    std::vector<Alert> alerts{};  // the worst kLinesMax
+    friend bool operator==(const Health&, const Health&) = default;
+};
+// Returns "unknown", "healthy" or "unhealthy".
+std::string_view name_of(Health::Application application);
+// Orders failing alerts first, and then by id.
+bool worse_alert(const Health::Alert& a, const Health::Alert& b);
+
 // reports/SERVICE/NAME
 struct Report {
     std::string process;
@@ -76,6 +98,7 @@ struct Report {
     Lines warnings;
     bool draining = false;
     Counts counts;
+    Health health{};
     OwnFile own_file{};
 };
 
@@ -152,6 +175,7 @@ struct Keys {
 
     std::string registry() const { return prefix + "registry/" + service + "/"; }
     std::string reports() const { return prefix + "reports/" + service + "/"; }
+    std::string seen() const { return prefix + "seen/" + service + "/"; }
     std::string rollouts() const { return prefix + "rollouts/" + service + "/"; }
     std::string versions() const { return prefix + "versions/" + service + "/"; }
     std::string next() const { return rollouts() + "next"; }

@@ -1,0 +1,205 @@
+#include "control/rollout/fleet.h"
+
+#include <algorithm>
+
+#include <fmt/format.h>
+#include <nlohmann/json.hpp>
+
+#include "base/printable.h"
+
+namespace outrider::rollout {
+namespace {
+
+using Severity = Fleet::Severity;
+
+constexpr const char* kFleetFolders[] = {"registry/", "reports/", "seen/", "rollouts/"};
+
+// Points to the values of one sidecar's keys.
+struct SidecarValues {
+    const std::string* registration = nullptr;
+    const std::string* report = nullptr;
+    const std::string* seen = nullptr;
+};
+
+struct ServiceValues {
+    Current current;
+    std::optional<Next> next;
+    std::map<std::string_view, SidecarValues> sidecars;
+};
+
+std::string shown_name(std::string_view name) {
+    return printable_text(name, kNameBytesMax);
+}
+
+bool take_prefix(std::string_view& text, std::string_view prefix) {
+    if (!text.starts_with(prefix)) return false;
+    text.remove_prefix(prefix.size());
+    return true;
+}
+
+std::map<std::string_view, ServiceValues> values_by_service(const std::string& prefix,
+                                                            const TxnResult& reply) {
+    std::map<std::string_view, ServiceValues> out;
+    for (const store::KeyValue& entry : reply.keys) {
+        std::string_view key = entry.key;
+        if (!take_prefix(key, prefix)) continue;
+        const std::string_view folder = key.substr(0, key.find('/') + 1);
+        key.remove_prefix(folder.size());
+        const std::size_t slash = key.find('/');
+        if (slash == std::string_view::npos) continue;
+        const std::string_view service = key.substr(0, slash);
+        const std::string_view name = key.substr(slash + 1);
+        // Rollouts and callers ignore such a key, too.
+        if (name.find('/') != std::string_view::npos) continue;
+        if (folder == "registry/") out[service].sidecars[name].registration = &entry.value;
+        if (folder == "reports/") out[service].sidecars[name].report = &entry.value;
+        if (folder == "seen/") out[service].sidecars[name].seen = &entry.value;
+        if (folder == "rollouts/" && name == "current") decode(entry.value, out[service].current);
+        if (folder == "rollouts/" && name == "next") decode(entry.value, out[service].next.emplace());
+    }
+    return out;
+}
+
+// Alerts come up to 5 s later than the other fields, and an older outrider reports none.
+std::vector<Health::Alert> problems_of(const Fleet::Sidecar& sidecar, const Report& report,
+                                       const Current& current) {
+    std::vector<Health::Alert> out = report.health.alerts;
+    const auto add = [&](const char* id, bool failing, std::string what) {
+        if (std::ranges::count(out, id, &Health::Alert::id) == 0)
+            out.push_back({id, failing, std::move(what)});
+    };
+    if (sidecar.ready || sidecar.draining) {
+        std::erase_if(out, [](const Health::Alert& alert) { return alert.id == "ready"; });
+    } else {
+        add("ready", false, "This sidecar is not ready");
+    }
+    if (sidecar.draining) return out;
+    if (sidecar.application == Health::Application::kUnhealthy)
+        add("application", true, "The application is unhealthy");
+    if (!report.why.empty() && report.checked == current.id) {
+        std::erase_if(out, [](const Health::Alert& alert) { return alert.id == "version"; });
+        add("version", false,
+            fmt::format("This sidecar refuses the current version {}: {}", current.id.number,
+                        report.why.front()));
+    } else if (report.serves != current.id.number && !sidecar.canary) {
+        add("version", false,
+            fmt::format("This sidecar serves version {}, but version {} is current", report.serves,
+                        current.id.number));
+    }
+    return out;
+}
+
+Fleet::Sidecar sidecar_of(std::string_view name, const SidecarValues& values, const ServiceValues& service) {
+    Registration registration;
+    Report report;
+    decode(*values.registration, registration);
+    if (values.report != nullptr) decode(*values.report, report);
+    Fleet::Sidecar out;
+    out.name = shown_name(name);
+    out.address = shown_name(registration.address);
+    out.outrider = shown_name(report.outrider);
+    out.version = report.serves;
+    out.ready = registration.ready;
+    out.draining = report.draining;
+    out.canary = service.next && report.serves != 0 && report.serves == service.next->id.number;
+    out.application = report.health.application;
+    for (const std::string& group : report.health.leads)
+        out.leads.push_back(shown_name(group));
+    out.problems = problems_of(out, report, service.current);
+    if (values.report == nullptr) out.problems = {{"report", false, "This sidecar has written no report"}};
+    for (Health::Alert& problem : out.problems) {
+        problem.id = shown_name(problem.id);
+        problem.what = printable_text(problem.what, kLineBytesMax);
+        out.severity = std::min(out.severity, problem.failing ? Severity::kFailing : Severity::kWarning);
+    }
+    std::ranges::sort(out.problems, worse_alert);
+    return out;
+}
+
+Fleet::Service service_of(std::string_view name, const ServiceValues& values) {
+    Fleet::Service out;
+    out.name = shown_name(name);
+    out.version = values.current.id.number;
+    if (const std::optional<Next>& next = values.next) {
+        out.rollout = fmt::format("{} rolls out version {}: {}", shown_name(next->by), next->id.number,
+                                  next->canaries.empty() ? "the sidecars check it" : "on trial");
+    }
+    bool wanted = false;  // false after a scale-down to zero
+    for (const auto& [sidecar_name, sidecar] : values.sidecars) {
+        if (sidecar.registration != nullptr) {
+            const Fleet::Sidecar& added =
+                out.sidecars.emplace_back(sidecar_of(sidecar_name, sidecar, values));
+            out.severity = std::min(out.severity, added.severity);
+            out.ready += added.ready ? 1 : 0;
+            wanted |= !added.draining;
+        } else if (sidecar.seen != nullptr && ++out.vanished_count <= Fleet::kVanishedMax) {
+            Registration last;
+            decode(*sidecar.seen, last);
+            out.vanished.push_back({shown_name(sidecar_name), shown_name(last.address)});
+            out.severity = std::min(out.severity, Severity::kWarning);
+            wanted = true;
+        }
+    }
+    if (wanted && out.ready == 0) out.severity = Severity::kFailing;
+    std::ranges::stable_sort(out.sidecars, {}, &Fleet::Sidecar::severity);
+    return out;
+}
+
+nlohmann::ordered_json sidecar_json(const Fleet::Sidecar& sidecar) {
+    nlohmann::ordered_json out;
+    out["name"] = sidecar.name;
+    out["state"] = name_of(sidecar.severity);
+    out["address"] = sidecar.address;
+    out["outrider"] = sidecar.outrider;
+    out["version"] = sidecar.version;
+    out["ready"] = sidecar.ready;
+    out["draining"] = sidecar.draining;
+    out["canary"] = sidecar.canary;
+    out["application"] = name_of(sidecar.application);
+    out["leads"] = sidecar.leads;
+    auto& alerts = out["alerts"] = nlohmann::ordered_json::array();
+    for (const Health::Alert& problem : sidecar.problems)
+        alerts.push_back({{"id", problem.id}, {"failing", problem.failing}, {"what", problem.what}});
+    return out;
+}
+
+}  // namespace
+
+std::vector<std::string> fleet_folders(const std::string& prefix, const std::string& service) {
+    std::vector<std::string> out;
+    for (const char* const folder : kFleetFolders)
+        out.push_back(prefix + folder + (service.empty() ? "" : service + "/"));
+    return out;
+}
+
+Fleet fleet_of(const std::string& prefix, const TxnResult& reply) {
+    Fleet out{reply.revision, {}};
+    for (const auto& [name, values] : values_by_service(prefix, reply))
+        out.services.push_back(service_of(name, values));
+    std::ranges::stable_sort(out.services, {}, &Fleet::Service::severity);
+    return out;
+}
+
+std::string_view name_of(Severity severity) {
+    if (severity == Severity::kFailing) return "failing";
+    return severity == Severity::kWarning ? "warning" : "well";
+}
+
+std::string to_json(const Fleet& fleet) {
+    using Ordered = nlohmann::ordered_json;
+    Ordered out{{"revision", fleet.revision.value}, {"services", Ordered::array()}};
+    for (const Fleet::Service& service : fleet.services) {
+        Ordered one{{"name", service.name},         {"state", name_of(service.severity)},
+                    {"version", service.version},   {"rollout", service.rollout},
+                    {"ready", service.ready},       {"vanished_count", service.vanished_count},
+                    {"vanished", Ordered::array()}, {"sidecars", Ordered::array()}};
+        for (const Fleet::Vanished& gone : service.vanished)
+            one["vanished"].push_back({{"name", gone.name}, {"address", gone.address}});
+        for (const Fleet::Sidecar& sidecar : service.sidecars)
+            one["sidecars"].push_back(sidecar_json(sidecar));
+        out["services"].push_back(std::move(one));
+    }
+    return out.dump();
+}
+
+}  // namespace outrider::rollout

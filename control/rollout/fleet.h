@@ -1,0 +1,63 @@
+// Describes all services and sidecars that a quorum knows, for `outrider ctl fleet` and for the quorum's page
+// (docs/fleet.md). Pure.
+//
+// A sidecar has vanished if its key under seen/ exists without its registration. That key has a lease of
+// kSeenLease, which an orderly drain revokes. So the list needs no clock, no history and no cleaning.
+//
+// Invariants:
+//   * Every string has passed printable_text() and is bounded. HTML needs its own escaping besides.
+//   * Services, sidecars and problems are sorted worst first, and then by name.
+#pragma once
+
+#include "control/rollout/keys.h"
+
+namespace outrider::rollout {
+
+struct Fleet {
+    static constexpr std::size_t kVanishedMax = 100;  // of one service
+
+    enum class Severity : std::uint8_t { kFailing, kWarning, kWell };  // worst first
+    struct Sidecar {
+        std::string name;
+        Severity severity = Severity::kWell;
+        std::string address;
+        std::string outrider;       // the program's version
+        std::uint64_t version = 0;  // that it serves
+        bool ready = false;
+        bool draining = false;
+        bool canary = false;
+        Health::Application application = Health::Application::kUnknown;
+        Lines leads;
+        // Holds the sidecar's alerts, and the problems that its keys show.
+        std::vector<Health::Alert> problems;
+    };
+    struct Vanished {
+        std::string name;
+        std::string address;
+    };
+    struct Service {
+        std::string name;
+        Severity severity = Severity::kWell;
+        std::uint64_t version = 0;  // the current one
+        std::string rollout;        // a sentence; empty: none
+        std::size_t ready = 0;
+        std::vector<Sidecar> sidecars;
+        std::vector<Vanished> vanished;
+        std::size_t vanished_count = 0;  // may exceed the list
+    };
+
+    store::Revision revision;
+    std::vector<Service> services;
+};
+
+// Returns the folders to read, each for get() or range_of(). An empty `service` stands for all services.
+std::vector<std::string> fleet_folders(const std::string& prefix, const std::string& service = {});
+// The keys may come in any order. Keys outside of fleet_folders() are ignored.
+Fleet fleet_of(const std::string& prefix, const TxnResult& reply);
+
+// Returns "failing", "warning" or "well".
+std::string_view name_of(Fleet::Severity severity);
+// Returns one line without its end. docs/fleet.md lists the fields.
+std::string to_json(const Fleet& fleet);
+
+}  // namespace outrider::rollout
