@@ -300,6 +300,10 @@ void add_ctl_rollout(CLI::App& ctl, const CtlOptionsPtr& options) {
         one->add_option("--without", plan.without, "Go on without the votes of these sidecars")
             ->delimiter(',')
             ->allow_extra_args(false);
+        one->add_option("--allow", plan.allow, "Accept that the version weakens this safety")
+            ->delimiter(',')
+            ->allow_extra_args(false)
+            ->check(CLI::IsMember({"callers", "keys", "ranges"}));
         one->add_option("--by", plan.by, "Who rolls out, for the history (default USER@HOST)");
     }
     add_rollout_apply(*apply, command);

@@ -213,6 +213,7 @@ void Coordinator::propose() {
         return finish(Outcome::kFailed, "refused",
                       "a key of the service holds an impossible version number; delete that key");
     next_ = {{highest + 1, sha256_of(plan_.text)}, plan_.by, plan_.file, plan_.trial, {}, {}, plan_.undo};
+    next_.allow = plan_.allow;
     current_before_ = view_.current.modified;
     store::TxnRequest& txn = proposal_;
     txn.compare = {unchanged(keys.next(), {}), unchanged(keys.current(), view_.current.modified),

@@ -33,6 +33,7 @@ struct Plan {
     std::size_t canary_count = 0;  // 0: the share decides
     Duration watch = 60s;
     std::vector<std::string> without;
+    Lines allow;  // safeties that may be weakened
 };
 
 class Coordinator {

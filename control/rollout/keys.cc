@@ -182,6 +182,7 @@ std::string encode(const Next& value) {
                  {"file", value.file},
                  {"trial", value.trial},
                  {"undo", value.undo},
+                 {"allow", value.allow},
                  {"canaries", value.canaries},
                  {"others", value.others}});
 }
@@ -193,6 +194,7 @@ void decode(std::string_view text, Next& out) {
     out.file = as_text(field(in, "file"));
     out.trial = as_flag(field(in, "trial"));
     out.undo = as_flag(field(in, "undo"));
+    out.allow = as_lines(field(in, "allow"), kLinesMax);
     out.canaries = as_lines(field(in, "canaries"), kCanariesMax);
     out.others = as_lines(field(in, "others"), kCanariesMax);
 }

@@ -111,6 +111,7 @@ struct Next {
     std::vector<std::string> canaries;
     std::vector<std::string> others;
     bool undo = false;
+    Lines allow{};  // the words after --allow
     friend bool operator==(const Next&, const Next&) = default;
 };
 

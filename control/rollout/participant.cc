@@ -128,8 +128,13 @@ std::optional<Participant::Effect> Participant::examine(Instant now, Candidate& 
     candidate.round = ++round_;
     const Next& proposal = presence_.view().next.value;
     const bool named = proposed && !proposal.file.empty();
-    return Check{round_, version, named ? proposal.file : fmt::format("version {}", version.id.number),
-                 proposed && proposal.trial && started_, started_};
+    return Check{round_,
+                 version,
+                 named ? proposal.file : fmt::format("version {}", version.id.number),
+                 proposed && proposal.trial && started_,
+                 started_,
+                 proposed,
+                 proposed ? proposal.allow : Lines{}};
 }
 
 void Participant::on_text(Instant now, const VersionId& id, std::optional<std::string> text) {
