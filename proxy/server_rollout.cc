@@ -32,12 +32,21 @@ rollout::Lines take_warnings(config::LoadResult& loaded) {
     return out;
 }
 
-rollout::Totals totals_of(const std::vector<std::unique_ptr<Worker>>& workers) {
+rollout::Totals totals_of(const OutcomeTable& table) {
     rollout::Totals out;
-    for (const auto& worker : workers) {
-        for (const auto& [kind, count] : worker->outcomes().failures())
-            out.failures[{kind.first, std::string(kind.second)}] += count;
-        out.requests += worker->outcomes().requests();
+    for (const auto& [key, outcomes] : table.routes()) {
+        const OutcomeCounts counts = outcomes->read();
+        if (counts.requests() == 0) continue;
+        out.requests += counts.requests();
+        rollout::RouteTotals& route = out.routes[key.first + "/" + key.second];
+        route.requests = counts.requests();
+        route.redirects = counts.of(RequestOutcome::kRedirect);
+        route.rejections = counts.of(RequestOutcome::kRejection);
+        route.failures = counts.failures();
+        for (const auto& [ending, count] : counts.endings) {
+            const bool failed = outcome_of(ending) == RequestOutcome::kFailure;
+            (failed ? route.failure_causes : route.rejection_causes)[describe(ending)] += count;
+        }
     }
     return out;
 }
@@ -69,7 +78,8 @@ Result<void> Server::open_rollouts(const config::Settings& settings) {
     };
     hooks.condition = [this] {
         return rollout::Participant::Condition{advertised_address(snapshot_->settings, listeners_.bound()),
-                                               ready_for_callers(), draining(), totals_of(workers_)};
+                                               ready_for_callers(), draining(),
+                                               totals_of(*snapshot_->outcomes)};
     };
     rollouts_ = std::make_unique<Rollouts>(*quorum_, *discovery_, settings, std::move(hooks));
     return rollouts_->open(settings.node.state);

@@ -489,6 +489,9 @@ std::shared_ptr<const Snapshot> build_snapshot(config::Settings settings, std::u
     snapshot->leader_clusters = leader_clusters(snapshot->settings);
     for (ClusterEntry& entry : build_clusters(snapshot->leader_clusters, parts))
         snapshot->clusters.push_back(std::move(entry));
+    snapshot->outcomes =
+        parts.previous != nullptr ? parts.previous->outcomes : std::make_shared<OutcomeTable>();
+    snapshot->outcomes->trim();
     snapshot->http2 = http2_metrics(registry, workers);
     auto& connections =
         registry.gauge("http_downstream_connections", "Open client connections.", {"listener"});
@@ -511,6 +514,10 @@ std::shared_ptr<const Snapshot> build_snapshot(config::Settings settings, std::u
         entry.matches_escapes = matches_escapes(entry);
         entry.dropped_forwarding = dropped_forwarding(listener, parts.previous);
         add_forwarding_routes(*snapshot, entry, parts);
+        entry.unrouted_outcomes =
+            snapshot->outcomes->at({listener.name, std::string(OutcomeTable::kNoRoute)}, workers);
+        for (RouteEntry& route : entry.routes)
+            route.outcomes = snapshot->outcomes->at({listener.name, route.settings->name}, workers);
         snapshot->listeners.push_back(std::move(entry));
     }
     return snapshot;

@@ -27,6 +27,7 @@
 #include "filters/route_policies.h"
 #include "proxy/dropped_forwarding.h"
 #include "proxy/keyless_requests.h"
+#include "proxy/telemetry/outcomes.h"
 #include "proxy/upstream/shared_count.h"
 
 namespace outrider::proxy {
@@ -135,6 +136,7 @@ struct RouteEntry {
     std::unique_ptr<policy::WeightedPick> pick;  // when there are several
     // Indexed by [choice][worker]. A route without a cluster has one choice.
     std::vector<std::vector<RouteMetrics>> metrics;
+    std::shared_ptr<RouteOutcomes> outcomes;
     std::vector<std::vector<Counter*>> range_requests;  // [range][worker]; empty without [route.ranges]
     std::optional<std::uint32_t> mirror;
     std::vector<Counter*> mirror_lost;          // per worker, with a mirror
@@ -177,6 +179,7 @@ struct ListenerEntry {
     std::vector<RouteEntry> routes;                           // in file order, then forwarding
     std::vector<std::shared_ptr<LeaderState>> leader_states;  // one for each group
     std::vector<RouteMetrics> unrouted;                       // per worker: unmatched or invalid
+    std::shared_ptr<RouteOutcomes> unrouted_outcomes;
     // These are per worker, and empty without TLS.
     std::vector<std::array<Counter*, tls::kOutcomes.size()>> handshakes;
     std::vector<Counter*> plaintext_requests;
@@ -206,7 +209,8 @@ struct Snapshot {
     std::vector<config::ClusterSettings> leader_clusters;
     std::vector<ListenerEntry> listeners;
     std::vector<ClusterEntry> clusters;
-    std::vector<Http2Metrics> http2;  // per worker
+    std::vector<Http2Metrics> http2;         // per worker
+    std::shared_ptr<OutcomeTable> outcomes;  // shared by all snapshots
 
     std::size_t route_count() const { return settings.routes.size() + forwarding_routes.size(); }
     const ListenerEntry* listener(const std::string& name) const;

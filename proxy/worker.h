@@ -36,7 +36,6 @@
 #include "proxy/snapshot.h"
 #include "proxy/telemetry/access_log_writer.h"
 #include "proxy/telemetry/newest_failures.h"
-#include "proxy/telemetry/outcomes.h"
 #include "proxy/telemetry/trace_exporter.h"
 #include "proxy/upstream/upstream.h"
 
@@ -124,7 +123,6 @@ class Worker {
     // Any thread may read the counts of these two.
     Budget& budget() { return loop_.budget(); }
     Uploads& uploads() { return uploads_; }
-    Outcomes& outcomes() { return outcomes_; }
 
     // --- the worker's own thread
     unsigned index() const { return index_; }
@@ -199,7 +197,6 @@ class Worker {
     std::unordered_map<std::string, Connected> stores_;  // by name; never removed
     AccessLogWriter::Worker* access_log_;
     TraceExporter::Buffer& traces_;
-    Outcomes outcomes_;
     Mirrors mirrors_;
     Pool<Request> requests_;
     Pool<CallMemory> calls_;

@@ -9,13 +9,6 @@ namespace {
 
 constexpr std::size_t kRecentSamples = 10;
 
-std::string describe_failure(int status, std::string own_error) {
-    if (status == 0) return "the client left before the response";
-    if (own_error.empty()) return fmt::format("{} by the application", status);
-    std::replace(own_error.begin(), own_error.end(), '_', ' ');
-    return fmt::format("{} by outrider: {}", status, own_error);
-}
-
 }  // namespace
 
 void Meter::observe(Instant now, const Totals& totals, std::uint64_t trial, bool canary) {
@@ -39,12 +32,17 @@ void Meter::observe(Instant now, const Totals& totals, std::uint64_t trial, bool
     counts_.errors = counts_.rejections = 0;
     auto& failures = counts_.failures;
     failures.clear();
-    for (const auto& [kind, total] : totals.failures) {
-        const std::uint64_t count = total - base_.failures[kind];
-        if (count == 0) continue;
-        (kind.first / 100 == 5 || !kind.second.empty() ? counts_.errors : counts_.rejections) += count;
-        failures[describe_failure(kind.first, kind.second)] += count;
-        if (failures.size() <= kLinesMax) continue;
+    for (const auto& [name, route] : totals.routes) {
+        RouteTotals& base = base_.routes[name];
+        counts_.errors += route.failures - base.failures;
+        counts_.rejections += route.rejections - base.rejections;
+        for (const auto& [cause, total] : route.failure_causes)
+            failures[cause] += total - base.failure_causes[cause];
+        for (const auto& [cause, total] : route.rejection_causes)
+            failures[cause] += total - base.rejection_causes[cause];
+    }
+    std::erase_if(failures, [](const auto& failure) { return failure.second == 0; });
+    while (failures.size() > kLinesMax) {
         failures.erase(std::min_element(failures.begin(), failures.end(),
                                         [](const auto& a, const auto& b) { return a.second < b.second; }));
     }

@@ -8,11 +8,22 @@
 
 namespace outrider::rollout {
 
+// Counts one route's requests by outcome, as proxy/request/outcome.h defines them. The rest succeeded.
+struct RouteTotals {
+    std::uint64_t requests = 0;
+    std::uint64_t redirects = 0;
+    std::uint64_t rejections = 0;
+    std::uint64_t failures = 0;
+    // A key is a phrase such as "500 by the application".
+    std::map<std::string, std::uint64_t> failure_causes{};
+    std::map<std::string, std::uint64_t> rejection_causes{};
+};
+
 // Counts since the process began. No number ever falls.
 struct Totals {
     std::uint64_t requests = 0;
-    // A key is a status (0: the client left) and outrider's own error (empty: the application responded).
-    std::map<std::pair<int, std::string>, std::uint64_t> failures;
+    // A key is "LISTENER/ROUTE" or "LISTENER/(no route)". Routes that never had a request are left out.
+    std::map<std::string, RouteTotals> routes{};
 };
 
 class Meter {

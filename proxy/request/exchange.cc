@@ -90,9 +90,9 @@ std::optional<Failed> Exchange::check_transport() {
         (session != nullptr && (mode == tls::Mode::kPublic || session->peer_verified())))
         return {};
     client_->close_after();
-    return Failed{Failure::kBadRequest, session == nullptr
-                                            ? "this port speaks TLS, and the client sent plain text"
-                                            : "this port requires a client certificate; connect again"};
+    return Failed{Failure::kTlsRequired, session == nullptr
+                                             ? "this port speaks TLS, and the client sent plain text"
+                                             : "this port requires a client certificate; connect again"};
 }
 
 std::optional<Failed> Exchange::check_head() {
@@ -113,7 +113,7 @@ std::optional<Failed> Exchange::check_path() {
     const Result<void> settled = settle_path(*request_->listener, request_->head(), request_->arena);
     if (!settled) {
         if (!request_->head().http2) client_->close_after();  // as for every invalid request
-        return Failed{Failure::kBadRequest, settled.error()};
+        return Failed{Failure::kAmbiguousPath, settled.error()};
     }
     context().target = request_->head().path_and_query();
     return {};
@@ -233,6 +233,12 @@ void Exchange::on_failed(const Failed& failed) {
 void Exchange::fail(const Failed& failed) {
     const Problem problem = problem_for(failed.failure);
     context().flags |= problem.flags;
+    if (detached()) return discard_response();
+    // An error in the rest of an upload does not change a response that the client already has.
+    if (!client_->response_finished() && !delivery_.ended_early) {
+        request_->ending.error = failed.failure;
+        request_->ending.cut = client_->response_started();
+    }
     respond_with_problem(problem, failed.status != 0 ? failed.status : problem.status,
                          failed.detail.empty() ? problem.detail : std::string_view(failed.detail),
                          failed.retry_after);
@@ -240,8 +246,6 @@ void Exchange::fail(const Failed& failed) {
 
 void Exchange::respond_with_problem(const Problem& problem, int status, std::string_view detail,
                                     Duration retry_after) {
-    if (detached()) return discard_response();
-    request_->own_error = problem.flags.has(filters::Flag::kNR) ? "no route matched" : problem.proxy_status;
     // 421 is for the member that forwarded the request, not for its client.
     if (context().grpc && status != 421) return fail_grpc(problem, status, detail, retry_after);
     if (client_->response_started()) return client_->abort();  // the client must see truncation
@@ -269,7 +273,7 @@ void Exchange::respond_with_problem(const Problem& problem, int status, std::str
 
 void Exchange::on_local_response(const filters::LocalResponse& response) {
     if (detached()) return discard_response();
-    if (response.status >= 400) request_->own_error = "the route's `respond`";
+    request_->ending.by_route = true;
     const std::string via = proxy_status(context().node->name, {}, {});
     filters::Additions& fields = context().response_fields;
     if (!response.location.empty()) fields.add("Location", response.location);
@@ -324,9 +328,7 @@ void Exchange::on_timeout(Instant) {
 void Exchange::on_bad_request(int status, const char* reason) {
     response_.reset();
     if (context().arena == nullptr) prepare_context();
-    const Problem problem = problem_for(status == 503 ? Failure::kTooManyConnections : Failure::kBadRequest);
-    context().flags |= problem.flags;
-    respond_with_problem(problem, status, reason);
+    fail({.failure = failure_for_bad_request(status), .detail = reason, .status = status});
 }
 
 void Exchange::on_aborted(http::AbortReason reason) {
@@ -339,7 +341,18 @@ void Exchange::on_aborted(http::AbortReason reason) {
         context().flags.set(filters::Flag::kDC);
     } else if (reason != http::AbortReason::kShutdown) {
         context().flags.set(filters::Flag::kDPE);  // the client was too slow
+        request_->ending.client = Ending::Client::kTooSlow;
     }
+}
+
+void Exchange::record_ending(const ClientOutcome& client) {
+    Ending& ending = request_->ending;
+    ending.status = client.head_status;
+    if (request_->grpc_result) ending.code = request_->grpc_result->code;
+    if (!context().flags.has(filters::Flag::kDC)) return;
+    const bool waited =
+        client_->response_status() == 0 && client_->request_complete() && client.took >= Ending::kPatience;
+    ending.client = waited ? Ending::Client::kGaveUp : Ending::Client::kLeft;
 }
 
 void Exchange::on_closed() {
@@ -351,6 +364,7 @@ void Exchange::on_closed() {
     client.bytes_in = client_->request_bytes();
     client.bytes_out = client_->response_bytes();
     client.took = worker_.loop().now() - client_->began();
+    record_ending(client);
     request_->body.close();
     if (!must_deliver()) response_.reset();
     if (response_ || !request_.is_unique()) {  // the request outlives its client

@@ -14,6 +14,12 @@ Problem problem_for(Failure failure) {
         case Failure::kNoRoute:
             return {404, "destination_not_found", "No route matches this request.", Flag::kNR};
         case Failure::kBadRequest:
+        case Failure::kClientTooSlow:
+        case Failure::kAmbiguousPath:
+        case Failure::kTlsRequired:
+        case Failure::kBodyTooLarge:
+        case Failure::kFieldsTooLarge:
+        case Failure::kTargetTooLong:
             return {400, "http_request_error", "The request is not valid HTTP.", Flag::kDPE};
         case Failure::kConnectMethod:
             return {501, "http_request_error", "The proxy does not support CONNECT.", Flag::kDPE};
@@ -236,6 +242,14 @@ Problem problem_for(Failure failure) {
                     "urn:outrider:idempotency:store"};
     }
     return {};
+}
+
+Failure failure_for_bad_request(int status) {
+    if (status == 408) return Failure::kClientTooSlow;
+    if (status == 413) return Failure::kBodyTooLarge;
+    if (status == 414) return Failure::kTargetTooLong;
+    if (status == 431) return Failure::kFieldsTooLarge;
+    return status == 503 ? Failure::kTooManyConnections : Failure::kBadRequest;
 }
 
 bool proxy_asks_for_retry(const http::ResponseHead& head) {

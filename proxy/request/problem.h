@@ -13,7 +13,13 @@ namespace outrider::proxy {
 
 enum class Failure : std::uint8_t {
     kNoRoute,
-    kBadRequest,     // the parser supplies the status
+    kBadRequest,  // the parser supplies the status
+    kClientTooSlow,
+    kAmbiguousPath,
+    kTlsRequired,  // by the listener
+    kBodyTooLarge,
+    kFieldsTooLarge,
+    kTargetTooLong,
     kConnectMethod,  // CONNECT is not served
     kNoRangesKey,    // no key for [route.ranges]
     kNoEndpoint,     // the cluster has none
@@ -71,6 +77,9 @@ enum class Failure : std::uint8_t {
     kKeyStoreFull,
     kKeyStoreFailed,
 };
+
+// Returns the failure for the status with which a parser has refused a request.
+Failure failure_for_bad_request(int status);
 
 inline bool is_tls_failure(Failure failure) {
     return failure == Failure::kTlsProtocol || failure == Failure::kTlsCertificate ||

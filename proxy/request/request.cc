@@ -168,7 +168,7 @@ void Request::on_unused() {
     route = nullptr;
     forget_calls();
     is_member_poll = forwards_key = counted_ = false;
-    own_error = {};
+    ending = {};
     partition = 0;
     branch = Branch::kNone;
     stream_slot.reset();
@@ -210,10 +210,8 @@ void Request::count() {
     metrics.requests->add(client->status);
     if (grpc_result) metrics.grpc->by_code[static_cast<std::size_t>(grpc_result->code)].add();
     metrics.duration->observe(client->took);
-    worker_.outcomes().add_request();
-    if (client->status >= 400 || client->status == 0 || !own_error.empty()) [[unlikely]]
-        worker_.outcomes().add_failure({client->status, own_error});
-    if (http::is_server_error(client->status) && route != nullptr) [[unlikely]]
+    RouteOutcomes& outcomes = route == nullptr ? *listener->unrouted_outcomes : *route->outcomes;
+    if (outcomes.add(worker, ending) == RequestOutcome::kFailure && route != nullptr) [[unlikely]]
         remember_failure();
     if (worker_.access_log() != nullptr || context.trace != nullptr) log_line();
 }

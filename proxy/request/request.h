@@ -186,8 +186,7 @@ class Request final : public RefCounted {
     const RouteEntry* route = nullptr;  // null: none matched
     Ref<Downstream> downstream;         // null for a batch
     filters::Context context;
-    // Points to a literal, and is empty unless outrider itself failed the request.
-    std::string_view own_error;
+    Ending ending;  // complete once `client` is set
     Arena arena;
     RequestBody body;
     Instant began{};  // when its exchange started work

@@ -277,7 +277,7 @@ class Service {
         }
         sidecar.condition.totals.requests += 20;
         if (text_of(sidecar.core->serving()).starts_with("fails"))
-            sidecar.condition.totals.failures[{500, ""}] += 20;
+            sidecar.condition.totals.routes["main/all"].failures += 20;
     }
 
     void step(Sidecar& sidecar) {

@@ -42,7 +42,15 @@ Outcome trial(const Pattern& pattern, std::uint64_t seed = 1, int sidecars = 30)
         for (auto& [meter, totals] : all) {
             const Traffic traffic = pattern(i, second);
             for (int k = 0; k < traffic.requests; ++k, ++totals.requests) {
-                if (random.unit() < traffic.failing) ++totals.failures[{traffic.status, traffic.own_error}];
+                if (random.unit() >= traffic.failing) continue;
+                RouteTotals& route = totals.routes["main/all"];
+                const std::string own = traffic.own_error;
+                const bool failed = traffic.status >= 500 || !own.empty();
+                ++(failed ? route.failures : route.rejections);
+                ++(failed ? route.failure_causes
+                          : route.rejection_causes)[std::to_string(traffic.status) +
+                                                    (own.empty() ? " by the application"
+                                                                 : " by outrider: " + own)];
             }
             if (due || second <= 0) meter.observe(now, totals, second < 0 ? 0 : 17, second >= 0 && i < 3);
             if (due) reports[std::to_string(i)] = meter.counts();
