@@ -19,6 +19,9 @@ void warn_about_stores(const Settings& settings, Diagnostics& diagnostics);
 // Checks [gossip], and the clusters that need gossip or the registry.
 void check_members(const Settings& settings, Diagnostics& diagnostics);
 bool uses_registry(const Settings& settings);
+// Returns the listener that the registry and gossip announce: the first that is not on loopback. A node whose
+// address is on loopback takes its first TCP listener otherwise. Null if no listener fits.
+const ListenerSettings* advertised_listener(const Settings& settings);
 
 // These check [leadership.NAME] and the routes that it guards.
 void check_leadership(const Settings& settings, Diagnostics& diagnostics);

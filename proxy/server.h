@@ -84,7 +84,7 @@ class Server {
     Stores& stores() { return *stores_; }
     Leadership& leadership() { return *leadership_; }
     const Leadership& leadership() const { return *leadership_; }
-    Gossip* gossip() { return gossip_.get(); }  // null without [gossip]
+    Gossip* gossip() const { return gossip_.get(); }  // null without [gossip]
     const std::string& config_path() const { return config_path_; }
     const Pod& pod() const { return pod_; }
     Instant started_at() const { return started_at_; }

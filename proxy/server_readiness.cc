@@ -38,6 +38,7 @@ std::string Server::starting_reason() const {
 Readiness::Facts Server::readiness_facts() const {
     Readiness::Facts facts{.refusal = refusal_reason(), .dependencies = application_->dependencies()};
     if (!readiness_.started()) facts.starting = starting_reason();
+    std::ranges::move(discovery_->dependencies(), std::back_inserter(facts.dependencies));
     for (const ReachWatch::Finding& finding : leadership_->reach_findings()) {
         if (finding.unready && facts.cut_off.empty()) facts.cut_off = finding.what + ". " + finding.action;
     }

@@ -1,11 +1,13 @@
 #include "cli/ctl/ctl.h"
 
+#include <filesystem>
 #include <mutex>
 
 #include "base/bytes.h"
 #include "base/log.h"
 #include "base/units.h"
 #include "base/uv/identity_files.h"
+#include "config/source.h"
 #include "control/client/client.h"
 
 namespace outrider::cli {
@@ -20,14 +22,23 @@ std::string_view without_scheme(std::string_view endpoint) {
     return endpoint;
 }
 
+// Some sidecars keep their gossip key in OUTRIDER_KEY. So the variable counts only if it names a file, and no
+// message quotes it otherwise.
+tls::Files with_key_from_environment(tls::Files files) {
+    const std::optional<std::string> path = config::process_environment()("OUTRIDER_KEY");
+    std::error_code ignored;
+    if (files.key.empty() && !files.certificate.empty() && path && std::filesystem::exists(*path, ignored))
+        files.key = *path;
+    return files;
+}
+
 // The first three have etcdctl's names.
 void add_tls_options(CLI::App& ctl, CtlOptions& options) {
     ctl.add_option("--cacert", options.certificates.ca, "Use TLS, and trust the roots in this file")
         ->envname("OUTRIDER_CACERT");
     ctl.add_option("--cert", options.certificates.certificate, "Show the certificate in this file")
         ->envname("OUTRIDER_CERT");
-    ctl.add_option("--key", options.certificates.key, "The file with the key of --cert")
-        ->envname("OUTRIDER_KEY");
+    ctl.add_option("--key", options.certificates.key, "The file with the key of --cert (or $OUTRIDER_KEY)");
     ctl.add_option("--server-name", options.server_name,
                    "The members' DNS name or SPIFFE id (default: each endpoint's host)")
         ->envname("OUTRIDER_SERVER_NAME");
@@ -39,10 +50,11 @@ tls::Options CtlOptions::tls_options() const {
     if (certificates == tls::Files{} && server_name.empty() &&
         endpoints.find("https://") == std::string::npos)
         return {};
-    if (certificates.certificate.empty() != certificates.key.empty() ||
-        (!certificates.key.empty() && certificates.ca.empty()))
-        throw CLI::ValidationError("--cert and --key need each other, and --cacert");
-    const auto identity = uv::read_identity(certificates);
+    const tls::Files files = with_key_from_environment(certificates);
+    if (files.certificate.empty() != files.key.empty() || (!files.key.empty() && files.ca.empty()))
+        throw CLI::ValidationError(
+            "--cert and --key need each other, and --cacert; $OUTRIDER_KEY counts only if it names a file");
+    const auto identity = uv::read_identity(files);
     if (!identity) throw CLI::ValidationError(identity.error());
     // The log says why a handshake failed. It belongs on stderr.
     static std::once_flag once;

@@ -58,7 +58,7 @@ inline void describe(FieldVisitor& v, GossipSettings& s) {
             .doc = "Any members; one that responds is enough. A name stands for all its addresses."});
     v.list(
         "keys", s.keys, parse_secret, {1, 4},
-        {.required = "keys = [\"${OUTRIDER_KEY}\"]",
+        {.required = "keys = [\"${OUTRIDER_GOSSIP_KEY}\"]",
          .values = "32 to 256 characters",
          .secret = true,
          .doc = "`outrider ctl gossip keygen` makes a key. The first key encrypts, and all keys decrypt."});

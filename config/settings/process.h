@@ -28,9 +28,11 @@ inline void describe(FieldVisitor& v, NodeSettings& s) {
     v.field("service", s.service, parse_optional_node_name,
             {.doc = "The service beside which this sidecar runs; shown in `/server_info`. Required with "
                     "`[control]`, unless the quorum serves leadership alone."});
-    v.field("address", s.address, parse_host,
-            {.values = "an IP address or a DNS name, without port",
-             .doc = "The address at which others reach this sidecar."});
+    v.field(
+        "address", s.address, parse_host,
+        {.values = "an IP address or a DNS name, without port",
+         .doc = "The address at which others reach this sidecar. The registry and gossip announce it for a "
+                "listener on `0.0.0.0` or `[::]`, and need an IP address."});
     v.field("zone", s.zone, parse_optional_node_name,
             {.doc = "The zone in which this sidecar runs; shown in `/server_info`."});
     v.field(

@@ -89,6 +89,15 @@ void Swim::report(const Inquiry& inquiry, ProbeResult finding) {
 
 void Swim::on_probe(Id member, std::uint64_t number, ProbeResult finding, Instant now) {
     now_ = now;
+    // A requester's ping has had a whole step to get its ack. A helper sends both probes at once.
+    const auto found = inquiries_.find(member);
+    if (finding == ProbeResult::kAcked && found != inquiries_.end() && found->second.number == number &&
+        found->second.own_since == 0)
+        note_ack(member, std::nullopt);
+    on_result(member, number, finding);
+}
+
+void Swim::on_result(Id member, std::uint64_t number, ProbeResult finding) {
     const auto found = inquiries_.find(member);
     if (found == inquiries_.end() || found->second.number != number || finding == ProbeResult::kTimedOut)
         return;

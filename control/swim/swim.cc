@@ -24,6 +24,8 @@ constexpr Duration kLeftKept = 5min;
 // An Ack with a different digest adds 2, and a matching one subtracts 1. So news has three seconds to arrive
 // before a full exchange starts.
 constexpr int kMismatchScoreMax = 14;
+// An ack by TCP alone adds 2, and one by UDP subtracts 1. So blocked UDP shows after eight seconds.
+constexpr int kTcpOnlyScoreMax = 30;
 // The pause between repairs grows with the state, so their bandwidth stays constant.
 constexpr Duration kRepairPausePerMember = 10ms;
 // All members together ping each seed or dead member about this often per second.
@@ -135,9 +137,16 @@ void Swim::on_ack(const Peer& from, const Message& ack) {
         return;
     }
     take_all(ack);
-    on_probe(from.id, ack.number, ProbeResult::kAcked, now_);
-    mismatch_score_ = std::clamp(mismatch_score_ + (ack.digest == digest() ? -1 : 2), 0, kMismatchScoreMax);
-    const Member* const other = living_.find(from.id);
+    on_result(from.id, ack.number, ProbeResult::kAcked);
+    note_ack(from.id, ack.digest);
+}
+
+// An ack by TCP has no digest. It counts as a mismatch, because news travels by UDP, too.
+void Swim::note_ack(Id member, std::optional<std::uint64_t> its_digest) {
+    tcp_only_score_ = std::clamp(tcp_only_score_ + (its_digest ? -1 : 2), 0, kTcpOnlyScoreMax);
+    udp_blocked_ = udp_blocked_ ? tcp_only_score_ > 0 : tcp_only_score_ == kTcpOnlyScoreMax;
+    mismatch_score_ = std::clamp(mismatch_score_ + (its_digest == digest() ? -1 : 2), 0, kMismatchScoreMax);
+    const Member* const other = living_.find(member);
     if (mismatch_score_ < kMismatchScoreMax || now_ < repair_at_ || other == nullptr) return;
     mismatch_score_ = 0;
     repair_at_ = now_ + kRepairPausePerMember * static_cast<int>(living_.size());

@@ -94,6 +94,11 @@ class Swim {
     const Ring& living() const { return living_; }  // includes this member
     const std::map<Id, Gone>& gone() const { return gone_; }
     const Marks& marks() const { return marks_; }
+    // True while more than a third of the probes succeed only by TCP. News then spreads by full exchanges,
+    // which take seconds.
+    bool udp_blocked() const { return udp_blocked_ && !alone(); }
+    // True until the first contact with another member, if `join` names one.
+    bool isolated() const { return self_.joined == 0 && !seeds_.empty(); }
     // Returns the living member of the own service that joined first.
     Id prober() const;
 
@@ -126,6 +131,7 @@ class Swim {
     std::uint64_t digest() const { return living_.digest() ^ marks_.digest(); }
     void on_ping(const Peer& from, const Message& ping);
     void on_ack(const Peer& from, const Message& ack);
+    void note_ack(Id member, std::optional<std::uint64_t> its_digest);
     void take_all(const Message& message);
     void take(Member member, bool spreads);
     void store(const Member& member);
@@ -138,6 +144,7 @@ class Swim {
     Inquiry* inquire(const Member& target, bool own);
     void step(Inquiry& inquiry);
     void step_inquiries();
+    void on_result(Id member, std::uint64_t number, ProbeResult finding);
     void on_ping_req(const Peer& from, const Message& help);
     void on_report(const Message& message);
     void report(const Inquiry& inquiry, ProbeResult finding);
@@ -165,6 +172,8 @@ class Swim {
     Instant meet_at_{};       // earliest exchange with unknown members
     Instant repair_at_{};     // earliest exchange for digest mismatch
     int mismatch_score_ = 0;  // grows while digests differ
+    int tcp_only_score_ = 0;  // grows while UDP is lost
+    bool udp_blocked_ = false;
 
     std::map<Id, Inquiry> inquiries_;
     std::uint64_t numbers_ = 0;

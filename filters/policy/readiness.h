@@ -1,7 +1,7 @@
 // Decides whether a sidecar should receive traffic, and says why not. Pure: the shell gathers the facts.
 //
 // Ready means "can serve". So the decision covers the sidecar itself, its dependencies, and its peers. A
-// dependency is a cluster of the application, or a cold standby's wrapper.
+// dependency is a cluster of the application, a cold standby's wrapper, or a source of endpoints.
 //
 // Invariants:
 //   * a sidecar first becomes ready when all its dependencies have responded

@@ -98,6 +98,34 @@ def test_three_rolling_restarts_change_the_key(start):
             + a.admin("/config?format=toml").body.decode())
 
 
+def test_a_caller_with_a_wrong_key_is_not_ready_until_it_has_joined(start):
+    a = start(Member("a"))
+    caller = start(Member("caller", [a], service="shop", keys=["n" * 40]))
+    refusal = caller.admin("/ready")
+    assert refusal.status == 503 and b"cluster ledger has no endpoints yet: no member" in refusal.body
+    a.gossip["keys"] = ["n" * 40]
+    a.restart()
+    wait_until(lambda: caller.admin("/ready").status == 200, 30)
+
+
+def test_callers_leave_a_member_whose_application_is_dead(start):
+    with socket.create_server(("127.0.0.1", 0)) as application:
+        a = start(Member("a"))
+        b = Member("b", [a], more=cluster("app", application.getsockname()[1], limits={"hold": "0s"}))
+        b.body = route("app", match={"host": "app"}, cluster="app") + b.body
+        start(b)
+        wait_until(lambda: b.endpoint in a.endpoints(), 30)
+    wait_until(lambda: b.endpoint not in a.endpoints(), 30)
+
+
+def test_a_gossip_key_in_the_variable_of_the_tls_key_neither_breaks_ctl_nor_is_printed(monkeypatch):
+    monkeypatch.setenv("OUTRIDER_KEY", KEY)
+    assert run("ctl", "gossip", "keygen").returncode == 0
+    for more in ([], ["--cacert", "ca.crt", "--cert", "a.crt"]):
+        done = run("ctl", "get", "a", "--endpoints", "127.0.0.1:1", "--timeout", "100ms", *more)
+        assert ("need each other" in done.stderr) == bool(more) and KEY not in done.stdout + done.stderr
+
+
 def test_two_sidecars_of_one_name_both_serve_and_say_so(start):
     duplicates = group(start, "aa")
     for one, other in (duplicates, duplicates[::-1]):

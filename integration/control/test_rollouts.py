@@ -133,6 +133,21 @@ def a_file_differs_only_where_the_version_leaves_it_in_force(service):
 
 
 @scene
+def a_caller_that_restarts_without_the_quorum_is_not_ready(service):
+    service.start()
+    caller = service.new("shop-0", CALLER, "shop").start()
+    wait_until(lambda: endpoints(caller) == service.size, TIMEOUT, "all endpoints", POLL_INTERVAL)
+    caller.end()
+    caller.cut()
+    caller.start()
+    wait_until(lambda: "cluster ledger has no endpoints yet" in caller.page("/ready")[1], TIMEOUT,
+               "the reason", POLL_INTERVAL)
+    assert caller.page("/ready")[0] == 503
+    service.heal()
+    wait_until(lambda: caller.page("/ready")[0] == 200, TIMEOUT, "its readiness", POLL_INTERVAL)
+
+
+@scene
 def expired_registrations_never_empty_a_cluster(service):
     sidecars = service.start(size=max(4, service.size))
     caller = service.new("shop-0", CALLER, "shop").start()

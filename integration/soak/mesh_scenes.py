@@ -5,6 +5,7 @@
 Exit code 3 means that network namespaces are unavailable.
 """
 import socketserver
+import subprocess
 import sys
 import threading
 import time
@@ -85,6 +86,29 @@ def one_prober_checks_for_all_and_a_bad_one_does_no_harm(network, start):
     only("a")
 
 
+def blocked_udp_is_reported_and_news_still_comes(network, start):
+    a, b, c = members = [start(Member(name, [f"{links.address(1)}:7946"], machine=machine))
+                         for name, machine in zip("abc", network.ports[1:])]
+    agree(members)
+
+    def firewall(verb):
+        for one in members:
+            subprocess.run([*one.machine.prefix(), "ip", "rule", verb, "ipproto", "udp", "blackhole"],
+                           check=True)
+
+    def alerts():
+        return [alert["what"] for one in members for alert in one.json("/overview")["alerts"]
+                if "UDP is blocked" in alert["what"]]
+
+    firewall("add")
+    c.admin("/health/fail", "POST")
+    wait_until(lambda: set(a.endpoints()) == {a.endpoint, b.endpoint}, 60, "the news by TCP", 0.2)
+    wait_until(lambda: len(alerts()) == 3 and "respond only by TCP" in a.log(), 60, "the alerts", 0.2)
+    assert not any(": dead" in one.log() for one in members)
+    firewall("del")
+    wait_until(lambda: not alerts(), 60, "the end of the alerts", 0.2)
+
+
 class Voter(OnMachine):
     def __init__(self, name, machine):
         super().__init__("", machine, listeners=lambda sidecar: listener(sidecar.port, host="0.0.0.0"))
@@ -132,6 +156,7 @@ def two_processes_of_one_name_never_both_lead(network, start):
 
 SCENES = {scene.__name__: scene
           for scene in (a_cut_network_heals, one_prober_checks_for_all_and_a_bad_one_does_no_harm,
+                        blocked_udp_is_reported_and_news_still_comes,
                         two_processes_of_one_name_never_both_lead)}
 
 

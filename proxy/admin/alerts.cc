@@ -3,6 +3,7 @@
 #include <algorithm>
 
 #include "proxy/admin/key_search.h"
+#include "proxy/gossip/gossip.h"
 #include "proxy/leadership/election_backend.h"
 #include "proxy/leadership/leader_cluster.h"
 #include "proxy/rollout/rollouts.h"
@@ -335,6 +336,21 @@ void check_unknown_keys(std::vector<Alert>& out, const StoreReport& store) {
     out.push_back(std::move(alert));
 }
 
+void check_gossip(std::vector<Alert>& out, const Gossip& gossip) {
+    if (gossip.isolated()) {
+        out.push_back({.id = "gossip isolated",
+                       .what = "No member of gossip.join has responded",
+                       .action = "Check the addresses in gossip.join, that gossip.keys match those of the "
+                                 "others, and that UDP and TCP pass.",
+                       .grace = 10s});
+    }
+    if (gossip.core().udp_blocked()) {
+        out.push_back({"gossip udp", false, "Gossip's UDP is blocked: members respond only by TCP",
+                       "Open the UDP port of gossip.listen between all members. Until then, callers notice a "
+                       "drain seconds late."});
+    }
+}
+
 void check_store(std::vector<Alert>& out, const StoreReport& store) {
     const std::string& name = store.name;
     const idempotency::StoreStatus& status = store.status;
@@ -419,6 +435,7 @@ std::vector<Alert> find_alerts(const Server& server, const std::map<std::string,
                        "Look at the program that renews them. /certificates shows the certificates in use."});
     }
     if (server.rollouts() != nullptr) check_rollouts(out, *server.rollouts());
+    if (server.gossip() != nullptr) check_gossip(out, *server.gossip());
     check_file(out, server);
     return out;
 }

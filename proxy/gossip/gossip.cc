@@ -24,6 +24,9 @@ constexpr Duration kTextFetchTimeout = 700ms;
 // All members want a new text at once. After each miss about this many of them read from the quorum, and the
 // rest ask a neighbour again.
 constexpr std::size_t kFirstReaders = 32;
+constexpr const char* kNoMemberResponds =
+    "no member of gossip.join has responded, will keep trying; check addresses, keys, and that UDP and TCP "
+    "pass";
 // The first byte of a TCP request gives its type.
 constexpr char kStateRequest = 's';
 constexpr char kTextRequest = 't';
@@ -83,6 +86,8 @@ Result<void> Gossip::open() {
     const auto is_other = [&](const config::HostPort& seed) { return seed != own; };
     if (std::any_of(settings_.join.begin(), settings_.join.end(), is_other))
         joining_until_ = uv::read_clock() + kJoinTimeout;
+    for (std::size_t i = 0; i < settings_.join.size(); ++i)
+        unresolved_.insert(i);
 
     discovery_.follow(config::DiscoverKind::kGossip, [this](const std::set<std::string>& services) {
         wanted_ = services;
@@ -102,13 +107,12 @@ Result<void> Gossip::open() {
 void Gossip::on_timeout(Instant now) {
     if (now >= resolve_at_ && resolving_ == 0) resolve_seeds();
     if (joining_until_ && (swim_->self().joined != 0 || now >= *joining_until_)) {
-        if (swim_->self().joined == 0)
-            log_warning(
-                "gossip: no member of gossip.join has responded, will keep trying; check addresses, keys, "
-                "and "
-                "that UDP and TCP pass");
+        if (swim_->self().joined == 0) log_warning("gossip: {}", kNoMemberResponds);
         joining_until_.reset();
     }
+    if (!std::exchange(logged_udp_blocked_, swim_->udp_blocked()) && logged_udp_blocked_)
+        log_warning("gossip: members respond only by TCP, so news comes seconds late; open UDP for {}",
+                    swim_->self().address);
     publish();
     if (std::vector<std::string> avoided = swim_->marks().avoided(now); avoided != avoided_) {
         avoided_ = std::move(avoided);
@@ -128,6 +132,7 @@ void Gossip::resolve_seeds() {
         const std::string& host = settings_.join[i].host;
         if (const auto literal = uv::SocketAddress::to_listen(host, 0)) {
             set_seeds(i, {literal->ip()});
+            unresolved_.erase(i);
             continue;
         }
         ++resolving_;
@@ -135,6 +140,8 @@ void Gossip::resolve_seeds() {
             --resolving_;
             // After a failure the former addresses may still be right.
             if (const auto* found = std::get_if<uv::ResolvedAddresses>(&result)) set_seeds(i, found->ips);
+            const auto* const error = std::get_if<uv::ResolveError>(&result);
+            if (error == nullptr || error->failure == uv::ResolveFailure::kNotFound) unresolved_.erase(i);
             refresh();
         });
     }
@@ -268,8 +275,18 @@ void Gossip::note_endpoint(const swim::Member& member) {
     }
 }
 
+// A name that does not exist leads to no member. So the first pod behind a headless Service is not isolated.
+bool Gossip::isolated() const {
+    return swim_->isolated() || (swim_->self().joined == 0 && !unresolved_.empty());
+}
+
 void Gossip::publish() {
     if (joining_until_ || changed_.empty()) return;
+    if (isolated()) {
+        for (const std::string& service : wanted_)
+            discovery_.set_failure(config::DiscoverKind::kGossip, service, kNoMemberResponds);
+        return;
+    }
     auto services = std::exchange(changed_, {});
     swim_->living().for_each([&](const swim::Member& member) {
         if (const auto service = services.find(member.service); service != services.end())

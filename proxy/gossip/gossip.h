@@ -44,6 +44,8 @@ class Gossip final : private Timer {
     void fetch_text(const std::string& sha256, std::function<void(Text)> done);
 
     const swim::Swim& core() const { return *swim_; }
+    // True while gossip.join may lead to other members, and none has ever responded.
+    bool isolated() const;
     // Lists the live members, and for each other address the member that left or died last.
     std::vector<const swim::Member*> members() const;
     void collect(Samples& samples) const;
@@ -77,6 +79,7 @@ class Gossip final : private Timer {
     const std::shared_ptr<bool> alive_ = std::make_shared<bool>(true);
 
     std::vector<std::vector<std::string>> seeds_;  // for each entry of `join`
+    std::set<std::size_t> unresolved_;             // entries without a DNS result
     std::size_t resolving_ = 0;
     Instant resolve_at_{};
     std::optional<Instant> joining_until_;  // clusters wait until then
@@ -86,6 +89,7 @@ class Gossip final : private Timer {
     std::map<std::string, policy::Instances> changed_;
     std::vector<std::string> avoided_;
     std::map<std::string, Instant> warned_;  // the last minute's warnings
+    bool logged_udp_blocked_ = false;
     std::uint64_t texts_given_ = 0;
 };
 

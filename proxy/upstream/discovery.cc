@@ -11,6 +11,7 @@
 #include "base/uv/acceptor.h"
 #include "base/uv/identity_files.h"
 #include "config/syntax.h"
+#include "config/validate.h"
 #include "proxy/kubernetes/service_watch.h"
 #include "proxy/upstream/dns_source.h"
 
@@ -84,17 +85,14 @@ JoinedEndpoints join_endpoints(const std::vector<EndpointAddress>& literals,
 
 std::string advertised_address(const config::Settings& settings,
                                const std::vector<std::pair<std::string, uv::SocketAddress>>& bound) {
-    std::string on_loopback;
-    for (const config::ListenerSettings& listener : settings.listeners) {
-        // During a reload a moved listener is bound twice, and the newer address is the later one.
-        const auto open = std::find_if(bound.rbegin(), bound.rend(),
-                                       [&](const auto& b) { return b.first == listener.name; });
-        if (open == bound.rend() || config::is_unix_socket(listener.listen.host)) continue;
-        std::string address = endpoint_id(settings.node.address, open->second.port());
-        if (!config::is_loopback(listener.listen.host)) return address;
-        if (on_loopback.empty()) on_loopback = std::move(address);
-    }
-    return config::is_loopback(settings.node.address) ? on_loopback : std::string();
+    const config::ListenerSettings* const listener = config::advertised_listener(settings);
+    // During a reload a moved listener is bound twice, and the newer address is the later one.
+    const auto open = std::find_if(bound.rbegin(), bound.rend(), [&](const auto& one) {
+        return listener != nullptr && one.first == listener->name;
+    });
+    if (open == bound.rend()) return {};
+    const std::string ip = open->second.ip();
+    return endpoint_id(ip == "0.0.0.0" || ip == "::" ? settings.node.address : ip, open->second.port());
 }
 
 class Discovery::Cluster : public std::enable_shared_from_this<Discovery::Cluster> {
@@ -466,6 +464,21 @@ std::unordered_map<std::string, EndpointSet> Discovery::endpoints() const {
 bool Discovery::settled() const {
     return std::all_of(clusters_.begin(), clusters_.end(),
                        [](const auto& entry) { return entry.second->settled(); });
+}
+
+std::vector<policy::Readiness::Dependency> Discovery::dependencies() const {
+    using State = policy::Readiness::Dependency::State;
+    std::vector<policy::Readiness::Dependency> out;
+    for (const config::ClusterSettings& cluster : configured_) {
+        const auto running = clusters_.find(cluster.name);
+        const Service* const from = running == clusters_.end() ? nullptr : running->second->service();
+        // Until its first result or failure, settled() speaks for a source.
+        if (from == nullptr || from->instances || from->failure.empty()) continue;
+        out.push_back({.id = "source " + cluster.name,
+                       .state = State::kDown,
+                       .problem = "cluster " + cluster.name + " has no endpoints yet: " + from->failure});
+    }
+    return out;
 }
 
 std::string Discovery::failure(const std::string& cluster) const {

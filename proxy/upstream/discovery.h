@@ -20,6 +20,7 @@
 #include "base/uv/resolver.h"
 #include "config/settings.h"
 #include "filters/policy/balancer.h"
+#include "filters/policy/readiness.h"
 #include "filters/policy/roster.h"
 #include "proxy/snapshot.h"
 #include "proxy/upstream/health_checker.h"
@@ -39,9 +40,8 @@ struct JoinedEndpoints {
 JoinedEndpoints join_endpoints(const std::vector<EndpointAddress>& literals,
                                std::span<const std::vector<policy::BalancerEndpoint>* const> found);
 
-// Returns where callers reach this sidecar: [node] address, with the port of the first listener that is not
-// on loopback. A node whose address is on loopback takes its first TCP listener otherwise. Empty: no listener
-// fits. `bound`: the listeners' addresses by name.
+// Returns where callers reach this sidecar: the address of config::advertised_listener(), with [node] address
+// in place of a wildcard. Empty: no listener fits. `bound`: the listeners' addresses by name.
 std::string advertised_address(const config::Settings& settings,
                                const std::vector<std::pair<std::string, uv::SocketAddress>>& bound);
 
@@ -63,6 +63,9 @@ class Discovery {
     std::unordered_map<std::string, EndpointSet> endpoints() const;
     // True when every name has been looked up at least once, successfully or not.
     bool settled() const;
+    // Lists the clusters whose registry, gossip or API server has failed before its first result. A new
+    // sidecar is not ready with them: it would fail the calls that older sidecars still deliver.
+    std::vector<policy::Readiness::Dependency> dependencies() const;
     // The last failure of a cluster's names; empty when there is none.
     std::string failure(const std::string& cluster) const;
 

@@ -170,7 +170,7 @@ def check_toml(root: str, outrider: str) -> Iterator[Violation]:
             file.flush()
             run = subprocess.run([outrider, "validate", "-c", file.name], capture_output=True, text=True,
                                  check=False, timeout=30,
-                                 env={**os.environ, "OUTRIDER_KEY": "k" * 32, "POD_IP": "10.0.0.7"})
+                                 env={**os.environ, "OUTRIDER_GOSSIP_KEY": "k" * 32, "POD_IP": "10.0.0.7"})
             output = (run.stdout + run.stderr).replace(file.name, "block").strip()
         # The certificates that a page names are on the reader's machine.
         output = output.removesuffix(

@@ -47,6 +47,33 @@ TEST(Swim, ARefusalNeedsASecondWitnessUnlessThereAreTwoMembers) {
     }
 }
 
+TEST(Swim, AcksByTcpAloneAreReportedAndStartFullExchanges) {
+    Swim swim = one_of(3);
+    std::size_t exchanges = 0;
+    const auto run = [&](Duration end, bool udp) {
+        while (swim.wake_at() <= Instant(end)) {
+            const Instant now = swim.wake_at();
+            swim.on_time(now);
+            const Effects effects = swim.take_effects();
+            exchanges += effects.exchange.size();
+            for (const Effects::Datagram& sent : effects.send) {
+                if (udp && sent.message.kind == Kind::kPing)
+                    swim.on_message(sent.to, {.kind = Kind::kAck, .number = sent.message.number}, now);
+            }
+            for (const Effects::Probe& probe : effects.probe)
+                swim.on_probe(probe.to.id, probe.number, ProbeResult::kAcked, now);
+        }
+    };
+    run(6s, false);
+    EXPECT_FALSE(swim.udp_blocked());
+    EXPECT_EQ(exchanges, 1u);
+    run(10s, false);
+    EXPECT_TRUE(swim.udp_blocked());
+    EXPECT_TRUE(swim.gone().empty());
+    run(30s, true);
+    EXPECT_FALSE(swim.udp_blocked());
+}
+
 TEST(Swim, ItsOwnPauseDeclaresNoMemberDead) {
     Swim swim = one_of(2);
     run_until(swim, 1s);
