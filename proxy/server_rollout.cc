@@ -3,6 +3,9 @@
 #include "base/process_limits.h"
 #include "config/overlay.h"
 #include "config/source.h"
+#include "proxy/admin/overview.h"
+#include "proxy/application_watch.h"
+#include "proxy/rollout/health.h"
 #include "proxy/rollout/rollouts.h"
 #include "proxy/server.h"
 
@@ -80,6 +83,9 @@ Result<void> Server::open_rollouts(const config::Settings& settings) {
         return rollout::Participant::Condition{advertised_address(snapshot_->settings, listeners_.bound()),
                                                ready_for_callers(), draining(),
                                                totals_of(*snapshot_->outcomes)};
+    };
+    hooks.health = [this] {
+        return health_of(application_->dependencies(), leadership_->view(), admin_->monitor().alerts());
     };
     rollouts_ = std::make_unique<Rollouts>(*quorum_, *discovery_, settings, std::move(hooks));
     return rollouts_->open(settings.node.state);

@@ -78,10 +78,10 @@ void add_ctl(CLI::App& app, int& code) {
     auto options = std::make_shared<CtlOptions>();
     options->code = &code;
     options->endpoints = "127.0.0.1:2379";
-    auto* ctl =
-        app.add_subcommand("ctl",
-                           "Talk to the quorum: keys, watches, leases, members, status, backups, rollouts. "
-                           "Leadership, gossip: ask a sidecar");
+    auto* ctl = app.add_subcommand(
+        "ctl",
+        "Talk to the quorum: keys, watches, leases, members, status, backups, rollouts, the fleet. "
+        "Leadership, gossip: ask a sidecar");
     ctl->require_subcommand(1);
     ctl->fallthrough();
     ctl->add_option("--endpoints", options->endpoints,
@@ -108,6 +108,7 @@ void add_ctl(CLI::App& app, int& code) {
     add_ctl_lease(*ctl, options);
     add_ctl_member(*ctl, options);
     add_ctl_rollout(*ctl, options);
+    add_ctl_fleet(*ctl, options);
     add_ctl_snapshot(*ctl, options);
     add_ctl_leadership(*ctl, options);
     add_ctl_gossip(*ctl, options);

@@ -45,6 +45,7 @@ void add_ctl_lease(CLI::App& ctl, const CtlOptionsPtr& options);
 void add_ctl_member(CLI::App& ctl, const CtlOptionsPtr& options);  // and status
 void add_ctl_snapshot(CLI::App& ctl, const CtlOptionsPtr& options);
 void add_ctl_rollout(CLI::App& ctl, const CtlOptionsPtr& options);
+void add_ctl_fleet(CLI::App& ctl, const CtlOptionsPtr& options);
 // These call a sidecar, not the quorum.
 void add_ctl_gossip(CLI::App& ctl, const CtlOptionsPtr& options);
 void add_ctl_leadership(CLI::App& ctl, const CtlOptionsPtr& options);

@@ -6,6 +6,7 @@
 #include <fmt/format.h>
 
 #include "base/bytes.h"
+#include "base/printable.h"
 #include "base/uv/acceptor.h"
 #include "cli/ctl/run.h"
 #include "config/overlay.h"
@@ -33,7 +34,7 @@ struct RolloutCommand {
 };
 
 std::string json_line(const proxy::Json& value) {
-    return value.dump(-1, ' ', false, proxy::Json::error_handler_t::replace) + "\n";
+    return printable_json(value.dump(-1, ' ', false, proxy::Json::error_handler_t::replace)) + "\n";
 }
 
 class RolloutRun final : private Timer {
@@ -190,10 +191,11 @@ void print_status(CtlRun& run, const std::string& service, const rollout::View& 
         if (!sidecar.registration) continue;
         const rollout::Registration& registration = sidecar.registration.value;
         const std::string why = why_it_serves(view, sidecar);
-        table.add({printable(name), registration.address.empty() ? "-" : printable(registration.address),
+        table.add({printable_text(name, rollout::kNameBytesMax),
+                   registration.address.empty() ? "-" : printable(registration.address),
                    registration.ready ? "yes" : "no", printable(sidecar.report->outrider),
                    std::to_string(sidecar.report->serves), printable(why)});
-        json["sidecars"].push_back({{"name", name},
+        json["sidecars"].push_back({{"name", name.substr(0, rollout::kNameBytesMax)},
                                     {"address", registration.address},
                                     {"ready", registration.ready},
                                     {"outrider", sidecar.report->outrider},
@@ -211,6 +213,14 @@ std::string result_now(const rollout::View& view, std::uint64_t number, const st
     return number == view.next->id.number ? "under way" : "undone: its command ended without a result";
 }
 
+void print_text(CtlRun& run, const std::string& text) {
+    const std::string safe = printable_lines(text);
+    if (safe != text)
+        std::fputs("outrider ctl: control characters are shown as \\xNN; --json has the exact text\n",
+                   stderr);
+    run.print(safe);
+}
+
 void print_history(CtlRun& run, const rollout::View& view, std::optional<std::uint64_t> shown) {
     if (shown && view.versions.empty()) return run.fail(fmt::format("the quorum has no version {}", *shown));
     Table table({"VERSION", "AT", "BY", "RESULT"});
@@ -219,7 +229,8 @@ void print_history(CtlRun& run, const rollout::View& view, std::optional<std::ui
         table.add({std::to_string(number), printable(record->at), printable(record->by), printable(result)});
         proxy::Json json{{"version", number}, {"at", record->at}, {"by", record->by}, {"result", result}};
         if (shown) json["text"] = record->text;
-        if (run.json() || shown) run.print(run.json() ? json_line(json) : record->text);
+        if (run.json()) run.print(json_line(json));
+        if (!run.json() && shown) print_text(run, record->text);
     }
     if (!run.json() && !shown) run.print(table.text());
 }

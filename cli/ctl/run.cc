@@ -5,8 +5,7 @@
 #include <csignal>
 #include <cstdio>
 
-#include "base/bytes.h"
-#include "base/hex.h"
+#include "base/printable.h"
 
 namespace outrider::cli {
 namespace {
@@ -27,6 +26,9 @@ const std::string kTooLarge = "etcdserver: request is too large";
 constexpr const char* kLimits = " (outrider's limits are 16 KiB a key and 1.5 MiB a request)";
 
 constexpr Duration kCloseTimeout = std::chrono::seconds(1);
+
+// A wider cell shifts the rest of its row, so that one long name cannot inflate all other rows.
+constexpr std::size_t kColumnMax = 80;
 
 // Approximates the width in terminal columns by counting code points.
 std::size_t width_of(std::string_view text) {
@@ -78,7 +80,7 @@ void CtlRun::open_session(std::function<void(bool once)> done) {
 
 void CtlRun::fail(const std::string& reason) {
     if (finished_) return;
-    std::fprintf(stderr, "outrider ctl: %s\n", reason.c_str());
+    std::fprintf(stderr, "outrider ctl: %s\n", printable_lines(reason).c_str());
     finish(1);
 }
 
@@ -115,14 +117,14 @@ std::string Table::text() const {
     std::vector<std::size_t> widths(rows_.front().size());
     for (const auto& row : rows_) {
         for (std::size_t i = 0; i < row.size(); ++i)
-            widths[i] = std::max(widths[i], width_of(row[i]));
+            if (width_of(row[i]) <= kColumnMax) widths[i] = std::max(widths[i], width_of(row[i]));
     }
     std::string out;
     for (const auto& row : rows_) {
         std::string line;
         for (std::size_t i = 0; i < row.size(); ++i) {
             line += row[i];
-            if (i + 1 < row.size()) line.append(widths[i] - width_of(row[i]) + 2, ' ');
+            if (i + 1 < row.size()) line.append(widths[i] - std::min(widths[i], width_of(row[i])) + 2, ' ');
         }
         line.erase(line.find_last_not_of(' ') + 1);
         out += line + "\n";
@@ -131,21 +133,7 @@ std::string Table::text() const {
 }
 
 std::string printable(std::string_view bytes) {
-    std::string out;
-    while (!bytes.empty()) {
-        const auto byte = static_cast<unsigned char>(bytes.front());
-        // Terminals also obey the C1 controls, U+0080 to U+009F.
-        const bool c1 = byte == 0xc2 && bytes.size() > 1 && static_cast<unsigned char>(bytes[1]) < 0xa0;
-        const std::size_t size = byte < 0x20 || byte == 0x7f || c1 ? 0 : utf8_sequence(bytes);
-        if (size == 0) {
-            out += {'\\', 'x', kHexLower[byte >> 4], kHexLower[byte & 15]};
-            bytes.remove_prefix(1);
-            continue;
-        }
-        out += bytes.substr(0, size);
-        bytes.remove_prefix(size);
-    }
-    return out;
+    return printable_text(bytes);
 }
 
 std::string hex_id(std::uint64_t id) {

@@ -9,7 +9,7 @@ template <typename T, typename... Listed>
 constexpr bool kAmong = (std::is_same_v<T, Listed> || ...);
 
 constexpr const char* kConfigurationFolders[] = {"versions/", "rollouts/"};
-constexpr const char* kServiceFolders[] = {"registry/", "reports/", "leadership/"};
+constexpr const char* kServiceFolders[] = {"registry/", "reports/", "seen/", "leadership/"};
 
 bool reaches_into(const store::KeyRange& range, const std::string& folder) {
     return range.key.starts_with(folder) || range.contains(folder);

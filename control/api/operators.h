@@ -21,8 +21,8 @@ inline constexpr Problem kPermissionDenied{Code::kPermissionDenied, "etcdserver:
 using BelongsTo = std::function<bool(const std::string& name)>;
 
 // Under each of `prefixes`, configuration lives in "versions/" and "rollouts/". A service's keys live in
-// "registry/NAME/", "reports/NAME/" and "leadership/NAME/". Both branches of a transaction are checked. A
-// lease is checked by the keys that are currently attached to it.
+// "registry/NAME/", "reports/NAME/", "seen/NAME/" and "leadership/NAME/". Both branches of a transaction are
+// checked. A lease is checked by the keys that are currently attached to it.
 bool needs_operator(const Request& request, std::span<const std::string> prefixes,
                     const store::LeaseTable& leases, const BelongsTo& belongs_to);
 

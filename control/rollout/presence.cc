@@ -23,7 +23,7 @@ Stored<Registration> Presence::take_predecessor() {
 }
 
 std::optional<store::TxnRequest> Presence::poll(Instant now, const Registration& registration,
-                                                const Report& report) {
+                                                Report report) {
     if (in_flight_ || now < not_before_) return std::nullopt;
     const std::string registry_key = keys_.registry() + name_;
     const std::string report_key = keys_.reports() + name_;
@@ -32,6 +32,7 @@ std::optional<store::TxnRequest> Presence::poll(Instant now, const Registration&
     if (leased() && successor() == nullptr && !last_failed_) {
         if (std::string text = encode(registration); !registered() || text != registration_text_)
             txn.success.push_back(put(registry_key, std::move(text), lease_));
+        report.health = pacer_.choose(now);
         if (std::string text = encode(report);
             in_doubt_ || own_.report.lease != lease_ || text != report_text_)
             txn.success.push_back(put(report_key, std::move(text), lease_));
@@ -60,6 +61,7 @@ void Presence::on_response(Instant now, const TxnResult& reply) {
         if (entry.key.starts_with(keys_.registry())) registration_text_ = entry.value;
         if (entry.key.starts_with(keys_.reports())) report_text_ = entry.value;
     }
+    if (writing_) pacer_.on_written(now, true);
     was_registered_ |= own_.registration->process == process_;
     if (writing_ || successor() != nullptr) in_doubt_ = false;
     if (!was_registered_) predecessor_ = own_.registration;
@@ -71,6 +73,7 @@ void Presence::on_response(Instant now, const TxnResult& reply) {
 void Presence::on_failure(Instant now) {
     in_flight_ = false;
     in_doubt_ |= writing_;
+    if (writing_) pacer_.on_written(now, false);
     last_failed_ = true;
     read_at_ = not_before_ = now + kAskAgain;
 }

@@ -11,7 +11,7 @@
 
 #include <algorithm>
 
-#include "control/rollout/keys.h"
+#include "control/rollout/health_pacer.h"
 
 namespace outrider::rollout {
 
@@ -23,10 +23,11 @@ class Presence {
     // An id of 0 says that the lease is lost.
     void on_lease(store::LeaseId lease);
     void on_changed() { read_at_ = {}; }
+    // The report carries the health when HealthPacer allows it. Call this about once a second.
+    void on_health(Instant now, Health health) { pacer_.observe(now, std::move(health)); }
     // Returns the transaction to send now, if any. One call of on_response() or on_failure() must follow
     // each.
-    std::optional<store::TxnRequest> poll(Instant now, const Registration& registration,
-                                          const Report& report);
+    std::optional<store::TxnRequest> poll(Instant now, const Registration& registration, Report report);
     void on_response(Instant now, const TxnResult& reply);
     void on_failure(Instant now);
     Instant wake_at() const { return in_flight_ ? Instant::max() : std::max(read_at_, not_before_); }
@@ -39,6 +40,7 @@ class Presence {
     bool registered() const { return leased() && own_.registration.lease == lease_; }
     // True if the last write got no response.
     bool in_doubt() const { return in_doubt_; }
+    const std::string& process() const { return process_; }
     bool was_registered() const { return was_registered_; }
     bool in_flight() const { return in_flight_; }
     // Returns the newer process that has this name, or null.
@@ -51,6 +53,7 @@ class Presence {
     const std::string name_;
     const std::string process_;
     store::LeaseId lease_;
+    HealthPacer pacer_;
     View view_;
     View::Sidecar own_;
     std::string registration_text_, report_text_;  // as the quorum has them

@@ -62,6 +62,8 @@ class Admin {
     // True for an IP address, localhost, or this node's configured name or address. A port is ignored.
     bool is_own_name(std::string_view authority) const;
 
+    Overview& monitor() { return *overview_; }
+
     // Responds through `done`, at once or later.
     using Done = std::function<void(AdminReply)>;
     void handle(AdminRequest request, bool status_only, const Done& done);

@@ -29,13 +29,15 @@ class Overview {
     // Includes the points of the hour whose number is above `after`; 0 includes all of them.
     void collect(std::int64_t after, const std::function<void(Json)>& done);
 
+    // Returns the present alerts, worst first.
+    std::vector<Alert> alerts();
+
     // Builds the HTML page. It embeds `overview` twice: as data for its script, and as tables for a browser
     // without scripts.
     static AdminReply page(const Json& overview);
 
   private:
     void sample();
-    std::vector<Alert> alerts();
     Json hour_json(std::int64_t after) const;
     Json overview_json(const WorkerReport& report, std::int64_t after);
 

@@ -18,7 +18,11 @@ constexpr Duration kDeregisterTimeout = 500ms;
 constexpr Duration kFastPoll = 50ms;
 constexpr Duration kSlowPoll = 1s;
 // With a renewal every 3.3 s, an idle sidecar calls the quorum less than once in three seconds.
-constexpr Duration kWatchCheck = 35s;
+constexpr Duration kWatchCheck = 37s;
+// A timer may fire a little early, so this is less than kSlowPoll.
+constexpr Duration kHealthEvery = 900ms;
+// The alerts of an ordinary start would stay in the report for 5 s.
+constexpr Duration kFirstHealth = 3s;
 
 }  // namespace
 
@@ -29,7 +33,9 @@ Rollouts::Rollouts(client::Client& quorum, Discovery& discovery, const config::S
       discovery_(discovery),
       keys_{settings.control->prefix, settings.node.service},
       name_(settings.node.name),
-      hooks_(std::move(hooks)) {}
+      hooks_(std::move(hooks)),
+      seen_(quorum, keys_, name_, [this] { refresh(); }),
+      health_due_(uv::read_clock() + kFirstHealth) {}
 
 Result<void> Rollouts::open(const std::string& state) {
     Result<rollout::Saved> found = files_.open(state, keys_);
@@ -71,17 +77,34 @@ void Rollouts::on_timeout(Instant now) {
     const uv::Loop::Event event(loop_);
     end_lookups(now);
     Participant::Condition condition = hooks_.condition();
+    observe_health(now, condition.ready);
     while (const auto effect = participant_->poll(now, condition)) {
         std::visit([this](const auto& one) { carry_out(one); }, *effect);
         condition = hooks_.condition();
     }
     log_changes(condition.address);
+    keep_seen(now, condition);
     // Renewals detect a stalled node within seconds, long before the watch's own check.
     if (watch_ && watch_->streaming() && watch_->endpoint() != quorum_.picker().pick(now).index) watch();
     if (!participant_->busy()) discovery_.forget_prepared();
     const Duration interval = condition.ready && lookups_.empty() ? kSlowPoll : kFastPoll;
     loop_.timers().schedule(*this, std::min(participant_->wake_at(now), now + interval));
     if (on_closed_) deregister();
+}
+
+// A change of readiness is written anyway, so the health that explains it joins that write.
+void Rollouts::observe_health(Instant now, bool ready) {
+    if (std::exchange(health_ready_, ready) == ready && now < health_due_) return;
+    health_due_ = now + kHealthEvery;
+    participant_->presence().on_health(now, hooks_.health());
+}
+
+// A SIGKILL that ends a long drain is no vanishing, so the key goes when the drain begins.
+void Rollouts::keep_seen(Instant now, const Participant::Condition& condition) {
+    if (condition.draining || on_closed_) return seen_.release();
+    const rollout::Presence& presence = participant_->presence();
+    seen_.keep(now, presence.registered() ? lease_->id() : store::LeaseId{},
+               {presence.process(), condition.address});
 }
 
 // ---- quorum ----
@@ -234,7 +257,7 @@ void Rollouts::close(std::function<void()> done) {
 // expires: they tell `ctl` that this sidecar has drained, and has not crashed.
 void Rollouts::deregister() {
     if (!connected()) return finish();
-    if (participant_->presence().in_flight() || !lease_->held()) return;
+    if (participant_->presence().in_flight() || !lease_->held() || seen_.releasing()) return;
     if (participant_->voting()) return finish();
     lease_->release([this](bool) { finish(); });
 }
@@ -243,6 +266,7 @@ void Rollouts::finish() {
     if (std::exchange(closed_, true)) return;
     loop_.cancel(*this);
     lease_.reset();
+    seen_.close();
     watch_.reset();
     registries_.clear();
     loop_.post(std::move(on_closed_));

@@ -2,7 +2,8 @@
 // rollout::Participant, with its lease, its watch and its files. Runs on the main thread.
 //
 // Invariants:
-//   * Hooks run from the loop, never from within a call of this class. Only `condition` runs after leave().
+//   * Hooks run from the loop, never from within a call of this class. Only `condition` and `health` run
+//   after leave().
 //   * The object lives until the loop has stopped. The quorum's client and discovery live until close()
 //     completes.
 #pragma once
@@ -15,6 +16,7 @@
 #include "control/client/lease.h"
 #include "control/rollout/participant.h"
 #include "proxy/rollout/registry_watch.h"
+#include "proxy/rollout/seen_key.h"
 #include "proxy/rollout/version_files.h"
 
 namespace outrider::proxy {
@@ -31,6 +33,7 @@ class Rollouts final : private Timer {
         std::function<Findings(const Participant::Check&)> check;
         std::function<rollout::Lines(const rollout::Version&)> serve;  // returns errors
         std::function<Participant::Condition()> condition;
+        std::function<rollout::Health()> health;
     };
     using Text = std::optional<std::string>;
     // The function must call `done` once, and soon. A wrong text does no harm.
@@ -74,6 +77,8 @@ class Rollouts final : private Timer {
     void carry_out(const Participant::Serve& serve);
     void fetch_from_quorum(const rollout::VersionId& id);
     void end_lookups(Instant now);
+    void observe_health(Instant now, bool ready);
+    void keep_seen(Instant now, const Participant::Condition& condition);
     void take_lease();
     void watch();
     void set_failure(const std::string& reason);
@@ -88,12 +93,15 @@ class Rollouts final : private Timer {
     const rollout::Keys keys_;
     const std::string name_;
     const Hooks hooks_;
+    SeenKey seen_;
     AskNeighbours ask_neighbours_;
     std::optional<Participant> participant_;
     std::optional<client::Lease> lease_;
     std::optional<client::Watch> watch_;
     std::map<std::string, RegistryWatch> registries_;  // by service
     std::vector<Lookup> lookups_;
+    Instant health_due_;
+    bool health_ready_ = false;  // when last observed
     std::string failure_;
     rollout::Lines logged_refusal_;
     bool logged_successor_ = false;

@@ -1,0 +1,109 @@
+// `outrider ctl fleet` prints rollout::Fleet, whose strings are already safe for a terminal.
+#include "control/rollout/fleet.h"
+
+#include <algorithm>
+
+#include <fmt/format.h>
+
+#include "cli/ctl/run.h"
+#include "config/settings.h"
+#include "config/syntax.h"
+#include "control/client/transact.h"
+
+namespace outrider::cli {
+namespace {
+
+using rollout::Fleet;
+
+struct FleetCommand {
+    CtlOptionsPtr options;
+    std::string prefix = config::QuorumSettings{}.prefix;
+    std::string service;  // empty: all
+};
+
+std::string service_heading(const Fleet::Service& service) {
+    std::string out =
+        fmt::format("{}: {}, version {}, {} of {} ready", service.name, name_of(service.severity),
+                    service.version, service.ready, service.sidecars.size());
+    if (service.vanished_count != 0) out += fmt::format(", {} vanished", service.vanished_count);
+    if (!service.rollout.empty()) out += "\n" + service.rollout;
+    return out + "\n";
+}
+
+std::string vanished_lines(const Fleet::Service& service) {
+    std::string out;
+    for (const Fleet::Vanished& gone : service.vanished) {
+        out += fmt::format("{}{} vanished within the last hour, without a drain\n", gone.name,
+                           gone.address.empty() ? "" : " at " + gone.address);
+    }
+    if (service.vanished_count > service.vanished.size())
+        out += fmt::format("and {} more vanished\n", service.vanished_count - service.vanished.size());
+    return out;
+}
+
+std::string sidecars_table(const Fleet::Service& service) {
+    const auto cell = [](std::string text) { return text.empty() ? "-" : std::move(text); };
+    Table table({"SIDECAR", "ADDRESS", "OUTRIDER", "VERSION", "READY", "APPLICATION", "LEADS", "WRONG"});
+    for (const Fleet::Sidecar& sidecar : service.sidecars) {
+        const bool known = sidecar.application != rollout::Health::Application::kUnknown;
+        const char* const unready = sidecar.draining ? "drains" : "no";
+        table.add({cell(sidecar.name), cell(sidecar.address), cell(sidecar.outrider),
+                   fmt::format("{}{}", sidecar.version, sidecar.canary ? " (canary)" : ""),
+                   sidecar.ready ? "yes" : unready, known ? std::string(name_of(sidecar.application)) : "-",
+                   cell(fmt::format("{}", fmt::join(sidecar.leads, ","))),
+                   sidecar.problems.empty() ? "-" : sidecar.problems.front().what});
+        for (std::size_t i = 1; i < sidecar.problems.size(); ++i)
+            table.add({"", "", "", "", "", "", "", sidecar.problems[i].what});
+    }
+    return table.empty() ? "" : table.text();
+}
+
+std::string fleet_text(const Fleet& fleet) {
+    std::string out;
+    for (const Fleet::Service& service : fleet.services) {
+        if (!out.empty()) out += "\n";
+        out += service_heading(service) + vanished_lines(service) + sidecars_table(service);
+    }
+    return out;
+}
+
+int show_fleet(const FleetCommand& command) {
+    store::TxnRequest read;
+    for (const std::string& folder : rollout::fleet_folders(command.prefix, command.service))
+        read.success.push_back(rollout::get(folder));
+    CtlRun run(*command.options);
+    const auto print = [&](const Result<rollout::TxnResult>& reply) {
+        if (!reply) return run.fail(reply.error());
+        const Fleet fleet = rollout::fleet_of(command.prefix, *reply);
+        const char* const advice = "check --prefix and --endpoints, and node.service in the sidecars' files";
+        if (fleet.services.empty() && !command.service.empty())
+            return run.fail(fmt::format("the quorum knows no service {}; {}", command.service, advice));
+        if (run.json()) {
+            run.print(to_json(fleet) + "\n");
+        } else {
+            run.print(fleet.services.empty() ? fmt::format("no sidecar is registered; {}\n", advice)
+                                             : fleet_text(fleet));
+        }
+        run.finish();
+    };
+    return run.run([&] { client::transact(run.client(), read, {}, print); });
+}
+
+}  // namespace
+
+void add_ctl_fleet(CLI::App& ctl, const CtlOptionsPtr& options) {
+    const auto command = std::make_shared<FleetCommand>();
+    command->options = options;
+    CLI::App* const fleet =
+        ctl.add_subcommand("fleet", "Every service and sidecar: who leads, what is wrong, who vanished");
+    fleet->fallthrough();
+    fleet->add_option("service", command->service, "Show only this service")
+        ->check([](const std::string& text) {
+            const Result<std::string> right = config::parse_node_name(text);
+            return right ? std::string() : right.error();
+        });
+    fleet->add_option("--prefix", command->prefix, "The sidecars' control.prefix (default outrider/)");
+    fleet->callback([command] { *command->options->code = show_fleet(*command); });
+}
+
+}  // namespace outrider::cli

@@ -1,0 +1,17 @@
+// Condenses a sidecar's state into the Health that its report carries to the quorum. Pure.
+#pragma once
+
+#include <vector>
+
+#include "control/rollout/keys.h"
+#include "filters/policy/readiness.h"
+#include "proxy/admin/alerts.h"
+#include "proxy/leadership/leadership.h"
+
+namespace outrider::proxy {
+
+// An alert's details stay out: they quote requests and idempotency keys, which the quorum must not store.
+rollout::Health health_of(const std::vector<policy::Readiness::Dependency>& application,
+                          const std::vector<Leadership::View>& groups, const std::vector<Alert>& alerts);
+
+}  // namespace outrider::proxy

@@ -1,0 +1,56 @@
+#include "proxy/rollout/seen_key.h"
+
+#include <utility>
+
+#include "control/api/errors.h"
+#include "control/client/transact.h"
+
+namespace outrider::proxy {
+namespace {
+using namespace std::chrono_literals;
+
+constexpr Duration kSeenCallTimeout = 4s;
+constexpr Duration kSeenRetry = 5s;
+
+}  // namespace
+
+void SeenKey::keep(Instant now, store::LeaseId registered, const rollout::Registration& registration) {
+    if (registered.value == 0) written_for_ = {};
+    if (ended_ || registered == written_for_ || now < not_before_) return;
+    const auto start_over = [this](bool lease_lost) {
+        written_for_ = {};
+        not_before_ = quorum_.loop().now() + kSeenRetry;
+        if (lease_lost) lease_.reset();
+    };
+    if (!lease_) {
+        lease_.emplace(quorum_, client::LeaseOptions{rollout::kSeenLease / 1s}, changed_,
+                       [start_over](const std::string&) { start_over(true); });
+    }
+    if (!lease_->held()) return;
+    written_for_ = registered;
+    using Compare = store::Compare;
+    const store::TxnRequest txn{
+        {{{registry_key_, {}}, Compare::Target::kLease, Compare::Result::kEqual, registered.value, {}}},
+        {rollout::put(key_, rollout::encode(registration), lease_->id())},
+        {}};
+    client::transact(quorum_, txn, kSeenCallTimeout, [start_over](const Result<rollout::TxnResult>& reply) {
+        // A restored quorum does not know the lease, and the next renewal may be 20 minutes away.
+        if (!reply) start_over(reply.error().ends_with(api::problem_of(store::Status::kLeaseNotFound).text));
+    });
+}
+
+void SeenKey::release() {
+    if (std::exchange(ended_, true) || !lease_) return;
+    releasing_ = true;
+    lease_->release([this](bool) {
+        releasing_ = false;
+        changed_();
+    });
+}
+
+void SeenKey::close() {
+    ended_ = true;
+    lease_.reset();
+}
+
+}  // namespace outrider::proxy

@@ -1,0 +1,45 @@
+// Keeps the key seen/SERVICE/NAME, by which the fleet shows a sidecar that has vanished
+// (control/rollout/fleet.h). The key has a lease of its own, so it outlives the registration of a dead
+// sidecar by at most kSeenLease. Runs on the main thread.
+//
+// Invariants:
+//   * Only the process that holds the registration writes the key, once for each registration.
+//   * A failure delays neither the registration nor a vote.
+//   * The object lives until the loop has stopped. After release() or close() it writes nothing.
+#pragma once
+
+#include "control/client/lease.h"
+#include "control/rollout/keys.h"
+
+namespace outrider::proxy {
+
+class SeenKey {
+  public:
+    // `changed` asks for a call of keep(), and says that releasing() may have ended.
+    SeenKey(client::Client& quorum, const rollout::Keys& keys, const std::string& name,
+            std::function<void()> changed)
+        : quorum_(quorum),
+          key_(keys.seen() + name),
+          registry_key_(keys.registry() + name),
+          changed_(std::move(changed)) {}
+
+    // Call this about once a second. `registered` is the lease of the sidecar's registration, or 0.
+    void keep(Instant now, store::LeaseId registered, const rollout::Registration& registration);
+    // Deletes the key, because the sidecar leaves in an orderly way.
+    void release();
+    bool releasing() const { return releasing_; }
+    void close();
+
+  private:
+    client::Client& quorum_;
+    const std::string key_;
+    const std::string registry_key_;
+    const std::function<void()> changed_;
+    std::optional<client::Lease> lease_;
+    store::LeaseId written_for_;  // a registration's lease
+    Instant not_before_{};
+    bool releasing_ = false;
+    bool ended_ = false;
+};
+
+}  // namespace outrider::proxy
