@@ -24,7 +24,9 @@ class Presence {
     void on_lease(store::LeaseId lease);
     void on_changed() { read_at_ = {}; }
     // The report carries the health when HealthPacer allows it. Call this about once a second.
-    void on_health(Instant now, Health health) { pacer_.observe(now, std::move(health)); }
+    void on_health(Instant now, Health health) { pacer_.observe(now, health_ = std::move(health)); }
+    // Has all alerts of the last on_health(), unlike the report.
+    const Health& health() const { return health_; }
     // Returns the transaction to send now, if any. One call of on_response() or on_failure() must follow
     // each.
     std::optional<store::TxnRequest> poll(Instant now, const Registration& registration, Report report);
@@ -53,6 +55,7 @@ class Presence {
     const std::string name_;
     const std::string process_;
     store::LeaseId lease_;
+    Health health_;
     HealthPacer pacer_;
     View view_;
     View::Sidecar own_;
