@@ -1,5 +1,6 @@
 // Applies the route's header rules: remove, then set, then add.
 #include "base/cgi_name.h"
+#include "base/http/service_field.h"
 #include "filters/filter.h"
 
 namespace outrider::filters {
@@ -25,6 +26,8 @@ void apply(const config::HeaderRules& rules, http::Head* head, Additions& additi
     }
     for (const auto& [name, value] : rules.add)
         additions.add(name, value);
+    // A rule must neither contradict the service that a call names, nor imitate a refusal.
+    additions.remove(http::kServiceField);
 }
 
 class HeaderRulesFilter final : public Filter {

@@ -105,6 +105,7 @@ std::vector<ClusterMetrics> cluster_metrics(Registry& registry, unsigned workers
                            &overflow.at({cluster, "requests"}, w),
                            &overflow.at({cluster, "pending"}, w),
                            outcome("refused"),
+                           outcome("misdirected"),
                            {}});
         if (pipelined) metrics.back().pipeline = pipeline_metrics(registry, w, cluster);
     }

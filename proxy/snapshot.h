@@ -69,6 +69,7 @@ struct ClusterMetrics {
     Counter* overflow_requests = nullptr;  // refused: max_requests
     Counter* overflow_pending = nullptr;   // refused: max_pending
     Counter* refused = nullptr;            // HTTP/2 says "not processed"
+    Counter* misdirected = nullptr;        // refused by another service
     PipelineMetrics pipeline;
 };
 
@@ -242,6 +243,9 @@ struct EndpointAddress {
     // A server with tls = "public" expects this Host: its name, and its port unless that is 443. For other
     // servers it is empty.
     std::string public_authority{};
+    // Requests name this service (base/http/service_field.h). It is empty unless the registry or gossip has
+    // supplied the endpoint.
+    std::string service{};
 };
 using EndpointSet = std::shared_ptr<const std::vector<EndpointAddress>>;
 

@@ -101,6 +101,8 @@ class ClientStream {
     virtual bool connected() const = 0;
     // True while a pipelined request waits behind an earlier one. Its delay says nothing about the endpoint.
     virtual bool behind_another() const { return false; }
+    // True if the server is known to have responded to an earlier request on this connection.
+    virtual bool reused() const { return false; }
 
     // Sends the head: `target`, `authority` instead of Host, and the fields of `head` that are not dropped.
     // `more(HeadWriter&)` adds at most `more_bound` bytes of fields.

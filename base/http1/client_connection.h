@@ -76,7 +76,7 @@ class ClientConnection : public uv::TcpStream, public Http1ClientStream, public 
     void send_before(Instant deadline) override { TcpStream::send_before(deadline); }
     std::size_t request_room() const override { return read_limit_for_sink(); }
     std::size_t queued() const override { return TcpStream::queued(); }
-    bool reused() const { return uses_ > 1; }
+    bool reused() const final { return uses_ > 1; }
     bool bound() const { return handler_ != nullptr; }
     Instant idle_since() const { return since_; }
 

@@ -33,6 +33,7 @@ class ClientConnection::Request final : public Stream, public http::ClientStream
     }
 
     bool connected() const override { return state_.connected; }
+    bool reused() const override { return connection_->got_response_; }
     void send_before(Instant deadline) override { connection_->send_before(deadline); }
     std::size_t request_room() const override { return uv::TcpStream::kRead; }
     std::size_t queued() const override { return unsent_bytes(); }

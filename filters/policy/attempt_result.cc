@@ -18,6 +18,8 @@ std::string_view to_string(ResendReason reason) {
             return "[route.retry] lists this outcome";
         case ResendReason::kEndpointRefusing:
             return "the request is safe, and the endpoint has closed a probe connection too";
+        case ResendReason::kMisdirected:
+            return "a sidecar of another service executes nothing";
         case ResendReason::kProbePending:
             return "a probe connection will show whether the endpoint is refusing";
         case ResendReason::kNotListed:

@@ -16,6 +16,7 @@ enum class AttemptEnd : std::uint8_t {
     kNoResources,       // no descriptor, port or memory
     kHandshakeFailed,   // TLS broke off
     kHandshakeRefused,  // a certificate was rejected
+    kMisdirected,       // refused by another service
     kHeadTooLarge,      // for the upstream
     kReset,             // closed before the response's head
     kTimeout,           // timeout before the response's head
@@ -62,6 +63,7 @@ enum class ResendReason : std::uint8_t {
     kImplicitRetry,
     kRouteRetry,
     kEndpointRefusing,
+    kMisdirected,
     // The decision is postponed.
     kProbePending,
     // [route.retry] refuses, in the order of retry.h. The other rules share some of these reasons.

@@ -22,6 +22,9 @@ constexpr std::uint8_t kUnprocessedMax = 4;
 // A request can make its application exit, which a port forwarder shows as a refusal. This bounds the harm.
 constexpr std::uint8_t kFreeRepeatsMax = 2;
 
+// Each refusal by another service takes its endpoint out. This bounds a call whose endpoints keep returning.
+constexpr std::uint32_t kMisdirectedMax = 64;
+
 Step fail(ResendReason reason) {
     return {.action = Step::Action::kFail, .reason = reason};
 }
@@ -79,6 +82,15 @@ Step after_connect_failure(const CallHistory& history, const AttemptResult& resu
     return resend(ResendReason::kNoConnection);
 }
 
+// The refused endpoints may already have left the cluster, so `endpoints` does not show which ones are
+// untried.
+Step after_misdirection(const CallHistory& history, const CallSituation& call) {
+    if (!call.body_replayable) return fail(ResendReason::kBodyNotReplayable);
+    if (call.hold_over && !call.other_endpoint) return fail(ResendReason::kHoldOver);
+    if (history.misdirected == kMisdirectedMax) return fail(ResendReason::kAlreadyResent);
+    return resend(ResendReason::kMisdirected, Duration(0));
+}
+
 // A stream above GOAWAY's last id, or with REFUSED_STREAM, had no effect (RFC 9113 section 8.7).
 Step after_unprocessed(const CallHistory& history, const AttemptResult& result, const CallSituation& call) {
     if (!call.body_replayable) return fail(ResendReason::kBodyNotReplayable);
@@ -122,6 +134,7 @@ RetryDecision ask_route(const CallHistory& history, AttemptResult result, const 
 Step after_failure(const CallHistory& history, const AttemptResult& result, const CallSituation& call,
                    const std::optional<RouteRetry>& route) {
     if (is_connect_failure(result.end)) return after_connect_failure(history, result, call);
+    if (result.end == AttemptEnd::kMisdirected) return after_misdirection(history, call);
 
     // The resends that cost no budget come first. [route.retry] alone decides about the reset of a new
     // connection, which no idle timeout explains.
@@ -203,6 +216,7 @@ Step next_step(const CallHistory& history, const AttemptResult& result, const Ca
 void CallHistory::record(const AttemptResult& result, const Step& step) {
     if (step.action == Step::Action::kAwaitProbe) return;
     if (is_connect_failure(result.end) || was_refused_unsent(result)) ++unconnected;
+    if (result.end == AttemptEnd::kMisdirected) ++misdirected;
     const bool is_free = step.reason == ResendReason::kImplicitRetry ||
                          step.reason == ResendReason::kReturned ||
                          step.reason == ResendReason::kEndpointRefusing;

@@ -4,6 +4,7 @@
 //
 //   the attempt                           is resent                                  costs retry budget
 //   got no connection                     until `hold` is over                       no
+//   was refused by another service        until `hold` is over, 64 times at most     no
 //   was not processed (HTTP/2)            once, or four times if it was never sent   no
 //   was pipelined and returned            if retryable                               no
 //   was reset before any response         once, if retryable (the implicit retry)    no
@@ -53,13 +54,14 @@ struct CallHistory {
     std::uint32_t attempts = 0;     // started, including hedges
     std::uint32_t delivered = 0;    // may have been executed
     std::uint32_t unconnected = 0;  // got no connection
+    std::uint32_t misdirected = 0;  // refused by another service
     std::uint8_t unprocessed = 0;   // resent for kUnprocessed
     bool stream_refused = false;    // one of those was sent
     std::uint8_t free_repeats = 0;  // sent again without budget
     bool handshake_retried = false;
 
     // Returns the attempts that count toward the limit of [route.retry].
-    std::uint32_t counted_attempts() const { return attempts - unconnected - unprocessed; }
+    std::uint32_t counted_attempts() const { return attempts - unconnected - misdirected - unprocessed; }
     // Call this once after each next_step().
     void record(const AttemptResult& result, const Step& step);
 };

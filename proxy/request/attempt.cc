@@ -1,6 +1,7 @@
 #include "proxy/request/attempt.h"
 
 #include "base/bytes.h"
+#include "base/http/service_field.h"
 #include "proxy/request/call.h"
 #include "proxy/telemetry/trace_spans.h"
 #include "proxy/worker.h"
@@ -8,6 +9,9 @@
 namespace outrider::proxy {
 
 namespace {
+
+// An older release sends no go-ahead. curl waits as long for a 100 Continue.
+constexpr Duration kGoAheadWaitMax = std::chrono::seconds(1);
 
 struct OutcomeMetric {
     Counter* counter;
@@ -36,6 +40,8 @@ OutcomeMetric metric_for(const ClusterMetrics& metrics, AttemptOutcome outcome) 
             return {metrics.discarded, "discarded"};
         case AttemptOutcome::kRefused:
             return {metrics.refused, "refused"};
+        case AttemptOutcome::kMisdirected:
+            return {metrics.misdirected, "misdirected"};
         case AttemptOutcome::kReturned:
             return {metrics.pipeline.returned, "returned"};
     }
@@ -52,7 +58,7 @@ void Attempt::start(const Ref<WorkerCluster>& cluster, const Ref<Endpoint>& endp
     began_ = loop.now();
     loop.response_awaited();
     latency_ = Duration(-1);
-    head_sent_ = all_written_ = blocked_ = good_head_ = false;
+    head_sent_ = go_ahead_due_ = all_written_ = blocked_ = good_head_ = false;
     occupies_endpoint_ = options.protocol == config::Protocol::kHttp1 && options.read_timeout != Duration(0);
     status_ = 0;
     if (call_.request().context.trace != nullptr) span_ = filters::new_span_id(call_.worker().random());
@@ -77,6 +83,7 @@ void Attempt::end(AttemptOutcome outcome, bool failed) {
     stream_ = nullptr;
     uv::Loop& loop = call_.worker().loop();
     loop.cancel(*this);
+    loop.cancel(go_ahead_timer_);
     loop.response_ended();
     metric_for(cluster_->metrics(), outcome).counter->add();
     if (call_.request().context.trace != nullptr) trace(outcome, failed);
@@ -112,6 +119,17 @@ void Attempt::trace(AttemptOutcome outcome, bool failed) const {
 void Attempt::sending() {
     head_sent_ = true;
     if (filters::TraceIds* const ids = call_.request().context.trace) ids->set_parent(span_);
+}
+
+void Attempt::await_go_ahead() {
+    go_ahead_due_ = true;
+    call_.worker().loop().schedule(go_ahead_timer_, kGoAheadWaitMax);
+}
+
+// A hedge may need the copy of a complete body. The client's next bytes may end the call.
+void Attempt::go_ahead() {
+    const uv::Loop::Event event(call_.worker().loop());
+    if (RequestBody& body = call_.request().body; !body.complete()) body.on_go_ahead();
 }
 
 void Attempt::report_progress() const {
@@ -162,6 +180,14 @@ void Attempt::on_connected() {
     call_.attempt_ready(*this);
 }
 void Attempt::on_response_head(http::ResponseHead& head) {
+    if (!endpoint_->address.service.empty() && http::is_service_refusal(head)) {
+        cluster_->record_misdirection(*endpoint_);
+        cancel(AttemptOutcome::kMisdirected, true);
+        return call_.attempt_misdirected(*this);
+    }
+    // Any other head shows that no refusal will come.
+    if (go_ahead_timer_.scheduled()) call_.worker().loop().schedule(go_ahead_timer_, Duration(0));
+    if (head.status == RequestBody::kGoAheadStatus && std::exchange(go_ahead_due_, false)) return;
     call_.attempt_head(*this, head);
 }
 void Attempt::on_response_body(std::span<const std::string_view> slices) {

@@ -35,6 +35,8 @@ class Attempt final : private http::ClientHandler, private LateAttempt, private 
     void pause_response() { stream_->pause_response(); }
 
     void sending();  // before the head is written
+    // Makes the body wait for the endpoint's go-ahead (base/http/service_field.h), or for a timeout.
+    void await_go_ahead();
     // Marks the whole request as sent. From now on, the attempt waits only for the endpoint.
     void request_sent();
     const Ref<Endpoint>& endpoint() const override { return endpoint_; }
@@ -58,6 +60,13 @@ class Attempt final : private http::ClientHandler, private LateAttempt, private 
     int status() const { return status_; }
 
   private:
+    struct GoAheadTimer final : outrider::Timer {
+        explicit GoAheadTimer(Attempt& of) : attempt(of) {}
+        void on_timeout(Instant) override { attempt.go_ahead(); }
+        Attempt& attempt;
+    };
+    void go_ahead();
+
     void on_connected() override;
     void on_response_head(http::ResponseHead& head) override;
     void on_response_body(std::span<const std::string_view> slices) override;
@@ -80,10 +89,12 @@ class Attempt final : private http::ClientHandler, private LateAttempt, private 
     Ref<WorkerCluster> cluster_;
     Ref<Endpoint> endpoint_;
     http::ClientStream* stream_ = nullptr;
+    GoAheadTimer go_ahead_timer_{*this};
     Instant began_{};
     Duration per_try_timeout_{};
     Duration latency_{-1};  // until the response's head
     bool head_sent_ = false;
+    bool go_ahead_due_ = false;  // the next 102 is ours
     bool all_written_ = false;
     bool blocked_ = false;  // the upstream applies backpressure
     bool good_head_ = false;

@@ -453,6 +453,18 @@ void Call::resend_or_fail(Attempt& attempt, const http::ClientFailure& failure,
     fail(error.failure, has_detail ? failure.reason : "");
 }
 
+void Call::attempt_misdirected(Attempt& attempt) {
+    not_delivered();
+    const policy::Step step =
+        decide(attempt, {.end = policy::AttemptEnd::kMisdirected, .delivery = policy::Delivery::kUnprocessed},
+               kOtherServiceReason);
+    if (step.action == policy::Step::Action::kAwaitOther) return;
+    if (step.action != policy::Step::Action::kResend) return fail(Failure::kOnlyOtherService);
+    no_connection_ = Failure::kOnlyOtherService;
+    if (held_until_ == Instant{}) held_until_ = worker_.loop().now() + hold();
+    resend(step);
+}
+
 // Returns false if the response must be delivered.
 bool Call::discard_response(Attempt& attempt, const http::ResponseHead& head) {
     const policy::AttemptResult result = classify_response(*request_, head, worker_.loop().wall());

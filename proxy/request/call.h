@@ -76,6 +76,8 @@ class Call final : public ResponseSource, private RequestBody::Reader, private W
     void attempt_end(Attempt& attempt, std::span<const http::Field> trailers);
     // An attempt that has timed out may still be active.
     void attempt_failed(Attempt& attempt, const http::ClientFailure& failure);
+    // A sidecar of another service has refused the attempt, which has ended.
+    void attempt_misdirected(Attempt& attempt);
     Worker& worker() const { return worker_; }
     Request& request() const { return *request_; }
     ResponseSink& sink() const { return sink_; }
@@ -127,7 +129,9 @@ class Call final : public ResponseSource, private RequestBody::Reader, private W
     void accept(Attempt& attempt, int status);
     void begin_tunnel(Attempt& attempt, http::ResponseHead& head);
 
-    void start_request(http::ClientStream& stream, const Endpoint& endpoint, std::string_view claim) const;
+    void start_request(http::ClientStream& stream, const Endpoint& endpoint, std::string_view claim,
+                       bool asks_go_ahead = false) const;
+    bool keep_body_for_refusal(Attempt& attempt);
     void finish_request(Attempt& attempt) const;
 
     Attempt* running();

@@ -2,6 +2,7 @@
 #include "base/bytes.h"
 #include "base/expect.h"
 #include "base/http/field_names.h"
+#include "base/http/service_field.h"
 #include "filters/policy/deadline.h"
 #include "proxy/request/call.h"
 #include "proxy/request/mirror.h"
@@ -11,8 +12,9 @@
 namespace outrider::proxy {
 
 namespace {
-// Leaves room for the deadlines, TE, the name of the claim's field, and the fields of the hooks.
-constexpr std::size_t kOwnFieldsMax = 460;
+// Leaves room for the deadlines, TE, the go-ahead, the names of the claim's and the service's fields, and the
+// fields of the hooks.
+constexpr std::size_t kOwnFieldsMax = 512;
 
 constexpr const char* kNoGrpcStatus = "the response to a gRPC call has no grpc-status";
 
@@ -56,7 +58,7 @@ void Call::attempt_ready(Attempt& attempt) {
     attempt.sending();
     request_->sent = true;
     ++history_.delivered;
-    start_request(output(attempt), *attempt.endpoint(), request_->claim);
+    start_request(output(attempt), *attempt.endpoint(), request_->claim, keep_body_for_refusal(attempt));
     RequestBody& body = request_->body;
     if (const std::string_view text = body.text(); !text.empty()) {
         attempt.stream().write_body({&text, 1}, false);
@@ -70,6 +72,24 @@ void Call::attempt_ready(Attempt& attempt) {
     }
 }
 
+// Only the first requests of a connection can meet another service, so later ones copy and wait for nothing.
+// Returns true if the body may be too large to keep, so that the attempt must ask for a go-ahead.
+bool Call::keep_body_for_refusal(Attempt& attempt) {
+    // The body of a batch or of a request with a key is kept anyway. The ForwardLayer has its own go-ahead.
+    if (request_->no_implicit_retry || request_->route->forwards) return false;
+    RequestBody& body = request_->body;
+    const bool may_be_refused = !attempt.endpoint()->address.service.empty() && !attempt.stream().reused();
+    // A body that an earlier attempt has left waiting needs a go-ahead on any connection.
+    if (!may_be_refused && !body.awaits_go_ahead()) return false;
+    body.await_go_ahead();
+    const http::RequestHead& head = request_->head();
+    if (body.complete() ||
+        (head.framing == http::Framing::kLength && head.content_length <= RequestBody::kBeforeGoAhead))
+        return false;
+    attempt.await_go_ahead();
+    return true;
+}
+
 // A buffered body counts as memory until the upstream's socket has taken it. After that only a key or a batch
 // keeps the body. Any other exchange may go on for hours without it.
 void Call::attempt_drained() {
@@ -78,16 +98,20 @@ void Call::attempt_drained() {
 
 // The deadline fields state only a total limit, because the upstream ends its whole response at that time.
 // per_try_timeout and the default timeout end earlier, and would cut a stream that makes progress.
-void Call::start_request(http::ClientStream& stream, const Endpoint& endpoint, std::string_view claim) const {
+void Call::start_request(http::ClientStream& stream, const Endpoint& endpoint, std::string_view claim,
+                         bool asks_go_ahead) const {
+    const std::string_view service = endpoint.address.service;
     const filters::Context& context = request_->context;
     const std::string_view authority = authority_for(context, endpoint.address);
     stream.start_request(request_->head(), context.target, authority,
-                         context.edits.added.bytes() + claim.size() + kOwnFieldsMax,
+                         context.edits.added.bytes() + claim.size() + service.size() + kOwnFieldsMax,
                          [&](http::HeadWriter& out) {
                              for (const http::Field& f : context.edits.added.all())
                                  out.field(f.name, f.value);
                              if (hooks_) hooks_->write_fields(out);
                              if (!claim.empty()) out.field(http::kClaimField, claim);
+                             if (!service.empty()) out.field(http::kServiceField, service);
+                             if (asks_go_ahead) out.field(http::kGoAheadField, "?1");
                              if (context.grpc) out.field("te", "trailers");
                              if (!context.time_left) return;
                              const Duration left = *request_->upstream_time_left(worker_.loop().now());

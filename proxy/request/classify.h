@@ -23,10 +23,11 @@ enum class AttemptOutcome : std::uint8_t {
     kIncomplete,
     kProtocolError,
     kTimeout,
-    kCanceled,   // client gone, or route timeout
-    kDiscarded,  // retried, or another attempt won
-    kRefused,    // HTTP/2 says "not processed"
-    kReturned,   // pipelined, and got no response
+    kCanceled,     // client gone, or route timeout
+    kDiscarded,    // retried, or another attempt won
+    kRefused,      // HTTP/2 says "not processed"
+    kMisdirected,  // refused by another service
+    kReturned,     // pipelined, and got no response
 };
 
 struct ErrorClass {

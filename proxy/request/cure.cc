@@ -112,6 +112,11 @@ Cure cure_for(Failure failure) {
         case kPausedTooLong:
             return {
                 "the application's restart took too long", {}, "Look at the command of `outrider pause`."};
+        case kOtherService:
+            return excused("the request was meant for another service", "node.service");
+        case kOnlyOtherService:
+            return {"another service had the endpoint's address", "node.address, cluster.discover",
+                    "If this lasts, correct node.address of the called service."};
         case kMisdirected:
             return excused("a member forwarded to this sidecar, which does not lead");
         case kWrongMember:

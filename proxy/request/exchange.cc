@@ -7,7 +7,9 @@
 #include "base/debug_log.h"
 #include "base/http/field_names.h"
 #include "base/http/linger.h"
+#include "base/http/service_field.h"
 #include "base/log.h"
+#include "base/log_throttle.h"
 #include "filters/policy/deadline.h"
 #include "proxy/request/members.h"
 #include "proxy/request/routing.h"
@@ -68,8 +70,16 @@ void Exchange::on_request() {
     request_->began = worker_.loop().now();
     request_->body.open(*client_);
     if (!client_->request_complete()) begin_upload_window();
+    // The fields go before the edits begin, so that no route, key or branch sees them.
+    const http::NamedService named =
+        http::take_named_service(client_->request(), request_->configuration->shared->settings.node.service);
     prepare_context();
+    request_->is_poll = named.is_probe;
+    // Any other error would reach the caller's client, although the right service could serve the request.
+    if (named.match == http::NamedService::Match::kOther) return refuse_other_service();
     if (const std::optional<Failed> refusal = check_transport()) return fail(*refusal);
+    if (named.is_probe) return send_local_response(204, {});
+    if (named.wants_go_ahead) request_->body.send_go_ahead();
     if (context().from_member) {
         request_->body.owe_go_ahead(request_->head());
         if (const std::optional<int> status = serve_member_poll(*request_))
@@ -78,6 +88,18 @@ void Exchange::on_request() {
     if (const std::optional<Failed> refusal = check_head()) return fail(*refusal);
     if (const std::optional<Failed> refusal = check_path()) return fail(*refusal);
     route_request();
+}
+
+void Exchange::refuse_other_service() {
+    static LogThrottle throttle;
+    if (!request_->is_poll && throttle.allows(worker_.loop().now())) {
+        log_warning(
+            "listener {}: refused a request from {} for another service than node.service \"{}\". That is "
+            "normal after an address was reused. If it lasts, correct node.address of the called service",
+            context().listener->name, context().peer_ip, context().node->service);
+    }
+    context().response_fields.add(http::kServiceField, http::kServiceRefused);
+    fail({Failure::kOtherService});
 }
 
 // The connection may be older than the listener's `tls`.
@@ -156,11 +178,13 @@ void Exchange::on_request_end(std::span<const http::Field> trailers) {
 // ---- the response -----------------------------------------------------------------------------------------
 
 void Exchange::on_informational(http::ResponseHead& head) {
+    http::drop_service_field(head);
     if (!detached()) client_->send_informational(head);
 }
 
 void Exchange::on_head(http::ResponseHead& head) {
     if (detached()) return discard_response();
+    http::drop_service_field(head);
     if (context().grpc) begin_grpc_response(head);
     const bool tunnel = head.status == 101;
     if (tunnel) worker_.loop().cancel(*this);
@@ -246,7 +270,7 @@ void Exchange::fail(const Failed& failed) {
 
 void Exchange::respond_with_problem(const Problem& problem, int status, std::string_view detail,
                                     Duration retry_after) {
-    // 421 is for the member that forwarded the request, not for its client.
+    // 421 is for the sidecar that forwarded the request, not for its client.
     if (context().grpc && status != 421) return fail_grpc(problem, status, detail, retry_after);
     if (client_->response_started()) return client_->abort();  // the client must see truncation
     ProblemDocument document{problem.type, status, detail, context().request_id, {}, {}};

@@ -77,6 +77,7 @@ class Exchange final : public http::RequestHandler, public Linked, private Respo
     void prepare_context();
     void identify_caller();
     // These three return why the request is refused.
+    void refuse_other_service();
     std::optional<Failed> check_transport();
     std::optional<Failed> check_head();
     std::optional<Failed> check_path();

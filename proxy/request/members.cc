@@ -60,7 +60,7 @@ std::optional<int> serve_member_poll(Request& request) {
     if (!head.path().starts_with(kPath) || head.find(http::FieldId::kXForwardedFor) != nullptr) return {};
     for (const std::shared_ptr<LeaderState>& leader_state : request.listener->leader_states) {
         if (leader_state->group() != head.path().substr(kPath.size())) continue;
-        request.is_member_poll = true;
+        request.is_poll = true;
         const LeaseGuard lease_guard(*leader_state);
         const bool leads = static_cast<bool>(lease_guard);
         const bool complete = leads && lease_guard.reported();

@@ -1,5 +1,7 @@
 #include "proxy/request/mirror.h"
 
+#include "base/http/service_field.h"
+
 namespace outrider::proxy {
 
 void Mirrors::cancel_all() {
@@ -94,6 +96,12 @@ void Mirror::abandon() {
 void Mirror::on_stream_closed() {
     upstream_ = nullptr;
     if (!owned_) delete this;
+}
+
+void Mirror::on_response_head(http::ResponseHead& head) {
+    if (endpoint_->address.service.empty() || !http::is_service_refusal(head)) return;
+    cluster_->record_misdirection(*endpoint_);
+    abandon();
 }
 
 void Mirror::on_response_end(std::span<const http::Field>) {

@@ -63,7 +63,7 @@ class Mirror final : public Linked, private http::ClientHandler, private Timer {
     ~Mirror() override;
 
     void on_connected() override {}
-    void on_response_head(http::ResponseHead&) override {}
+    void on_response_head(http::ResponseHead& head) override;
     void on_response_body(std::span<const std::string_view>) override {}
     void on_response_end(std::span<const http::Field>) override;
     void on_failed(const http::ClientFailure&) override;

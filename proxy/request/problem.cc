@@ -103,6 +103,18 @@ Problem problem_for(Failure failure) {
             return {503, "destination_unavailable",
                     "The application's restart takes too long. Nothing was done; send the request again.",
                     Flag::kUH, true};
+        case Failure::kOtherService:
+            return {
+                421,
+                "http_request_denied",
+                "Outrider-Service names another service than this sidecar's node.service. Nothing was done.",
+                {}};
+        case Failure::kOnlyOtherService:
+            return {503, "destination_unavailable",
+                    "A sidecar of another service has the endpoint's address, and executed nothing. If this "
+                    "lasts, "
+                    "correct node.address of the called service.",
+                    Flag::kUH, true};
         case Failure::kMisdirected:
             return {421, "destination_unavailable", "This member of the group does not lead.", Flag::kNL};
         case Failure::kWrongMember:

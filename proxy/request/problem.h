@@ -49,6 +49,8 @@ enum class Failure : std::uint8_t {
     kInternal,      // an expect() failed
     kStreamEnded,   // by a drain or a pause
     kPausedTooLong,
+    kOtherService,      // Outrider-Service names another one
+    kOnlyOtherService,  // no endpoint left after refusals
     // Guarded routes:
     kNotLeading,   // leadership lost before sending
     kMisdirected,  // forwarded to a non-leader

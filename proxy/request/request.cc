@@ -53,10 +53,9 @@ void RequestBody::send_go_ahead() {
 }
 
 void RequestBody::on_go_ahead() {
-    const bool was_withheld = withheld();
     awaits_go_ahead_ = false;
     if (!lost_) on_text_sent();
-    if (was_withheld && !paused_) resume();
+    if (!paused_) resume();
 }
 
 void RequestBody::clear() {
@@ -167,7 +166,7 @@ void Request::on_unused() {
     listener = nullptr;
     route = nullptr;
     forget_calls();
-    is_member_poll = forwards_key = counted_ = false;
+    is_poll = forwards_key = counted_ = false;
     ending = {};
     partition = 0;
     branch = Branch::kNone;
@@ -186,7 +185,7 @@ void Request::on_unused() {
 }
 
 void Request::count() {
-    if (std::exchange(counted_, true) || is_member_poll) return;
+    if (std::exchange(counted_, true) || is_poll) return;
     const unsigned worker = worker_.index();
     if (context.key_outcome != filters::KeyOutcome::kNone)
         route->idempotency->metrics[worker][static_cast<std::size_t>(context.key_outcome)]->add();

@@ -122,13 +122,15 @@ class RequestBody {
     // trip.
     static constexpr std::size_t kBeforeGoAhead = 64 * 1024;
     static constexpr int kGoAheadStatus = 102;
-    // The member that forwards calls these two.
+    // The member that forwards calls these two, and so does a caller that names a service.
     void await_go_ahead() { awaits_go_ahead_ = true; }
     void on_go_ahead();
+    bool awaits_go_ahead() const { return awaits_go_ahead_; }
     // The leader calls this. The first resume() then sends the go-ahead, because a reader wants the body.
     void owe_go_ahead(const http::RequestHead& head) {
         owes_go_ahead_ = head.framing != http::Framing::kLength || head.content_length > kBeforeGoAhead;
     }
+    void send_go_ahead();
 
     // Discards all further bytes from the client.
     void drop() { dropped_ = true; }
@@ -142,7 +144,6 @@ class RequestBody {
 
   private:
     bool withheld() const { return awaits_go_ahead_ && !complete_ && text_.size() > kBeforeGoAhead; }
-    void send_go_ahead();
     bool may_keep(std::size_t bytes);
     void lose() {
         copy_.clear();
@@ -214,8 +215,8 @@ class Request final : public RefCounted {
     // True if the request goes to the leader's sidecar, which will claim its idempotency key.
     bool forwards_key = false;
     Ref<CallHooks> hooks;  // null for most requests
-    // True for another member's poll, which is neither counted nor logged.
-    bool is_member_poll = false;
+    // True for another member's poll or a caller's probe, which is neither counted nor logged.
+    bool is_poll = false;
     Ref<RefCounted> stream_slot;  // see ServerStream::hold_stream_slot()
 
     // For the access log.

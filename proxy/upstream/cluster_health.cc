@@ -31,7 +31,7 @@ void ClusterHealth::configure(const config::ClusterSettings& settings) {
     if (was_checked && !checked_) {
         for (const auto& member : members_) {
             member->clear(EndpointHealth::kNew | EndpointHealth::kCold | EndpointHealth::kUnhealthy |
-                          EndpointHealth::kRefused);
+                          EndpointHealth::kRefused | EndpointHealth::kMisdirected);
         }
     }
     version_.fetch_add(1, std::memory_order_release);
@@ -86,7 +86,7 @@ void ClusterHealth::record_check(EndpointHealth& endpoint, bool healthy, std::st
         if (!was_new && endpoint.unhealthy() == !healthy) return;
         if (healthy) {
             log_info("cluster {}: {} is healthy", name_, endpoint.id_);
-            endpoint.clear(EndpointHealth::kUnhealthy);
+            endpoint.clear(EndpointHealth::kUnhealthy | EndpointHealth::kMisdirected);
         } else {
             log_warning("cluster {}: {} is unhealthy: {}", name_, endpoint.id_, endpoint.unhealthy_reason_);
             endpoint.set(EndpointHealth::kUnhealthy);
@@ -103,7 +103,8 @@ void ClusterHealth::mark_cold(EndpointHealth& endpoint) {
         const std::lock_guard lock(mutex_);
         endpoint.set(EndpointHealth::kCold);
         endpoint.unhealthy_reason_.clear();
-        endpoint.clear(EndpointHealth::kNew | EndpointHealth::kUnhealthy | EndpointHealth::kRefused);
+        endpoint.clear(EndpointHealth::kNew | EndpointHealth::kUnhealthy | EndpointHealth::kRefused |
+                       EndpointHealth::kMisdirected);
         // Idle connections could keep a stopping program from exiting.
         endpoint.generation_.fetch_add(1, std::memory_order_relaxed);
         version_.fetch_add(1, std::memory_order_release);
@@ -186,6 +187,21 @@ void ClusterHealth::mark_refused(EndpointHealth& endpoint, std::string_view reas
         endpoint.checked_since_ = wall;
         log_warning("cluster {}: {} is unhealthy: {}", name_, endpoint.id_, reason);
         endpoint.set(EndpointHealth::kUnhealthy | EndpointHealth::kRefused);
+        keep_one_usable(now);
+        version_.fetch_add(1, std::memory_order_release);
+    }
+    on_changed_(name_);
+}
+
+void ClusterHealth::on_misdirected(EndpointHealth& endpoint, Instant now, WallTime wall) {
+    {
+        const std::lock_guard lock(mutex_);
+        if (endpoint.removed_ || endpoint.misdirected() || endpoint.cold()) return;
+        endpoint.unhealthy_reason_ = kOtherServiceReason;
+        endpoint.checked_since_ = wall;
+        log_warning("cluster {}: {} is unhealthy: {}", name_, endpoint.id_, kOtherServiceReason);
+        endpoint.set(EndpointHealth::kUnhealthy | EndpointHealth::kRefused | EndpointHealth::kMisdirected);
+        endpoint.generation_.fetch_add(1, std::memory_order_relaxed);
         keep_one_usable(now);
         version_.fetch_add(1, std::memory_order_release);
     }

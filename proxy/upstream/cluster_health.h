@@ -30,6 +30,8 @@
 
 namespace outrider::proxy {
 
+inline constexpr std::string_view kOtherServiceReason = "a sidecar of another service has this address";
+
 class EndpointHealth {
   public:
     bool usable() const { return bits_.load(std::memory_order_relaxed) == 0; }
@@ -40,6 +42,8 @@ class EndpointHealth {
     bool cold() const { return (bits_.load(std::memory_order_relaxed) & kCold) != 0; }
     // True if a request could not connect, and no check has completed since.
     bool refused() const { return (bits_.load(std::memory_order_relaxed) & kRefused) != 0; }
+    // True if a sidecar of another service has refused a request, and no check has passed since.
+    bool misdirected() const { return (bits_.load(std::memory_order_relaxed) & kMisdirected) != 0; }
     // Grows when the endpoint begins to refuse connections. Older connections lead to a process that has
     // stopped listening, and may keep it from exiting. So they must not be reused, even after the endpoint's
     // return.
@@ -53,6 +57,7 @@ class EndpointHealth {
     static constexpr std::uint8_t kNew = 8;      // no check has completed yet
     static constexpr std::uint8_t kAvoided = 16;
     static constexpr std::uint8_t kCold = 32;
+    static constexpr std::uint8_t kMisdirected = 64;  // beside kUnhealthy
 
     void set(int bits) { bits_.fetch_or(static_cast<std::uint8_t>(bits), std::memory_order_relaxed); }
     void clear(int bits) { bits_.fetch_and(static_cast<std::uint8_t>(~bits), std::memory_order_relaxed); }
@@ -133,6 +138,9 @@ class ClusterHealth {
     void on_connect_timeout(EndpointHealth& endpoint, std::string_view reason, Instant now, WallTime wall) {
         if (!endpoint.unhealthy()) mark_refused(endpoint, reason, now, wall);
     }
+    // A sidecar of another service has refused a request. Unlike other refusals, this one also counts in
+    // panic.
+    void on_misdirected(EndpointHealth& endpoint, Instant now, WallTime wall);
 
   private:
     void eject(EndpointHealth& endpoint, std::uint32_t streak, std::string_view reason, Instant now,

@@ -239,11 +239,22 @@ class Discovery::Cluster : public std::enable_shared_from_this<Discovery::Cluste
         }
         truncated_ = joined.left_out > 0;
         auto set = std::make_shared<std::vector<EndpointAddress>>(std::move(joined.endpoints));
+        name_service(*set);
         if (!set->empty()) inherited_.reset();
         if (inherited_) *set = *inherited_;
         add_tls(*set);
         add_leaders(*set);
         set_ = std::move(set);
+    }
+
+    // Only the registry and gossip list sidecars. Other sources may list any server, under any name.
+    void name_service(std::vector<EndpointAddress>& endpoints) const {
+        const std::optional<config::Discover>& source = settings_.discover;
+        if (!source || (source->kind != config::DiscoverKind::kRegistry &&
+                        source->kind != config::DiscoverKind::kGossip))
+            return;
+        for (EndpointAddress& e : endpoints)
+            e.service = source->name;
     }
 
     void follow_roots() {

@@ -58,9 +58,10 @@ std::vector<Ref<Endpoint>> EndpointPicker::set_endpoints(const EndpointSet& set)
         known.emplace(old[i]->address.id, i);
     for (const EndpointAddress& address : *set) {
         Ref<Endpoint> endpoint;
-        // Connections with different TLS options close with their old endpoint.
-        if (const auto it = known.find(address.id);
-            it != known.end() && old[it->second]->address.tls == address.tls) {
+        // Connections with different TLS options, or to another service, close with their old endpoint.
+        if (const auto it = known.find(address.id); it != known.end() &&
+                                                    old[it->second]->address.tls == address.tls &&
+                                                    old[it->second]->address.service == address.service) {
             endpoint = std::move(old[it->second]);
             old[it->second].reset();
             known.erase(it);  // before its key dangles
@@ -108,7 +109,15 @@ void EndpointPicker::refresh_usable() {
         ++usable_count_;
     }
     panic_ = policy::panic(healthy, endpoints_.size(), panic_percent_);
-    if (panic_) usable_count_ = endpoints_.size();
+    if (!panic_) return;
+    usable_.assign(usable_.size(), 0);
+    usable_count_ = 0;
+    for (std::size_t i = 0; i < endpoints_.size(); ++i) {
+        const EndpointAddress& address = endpoints_[i]->address;
+        if (address.health && address.health->misdirected()) continue;
+        usable_[i / 64] |= std::uint64_t{1} << (i % 64);
+        ++usable_count_;
+    }
 }
 
 Ref<Endpoint> EndpointPicker::pick(std::uint64_t hash, const Endpoint* avoid) {

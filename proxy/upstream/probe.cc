@@ -8,6 +8,7 @@
 #include "base/bytes.h"
 #include "base/http/field_names.h"
 #include "base/http/grpc.h"
+#include "base/http/service_field.h"
 #include "filters/policy/attempt_result.h"
 #include "proxy/upstream/cluster_health.h"
 
@@ -85,6 +86,7 @@ bool is_expected(int status, const config::HealthSettings& settings) {
 
 ProbeOutcome judge_probe(const http::FetchResult& response, const config::HealthSettings& settings) {
     if (response.failure) return judge_failed_probe(*response.failure);
+    if (settings.kind == config::HealthKind::kTcp) return {};  // any response but a refusal
     if (const int status = response.head.status; !is_expected(status, settings))
         return {ProbeResult::kFailed,
                 fmt::format("status {}{}; expected {}", status, status / 100 == 3 ? ", a redirect" : "",
@@ -169,8 +171,16 @@ http::Fetch start_probe(uv::Loop& loop, const config::HealthSettings& settings,
                                .fields = probe_fields(settings),
                                .timeout = settings.timeout,
                                .body_bytes_max = kProbeBodyMax};
+    const bool names_service = !endpoint.service.empty() && !other_port;
+    if (names_service) request.fields += fmt::format("{}: {}\r\n", http::kServiceField, endpoint.service);
     switch (settings.kind) {
         case config::HealthKind::kTcp:
+            if (names_service && endpoint.health->misdirected()) {
+                request.method = "OPTIONS";
+                request.path = "*";
+                request.fields += "Max-Forwards: 0\r\nConnection: close\r\n";
+                break;
+            }
             target.tls.offer = tls::Offer::kBoth;  // gRPC servers may refuse HTTP/1.1
             request.connect_only = true;
             // A TLS handshake already shows that the application is behind the port.
@@ -196,11 +206,13 @@ http::Fetch start_probe(uv::Loop& loop, const config::HealthSettings& settings,
     sink.on_head = [settings](const http::ResponseHead& head) {
         return is_expected(head.status, settings) ? http::FetchStep::kContinue : http::FetchStep::kStop;
     };
-    sink.on_done = [settings, stay_open = request.stay_open,
+    sink.on_done = [settings, names_service, connect_only = request.connect_only,
+                    stay_open = request.stay_open,
                     report = std::move(done)](const http::FetchResult& response) {
-        const ProbeOutcome outcome = settings.kind == config::HealthKind::kTcp
-                                         ? judge_tcp_probe(response, stay_open)
-                                         : judge_probe(response, settings);
+        if (names_service && http::is_service_refusal(response.head))
+            return report(ProbeResult::kRefused, std::string(kOtherServiceReason), {});
+        const ProbeOutcome outcome =
+            connect_only ? judge_tcp_probe(response, stay_open) : judge_probe(response, settings);
         report(outcome.result, outcome.reason, std::string(response.head.value_of(http::kAppliedField)));
     };
     return http::fetch(loop, std::move(target), std::move(request), std::move(sink));

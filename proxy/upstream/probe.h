@@ -4,6 +4,9 @@
 // An unhealthy endpoint must also keep that connection open (probe_connections.h).
 // Kind http needs a status of expect_status, and a body that ends within 64 KiB and contains expect_body.
 // Kind grpc needs the status SERVING.
+//
+// A check of an endpoint's own port names the endpoint's service, and fails if another service refuses it.
+// After such a refusal of a request, kind tcp asks for the service too (http::NamedService::is_probe).
 #pragma once
 
 #include <cstdint>

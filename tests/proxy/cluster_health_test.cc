@@ -56,6 +56,18 @@ TEST_F(ClusterHealthTest, ANewEndpointIsUsedAtOnceIfNothingCanWaitOrCheck) {
     EXPECT_EQ(usable(), "yyy");
 }
 
+TEST_F(ClusterHealthTest, AnEndpointOfAnotherServiceStaysMarkedUntilACheckPasses) {
+    configure(false, 5s);
+    health.on_refused(*members[0], "connection refused", t0, {});
+    health.on_misdirected(*members[0], t0, {});
+    EXPECT_EQ(health.statuses()[0].reason, kOtherServiceReason);
+    health.record_check(*members[0], false, "connection refused", t0, {});
+    EXPECT_TRUE(members[0]->misdirected());
+    health.record_check(*members[0], true, {}, t0, {});
+    EXPECT_FALSE(members[0]->misdirected());
+    EXPECT_EQ(usable(), "yyy");
+}
+
 TEST_F(ClusterHealthTest, OneRefusedConnectionTakesAnEndpointOutUntilACheckPasses) {
     configure(false, 5s);
     health.on_refused(*members[0], "connection refused", t0, {});

@@ -60,6 +60,9 @@ class Simulation {
 
     std::unique_ptr<Peer> accept(Socket& socket) {
         if (world_.dice().chance(fault_rate_ / 6)) return nullptr;
+        const bool reused = scenario_.endpoints > 1 && socket.remote.ip() == scenario_.endpoint_ip(0);
+        if (scenario_.names_service && (reused || world_.dice().chance(fault_rate_ / 3)))
+            return std::make_unique<OtherService>(socket);
         // A port forwarder without its application accepts and closes.
         if (world_.dice().chance(fault_rate_ / 4))
             world_.after(world_.dice().between(1us, 2ms), [&socket] { socket.peer_close(); });
@@ -111,6 +114,7 @@ class Simulation {
         out.insert(out.end(), {{"retries", totals.retries},
                                {"hedges", totals.hedges},
                                {"failed connects", totals.connect_failures},
+                               {"refused by another service", totals.misdirected},
                                {"pipelined", totals.pipelined},
                                {"resent after a pipeline ended", totals.pipeline_replays}});
         return out;

@@ -105,6 +105,27 @@ TEST_F(NextStep, AnyRequestWithoutAConnectionIsResentUntilHoldIsOver) {
     }
 }
 
+TEST_F(NextStep, AnyRequestThatAnotherServiceRefusedIsResent) {
+    const AttemptResult refused = unprocessed(End::kMisdirected);
+    const Step again = resends(Why::kMisdirected, 0s);
+    for (const auto& retry : {route(), std::optional<RouteRetry>()}) {
+        check(retry, {
+                         {refused, kPost, again},
+                         {refused, kKeyed, again},
+                         {refused, kBodyLost, fails(Why::kBodyNotReplayable)},
+                         {refused, {.other_attempt_active = true}, kAwaits},
+                         {refused, {.hold_over = true}, fails(Why::kHoldOver)},
+                         {refused,
+                          {.hold_over = true, .other_endpoint = true},
+                          again,
+                          {.attempts = 3, .misdirected = 2}},
+                     });
+    }
+    EXPECT_EQ(attempts_until_end(refused, {.other_endpoint = true}), 65U);
+    // The refusals leave the implicit retry unspent.
+    check({}, {{kReset, kGet, reconnects(Why::kImplicitRetry, 10ms), {.attempts = 3, .misdirected = 2}}});
+}
+
 TEST_F(NextStep, AnyUnprocessedRequestIsResent) {
     const AttemptResult goaway{.end = End::kReset, .delivery = Delivery::kUnprocessed, .reused = true};
     check({}, {

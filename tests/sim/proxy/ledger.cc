@@ -25,6 +25,7 @@ bool starts_with_method(std::string_view head, std::string_view method) {
 
 // The sizes lie on both sides of the limits for a body that is kept for a retry: 1 KiB and 64 KiB.
 std::size_t Ledger::body_size() {
+    if (scenario_.names_service && world_.dice().chance(0.02)) return 200'000;
     return world_.dice().chance(0.01) ? 70'000 : world_.dice().one_of<std::size_t>({0, 20, 20, 300, 2000});
 }
 
@@ -80,6 +81,8 @@ void Ledger::on_response(std::size_t request, const MessageReader& response) {
     requests_[request].refused =
         status == 503 && response.has("\nretry-after:") && response.has("\nproxy-status:");
     check_refusal(request);
+    if (response.has("\noutrider-service:"))
+        world_.violate(fmt::format("the response to request {} has Outrider-Service", request));
     if (!number) {
         ++own_errors_;
         requests_[request].timed_out = status == 504;
@@ -132,6 +135,8 @@ std::size_t Ledger::on_arrival(const MessageReader& message) {
     if (message.number_after(" /operation/") != request.operation ||
         !starts_with_method(message.head(), operation_of(number).method))
         world_.violate(fmt::format("request {} reached an upstream with another method or target", number));
+    if (message.has("\noutrider-service: app") != scenario_.names_service)
+        world_.violate(fmt::format("request {} reached an upstream with a wrong Outrider-Service", number));
     const Operation& operation = operation_of(number);
     if (is_stored(operation) && message.number_after("\noutrider-deadline-ms: ").value_or(0) < 59'000)
         world_.violate(fmt::format("the deadline of request {} leaves no time for a late response", number));

@@ -11,7 +11,8 @@
 //   * an upstream gets the method and the body that the client sent
 //   * a complete response is the sidecar's own error, or the unchanged response to that client's request;
 //     only collapsed requests and requests with one key share a response
-//   * without faults and limits, each request succeeds
+//   * without faults and limits, each request succeeds, also if another service has an endpoint's address
+//   * a request names the endpoints' service, and no client sees Outrider-Service
 //   * an upstream that is merely slow makes no key unknown, unless a limit or a retry ends an attempt
 //   * the deadline of a request whose key is stored leaves room for a late response
 #pragma once

@@ -86,6 +86,7 @@ std::string cluster_toml(Scenario& scenario, Dice& dice) {
 Scenario make_scenario(std::size_t number) {
     Dice dice(number);
     Scenario out;
+    out.names_service = number % 4 == 3;
     out.workers = dice.one_of({1U, 1U, 1U, 2U});
     out.toml = "[runtime]\n" + setting("workers", out.workers);
     out.toml += "[[listener]]\nname = \"in\"\nlisten = \"192.0.2.2:8080\"\n";

@@ -22,6 +22,8 @@ struct Scenario {
     bool stores_keys = false;
     bool collapses = false;
     bool limited = false;  // may refuse healthy requests
+    // The endpoints are sidecars of the service "app". Another service has the first of several addresses.
+    bool names_service = false;
 
     std::string endpoint_ip(unsigned index) const;
 };

@@ -48,6 +48,7 @@ void Sidecar::publish(World& world, const Scenario& scenario) {
         proxy::EndpointAddress& endpoint = (*addresses)[i];
         endpoint.address = *uv::SocketAddress::parse(scenario.endpoint_ip(i), 80);
         endpoint.id = endpoint.address.text();
+        if (scenario.names_service) endpoint.service = "app";
     }
     const proxy::EndpointSet endpoints = health_.attach("app", addresses);
     for (const auto& worker : workers_)
@@ -81,6 +82,7 @@ Sidecar::Totals Sidecar::totals() const {
     }
     for (const proxy::ClusterMetrics& metrics : snapshot_->clusters.front().metrics) {
         out.connect_failures += value(metrics.connect_failed) + value(metrics.connect_timeout);
+        out.misdirected += value(metrics.misdirected);
         out.pipelined += value(metrics.pipeline.requests);
         out.pipeline_replays += value(metrics.pipeline.replays);
     }

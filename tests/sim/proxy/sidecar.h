@@ -24,6 +24,7 @@ class Sidecar {
         std::uint64_t retries = 0;
         std::uint64_t hedges = 0;
         std::uint64_t connect_failures = 0;
+        std::uint64_t misdirected = 0;
         std::uint64_t pipelined = 0;
         std::uint64_t pipeline_replays = 0;
     };

@@ -1,6 +1,7 @@
 #include "tests/sim/proxy/upstream.h"
 
 #include <string>
+#include <utility>
 
 namespace outrider::sim_proxy {
 
@@ -24,8 +25,16 @@ Upstream::Fault Upstream::draw_fault() {
 void Upstream::serve() {
     if (busy_) return;
     if (!request_ && reader_.read_head()) {
+        if (reader_.has("options * ")) {  // a probe for the service
+            busy_ = true;
+            socket_.peer_send("HTTP/1.1 204 No Content\r\n\r\n");
+            return socket_.peer_close();
+        }
         request_ = ledger_.on_arrival(reader_);
         fault_ = draw_fault();
+        // An older release sends no go-ahead.
+        if (reader_.has("\noutrider-go-ahead:") && !world_.dice().chance(fault_rate_))
+            socket_.peer_send("HTTP/1.1 102 Processing\r\n\r\n");
         if (reader_.has("\nexpect: 100-continue") && world_.dice().chance(0.7))
             socket_.peer_send("HTTP/1.1 100 Continue\r\n\r\n");
     }
@@ -57,6 +66,7 @@ void Upstream::respond() {
         case Fault::kUnavailable:
             return send_response(503);
         case Fault::kServerError:
+            if (reader_.has("\noutrider-service:") && world_.dice().chance(0.5)) return send_response(421);
             return send_response(world_.dice().one_of({500, 502, 503, 504}));
         default:
             return send_response(200);
@@ -74,6 +84,8 @@ void Upstream::send_response(int status) {
     if (fault_ == Fault::kUnavailable) text += "Retry-After: 0\r\n";
     if (fault_ == Fault::kUnavailable && dice.chance(0.5))
         text += "Proxy-Status: next; error=connection_refused\r\n";
+    // An older release passes the application's field on, and adds Via.
+    if (status == 421) text += "Outrider-Service: refused\r\nVia: 1.1 older\r\n";
     if (closes) text += "Connection: close\r\n";
     if (in_chunks) text += "Transfer-Encoding: chunked\r\n";
     if (!in_chunks && !until_close) text += fmt::format("Content-Length: {}\r\n", body.size());
@@ -106,6 +118,18 @@ void Upstream::await_next_request() {
 void Upstream::end_abruptly() {
     busy_ = true;
     world_.dice().chance(0.5) ? socket_.peer_close() : socket_.peer_reset();
+}
+
+void OtherService::on_bytes(std::string_view bytes) {
+    reader_.feed(bytes);
+    while (refused_ || reader_.read_head()) {
+        if (!std::exchange(refused_, true))
+            socket_.peer_send(
+                "HTTP/1.1 421 Misdirected\r\nOutrider-Service: refused\r\nContent-Length: 0\r\n\r\n");
+        if (!reader_.read_body()) return;
+        reader_.next();
+        refused_ = false;
+    }
 }
 
 }  // namespace outrider::sim_proxy

@@ -3,6 +3,7 @@
 //
 // The upstream never lies: it executes nothing after "Connection: close", nor when it responds 503 with
 // Retry-After. It does execute the requests that it has received when the sidecar has already closed.
+// Its application does lie, and imitates the refusal of another service.
 #pragma once
 
 #include <cstddef>
@@ -58,6 +59,20 @@ class Upstream final : public Peer {
     Fault fault_ = Fault::kNone;
     bool busy_ = false;  // reads no further request
     bool sidecar_ended_ = false;
+};
+
+// Scripts a sidecar of another service, which refuses each request at its head.
+class OtherService final : public Peer {
+  public:
+    explicit OtherService(Socket& socket) : socket_(socket) {}
+
+  private:
+    void on_bytes(std::string_view bytes) override;
+    void on_end(bool) override { socket_.peer_close(); }
+
+    Socket& socket_;
+    MessageReader reader_;
+    bool refused_ = false;  // the body is still arriving
 };
 
 }  // namespace outrider::sim_proxy

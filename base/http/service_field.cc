@@ -1,0 +1,37 @@
+#include "base/http/service_field.h"
+
+#include "base/bytes.h"
+
+namespace outrider::http {
+
+// A field that Connection lists is already dropped, but is still meant for this hop.
+NamedService take_named_service(const RequestHead& head, std::string_view own_service) {
+    using Match = NamedService::Match;
+    NamedService named;
+    for (FieldRef& f : head.all()) {
+        if (f.id != FieldId::kOutrider) continue;
+        if (iequals(head.name(f), kGoAheadField)) {
+            named.wants_go_ahead = f.dropped = true;
+        } else if (iequals(head.name(f), kServiceField)) {
+            f.dropped = true;
+            const bool own = !own_service.empty() && head.value(f) == own_service;
+            named.match = own && named.match != Match::kOther ? Match::kOwn : Match::kOther;
+        }
+    }
+    named.wants_go_ahead &= named.match == Match::kOwn;
+    named.is_probe = named.match != Match::kUnnamed && head.method == Method::kOptions &&
+                     head.target() == "*" && head.value_of("Max-Forwards") == "0";
+    return named;
+}
+
+void drop_service_field(const ResponseHead& head) {
+    for (FieldRef& f : head.all())
+        f.dropped |= f.id == FieldId::kOutrider && iequals(head.name(f), kServiceField);
+}
+
+bool is_service_refusal(const ResponseHead& head) {
+    return head.status == kServiceRefusedStatus && head.value_of(kServiceField) == kServiceRefused &&
+           head.find(FieldId::kVia) == nullptr;
+}
+
+}  // namespace outrider::http

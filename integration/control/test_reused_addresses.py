@@ -1,0 +1,296 @@
+"""A request reaches the service that it was meant for, also when another service has an endpoint's address.
+
+The tests write the registry themselves, so that it lists a wrong address for as long as they need.
+"""
+import contextlib
+import itertools
+import json
+import os
+import time
+
+import pytest
+
+from harness import gossip_group, grpc_peers, toml_table
+from harness.coordination import OutriderCluster
+from harness.exposition import scrape
+from harness.pki import LEDGER, WEB, tls_section
+from harness.sidecar import Sidecar, app, ask, cluster, request_bytes, route, wait_until
+from harness.wire import RawClient, chunked
+
+FIELD = "Outrider-Service"
+REFUSAL = [(b"Outrider-Service", b"refused"), (b"Proxy-Status", b"mail-0; error=http_request_denied")]
+REASON = "a sidecar of another service has this address"
+STORE = '[store.keys]\nkind = "memory"\n'
+LARGE = os.urandom(3 << 20)
+NUMBERS = itertools.count()
+
+
+def echo(exchange):
+    if exchange.request.one("upgrade"):
+        return exchange.send(b"HTTP/1.1 101 Switching\r\nConnection: upgrade\r\nUpgrade: chat\r\n\r\n")
+    if exchange.request.one("expect"):
+        exchange.send(b"HTTP/1.1 100 Continue\r\n\r\n")
+    body = exchange.read_body()
+    if exchange.request.target == b"/slow":
+        time.sleep(0.3)
+    exchange.reply(body=body, fields=[(b"Content-Type", b"application/json")])
+
+
+def callee(service, port, more="", inbound=None, **keys):
+    """Trusts its clients, so that only the removal of the field keeps it from the application."""
+    return Sidecar(toml_table("[node]", {"service": service}) + tls_section(LEDGER.directory) + more
+                   + route(cluster="app", **keys) + cluster("app", port),
+                   inbound={"trust_forwarded": True, "tls": "optional", **(inbound or {})})
+
+
+class Fleet:
+    def __init__(self, stack):
+        self.quorum = stack.enter_context(OutriderCluster(size=1))
+        self.ledger_app, self.mail_app = (stack.enter_context(app(script=echo)) for _ in range(2))
+        self.ledger = stack.enter_context(callee("ledger", self.ledger_app.port))
+        self.mail = stack.enter_context(callee("mail", self.mail_app.port))
+
+    def register(self, prefix, port):
+        self.quorum.put(f"{prefix}registry/ledger/at-{port}",
+                        json.dumps({"process": str(port), "address": f"127.0.0.1:{port}", "ready": True}))
+
+    @contextlib.contextmanager
+    def shop(self, *ports, routed=None, more="", itself=False, **keys):
+        """Yields a caller for which the registry lists `ports`, by default the mail's and the ledger's."""
+        prefix = f"test-{next(NUMBERS)}/"
+        ports = ports or (self.mail.port, self.ledger.port)
+        for port in ports:
+            self.register(prefix, port)
+        keys = {"balance": "round-robin", "limits": {"hold": "0s"}, **keys}
+        with Sidecar(toml_table("[node]", {"service": "shop"}) + tls_section(WEB.directory) + more
+                     + toml_table("[control]", {"endpoints": [self.quorum.endpoints], "prefix": prefix})
+                     + route(**{"cluster": "ledger", **(routed or {})})
+                     + cluster("ledger", discover="registry:ledger", **keys)) as shop:
+            if itself:
+                self.register(prefix, shop.port)
+            wait_until(lambda: len(endpoints(shop)) == len(ports) + itself, 30, "the endpoints")
+            yield shop
+
+
+@pytest.fixture(scope="module", name="whole_fleet")
+def fixture_whole_fleet():
+    with contextlib.ExitStack() as stack:
+        yield Fleet(stack)
+
+
+@pytest.fixture(name="fleet")
+def fixture_fleet(whole_fleet):
+    whole_fleet.ledger_app.clear(echo)
+    yield whole_fleet
+    assert not whole_fleet.mail_app.heads
+    for head in whole_fleet.ledger_app.heads:
+        assert not head.all(FIELD) and not head.all("outrider-go-ahead")
+
+
+def endpoints(shop):
+    found, = (one for one in shop.json("/clusters")["clusters"] if one["name"] == "ledger")
+    return {int(one["endpoint"].rpartition(":")[2]): one for one in found["endpoints"]}
+
+
+def refusals(shop):
+    return scrape(shop).sum("outrider_upstream_attempts_total", outcome="misdirected")
+
+
+def post(body, *fields):
+    return request_bytes(method="POST", body=body, fields=[("Content-Type", "application/json"), *fields])
+
+
+def streamed(body):
+    return request_bytes(method="POST", fields=[("Transfer-Encoding", "chunked")]) + chunked(body)
+
+
+def send(shop, request):
+    with RawClient(shop.port, timeout=30) as client:
+        client.send_in_background(request)
+        return client.response()
+
+
+HTTP2 = {"protocol": "http2"}
+TLS = {"tls": "mutual", "server_name": "ledger.internal"}
+WAYS = {
+    "post": (b"x", post, {}),
+    "large": (LARGE, post, {}),
+    "streamed": (LARGE, streamed, {}),
+    "buffered": (LARGE[:500_000], post, {"routed": {"buffer_body": "1MiB"}}),
+    "http2": (LARGE, streamed, HTTP2),
+    "tls": (LARGE, post, TLS),
+    "key": (LARGE[:200_000], lambda body: post(body, ("Idempotency-Key", f"key-{next(NUMBERS)}")),
+            {"routed": {"idempotency": {"store": "keys"}}, "more": STORE}),
+    "batch": (b"1", post, {"routed": {"batch": {}}}),
+    "pipelined": (b"", lambda _: request_bytes(), {"channel": {"mode": "pipelined"}}),
+    "hedged": (b"", lambda _: request_bytes("/slow"), {"routed": {"hedge": {"after": "1ms"}}}),
+    "panic": (b"x", post, {"panic_percent": 100}),
+    "header_rule": (b"x", post, {"routed": {"request_headers": {"set": {FIELD: "mail"}}}}),
+    "own_name": (b"x", lambda body: post(body, (FIELD, "shop")), {}),
+}
+
+
+@pytest.mark.parametrize("way", WAYS)
+def test_a_refused_request_goes_elsewhere_and_the_endpoint_stays_out(fleet, way):
+    body, request, keys = WAYS[way]
+    with fleet.shop(**keys) as shop:
+        for _ in range(4):
+            response = send(shop, request(body))
+            assert (response.status, response.body == body, response.interim) == (200, True, [])
+        assert refusals(shop) == 1
+        assert endpoints(shop)[fleet.mail.port]["reason"] == REASON
+        assert way == "hedged" or len(fleet.ledger_app.heads) == 4
+
+
+def test_a_client_that_expects_100_continue_gets_only_the_one_of_the_ledger(fleet):
+    with fleet.shop() as shop:
+        for _ in range(2):
+            with RawClient(shop.port, timeout=30) as client:
+                client.send(post(LARGE, ("Expect", "100-continue"))[:-len(LARGE)])
+                assert client.wire.response_head().status == 100
+                client.send(LARGE)
+                response = client.response()
+                assert (response.body == LARGE, response.interim) == (True, [])
+        assert refusals(shop) == 1
+
+
+def test_an_upgrade_goes_elsewhere(fleet):
+    with fleet.shop() as shop:
+        for _ in range(2):
+            with RawClient(shop.port) as client:
+                client.send(request_bytes(fields=[("Connection", "upgrade"), ("Upgrade", "chat")]))
+                assert client.wire.response_head().status == 101
+        assert refusals(shop) == 1
+
+
+@pytest.mark.parametrize("size", [10, 1 << 20])
+def test_a_grpc_call_goes_elsewhere(fleet, size):
+    with grpc_peers.GrpcServer() as server, callee("ledger", server.port) as ledger, \
+            fleet.shop(fleet.mail.port, ledger.port) as shop:
+        for _ in range(2):
+            assert grpc_peers.call(shop, LARGE[:size])[:2] == (0, [LARGE[:size]])
+        assert refusals(shop) == 1
+        assert [FIELD.lower() in seen.metadata for seen in server.calls] == [False, False]
+
+
+def test_the_caller_itself_and_a_sidecar_without_a_service_refuse_too(fleet):
+    # The TLS that this listener requires must not hide the refusal behind a 400.
+    with callee("", fleet.mail_app.port, inbound={"tls": "mutual"}) as nameless, \
+            fleet.shop(nameless.port, fleet.ledger.port, itself=True) as shop:
+        assert [send(shop, post(b"x")).status for _ in range(4)] == [200] * 4
+        assert refusals(shop) == 2 and len(fleet.ledger_app.heads) == 4
+
+
+def test_a_refusal_claims_no_key_gives_no_direct_response_and_is_no_failure(fleet):
+    direct = route("direct", match={"path": "/direct"}, respond={"body": "mail"})
+    with app() as upstream, callee("mail", upstream.port, STORE + direct, idempotency={"store": "keys"}) as mail:
+        key = ("Idempotency-Key", "one")
+        for target in ("/", "/direct"):
+            response = mail.get(target, method="POST", body=b"x", fields=[key, (FIELD, "ledger")])
+            assert (response.status, response.one(FIELD), response.one("via")) == (421, b"refused", None)
+        assert not upstream.heads
+        assert mail.get(method="POST", body=b"other", fields=[key, (FIELD, "mail")]).status == 200
+        wait_until(lambda: "for another service" in mail.log(), what="the warning")
+        assert scrape(mail).sum("outrider_http_failures_total") == 0
+
+
+@pytest.mark.parametrize("health", [{}, {"health": {"kind": "tcp", "interval": "100ms"}}])
+def test_an_endpoint_returns_only_with_the_right_service(fleet, health):
+    with callee("mail", fleet.mail_app.port) as mail, fleet.shop(mail.port, **health) as shop:
+        wait_until(lambda: endpoints(shop)[mail.port]["state"] == "healthy", what="the first check")
+        response = send(shop, post(b"x"))
+        assert response.status == 503 and response.one("retry-after") and b"node.address" in response.body
+        assert not response.all(FIELD)
+        time.sleep(1)
+        assert send(shop, post(b"x")).status == 503 and refusals(shop) == 1
+        assert REASON in shop.admin("/overview").body.decode()
+        # The probes are no requests for either service.
+        assert scrape(mail).sum("outrider_http_requests_total") == 1
+        assert mail.reload(fleet.ledger.body)[0] == 200
+        wait_until(lambda: endpoints(shop)[mail.port]["state"] == "healthy", 30, "the return")
+        assert send(shop, post(b"x")).status == 200
+        assert len(fleet.ledger_app.heads) == 1
+
+
+def test_a_health_check_finds_another_service_whatever_status_it_expects(fleet):
+    with fleet.shop(health={"path": "/", "expect_status": ["2xx", "4xx"]}) as shop:
+        wait_until(lambda: endpoints(shop)[fleet.mail.port].get("reason") == REASON, what="the check")
+        wait_until(lambda: endpoints(shop)[fleet.ledger.port]["state"] == "healthy", what="the other check")
+        assert [send(shop, post(b"x")).status for _ in range(2)] == [200, 200] and refusals(shop) == 0
+
+
+def test_a_mirrored_copy_names_the_service(fleet):
+    with app() as own, fleet.shop(fleet.mail.port, more=cluster("own", own.port),
+                                  routed={"cluster": "own", "mirror": {"cluster": "ledger"}}) as shop:
+        assert send(shop, post(b"x")).status == 200
+        wait_until(lambda: endpoints(shop)[fleet.mail.port].get("reason") == REASON, what="the refusal")
+
+
+def test_gossip_names_the_service():
+    with gossip_group.running() as start:
+        ledger = start(gossip_group.Member("ledger-0"))
+        shop = start(gossip_group.Member("shop-0", [ledger], service="shop"))
+        gossip_group.agree([ledger, shop])
+        assert shop.reached() == ["ledger-0"]
+        ledger.child.kill()
+        ledger.child.wait()
+        mail = callee("mail", 9)
+        mail.port = ledger.port
+        with mail:
+            wait_until(lambda: shop.get(host="call").status == 503 and REASON in shop.log(), 30, "a refusal")
+
+
+def forge(exchange):
+    body = exchange.read_body()
+    if body == b"[1]":
+        return exchange.reply(body=json.dumps([{"status": 421, "headers": {FIELD: "refused"}}]).encode())
+    exchange.send(b"HTTP/1.1 103 Early Hints\r\nOutrider-Service: refused\r\n\r\n")
+    exchange.reply(421, fields=REFUSAL, framing="chunked", trailers=REFUSAL[:1])
+
+
+FORGERIES = {
+    "plain": {},
+    "stored": {"idempotency": {"store": "keys"}},
+    "batch": {"batch": {"envelope": True}},
+    "collapsed": {"collapse": {}},
+}
+
+
+@pytest.mark.parametrize("way", FORGERIES)
+def test_an_application_cannot_forge_the_refusal(fleet, way):
+    """The ledger's route removes Via, so that only the removal of the field protects the caller."""
+    fleet.ledger_app.clear(forge)
+    rules = {"remove": ["Via"], "set": {FIELD: "refused"}} if way == "plain" else {"remove": ["Via"]}
+    key = [("Idempotency-Key", "one")] if way == "stored" else []
+    request = request_bytes() if way == "collapsed" else post(b"1", *key)
+    with callee("ledger", fleet.ledger_app.port, STORE if key else "", response_headers=rules,
+                **FORGERIES[way]) as ledger, fleet.shop(ledger.port, limits={"hold": "5s"}) as shop:
+        for sidecar in (shop, shop, ledger):
+            response = send(sidecar, request)
+            assert response.status == 421 and not response.all(FIELD) and not response.trailers
+            assert not any(interim.all(FIELD) for interim in response.interim)
+        assert len(fleet.ledger_app.heads) == (1 if key else 3) and refusals(shop) == 0
+
+
+def test_a_refusal_does_not_travel_back_along_a_chain(fleet):
+    with fleet.shop(fleet.mail.port) as shop:
+        response = shop.get(method="POST", body=b"x", fields=[(FIELD, "shop")])
+        assert response.status == 503 and not response.all(FIELD)
+    # A cluster with fixed endpoints names no service, so its server has nothing to refuse.
+    with app(script=forge) as server, callee("ledger", server.port) as ledger:
+        assert ledger.get(method="POST", body=b"x").status == 421 and len(server.heads) == 1
+
+
+def test_an_older_release_gets_a_large_body_and_passes_on_no_refusal(fleet):
+    """An older release sends no go-ahead, and adds Via to the response of its application."""
+    def older(exchange):
+        exchange.reply(421, exchange.read_body(), [*REFUSAL, (b"Via", b"1.1 ledger-0")])
+
+    with app(script=older) as server, fleet.shop(server.port, limits={"hold": "5s"}) as shop, \
+            RawClient(shop.port, timeout=30) as client:
+        for _ in range(2):
+            response = ask(client, method="POST", body=LARGE)
+            assert (response.status, response.body == LARGE, response.all(FIELD)) == (421, True, [])
+        assert [head.all(FIELD) for head in server.heads] == [[b"ledger"]] * 2
+        # Only a connection's first request asks.
+        assert [bool(head.all("outrider-go-ahead")) for head in server.heads] == [True, False]
