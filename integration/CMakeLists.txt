@@ -70,6 +70,11 @@ list(APPEND release control_large kubernetes_on_quorum_figure)
 list(APPEND load control_large kubernetes_on_quorum_figure)
 list(APPEND nightly kubernetes_on_quorum_figure)
 
+# This one times `ctl fleet`, and watches idle sidecars for more than a minute.
+list(APPEND release fleet_figure)
+list(APPEND load fleet_figure)
+list(APPEND nightly fleet_figure)
+
 list(APPEND release ${whole_cluster})
 list(APPEND nightly ${whole_cluster})
 list(APPEND load ${whole_cluster})

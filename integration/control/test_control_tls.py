@@ -136,7 +136,7 @@ def test_a_sidecar_writes_only_its_services_keys():
         lease = one.call("/lease/grant", {"TTL": 600})["ID"]
         one.put("outrider/leadership/shop0/7/leader", "bank", lease=lease)
         one.caller = WEB
-        for folder in ("outrider/registry", "outrider/reports", "outrider/leadership"):
+        for folder in ("outrider/registry", "outrider/reports", "outrider/seen", "outrider/leadership"):
             for key in ("shop0/a", "unlisted/a", "shop", "/shop/a"):
                 assert refused(one.put, f"{folder}/{key}", "x") == DENIED, key
             for first, end in [("/shop/", folder + "/shop1"), ("/shop/", "\0"), ("", folder + "/shop0")]:

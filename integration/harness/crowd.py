@@ -106,7 +106,7 @@ class Crowd:
         await main("kv/range", under(ROLLOUTS))
         await watch("watch", {"create_request": under(ROLLOUTS)})
         await transact({registry: {"process": str(number), "address": "", "ready": True}})
-        self._every(35, main, "kv/range", key(ROLLOUTS, count_only=True))
+        self._every(37, main, "kv/range", key(ROLLOUTS, count_only=True))
         self.ready += 1
         while await events.read(65536):
             current, proposed = await transact({})

@@ -3,7 +3,9 @@
 // A parsed value survives encoding and decoding. No value or text ends the process, and no text reveals a
 // foreign variable.
 #include "base/check.h"
+#include "base/printable.h"
 #include "config/overlay.h"
+#include "control/rollout/fleet.h"
 #include "control/rollout/judge.h"
 
 namespace {
@@ -16,6 +18,17 @@ Value round_trip(std::string_view bytes) {
     rollout::decode(rollout::encode(first), second);
     require(rollout::encode(first) == rollout::encode(second), "a value comes back as it was");
     return first;
+}
+
+void show_as_fleet(std::string_view bytes) {
+    const std::string text(bytes);
+    const std::string name = text.substr(0, 8) + "/" + text.substr(0, 16);
+    rollout::TxnResult keys;
+    for (const std::string& key : {"registry/" + name, "reports/" + name, "seen/" + name + "2", text,
+                                   "rollouts/" + text.substr(0, 8) + "/next"})
+        keys.keys.push_back({key, {1}, {1}, 1, text, {}});
+    const std::string json = to_json(rollout::fleet_of("", keys));
+    require(printable_text(json) == json, "the fleet is safe for a terminal");
 }
 
 constexpr std::string_view kOwn = R"(
@@ -34,6 +47,7 @@ extern "C" int LLVMFuzzerTestOneInput(const std::uint8_t* data, std::size_t size
     round_trip<rollout::Next>(bytes);
     round_trip<rollout::Current>(bytes);
     round_trip<rollout::Record>(bytes);
+    show_as_fleet(bytes);
     rollout::Judge judge;
     judge.evaluate({}, {{"a", round_trip<rollout::Report>(bytes).counts}});
     judge.summary();

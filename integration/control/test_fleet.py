@@ -1,0 +1,164 @@
+"""`outrider ctl fleet` with real sidecars, on outrider's quorum and on Debian's etcd-server.
+
+The scenes mostly wait, so they run at once, each with a quorum of its own.
+"""
+import concurrent.futures
+import json
+import signal
+import time
+
+import pytest
+
+from harness import free_port, toml_table
+from harness.coordination import KINDS, b64, ctl, key
+from harness.service import POLL_INTERVAL, TIMEOUT, Service, says
+from harness.sidecar import cluster, route, wait_until
+
+HOSTILE = "\x1b[2J\x07\r\x7f\x9b\u202e\u2066"
+
+
+def shown(service, *words):
+    done = ctl(service.quorum, *words)
+    assert done.returncode == 0, done.stderr
+    return done.stdout
+
+
+def ledger(service):
+    return json.loads(shown(service, "fleet", "ledger", "--json"))["services"][0]
+
+
+def until(service, condition, what):
+    return wait_until(lambda: condition(found := ledger(service)) and found, TIMEOUT, what, 0.5)
+
+
+def report_writes(service, name):
+    return int(service.quorum.ok("/v3/kv/range", key(f"outrider/reports/ledger/{name}"))["kvs"][0]["version"])
+
+
+def a_killed_sidecar_vanishes_and_a_drained_one_does_not(service):
+    killed, drained, slow = service.start()
+    slow.end()
+    slow.drain_keys.update(delay="60s", timeout="90s")
+    slow.start()
+    service.new("a-0", service="a").start()
+    wait_until(lambda: len(service.keys("seen")) == 3, TIMEOUT, "all keys", POLL_INTERVAL)
+    drained.end()
+    slow.signal(signal.SIGTERM)
+    wait_until(lambda: len(service.keys("seen")) == 1, TIMEOUT, "the drains", POLL_INTERVAL)
+    slow.kill()
+    killed.kill()
+    found = until(service, lambda one: not one["sidecars"], "the end of the leases")
+    assert found["vanished"] == [{"name": "ledger-0", "address": f"127.0.0.1:{killed.port}"}]
+    text = shown(service, "fleet")
+    assert text.startswith("ledger: failing") and "ledger-0 at" in text and "\na: well" in text, text
+    killed.start()
+    until(service, lambda one: one["state"] == "well" and not one["vanished"], "its return")
+    killed.end()
+    assert service.keys("seen") == {}
+
+
+def reports_follow_the_application_and_the_leader(service):
+    apps = [service.new(f"app-{number}", service="app").start() for number in range(2)]
+    group = toml_table("[leadership.books]", {"secret": "s" * 32, "backend": "control"})
+    sidecars = {f"ledger-{number}": service.new(
+        f"ledger-{number}", group + route(cluster="app", leader_guard="books")
+        + cluster("app", app.port, health={"interval": "500ms", "timeout": "5s"})).start()
+        for number, app in enumerate(apps)}
+    wait_until(lambda: service.keys("registry"), TIMEOUT, "a registration", POLL_INTERVAL)
+
+    def leaders(found):
+        return [one["name"] for one in found["sidecars"] if one["leads"] == ["books"]]
+
+    found = until(service, lambda one: len(leaders(one)) == 1 and one["state"] == "well" and [
+        sidecar["application"] for sidecar in one["sidecars"]] == ["healthy"] * 2, "a leader")
+    first, = leaders(found)
+    apps[list(sidecars).index(first)].end()
+    found = until(service, lambda one: leaders(one) == list(set(sidecars) - {first})
+                  and one["sidecars"][0]["application"] == "unhealthy"
+                  and "no endpoint is usable" in str(one["sidecars"][0]["alerts"]), "the next leader")
+    assert (found["state"], found["sidecars"][0]["name"]) == ("failing", first)
+    text = shown(service, "fleet", "ledger")
+    assert "no endpoint is usable" in text and "books" in text and "app-0" not in text, text
+
+
+def a_flapping_alert_is_written_seldom_and_stops_no_rollout(service):
+    one, = service.start(size=1)
+    began, before = time.monotonic(), report_writes(service, one.member)
+    while time.monotonic() - began < 12 or report_writes(service, one.member) < before + 2:
+        assert time.monotonic() - began < TIMEOUT
+        # A file that differs from the configuration in use raises an alert.
+        one.routes = says("other" if one.routes == says("own") else "own")
+        one.write()
+        time.sleep(0.7)
+    assert report_writes(service, one.member) - before <= (time.monotonic() - began) / 5 + 1
+    service.apply(says("one"), "--now").ends(0)
+
+
+def an_idle_sidecar_writes_nothing(service):
+    one, = service.start(size=1)
+    wait_until(lambda: service.keys("seen"), TIMEOUT, "its key", POLL_INTERVAL)
+    before = service.quorum.revision()
+    time.sleep(12)
+    # A starved sidecar loses its lease, and registers again.
+    assert service.quorum.revision() == before or "the registration has ended" in one.log(None)
+
+
+def hostile_text_reaches_no_terminal(service):
+    text = HOSTILE + "x" * 5000
+    alert = {"id": text, "what": text}
+    values = {
+        "registry/ledger/": {"address": text, "ready": True}, "seen/ledger/gone": {"address": text},
+        "reports/ledger/": {"outrider": text, "why": [text], "leads": [text], "alerts": [alert] * 50}}
+    for name, value in values.items():
+        service.quorum.ok("/v3/kv/put", {"key": b64(f"outrider/{name}".encode() + b"\xff" + text.encode()),
+                                         "value": b64(json.dumps(value))})
+    service.quorum.put("outrider/registry/ledger/broken", "[" * 100_000)
+    service.quorum.put("outrider/rollouts/ledger/next",
+                       json.dumps({"version": 1, "by": text, "canaries": [text]}))
+    service.quorum.put("outrider/versions/ledger/1",
+                       json.dumps({"by": text, "at": text, "result": text, "text": HOSTILE}))
+    for words in ["fleet"], *(["rollout", *more, "--service", "ledger"]
+                              for more in (["status"], ["history"], ["history", "1"])):
+        for output in shown(service, *words), shown(service, *words, "--json"):
+            assert not set(output) & set(HOSTILE) - set("[2J"), (words, output)
+            assert "x" * 501 not in output and ("\\x1b" in output or "\\u001b" in output), (words, output)
+    assert json.loads(shown(service, "rollout", "history", "1", "--service", "ledger",
+                            "--json"))["text"] == HOSTILE
+
+
+PLAYS = [(scene, "outrider") for scene in (
+    a_killed_sidecar_vanishes_and_a_drained_one_does_not, reports_follow_the_application_and_the_leader,
+    a_flapping_alert_is_written_seldom_and_stops_no_rollout, an_idle_sidecar_writes_nothing,
+    hostile_text_reaches_no_terminal)] + [(a_killed_sidecar_vanishes_and_a_drained_one_does_not, "etcd")]
+
+
+@pytest.fixture(scope="module")
+def plays(request):
+    def play(scene, kind):
+        if missing := KINDS[kind].missing():
+            pytest.skip(missing)
+        with Service(KINDS[kind](1)) as service:
+            scene(service)
+
+    selected = [(item.callspec.params["scene"], item.callspec.params["kind"])
+                for item in request.session.items
+                if item.module is request.module and item.originalname == "test_scene"]
+    with concurrent.futures.ThreadPoolExecutor(3) as pool:
+        yield {one: pool.submit(play, *one) for one in selected}
+
+
+@pytest.mark.parametrize("scene, kind", PLAYS)
+def test_scene(plays, scene, kind):
+    plays[scene, kind].result()
+
+
+def test_an_empty_fleet_and_wrong_usage():
+    with KINDS["outrider"](1) as quorum:
+        assert "no sidecar is registered" in ctl(quorum, "fleet").stdout
+        assert json.loads(ctl(quorum, "fleet", "--json").stdout)["services"] == []
+        unknown = ctl(quorum, "fleet", "ledger")
+        assert unknown.returncode == 1 and "no service ledger" in unknown.stderr
+        assert ctl(quorum, "fleet", "a/b").returncode == 2
+        quorum.put("mine/registry/ledger/a", "{}")
+        assert "has written no report" in ctl(quorum, "fleet", "--prefix", "mine/").stdout
+        assert ctl(quorum, "fleet", "--timeout", "1s", endpoints=f"127.0.0.1:{free_port()}").returncode == 1
