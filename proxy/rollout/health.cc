@@ -37,8 +37,8 @@ rollout::Health health_of(const std::vector<policy::Readiness::Dependency>& appl
                           const std::vector<Leadership::View>& groups, const std::vector<Alert>& alerts) {
     rollout::Health out{application_state(application), groups_led(groups), {}};
     for (const Alert& alert : alerts) {
-        // This alert has ended by the time that the quorum takes a report.
-        if (alert.id != "quorum") out.alerts.push_back({alert.id, alert.failing, alert.what});
+        // A lost quorum is back when it takes a report, and its own problems are not the sidecar's.
+        if (!alert.id.starts_with("quorum")) out.alerts.push_back({alert.id, alert.failing, alert.what});
     }
     return out;
 }

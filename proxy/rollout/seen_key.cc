@@ -2,7 +2,6 @@
 
 #include <utility>
 
-#include "control/api/errors.h"
 #include "control/client/transact.h"
 
 namespace outrider::proxy {
@@ -35,7 +34,7 @@ void SeenKey::keep(Instant now, store::LeaseId registered, const rollout::Regist
         {}};
     client::transact(quorum_, txn, kSeenCallTimeout, [start_over](const Result<rollout::TxnResult>& reply) {
         // A restored quorum does not know the lease, and the next renewal may be 20 minutes away.
-        if (!reply) start_over(reply.error().ends_with(api::problem_of(store::Status::kLeaseNotFound).text));
+        if (!reply) start_over(reply.error().ends_with("requested lease not found"));
     });
 }
 
