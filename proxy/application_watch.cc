@@ -1,8 +1,12 @@
 #include "proxy/application_watch.h"
 
 #include <algorithm>
+#include <fstream>
 #include <memory>
+#include <sstream>
 #include <utility>
+
+#include <fmt/format.h>
 
 #include "proxy/pod.h"
 
@@ -16,6 +20,31 @@ constexpr Duration kWatchIntervalWhileDown = std::chrono::milliseconds(100);
 template <typename Metric>
 bool any_worker_counts(const ClusterEntry& cluster, Metric* ClusterMetrics::* metric) {
     return std::ranges::any_of(cluster.metrics, [&](const auto& one) { return (one.*metric)->value() > 0; });
+}
+
+// Reads the tables of proc_net(5). A wrong "no" only starts the probes, which then find the truth.
+bool kernel_lists_listener(const config::HostPort& endpoint) {
+    std::string line;
+    if (config::is_unix_socket(endpoint.host)) {
+        const std::string path = " " + endpoint.host.substr(endpoint.host.find(':') + 1);
+        for (std::ifstream table("/proc/net/unix"); std::getline(table, line);) {
+            if (line.ends_with(path)) return true;
+        }
+        return false;
+    }
+    const std::string port = fmt::format(":{:04X}", endpoint.port);
+    for (const char* const file : {"/proc/net/tcp", "/proc/net/tcp6"}) {
+        std::ifstream table(file);
+        std::getline(table, line);  // the heading
+        while (std::getline(table, line)) {
+            std::string slot, local, remote, state;
+            std::istringstream(line) >> slot >> local >> remote >> state;
+            // Listening sockets come first, and the rest may be long.
+            if (state != "0A") break;
+            if (local.ends_with(port)) return true;
+        }
+    }
+    return false;
 }
 }  // namespace
 
@@ -37,6 +66,18 @@ void ApplicationWatch::start(std::function<void()> then) {
     if (probed_) return then ? then() : void();
     if (then) waiting_.push_back(std::move(then));
     if (!std::exchange(started_, true)) loop_.schedule(*this, Duration(0));
+}
+
+void ApplicationWatch::start_if_absent() {
+    if (started_) return;
+    for (auto& [name, watched] : clusters_) {
+        const config::ClusterSettings& settings = *watched.cluster->settings;
+        if (settings.health || health_.paused(name) ||
+            any_worker_counts(*watched.cluster, &ClusterMetrics::connections))
+            continue;
+        watched.absent = std::ranges::none_of(settings.endpoints, kernel_lists_listener);
+        if (watched.absent) return start();
+    }
 }
 
 void ApplicationWatch::close() {
@@ -102,7 +143,7 @@ policy::Readiness::Dependency ApplicationWatch::describe(const std::string& name
         if (health_.report(name).passed != 0) state = State::kUp;
     } else if (probed_) {
         if (watched.listens) state = State::kUp;
-    } else {
+    } else if (!watched.absent) {
         state =
             any_worker_counts(*watched.cluster, &ClusterMetrics::success) ? State::kUp : State::kUnwatched;
     }

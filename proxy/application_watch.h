@@ -31,6 +31,9 @@ class ApplicationWatch final : private Timer {
     void configure(const Snapshot& snapshot);
     // Begins to probe, unless it has begun. `then` runs once the first probes have ended, perhaps at once.
     void start(std::function<void()> then = {});
+    // Calls start() if the kernel lists no listening socket for a cluster. So the page and the metrics see a
+    // dead application, while a running one still gets no probe.
+    void start_if_absent();
     bool watches(const std::string& cluster) const { return clusters_.contains(cluster); }
     bool probed() const { return probed_; }
     std::vector<policy::Readiness::Dependency> dependencies() const;
@@ -41,6 +44,7 @@ class ApplicationWatch final : private Timer {
     struct Watched {
         const ClusterEntry* cluster = nullptr;
         bool listens = false;  // by the last conclusive round
+        bool absent = false;   // by start_if_absent()
         std::string failure{};
     };
     void on_timeout(Instant now) override;

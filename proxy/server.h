@@ -64,6 +64,8 @@ class Server {
     void set_health_override(bool failing);
     // Empty when ready, else the reason why not.
     std::string not_ready_reason(policy::Readiness::Scope scope = policy::Readiness::Scope::kAll) const;
+    // Call this before showing not_ready_reason(). A running application notices nothing.
+    void look_for_application();
     // Calls `then` once not_ready_reason() covers an application without a health check, perhaps at once.
     void watch_application(std::function<void()> then = {});
     // Reads the file, and says how it differs from the configuration in use. Empty if it does not.
@@ -77,6 +79,7 @@ class Server {
     Registry& metrics() { return *metrics_; }
     const Discovery& discovery() const { return *discovery_; }
     const HealthChecker& health() const { return *health_; }
+    client::Client* quorum() { return quorum_.get(); }  // null without [control]
     const uv::IdentityFiles& certificates() const { return certificates_; }
     const Rollouts* rollouts() const { return rollouts_.get(); }  // null without [control]
     Pauses& pauses() { return *pauses_; }

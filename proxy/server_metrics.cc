@@ -82,6 +82,12 @@ void Server::collect_budget(Samples& s) const {
 }
 
 void Server::collect_health(Samples& s) const {
+    for (const auto& [key, outcomes] : snapshot_->outcomes->routes()) {
+        s.counter(
+            "http_failures_total", "Requests that failed: 5xx, cut responses, and refusals by a setting.",
+            static_cast<double>(outcomes->read().failures()),
+            {{"listener", key.first}, {"route", key.second == OutcomeTable::kNoRoute ? "" : key.second}});
+    }
     for (const ListenerEntry& listener : snapshot_->listeners) {
         for (const RouteEntry& route : listener.routes) {
             const Samples::Labels labels{{"listener", listener.settings->name},
@@ -187,10 +193,6 @@ void Server::collect_reports(std::function<void(WorkerReport)> done) {
         worker->report([this, left, sum, finished, add](WorkerReport part) {
             loop_.post([left, sum, finished, add, part = std::move(part)] {
                 add(part.clusters);
-                for (const auto& [route, failures] : part.failures) {
-                    std::vector<FailedRequest>& all = sum->failures[route];
-                    all.insert(all.end(), failures.begin(), failures.end());
-                }
                 if (--*left == 0) (*finished)(std::move(*sum));
             });
         });

@@ -69,6 +69,10 @@ void Server::watch_application(std::function<void()> then) {
     application_->start(std::move(then));
 }
 
+void Server::look_for_application() {
+    application_->start_if_absent();
+}
+
 // Gossip and the registry ask often, so they need not wait for the first probe.
 bool Server::ready_for_callers() {
     watch_application();

@@ -300,7 +300,6 @@ void Worker::apply(const std::shared_ptr<const Snapshot>& snapshot,
 WorkerRoute Worker::make_route(const RouteEntry& route, const WorkerRoute& had) {
     WorkerRoute out;
     out.policies = make_policies(route, had.policies);
-    out.failures = had.failures ? had.failures : Ref<NewestFailures>(new NewestFailures);
     out.stack = make_stack(route);
     return out;
 }
@@ -537,13 +536,6 @@ void Worker::report(std::function<void(WorkerReport)> done) {
         WorkerReport out;
         for (const Ref<WorkerCluster>& cluster : snapshot_->clusters)
             out.clusters.push_back(cluster->report());
-        for (const ListenerEntry& listener : snapshot_->shared->listeners) {
-            for (const RouteEntry& route : listener.routes) {
-                const std::vector<FailedRequest>& failures = snapshot_->routes[route.index].failures->kept();
-                if (!failures.empty())
-                    out.failures[{route.settings->listener, route.settings->name}] = failures;
-            }
-        }
         done(std::move(out));
     });
 }

@@ -35,7 +35,6 @@
 #include "proxy/request/uploads.h"
 #include "proxy/snapshot.h"
 #include "proxy/telemetry/access_log_writer.h"
-#include "proxy/telemetry/newest_failures.h"
 #include "proxy/telemetry/trace_exporter.h"
 #include "proxy/upstream/upstream.h"
 
@@ -47,8 +46,7 @@ class Worker;
 // A route as one worker serves it.
 struct WorkerRoute {
     filters::RoutePolicies policies;
-    Ref<Layer> stack;              // the outermost layer
-    Ref<NewestFailures> failures;  // never null
+    Ref<Layer> stack;  // the outermost layer
 };
 
 // A snapshot as one worker uses it. Its reference count needs no atomics, and its names are resolved to this
@@ -75,8 +73,6 @@ struct Placement {
 
 struct WorkerReport {
     std::vector<ClusterReport> clusters;
-    std::map<std::pair<std::string, std::string>, std::vector<FailedRequest>>
-        failures;  // by listener and route
 };
 
 class Worker {

@@ -144,6 +144,8 @@ HttpResponse Responder::status(store::Revision revision, const Status& status) c
     message.set_raftappliedindex(status.raft_applied_index);
     for (const std::string& error : status.errors)
         message.add_errors(error);
+    for (const std::string& voter : status.silent_voters)
+        message.add_outridersilentvoters(voter);
     message.set_islearner(status.learner);
     message.set_outriderversion(status.outrider_version);
     return respond(message);

@@ -43,6 +43,7 @@ struct Status {
     std::uint64_t raft_applied_index = 0;
     std::vector<std::string> errors;
     bool learner = false;
+    std::vector<std::string> silent_voters{};  // by name
 };
 
 struct Member {

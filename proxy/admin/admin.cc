@@ -220,6 +220,7 @@ Result<void> Admin::listen(const config::AdminSettings& settings) {
 }
 
 void Admin::close() {
+    overview_->close();
     for (auto& port : ports_)
         port->kill();
 }

@@ -39,6 +39,7 @@ AdminReply Admin::live(const AdminRequest&) {
 }
 
 AdminReply Admin::metrics(const AdminRequest& request) {
+    server_.look_for_application();
     const Exposition wanted = negotiate(request.accept);
     return {200, std::string(wanted.content_type), server_.metrics().render(wanted.format), {}};
 }
@@ -250,14 +251,7 @@ Json routes_json(const Snapshot& snapshot) {
             if (s.mirror) entry["mirror"] = {{"cluster", s.mirror->cluster}, {"percent", s.mirror->percent}};
             entry["timeout"] = to_string(s.timeout);
             add_policies(entry, route);
-            std::uint64_t requests = 0;
-            for (const auto& choice : route.metrics) {
-                for (const RouteMetrics& cell : choice) {
-                    for (int code = 100; code <= StatusCounters::kStatusMax; ++code)
-                        requests += cell.requests->value(code);
-                }
-            }
-            entry["requests"] = requests;
+            entry["requests"] = route.outcomes->read().requests();
             out.push_back(std::move(entry));
         }
     }

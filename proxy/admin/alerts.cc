@@ -16,13 +16,8 @@ namespace {
 using namespace std::chrono_literals;
 
 constexpr std::size_t kDetailsMax = 10;
-constexpr std::uint64_t kFailuresPerThousand = 10;  // as OutriderErrorRate in docs/metrics.md
 constexpr std::uint64_t kRefusedDeliveriesMin = 3;  // one may be a stranger's
 constexpr std::uint64_t kStoreFullPercent = 80;     // as OutriderKeyStoreFull
-
-std::string count_of(std::uint64_t n, const std::string& noun) {
-    return std::to_string(n) + " " + noun + (n == 1 ? "" : "s");
-}
 
 std::uint64_t percent_of(std::uint64_t used, std::uint64_t limit) {
     return limit == 0 ? 0 : used * 100 / limit;
@@ -32,27 +27,6 @@ std::uint64_t percent_of(std::uint64_t used, std::uint64_t limit) {
 constexpr Duration kGrace = 1s;
 // A wrapper that restarts is back within this time.
 constexpr Duration kWrapperGrace = 10s;
-
-void check_route(std::vector<Alert>& out, const std::string& route, const TrafficCounts& minute) {
-    const std::uint64_t requests = minute.requests();
-    if (minute.failures != 0 && minute.failures * 1000 >= requests * kFailuresPerThousand) {
-        out.push_back({"failures " + route, true,
-                       "Route " + route + ": " + std::to_string(minute.failures) + " of " +
-                           count_of(requests, "request") + " failed in the last minute",
-                       "Open the route: its newest failures say who failed and why."});
-    }
-    if (minute.retries_refused != 0) {
-        out.push_back({"budget " + route, true, "Route " + route + ": the retry budget is spent",
-                       "Fix the failing endpoints. More retries would only add to their load."});
-    }
-    if (minute.unmarked != 0) {
-        out.push_back({"unmarked " + route, false,
-                       "Route " + route + ": " + count_of(minute.unmarked, "request") +
-                           " succeeded without outrider.mark() in the last minute",
-                       "Make the handler commit its mark before it responds, or set on_unknown = \"reject\". "
-                       "Until then a retry may be booked twice (docs/postgres.md)."});
-    }
-}
 
 std::string pause_detail(policy::PauseState state) {
     if (state == policy::PauseState::kWaiting) return "The pause waits for the requests in flight.";
@@ -215,6 +189,26 @@ void check_standby(std::vector<Alert>& out, const Leadership::View& view) {
     }
 }
 
+// A group that has lost a voter works as before, until it loses the next one.
+void check_voters(std::vector<Alert>& out, const config::LeadershipSettings& group,
+                  const std::map<std::string, bool>& running) {
+    Alert alert{
+        "voters " + group.name,
+        false,
+        {},
+        "Start the member, or look at its UDP port and its secret. Without a majority of its voters the "
+        "group has no leader."};
+    for (const config::LeadershipSettings::Member& member : group.members) {
+        if (!running.contains(member.name))
+            alert.details.push_back(member.name + " at " + config::to_string(member.address) + " is silent");
+    }
+    if (alert.details.empty()) return;
+    alert.what = "Group " + group.name + ": " + std::to_string(alert.details.size()) + " of " +
+                 count_of(group.members.size(), "voter") + (alert.details.size() == 1 ? " does" : " do") +
+                 " not respond";
+    out.push_back(std::move(alert));
+}
+
 void check_groups(std::vector<Alert>& out, const Server& server) {
     const std::vector<Leadership::View> views = server.leadership().view();
     for (const config::LeadershipSettings& group : server.snapshot().settings.leadership) {
@@ -234,6 +228,7 @@ void check_groups(std::vector<Alert>& out, const Server& server) {
             out.back().grace = kGrace;
         }
         check_standby(out, first);
+        check_voters(out, group, server.leadership().members(group.name));
     }
 }
 
@@ -298,6 +293,19 @@ void check_rollouts(std::vector<Alert>& out, const Rollouts& rollouts) {
             {"version", false,
              "This sidecar does not serve the current version " + std::to_string(report.checked.number),
              "Correct the sidecar's own file, or roll out a new version (docs/rollouts.md).", report.why});
+    }
+}
+
+// Issuers renew a certificate with a tenth of its life left at the latest, most of them much earlier.
+void check_expiry(std::vector<Alert>& out, const uv::IdentityFiles& files, WallTime now) {
+    const auto context = files.identity()->context();
+    if (!context || !files.valid() || !files.problem().empty()) return;
+    for (const tls::Certificate& certificate : context->chain()) {
+        const std::int64_t end = certificate.not_after.unix_micros;
+        if (end - now.unix_micros > (end - certificate.not_before.unix_micros) / 10) continue;
+        out.push_back({"expiry", false, "A certificate of [tls] expires at " + rfc3339(certificate.not_after),
+                       "Look at the program that renews tls.certificate. TLS fails after the expiry."});
+        return;
     }
 }
 
@@ -386,6 +394,10 @@ void check_store(std::vector<Alert>& out, const StoreReport& store) {
 
 }  // namespace
 
+std::string count_of(std::uint64_t n, const std::string& noun) {
+    return std::to_string(n) + " " + noun + (n == 1 ? "" : "s");
+}
+
 std::vector<Alert> AlertHistory::update(std::vector<Alert> alerts, WallTime now) {
     std::map<std::string, WallTime> since;
     for (Alert& alert : alerts) {
@@ -405,15 +417,14 @@ std::vector<Alert> AlertHistory::update(std::vector<Alert> alerts, WallTime now)
     return alerts;
 }
 
-std::vector<Alert> find_alerts(const Server& server, const std::map<std::string, TrafficCounts>& minutes,
+std::vector<Alert> find_alerts(const Server& server, const std::vector<Alert>& traffic,
                                const std::vector<StoreReport>& stores, WallTime now) {
     std::vector<Alert> out;
     if (const std::string reason = server.not_ready_reason(); !reason.empty()) {
         out.push_back({"ready", false, "This sidecar is not ready: " + reason,
                        "Load balancers send it nothing new until /ready returns 200."});
     }
-    for (const auto& [route, minute] : minutes)
-        check_route(out, route, minute);
+    out.insert(out.end(), traffic.begin(), traffic.end());
     for (const ClusterEntry& cluster : server.snapshot().clusters)
         check_cluster(out, server, cluster);
     check_groups(out, server);
@@ -436,6 +447,7 @@ std::vector<Alert> find_alerts(const Server& server, const std::map<std::string,
     }
     if (server.rollouts() != nullptr) check_rollouts(out, *server.rollouts());
     if (server.gossip() != nullptr) check_gossip(out, *server.gossip());
+    if (server.snapshot().settings.tls) check_expiry(out, server.certificates(), now);
     check_file(out, server);
     return out;
 }

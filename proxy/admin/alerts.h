@@ -9,7 +9,6 @@
 #include "base/time.h"
 #include "proxy/admin/admin_reply.h"
 #include "proxy/admin/store_monitor.h"
-#include "proxy/telemetry/traffic_hour.h"
 
 namespace outrider::proxy {
 
@@ -22,6 +21,9 @@ struct Alert {
     std::optional<WallTime> since{};  // where the source knows
     Duration grace{0};                // younger alerts are hidden
 };
+
+// Returns "1 request" or "2 requests".
+std::string count_of(std::uint64_t n, const std::string& noun);
 
 // Remembers when each alert began. Pure.
 class AlertHistory {
@@ -39,8 +41,8 @@ class AlertHistory {
     WallTime well_since_;
 };
 
-// Returns this sidecar's current problems. `minutes` has each route's last minute, by its name on the page.
-std::vector<Alert> find_alerts(const Server& server, const std::map<std::string, TrafficCounts>& minutes,
+// Returns this sidecar's current problems. They include `traffic`, the result of traffic_alerts().
+std::vector<Alert> find_alerts(const Server& server, const std::vector<Alert>& traffic,
                                const std::vector<StoreReport>& stores, WallTime now);
 
 }  // namespace outrider::proxy

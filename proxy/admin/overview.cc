@@ -1,8 +1,8 @@
 #include "proxy/admin/overview.h"
 
 #include <algorithm>
-#include <array>
 
+#include "proxy/admin/traffic_alerts.h"
 #include "proxy/server.h"
 
 namespace outrider::proxy {
@@ -11,68 +11,58 @@ namespace {
 using namespace std::chrono_literals;
 
 // Names of routes are unique within a listener only.
-std::string page_name(const Snapshot& snapshot, const config::RouteSettings& route) {
-    return snapshot.listeners.size() == 1 ? route.name : route.listener + "/" + route.name;
+std::string page_name(const Snapshot& snapshot, const OutcomeTable::Key& route) {
+    return snapshot.listeners.size() == 1 ? route.second : route.first + "/" + route.second;
 }
 
-void add(TrafficCounts& sum, const RouteMetrics& metrics) {
-    for (std::size_t i = 0; i < sum.durations.size(); ++i)
-        sum.durations[i] += metrics.duration->bucket(i);
-    for (int status = 500; status < 600; ++status)
-        sum.failures += metrics.requests->value(status);
+OutcomeTable::Key unrouted_key(const ListenerEntry& listener) {
+    return {listener.settings->name, std::string(OutcomeTable::kNoRoute)};
 }
 
 TrafficCounts counts_of(const RouteEntry& route) {
-    TrafficCounts sum;
-    for (const auto& choice : route.metrics) {
-        for (const RouteMetrics& worker : choice)
-            add(sum, worker);
-    }
-    for (const PolicyMetrics& worker : route.policy_metrics)
+    TrafficCounts sum{route.outcomes->read()};
+    for (const PolicyMetrics& worker : route.policy_metrics) {
+        sum.retries += worker.retries->value();
         sum.retries_refused += worker.budget_exhausted->value();
+    }
     if (!route.idempotency) return sum;
     for (const Counter* worker : route.idempotency->unmarked)
         sum.unmarked += worker->value();
     return sum;
 }
 
-std::string reason_of(const FailedRequest& failed) {
-    using filters::Flag;
-    static constexpr std::array<std::pair<Flag, const char*>, 13> kReasons{{
-        {Flag::kUH, "no endpoint was usable"},
-        {Flag::kUF, "no connection to the endpoint"},
-        {Flag::kUO, "a limit of requests was reached"},
-        {Flag::kUT, "the endpoint did not respond in time"},
-        {Flag::kUC, "the endpoint closed the connection before its response was complete"},
-        {Flag::kUPE, "the endpoint broke the protocol"},
-        {Flag::kOM, "outrider protected its memory"},
-        {Flag::kFI, "a fault was injected"},
-        {Flag::kIS, "the store of idempotency keys failed"},
-        {Flag::kNL, "no leader is known"},
-        {Flag::kURX, "no retry was left"},
-        {Flag::kCL, "it shared the call of an identical request"},
-        {Flag::kBT, "it was sent in a batch"},
-    }};
-    std::string out;
-    for (const auto& [flag, text] : kReasons) {
-        if (failed.flags.has(flag)) out += (out.empty() ? "" : "; ") + std::string(text);
+TrafficCounts counts_of(const ListenerEntry& listener) {
+    using enum tls::FailureKind;
+    TrafficCounts sum{listener.unrouted_outcomes->read()};
+    for (const auto& worker : listener.handshakes) {
+        sum.handshakes += worker[static_cast<std::size_t>(kNone)]->value();
+        // A load balancer's TCP check closes or idles, which is no failure.
+        for (const auto kind : {kCertificate, kAlert, kProtocol, kOverflow, kPlainText, kNoIdentity})
+            sum.handshakes_failed += worker[static_cast<std::size_t>(kind)]->value();
     }
-    return out.empty() || failed.flags == Flag::kURX
-               ? "the application returned " + std::to_string(failed.status) + (out.empty() ? "" : "; " + out)
-               : out;
+    sum.handshakes += sum.handshakes_failed;
+    return sum;
 }
 
-Json failures_json(std::vector<FailedRequest> failures) {
-    std::sort(failures.begin(), failures.end(), [](const FailedRequest& a, const FailedRequest& b) {
-        return a.time.unix_micros > b.time.unix_micros;
-    });
-    if (failures.size() > NewestFailures::kMax) failures.resize(NewestFailures::kMax);
+std::string reason_of(const FailedRequest& failed) {
+    using filters::Flag;
+    const Ending& ending = failed.ending;
+    std::string out = ending.error || ending.by_route || ending.code != grpc::Code::kOk
+                          ? explain(ending)
+                          : "the application returned " + std::to_string(ending.status);
+    if (failed.flags.has(Flag::kURX)) out += "; no retry was left";
+    if (failed.flags.has(Flag::kCL)) out += "; it shared the call of an identical request";
+    if (failed.flags.has(Flag::kBT)) out += "; it was sent in a batch";
+    return out;
+}
+
+Json failures_json(const RouteOutcomes& route) {
     Json out = Json::array();
-    for (const FailedRequest& f : failures) {
+    for (const FailedRequest& f : route.newest_failures()) {
         out.push_back({{"time", rfc3339(f.time)},
                        {"method", f.method},
                        {"path", f.path},
-                       {"status", f.status},
+                       {"status", f.ending.status},
                        {"reason", reason_of(f)},
                        {"endpoint", f.endpoint},
                        {"attempts", f.attempts},
@@ -94,9 +84,11 @@ Json alerts_json(const std::vector<Alert>& alerts) {
     return out;
 }
 
-Json minute_json(const TrafficCounts& minute) {
+Json minute_json(const OutcomeCounts& minute) {
     return {{"requests", minute.requests()},
-            {"failures", minute.failures},
+            {"failures", minute.failures()},
+            {"rejections", minute.of(RequestOutcome::kRejection)},
+            {"redirects", minute.of(RequestOutcome::kRedirect)},
             {"p50_us", minute.quantile_us(0.5)},
             {"p99_us", minute.quantile_us(0.99)}};
 }
@@ -149,25 +141,41 @@ Overview::Overview(Server& server) : server_(server), history_(server.loop().wal
     server_.loop().after(0s, [this] { sample(); });
 }
 
+void Overview::sample_routes(Instant now) {
+    const Snapshot& snapshot = server_.snapshot();
+    std::map<std::string, OutcomeCounts> charted;
+    std::vector<RouteMinute> active;
+    const auto sample = [&](const OutcomeTable::Key& key, TrafficCounts totals) {
+        const bool unrouted = key.second == OutcomeTable::kNoRoute;
+        if (!unrouted && charted.size() < kRoutesMax) charted[page_name(snapshot, key)] = totals.outcomes;
+        TrafficMinute& minute = minutes_[key];
+        minute.sample(TrafficHour::number(now), std::move(totals));
+        if (TrafficCounts counts = minute.counts(); counts != TrafficCounts{})
+            active.push_back({key.first, page_name(snapshot, key), unrouted, std::move(counts)});
+    };
+    for (const ListenerEntry& listener : snapshot.listeners) {
+        sample(unrouted_key(listener), counts_of(listener));
+        for (const RouteEntry& route : listener.routes)
+            sample({listener.settings->name, route.settings->name}, counts_of(route));
+    }
+    traffic_alerts_ = traffic_alerts(std::move(active));
+    const auto& table = snapshot.outcomes->routes();
+    std::erase_if(minutes_, [&](const auto& minute) { return !table.contains(minute.first); });
+    OutcomeCounts& all = charted[""];
+    for (const auto& [key, outcomes] : table)
+        all += outcomes->read();
+    minute_.sample(TrafficHour::number(now), {all});
+    std::erase_if(hours_, [&](const auto& hour) { return !charted.contains(hour.first); });
+    for (const auto& [name, totals] : charted) {
+        const auto [hour, added] = hours_.try_emplace(name, now, totals);
+        if (!added) hour->second.sample(now, totals);
+    }
+}
+
 void Overview::sample() {
     const Instant now = server_.loop().now();
     const Snapshot& snapshot = server_.snapshot();
-    std::map<std::string, TrafficCounts> counts;
-    TrafficCounts& all = counts[""];
-    for (const ListenerEntry& listener : snapshot.listeners) {
-        for (const RouteMetrics& worker : listener.unrouted)
-            add(all, worker);
-        for (const RouteEntry& route : listener.routes) {
-            const TrafficCounts sum = counts_of(route);
-            all += sum;
-            if (counts.size() <= kRoutesMax) counts[page_name(snapshot, *route.settings)] = sum;
-        }
-    }
-    std::erase_if(hours_, [&](const auto& hour) { return !counts.contains(hour.first); });
-    for (const auto& [name, sum] : counts) {
-        const auto [hour, added] = hours_.try_emplace(name, now, sum);
-        if (!added) hour->second.sample(now, sum);
-    }
+    sample_routes(now);
     const std::int64_t number = TrafficHour::number(now);
     if (snapshot.generation != generation_) {
         if (generation_ != 0) reloads_.push_back({number, snapshot.generation});
@@ -184,17 +192,46 @@ void Overview::sample() {
 }
 
 std::vector<Alert> Overview::alerts() {
-    std::map<std::string, TrafficCounts> minutes;
-    for (const auto& [name, hour] : hours_) {
-        if (!name.empty()) minutes[name] = hour.minute();
-    }
     const WallTime now = server_.loop().wall();
-    return history_.update(find_alerts(server_, minutes, stores_.reports(), now), now);
+    std::vector<Alert> found = find_alerts(server_, traffic_alerts_, stores_.reports(), now);
+    if (std::optional<Alert> nodes =
+            quorum_probe_ ? quorum_probe_->alert(server_.loop().now()) : std::nullopt)
+        found.push_back(std::move(*nodes));
+    return history_.update(std::move(found), now);
 }
 
 void Overview::collect(std::int64_t after, const std::function<void(Json)>& done) {
-    server_.collect_reports(
-        [this, after, done](const WorkerReport& report) { done(overview_json(report, after)); });
+    const auto respond = [this, after, done] {
+        server_.collect_reports(
+            [this, after, done](const WorkerReport& report) { done(overview_json(report, after)); });
+    };
+    server_.look_for_application();
+    if (server_.quorum() == nullptr) return respond();
+    if (!quorum_probe_) quorum_probe_.emplace(*server_.quorum());
+    quorum_probe_->refresh(respond);
+}
+
+Json Overview::all_routes_json() const {
+    const Snapshot& snapshot = server_.snapshot();
+    Json out = routes_json(snapshot);
+    const auto complete = [&](Json& route, const OutcomeTable::Key& key, const RouteOutcomes& outcomes) {
+        const auto minute = minutes_.find(key);
+        route["name"] = page_name(snapshot, key);
+        route["minute"] =
+            minute_json(minute != minutes_.end() ? minute->second.counts().outcomes : OutcomeCounts{});
+        route["newest_failures"] = failures_json(outcomes);
+    };
+    std::size_t i = 0;
+    for (const ListenerEntry& listener : snapshot.listeners) {
+        const std::string& name = listener.settings->name;
+        for (const RouteEntry& route : listener.routes)
+            complete(out[i++], {name, route.settings->name}, *route.outcomes);
+        if (const OutcomeCounts counts = listener.unrouted_outcomes->read(); counts.failures() != 0) {
+            out.push_back({{"listener", name}, {"match", Json::object()}, {"requests", counts.requests()}});
+            complete(out.back(), unrouted_key(listener), *listener.unrouted_outcomes);
+        }
+    }
+    return out;
 }
 
 Json Overview::hour_json(std::int64_t after) const {
@@ -222,26 +259,12 @@ Json Overview::hour_json(std::int64_t after) const {
 }
 
 Json Overview::overview_json(const WorkerReport& report, std::int64_t after) {
-    const Snapshot& snapshot = server_.snapshot();
     const std::vector<Alert> wrong = alerts();
     Json out = {{"time", rfc3339(server_.loop().wall())}, {"alerts", alerts_json(wrong)}};
     if (wrong.empty()) out["well_since"] = rfc3339(history_.well_since());
     out["server"] = server_json(server_);
-    out["minute"] = minute_json(hours_.at("").minute());
-    out["routes"] = routes_json(snapshot);
-    std::size_t i = 0;
-    for (const ListenerEntry& listener : snapshot.listeners) {
-        for (const RouteEntry& entry : listener.routes) {
-            Json& route = out["routes"][i++];
-            const std::string name = page_name(snapshot, *entry.settings);
-            route["name"] = name;
-            if (const auto hour = hours_.find(name); hour != hours_.end())
-                route["minute"] = minute_json(hour->second.minute());
-            const auto failures = report.failures.find({entry.settings->listener, entry.settings->name});
-            route["newest_failures"] = failures_json(
-                failures != report.failures.end() ? failures->second : std::vector<FailedRequest>());
-        }
-    }
+    out["minute"] = minute_json(minute_.counts().outcomes);
+    out["routes"] = all_routes_json();
     out["clusters"] = clusters_json(server_, report.clusters);
     out["stores"] = Json::array();
     for (const StoreReport& store : stores_.reports())

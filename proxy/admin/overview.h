@@ -3,7 +3,7 @@
 // Runs on the main thread. Every 5 s it samples counters that the workers keep anyway. So the page shows
 // history as soon as it is opened, at no cost to requests.
 //
-// Memory: 14 KB a route (TrafficHour) for the first kRoutesMax routes, 0.7 MB at most.
+// Memory: 12 KB a route (TrafficHour) for the first kRoutesMax routes, and about 4 KB for each busy route.
 #pragma once
 
 #include <functional>
@@ -13,8 +13,10 @@
 
 #include "proxy/admin/admin.h"
 #include "proxy/admin/alerts.h"
+#include "proxy/admin/quorum_probe.h"
 #include "proxy/admin/store_monitor.h"
 #include "proxy/telemetry/traffic_hour.h"
+#include "proxy/telemetry/traffic_minute.h"
 
 namespace outrider::proxy {
 
@@ -31,6 +33,8 @@ class Overview {
 
     // Returns the present alerts, worst first.
     std::vector<Alert> alerts();
+    // The loop must run one more turn afterwards.
+    void close() { quorum_probe_.reset(); }
 
     // Builds the HTML page. It embeds `overview` twice: as data for its script, and as tables for a browser
     // without scripts.
@@ -38,12 +42,18 @@ class Overview {
 
   private:
     void sample();
+    void sample_routes(Instant now);
+    Json all_routes_json() const;
     Json hour_json(std::int64_t after) const;
     Json overview_json(const WorkerReport& report, std::int64_t after);
 
     Server& server_;
     // The key is the route's name on the page, or "" for all requests.
     std::map<std::string, TrafficHour> hours_;
+    std::map<OutcomeTable::Key, TrafficMinute> minutes_;
+    TrafficMinute minute_;                     // of all requests
+    std::vector<Alert> traffic_alerts_;        // as of the last sample
+    std::optional<QuorumProbe> quorum_probe_;  // from the first look on
     struct Reload {
         std::int64_t point;
         std::uint64_t generation;

@@ -91,7 +91,8 @@ void Attempt::end(AttemptOutcome outcome, bool failed) {
     failed |= late();
     LateAttempt::leave_list();
     if (good_head_ && !failed) cluster_->record_success(*endpoint_);
-    cluster_->end(*endpoint_, failed ? Duration(-1) : latency_, loop.now(), failed);
+    const bool bad_status = outcome_of({.status = status_}) == RequestOutcome::kFailure;
+    cluster_->end(*endpoint_, failed ? Duration(-1) : latency_, loop.now(), failed || bad_status);
 }
 
 void Attempt::trace(AttemptOutcome outcome, bool failed) const {

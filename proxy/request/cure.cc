@@ -135,7 +135,8 @@ Cure cure_for(Failure failure) {
         case kBatchMemberTooLarge:
             return {"the body is larger than a batch", "route.batch.max_bytes", kRaiseSize};
         case kBatchFull:
-            return {"too many requests waited for a batch", "cluster.limits.max_pending", kRaiseLimit};
+            return {"too many requests waited for a batch", "route.batch.max_items",
+                    "Add capacity, or send larger batches."};
         case kBatchResponse:
             return {"the response to the batch cannot be split", "route.batch.format, route.batch.envelope",
                     "Compare the format with what the application sends."};

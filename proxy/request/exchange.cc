@@ -11,6 +11,7 @@
 #include "base/log.h"
 #include "base/log_throttle.h"
 #include "filters/policy/deadline.h"
+#include "proxy/request/cure.h"
 #include "proxy/request/members.h"
 #include "proxy/request/routing.h"
 #include "proxy/worker.h"
@@ -263,18 +264,23 @@ void Exchange::fail(const Failed& failed) {
         request_->ending.error = failed.failure;
         request_->ending.cut = client_->response_started();
     }
-    respond_with_problem(problem, failed.status != 0 ? failed.status : problem.status,
-                         failed.detail.empty() ? problem.detail : std::string_view(failed.detail),
-                         failed.retry_after);
+    respond_with_problem(problem, failed);
 }
 
-void Exchange::respond_with_problem(const Problem& problem, int status, std::string_view detail,
-                                    Duration retry_after) {
+void Exchange::respond_with_problem(const Problem& problem, const Failed& failed) {
+    const int status = failed.status != 0 ? failed.status : problem.status;
+    const std::string_view detail = failed.detail.empty() ? problem.detail : std::string_view(failed.detail);
+    const std::string_view settings = cure_for(failed.failure).settings;
     // 421 is for the sidecar that forwarded the request, not for its client.
-    if (context().grpc && status != 421) return fail_grpc(problem, status, detail, retry_after);
+    if (context().grpc && status != 421) {
+        std::string message(detail);
+        if (request_->attempts == 0 && !settings.empty()) message += " (see " + std::string(settings) + ")";
+        return fail_grpc(problem, status, message, failed.retry_after);
+    }
     if (client_->response_started()) return client_->abort();  // the client must see truncation
     ProblemDocument document{problem.type, status, detail, context().request_id, {}, {}};
     document.with_error = context().key != nullptr || request_->head().find("Idempotency-Key") != nullptr;
+    document.settings = settings;
     std::string digest;
     std::string link;
     filters::Additions& fields = context().response_fields;
@@ -289,7 +295,7 @@ void Exchange::respond_with_problem(const Problem& problem, int status, std::str
     const std::string via = proxy_status(context().node->name, problem.proxy_status, detail);
     fields.add("Content-Type", "application/problem+json");
     fields.add("Proxy-Status", via);
-    const auto seconds = static_cast<std::int64_t>(std::ceil(seconds_of(retry_after)));
+    const auto seconds = static_cast<std::int64_t>(std::ceil(seconds_of(failed.retry_after)));
     const std::string retry_text = std::to_string(std::max<std::int64_t>(1, seconds));
     if (problem.retry_after) fields.add("Retry-After", retry_text);
     send_local_response(status, body);
@@ -375,7 +381,7 @@ void Exchange::record_ending(const ClientOutcome& client) {
     if (request_->grpc_result) ending.code = request_->grpc_result->code;
     if (!context().flags.has(filters::Flag::kDC)) return;
     const bool waited =
-        client_->response_status() == 0 && client_->request_complete() && client.took >= Ending::kPatience;
+        client_->response_status() == 0 && client_->request_complete() && client.took >= Ending::kWaitMin;
     ending.client = waited ? Ending::Client::kGaveUp : Ending::Client::kLeft;
 }
 

@@ -87,8 +87,7 @@ class Exchange final : public http::RequestHandler, public Linked, private Respo
     void arm_timeout();
     void fail(const Failed& failed);
     void record_ending(const ClientOutcome& client);
-    void respond_with_problem(const Problem& problem, int status, std::string_view detail,
-                              Duration retry_after);
+    void respond_with_problem(const Problem& problem, const Failed& failed);
     void send_local_response(int status, std::string_view body,
                              http::Framing framing = http::Framing::kLength);
 

@@ -36,4 +36,9 @@ std::string describe(const Ending& ending) {
     return status + (ending.by_route ? " by the route's `respond`" : " by the application");
 }
 
+std::string explain(const Ending& ending) {
+    const std::string settings(ending.error ? cure_for(*ending.error).settings : "");
+    return settings.empty() ? describe(ending) : describe(ending) + " (see " + settings + ")";
+}
+
 }  // namespace outrider::proxy

@@ -26,11 +26,11 @@ struct Ending {
     enum class Client : std::uint8_t {
         kStayed,
         kLeft,     // at once, or during the response
-        kGaveUp,   // after kPatience without a response
+        kGaveUp,   // after kWaitMin without a response
         kTooSlow,  // outrider ended the response
     };
     // A client that leaves sooner probably never wanted the response.
-    static constexpr Duration kPatience = std::chrono::milliseconds(250);
+    static constexpr Duration kWaitMin = std::chrono::milliseconds(250);
 
     int status = 0;  // for gRPC, that of its code
     grpc::Code code = grpc::Code::kOk;
@@ -46,5 +46,7 @@ RequestOutcome outcome_of(const Ending& ending);
 
 // Returns a phrase such as "429 by outrider: the rate limit was exceeded". It has no text from outside.
 std::string describe(const Ending& ending);
+// Adds the settings that cure outrider's own error to describe().
+std::string explain(const Ending& ending);
 
 }  // namespace outrider::proxy

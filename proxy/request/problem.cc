@@ -289,6 +289,7 @@ std::string problem_json(const ProblemDocument& document) {
         out += "\":\"";
         append_json_escaped(out, value);
     };
+    member("settings", document.settings);
     member("request_id", document.request_id);
     member("policy", document.policy);
     member("key", document.key);

@@ -116,6 +116,7 @@ struct ProblemDocument {
     std::string_view key;     // as /idempotency/{store}/{key} takes it
     // Adds the member "error". Stripe's Node library takes any JSON body without it for a success.
     bool with_error = false;
+    std::string_view settings{};  // see cure.h
 };
 std::string problem_json(const ProblemDocument& document);
 

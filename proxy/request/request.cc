@@ -210,23 +210,23 @@ void Request::count() {
     if (grpc_result) metrics.grpc->by_code[static_cast<std::size_t>(grpc_result->code)].add();
     metrics.duration->observe(client->took);
     RouteOutcomes& outcomes = route == nullptr ? *listener->unrouted_outcomes : *route->outcomes;
-    if (outcomes.add(worker, ending) == RequestOutcome::kFailure && route != nullptr) [[unlikely]]
-        remember_failure();
+    if (outcomes.add(worker, ending, client->took) == RequestOutcome::kFailure) [[unlikely]]
+        outcomes.remember(worker, as_failure());
     if (worker_.access_log() != nullptr || context.trace != nullptr) log_line();
 }
 
-void Request::remember_failure() const {
+FailedRequest Request::as_failure() const {
     FailedRequest failed;
     failed.time = context.received;
-    failed.method = head().method_text().substr(0, NewestFailures::kTextMax);
-    failed.path = head().path().substr(0, NewestFailures::kTextMax);
-    failed.status = client->head_status;
+    failed.method = head().method_text().substr(0, FailedRequest::kTextMax);
+    failed.path = head().path().substr(0, FailedRequest::kTextMax);
+    failed.ending = ending;
     failed.flags = context.flags;
     if (endpoint) failed.endpoint = endpoint->address.id;
-    failed.request_id = context.request_id.substr(0, NewestFailures::kTextMax);
+    failed.request_id = context.request_id.substr(0, FailedRequest::kTextMax);
     failed.attempts = attempts;
     failed.duration = client->took;
-    configuration->routes[route->index].failures->add(std::move(failed));
+    return failed;
 }
 
 void Request::log_line() const {

@@ -296,7 +296,7 @@ class Request final : public RefCounted {
     void on_unused() override;
     void forget_calls();
     void log_line() const;
-    void remember_failure() const;
+    FailedRequest as_failure() const;
 
     Worker& worker_;
     http::RequestHead head_;  // empty until the exchange ends

@@ -1,5 +1,6 @@
 #include "proxy/telemetry/outcomes.h"
 
+#include <algorithm>
 #include <numeric>
 
 namespace outrider::proxy {
@@ -8,9 +9,26 @@ std::uint64_t OutcomeCounts::requests() const {
     return std::accumulate(by_outcome.begin(), by_outcome.end(), std::uint64_t{0});
 }
 
+std::uint32_t OutcomeCounts::quantile_us(double share) const {
+    const double wanted = share * std::accumulate(durations.begin(), durations.end(), 0.0);
+    double below = 0;
+    for (std::size_t i = 0; i < Histogram::kBounds.size(); ++i) {
+        const auto here = static_cast<double>(durations[i]);
+        if (here > 0 && below + here >= wanted) {
+            const double from = i == 0 ? 0 : static_cast<double>(Histogram::kBounds[i - 1].limit);
+            const double to = static_cast<double>(Histogram::kBounds[i].limit);
+            return static_cast<std::uint32_t>((from + (to - from) * (wanted - below) / here) / 1000);
+        }
+        below += here;
+    }
+    return wanted > 0 ? static_cast<std::uint32_t>(Histogram::kBounds.back().limit / 1000) : 0;
+}
+
 OutcomeCounts& OutcomeCounts::operator+=(const OutcomeCounts& other) {
     for (std::size_t i = 0; i < by_outcome.size(); ++i)
         by_outcome[i] += other.by_outcome[i];
+    for (std::size_t i = 0; i < durations.size(); ++i)
+        durations[i] += other.durations[i];
     for (const auto& [ending, count] : other.endings)
         endings[ending] += count;
     return *this;
@@ -19,18 +37,22 @@ OutcomeCounts& OutcomeCounts::operator+=(const OutcomeCounts& other) {
 OutcomeCounts OutcomeCounts::operator-(const OutcomeCounts& earlier) const {
     OutcomeCounts out;
     for (std::size_t i = 0; i < by_outcome.size(); ++i)
-        out.by_outcome[i] = by_outcome[i] - earlier.by_outcome[i];
+        out.by_outcome[i] = growth(earlier.by_outcome[i], by_outcome[i]);
+    for (std::size_t i = 0; i < durations.size(); ++i)
+        out.durations[i] = growth(earlier.durations[i], durations[i]);
     for (const auto& [ending, count] : endings) {
         const auto had = earlier.endings.find(ending);
-        const std::uint64_t grown = count - (had == earlier.endings.end() ? 0 : had->second);
+        const std::uint64_t grown = growth(had == earlier.endings.end() ? 0 : had->second, count);
         if (grown != 0) out.endings[ending] = grown;
     }
     return out;
 }
 
-RequestOutcome RouteOutcomes::add(unsigned worker, const Ending& ending) {
+RequestOutcome RouteOutcomes::add(unsigned worker, const Ending& ending, Duration took) {
     const RequestOutcome outcome = outcome_of(ending);
     Cell& cell = cells_[worker];
+    cell.durations[Histogram::bucket_of(static_cast<std::uint64_t>(std::max(took, Duration(0)).count()))]
+        .add();
     Counter& counter = cell.by_outcome[static_cast<std::size_t>(outcome)];
     if (outcome < RequestOutcome::kRejection) [[likely]] {
         counter.add();
@@ -42,12 +64,35 @@ RequestOutcome RouteOutcomes::add(unsigned worker, const Ending& ending) {
     return outcome;
 }
 
+void RouteOutcomes::remember(unsigned worker, FailedRequest failed) {
+    Cell& cell = cells_[worker];
+    const std::lock_guard lock(cell.mutex);
+    if (cell.newest.size() < kNewestMax) return cell.newest.push_back(std::move(failed));
+    cell.newest[cell.oldest] = std::move(failed);
+    cell.oldest = (cell.oldest + 1) % kNewestMax;
+}
+
+std::vector<FailedRequest> RouteOutcomes::newest_failures() const {
+    std::vector<FailedRequest> out;
+    for (const Cell& cell : cells_) {
+        const std::lock_guard lock(cell.mutex);
+        out.insert(out.end(), cell.newest.begin(), cell.newest.end());
+    }
+    std::sort(out.begin(), out.end(), [](const FailedRequest& a, const FailedRequest& b) {
+        return a.time.unix_micros > b.time.unix_micros;
+    });
+    if (out.size() > kNewestMax) out.resize(kNewestMax);
+    return out;
+}
+
 OutcomeCounts RouteOutcomes::read() const {
     OutcomeCounts out;
     for (const Cell& cell : cells_) {
         const std::lock_guard lock(cell.mutex);
         for (std::size_t i = 0; i < out.by_outcome.size(); ++i)
             out.by_outcome[i] += cell.by_outcome[i].value();
+        for (std::size_t i = 0; i < out.durations.size(); ++i)
+            out.durations[i] += cell.durations[i].value();
         for (const auto& [ending, count] : cell.endings)
             out.endings[ending] += count;
     }

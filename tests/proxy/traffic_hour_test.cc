@@ -2,6 +2,8 @@
 
 #include <gtest/gtest.h>
 
+#include "proxy/telemetry/traffic_minute.h"
+
 namespace outrider::proxy::traffic_hour_test {
 namespace {
 using namespace std::chrono_literals;
@@ -9,10 +11,10 @@ using namespace std::chrono_literals;
 constexpr Instant kStart{1000s};
 
 // So many requests of 3 ms, and failures among them.
-TrafficCounts counts(std::uint64_t requests, std::uint64_t failures = 0) {
-    TrafficCounts out;
+OutcomeCounts counts(std::uint64_t requests, std::uint64_t failures = 0) {
+    OutcomeCounts out;
     out.durations[Histogram::bucket_of(3'000'000)] = requests;
-    out.failures = failures;
+    out.by_outcome = {requests - failures, 0, 0, failures};
     return out;
 }
 
@@ -68,18 +70,29 @@ TEST(TrafficHour, APauseOfHoursForgetsAllPoints) {
     EXPECT_EQ(sum, 1u);
 }
 
-TEST(TrafficHour, AMinuteIsTheLastTwelveSamples) {
-    TrafficHour hour(kStart, counts(7));
-    hour.sample(kStart + 5s, counts(8));
-    EXPECT_EQ(hour.minute().requests(), 1u);
+TEST(TrafficMinute, AMinuteIsTheLastTwelveSamples) {
+    TrafficMinute minute;
+    minute.sample(1, {counts(8)});
+    EXPECT_EQ(minute.counts().outcomes.requests(), 8u);
     for (std::uint64_t i = 2; i <= 20; ++i)
-        hour.sample(kStart + i * 5s, counts(7 + i, i));
-    EXPECT_EQ(hour.minute().requests(), 12u);
-    EXPECT_EQ(hour.minute().failures, 12u);
+        minute.sample(static_cast<std::int64_t>(i), {counts(7 + i, i)});
+    EXPECT_EQ(minute.counts().outcomes.requests(), 12u);
+    EXPECT_EQ(minute.counts().outcomes.failures(), 12u);
+    minute.sample(31, {counts(27, 20)});
+    EXPECT_EQ(minute.counts().outcomes.failures(), 1u);
+    minute.sample(32, {counts(27, 20)});
+    EXPECT_EQ(minute.counts(), TrafficCounts{});
 }
 
-TEST(TrafficCounts, QuantilesLieWithinTheirBucket) {
-    TrafficCounts some;
+TEST(TrafficMinute, ATotalThatFallsCountsAsNothing) {
+    TrafficMinute minute;
+    minute.sample(1, {.retries_refused = 5});
+    minute.sample(20, {});
+    EXPECT_EQ(minute.counts().retries_refused, 0u);
+}
+
+TEST(OutcomeCounts, QuantilesLieWithinTheirBucket) {
+    OutcomeCounts some;
     EXPECT_EQ(some.quantile_us(0.99), 0u);
     some.durations[Histogram::bucket_of(3'000'000)] = 99;   // 2.5 to 5 ms
     some.durations[Histogram::bucket_of(700'000'000)] = 1;  // 500 ms to 1 s

@@ -199,6 +199,11 @@ api::Status ApiServer::status() const {
     out.raft_term = node_.core().term().value;
     out.raft_applied_index = node_.store().applied_index();
     if (!node_.has_leader()) out.errors.emplace_back(api::kNoLeader.text);
+    for (const api::Member& member : members()) {
+        const raft::NodeId id{member.id};
+        if (!member.learner && id != node_.identity().node && !node_.peers().connected(id))
+            out.silent_voters.push_back(member.name);
+    }
     out.learner = !node_.members().voter(node_.identity().node);
     return out;
 }

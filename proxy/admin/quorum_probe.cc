@@ -1,0 +1,61 @@
+#include "proxy/admin/quorum_probe.h"
+
+#include <utility>
+
+#include "base/printable.h"
+
+namespace outrider::proxy {
+
+namespace {
+constexpr Duration kQuorumProbeTimeout = std::chrono::seconds(1);
+// An open page asks each second. It gets the last findings while the next probes run.
+constexpr Duration kQuorumProbeInterval = std::chrono::seconds(1);
+constexpr Duration kFindingsFreshFor = std::chrono::seconds(3);
+// The alert keeps its time of beginning for a client that asks a few times a minute.
+constexpr Duration kFindingsKeptFor = std::chrono::seconds(60);
+constexpr std::size_t kFindingsMax = 10;
+constexpr std::size_t kNodeNameMax = 64;
+}  // namespace
+
+void QuorumProbe::refresh(std::function<void()> then) {
+    const Duration age = probed_at_ ? client_.loop().now() - *probed_at_ : Duration::max();
+    if (pending_ == 0 && age >= kQuorumProbeInterval) {
+        pending_ = client_.options().endpoints.size();
+        for (std::size_t i = 0; i < pending_; ++i) {
+            client_.call(client::v3::StatusRequest(), {.timeout = kQuorumProbeTimeout, .endpoint = i},
+                         [this, i](const auto& reply) { on_status(i, reply); });
+        }
+    }
+    age < kFindingsFreshFor ? then() : waiting_.push_back(std::move(then));
+}
+
+void QuorumProbe::on_status(std::size_t endpoint, const client::Reply<client::v3::StatusResponse>& reply) {
+    const std::string& address = client_.options().endpoints[endpoint];
+    // A node that refuses this call is alive.
+    if (reply.outcome == client::Outcome::kUnavailable) new_findings_.insert(address + " does not respond");
+    if (reply.ok() && reply.body.leader() == 0) new_findings_.insert(address + " knows no leader");
+    // One endpoint may be a name for all nodes.
+    for (const std::string& voter : reply.body.outridersilentvoters()) {
+        if (new_findings_.size() < kFindingsMax)
+            new_findings_.insert("a node has no connection to the voter " +
+                                 printable_text(voter, kNodeNameMax));
+    }
+    if (--pending_ != 0) return;
+    probed_at_ = client_.loop().now();
+    findings_ = std::exchange(new_findings_, {});
+    for (const std::function<void()>& then : std::exchange(waiting_, {}))
+        then();
+}
+
+std::optional<Alert> QuorumProbe::alert(Instant now) const {
+    if (findings_.empty() || now - *probed_at_ > kFindingsKeptFor) return {};
+    return Alert{
+        "quorum nodes",
+        false,
+        "A node of the quorum is down or cut off",
+        "Run `outrider ctl status`, and start the node or correct control.endpoints. The quorum stops "
+        "when it loses its majority.",
+        {findings_.begin(), findings_.end()}};
+}
+
+}  // namespace outrider::proxy

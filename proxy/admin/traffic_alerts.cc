@@ -1,0 +1,161 @@
+#include "proxy/admin/traffic_alerts.h"
+
+#include <algorithm>
+#include <map>
+
+#include <fmt/format.h>
+
+#include "proxy/request/cure.h"
+
+namespace outrider::proxy {
+
+namespace {
+
+// These two are those of OutriderErrorRate and OutriderRetries in docs/metrics.md.
+constexpr std::uint64_t kFailedPercent = 1;
+constexpr std::uint64_t kRetriedPercent = 5;
+// Any stranger can have a request or two refused.
+constexpr std::uint64_t kRefusalsMin = 3;
+// Retries and clients that leave are normal in small numbers.
+constexpr std::uint64_t kSymptomsMin = 10;
+constexpr std::size_t kCausesMax = 5;
+
+using Causes = std::vector<std::pair<Ending, std::uint64_t>>;
+
+// Returns the endings that `wanted` accepts, the commonest first.
+template <typename Predicate>
+Causes causes_of(const OutcomeCounts& counts, Predicate wanted) {
+    Causes out;
+    for (const auto& [ending, count] : counts.endings) {
+        if (wanted(ending)) out.emplace_back(ending, count);
+    }
+    std::stable_sort(out.begin(), out.end(),
+                     [](const auto& a, const auto& b) { return a.second > b.second; });
+    return out;
+}
+
+std::uint64_t sum_of(const Causes& causes) {
+    std::uint64_t sum = 0;
+    for (const auto& cause : causes)
+        sum += cause.second;
+    return sum;
+}
+
+std::vector<std::string> cause_lines(const Causes& causes) {
+    std::vector<std::string> out;
+    for (const auto& [ending, count] : causes) {
+        if (out.size() == kCausesMax) break;
+        out.push_back(fmt::format("{}: {}", count_of(count, "request"), explain(ending)));
+    }
+    return out;
+}
+
+std::string action_for(const Ending& ending) {
+    if (!ending.error) return "Open the route: its newest failures say who failed and why.";
+    const Cure cure = cure_for(*ending.error);
+    return cure.settings.empty() ? std::string(cure.advice)
+                                 : fmt::format("{} See {}.", cure.advice, cure.settings);
+}
+
+std::string subject_of(const RouteMinute& route) {
+    return route.unrouted ? "Listener " + route.listener : "Route " + route.name;
+}
+
+void check_failures(std::vector<Alert>& out, const RouteMinute& route, std::uint64_t requests) {
+    const OutcomeCounts& counts = route.counts.outcomes;
+    const std::uint64_t failures = counts.failures();
+    if (failures == 0 || failures * 100 < requests * kFailedPercent) return;
+    const auto failed = [](const Ending& ending) { return outcome_of(ending) == RequestOutcome::kFailure; };
+    const auto refused = [&](const Ending& ending) { return failed(ending) && ending.status / 100 == 4; };
+    if (failures < kRefusalsMin && sum_of(causes_of(counts, refused)) == failures) return;
+    const Causes causes = causes_of(counts, failed);
+    const bool unmatched = causes.size() == 1 && causes.front().first.error == Failure::kNoRoute;
+    out.push_back({"traffic failures " + route.name, true,
+                   fmt::format("{}: {} of {} {} in the last minute", subject_of(route), failures,
+                               count_of(requests, "request"), unmatched ? "matched no route" : "failed"),
+                   action_for(causes.empty() ? Ending{} : causes.front().first), cause_lines(causes)});
+}
+
+// One such request is its client's doing. Half of all requests point to the service or its settings.
+void check_rejections(std::vector<Alert>& out, const RouteMinute& route, std::uint64_t requests) {
+    const Causes causes = causes_of(route.counts.outcomes, [](const Ending& ending) {
+        if (outcome_of(ending) != RequestOutcome::kRejection) return false;
+        // A sidecar that gets 421 goes elsewhere.
+        if (ending.error) return ending.error != Failure::kStreamEnded && ending.status != 421;
+        return ending.client == Ending::Client::kGaveUp || ending.client == Ending::Client::kTooSlow;
+    });
+    const std::uint64_t unserved = sum_of(causes);
+    if (unserved < kSymptomsMin || unserved * 2 < requests) return;
+    out.push_back({"traffic unserved " + route.name, false,
+                   fmt::format("{}: {} of {} were refused or abandoned in the last minute", subject_of(route),
+                               unserved, count_of(requests, "request")),
+                   causes.front().first.client == Ending::Client::kGaveUp
+                       ? "Look whether the application hangs, or is slower than its clients' timeouts."
+                       : "Look at the clients: the access log has their addresses.",
+                   cause_lines(causes)});
+}
+
+void check_policies(std::vector<Alert>& out, const RouteMinute& route) {
+    const TrafficCounts& counts = route.counts;
+    const std::string subject = subject_of(route);
+    const std::uint64_t requests = counts.outcomes.requests();
+    if (counts.retries_refused != 0) {
+        out.push_back({"traffic budget " + route.name, true, subject + ": the retry budget is spent",
+                       "Fix the failing endpoints. Raising route.retry.budget would add to their load."});
+    } else if (counts.retries >= kSymptomsMin && counts.retries * 100 >= requests * kRetriedPercent) {
+        out.push_back(
+            {"traffic retries " + route.name, false,
+             fmt::format("{}: {} retries for {} in the last minute", subject, counts.retries,
+                         count_of(requests, "request")),
+             "Retries hide the failures of an endpoint. The cluster's table shows which one fails."});
+    }
+    if (counts.unmarked != 0) {
+        out.push_back({"unmarked " + route.name, false,
+                       subject + ": " + count_of(counts.unmarked, "request") +
+                           " succeeded without outrider.mark() in the last minute",
+                       "Make the handler commit its mark before it responds, or set on_unknown = \"reject\". "
+                       "Until then a retry may be booked twice (docs/postgres.md)."});
+    }
+}
+
+// A client whose handshake fails sends no request that could be counted. Scanners fail a few.
+void check_handshakes(std::vector<Alert>& out, const RouteMinute& route) {
+    const TrafficCounts& counts = route.counts;
+    if (counts.handshakes_failed < kRefusalsMin || counts.handshakes_failed * 2 < counts.handshakes) return;
+    out.push_back(
+        {"traffic handshakes " + route.listener, true,
+         fmt::format("{}: {} of {} TLS handshakes failed in the last minute", subject_of(route),
+                     counts.handshakes_failed, counts.handshakes),
+         "Compare listener.tls, tls.certificate and tls.ca with what the clients use. The log has the "
+         "reasons."});
+}
+
+}  // namespace
+
+std::vector<Alert> traffic_alerts(std::vector<RouteMinute> routes) {
+    std::map<std::string, std::uint64_t> by_listener;
+    for (const RouteMinute& route : routes)
+        by_listener[route.listener] += route.counts.outcomes.requests();
+    std::stable_sort(routes.begin(), routes.end(), [](const RouteMinute& a, const RouteMinute& b) {
+        return a.counts.outcomes.failures() > b.counts.outcomes.failures();
+    });
+    std::vector<Alert> out;
+    for (const RouteMinute& route : routes) {
+        const std::uint64_t requests =
+            route.unrouted ? by_listener[route.listener] : route.counts.outcomes.requests();
+        check_failures(out, route, requests);
+        check_rejections(out, route, requests);
+        check_policies(out, route);
+        check_handshakes(out, route);
+    }
+    if (out.size() <= kTrafficAlertsMax) return out;
+    const auto rest = out.begin() + kTrafficAlertsMax - 1;
+    Alert more{"traffic more", std::any_of(rest, out.end(), [](const Alert& alert) { return alert.failing; }),
+               fmt::format("{} more alerts about routes", out.end() - rest),
+               "Look at the table of routes. So many alerts usually have one cause."};
+    out.erase(rest, out.end());
+    out.push_back(std::move(more));
+    return out;
+}
+
+}  // namespace outrider::proxy

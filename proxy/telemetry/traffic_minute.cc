@@ -1,0 +1,25 @@
+#include "proxy/telemetry/traffic_minute.h"
+
+namespace outrider::proxy {
+
+void TrafficMinute::sample(std::int64_t number, TrafficCounts totals) {
+    while (!changes_.empty() && changes_.front().first <= number - kSamples) {
+        before_ = std::move(changes_.front().second);
+        changes_.erase(changes_.begin());
+    }
+    if (totals != (changes_.empty() ? before_ : changes_.back().second))
+        changes_.emplace_back(number, std::move(totals));
+}
+
+TrafficCounts TrafficMinute::counts() const {
+    if (changes_.empty()) return {};
+    const TrafficCounts& now = changes_.back().second;
+    return {now.outcomes - before_.outcomes,
+            growth(before_.retries, now.retries),
+            growth(before_.retries_refused, now.retries_refused),
+            growth(before_.unmarked, now.unmarked),
+            growth(before_.handshakes, now.handshakes),
+            growth(before_.handshakes_failed, now.handshakes_failed)};
+}
+
+}  // namespace outrider::proxy
