@@ -251,7 +251,7 @@ std::shared_ptr<const Snapshot> Server::make_snapshot(config::LoadResult& loaded
         {*metrics_, worker_count(), [this](const std::string& name) { return health_->health(name); },
          [this](const std::string& name) { return stores_->find(name); },
          [this](const std::string& group) { return leadership_->leader_states(group); }, seed_,
-         snapshot_.get(), certificates_.identity()});
+         snapshot_.get(), certificates_.identity(), suspended_});
     const Snapshot* const snapshot = built.get();
     // Any worker may release the last reference.
     return {snapshot, [this, built = std::move(built)](const Snapshot*) mutable {
@@ -368,6 +368,8 @@ void Server::check_leaders_health() {
         for (const RouteEntry& route : listener.routes) {
             const std::string& group = route.settings->leader_guard;
             if (group.empty()) continue;
+            // A member without a version serves no request.
+            healthy[group] &= !suspended_ && (!rollouts_ || rollouts_->participant().started());
             // No follower could reach a leader without a valid certificate.
             const tls::Mode mode = listener.settings->tls;
             healthy[group] &=

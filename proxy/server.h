@@ -32,6 +32,10 @@
 #include "proxy/upstream/health_checker.h"
 #include "proxy/worker.h"
 
+namespace outrider::rollout {
+struct Version;
+}
+
 namespace outrider::proxy {
 
 class Admin;
@@ -126,6 +130,8 @@ class Server {
     // Switches to a configuration, unless check() refuses it or a new socket or store cannot be opened.
     ReloadResult use(config::LoadResult& loaded);
     Result<void> open_rollouts(const config::Settings& settings);
+    // Returns the errors.
+    std::vector<std::string> serve_version(const rollout::Version& version);
     std::shared_ptr<const Snapshot> make_snapshot(config::LoadResult& loaded);
     void activate(std::shared_ptr<const Snapshot> snapshot);
     Result<void> open_leadership(const config::Settings& settings);
@@ -205,6 +211,7 @@ class Server {
     } compared_;
     bool finishing_ = false;
     bool health_failing_ = false;
+    bool suspended_ = false;  // for the next snapshot
 };
 
 }  // namespace outrider::proxy

@@ -70,15 +70,7 @@ Result<void> Server::open_rollouts(const config::Settings& settings) {
         }
         return found;
     };
-    hooks.serve = [this](const rollout::Version& version) {
-        if (version.text || rollouts_->participant().serving().text) {
-            config::LoadResult loaded = load_version({config_path_, own_text_}, version);
-            take_warnings(loaded);
-            if (ReloadResult result = use(loaded); !result.ok) return result.messages;
-        }
-        begin_accepting();
-        return rollout::Lines{};
-    };
+    hooks.serve = [this](const rollout::Version& version) { return serve_version(version); };
     hooks.condition = [this] {
         return rollout::Participant::Condition{advertised_address(snapshot_->settings, listeners_.bound()),
                                                ready_for_callers(), draining(),
@@ -89,6 +81,28 @@ Result<void> Server::open_rollouts(const config::Settings& settings) {
     };
     rollouts_ = std::make_unique<Rollouts>(*quorum_, *discovery_, settings, std::move(hooks));
     return rollouts_->open(settings.node.state);
+}
+
+std::vector<std::string> Server::serve_version(const rollout::Version& version) {
+    const bool was_suspended = std::exchange(suspended_, version == rollout::Version::none());
+    if (suspended_) {
+        // The settings in use stay, so a suspension cannot fail.
+        config::LoadResult same{snapshot_->settings, {}};
+        activate(make_snapshot(same));
+    } else if (was_suspended || version.text || rollouts_->participant().serving().text) {
+        config::LoadResult loaded = load_version({config_path_, own_text_}, version);
+        take_warnings(loaded);
+        if (ReloadResult result = use(loaded); !result.ok) {
+            suspended_ = was_suspended;
+            return result.messages;
+        }
+    }
+    begin_accepting();
+    // The participant learns of the switch only after this call.
+    loop_.post([this] {
+        if (!finishing_) check_leaders_health();
+    });
+    return {};
 }
 
 // A rollout's file is usually copied into the ConfigMap afterwards, which changes nothing that is in use.

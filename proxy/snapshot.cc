@@ -486,6 +486,7 @@ std::shared_ptr<const Snapshot> build_snapshot(config::Settings settings, std::u
     auto snapshot = std::make_shared<Snapshot>();
     snapshot->generation = generation;
     snapshot->settings = std::move(settings);
+    snapshot->suspended = parts.suspended;
     snapshot->clusters = build_clusters(snapshot->settings.clusters, parts);
     snapshot->leader_clusters = leader_clusters(snapshot->settings);
     for (ClusterEntry& entry : build_clusters(snapshot->leader_clusters, parts))

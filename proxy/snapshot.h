@@ -212,6 +212,8 @@ struct Snapshot {
     std::vector<ClusterEntry> clusters;
     std::vector<Http2Metrics> http2;         // per worker
     std::shared_ptr<OutcomeTable> outcomes;  // shared by all snapshots
+    // The sidecar cannot serve its service's version, so it uses no route and responds 503.
+    bool suspended = false;
 
     std::size_t route_count() const { return settings.routes.size() + forwarding_routes.size(); }
     const ListenerEntry* listener(const std::string& name) const;
@@ -226,6 +228,7 @@ struct SnapshotParts {
     std::uint64_t seed;        // the process's
     const Snapshot* previous;  // carries limiters over; nullable
     std::shared_ptr<const tls::Identity> identity{};
+    bool suspended = false;
 };
 // The settings must have come out of config::parse() without an error.
 std::shared_ptr<const Snapshot> build_snapshot(config::Settings settings, std::uint64_t generation,

@@ -12,6 +12,10 @@ enum class Bug : int {
     kTrialWithoutLease = 403,   // `next` outlives ctl
     kCanaryWithoutLease = 404,  // a disconnected canary continues
     kServesBeforeTrying = 405,  // a crash leaves no trace
+    kFallsBack = 411,           // to the own file
+    kFollowsRestore = 412,      // to an older version
+    kForgetsItsVote = 413,      // a commit was missed
+    kNeverRests = 414,          // a crash loop goes on
 };
 
 }  // namespace outrider::rollout

@@ -10,13 +10,7 @@
 namespace outrider::rollout {
 namespace {
 
-constexpr std::size_t kCrashesKept = 8;
 constexpr Duration kFetchAgain = 1s;
-
-std::string crash_text(const VersionId& id) {
-    return fmt::format(
-        "this sidecar crashed or was killed within a minute after it began to serve version {}", id.number);
-}
 
 }  // namespace
 
@@ -25,21 +19,25 @@ Participant::Participant(Settings settings, Saved found, Instant now)
       presence_(settings_.keys, settings_.name, settings_.process),
       saved_(found),
       disk_(std::move(found)),
-      start_by_(now + kStartTimeout) {
-    const VersionId culprit = std::exchange(saved_.trying, {});
-    if (culprit.number == 0) return;
-    if (!crashed(culprit)) saved_.crashed.push_back(culprit);
-    if (saved_.crashed.size() > kCrashesKept) saved_.crashed.erase(saved_.crashed.begin());
-    if (saved_.served.id == culprit) saved_.served = std::exchange(saved_.before, {});
-    vote_.version.id = culprit;
-    vote_.refuse(crash_text(culprit));
+      start_by_(now + kStartTimeout),
+      long_start_by_(now + kLongStartTimeout),
+      proven_at_(now + kProbation),
+      retry_at_(now + kRetry) {
+    if (saved_.trying.number == 0) return;
+    crashed_ = saved_.trying;
+    crashes_ = std::min(saved_.crashes, kCrashesMax - 1) + 1;
+    resting_ = crashes_ == kCrashesMax && !bug(Bug::kNeverRests);
+    // The crash of a canary ends its trial.
+    if (saved_.accepted.id == crashed_) saved_.accepted = {};
 }
 
 std::optional<Participant::Effect> Participant::poll(Instant now, const Condition& condition) {
     draining_ = condition.draining || leaving_;
     if (!leaving_) {
-        list_candidates(now);
-        overdue_ |= now >= start_by_;
+        learn(now);
+        list_candidates();
+        mark(now, may_try(now) ? next() : nullptr);
+        overdue_ |= started_ && now >= start_by_;
         for (auto& [id, candidate] : candidates_) {
             if (auto effect = examine(now, candidate)) return effect;
         }
@@ -61,8 +59,8 @@ Instant Participant::wake_at(Instant now) const {
     const auto consider = [&](Instant at) {
         if (at > now) first = std::min(first, at);
     };
-    for (const Instant at :
-         {presence_.wake_at(), meter_.due(), start_by_, proven_at_, presence_.view_of() + kLease})
+    for (const Instant at : {presence_.wake_at(), meter_.due(), start_by_, long_start_by_, proven_at_,
+                             retry_at_, presence_.view_of() + kLease})
         consider(at);
     for (const auto& [id, candidate] : candidates_)
         consider(candidate.fetch_at);
@@ -76,20 +74,27 @@ void Participant::Candidate::refuse(std::string reason) {
     why = {std::move(reason)};
 }
 
-bool Participant::crashed(const VersionId& id) const {
-    return std::find(saved_.crashed.begin(), saved_.crashed.end(), id) != saved_.crashed.end();
-}
-
-void Participant::list_candidates(Instant now) {
+void Participant::learn(Instant now) {
     const View& view = presence_.view();
     if (presence_.informed() && !std::exchange(informed_, true)) {
         start_by_ = now + kStartTimeout;
         // That trial chose an earlier process with this name.
         if (listed(view.next->canaries, settings_.name)) quit_ = view.next->id;
     }
-    std::vector<VersionId> needed;
-    if (!started_) needed.push_back(saved_.served.id);
-    if (informed_) needed.push_back(view.current->id);
+    // A quorum that was restored from a backup may name an older version.
+    const VersionId& id = view.current->id;
+    const bool older = id.number < saved_.current.id.number && !bug(Bug::kFollowsRestore);
+    if (id.number != 0 && !older && id != saved_.current.id) saved_.current = {id, text_of(id.sha256)};
+    if (informed_ && saved_.accepted.id != view.next->id) saved_.accepted = {};
+    if (now < retry_at_) return;
+    retry_at_ = now + kRetry;
+    resting_ = false;
+    if (home_ == Version::none() && !refusal().empty()) candidates_.erase(saved_.current.id);
+}
+
+void Participant::list_candidates() {
+    const View& view = presence_.view();
+    std::vector<VersionId> needed{saved_.current.id};
     if (view.next->id.number != 0) needed.push_back(view.next->id);
     std::erase_if(candidates_, [&](const auto& known) {
         return std::find(needed.begin(), needed.end(), known.first) == needed.end();
@@ -97,10 +102,10 @@ void Participant::list_candidates(Instant now) {
     for (const VersionId& id : needed) {
         Candidate& candidate = candidates_[id];
         // A disk error or a trial's rules can cause a no, but neither counts against a committed version.
-        if (candidate.proposed && id == view.current->id && id != view.next->id && !candidate.good())
-            candidate = {};
+        const bool committed = id == saved_.current.id;
+        if (candidate.proposed && committed && !candidate.good()) candidate = {};
         candidate.version.id = id;
-        candidate.proposed = id.number != 0 && id == view.next->id;
+        candidate.proposed = !committed;
     }
 }
 
@@ -109,8 +114,10 @@ std::optional<Participant::Effect> Participant::examine(Instant now, Candidate& 
     Version& version = candidate.version;
     if (candidate.stage == Stage::kNew && now >= candidate.fetch_at) {
         version.text = text_of(version.id.sha256);
-        if (crashed(version.id)) {
-            candidate.refuse(crash_text(version.id));
+        if (resting() && version.id == crashed_) {
+            candidate.refuse(
+                fmt::format("this sidecar crashed or was killed {} times, each within a minute of its start",
+                            kCrashesMax));
         } else if (version.id.number == 0) {
             candidate.stage = Stage::kChecked;
         } else if (version.text || version.id.sha256 == sha256_of("")) {
@@ -120,10 +127,12 @@ std::optional<Participant::Effect> Participant::examine(Instant now, Candidate& 
             return Fetch{version.id};
         }
     }
-    // A vote compares the proposal with what is served, so it waits for the start.
     const bool proposed = candidate.proposed;
-    if (candidate.stage != Stage::kFetched || (proposed && !started_ && version != saved_.served))
-        return std::nullopt;
+    if (!proposed && version.text) saved_.current = version;
+    if (candidate.stage != Stage::kFetched) return std::nullopt;
+    // A vote compares the proposal with what is served, so it waits for the start. A crash in the first check
+    // must count.
+    if (!started_ && (proposed || !all_saved())) return std::nullopt;
     candidate.stage = Stage::kChecking;
     candidate.round = ++round_;
     const Next& proposal = presence_.view().next.value;
@@ -131,7 +140,7 @@ std::optional<Participant::Effect> Participant::examine(Instant now, Candidate& 
     return Check{round_,
                  version,
                  named ? proposal.file : fmt::format("version {}", version.id.number),
-                 proposed && proposal.trial && started_,
+                 proposed && proposal.trial,
                  started_,
                  proposed,
                  proposed ? proposal.allow : Lines{}};
@@ -169,11 +178,9 @@ void Participant::on_reloaded() {
     vote_ = {};
 }
 
-// Also returns null if `current` is older than this sidecar's version, which happens after a restore.
 const Participant::Candidate* Participant::current() const {
-    const auto it = candidates_.find(presence_.view().current->id);
-    if (!informed_ || it == candidates_.end()) return nullptr;
-    return it->first.number < (started_ ? home_ : saved_.served).id.number ? nullptr : &it->second;
+    const auto it = candidates_.find(saved_.current.id);
+    return it == candidates_.end() ? nullptr : &it->second;
 }
 
 const Participant::Candidate* Participant::next() const {
@@ -186,7 +193,8 @@ void Participant::vote() {
     if (proposed == nullptr) {
         const Candidate* const committed = current();
         if (committed != nullptr && !committed->why.empty()) vote_ = *committed;
-        if (committed != nullptr && committed->good() && committed->version == vote_.version && !vote_.good())
+        if (committed != nullptr && committed->good() && committed->version.id == vote_.version.id &&
+            !vote_.good())
             vote_ = {};
         return;
     }
@@ -200,8 +208,9 @@ void Participant::on_saved(const std::string& error) {
     const bool for_vote = saving_->accepted != disk_.accepted;
     disk_ = std::move(*saving_);
     saving_.reset();
+    disk_error_ = error;
     if (error.empty() || !for_vote) return;
-    if (const auto it = candidates_.find(disk_.accepted.id); it != candidates_.end())
+    if (const auto it = candidates_.find(disk_.accepted.id); it != candidates_.end() && it->second.proposed)
         it->second.refuse(error);
     saved_.accepted = disk_.accepted = {};
 }
@@ -218,54 +227,52 @@ bool Participant::may_try(Instant now) {
     return may;
 }
 
-// Returns the committed version to serve, or nothing while startup waits for the quorum.
-std::optional<Version> Participant::wanted(Instant now) {
-    const Candidate* const committed = current();
-    if (committed != nullptr && committed->good()) return committed->version;
-    if (started_) return home_;
-    if (committed != nullptr && !committed->why.empty() && !crashed(committed->version.id)) {
-        unfit_ =
-            fmt::format("cannot serve version {}: {}", committed->version.id.number, committed->why.front());
-        return Version{};
+// Decides which version a crash at this moment counts against.
+void Participant::mark(Instant now, const Candidate* trial) {
+    if (home_ == Version::none()) proven_at_ = now + kProbation;
+    if (now >= proven_at_) crashes_ = 0;
+    saved_.trying = trial != nullptr ? trial->version.id : now < proven_at_ ? saved_.current.id : VersionId{};
+    // A SIGKILL that ends a long drain is not the version's fault.
+    if (draining_) saved_.trying = {};
+    saved_.crashes = saved_.trying == crashed_ ? crashes_ : 0;
+}
+
+// Returns what to serve outside of trials, or nothing while the start waits.
+std::optional<Version> Participant::wanted(Instant now) const {
+    const Candidate& committed = *current();
+    const bool sure = saved_.current.id.number != 0 && (!in_doubt() || bug(Bug::kForgetsItsVote));
+    if (!started_ && !informed_ && now < (sure ? start_by_ : long_start_by_)) return std::nullopt;
+    if (committed.good()) return committed.version;
+    if (!committed.why.empty()) {
+        if (bug(Bug::kFallsBack) && !started_) return Version{};
+        return confirmed_ ? home_ : Version::none();
     }
-    const bool waits = !informed_ || (committed != nullptr && committed->why.empty());
-    const Candidate& last = candidates_.at(saved_.served.id);
-    if ((waits && now < start_by_) || last.stage != Candidate::Stage::kChecked) return std::nullopt;
-    return last.good() ? last.version : Version{};
+    if (started_) return home_;
+    return now < long_start_by_ ? std::nullopt : std::optional(Version::none());
 }
 
 std::optional<Participant::Serve> Participant::follow(Instant now) {
     const std::optional<Version> committed = wanted(now);
     if (!committed) return std::nullopt;
-    if (started_ && *committed == serving_) settle(serving_);
+    if (started_ && (*committed == serving_ || *committed == Version::none())) home_ = *committed;
+    confirmed_ |= started_ && informed_ && home_ == saved_.current;
     const Version target = may_try(now) ? next()->version : *committed;
-    const bool arrived = started_ && target == serving_;
-    // A SIGKILL that ends a long drain is not the version's fault.
-    if (saved_.trying != target.id || (arrived && (now >= proven_at_ || draining_))) saved_.trying = {};
-    if (arrived) return std::nullopt;
+    if (started_ && target == serving_) return std::nullopt;
     if (canary()) return Serve{home_};
-    if (!target.text || target == saved_.served) return Serve{target};
-    saved_.trying = target.id;
-    if ((saving_ || disk_ != saved_) && !bug(Bug::kServesBeforeTrying)) return std::nullopt;
-    return Serve{target};
+    const bool durable = all_saved() || target == Version::none() || bug(Bug::kServesBeforeTrying);
+    return durable ? std::optional(Serve{target}) : std::nullopt;
 }
 
-void Participant::settle(const Version& version) {
-    home_ = version;
-    if (version.id.number == 0) return;
-    unfit_.clear();
-    if (version != saved_.served) saved_.before = std::exchange(saved_.served, version);
-}
-
-void Participant::on_served(Instant now, const Version& version, Lines why) {
-    const auto it = candidates_.find(version.id);
-    if (!why.empty() && version != home_ && it != candidates_.end()) {
-        it->second.why = std::move(why);
+void Participant::on_served(Instant, const Version& version, Lines why) {
+    if (!why.empty()) {
+        if (const auto it = candidates_.find(version.id); it != candidates_.end())
+            it->second.why = std::move(why);
+        // A canary that cannot go back must still leave its trial.
+        if (version == home_) home_ = Version::none();
         return;
     }
     serving_ = version;
-    proven_at_ = now + kProbation;
-    if (!std::exchange(started_, true)) settle(version);
+    if (!std::exchange(started_, true) || version == saved_.current) home_ = version;
 }
 
 const Saved& Participant::leave() {
@@ -284,9 +291,26 @@ bool Participant::busy() const {
 
 std::string Participant::not_ready() const {
     if (!started_) return "waiting for the service's version from the quorum";
+    if (suspended()) {
+        const Lines why = refusal();
+        return fmt::format("cannot serve version {}: {}", saved_.current.id.number,
+                           why.empty() ? "waiting for its text from the quorum" : why.front());
+    }
     // A rollout that follows a deploy must find each ready sidecar in the registry.
-    if (unfit_.empty() && !presence_.was_registered() && !overdue_) return "waiting for its registration";
-    return unfit_;
+    return presence_.was_registered() || overdue_ ? "" : "waiting for its registration";
+}
+
+Lines Participant::refusal() const {
+    const Candidate* const committed = current();
+    return committed == nullptr ? Lines{} : committed->why;
+}
+
+std::string Participant::doubt() const {
+    if (!started_ || informed_ || suspended()) return {};
+    if (saved_.current.id.number == 0) return "serves its own file, which may lack the service's safeties";
+    if (!in_doubt()) return {};
+    return fmt::format("serves version {}, but version {} may have replaced it", saved_.current.id.number,
+                       saved_.accepted.id.number);
 }
 
 Report Participant::report() const {
@@ -295,8 +319,8 @@ Report Participant::report() const {
 }
 
 std::shared_ptr<const std::string> Participant::text_of(const std::string& sha256) const {
-    for (const Version* const known : {&serving_, &saved_.served, &saved_.before, &saved_.accepted}) {
-        if (known->id.sha256 == sha256) return known->text;
+    for (const Version* const known : {&serving_, &saved_.current, &saved_.accepted}) {
+        if (known->text && known->id.sha256 == sha256) return known->text;
     }
     return nullptr;
 }

@@ -8,9 +8,11 @@
 //   * A yes is reported only after the text is durable.
 //   * `next` is served only while it names this sidecar, the lease holds, and a read within the last kLease
 //     showed it. A canary that rolled back does not rejoin the trial.
-//   * `trying` is durable before a new text is served. Rolling back a trial does not wait for the disk.
-//   * A version that is in `trying` at the start is not served again.
-//   * The number of the committed version that a process serves never falls.
+//   * Saved::current never falls, and no process begins to serve an older version. It is suspended instead.
+//     Only a process that has served the quorum's version keeps it when it cannot serve a later one.
+//   * `current` and `trying` are durable before a version is served. Rolling back a trial does not wait for
+//     the disk.
+//   * After kCrashesMax crashes in a row, each within kProbation of its start, a version rests for kRetry.
 #pragma once
 
 #include <memory>
@@ -23,24 +25,32 @@ namespace outrider::rollout {
 
 struct Version {
     VersionId id;
-    std::shared_ptr<const std::string> text;  // null: the sidecar's own file
-    friend bool operator==(const Version& a, const Version& b) { return a.id == b.id; }
+    // Null for the sidecar's own file. In Saved it is also null while the text is missing.
+    std::shared_ptr<const std::string> text;
+    // A suspended sidecar serves this: it responds 503 to every request.
+    static Version none() { return {{0, "none"}, nullptr}; }
+    friend bool operator==(const Version& a, const Version& b) { return a.id == b.id && !a.text == !b.text; }
 };
 
 // Survives a restart.
 struct Saved {
-    Version served;    // the newest committed one
-    Version before;    // replaces `served` after a crash
-    Version accepted;  // got the newest yes
-    VersionId trying;
-    std::vector<VersionId> crashed;  // the newest is last
+    Version current;       // the newest known commit
+    Version accepted;      // got a yes; outcome unknown
+    VersionId trying;      // a crash counts against it
+    unsigned crashes = 0;  // of `trying`, in a row
     friend bool operator==(const Saved&, const Saved&) = default;
 };
 
 class Participant {
   public:
+    // A start waits this long for the quorum before it serves the stored version.
     static constexpr Duration kStartTimeout = 2s;
+    // It waits this long without a stored version, or if its last vote may have led to a commit.
+    static constexpr Duration kLongStartTimeout = 30s;
     static constexpr Duration kProbation = 60s;
+    static constexpr unsigned kCrashesMax = 3;
+    // A suspended sidecar tries the current version again after this time.
+    static constexpr Duration kRetry = 60s;
 
     struct Settings {
         Keys keys;
@@ -102,6 +112,17 @@ class Participant {
     // False until the first Serve.
     bool started() const { return started_; }
     const Version& serving() const { return serving_; }
+    bool suspended() const { return serving_ == Version::none(); }
+    // Returns the newest version that is known to be committed, whether or not it is served.
+    const Version& committed() const { return saved_.current; }
+    // Empty, or why this sidecar does not serve committed().
+    Lines refusal() const;
+    // True while committed() rests after its crashes.
+    bool resting() const { return resting_ && crashed_ == saved_.current.id; }
+    // Empty, or why the version that this sidecar has chosen without the quorum may be out of date.
+    std::string doubt() const;
+    // Empty, or why the last Save failed.
+    const std::string& disk_error() const { return disk_error_; }
     bool canary() const { return serving_ != home_; }
     // A reload would void a vote.
     bool voting() const { return presence_.view().next && presence_.leased(); }
@@ -127,16 +148,18 @@ class Participant {
         void refuse(std::string reason);
     };
 
-    void list_candidates(Instant now);
+    void learn(Instant now);
+    void list_candidates();
     std::optional<Effect> examine(Instant now, Candidate& candidate);
     const Candidate* current() const;
     const Candidate* next() const;
-    std::optional<Version> wanted(Instant now);
+    std::optional<Version> wanted(Instant now) const;
+    void mark(Instant now, const Candidate* trial);
     bool may_try(Instant now);
     std::optional<Serve> follow(Instant now);
-    void settle(const Version& version);
     void vote();
-    bool crashed(const VersionId& id) const;
+    bool in_doubt() const { return saved_.accepted.id.number > saved_.current.id.number; }
+    bool all_saved() const { return !saving_ && disk_ == saved_; }
 
     const Settings settings_;
     Presence presence_;
@@ -149,13 +172,19 @@ class Participant {
     Version serving_;
     Version home_;    // served outside of trials
     VersionId quit_;  // a trial not to rejoin
-    std::string unfit_;
+    VersionId crashed_;
+    unsigned crashes_ = 0;  // of crashed_, in a row
+    std::string disk_error_;
     Instant start_by_;
-    Instant proven_at_{};
+    const Instant long_start_by_;
+    Instant proven_at_;
+    Instant retry_at_;
     std::uint64_t round_ = 0;
     bool informed_ = false;
     bool started_ = false;
-    bool overdue_ = false;  // the start waits no longer
+    bool confirmed_ = false;  // it has served the quorum's version
+    bool resting_ = false;
+    bool overdue_ = false;  // readiness needs no registration
     bool draining_ = false;
     bool leaving_ = false;
 };

@@ -102,11 +102,6 @@ def all_sidecars_go_on_without_the_quorum(service):
     service.apply(says("one"), "--now").ends(0)
     command, canary = service.trial("two")
     service.quorum.members[0].kill()
-    old = next(one for one in service.sidecars if one is not canary)
-    old.end()
-    assert old.start().word() == "one"
-    fresh = service.new("fresh").start()
-    assert fresh.word() == "own" and fresh.page("/ready")[0] == 200
     command.ends(1, "undone")
     service.all_say("one")
     assert "outrider_control_connected 0" in canary.page("/metrics")[1]
@@ -114,10 +109,9 @@ def all_sidecars_go_on_without_the_quorum(service):
     service.quorum.restart(0)
     service.registered()
     assert canary.word() == "one", "the quorum still has `next`, and the canary stays back"
-    wait_until(lambda: fresh.word() == "one", TIMEOUT, "the version", POLL_INTERVAL)
-    old.end()
-    old.control = ""
-    assert old.start().word() == "own"
+    canary.end()
+    canary.control = ""
+    assert canary.start().word() == "own"
 
 
 @scene
@@ -287,7 +281,7 @@ def one_no_stops_all_also_that_of_a_newcomer(service):
     assert not any("serving version 2" in one.log(None) for one in service.sidecars)
     service.apply(KEYED + says("three"), "--now", "--without", "picky").ends(0, "picky: not on version 3")
     picky.end()
-    assert picky.start().word() == "own"
+    assert picky.start().fetch("/", picky.port)[0] == 503
     wait_until(lambda: "cannot serve version 3" in picky.page("/ready")[1], TIMEOUT, "the reason",
                POLL_INTERVAL)
     picky.routes += STORE
@@ -332,31 +326,6 @@ def undo_ends_a_bad_text_also_after_two_applies_and_beside_another_undo(service)
     hung.signal(signal.SIGCONT)
     first.ends(1)
     service.all_say("good")
-
-
-@scene
-def a_version_that_crashed_a_sidecar_is_not_loaded_again(service):
-    service.start()
-    service.apply(says("one"), "--now").ends(0)
-    command, canary = service.trial("two")
-    canary.kill()
-    assert canary.start().word() == "one"
-    command.ends(1, "undone", "crashed")
-    service.apply(says("three"), "--now").ends(0)
-    assert (canary.state / "trying").exists()
-    for _ in range(2):
-        canary.kill()
-        assert canary.start().word() == "one"
-        service.registered()
-        service.ctl("status").ends(0, "refuses version 3: this sidecar crashed")
-    service.apply(says("four"), "--now").ends(0)
-    assert canary.word() == "four"
-    canary.end()
-    assert not (canary.state / "trying").exists() and len(list(canary.state.glob("version.*"))) == 2
-    for path in canary.state.glob("version.*"):
-        path.write_text(says("damaged"))
-    canary.start()
-    service.all_say("four")
 
 
 @scene
@@ -426,7 +395,8 @@ def whatever_happens_no_sidecar_serves_a_refused_version(service):
         refused |= {number for number, record in service.keys("versions").items() if KEYED in record["text"]}
     wait_until(lambda: "next" not in service.keys("rollouts"), TIMEOUT, "the end of the last proposal",
                POLL_INTERVAL)
-    service.registered()
+    # Three kills may have suspended a sidecar.
+    service.registered(ready=False)
     service.apply(says("last"), "--now").ends(0)
     service.all_say("last")
     assert not refused & {number for one in sidecars

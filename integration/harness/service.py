@@ -187,13 +187,13 @@ class Service:
         self.registered()
         return self.sidecars
 
-    def registered(self):
-        """Waits until the quorum knows each running sidecar as ready."""
+    def registered(self, ready=True):
+        """Waits until the quorum knows each running sidecar, by default as ready."""
         for sidecar in filter(Instance.alive, self.sidecars):
             def known(one=sidecar):
                 view = one.view()
                 return (view["registered"] and view["connected"]
-                        and self.keys("registry").get(one.member, {}).get("ready"))
+                        and (not ready or self.keys("registry").get(one.member, {}).get("ready")))
             wait_until(known, TIMEOUT, f"the registration of {sidecar.member}", POLL_INTERVAL)
 
     def heal(self):

@@ -14,7 +14,8 @@ Json rollout_json(Server& server) {
     const rollout::Report report = participant.report();
     Json out{{"service", rollouts->service()},
              {"serves", report.serves},
-             {"own_file", !participant.serving().text},
+             {"own_file", participant.started() && !participant.suspended() && !participant.serving().text},
+             {"suspended", participant.suspended()},
              {"canary", participant.canary()},
              {"connected", rollouts->connected()},
              {"registered", participant.presence().registered()},

@@ -287,12 +287,30 @@ void check_rollouts(std::vector<Alert>& out, const Rollouts& rollouts) {
                        "Run `outrider ctl status`, and look at the network to control.endpoints.",
                        {rollouts.failure()}});
     }
-    const rollout::Report report = rollouts.participant().report();
-    if (!report.why.empty() && report.checked == rollouts.participant().presence().view().current->id) {
+    const rollout::Participant& participant = rollouts.participant();
+    const std::string version = "version " + std::to_string(participant.committed().id.number);
+    if (participant.resting()) {
         out.push_back(
-            {"version", false,
-             "This sidecar does not serve the current version " + std::to_string(report.checked.number),
-             "Correct the sidecar's own file, or roll out a new version (docs/rollouts.md).", report.why});
+            {"crashes", true, "This sidecar crashed three times with " + version + ", so it responds 503",
+             "Read its last log, and look at its memory limit. It tries again after a minute, or with "
+             "a new version: `outrider ctl rollout undo`."});
+    } else if (rollout::Lines why = participant.refusal(); !why.empty()) {
+        out.push_back({"version", participant.suspended(),
+                       "This sidecar does not serve the current " + version,
+                       "Correct the sidecar's own file, or roll out a new version (docs/rollouts.md).",
+                       std::move(why)});
+    }
+    if (const std::string doubt = participant.doubt(); !doubt.empty()) {
+        out.push_back({"unconfirmed", false, "This sidecar started without the quorum and " + doubt,
+                       "Repair the quorum, or the network to control.endpoints. The sidecar then takes the "
+                       "current version."});
+    }
+    if (!participant.disk_error().empty()) {
+        out.push_back({"state",
+                       false,
+                       "This sidecar cannot store its version, so a restart needs the quorum",
+                       "Make room in node.state, or correct its permissions.",
+                       {participant.disk_error()}});
     }
 }
 

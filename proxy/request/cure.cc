@@ -24,6 +24,9 @@ Cure cure_for(Failure failure) {
     switch (failure) {
         case kNoRoute:
             return {"no route matched", "route.match", "Compare the requests with the routes."};
+        case kNoVersion:
+            return {
+                "the sidecar cannot serve its service's version", {}, "Run `outrider ctl rollout status`."};
         case kBadRequest:
             return excused("the request is not valid HTTP");
         case kConnectMethod:

@@ -143,6 +143,7 @@ std::optional<Failed> Exchange::check_path() {
 }
 
 void Exchange::route_request() {
+    if (request_->configuration->shared->suspended) return fail({Failure::kNoVersion});
     const RouteEntry* const route = find_route(*request_->listener, request_->head());
     if (route == nullptr) {
         if (debug_log_enabled())

@@ -13,6 +13,7 @@ namespace outrider::proxy {
 
 enum class Failure : std::uint8_t {
     kNoRoute,
+    kNoVersion,   // the sidecar is suspended
     kBadRequest,  // the parser supplies the status
     kClientTooSlow,
     kAmbiguousPath,

@@ -42,7 +42,7 @@ Result<void> Rollouts::open(const std::string& state) {
     if (!found) return Error{found.error()};
     if (state.empty())
         log_warning(
-            "node.state is not set, so a restart forgets the service's version, and a version that crashed");
+            "node.state is not set, so a restart forgets the service's version, and no crashes are counted");
     const std::string process = fmt::format("{:016x}", uv::random_seed());
     participant_.emplace(Participant::Settings{keys_, name_, process, OUTRIDER_VERSION}, std::move(*found),
                          uv::read_clock());
@@ -231,13 +231,18 @@ void Rollouts::carry_out(const Participant::Save& save) {
 void Rollouts::carry_out(const Participant::Serve& serve) {
     const rollout::Version& version = serve.version;
     rollout::Lines why = hooks_.serve(version);
-    if (why.empty()) {
+    if (version == rollout::Version::none()) {
+        log_error("cannot serve version {} of {}, so every request gets 503",
+                  participant_->committed().id.number, keys_.service);
+    } else if (why.empty()) {
         log_info("serving version {} of {}{}", version.id.number, keys_.service,
                  version.text ? "" : ": the routes of the own file");
     } else {
         log_error("cannot switch to version {} of {}: {}", version.id.number, keys_.service, why.front());
     }
     participant_->on_served(loop_.now(), version, std::move(why));
+    if (const std::string doubt = participant_->doubt(); !doubt.empty())
+        log_warning("the quorum has not responded since the start, so this sidecar {}", doubt);
 }
 
 // ---- shutdown ----

@@ -14,8 +14,12 @@ namespace {
 
 constexpr const char* kTextFile = "version.";
 
-std::string version_line(std::string_view role, const rollout::VersionId& id) {
-    return id.number == 0 ? "" : fmt::format("{} {} {}\n", role, id.number, id.sha256);
+// Any client of the quorum may have written the hash, so only hexadecimal digits reach the disk.
+std::string version_line(std::string_view role, const rollout::VersionId& id, std::string_view more = "") {
+    if (id.number == 0) return "";
+    const bool hex =
+        !id.sha256.empty() && id.sha256.find_first_not_of("0123456789abcdef") == std::string::npos;
+    return fmt::format("{} {} {}{}\n", role, id.number, hex ? id.sha256 : "-", more);
 }
 
 }  // namespace
@@ -39,23 +43,27 @@ std::string VersionFiles::read(const std::string& name) const {
 rollout::Saved VersionFiles::read_saved() const {
     rollout::Saved out;
     const std::string list = read("versions");
-    if (!list.starts_with(owner_)) return out;
-    std::istringstream lines(list.substr(owner_.size()) + read("trying"));
+    if (!list.starts_with(owner_)) {
+        if (!list.empty())
+            log_warning("node.state: ignored {}/versions, which is damaged or of another service",
+                        directory_);
+        return out;
+    }
+    std::istringstream lines(list.substr(owner_.size()));
     std::string role;
     for (rollout::VersionId id; lines >> role >> id.number >> id.sha256;) {
-        if (role == "trying") {
-            out.trying = id;
-        } else if (role == "crashed") {
-            out.crashed.push_back(id);
-        } else if (std::string text = read(kTextFile + id.sha256); rollout::sha256_of(text) != id.sha256) {
-            log_warning("node.state: ignored version {}, whose text in {} is damaged", id.number, directory_);
-        } else {
-            rollout::Version& version = role == "served"   ? out.served
-                                        : role == "before" ? out.before
-                                                           : out.accepted;
-            version = {id, text.empty() ? nullptr : std::make_shared<const std::string>(std::move(text))};
+        // An older outrider wrote further roles.
+        if (role != "served" && role != "accepted") continue;
+        rollout::Version& version = role == "served" ? out.current : out.accepted;
+        version = {id, nullptr};
+        if (std::string text = read(kTextFile + id.sha256); rollout::sha256_of(text) != id.sha256) {
+            log_warning("node.state: the text of version {} in {} is missing or damaged", id.number,
+                        directory_);
+        } else if (!text.empty()) {
+            version.text = std::make_shared<const std::string>(std::move(text));
         }
     }
+    std::istringstream(read("trying")) >> role >> out.trying.number >> out.trying.sha256 >> out.crashes;
     return out;
 }
 
@@ -70,18 +78,20 @@ Result<void> VersionFiles::write(const std::string& name, const std::string& tex
     return {};
 }
 
-Result<void> VersionFiles::write_versions(const rollout::Saved& saved) const {
+// Each step runs even after a failure. On a full disk, removing the old text keeps a restart from serving it.
+Result<void> VersionFiles::write_all(const rollout::Saved& saved) const {
+    Result<void> result;
+    const auto put = [&](const std::string& name, const std::string& text) {
+        if (auto written = write(name, text); !written && result) result = std::move(written);
+    };
     std::set<std::string> needed;
-    for (const rollout::Version* const version : {&saved.served, &saved.before, &saved.accepted}) {
+    for (const rollout::Version* const version : {&saved.current, &saved.accepted}) {
         const std::string name = kTextFile + version->id.sha256;
-        if (!version->text || !needed.insert(name).second) continue;
-        if (auto written = write(name, *version->text); !written) return written;
+        if (version->text && needed.insert(name).second) put(name, *version->text);
     }
-    std::string list = owner_ + version_line("served", saved.served.id) +
-                       version_line("before", saved.before.id) + version_line("accepted", saved.accepted.id);
-    for (const rollout::VersionId& id : saved.crashed)
-        list += version_line("crashed", id);
-    if (auto written = write("versions", list); !written) return written;
+    put("versions",
+        owner_ + version_line("served", saved.current.id) + version_line("accepted", saved.accepted.id));
+    put("trying", version_line("trying", saved.trying, fmt::format(" {}", saved.crashes)));
     // A text that cannot be removed now is found again by the next save.
     std::vector<std::string> names;
     (void)wal::posix_files().list(directory_, names);
@@ -89,17 +99,14 @@ Result<void> VersionFiles::write_versions(const rollout::Saved& saved) const {
         if (name.starts_with(kTextFile) && !needed.contains(name))
             (void)wal::posix_files().remove(directory_ + "/" + name);
     }
-    return {};
+    return result;
 }
 
 void VersionFiles::save(rollout::Saved saved, std::function<void(std::string)> done) {
     if (!writer_) return done("");
     writer_->submit([this, saved = std::move(saved), done = std::move(done)] {
-        // `versions` records a crash before `trying` is removed. An orderly shutdown must remove `trying`
-        // even on a full disk.
-        const Result<void> listed = write_versions(saved);
-        const Result<void> marked = write("trying", version_line("trying", saved.trying));
-        const std::string error = listed && marked ? "" : "node.state: " + (listed ? marked : listed).error();
+        const Result<void> written = write_all(saved);
+        const std::string error = written ? "" : "node.state: " + written.error();
         if (!error.empty()) log_error("{}", error);
         done(error);
     });

@@ -1,10 +1,10 @@
 // Keeps a rollout::Saved in the directory `node.state`:
-//   versions         names the service, and the versions that are served, accepted or have crashed
+//   versions         names the service, its current version, and the version that got the last yes
 //   version.SHA256   holds one text
-//   trying           exists for the first minute of a version; a start that finds it follows a crash
+//   trying           exists for the first minute of a start, and during a trial; it counts the crashes
 //
-// A text is durable before `versions` names it. A damaged file counts as missing, since the quorum has all
-// texts.
+// A version whose text is missing or damaged keeps its place in `versions`, so that no older one replaces it.
+// The quorum has all texts.
 #pragma once
 
 #include <functional>
@@ -30,7 +30,7 @@ class VersionFiles {
     std::string read(const std::string& name) const;
     rollout::Saved read_saved() const;
     Result<void> write(const std::string& name, const std::string& text) const;
-    Result<void> write_versions(const rollout::Saved& saved) const;
+    Result<void> write_all(const rollout::Saved& saved) const;
 
     std::string directory_;
     std::string owner_;

@@ -1,15 +1,17 @@
 // Rollouts on virtual time: the cores of control/rollout over a real store::Store. runner.h has the
 // arguments.
 //
-// Requests and responses are lost, late or repeated. Sidecars join, drain, crash, reload, lose the quorum or
-// their disk. Operators race, press Ctrl-C and are killed. The quorum is restored from an old backup. Some
-// sidecars refuse a text, and some texts crash.
+// Requests and responses are lost, late or repeated. Sidecars join, drain, crash, reload, lose the quorum, a
+// stored text or their disk. Operators race, press Ctrl-C and are killed. The quorum is restored from an old
+// backup. Some sidecars refuse a text, and some texts crash.
 //
 // In every seed:
 //   * No trial begins and no commit happens unless each registered sidecar accepts the text.
 //   * A sidecar serves only what was committed, or tried on it. It says yes only with the text on its disk.
 //   * No trial outlives the lease of its operator, or that of its canary.
-//   * A version crashes a sidecar once at most.
+//   * A sidecar never begins to serve a version that is older than a commit of which it knows or once knew.
+//   * Without the quorum, a start waits 30 s before it serves the own file, or passes over its last yes.
+//   * A committed version crashes a sidecar three times in a minute at most.
 //   * An operator hears the truth about the commit.
 //   * When the harm is over, a good version reaches everybody.
 #include <deque>
@@ -83,7 +85,9 @@ class Service {
         Participant::Condition condition;
         Saved disk;
         VersionId last_yes;
-        std::set<VersionId> crashed_by;
+        Instant started{};
+        std::uint64_t floor = 0;       // the newest commit that it must remember
+        std::vector<Instant> crashes;  // by disk.trying
     };
     struct Operator : Client {
         std::optional<Coordinator> core;
@@ -175,6 +179,7 @@ class Service {
                 after(between(0s, 4s), [this, &sidecar] { harm(sidecar, random_.below(3)); });
         }
         if (commit) committed_.insert(id);
+        if (commit && harming_ && one_in(4)) miss_commit(some_sidecar());
         summary_.commits += commit ? 1 : 0;
     }
 
@@ -258,6 +263,7 @@ class Service {
                              sidecar.disk, now_);
         sidecar.condition = {"address", true, false, {}};
         sidecar.wakes = {};
+        sidecar.started = now_;
         give(sidecar, 0s, [this, &sidecar] { live(sidecar); });
     }
 
@@ -292,7 +298,7 @@ class Service {
             expect(sidecar.disk.accepted.id == report.checked,
                    sidecar.name + " says yes before the text is on its disk");
         const VersionId& id = sidecar.core->serving().id;
-        if (committed_.contains(id)) return;
+        if (committed_.contains(id) || sidecar.core->suspended()) return;
         const auto trial = trials_.find({id, sidecar.name});
         if (trial == trials_.end())
             return expect(false,
@@ -323,7 +329,7 @@ class Service {
     }
     void carry_out(Sidecar& sidecar, const Participant::Save& save) {
         give(sidecar, delay(), [&sidecar, save] {
-            sidecar.disk = save.saved;
+            store(sidecar, save.saved);
             sidecar.core->on_saved("");
         });
     }
@@ -331,11 +337,42 @@ class Service {
         const std::string text = text_of(serve.version);
         note(sidecar.name, fmt::format("serves {}: {}", serve.version.id.number, text));
         expect(!refuses(sidecar, text), sidecar.name + " serves a version that it refuses");
+        if (serve.version != Version::none()) check_age(sidecar, serve.version.id);
         if (!text.starts_with("crashes")) return sidecar.core->on_served(now_, serve.version, {});
-        expect(sidecar.crashed_by.insert(serve.version.id).second,
-               "a version crashes " + sidecar.name + " twice");
+        const bool counts = now_ - sidecar.started < 60s && !sidecar.condition.draining;
+        expect(!counts || sidecar.disk.trying == serve.version.id,
+               "a crash of " + sidecar.name + " leaves no trace");
+        if (serve.version == sidecar.core->committed() && !sidecar.condition.draining)
+            sidecar.crashes.push_back(now_);
+        const std::size_t count = sidecar.crashes.size();
+        expect(count <= 3 || now_ - sidecar.crashes[count - 2] >= 60s,
+               "a version that has crashed " + sidecar.name + " three times gets no rest");
         crash(sidecar);
         after(100ms, [this, &sidecar] { start(sidecar); });
+    }
+
+    static void store(Sidecar& sidecar, const Saved& saved) {
+        if (saved.trying != sidecar.disk.trying) sidecar.crashes.clear();
+        sidecar.disk = saved;
+        sidecar.floor = std::max(sidecar.floor, saved.current.id.number);
+    }
+
+    // Runs when the sidecar begins to serve `id`.
+    void check_age(Sidecar& sidecar, const VersionId& id) {
+        const Participant& core = *sidecar.core;
+        const View& view = core.presence().view();
+        // A trial begins, or a canary goes back.
+        if (listed(view.next->canaries, sidecar.name) && id == view.next->id) return;
+        if (core.canary() && !core.suspended()) return;
+        expect(id.number >= std::max(sidecar.floor, view.current->id.number),
+               sidecar.name + " serves an older version");
+        sidecar.floor = id.number;
+        if (core.presence().informed() || now_ - sidecar.started >= 30s) return;
+        expect(id.number != 0, sidecar.name + " does not wait for the quorum");
+        const VersionId& yes = sidecar.last_yes;
+        expect(yes.number <= id.number || !committed_.contains(yes) ||
+                   trials_.contains({yes, sidecar.name}) || restored_at_ != Instant{},
+               sidecar.name + " passes over a commit for which it has voted");
     }
 
     // ---- operators ----
@@ -415,12 +452,22 @@ class Service {
         }
     }
 
+    void miss_commit(Sidecar& sidecar) {
+        sidecar.cut_until = now_ + between(0s, 40s);
+        if (sidecar.up) crash(sidecar);
+    }
+
     void harm(Sidecar& sidecar, std::uint64_t what) {
         if (!harming_) return;
         note(sidecar.name, fmt::format("suffers {}", what));
         if (!sidecar.up) {
-            if (what == 0) sidecar.disk = {};
-            if (what == 0) sidecar.crashed_by.clear();
+            if (what == 0) {
+                store(sidecar, {});
+                sidecar.floor = 0;
+                sidecar.last_yes = {};
+            }
+            if (what == 1 || what == 2) sidecar.cut_until = now_ + between(0s, 40s);
+            if (what == 2 || what == 3) sidecar.disk.current.text = nullptr;
             start(sidecar);
         } else if (what == 0) {
             crash(sidecar);
@@ -429,7 +476,7 @@ class Service {
         } else if (what == 2) {
             give(sidecar, 0s, [&sidecar] { sidecar.condition.draining = true; });
             give(sidecar, between(0s, 3s), [this, &sidecar] {
-                sidecar.disk = sidecar.core->leave();
+                store(sidecar, sidecar.core->leave());
                 if (!sidecar.core->voting()) revoke(sidecar.lease);
                 crash(sidecar);
             });

@@ -8,46 +8,216 @@
 namespace outrider::rollout::participant_test {
 namespace {
 
+using testing::HasSubstr;
+
 // Carries out each effect at once. The quorum has the one key `key`.
 class Shell : public testing::Test {
   protected:
+    // Advances to this time since the last start.
     void run(Duration since_start) {
-        const Instant now{1h + since_start};
-        while (const auto effect = core.poll(now, condition)) {
-            std::visit(
-                Overloaded{[&](const Participant::SendTxn&) {
-                               core.presence().on_response(
-                                   now, {{2}, {{key, {2}, {2}, 1, encode(Current{id}), {}}}});
-                           },
-                           [&](const Participant::Fetch&) { core.on_text(now, id, text); },
-                           [&](const Participant::Check& check) { core.on_checked(check.round, {}, {}); },
-                           [&](const Participant::Save& save) {
-                               disk = save.saved;
-                               core.on_saved(disk_error);
-                           },
-                           [&](const Participant::Serve& serve) { core.on_served(now, serve.version, {}); }},
-                *effect);
+        now = start + since_start;
+        while (const auto effect = core->poll(now, condition))
+            std::visit([this](const auto& one) { carry_out(one); }, *effect);
+    }
+    void carry_out(const Participant::SendTxn&) {
+        if (!reachable) return core->presence().on_failure(now);
+        core->presence().on_response(now, {{2}, {{key, {2}, {2}, 1, encode(Current{id}), {}}}});
+    }
+    void carry_out(const Participant::Fetch& fetch) {
+        core->on_text(now, fetch.id, reachable ? std::optional(text) : std::nullopt);
+    }
+    void carry_out(const Participant::Check& check) { core->on_checked(check.round, why, {}); }
+    void carry_out(const Participant::Save& save) {
+        disk = save.saved;
+        core->on_saved(disk_error);
+    }
+    void carry_out(const Participant::Serve& serve) {
+        if (serve.version.text) served.push_back(serve.version.id.number);
+        core->on_served(now, serve.version, serve.version.text ? serve_errors : Lines{});
+    }
+
+    void crash() {
+        start = now;
+        core.emplace(Participant::Settings{keys, "a", "1", "0"}, disk, now);
+        run(0s);
+    }
+    void crash_three_times() {
+        run(0s);
+        for (int i = 0; i < 3; ++i) {
+            EXPECT_EQ(core->serving().id, id);
+            run(59s);
+            crash();
         }
+    }
+    void write(const std::string& new_key, std::uint64_t number) {
+        key = new_key;
+        text = "routes " + std::to_string(number);
+        id = {number, sha256_of(text)};
+        core->presence().on_changed();
+        run(now - start + 1s);
     }
 
     const Keys keys{"", "ledger"};
     std::string key = keys.current();
     std::string text = "routes";
     VersionId id{17, sha256_of(text)};
+    bool reachable = true;
+    Lines why, serve_errors;
     std::string disk_error;
     Saved disk;
+    std::vector<std::uint64_t> served;
     Participant::Condition condition;
-    Participant core{{keys, "a", "1", "0"}, {}, Instant{1h}};
+    Instant start{1h}, now{1h};
+    std::optional<Participant> core{std::in_place, Participant::Settings{keys, "a", "1", "0"}, Saved{},
+                                    start};
 };
 
-TEST_F(Shell, AVersionIsOnProbationForAMinute) {
+TEST_F(Shell, AStartIsOnProbationForAMinute) {
     run(0s);
     run(59s);
     EXPECT_EQ(disk.trying, id);
-    EXPECT_EQ(core.wake_at(Instant{1h + 59s}), Instant{1h + 60s});
+    EXPECT_EQ(core->wake_at(now), start + 60s);
     run(60s);
     EXPECT_EQ(disk.trying, VersionId{});
-    EXPECT_EQ(disk.served.id, id);
+    EXPECT_EQ(disk.current.id, id);
+}
+
+TEST_F(Shell, AfterACrashTheVersionComesFromTheDisk) {
+    run(0s);
+    reachable = false;
+    crash();
+    EXPECT_FALSE(core->started());
+    run(2s);
+    EXPECT_EQ(core->serving().id, id);
+    EXPECT_EQ(core->not_ready(), "");
+    EXPECT_EQ(core->doubt(), "");
+}
+
+TEST_F(Shell, ThreeCrashesSuspendTheSidecarForAMinute) {
+    crash_three_times();
+    run(59s);
+    EXPECT_TRUE(core->suspended());
+    EXPECT_TRUE(core->resting());
+    EXPECT_THAT(core->not_ready(), HasSubstr("cannot serve version 17: this sidecar crashed"));
+    EXPECT_EQ(core->report().checked, id);
+    EXPECT_EQ(core->wake_at(now), start + 60s);
+    run(60s);
+    EXPECT_EQ(core->serving().id, id);
+    EXPECT_FALSE(core->resting());
+    EXPECT_EQ(core->report().why, Lines{});
+}
+
+TEST_F(Shell, ARetryThatCrashesRestsAgain) {
+    crash_three_times();
+    run(60s);
+    run(119s);
+    crash();
+    EXPECT_TRUE(core->suspended());
+}
+
+TEST_F(Shell, AMinuteOfServiceClearsTheCount) {
+    crash_three_times();
+    run(60s);
+    run(120s);
+    crash();
+    crash_three_times();
+    EXPECT_TRUE(core->suspended());
+}
+
+TEST_F(Shell, ASuspendedSidecarVotesAndTakesANewVersion) {
+    crash_three_times();
+    write(keys.next(), 18);
+    EXPECT_EQ(core->report().checked, id);
+    EXPECT_EQ(core->report().why, Lines{});
+    EXPECT_TRUE(core->suspended());
+    write(keys.current(), 18);
+    crash_three_times();
+}
+
+TEST_F(Shell, WithoutAStoredVersionTheOwnFileComesAfterThirtySeconds) {
+    reachable = false;
+    run(0s);
+    run(29s);
+    EXPECT_FALSE(core->started());
+    EXPECT_NE(core->not_ready(), "");
+    run(30s);
+    EXPECT_EQ(core->not_ready(), "");
+    EXPECT_THAT(core->doubt(), HasSubstr("own file"));
+    reachable = true;
+    run(31s);
+    EXPECT_EQ(core->serving().id, id);
+    EXPECT_EQ(core->doubt(), "");
+}
+
+TEST_F(Shell, TheOwnFileEndsWhenTheQuorumNamesAVersionThatCannotBeServed) {
+    reachable = false;
+    run(30s);
+    reachable = true;
+    why = {"no such store"};
+    run(31s);
+    EXPECT_TRUE(core->suspended());
+}
+
+TEST_F(Shell, ARunningSidecarKeepsItsVersionButDoesNotStartWithIt) {
+    run(0s);
+    why = {"no such store"};
+    write(keys.current(), 18);
+    EXPECT_EQ(core->serving().id.number, 17U);
+    EXPECT_EQ(core->refusal(), why);
+    reachable = false;
+    crash();
+    run(2s);
+    EXPECT_TRUE(core->suspended());
+    why.clear();
+    core->on_reloaded();
+    run(3s);
+    EXPECT_EQ(served, (std::vector<std::uint64_t>{17, 18}));
+}
+
+TEST_F(Shell, ADamagedTextIsFetchedAndNeverReplacedByTheOwnFile) {
+    run(0s);
+    disk.current.text = nullptr;
+    reachable = false;
+    crash();
+    run(30s);
+    EXPECT_TRUE(core->suspended());
+    reachable = true;
+    run(31s);
+    EXPECT_EQ(core->serving().id, id);
+    EXPECT_NE(disk.current.text, nullptr);
+}
+
+TEST_F(Shell, AYesWithoutAnOutcomeMakesTheStartWait) {
+    run(0s);
+    write(keys.next(), 18);
+    reachable = false;
+    crash();
+    run(29s);
+    EXPECT_FALSE(core->started());
+    run(30s);
+    EXPECT_EQ(core->serving().id.number, 17U);
+    EXPECT_THAT(core->doubt(), HasSubstr("version 18"));
+}
+
+TEST_F(Shell, AYesToAnEndedProposalDelaysNoStart) {
+    run(0s);
+    write(keys.next(), 18);
+    write(keys.current(), 16);
+    reachable = false;
+    crash();
+    run(2s);
+    EXPECT_EQ(core->serving().id.number, 17U);
+}
+
+TEST_F(Shell, AFailedSwitchIsTriedAgainAfterAMinute) {
+    serve_errors = {"cannot open the store"};
+    run(0s);
+    EXPECT_TRUE(core->suspended());
+    serve_errors.clear();
+    run(59s);
+    EXPECT_TRUE(core->suspended());
+    run(60s);
+    EXPECT_EQ(core->serving().id, id);
 }
 
 TEST_F(Shell, ADrainEndsTheProbation) {
@@ -61,32 +231,32 @@ TEST_F(Shell, ABrokenDiskCostsTheYesAndNothingElse) {
     key = keys.next();
     disk_error = "no space";
     run(0s);
-    EXPECT_EQ(core.report().why, Lines{"no space"});
+    EXPECT_EQ(core->report().why, Lines{"no space"});
     key = keys.current();
-    core.presence().on_changed();
+    core->presence().on_changed();
     run(1s);
-    EXPECT_EQ(core.serving().id, id);
-    EXPECT_EQ(core.report().why, Lines{});
+    EXPECT_EQ(core->serving().id, id);
+    EXPECT_EQ(core->report().why, Lines{});
 }
 
 TEST_F(Shell, ABrokenDiskDoesNotStopACommittedVersion) {
     disk_error = "no space";
     run(0s);
-    EXPECT_EQ(core.serving().id, id);
+    EXPECT_EQ(core->serving().id, id);
 }
 
 TEST_F(Shell, ATextWithAnotherHashIsNotServed) {
     text = "forged";
     run(0s);
-    EXPECT_EQ(core.serving().id.number, 0U);
-    EXPECT_THAT(core.not_ready(), testing::HasSubstr("SHA-256"));
+    EXPECT_TRUE(core->suspended());
+    EXPECT_THAT(core->not_ready(), HasSubstr("SHA-256"));
 }
 
 TEST_F(Shell, ATextThatIsTooLargeIsNotServed) {
     text.resize(kTextBytesMax + 1);
     id.sha256 = sha256_of(text);
     run(0s);
-    EXPECT_THAT(core.not_ready(), testing::HasSubstr("larger than 512 KiB"));
+    EXPECT_THAT(core->not_ready(), HasSubstr("larger than 512 KiB"));
 }
 
 }  // namespace

@@ -1,0 +1,147 @@
+"""What a sidecar serves after a restart (docs/rollouts.md, "What a sidecar serves").
+
+Two scenes wait 30 s, so all run at once. The unit tests of Participant cover the retry after a minute.
+"""
+import concurrent.futures
+import json
+import time
+
+import pytest
+
+from harness.coordination import KINDS
+from harness.service import POLL_INTERVAL, TIMEOUT, Service, says
+from harness.sidecar import run, wait_until
+
+SCENES = {}
+
+
+def scene(function):
+    SCENES[function.__name__] = function
+    return function
+
+
+def alerts(sidecar):
+    return " ".join(alert["what"] for alert in json.loads(sidecar.page("/overview")[1])["alerts"])
+
+
+def is_suspended(sidecar):
+    status, body = sidecar.fetch("/", sidecar.port)
+    return (status, sidecar.page("/ready")[0]) == (503, 503) and "cannot serve its service's version" in body
+
+
+def gets_ready(sidecar):
+    wait_until(lambda: sidecar.page("/ready")[0] == 200, TIMEOUT, "readiness", POLL_INTERVAL)
+
+
+def crash_three_times(sidecar, word):
+    for _ in range(3):
+        assert sidecar.word() == word
+        sidecar.kill()
+        sidecar.start()
+
+
+@scene
+def without_the_quorum_and_a_stored_version_the_own_file_comes_after_30_s(service):
+    damaged, = service.start(size=1)
+    service.apply(says("one"), "--now").ends(0)
+    service.quorum.members[0].kill()
+    damaged.kill()
+    for path in damaged.state.glob("version.*"):
+        path.write_text(says("damaged"))
+    damaged.start()
+    began = time.monotonic()
+    fresh = service.new("fresh").start()
+    assert "waiting for the service's version" in fresh.page("/ready")[1]
+    assert run("live", "--admin", f"{fresh.host}:{fresh.admin_port}").returncode == 0
+    assert fresh.word() == "own" and time.monotonic() - began >= 30
+    gets_ready(fresh)
+    assert "started without the quorum and serves its own file" in alerts(fresh)
+    assert is_suspended(damaged)
+    service.quorum.restart(0)
+    service.sidecars.append(fresh)
+    service.all_say("one")
+    assert "without the quorum" not in alerts(fresh)
+
+
+@scene
+def a_yes_without_a_known_outcome_makes_a_start_wait(service):
+    service.start(size=2)
+    service.apply(says("one"), "--now").ends(0)
+    command, canary = service.trial("two")
+    service.quorum.members[0].kill()
+    other = next(one for one in service.sidecars if one is not canary)
+    other.kill()
+    began = time.monotonic()
+    assert other.start().word() == "one" and time.monotonic() - began >= 30
+    assert "version 2 may have replaced it" in alerts(other)
+    command.kill()
+
+
+@scene
+def a_killed_sidecar_serves_the_current_version_also_without_the_quorum(service):
+    service.start()
+    service.apply(says("one"), "--now").ends(0)
+    command, canary = service.trial("two")
+    canary.kill()
+    assert canary.start().word() == "one"
+    command.ends(1, "undone", canary.member)
+    service.apply(says("three"), "--now").ends(0)
+    canary.kill()
+    assert canary.start().word() == "three"
+    service.quorum.members[0].kill()
+    canary.kill()
+    assert canary.start().word() == "three"
+    gets_ready(canary)
+    canary.end()
+    assert not (canary.state / "trying").exists() and len(list(canary.state.glob("version.*"))) == 1
+
+
+@scene
+def three_crashes_suspend_a_sidecar_until_a_new_version(service):
+    one, = service.start(size=1)
+    service.apply(says("one"), "--now").ends(0)
+    crash_three_times(one, "one")
+    assert is_suspended(one) and "crashed three times with version 1" in alerts(one)
+    service.registered(ready=False)
+    assert not service.keys("registry")[one.member]["ready"]
+    service.ctl("status").ends(0, "refuses version 1: this sidecar crashed")
+    assert one.reload()[0] == 200 and is_suspended(one)
+    service.apply(says("two"), "--now").ends(0)
+    gets_ready(one)
+    assert "crashed" not in alerts(one)
+    crash_three_times(one, "two")
+    assert is_suspended(one)
+    service.ctl("undo", "--to", 0).ends(0)
+    service.all_say("own")
+
+
+@scene
+def the_state_of_an_older_outrider_is_read(service):
+    one, = service.start(size=1)
+    service.apply(says("one"), "--now").ends(0)
+    one.end()
+    service.quorum.members[0].kill()
+    owner, served, *_ = (one.state / "versions").read_text().splitlines()
+    version = served.removeprefix("served ")
+    (one.state / "versions").write_text(f"{owner}\n{served}\nbefore 7 {'a' * 64}\naccepted {version}\n"
+                                        f"crashed {version}\n")
+    (one.state / "trying").write_text(f"trying {version}\n")
+    assert one.start().word() == "one"
+
+
+def play(name):
+    with Service(KINDS["outrider"](1)) as service:
+        SCENES[name](service)
+
+
+@pytest.fixture(scope="module")
+def plays(request):
+    """Starts the selected scenes."""
+    chosen = [item.callspec.params["name"] for item in request.session.items if item.function is test_scene]
+    with concurrent.futures.ThreadPoolExecutor(len(SCENES)) as pool:
+        yield {name: pool.submit(play, name) for name in chosen}
+
+
+@pytest.mark.parametrize("name", SCENES)
+def test_scene(plays, name):
+    plays[name].result()
