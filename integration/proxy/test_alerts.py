@@ -1,0 +1,163 @@
+"""The page does not say "All is well" while something is wrong, and raises no false alarm.
+
+Requests are sampled every 5 s, so each test provokes several faults before it waits."""
+import itertools
+import json
+import socket
+import time
+
+import pytest
+
+from harness import free_port, toml_table
+from harness.exposition import scrape
+from harness.grpc_peers import GrpcServer, call, fails
+from harness.ledger_group import Group
+from harness.pki import DOMAIN, ROOT, TlsSidecar
+from harness.quorum import Quorum
+from harness.sidecar import Sidecar, app, cluster, request_bytes, route, wait_until
+from harness.wire import RawClient, Truncated
+
+TIMEOUT = 30
+
+
+def alerts(sidecar):
+    return sidecar.json("/overview")["alerts"]
+
+
+def alert(sidecar, text):
+    return wait_until(lambda: [one for one in alerts(sidecar) if text in one["what"]], TIMEOUT, text, 0.1)[0]
+
+
+def under(name, **keys):
+    return route(name, match={"path_prefix": "/" + name}, **{"cluster": "app", **keys})
+
+
+def routes(sidecar):
+    return {one["name"]: one for one in sidecar.json("/overview")["routes"]}
+
+
+def misbehaves(exchange):
+    exchange.read_body()
+    target = exchange.request.target
+    if target == b"/cut":
+        exchange.send(b"HTTP/1.1 200 OK\r\nContent-Length: 100\r\n\r\nhalf")
+        exchange.connection.close()
+    elif target == b"/hangs":
+        exchange.connection.wait_closed()
+    else:
+        exchange.reply(404 if target == b"/absent" else 200)
+
+
+def test_each_kind_of_failure_is_an_alert_that_names_its_setting():
+    # Only the first 50 routes have a chart.
+    body = "".join(under(f"quiet{number}") for number in range(50))
+    body += under("cut") + under("hangs") + under("absent") + under("large")
+    body += under("limited", rate_limit={"rate": 0.001, "burst": 1}) + under("grpc", cluster="grpc")
+    with (app(script=misbehaves) as upstream, GrpcServer(fails(13)) as server,
+          Sidecar(body + cluster("app", upstream.port) + cluster("grpc", server.port),
+                  inbound={"max_body_bytes": "1KiB"}) as sidecar):
+        sidecar.get("/limited")
+        waiting = [RawClient(sidecar.port) for _ in range(10)]
+        for client in waiting:
+            client.send(request_bytes("/hangs"))
+        assert upstream.wait_for(lambda: len(upstream.heads) == 11)
+        for _ in range(3):
+            with pytest.raises((Truncated, ConnectionError)):
+                sidecar.get("/cut")
+            assert sidecar.get("/absent").status == 404
+            assert json.loads(sidecar.get("/typo").body)["settings"] == "route.match"
+            assert "route.rate_limit.rate" in json.loads(sidecar.get("/limited").body)["settings"]
+            assert call(sidecar, method="/grpc/M").code == 13
+        time.sleep(0.3)  # what is tested: clients that wait
+        for client in waiting:
+            client.close()
+
+        assert "a response was cut" in alert(sidecar, "Route cut: 3 of 3 requests failed")["details"][0]
+        assert "route.rate_limit.rate" in alert(sidecar, "Route limited: 3 of 4 requests failed")["action"]
+        assert "gRPC INTERNAL" in alert(sidecar, "Route grpc: 3 of 3 requests failed")["details"][0]
+        assert "route.match" in alert(sidecar, "requests matched no route")["action"]
+        assert "hangs" in alert(sidecar, "Route hangs: 10 of 10 requests were refused or abandoned")["action"]
+        assert not [one for one in alerts(sidecar) if "absent" in one["what"]]
+        shown = routes(sidecar)
+        assert (shown["absent"]["minute"]["failures"], shown["absent"]["minute"]["rejections"]) == (0, 3)
+        assert shown["(no route)"]["newest_failures"][0]["path"] == "/typo"
+        assert shown["cut"]["newest_failures"][0]["status"] == 200
+        assert sidecar.json("/overview")["minute"]["failures"] == 12
+        assert scrape(sidecar).value("outrider_http_failures_total", listener="inbound", route="cut") == 3
+        large = sidecar.get("/large", method="POST", body=b"x" * 2000)
+        assert (large.status, json.loads(large.body)["settings"]) == (413, "listener.max_body_bytes")
+        assert "route.match" in call(sidecar, method="/typo/M").details
+
+
+def test_an_endpoint_shows_the_failures_that_retries_hide_and_a_reload_loses_no_count():
+    turns = itertools.cycle([503, 200, 200, 200, 200])
+    with app(script=lambda exchange: exchange.reply(next(turns))) as upstream:
+        def to(name):
+            retry = {"on": ["503"], "backoff": {"base": "1ms"}, "budget": {"min_per_second": 1000}}
+            return route(cluster=name, retry=retry) + cluster(name, upstream.port)
+
+        with Sidecar(to("app")) as sidecar:
+            assert {sidecar.get("/").status for _ in range(60)} == {200}
+            alert(sidecar, "Route all: 15 retries for 60 requests")
+            (endpoint,) = sidecar.json("/overview")["clusters"][0]["endpoints"]
+            assert (endpoint["requests"], endpoint["failures"]) == (75, 15)
+            assert sidecar.reload(to("renamed"))[0] == 200
+            sidecar.get("/")
+            wait_until(lambda: routes(sidecar)["all"]["minute"]["requests"] == 61, TIMEOUT, "the sample", 0.1)
+            assert sidecar.json("/overview")["minute"]["failures"] == 0
+
+
+def test_failed_handshakes_and_a_certificate_near_its_end_are_alerts():
+    old = ROOT.issue(DOMAIN + "/old", begins=-86400, lasts=3600)
+    with TlsSidecar(route(respond={"status": 200}), old) as sidecar:
+        for _ in range(3):
+            with socket.create_connection(("127.0.0.1", sidecar.port), TIMEOUT) as plain:
+                plain.sendall(b"\x16\x03\x01\x00\x05wrong")
+                plain.recv(100)
+        alert(sidecar, "A certificate of [tls] expires")
+        assert "listener.tls" in alert(sidecar, "3 of 3 TLS handshakes failed")["action"]
+
+
+def test_a_dead_application_shows_although_nothing_asks_for_readiness():
+    port = free_port()
+    with Sidecar(route(cluster="app") + cluster("app", port)) as sidecar:
+        assert scrape(sidecar).value("outrider_ready") == 0
+    upstream = app()
+    with Sidecar(route(cluster="app") + cluster("app", upstream.port)) as sidecar:
+        assert scrape(sidecar).value("outrider_ready") == 1 and not alerts(sidecar)
+        assert not upstream.connections
+        upstream.stop()
+        alert(sidecar, "not ready: the application does not respond")
+
+
+def test_a_dead_voter_is_an_alert_at_the_others():
+    with Group() as group:
+        leader = group.leader()
+        dead, other = [one for one in group.sidecars if one is not leader]
+        wait_until(lambda: not alerts(leader), TIMEOUT, "no alert", 0.1)
+        dead.kill()
+        for sidecar in leader, other:
+            assert alert(sidecar, "1 of 3 voters does not respond")["details"][0].startswith(dead.member)
+        group.start(dead)
+        wait_until(lambda: not alerts(leader), TIMEOUT, "the return", 0.1)
+
+
+def test_a_dead_node_of_the_quorum_is_an_alert_also_behind_one_address():
+    def knows(nodes):
+        endpoints = [f"127.0.0.1:{node.port}" for node in nodes]
+        return Sidecar(toml_table("[control]", {"endpoints": endpoints}) + route(respond={"status": 200}))
+
+    quorum = Quorum()
+    try:
+        quorum.start()
+        dead = quorum.followers()[0]
+        with knows(quorum.nodes) as knows_all, knows([quorum.leader()]) as knows_one:
+            wait_until(lambda: not alerts(knows_all) and not alerts(knows_one), TIMEOUT, "no alert", 0.1)
+            dead.kill()
+            for sidecar, text in (knows_all, f":{dead.port} does not respond"), (knows_one, dead.node_name):
+                wait_until(lambda: text in str(alert(sidecar, "A node of the quorum is down")["details"]),
+                           TIMEOUT, text, 0.1)
+            dead.start()
+            wait_until(lambda: not alerts(knows_all), TIMEOUT, "the return", 0.1)
+    finally:
+        quorum.stop(check=False)
