@@ -2,6 +2,7 @@
 
 #include <algorithm>
 
+#include "base/uv/acceptor.h"
 #include "proxy/admin/traffic_alerts.h"
 #include "proxy/server.h"
 
@@ -154,7 +155,9 @@ void Overview::sample_routes(Instant now) {
             active.push_back({key.first, page_name(snapshot, key), unrouted, std::move(counts)});
     };
     for (const ListenerEntry& listener : snapshot.listeners) {
-        sample(unrouted_key(listener), counts_of(listener));
+        TrafficCounts unrouted = counts_of(listener);
+        if (&listener == &snapshot.listeners.front()) unrouted.shed = uv::Acceptor::shed_total();
+        sample(unrouted_key(listener), std::move(unrouted));
         for (const RouteEntry& route : listener.routes)
             sample({listener.settings->name, route.settings->name}, counts_of(route));
     }

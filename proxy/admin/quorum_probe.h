@@ -1,5 +1,5 @@
-// Finds dead nodes of the quorum while somebody looks at the page. The other nodes hide a dead one from the
-// sidecar's own calls. Runs on the main thread.
+// Finds dead nodes of the quorum while an operator looks at the page. The other nodes hide a dead one from
+// the sidecar's own calls. Runs on the main thread.
 //
 // It asks only on demand, so an idle sidecar costs the quorum nothing. It has a client of its own, so that a
 // probe's timeout cannot break a connection that carries a lease or a vote.

@@ -118,9 +118,17 @@ void check_policies(std::vector<Alert>& out, const RouteMinute& route) {
     }
 }
 
-// A client whose handshake fails sends no request that could be counted. Scanners fail a few.
-void check_handshakes(std::vector<Alert>& out, const RouteMinute& route) {
+// These clients send no request that could be counted.
+void check_connections(std::vector<Alert>& out, const RouteMinute& route) {
     const TrafficCounts& counts = route.counts;
+    if (counts.shed != 0) {
+        out.push_back(
+            {"traffic shed", true,
+             "This sidecar closed " + count_of(counts.shed, "connection") + " unserved in the last minute",
+             "No file descriptor was free. Raise the process's limit of open files, or lower "
+             "runtime.max_connections."});
+    }
+    // Scanners fail a few handshakes.
     if (counts.handshakes_failed < kRefusalsMin || counts.handshakes_failed * 2 < counts.handshakes) return;
     out.push_back(
         {"traffic handshakes " + route.listener, true,
@@ -146,7 +154,7 @@ std::vector<Alert> traffic_alerts(std::vector<RouteMinute> routes) {
         check_failures(out, route, requests);
         check_rejections(out, route, requests);
         check_policies(out, route);
-        check_handshakes(out, route);
+        check_connections(out, route);
     }
     if (out.size() <= kTrafficAlertsMax) return out;
     const auto rest = out.begin() + kTrafficAlertsMax - 1;

@@ -19,7 +19,8 @@ TrafficCounts TrafficMinute::counts() const {
             growth(before_.retries_refused, now.retries_refused),
             growth(before_.unmarked, now.unmarked),
             growth(before_.handshakes, now.handshakes),
-            growth(before_.handshakes_failed, now.handshakes_failed)};
+            growth(before_.handshakes_failed, now.handshakes_failed),
+            growth(before_.shed, now.shed)};
 }
 
 }  // namespace outrider::proxy

@@ -19,6 +19,8 @@ struct TrafficCounts {
     // These two count for a listener's OutcomeTable::kNoRoute.
     std::uint64_t handshakes = 0;
     std::uint64_t handshakes_failed = 0;
+    // The first listener also counts the connections for which the process had no file descriptor.
+    std::uint64_t shed = 0;
 
     friend bool operator==(const TrafficCounts&, const TrafficCounts&) = default;
 };

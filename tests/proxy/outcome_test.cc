@@ -168,7 +168,7 @@ TEST(TrafficAlerts, TheCommonestCauseChoosesTheAction) {
                                                HasSubstr("1 request: a response was cut")));
 }
 
-TEST(TrafficAlerts, ClientsThatGiveUpAreAnAlertWhenTheyAreHalf) {
+TEST(TrafficAlerts, AbandonedRequestsAreAnAlertWhenTheyAreHalf) {
     const Ending gave_up{.client = Client::kGaveUp};
     EXPECT_THAT(headlines({minute("a", {{gave_up, 9}})}), IsEmpty());
     EXPECT_THAT(headlines({minute("a", {{gave_up, 10}, {kOk, 11}})}), IsEmpty());
@@ -183,6 +183,12 @@ TEST(TrafficAlerts, RetriesAndFailedHandshakesAreAlertsFromTheirShare) {
     route.counts.retries = route.counts.handshakes_failed = 11;
     EXPECT_THAT(headlines({route}),
                 ElementsAre(HasSubstr("11 retries"), HasSubstr("11 of 21 TLS handshakes")));
+}
+
+TEST(TrafficAlerts, AConnectionThatFoundNoDescriptorIsAnAlert) {
+    RouteMinute listener = minute("(no route)", {});
+    listener.counts.shed = 1;
+    EXPECT_THAT(headlines({listener}), ElementsAre(HasSubstr("closed 1 connection")));
 }
 
 TEST(TrafficAlerts, ManyAlertsBecomeOneAfterTheWorst) {
