@@ -27,8 +27,6 @@ Participant::Participant(Settings settings, Saved found, Instant now)
     crashed_ = saved_.trying;
     crashes_ = std::min(saved_.crashes, kCrashesMax - 1) + 1;
     resting_ = crashes_ == kCrashesMax && !bug(Bug::kNeverRests);
-    // The crash of a canary ends its trial.
-    if (saved_.accepted.id == crashed_) saved_.accepted = {};
 }
 
 std::optional<Participant::Effect> Participant::poll(Instant now, const Condition& condition) {
@@ -240,7 +238,9 @@ void Participant::mark(Instant now, const Candidate* trial) {
 // Returns what to serve outside of trials, or nothing while the start waits.
 std::optional<Version> Participant::wanted(Instant now) const {
     const Candidate& committed = *current();
-    const bool sure = saved_.current.id.number != 0 && (!in_doubt() || bug(Bug::kForgetsItsVote));
+    // The crash of a canary ends its trial, so a commit is unlikely.
+    const bool missed = in_doubt() && saved_.accepted.id != crashed_ && !bug(Bug::kForgetsItsVote);
+    const bool sure = saved_.current.id.number != 0 && !missed;
     if (!started_ && !informed_ && now < (sure ? start_by_ : long_start_by_)) return std::nullopt;
     if (committed.good()) return committed.version;
     if (!committed.why.empty()) {

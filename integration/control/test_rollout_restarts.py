@@ -8,9 +8,10 @@ import time
 
 import pytest
 
+from harness import toml_table
 from harness.coordination import KINDS
 from harness.service import POLL_INTERVAL, TIMEOUT, Service, says
-from harness.sidecar import run, wait_until
+from harness.sidecar import cluster, route, run, wait_until
 
 SCENES = {}
 
@@ -113,6 +114,25 @@ def three_crashes_suspend_a_sidecar_until_a_new_version(service):
     assert is_suspended(one)
     service.ctl("undo", "--to", 0).ends(0)
     service.all_say("own")
+
+
+@scene
+def a_suspended_sidecar_does_not_lead(service):
+    def leads():
+        return one.page("/leader/ledger")[0] == 200
+
+    app = service.new("app", service="app").start()
+    guarded = (route("pay", match={"path": "/pay"}, cluster="app", leader_guard="ledger")
+               + cluster("app", app.port, health={"timeout": "5s"}))
+    group = toml_table("[leadership.ledger]", {"secret": "s" * 32, "backend": "control", "lease": "3s"})
+    one, = service.start(guarded + says("own") + group, size=1)
+    service.apply(guarded + says("one"), "--now").ends(0)
+    wait_until(leads, TIMEOUT, "the lead", POLL_INTERVAL)
+    crash_three_times(one, "one")
+    time.sleep(8)  # the last leader's lease ends
+    assert is_suspended(one) and not leads()
+    service.apply(guarded + says("two"), "--now").ends(0)
+    wait_until(leads, TIMEOUT, "the lead", POLL_INTERVAL)
 
 
 @scene

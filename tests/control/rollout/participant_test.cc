@@ -199,6 +199,17 @@ TEST_F(Shell, AYesWithoutAnOutcomeMakesTheStartWait) {
     EXPECT_THAT(core->doubt(), HasSubstr("version 18"));
 }
 
+TEST_F(Shell, ACrashedCanaryStartsWithTheCommittedVersion) {
+    run(0s);
+    write(keys.next(), 18);
+    disk.trying = id;
+    reachable = false;
+    crash();
+    run(2s);
+    EXPECT_EQ(core->serving().id.number, 17U);
+    EXPECT_THAT(core->doubt(), HasSubstr("version 18"));
+}
+
 TEST_F(Shell, AYesToAnEndedProposalDelaysNoStart) {
     run(0s);
     write(keys.next(), 18);

@@ -1,0 +1,60 @@
+#include "proxy/rollout/version_files.h"
+
+#include <cstdlib>
+#include <filesystem>
+#include <future>
+
+#include <gtest/gtest.h>
+
+namespace outrider::proxy::version_files_test {
+namespace {
+
+using rollout::Saved;
+
+rollout::Version numbered(std::uint64_t number) {
+    const std::string text = "routes " + std::to_string(number);
+    return {{number, rollout::sha256_of(text)}, std::make_shared<const std::string>(text)};
+}
+
+class StateDirectory : public testing::Test {
+  protected:
+    void SetUp() override { ASSERT_NE(::mkdtemp(directory.data()), nullptr); }
+    void TearDown() override { std::filesystem::remove_all(directory); }
+
+    // Returns the error.
+    std::string save(const Saved& saved) const {
+        std::promise<std::string> error;
+        VersionFiles files;
+        EXPECT_TRUE(files.open(directory, {"", "ledger"}));
+        files.save(saved, [&](std::string text) { error.set_value(std::move(text)); });
+        return error.get_future().get();
+    }
+    Saved load(const std::string& service = "ledger") const {
+        return *VersionFiles().open(directory, {"", service});
+    }
+
+    std::string directory = testing::TempDir() + "version-files-XXXXXX";
+};
+
+TEST_F(StateDirectory, KeepsVersionsAndCrashesForItsServiceAlone) {
+    const Saved saved{numbered(3), numbered(4), numbered(3).id, 2};
+    ASSERT_EQ(save(saved), "");
+    EXPECT_EQ(load(), saved);
+    EXPECT_EQ(*load().current.text, "routes 3");
+    EXPECT_EQ(load("shop"), Saved{});
+}
+
+TEST_F(StateDirectory, AFailedSaveLeavesNoOlderTextToServe) {
+    ASSERT_EQ(save({numbered(3), {}, {}, 0}), "");
+    std::filesystem::create_directory(directory + "/versions.tmp");
+    EXPECT_NE(save({numbered(4), {}, {}, 0}), "");
+    EXPECT_EQ(load().current, (rollout::Version{numbered(3).id, nullptr}));
+}
+
+TEST_F(StateDirectory, AForgedHashAddsNoLineAndNamesNoOtherFile) {
+    ASSERT_EQ(save({{{5, "../x\nserved 1 0"}, nullptr}, {}, {}, 0}), "");
+    EXPECT_EQ(load().current, (rollout::Version{{5, "-"}, nullptr}));
+}
+
+}  // namespace
+}  // namespace outrider::proxy::version_files_test
