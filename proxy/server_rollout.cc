@@ -7,6 +7,7 @@
 #include "proxy/application_watch.h"
 #include "proxy/rollout/health.h"
 #include "proxy/rollout/rollouts.h"
+#include "proxy/rollout/route_layout.h"
 #include "proxy/server.h"
 
 namespace outrider::proxy {
@@ -35,8 +36,9 @@ rollout::Lines take_warnings(config::LoadResult& loaded) {
     return out;
 }
 
-rollout::Totals totals_of(const OutcomeTable& table) {
+rollout::Totals totals_of(const OutcomeTable& table, std::shared_ptr<const rollout::RouteLayout> layout) {
     rollout::Totals out;
+    out.layout = std::move(layout);
     for (const auto& [key, outcomes] : table.routes()) {
         const OutcomeCounts counts = outcomes->read();
         if (counts.requests() == 0) continue;
@@ -71,10 +73,13 @@ Result<void> Server::open_rollouts(const config::Settings& settings) {
         return found;
     };
     hooks.serve = [this](const rollout::Version& version) { return serve_version(version); };
-    hooks.condition = [this] {
+    hooks.condition = [this, layout = std::shared_ptr<const rollout::RouteLayout>(),
+                       generation = std::uint64_t{0}]() mutable {
+        if (std::exchange(generation, snapshot_->generation) != snapshot_->generation || !layout)
+            layout = std::make_shared<const rollout::RouteLayout>(layout_of(snapshot_->settings));
         return rollout::Participant::Condition{advertised_address(snapshot_->settings, listeners_.bound()),
                                                ready_for_callers(), draining(),
-                                               totals_of(*snapshot_->outcomes)};
+                                               totals_of(*snapshot_->outcomes, layout)};
     };
     hooks.health = [this] {
         return health_of(application_->dependencies(), leadership_->view(), admin_->monitor().alerts());

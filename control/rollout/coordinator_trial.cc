@@ -1,6 +1,7 @@
 // The coordinator counts the votes, and draws and watches the canaries.
 #include <algorithm>
 #include <cmath>
+#include <tuple>
 
 #include <fmt/format.h>
 
@@ -11,6 +12,7 @@ namespace outrider::rollout {
 namespace {
 
 constexpr std::size_t kRemarksMax = 20;
+constexpr std::uint64_t kBusiestShare = 3;  // a busy sidecar has a third
 
 // Maps a sentence to the sidecars that said it, since most of them say the same.
 using Remarks = std::map<std::string, std::vector<std::string>>;
@@ -90,18 +92,32 @@ void Coordinator::end_check() {
     enter(Stage::kTry);
 }
 
-// Returns the sidecars that have not been canaries, in random order. Ready ones come first, because only they
-// get requests.
+// Returns the sidecars that have not been canaries, the best first and otherwise in random order. A good
+// canary gets enough requests, is ready, and has no alert that would hide the version's own.
 std::vector<std::string> Coordinator::eligible() {
     std::vector<std::string> names;
+    std::uint64_t busiest = 0;
     for (const std::string& name : accepting_) {
         if (drawn_.contains(name)) continue;
         names.push_back(name);
         std::swap(names.back(), names[random_.below(names.size())]);
+        busiest = std::max(busiest, view_.sidecars[name].report->requests_per_minute);
     }
-    std::stable_partition(names.begin(), names.end(), [this](const std::string& name) {
-        return view_.sidecars[name].registration->ready;
+    // A balancer's health checks reach every sidecar, so the bar is relative to the busiest one.
+    const auto is_busy = [&](const std::string& name) {
+        return kBusiestShare * view_.sidecars[name].report->requests_per_minute >=
+               std::max<std::uint64_t>(busiest, 1);
+    };
+    std::ranges::stable_sort(names, {}, [&](const std::string& name) {
+        const View::Sidecar& sidecar = view_.sidecars[name];
+        return std::tuple(!is_busy(name), sidecar.report->requests_per_minute == 0,
+                          !sidecar.registration->ready, !sidecar.report->health.alerts.empty());
     });
+    // One of several busy sidecars stays for the comparison, even if an idle one must be a canary instead.
+    const auto busy = std::ranges::count_if(names, is_busy);
+    const auto free = static_cast<std::ptrdiff_t>(canaries_wanted_ - canaries_.size());
+    if (busy >= 2 && busy <= free && free < std::ssize(names))
+        std::swap(names.begin()[busy - 1], names.begin()[free]);
     return names;
 }
 
@@ -171,14 +187,17 @@ void Coordinator::try_version(bool agreed) {
         const Counts& counts = sidecar.report->counts;
         reports[name] = counts.version == next_.id.number && counts.canary == is_canary ? counts : Counts{};
     }
-    const Judge::CanaryResult canary_result = judge_.evaluate(now_, reports);
-    const std::string summary = some_names(next_.canaries) + ": " + judge_.summary();
+    Judge::CanaryResult canary_result = judge_.evaluate(now_, reports);
     // A canary that was killed keeps its keys for a lease, so each must report once more when the time is
     // nearly over.
-    const Instant end = stage_began_ + plan_.watch;
-    const bool all_heard = std::all_of(canaries_.begin(), canaries_.end(), [&](const auto& canary) {
-        return canary.second.millis != 0 && canary.second.heard >= end - 2s;
-    });
+    const auto is_over = [&](Duration time) {
+        const Instant end = stage_began_ + time;
+        return now_ >= end && !judge_.round_open() && std::ranges::all_of(canaries_, [&](const auto& canary) {
+                   return canary.second.millis != 0 && canary.second.heard >= end - 2s;
+               });
+    };
+    if (is_over(Judge::kOverdueFactor * plan_.watch)) canary_result = judge_.conclude();
+    const std::string summary = some_names(next_.canaries) + ": " + judge_.summary();
     if (canary_result == Judge::CanaryResult::kBad) {
         say("try", summary, true);
         stop("undone", judge_.reason());
@@ -186,7 +205,7 @@ void Coordinator::try_version(bool agreed) {
         if (!agreed) return;
         write_ = if_votes_hold();
         write_->success = {put(plan_.keys.next(), encode(next_), lease_)};
-    } else if (now_ < end || !all_heard || judge_.round_open()) {
+    } else if (!is_over(plan_.watch)) {
         return;
     } else if (canary_result == Judge::CanaryResult::kGood) {
         say("try", summary, true);
@@ -195,7 +214,8 @@ void Coordinator::try_version(bool agreed) {
         say("try",
             canary_result == Judge::CanaryResult::kSuspect
                 ? "the canaries look worse than the others; waiting for further reports"
-                : "the canaries had fewer than 50 requests; waiting for more. A quiet service can use --now");
+                : fmt::format("the canaries had fewer than 50 requests; waiting for more, up to {} in all",
+                              to_string(Judge::kOverdueFactor * plan_.watch)));
     }
 }
 

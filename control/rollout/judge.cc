@@ -11,9 +11,11 @@ namespace {
 
 constexpr double kMoreErrors = 0.01;
 constexpr double kMoreRejections = 0.05;
+constexpr double kClearlyMore = 0.15;
 constexpr double kFarMore = 0.5;
 constexpr double kStarved = 0.2;
 constexpr double kFailuresMin = 3;
+constexpr double kComparisonMin = 10;  // requests
 constexpr unsigned kStreak = 3;
 constexpr Duration kStragglers = 1s;  // a round awaits late reports
 constexpr std::size_t kKindsMax = 1000;
@@ -24,9 +26,23 @@ double rise(std::uint64_t from, std::uint64_t to) {
 
 // A service that always fails a tenth of its requests differs by several points through chance alone. So the
 // difference must also exceed two standard deviations.
-bool fails_more(double share, double elsewhere, double requests, double margin) {
-    const double chance = 2 * std::sqrt(std::max(0.0, elsewhere * (1 - elsewhere)) / requests);
-    return share - elsewhere >= std::max(margin, chance);
+bool fails_more(const Sample& own, const Sample& other, double margin) {
+    if (own.bad < 2) return false;
+    const double variance = other.share() * (1 - other.share());
+    const double chance = 2 * std::sqrt(variance / own.requests + variance / std::max(1.0, other.requests));
+    return own.share() - other.share() >= std::max(margin, chance);
+}
+
+bool fails_far_more(const Tally& own, const Sample& other) {
+    return own.requests >= Judge::kRequestsMin &&
+           sample_of(own, kRejections).share() - other.share() >= kFarMore;
+}
+
+// A client that follows a redirect to its end gets a success, too. In a loop the successes vanish.
+bool only_redirects(const Tally& own, const Sample& other) {
+    const double successes = 1 - sample_of(own, kRedirects).share();
+    return own.requests >= Judge::kRequestsMin && 2 * own.redirects > own.requests &&
+           1 - other.share() >= kStarved && successes < kStarved * (1 - other.share());
 }
 
 }  // namespace
@@ -36,28 +52,27 @@ std::string with_commas(std::uint64_t number) {
                          : fmt::format("{},{:03}", with_commas(number / 1000), number % 1000);
 }
 
-void Judge::Sum::add(const Sum& other) {
-    requests += other.requests;
-    errors += other.errors;
-    rejections += other.rejections;
-    expected += other.expected;
-}
-
 void Judge::take(Reporter& reporter, const Counts& counts) {
     Counts& before = reporter.counts;
     if (counts.canary != before.canary || counts.millis < before.millis) reporter = {};
-    if (counts.millis != before.millis) {
-        const double per_milli = std::max(rise(0, counts.usual_per_minute) / 60'000,
-                                          rise(0, before.requests) / std::max(1.0, rise(0, before.millis)));
-        reporter.window = {rise(before.requests, counts.requests), rise(before.errors, counts.errors),
-                           rise(before.rejections, counts.rejections),
-                           per_milli * rise(before.millis, counts.millis)};
+    if (counts.millis == before.millis && counts.millis != 0) return;
+    if (counts.millis != 0) {
+        const double per_milli =
+            std::max(rise(0, counts.usual_per_minute) / 60'000,
+                     rise(0, before.all.requests) / std::max(1.0, rise(0, before.millis)));
+        reporter.window = counts.all - before.all;
+        reporter.expected = per_milli * rise(before.millis, counts.millis);
         reporter.fresh = true;
         Side& side = counts.canary ? canaries_ : others_;
-        side.all.add(reporter.window);
+        side.all += reporter.window;
         for (const auto& [what, count] : counts.failures) {
             if (side.failures.size() < kKindsMax) side.failures[what] += rise(before.failures[what], count);
         }
+        reporter.lasting_alerts.clear();
+        for (const auto& [id, what] : counts.new_alerts) {
+            if (before.new_alerts.contains(id)) reporter.lasting_alerts.push_back(id);
+        }
+        if (counts.canary) routes_.add_window(before, counts);
     }
     before = counts;
 }
@@ -82,52 +97,161 @@ Judge::CanaryResult Judge::evaluate(Instant now, const std::map<std::string, Cou
     return result_;
 }
 
+Judge::CanaryResult Judge::conclude() {
+    if (result_ == CanaryResult::kTooFew) {
+        reason_ = fmt::format(
+            "the canaries had too few requests: {} of {} in three times --watch. Use a longer --watch or "
+            "more "
+            "canaries, or --now for a quiet service",
+            canaries_.all.requests, kRequestsMin);
+        return result_ = CanaryResult::kBad;
+    }
+    if (result_ != CanaryResult::kSuspect) return result_;
+    if (worst_route_.evidence >= RouteJudge::Evidence::kStrong)
+        return result_ = fail_trial(worst_route_.text);
+    if (suspect_rounds_ > kStreak)
+        return result_ =
+                   fail_trial("the canaries still look worse than the others after three times --watch");
+    return suspect_rounds_ == 0 ? CanaryResult::kGood : result_;
+}
+
+// Where all clients stick to the canaries, only the canaries' own past shows how the service usually fares.
+Judge::Samples Judge::baseline(bool last_window) const {
+    Samples out;
+    for (const Level level : kLevels) {
+        std::vector<Sample> others;
+        Sample past;
+        for (const auto& [name, reporter] : reporters_) {
+            const Counts& counts = reporter.counts;
+            if (counts.canary) past += sample_of(counts.all_before, level);
+            if (!counts.canary)
+                others.push_back(sample_of(last_window ? reporter.window : counts.all, level));
+        }
+        out[level] = median_of(std::move(others));
+        if (others_.all.requests < kRequestsMin) out[level] += past;
+    }
+    return out;
+}
+
+// Without any request to compare with, the judge cannot know how many 404s are ordinary. If the others are
+// also not ready, the service is down and its balancer sends nothing. Then a fix is welcome unless it mostly
+// fails.
+Judge::Margins Judge::margins_for(const Sample& usual) const {
+    if (usual.requests >= kComparisonMin) return {kMoreErrors, kMoreRejections};
+    int unready = 0;
+    for (const auto& [name, reporter] : reporters_) {
+        if (!reporter.counts.canary) unready += listed(reporter.counts.old_alerts, "ready") ? 1 : -1;
+    }
+    return {unready > 0 ? kFarMore : kMoreErrors, kFarMore};
+}
+
 // Returns whether the canary looks worse. Ten requests without a failure prove nothing, and neither does one
 // failure. So the windows of a quiet canary add up before they count for its streak.
-bool Judge::compare(Reporter& canary) {
-    const Sum &own = canary.open, &other = canary.beside;
+bool Judge::compare(Reporter& canary, const Margins& margins) {
+    const Sample own = sample_of(canary.open, kRejections);
     const bool more =
-        own.requests > 0 &&
-        (fails_more(own.share(own.errors), other.share(other.errors), own.requests, kMoreErrors) ||
-         fails_more(own.share(own.rejections), other.share(other.rejections), own.requests, kMoreRejections));
-    if (own.requests >= kRequestsMin || (more && own.errors + own.rejections >= kFailuresMin)) {
+        fails_more(sample_of(canary.open, kFailures), canary.beside[kFailures], margins.failures) ||
+        fails_more(own, canary.beside[kRejections], margins.rejections);
+    if (own.requests >= kRequestsMin || (more && own.bad >= kFailuresMin)) {
         canary.streak = more ? canary.streak + 1 : 0;
-        canary.open = canary.beside = {};
+        canary.open = {};
+        canary.beside = {};
     }
     return more || canary.streak > 0;
 }
 
 Judge::CanaryResult Judge::close_round(Instant now) {
-    Sum tried, elsewhere;
+    RouteJudge::Reports canaries, others;
     for (const auto& [name, reporter] : reporters_)
-        (reporter.counts.canary ? tried : elsewhere).add(reporter.window);
-    unsigned busy = 0, worse = 0, bad = 0;
+        (reporter.counts.canary ? canaries : others).push_back(&reporter.counts);
+    worst_route_ = routes_.evaluate(std::move(canaries), std::move(others));
+    const CanaryResult requests = evaluate_requests();
+    if (requests == CanaryResult::kBad) return requests;
+    const CanaryResult alerts = evaluate_alerts();
+    if (alerts == CanaryResult::kBad) return alerts;
+    const CanaryResult traffic = evaluate_traffic(now);
+    if (traffic == CanaryResult::kBad) return traffic;
+    if (worst_route_.evidence == RouteJudge::Evidence::kCertain && requests != CanaryResult::kSuspect)
+        return fail_trial(worst_route_.text);
+    if (canaries_.all.requests < kRequestsMin) return CanaryResult::kTooFew;
+    const bool suspect = std::min({requests, alerts, traffic}) == CanaryResult::kSuspect;
+    suspect_rounds_ = suspect ? suspect_rounds_ + 1 : 0;
+    return suspect || worst_route_.evidence != RouteJudge::Evidence::kNone ? CanaryResult::kSuspect
+                                                                           : CanaryResult::kGood;
+}
+
+Judge::CanaryResult Judge::evaluate_requests() {
+    const Samples lately = baseline(true), so_far = baseline(false);
+    const Margins margins = margins_for(so_far[kFailures]);
+    Tally tried;
+    unsigned busy = 0, worse = 0, bad = 0, longest = 0;
     for (auto& [name, reporter] : reporters_) {
         const bool fresh = std::exchange(reporter.fresh, false);
-        if (!reporter.counts.canary || reporter.counts.requests == 0) continue;
+        if (!reporter.counts.canary || reporter.counts.all.requests == 0) continue;
+        tried += reporter.window;
         if (fresh) {
-            reporter.open.add(reporter.window);
-            reporter.beside.add(elsewhere);
+            reporter.open += reporter.window;
+            for (const Level level : kLevels)
+                reporter.beside[level] += lately[level];
         }
         ++busy;
-        worse += compare(reporter) ? 1 : 0;
+        worse += compare(reporter, margins) ? 1 : 0;
         bad += reporter.streak >= kStreak ? 1 : 0;
+        longest = std::max(longest, reporter.streak);
     }
-    const bool enough = canaries_.all.requests >= kRequestsMin;
-    if ((enough && canaries_.all.failing() - others_.all.failing() >= kFarMore) ||
-        (tried.requests >= kRequestsMin && tried.failing() - elsewhere.failing() >= kFarMore))
+    if (fails_far_more(canaries_.all, so_far[kRejections]) || fails_far_more(tried, lately[kRejections]))
         return fail_trial("the canaries fail far more than the others");
-    if (enough && 2 * bad > busy)
+    if (only_redirects(canaries_.all, so_far[kRedirects])) {
+        reason_ = "the canaries redirect nearly all requests, perhaps in a loop; if that is meant, use --now";
+        return CanaryResult::kBad;
+    }
+    // Three bursts in a row hit a lone canary in one healthy trial of 200. So it gets a fourth report.
+    const bool doubtful = busy == 1 && longest == kStreak &&
+                          sample_of(tried, kRejections).share() - lately[kRejections].share() < kClearlyMore;
+    if (canaries_.all.requests >= kRequestsMin && 2 * bad > busy && !doubtful)
         return fail_trial(
             fmt::format("{} of {} canaries fail more than the others, three reports in a row", bad, busy));
-    const CanaryResult traffic = evaluate_traffic(now, tried, elsewhere);
-    if (traffic == CanaryResult::kBad) return traffic;
-    if (!enough) return CanaryResult::kTooFew;
-    return 2 * worse > busy ? CanaryResult::kSuspect : traffic;
+    return 2 * worse > busy ? CanaryResult::kSuspect : CanaryResult::kGood;
+}
+
+// An alert shows what no request reaches, such as a follower's path to its own application. It must last for
+// two reports, since the others may notice a common cause a little later. One other sidecar that has long
+// been sick excuses nothing.
+Judge::CanaryResult Judge::evaluate_alerts() {
+    std::map<std::string, unsigned> old;
+    unsigned others = 0;
+    for (const auto& [name, reporter] : reporters_) {
+        if (reporter.counts.canary) continue;
+        ++others;
+        for (const std::string& id : reporter.counts.old_alerts)
+            ++old[id];
+        for (const auto& [id, what] : reporter.counts.new_alerts) {
+            if (common_alerts_.size() < kKindsMax) common_alerts_.insert(id);
+        }
+    }
+    CanaryResult result = CanaryResult::kGood;
+    for (const auto& [name, reporter] : reporters_) {
+        for (const auto& [id, what] : reporter.counts.new_alerts) {
+            if (!reporter.counts.canary || common_alerts_.contains(id) || 2 * old[id] > others) continue;
+            result = CanaryResult::kSuspect;
+            if (!listed(reporter.lasting_alerts, id)) continue;
+            reason_ = fmt::format("only the canaries have an alert ({}: {})", name, what);
+            return CanaryResult::kBad;
+        }
+    }
+    return result;
 }
 
 // One quiet window may be chance. A bad result needs two, and kRequestsMin missing requests.
-Judge::CanaryResult Judge::evaluate_traffic(Instant now, const Sum& tried, const Sum& elsewhere) {
+Judge::CanaryResult Judge::evaluate_traffic(Instant now) {
+    struct Flow {
+        double requests = 0, expected = 0;
+    } tried, elsewhere;
+    for (const auto& [name, reporter] : reporters_) {
+        Flow& flow = reporter.counts.canary ? tried : elsewhere;
+        flow.requests += static_cast<double>(reporter.window.requests);
+        flow.expected += reporter.expected;
+    }
     const bool others_go_on = elsewhere.requests > 0 && elsewhere.requests >= kStarved * elsewhere.expected;
     if (tried.requests >= kStarved * tried.expected || !others_go_on) {
         starved_since_.reset();
@@ -147,7 +271,8 @@ Judge::CanaryResult Judge::fail_trial(const std::string& finding) {
     reason_ = finding;
     double greatest = 0;
     for (const auto& [what, count] : canaries_.failures) {
-        const double excess = canaries_.all.share(count) - others_.all.share(others_.failures[what]);
+        const double excess = Sample{rise(0, canaries_.all.requests), count}.share() -
+                              Sample{rise(0, others_.all.requests), others_.failures[what]}.share();
         if (excess <= greatest) continue;
         greatest = excess;
         reason_ = fmt::format("{} ({})", finding, what);
@@ -156,9 +281,9 @@ Judge::CanaryResult Judge::fail_trial(const std::string& finding) {
 }
 
 std::string Judge::summary() const {
-    const double requests = std::min(canaries_.all.requests, static_cast<double>(kNumberMax));
-    return fmt::format("{:.1f}% of {} requests fail; elsewhere {:.1f}%", 100 * canaries_.all.failing(),
-                       with_commas(static_cast<std::uint64_t>(requests)), 100 * others_.all.failing());
+    return fmt::format("{:.1f}% of {} requests fail; elsewhere {:.1f}%",
+                       100 * sample_of(canaries_.all, kRejections).share(),
+                       with_commas(canaries_.all.requests), 100 * baseline(false)[kRejections].share());
 }
 
 }  // namespace outrider::rollout

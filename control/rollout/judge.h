@@ -1,16 +1,22 @@
-// Compares each canary of a trial with all other sidecars together (docs/rollouts.md, "The judge"). Pure.
+// Compares the canaries of a trial with the median of the other sidecars (docs/rollouts.md, "The judge").
+// Pure.
 //
 // The judge counts canaries, not requests. A burst of errors affects one canary for one report, while a bad
 // version affects all canaries permanently. A *window* is the difference between two reports of one sidecar.
+// This class judges whole sidecars and their alerts. RouteJudge judges each route.
 #pragma once
 
-#include "control/rollout/keys.h"
+#include <set>
+
+#include "control/rollout/route_judge.h"
 
 namespace outrider::rollout {
 
 class Judge {
   public:
     static constexpr std::uint64_t kRequestsMin = 50;
+    // A trial without a result is overdue after this multiple of its planned time.
+    static constexpr int kOverdueFactor = 3;
 
     enum class CanaryResult : std::uint8_t {
         kTooFew,   // the canaries need more requests
@@ -21,6 +27,9 @@ class Judge {
 
     // Takes the newest Counts of every sidecar in the trial, by name. Repeated Counts change nothing.
     CanaryResult evaluate(Instant now, const std::map<std::string, Counts>& reports);
+    // Replaces the result once the trial is overdue. It never returns kTooFew. It returns kSuspect only for a
+    // suspicion of the last three rounds, which may still be a burst.
+    CanaryResult conclude();
     // True while some reports are not yet part of the result.
     bool round_open() const { return round_began_.has_value(); }
     // Returns "0.1% of 3,604 requests fail; elsewhere 0.1%".
@@ -29,35 +38,43 @@ class Judge {
     const std::string& reason() const { return reason_; }
 
   private:
-    struct Sum {
-        double requests = 0, errors = 0, rejections = 0;
-        double expected = 0;  // requests, at the earlier rate
-        void add(const Sum& other);
-        double share(double count) const { return requests > 0 ? count / requests : 0; }
-        double failing() const { return share(errors + rejections); }
-    };
+    using Samples = std::array<Sample, kLevels.size()>;
     struct Reporter {
         Counts counts;
-        Sum window;
-        Sum open, beside;     // unjudged windows, and the others'
-        bool fresh = false;   // the window is not evaluated
-        unsigned streak = 0;  // worse windows in a row
+        Tally window;
+        double expected = 0;   // requests, at the earlier rate
+        Tally open;            // unjudged windows
+        Samples beside{};      // the others meanwhile
+        bool fresh = false;    // the window is not evaluated
+        unsigned streak = 0;   // worse windows in a row
+        Lines lasting_alerts;  // new in two reports
+    };
+    struct Margins {
+        double failures = 0, rejections = 0;
     };
     struct Side {
-        Sum all;
+        Tally all;
         std::map<std::string, double> failures;
     };
 
     void take(Reporter& reporter, const Counts& counts);
-    static bool compare(Reporter& canary);
+    Samples baseline(bool last_window) const;
+    Margins margins_for(const Sample& usual) const;
+    static bool compare(Reporter& canary, const Margins& margins);
     CanaryResult close_round(Instant now);
-    CanaryResult evaluate_traffic(Instant now, const Sum& tried, const Sum& elsewhere);
+    CanaryResult evaluate_requests();
+    CanaryResult evaluate_alerts();
+    CanaryResult evaluate_traffic(Instant now);
     CanaryResult fail_trial(const std::string& finding);
 
     std::map<std::string, Reporter> reporters_;
     Side canaries_, others_;
+    RouteJudge routes_;
+    RouteJudge::Finding worst_route_;
+    std::set<std::string> common_alerts_;  // not only the canaries' own
     std::optional<Instant> round_began_;
     std::optional<Instant> starved_since_;
+    unsigned suspect_rounds_ = 0;  // in a row, apart from routes
     CanaryResult result_ = CanaryResult::kTooFew;
     std::string reason_;
 };

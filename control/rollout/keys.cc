@@ -60,19 +60,102 @@ VersionId as_id(const Json& object, const char* number) {
     return {as_number(field(object, number)), as_text(field(object, "sha256"))};
 }
 
+// The outcomes of a decoded tally never exceed its requests.
+Tally as_tally(const Json& requests, const Json& failures, const Json& rejections, const Json& redirects) {
+    Tally out{as_number(requests)};
+    out.failures = std::min(as_number(failures), out.requests);
+    out.rejections = std::min(as_number(rejections), out.requests - out.failures);
+    out.redirects = std::min(as_number(redirects), out.requests - out.failures - out.rejections);
+    return out;
+}
+
+const Json& element(const Json& array, std::size_t index) {
+    static const Json absent;
+    return array.is_array() && index < array.size() ? array[index] : absent;
+}
+
+RouteId as_route_id(const Json& value) {
+    return static_cast<RouteId>(as_number(value));
+}
+
+// A row is [id, requests, failures, rejections, redirects] without its trailing zeros: about 15 bytes.
+Json row_of(RouteId id, const Tally& tally) {
+    std::vector<std::uint64_t> row{id, tally.requests, tally.failures, tally.rejections, tally.redirects};
+    while (row.size() > 2 && row.back() == 0)
+        row.pop_back();
+    return row;
+}
+
+Tally as_row(const Json& row) {
+    return as_tally(element(row, 1), element(row, 2), element(row, 3), element(row, 4));
+}
+
+Json rows_of(const std::map<RouteId, Tally>& routes) {
+    Json out = Json::array();
+    for (const auto& [id, tally] : routes)
+        out.push_back(row_of(id, tally));
+    return out;
+}
+
+std::map<RouteId, Tally> as_rows(const Json& rows) {
+    std::map<RouteId, Tally> out;
+    for (const Json& row : rows) {
+        if (out.size() < Counts::kRoutesMax) out[as_route_id(element(row, 0))] = as_row(row);
+    }
+    return out;
+}
+
+Json json_of(const Counts& counts) {
+    Json out{{"version", counts.version},
+             {"canary", counts.canary},
+             {"millis", counts.millis},
+             {"requests", counts.all.requests},
+             {"errors", counts.all.failures},
+             {"rejections", counts.all.rejections},
+             {"redirects", counts.all.redirects},
+             {"failures", counts.failures},
+             {"usual_per_minute", counts.usual_per_minute},
+             {"old_alerts", cut_lines(counts.old_alerts)},
+             {"layout", counts.layout},
+             {"routes", rows_of(counts.routes)}};
+    for (const auto& [id, what] : counts.new_alerts)
+        out["new_alerts"][cut_line(id)] = cut_line(what);
+    if (!counts.canary) return out;
+    out["before"] = row_of(0, counts.all_before);
+    out["routes_before"] = rows_of(counts.routes_before);
+    out["removed"] = counts.removed;
+    out["names"] = counts.route_names;
+    return out;
+}
+
 Counts as_counts(const Json& in) {
     Counts out;
     out.version = as_number(field(in, "version"));
     if (out.version == 0) return out;
     out.canary = as_flag(field(in, "canary"));
     out.millis = as_number(field(in, "millis"));
-    out.requests = as_number(field(in, "requests"));
-    out.errors = as_number(field(in, "errors"));
-    out.rejections = as_number(field(in, "rejections"));
+    out.all =
+        as_tally(field(in, "requests"), field(in, "errors"), field(in, "rejections"), field(in, "redirects"));
     out.usual_per_minute = as_number(field(in, "usual_per_minute"));
     for (const auto& failure : field(in, "failures").items()) {
         if (out.failures.size() < kLinesMax)
             out.failures[cut_line(failure.key())] = as_number(failure.value());
+    }
+    for (const auto& alert : field(in, "new_alerts").items()) {
+        if (out.new_alerts.size() < kLinesMax) out.new_alerts[cut_line(alert.key())] = as_text(alert.value());
+    }
+    out.old_alerts = as_lines(field(in, "old_alerts"), kLinesMax);
+    out.layout = as_number(field(in, "layout"));
+    out.routes = as_rows(field(in, "routes"));
+    if (!out.canary) return out;
+    out.all_before = as_row(field(in, "before"));
+    out.routes_before = as_rows(field(in, "routes_before"));
+    for (const Json& id : field(in, "removed")) {
+        if (out.removed.size() < Counts::kRoutesMax) out.removed.push_back(as_route_id(id));
+    }
+    for (const Json& row : field(in, "names")) {
+        if (out.route_names.size() < Counts::kRouteNamesMax)
+            out.route_names[as_route_id(element(row, 0))] = as_text(element(row, 1), kNameBytesMax);
     }
     return out;
 }
@@ -151,12 +234,8 @@ std::string encode(const Report& value) {
     add_health(out, value.health);
     if (!value.own_file.weaker.empty()) out["own_file_weaker"] = value.own_file.weaker;
     if (!value.own_file.stricter.empty()) out["own_file_stricter"] = value.own_file.stricter;
-    if (const Counts& counts = value.counts; counts.version != 0) {
-        out["trial"] = {{"version", counts.version},   {"canary", counts.canary},
-                        {"millis", counts.millis},     {"requests", counts.requests},
-                        {"errors", counts.errors},     {"rejections", counts.rejections},
-                        {"failures", counts.failures}, {"usual_per_minute", counts.usual_per_minute}};
-    }
+    if (value.counts.version != 0) out["trial"] = json_of(value.counts);
+    if (value.requests_per_minute != 0) out["requests_per_minute"] = value.requests_per_minute;
     return dump(out);
 }
 
@@ -173,6 +252,7 @@ void decode(std::string_view text, Report& out) {
     out.own_file = {as_lines(field(in, "own_file_weaker"), kLinesMax),
                     as_lines(field(in, "own_file_stricter"), kLinesMax)};
     out.counts = as_counts(field(in, "trial"));
+    out.requests_per_minute = as_number(field(in, "requests_per_minute"));
 }
 
 std::string encode(const Next& value) {

@@ -50,16 +50,42 @@ struct Registration {
     bool ready = false;
 };
 
+// Counts requests by their outcome (proxy/request/outcome.h). The rest succeeded.
+struct Tally {
+    std::uint64_t requests = 0;
+    std::uint64_t failures = 0;
+    std::uint64_t rejections = 0;
+    std::uint64_t redirects = 0;
+};
+
+// Identifies a route by a hash of its listener and its match. A name would not do: a version may change it,
+// and the name of an unnamed route changes when a route is inserted above.
+using RouteId = std::uint32_t;
+inline constexpr RouteId kUnrouted = 0;  // requests that match no route
+
 // Counts a sidecar's requests since its part in a trial began.
 struct Counts {
+    static constexpr std::size_t kRoutesMax = 2048;  // in each list
+    static constexpr std::size_t kRouteNamesMax = 32;
+
     std::uint64_t version = 0;  // of the trial; 0: none
     bool canary = false;
     std::uint64_t millis = 0;
-    std::uint64_t requests = 0;
-    std::uint64_t errors = 0;                       // 5xx, and outrider's own
-    std::uint64_t rejections = 0;                   // 4xx, and clients that left
+    Tally all;
     std::uint64_t usual_per_minute = 0;             // requests before the trial
     std::map<std::string, std::uint64_t> failures;  // the commonest ones, by description
+    // Maps the id of each alert that began during the trial to its text. Both lists have at most kLinesMax.
+    std::map<std::string, std::string> new_alerts;
+    Lines old_alerts;
+    // Hashes the ids of all routes in their order. It is 0 if this sidecar does not list its routes.
+    std::uint64_t layout = 0;
+    std::map<RouteId, Tally> routes;  // those with requests
+
+    // Only a canary reports the rest. "Before" means the last one or two minutes before the trial.
+    Tally all_before;
+    std::map<RouteId, Tally> routes_before;      // those that fail now
+    std::vector<RouteId> removed;                // by the version on trial
+    std::map<RouteId, std::string> route_names;  // those that fail most
 };
 
 // Compares a sidecar's own file with the version that the sidecar serves. Entries are words of `--allow`.
@@ -100,6 +126,7 @@ struct Report {
     Counts counts;
     Health health{};
     OwnFile own_file{};
+    std::uint64_t requests_per_minute = 0;  // at the time of the vote
 };
 
 // rollouts/SERVICE/next

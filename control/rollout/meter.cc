@@ -1,50 +1,209 @@
 #include "control/rollout/meter.h"
 
 #include <algorithm>
+#include <set>
 
-#include <fmt/format.h>
+#include "control/rollout/sample.h"
 
 namespace outrider::rollout {
 namespace {
 
 constexpr std::size_t kRecentSamples = 10;
+constexpr Duration kPastEvery = 60s;
+// The alerts of a bad version outlast its trial for a moment. They must not excuse the next attempt.
+constexpr Duration kRecovery = 10s;
+
+// The judge weighs the requests behind "traffic" alerts itself. The other alerts here are about files,
+// operators and clients, and say nothing against a version.
+bool concerns_the_judge(std::string_view id) {
+    constexpr std::array kIgnored{"traffic ", "file", "own file", "paused ", "forwarding "};
+    return std::ranges::none_of(kIgnored, [&](const char* prefix) { return id.starts_with(prefix); });
+}
+
+// An unnamed route is "route-N", and N changes when a version inserts a route above.
+std::string without_route_number(const std::string& id) {
+    const std::string stem = id.substr(0, id.find_last_not_of("0123456789") + 1);
+    return stem.ends_with(" route-") ? stem : id;
+}
+
+const RouteTotals& totals_in(const Totals& totals, const std::string& key) {
+    static const RouteTotals none;
+    const auto it = totals.routes.find(key);
+    return it == totals.routes.end() ? none : it->second;
+}
+
+Tally growth(const RouteTotals& from, const RouteTotals& to) {
+    return Tally{to.requests, to.failures, to.rejections, to.redirects} -
+           Tally{from.requests, from.failures, from.rejections, from.redirects};
+}
+
+void add_causes(std::map<std::string, std::uint64_t>& out, const std::map<std::string, std::uint64_t>& from,
+                const std::map<std::string, std::uint64_t>& to) {
+    for (const auto& [cause, total] : to) {
+        const auto had = from.find(cause);
+        const std::uint64_t before = had == from.end() ? 0 : had->second;
+        if (total > before) out[cause] += total - before;
+    }
+}
+
+// `from` has the layout under which the requests came. A forwarded request ends as the leader's version
+// decides, and that may be a canary's. So the others leave such requests out.
+std::map<RouteId, Tally> growth_by_route(const Totals& from, const Totals& to, bool canary) {
+    std::map<RouteId, Tally> out;
+    if (!from.layout) return out;
+    for (const auto& [key, totals] : to.routes) {
+        const auto route = from.layout->routes.find(key);
+        if (route == from.layout->routes.end() || (route->second.forwards && !canary)) continue;
+        Tally tally = growth(totals_in(from, key), totals);
+        if (route->second.meant_to_redirect) tally.redirects = 0;
+        if (tally.requests != 0) out[route->second.id] += tally;
+    }
+    return out;
+}
+
+std::set<RouteId> ids_of(const Totals& totals) {
+    std::set<RouteId> out;
+    if (!totals.layout) return out;
+    for (const auto& [key, route] : totals.layout->routes)
+        out.insert(route.id);
+    return out;
+}
+
+// Keeps the `count` entries with the greatest weight.
+template <typename Map, typename Weigh>
+void keep_greatest(Map& map, std::size_t count, const Weigh& weigh) {
+    if (map.size() <= count) return;
+    std::vector<std::pair<double, typename Map::key_type>> order;
+    for (const auto& [key, value] : map)
+        order.emplace_back(weigh(key, value), key);
+    std::ranges::sort(order, std::greater{});
+    for (std::size_t i = count; i < order.size(); ++i)
+        map.erase(order[i].second);
+}
 
 }  // namespace
 
-void Meter::observe(Instant now, const Totals& totals, std::uint64_t trial, bool canary) {
+Meter::Role Meter::role_of(const std::string& name, const Next& next, bool canary, const VersionId& voted) {
+    const std::vector<std::string>& side = canary ? next.canaries : next.others;
+    const auto place = static_cast<std::size_t>(std::ranges::find(side, name) - side.begin());
+    return {voted.number, canary || place < side.size() ? next.id.number : 0, canary, place < kListersMax};
+}
+
+void Meter::observe(Instant now, const Totals& totals, const Alerts& alerts, const Role& role) {
     if (recent_.empty() || now - recent_.back().first >= 1s) recent_.emplace_back(now, totals.requests);
     if (recent_.size() > kRecentSamples) recent_.pop_front();
-    if (trial != counts_.version || canary != counts_.canary) {
-        counts_ = {};
-        counts_.version = trial;
-        counts_.canary = canary;
-        const auto millis = static_cast<std::uint64_t>(millis_of(now - recent_.front().first));
-        counts_.usual_per_minute =
-            (totals.requests - recent_.front().second) * 60'000 / std::max<std::uint64_t>(millis, 1000);
-        base_ = totals;
-        began_ = now;
-        due_ = trial == 0 ? Instant::max() : now + kFirstReport;
+    if (std::exchange(voted_, role.voted) != role.voted) per_minute_at_vote_ = per_minute(now, totals);
+    if (role.trial != counts_.version || role.canary != counts_.canary) restart(now, totals, role);
+    if (role.canary) {
+        recovered_at_ = now + kRecovery;
+    } else {
+        remember(now, totals, alerts);
     }
     if (now < due_) return;
     due_ = now + kReportEvery;
     counts_.millis = static_cast<std::uint64_t>(millis_of(now - began_));
-    counts_.requests = totals.requests - base_.requests;
-    counts_.errors = counts_.rejections = 0;
-    auto& failures = counts_.failures;
-    failures.clear();
-    for (const auto& [name, route] : totals.routes) {
-        RouteTotals& base = base_.routes[name];
-        counts_.errors += route.failures - base.failures;
-        counts_.rejections += route.rejections - base.rejections;
-        for (const auto& [cause, total] : route.failure_causes)
-            failures[cause] += total - base.failure_causes[cause];
-        for (const auto& [cause, total] : route.rejection_causes)
-            failures[cause] += total - base.rejection_causes[cause];
+    count_outcomes(totals);
+    list_alerts(alerts);
+    if (totals.layout && (role.lists_routes || counts_.layout != 0)) list_routes(totals);
+}
+
+std::uint64_t Meter::per_minute(Instant now, const Totals& totals) const {
+    const auto millis = static_cast<std::uint64_t>(millis_of(now - recent_.front().first));
+    const std::uint64_t requests = totals.requests - std::min(totals.requests, recent_.front().second);
+    return requests * 60'000 / std::max<std::uint64_t>(millis, 1000);
+}
+
+void Meter::restart(Instant now, const Totals& totals, const Role& role) {
+    counts_ = {};
+    counts_.version = role.trial;
+    counts_.canary = role.canary;
+    counts_.usual_per_minute = per_minute(now, totals);
+    base_ = role.trial == 0 ? Totals{} : totals;
+    began_ = now;
+    due_ = role.trial == 0 ? Instant::max() : now + kFirstReport;
+    routes_before_.clear();
+    removed_.clear();
+    if (!role.canary) return;
+    for (const auto& [key, route] : totals.routes)
+        counts_.all_before += growth(totals_in(past_[0], key), route);
+    routes_before_ = growth_by_route(past_[0], totals, true);
+    std::ranges::set_difference(ids_of(past_[0]), ids_of(totals), std::back_inserter(removed_));
+    if (removed_.size() > Counts::kRoutesMax) removed_.resize(Counts::kRoutesMax);
+}
+
+void Meter::remember(Instant now, const Totals& totals, const Alerts& alerts) {
+    const bool switched = totals.layout != past_[1].layout;
+    if (switched || now >= past_due_) {
+        past_[0] = switched ? totals : std::move(past_[1]);
+        past_[1] = totals;
+        past_due_ = now + kPastEvery;
     }
-    std::erase_if(failures, [](const auto& failure) { return failure.second == 0; });
-    while (failures.size() > kLinesMax) {
-        failures.erase(std::min_element(failures.begin(), failures.end(),
-                                        [](const auto& a, const auto& b) { return a.second < b.second; }));
+    if (counts_.version != 0 || now < recovered_at_) return;
+    usual_alerts_.clear();
+    for (const Health::Alert& alert : alerts)
+        usual_alerts_[without_route_number(alert.id)] |= alert.failing;
+}
+
+void Meter::count_outcomes(const Totals& totals) {
+    counts_.all = {};
+    counts_.failures.clear();
+    for (const auto& [key, route] : totals.routes) {
+        const RouteTotals& base = totals_in(base_, key);
+        counts_.all += growth(base, route);
+        add_causes(counts_.failures, base.failure_causes, route.failure_causes);
+        add_causes(counts_.failures, base.rejection_causes, route.rejection_causes);
+    }
+    keep_greatest(counts_.failures, kLinesMax,
+                  [](const std::string&, std::uint64_t count) { return static_cast<double>(count); });
+}
+
+void Meter::list_routes(const Totals& totals) {
+    counts_.layout = totals.layout->hash;
+    counts_.routes = growth_by_route(base_, totals, counts_.canary);
+    const auto badness = [](const Tally& tally) {
+        const Sample sample = sample_of(tally, kRedirects);
+        return sample.bad * sample.share();
+    };
+    keep_greatest(counts_.routes, Counts::kRoutesMax,
+                  [&](RouteId, const Tally& tally) { return badness(tally); });
+    if (!counts_.canary) return;
+    counts_.removed = removed_;
+    counts_.routes_before.clear();
+    counts_.route_names.clear();
+    for (const auto& [key, route] : totals.layout->routes) {
+        const auto now = counts_.routes.find(route.id);
+        if (now == counts_.routes.end() || badness(now->second) == 0) continue;
+        counts_.route_names.try_emplace(route.id, key.substr(key.find('/') + 1));
+        if (const auto before = routes_before_.find(route.id); before != routes_before_.end())
+            counts_.routes_before.insert(*before);
+    }
+    for (const RouteId id : removed_) {
+        const auto before = routes_before_.find(id);
+        if (before != routes_before_.end() && counts_.routes_before.size() < Counts::kRoutesMax)
+            counts_.routes_before.insert(*before);
+    }
+    // A route that has always failed must not take the place of one that the version has broken.
+    keep_greatest(counts_.route_names, Counts::kRouteNamesMax, [&](RouteId id, const std::string&) {
+        const auto before = routes_before_.find(id);
+        const double usual =
+            before == routes_before_.end() ? 0 : sample_of(before->second, kRedirects).share();
+        return badness(counts_.routes.at(id)) * (1 - usual);
+    });
+}
+
+// An alert that has begun to fail requests is new: "1 of 2 endpoints out" may have become "none is usable".
+void Meter::list_alerts(const Alerts& alerts) {
+    counts_.new_alerts.clear();
+    counts_.old_alerts.clear();
+    for (const Health::Alert& alert : alerts) {
+        if (!concerns_the_judge(alert.id)) continue;
+        const std::string id = without_route_number(alert.id);
+        const auto usual = usual_alerts_.find(id);
+        if (usual == usual_alerts_.end() || (alert.failing && !usual->second)) {
+            if (counts_.new_alerts.size() < kLinesMax) counts_.new_alerts.try_emplace(id, alert.what);
+        } else if (counts_.old_alerts.size() < kLinesMax) {
+            counts_.old_alerts.push_back(id);
+        }
     }
 }
 

@@ -1,7 +1,9 @@
-// Turns a sidecar's running totals into the Counts that it reports during a trial. Pure.
+// Turns a sidecar's running totals and its alerts into the Counts that it reports during a trial. Pure.
 #pragma once
 
+#include <array>
 #include <deque>
+#include <memory>
 #include <utility>
 
 #include "control/rollout/keys.h"
@@ -19,11 +21,24 @@ struct RouteTotals {
     std::map<std::string, std::uint64_t> rejection_causes{};
 };
 
+// Says which route each key of Totals::routes stands for in one configuration.
+struct RouteLayout {
+    struct Route {
+        RouteId id = kUnrouted;
+        bool forwards = false;           // to the group's leader
+        bool meant_to_redirect = false;  // `redirect`, and no loop
+    };
+    std::uint64_t hash = 1;  // see Counts::layout
+    std::map<std::string, Route> routes{};
+};
+
 // Counts since the process began. No number ever falls.
 struct Totals {
     std::uint64_t requests = 0;
     // A key is "LISTENER/ROUTE" or "LISTENER/(no route)". Routes that never had a request are left out.
     std::map<std::string, RouteTotals> routes{};
+    // Describes the routes that are served now. A new configuration has a new object.
+    std::shared_ptr<const RouteLayout> layout{};
 };
 
 class Meter {
@@ -31,20 +46,49 @@ class Meter {
     // The first report comes a second early, so a version that fails everything is undone within
     // kReportEvery.
     static constexpr Duration kFirstReport = 4s;
+    // Only so many canaries, and as many others, list their routes. A list of 1,500 routes takes 25 KB.
+    static constexpr std::size_t kListersMax = 10;
 
-    // Call this about once a second, and at due(). Counting restarts when `trial` (0: none) or `canary`
-    // changes.
-    void observe(Instant now, const Totals& totals, std::uint64_t trial, bool canary);
+    struct Role {
+        std::uint64_t voted = 0;  // the version of the newest vote
+        std::uint64_t trial = 0;  // 0: none
+        bool canary = false;
+        bool lists_routes = false;
+    };
+    using Alerts = std::vector<Health::Alert>;
+
+    static Role role_of(const std::string& name, const Next& next, bool canary, const VersionId& voted);
+
+    // Call this about once a second, and at due(). Counting restarts when `trial` or `canary` changes.
+    void observe(Instant now, const Totals& totals, const Alerts& alerts, const Role& role);
     // The counts change only at due() and when counting restarts. Their `millis` is 0 until the first report.
     const Counts& counts() const { return counts_; }
+    // Changes only together with the vote, so it costs the quorum no write of its own.
+    std::uint64_t per_minute_at_vote() const { return per_minute_at_vote_; }
     Instant due() const { return due_; }
 
   private:
+    std::uint64_t per_minute(Instant now, const Totals& totals) const;
+    void restart(Instant now, const Totals& totals, const Role& role);
+    void remember(Instant now, const Totals& totals, const Alerts& alerts);
+    void count_outcomes(const Totals& totals);
+    void list_routes(const Totals& totals);
+    void list_alerts(const Alerts& alerts);
+
     std::deque<std::pair<Instant, std::uint64_t>> recent_;  // requests, once a second
+    // These copies were taken up to two minutes and up to one minute ago. Both have the same layout.
+    std::array<Totals, 2> past_;
+    Instant past_due_{};
+    std::map<std::string, bool> usual_alerts_;  // and whether they are failing
+    Instant recovered_at_{};                    // from the last trial as a canary
+    std::map<RouteId, Tally> routes_before_;
+    std::vector<RouteId> removed_;
     Totals base_;
     Instant began_{};
     Instant due_ = Instant::max();
     Counts counts_;
+    std::uint64_t voted_ = 0;
+    std::uint64_t per_minute_at_vote_ = 0;
 };
 
 }  // namespace outrider::rollout

@@ -43,9 +43,8 @@ std::optional<Participant::Effect> Participant::poll(Instant now, const Conditio
         vote();
         if (!saving_ && saved_ != disk_) return Save{saving_.emplace(saved_)};
     }
-    const Next& trial = presence_.view().next.value;
-    const bool reporter = canary() || listed(trial.others, settings_.name);
-    meter_.observe(now, condition.totals, reporter ? trial.id.number : 0, canary());
+    meter_.observe(now, condition.totals, presence_.health().alerts,
+                   Meter::role_of(settings_.name, presence_.view().next.value, canary(), vote_.version.id));
     auto txn =
         presence_.poll(now, {settings_.process, condition.address, condition.ready && !draining_}, report());
     if (txn) return SendTxn{std::move(*txn)};
@@ -314,8 +313,10 @@ std::string Participant::doubt() const {
 }
 
 Report Participant::report() const {
-    return {settings_.process, settings_.outrider, serving_.id.number, vote_.version.id,
-            vote_.why,         vote_.warnings,     draining_,          meter_.counts()};
+    Report out{settings_.process, settings_.outrider, serving_.id.number, vote_.version.id,
+               vote_.why,         vote_.warnings,     draining_,          meter_.counts()};
+    out.requests_per_minute = meter_.per_minute_at_vote();
+    return out;
 }
 
 std::shared_ptr<const std::string> Participant::text_of(const std::string& sha256) const {

@@ -198,7 +198,7 @@ def the_judge_undoes_a_broken_version_and_waits_for_requests(service):
     with service.traffic():
         service.apply(says("one", match={"path": "/typo"})).ends(1, "404 by outrider: no route matched")
     service.all_say("own")
-    command = service.apply(says("two"), "--watch", "1s")
+    command = service.apply(says("two"), "--watch", "8s")
     wait_until(lambda: "waiting for more" in command.log(), TIMEOUT, "the wait", POLL_INTERVAL)
     with service.traffic() as statuses:
         command.ends(0, "0.0% of", f"{service.size} sidecars serve version 2")

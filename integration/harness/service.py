@@ -6,6 +6,7 @@ sidecar lives in a network namespace, and a cut drops its packets instead.
 import collections
 import contextlib
 import http.client
+import itertools
 import json
 import pathlib
 import shutil
@@ -223,7 +224,7 @@ class Service:
         wait_until(lambda: set(self.words()) == {word}, TIMEOUT, f"all saying {word}", POLL_INTERVAL)
 
     def trial(self, word, *words):
-        """Returns the command and its one canary. Without traffic the trial never ends by itself."""
+        """Returns the command and its one canary. Without traffic the trial lasts three minutes."""
         return self.apply(says(word), "--canary", 1, *words), self.canary(word)
 
     def canary(self, word):
@@ -234,17 +235,17 @@ class Service:
         return wait_until(find, TIMEOUT, "a canary", POLL_INTERVAL)
 
     @contextlib.contextmanager
-    def traffic(self, sidecars=None):
-        """Sends each sidecar 20 requests a second, and counts the statuses."""
+    def traffic(self, sidecars=None, paths=("/",)):
+        """Sends each sidecar 20 requests a second, for each of the paths in turn, and counts the statuses."""
         statuses, over = collections.Counter(), threading.Event()
 
         def send(sidecar):
             with contextlib.closing(http.client.HTTPConnection(sidecar.host, sidecar.port,
                                                                timeout=5)) as connection:
-                due = time.monotonic()
+                due, turns = time.monotonic(), itertools.cycle(paths)
                 while not over.wait((due := due + 0.05) - time.monotonic()):
                     try:
-                        connection.request("GET", "/")
+                        connection.request("GET", next(turns))
                         response = connection.getresponse()
                         response.read()
                         statuses[response.status] += 1

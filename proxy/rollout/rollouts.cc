@@ -200,6 +200,8 @@ void Rollouts::fetch_from_quorum(const rollout::VersionId& id) {
 }
 
 void Rollouts::carry_out(const Participant::Check& check) {
+    // A young sidecar must know its alerts before a trial, or the judge would blame them on the version.
+    if (check.trial) health_due_ = {};
     Findings found = hooks_.check(check);
     if (found.why.empty()) discovery_.prepare(found.clusters);
     if (!found.why.empty() || !check.look_up)

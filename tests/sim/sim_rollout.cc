@@ -282,6 +282,7 @@ class Service {
             sidecar.core->presence().on_lease(sidecar.lease);
         }
         sidecar.condition.totals.requests += 20;
+        sidecar.condition.totals.routes["main/all"].requests += 20;
         if (text_of(sidecar.core->serving()).starts_with("fails"))
             sidecar.condition.totals.routes["main/all"].failures += 20;
     }

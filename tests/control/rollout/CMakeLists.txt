@@ -1,1 +1,5 @@
 outrider_test(rollout_test outrider_rollout)
+
+# This prints how many of 2,000 healthy trials the judge undoes.
+add_test(NAME judge_figures COMMAND rollout_test --gtest_filter=*HealthyTrials*)
+set_tests_properties(judge_figures PROPERTIES ENVIRONMENT OUTRIDER_LONG=1 LABELS "nightly;release" TIMEOUT 1800)

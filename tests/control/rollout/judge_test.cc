@@ -1,17 +1,14 @@
 #include "control/rollout/judge.h"
 
-#include <functional>
-
 #include <gmock/gmock.h>
 
-#include "base/random.h"
-#include "control/rollout/meter.h"
+#include "tests/control/rollout/trials.h"
 
 namespace outrider::rollout::judge_test {
 namespace {
 
 using testing::HasSubstr;
-using CanaryResult = Judge::CanaryResult;
+using namespace trials;  // NOLINT: the tools of this file
 
 // Describes one second at one sidecar.
 struct Traffic {
@@ -20,54 +17,21 @@ struct Traffic {
     const char* own_error = "";
     int requests = 20;
 };
-using Pattern = std::function<Traffic(int sidecar, int second)>;
 
-struct Outcome {
-    CanaryResult canary_result = CanaryResult::kTooFew;
-    int second = 0;
-    std::string reason;
-};
-
-// Runs a minute with real meters. Sidecars 0 to 2 are the canaries, and the trial begins at second 0.
-Outcome trial(const Pattern& pattern, std::uint64_t seed = 1, int sidecars = 30) {
-    Random random(seed);
-    std::vector<std::pair<Meter, Totals>> all(static_cast<std::size_t>(sidecars));
-    Judge judge;
-    Outcome out;
-    for (int second = -2; second < 60 && out.canary_result != CanaryResult::kBad; ++second) {
-        const Instant now{1h + second * 1s};
-        const bool due = second % 5 == 4;
-        std::map<std::string, Counts> reports;
-        int i = 0;
-        for (auto& [meter, totals] : all) {
-            const Traffic traffic = pattern(i, second);
-            for (int k = 0; k < traffic.requests; ++k, ++totals.requests) {
-                if (random.unit() >= traffic.failing) continue;
-                RouteTotals& route = totals.routes["main/all"];
-                const std::string own = traffic.own_error;
-                const bool failed = traffic.status >= 500 || !own.empty();
-                ++(failed ? route.failures : route.rejections);
-                ++(failed ? route.failure_causes
-                          : route.rejection_causes)[std::to_string(traffic.status) +
-                                                    (own.empty() ? " by the application"
-                                                                 : " by outrider: " + own)];
-            }
-            if (due || second <= 0) meter.observe(now, totals, second < 0 ? 0 : 17, second >= 0 && i < 3);
-            if (due) reports[std::to_string(i)] = meter.counts();
-            ++i;
-        }
-        if (due) out = {judge.evaluate(now, reports), second, judge.reason()};
-    }
-    return out;
+Outcome with_three_canaries(const Pattern& pattern, std::uint64_t seed = 1, int sidecars = 30) {
+    return trial(pattern, {.sidecars = sidecars, .canaries = 3, .seed = seed});
 }
 
 Pattern canaries_have(Traffic tried, Traffic usual = {}, int hurt = 3) {
-    return [=](int sidecar, int second) { return sidecar < hurt && second > 0 ? tried : usual; };
+    return [=](Sidecar& one) {
+        const Traffic& traffic = one.index < hurt && one.second > 0 ? tried : usual;
+        one.send(1, traffic.requests, traffic.failing, traffic.status, traffic.own_error);
+    };
 }
 
 TEST(Judge, UndoesAVersionThatFailsEverythingAtTheFirstReport) {
-    const Outcome outcome = trial(canaries_have({1, 404, "no route matched"}));
-    EXPECT_EQ(outcome.canary_result, CanaryResult::kBad);
+    const Outcome outcome = with_three_canaries(canaries_have({1, 404, "no route matched"}));
+    EXPECT_TRUE(outcome.undone());
     EXPECT_EQ(outcome.second, 4);
     EXPECT_THAT(outcome.reason, HasSubstr("404 by outrider: no route matched"));
 }
@@ -75,7 +39,7 @@ TEST(Judge, UndoesAVersionThatFailsEverythingAtTheFirstReport) {
 TEST(Judge, UndoesFivePercentOfErrorsWithinFifteenSeconds) {
     int in_time = 0;
     for (std::uint64_t seed = 0; seed < 100; ++seed) {
-        const Outcome outcome = trial(canaries_have({0.05}, {0.001}), seed);
+        const Outcome outcome = with_three_canaries(canaries_have({0.05}, {0.001}), seed);
         EXPECT_THAT(outcome.reason, HasSubstr("three reports in a row (500 by the application)"));
         in_time += outcome.second <= 15 ? 1 : 0;
     }
@@ -84,56 +48,137 @@ TEST(Judge, UndoesFivePercentOfErrorsWithinFifteenSeconds) {
 }
 
 TEST(Judge, CountsCanariesAndNotRequests) {
-    EXPECT_EQ(trial(canaries_have({1}, {}, 1)).canary_result, CanaryResult::kGood);
-    EXPECT_EQ(trial(canaries_have({0.1}, {}, 2)).canary_result, CanaryResult::kBad);
+    EXPECT_TRUE(with_three_canaries(canaries_have({1}, {}, 1)).committed());
+    EXPECT_TRUE(with_three_canaries(canaries_have({0.1}, {}, 2)).undone());
 }
 
 TEST(Judge, AllowsTheApplicationMoreRejectionsThanOutrider) {
-    EXPECT_EQ(trial(canaries_have({0.03, 404, "", 500})).canary_result, CanaryResult::kGood);
-    EXPECT_EQ(trial(canaries_have({0.08, 404, "", 500})).canary_result, CanaryResult::kBad);
-    EXPECT_EQ(trial(canaries_have({0.03, 404, "no route matched", 500})).canary_result, CanaryResult::kBad);
+    EXPECT_TRUE(with_three_canaries(canaries_have({0.03, 404, "", 500})).committed());
+    EXPECT_TRUE(with_three_canaries(canaries_have({0.08, 404, "", 500})).undone());
+    EXPECT_TRUE(with_three_canaries(canaries_have({0.03, 404, "no route matched", 500})).undone());
 }
 
 TEST(Judge, BlamesNoVersionForWhatFailsEverywhere) {
-    EXPECT_EQ(trial(canaries_have({1}, {1})).canary_result, CanaryResult::kGood);
+    EXPECT_TRUE(with_three_canaries(canaries_have({1}, {1})).committed());
     for (std::uint64_t seed = 0; seed < 30; ++seed)
-        EXPECT_NE(trial(canaries_have({0.3}, {0.3}), seed, 6).canary_result, CanaryResult::kBad);
+        EXPECT_TRUE(with_three_canaries(canaries_have({0.3}, {0.3}), seed, 6).committed());
+}
+
+TEST(Judge, OneBrokenSidecarAmongTheOthersHidesNoBadVersion) {
+    const Pattern pattern = [](Sidecar& one) { one.send(1, 20, one.tried ? 0.2 : one.index == 1 ? 1 : 0); };
+    EXPECT_TRUE(trial(pattern, {.sidecars = 3}).undone());
+    EXPECT_TRUE(trial(pattern, {.sidecars = 5}).undone());
+}
+
+TEST(Judge, CommitsAFixThatBringsBackTheOrdinaryRejections) {
+    EXPECT_TRUE(trial(canaries_have({0.15, 404}, {1, 503, "no endpoint"}, 1)).committed());
+    EXPECT_TRUE(trial(canaries_have({1, 503}, {0.15, 404}, 1)).undone());
+}
+
+TEST(Judge, CommitsAFixForAServiceThatGetsNoRequestsBecauseItIsNotReady) {
+    const auto fix_that_fails = [](double share) {
+        return trial([=](Sidecar& one) {
+            if (!one.tried) return one.alerts.push_back({"ready"});
+            one.send(1, 20, 0.15, 404);
+            one.send(2, 20, share);
+        });
+    };
+    EXPECT_TRUE(fix_that_fails(0.1).committed());
+    EXPECT_TRUE(fix_that_fails(1).undone());
+}
+
+TEST(Judge, ComparesTheOnlyBusySidecarWithItsOwnPast) {
+    const auto failing = [](double share) {
+        const Pattern pattern = [=](Sidecar& one) {
+            one.send(1, one.index == 0 ? 20 : 0, one.tried ? share : 0.1);
+        };
+        return trial(pattern, {.lead = 30});
+    };
+    EXPECT_TRUE(failing(0.1).committed());
+    EXPECT_TRUE(failing(0.3).undone());
+}
+
+TEST(Judge, UndoesAVersionThatOnlyRedirects) {
+    const Outcome outcome = trial(canaries_have({1, 308}, {}, 1));
+    EXPECT_THAT(outcome.reason, HasSubstr("loop"));
+    EXPECT_EQ(outcome.second, 4);
+    EXPECT_TRUE(trial(canaries_have({1, 308}, {1, 308}, 1)).committed());
 }
 
 TEST(Judge, UndoesAVersionUnderWhichOnlyTheCanariesLoseTheirRequests) {
-    const Outcome outcome = trial(canaries_have({0, 0, "", 0}));
+    const Outcome outcome = with_three_canaries(canaries_have({0, 0, "", 0}));
     EXPECT_THAT(outcome.reason, HasSubstr("below a fifth"));
     EXPECT_EQ(outcome.second, 9);
-    EXPECT_EQ(trial(canaries_have({0, 0, "", 5})).canary_result, CanaryResult::kGood);
-    EXPECT_EQ(trial(canaries_have({0, 0, "", 1}, {}, 30)).canary_result, CanaryResult::kGood);
+    EXPECT_TRUE(with_three_canaries(canaries_have({0, 0, "", 5})).committed());
+    EXPECT_TRUE(with_three_canaries(canaries_have({0, 0, "", 1}, {}, 30)).committed());
 }
 
 TEST(Judge, AFewGoodRequestsDoNotClearAQuietCanary) {
-    const Pattern now_and_then = [](int sidecar, int second) {
-        return Traffic{sidecar < 3 && second > 0 && second % 15 < 3 ? 1.0 : 0.0, 500, "", 2};
+    const Pattern now_and_then = [](Sidecar& one) {
+        one.send(1, 2, one.tried && one.second % 15 < 3 ? 1 : 0);
     };
-    EXPECT_EQ(trial(now_and_then).canary_result, CanaryResult::kBad);
+    EXPECT_TRUE(with_three_canaries(now_and_then).undone());
+    const Traffic quiet{0.01, 500, "", 2};
     for (std::uint64_t seed = 0; seed < 50; ++seed)
-        EXPECT_NE(trial(canaries_have({0.01, 500, "", 2}, {0.01, 500, "", 2}), seed, 6).canary_result,
-                  CanaryResult::kBad);
+        EXPECT_TRUE(with_three_canaries(canaries_have(quiet, quiet), seed, 6).committed());
 }
 
-TEST(Judge, WaitsForFiftyRequests) {
-    EXPECT_EQ(trial([](int, int second) { return Traffic{0, 0, "", second % 5 == 0 ? 1 : 0}; }).canary_result,
-              CanaryResult::kTooFew);
+TEST(Judge, WaitsForFiftyRequestsUpToThreeTimesTheWatch) {
+    const Outcome enough = trial([](Sidecar& one) { one.send(1, one.every(2)); });
+    EXPECT_TRUE(enough.committed());
+    EXPECT_EQ(enough.second, 104);
+    const Outcome too_few = trial([](Sidecar& one) { one.send(1, one.every(5)); });
+    EXPECT_THAT(too_few.reason, HasSubstr("too few requests: 35 of 50"));
+    EXPECT_EQ(too_few.second, 179);
+}
+
+TEST(Judge, EndsASuspicionThatNoFurtherRequestClears) {
+    const Pattern pattern = [](Sidecar& one) { one.send(1, one.second < 5 ? 20 : 0, one.tried ? 0.2 : 0); };
+    EXPECT_THAT(trial(pattern).reason, HasSubstr("still look worse"));
+}
+
+// `has` says whether a sidecar has the alert.
+Outcome with_alert(const std::function<bool(const Sidecar&)>& has, const std::string& id = "endpoints app") {
+    const Pattern pattern = [&](Sidecar& one) {
+        one.send(1, 20);
+        if (has(one)) one.alerts.push_back({id, true, "no endpoint is usable"});
+    };
+    return trial(pattern, {.watch = 4});
+}
+
+TEST(Judge, UndoesAVersionUnderWhichOnlyTheCanariesHaveAnAlert) {
+    const Outcome outcome = with_alert([](const Sidecar& one) { return one.tried; });
+    EXPECT_EQ(outcome.reason, "only the canaries have an alert (0: no endpoint is usable)");
+    EXPECT_EQ(outcome.second, 9);
+    EXPECT_TRUE(with_alert([](const Sidecar& one) { return one.tried || one.index == 1; }).undone());
+}
+
+TEST(Judge, ExcusesAnAlertThatIsOldOrShortOrCommon) {
+    EXPECT_TRUE(with_alert([](const Sidecar& one) { return one.index == 0; }).committed());
+    EXPECT_TRUE(with_alert([](const Sidecar& one) { return one.tried && one.second < 8; }).committed());
+    EXPECT_TRUE(with_alert([](const Sidecar& one) { return one.tried || one.index > 0; }).committed());
+    EXPECT_TRUE(with_alert([](const Sidecar& one) {
+                    return one.tried || (one.index == 1 && one.second > 6);
+                }).committed());
+    for (const char* const id : {"traffic failures pay", "own file", "file"})
+        EXPECT_TRUE(with_alert([](const Sidecar& one) { return one.tried; }, id).committed()) << id;
 }
 
 // Each sidecar fails 0.1% of its requests, and about once a minute half of a second's requests.
 TEST(Judge, UndoesAtMostOneOfFourHundredHealthyTrialsWithBursts) {
-    const bool full = std::getenv("OUTRIDER_LONG") != nullptr;
-    const int trials = full ? 2000 : 400;
+    const int count = at_full_size() ? 2000 : 400;
+    const Pattern bursts = [](Sidecar& one) { one.send(1, 20, one.random->below(60) == 0 ? 0.5 : 0.001); };
     Random random(7);
-    const Pattern bursts = [&](int, int) { return Traffic{random.below(60) == 0 ? 0.5 : 0.001}; };
     int undone = 0;
-    for (int i = 0; i < trials; ++i)
-        undone += trial(bursts, random.next(), full ? 30 : 6).canary_result == CanaryResult::kBad ? 1 : 0;
-    std::printf("%d of %d healthy trials are undone\n", undone, trials);
-    EXPECT_LE(undone, trials / 400);
+    for (int i = 0; i < count; ++i)
+        undone += with_three_canaries(bursts, random.next(), at_full_size() ? 30 : 6).committed() ? 0 : 1;
+    std::printf("%d of %d healthy trials are undone\n", undone, count);
+    EXPECT_LE(undone, count / 400);
+    undone = 0;
+    for (int i = 0; i < count; ++i)
+        undone += trial(bursts, {.seed = random.next()}).committed() ? 0 : 1;
+    std::printf("%d of %d with one canary\n", undone, count);
+    EXPECT_LE(undone, count / 400);
 }
 
 }  // namespace

@@ -1,0 +1,103 @@
+"""The judge of a trial with real sidecars. The unit tests in tests/control/rollout have its statistics.
+
+Each scene waits for a few reports, so all run at once, each with a quorum of its own.
+"""
+import concurrent.futures
+
+import pytest
+
+from harness import free_port
+from harness.coordination import KINDS
+from harness.service import POLL_INTERVAL, TIMEOUT, Service, says
+from harness.sidecar import cluster, route, wait_until
+
+SCENES = {}
+GROUP = '[leadership.g]\nbackend = "control"\nsecret = "%s"\n' % ("k" * 40)
+# One request in 25 is too few for the rules about whole sidecars, if it is rejected or redirected.
+PATHS = ["/"] * 24 + ["/rare"]
+
+
+def scene(function):
+    SCENES[function.__name__] = function
+    return function
+
+
+def application(service, routes=says("app")):
+    return service.new(f"app-{len(service.all_sidecars)}", routes, "app").start().port
+
+
+@scene
+def a_wrong_port_behind_a_guard_is_undone_at_a_follower(service):
+    def guarded(port):
+        return route(cluster="app", leader_guard="g") + cluster("app", port, health={"path": "/"})
+    sidecars = service.start(guarded(application(service)) + GROUP, size=2)
+    wait_until(lambda: all(one.word() == "app" for one in sidecars), TIMEOUT, "a leader", POLL_INTERVAL)
+    follower = next(one for one in sidecars if one.page("/leader/g")[0] != 200)
+    leader = next(one for one in sidecars if one is not follower)
+    with service.traffic([follower]):
+        service.apply(guarded(free_port())).ends(1, "only the canaries have an alert")
+    assert leader.word() == "app"
+
+
+@scene
+def a_rare_route_is_judged_although_its_number_shifts(service):
+    rare = {"path": "/rare"}
+    service.start(says("rare", match=rare) + says("own"), size=2)
+    with service.traffic(paths=PATHS):
+        service.apply(says("new", match={"path": "/new"}) + route(match=rare, respond={"status": 404})
+                      + says("one")).ends(1, "the route route-2 fails")
+
+
+@scene
+def a_rare_redirect_loop_is_undone(service):
+    rare = {"path": "/rare"}
+    service.start(says("rare", match=rare) + says("own"), size=2)
+    with service.traffic(paths=PATHS):
+        service.apply(route("moved", match=rare, redirect={"path": "/rare"}) + says("one")).ends(
+            1, "the route moved redirects")
+
+
+@scene
+def a_redirect_that_ends_is_committed(service):
+    rare = {"path": "/rare"}
+    service.start(says("rare", match=rare) + says("own"), size=2)
+    with service.traffic(paths=PATHS):
+        service.apply(route(match=rare, redirect={"path": "/"}) + says("one"), "--watch", "14s").ends(0)
+
+
+@scene
+def a_fix_reaches_a_service_without_a_ready_sidecar(service):
+    def to(port):
+        return route(cluster="app") + cluster("app", port, limits={"hold": "0s"})
+    port = application(service, route(match={"path": "/rare"}, respond={"status": 404}) + says("app"))
+    service.sidecars = [service.new(f"ledger-{number}", to(free_port())).start() for number in range(2)]
+    wait_until(lambda: len(service.keys("registry")) == 2, TIMEOUT, "the registrations", POLL_INTERVAL)
+    assert [one.page("/ready")[0] for one in service.sidecars] == [503, 503]
+    with service.traffic(paths=["/"] * 4 + ["/rare"]):
+        service.apply(to(port), "--watch", "14s").ends(0, "elsewhere 100.0%")
+    service.all_say("app")
+
+
+@scene
+def a_busy_sidecar_is_the_canary_and_an_idle_trial_ends(service):
+    sidecars = service.start(size=4)
+    service.apply(says("one"), "--watch", "1s").ends(1, "too few requests")
+    with service.traffic(sidecars[3:]) as statuses:
+        wait_until(lambda: statuses[200] >= 20, TIMEOUT, "some requests", POLL_INTERVAL)
+        service.apply(says("two"), "--watch", "4s").ends(0, "ledger-3: version 2")
+
+
+@pytest.fixture(scope="module")
+def results(request):
+    chosen = [item.callspec.params["name"] for item in request.session.items if item.module is request.module]
+
+    def play(name):
+        with Service(KINDS["outrider"](1)) as service:
+            SCENES[name](service)
+    with concurrent.futures.ThreadPoolExecutor(len(SCENES)) as pool:
+        yield {name: pool.submit(play, name) for name in chosen}
+
+
+@pytest.mark.parametrize("name", SCENES)
+def test_scene(results, name):
+    results[name].result()

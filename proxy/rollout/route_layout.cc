@@ -1,0 +1,124 @@
+#include "proxy/rollout/route_layout.h"
+
+#include <algorithm>
+#include <set>
+
+#include <fmt/format.h>
+
+#include "base/random.h"
+#include "config/shadowed_routes.h"
+#include "filters/policy/balancer.h"
+#include "proxy/leadership/leader_cluster.h"
+#include "proxy/telemetry/outcomes.h"
+
+namespace outrider::proxy {
+namespace {
+
+constexpr unsigned kRedirectsMax = 20;  // as in the Fetch standard
+
+rollout::RouteId id_of(const config::RouteSettings& route) {
+    const config::MatchSettings& match = route.match;
+    std::multiset<std::string> conditions(match.methods.begin(), match.methods.end());
+    for (const config::HeaderMatch& header : match.headers)
+        conditions.insert(header.name + ":" + header.value);
+    const std::uint64_t hash = policy::key_hash(
+        fmt::format("{}\n{}\n{}\n{}\n{}", route.listener, match.host, match.path,
+                    match.path_prefix == "/" ? "" : match.path_prefix, fmt::join(conditions, "\n")));
+    return std::max<rollout::RouteId>(static_cast<rollout::RouteId>(hash), rollout::kUnrouted + 1);
+}
+
+// Follows a request through the redirects of a configuration. A MatchSettings describes the request.
+class RedirectWalk {
+  public:
+    explicit RedirectWalk(const config::Settings& settings) {
+        for (const config::RouteSettings& route : settings.routes) {
+            by_path_.emplace(route.match.path.empty() ? route.match.path_prefix : route.match.path, &route);
+            hosts_.insert(route.match.host);
+        }
+        for (const config::ListenerSettings& listener : settings.listeners) {
+            if (listener.tls != tls::Mode::kOff) secure_.insert(listener.name);
+        }
+    }
+
+    bool loops(const config::RouteSettings& first) const {
+        config::MatchSettings request = first.match;
+        if (request.methods.empty() || std::ranges::count(request.methods, "GET") != 0)
+            request.methods = {"GET"};
+        if (request.path.empty()) request.path = below(request.path_prefix, "any");
+        request.path_prefix.clear();
+        const config::RouteSettings* route = &first;
+        for (unsigned hops = 0; hops < kRedirectsMax; ++hops) {
+            if (route == nullptr || !route->redirect || leaves(*route)) return false;
+            const config::RedirectSettings& to = *route->redirect;
+            if (!to.host.empty()) request.host = host_name(to);
+            if (to.status == 303) request.methods = {"GET"};
+            if (!to.path.empty()) {
+                request.path = to.path.substr(0, to.path.find('?'));
+            } else if (to.prefix) {
+                request.path = below(*to.prefix, request.path.substr(route->match.path_prefix.size()));
+            }
+            route = route_for(first.listener, request);
+        }
+        return true;
+    }
+
+  private:
+    static std::string host_name(const config::RedirectSettings& to) {
+        return to.host.substr(0, to.host.rfind(':'));
+    }
+
+    static std::string below(std::string prefix, const std::string& rest) {
+        if (rest.empty()) return prefix;
+        if (prefix.ends_with('/')) prefix.pop_back();
+        return prefix + (rest.starts_with('/') ? "" : "/") + rest;
+    }
+
+    // Behind a balancer that ends TLS, a redirect to https comes back to the same plain listener. Only a
+    // condition on a header, or a listener with TLS, shows that the next request differs.
+    bool leaves(const config::RouteSettings& route) const {
+        const config::RedirectSettings& to = *route.redirect;
+        if (!to.host.empty() && (to.host != host_name(to) || !hosts_.contains(to.host))) return true;
+        if (to.scheme.empty()) return false;
+        const bool secure = secure_.contains(route.listener);
+        return !route.match.headers.empty() || (to.scheme == "https" ? !secure && !secure_.empty() : secure);
+    }
+
+    const config::RouteSettings* route_for(const std::string& listener,
+                                           const config::MatchSettings& request) const {
+        const config::RouteSettings* first = nullptr;
+        const std::string_view path = request.path;
+        for (std::size_t size = 0; size <= path.size(); ++size) {
+            if (size != 0 && size != path.size() && path[size] != '/' && path[size - 1] != '/') continue;
+            for (auto [it, end] = by_path_.equal_range(path.substr(0, size)); it != end; ++it) {
+                const config::RouteSettings* const route = it->second;
+                if (route->listener != listener || !config::shadows(route->match, request)) continue;
+                if (first == nullptr || route < first) first = route;
+                break;
+            }
+        }
+        return first;
+    }
+
+    std::multimap<std::string_view, const config::RouteSettings*> by_path_;  // in file order
+    std::set<std::string_view> hosts_;
+    std::set<std::string_view> secure_;  // listeners
+};
+
+}  // namespace
+
+rollout::RouteLayout layout_of(const config::Settings& settings) {
+    rollout::RouteLayout out;
+    const RedirectWalk walk(settings);
+    for (const config::ListenerSettings& listener : settings.listeners)
+        out.routes[listener.name + "/" + std::string(OutcomeTable::kNoRoute)] = {};
+    for (const config::RouteSettings& route : settings.routes) {
+        const rollout::RouteId id = id_of(route);
+        const std::string key = route.listener + "/" + route.name;
+        out.routes[key] = {id, false, route.redirect && !walk.loops(route)};
+        if (!route.leader_guard.empty()) out.routes[key + std::string(kLeaderSuffix)] = {id, true, false};
+        out.hash = mix64(out.hash + id) % rollout::kNumberMax | 1;
+    }
+    return out;
+}
+
+}  // namespace outrider::proxy

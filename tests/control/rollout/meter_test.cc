@@ -1,0 +1,105 @@
+#include "control/rollout/meter.h"
+
+#include <numeric>
+
+#include <gmock/gmock.h>
+
+#include "tests/control/rollout/trials.h"
+
+namespace outrider::rollout::meter_test {
+namespace {
+
+using testing::ElementsAre;
+using testing::IsEmpty;
+using testing::Key;
+
+constexpr Instant kStart{1h};
+constexpr Meter::Role kCanary{7, 7, true, true};
+
+TEST(Meter, CountsARouteUnderItsIdWhenItsNameHasShifted) {
+    Meter meter;
+    Totals totals{
+        0, {}, std::make_shared<RouteLayout>(RouteLayout{1, {{"in/route-1", {11}}, {"in/route-2", {12}}}})};
+    meter.observe(kStart, totals, {}, {});
+    totals.routes["in/route-1"] = {.requests = 10, .failures = 4};
+    totals.layout =
+        std::make_shared<RouteLayout>(RouteLayout{2, {{"in/route-1", {13}}, {"in/route-2", {11}}}});
+    meter.observe(kStart + 1s, totals, {}, kCanary);
+    totals.routes["in/route-2"] = {.requests = 5, .failures = 2};
+    meter.observe(kStart + 5s, totals, {}, kCanary);
+    const Counts& counts = meter.counts();
+    ASSERT_THAT(counts.routes, ElementsAre(Key(11)));
+    EXPECT_EQ(counts.routes.at(11).failures, 2U);
+    EXPECT_EQ(counts.routes_before.at(11).failures, 4U);
+    EXPECT_EQ(counts.route_names.at(11), "route-2");
+    EXPECT_THAT(counts.removed, ElementsAre(12));
+}
+
+TEST(Meter, TheRateChangesOnlyWithTheVote) {
+    Meter meter;
+    meter.observe(kStart, {0}, {}, {});
+    meter.observe(kStart + 2s, {100}, {}, {});
+    EXPECT_EQ(meter.per_minute_at_vote(), 0U);
+    meter.observe(kStart + 3s, {150}, {}, {.voted = 1});
+    meter.observe(kStart + 4s, {9000}, {}, {.voted = 1});
+    EXPECT_EQ(meter.per_minute_at_vote(), 3000U);
+}
+
+TEST(Meter, AnAlertIsNewIfItBeganOrBeganToFailRequests) {
+    Meter meter;
+    meter.observe(kStart, {}, {{"endpoints a", false}, {"endpoints b", true}, {"keyless route-9"}}, {});
+    const Meter::Alerts later{{"endpoints a", true}, {"endpoints b", false}, {"keyless route-10"}, {"ready"}};
+    meter.observe(kStart + 1s, {}, later, kCanary);
+    meter.observe(kStart + 5s, {}, later, kCanary);
+    EXPECT_THAT(meter.counts().new_alerts, ElementsAre(Key("endpoints a"), Key("ready")));
+}
+
+TEST(Meter, AnAlertOfAnUndoneTrialDoesNotExcuseTheNextOne) {
+    for (const Duration pause : {Duration(2s), Duration(20s)}) {
+        Meter meter;
+        const Meter::Alerts alerts{{"endpoints app", true}};
+        meter.observe(kStart, {}, alerts, kCanary);
+        meter.observe(kStart + pause, {}, alerts, {});
+        meter.observe(kStart + pause + 1s, {}, alerts, {8, 8, true, true});
+        meter.observe(kStart + pause + 5s, {}, alerts, {8, 8, true, true});
+        EXPECT_EQ(meter.counts().new_alerts.empty(), pause == 20s);
+    }
+}
+
+TEST(Meter, OnlyTheFirstSidecarsOfATrialListTheirRoutes) {
+    Next next;
+    next.id.number = 7;
+    for (int i = 0; i < 12; ++i)
+        next.others.push_back(std::to_string(i));
+    EXPECT_TRUE(Meter::role_of("9", next, false, {}).lists_routes);
+    EXPECT_EQ(Meter::role_of("stranger", next, false, {}).trial, 0U);
+    const Meter::Role role = Meter::role_of("10", next, false, {});
+    Meter meter;
+    Totals totals{0, {}, trials::layout_with({1})};
+    meter.observe(kStart, totals, {}, role);
+    totals.routes[trials::key_of(1)].requests = 3;
+    meter.observe(kStart + 4s, totals, {}, role);
+    EXPECT_EQ(meter.counts().all.requests, 3U);
+    EXPECT_THAT(meter.counts().routes, IsEmpty());
+}
+
+TEST(Meter, AReportOfTenThousandRoutesIsBoundedAndKeepsTheFailingOne) {
+    std::vector<RouteId> ids(10'000);
+    std::iota(ids.begin(), ids.end(), 4'000'000'000U);
+    Meter meter;
+    Totals totals{0, {}, trials::layout_with(ids)};
+    meter.observe(kStart, totals, {}, kCanary);
+    for (const RouteId id : ids)
+        totals.routes[trials::key_of(id)] = {.requests = 1000, .failures = id == ids[5] ? 9U : 0U};
+    meter.observe(kStart + 4s, totals, {}, kCanary);
+    Report sent, read;
+    sent.counts = meter.counts();
+    EXPECT_LT(encode(sent).size(), 40'000U);
+    decode(encode(sent), read);
+    EXPECT_EQ(read.counts.routes.size(), Counts::kRoutesMax);
+    EXPECT_EQ(read.counts.routes.at(ids[5]).failures, 9U);
+    EXPECT_EQ(encode(read), encode(sent));
+}
+
+}  // namespace
+}  // namespace outrider::rollout::meter_test

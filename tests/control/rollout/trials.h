@@ -1,0 +1,125 @@
+// Simulates trials with real meters and a real judge, second by second.
+#pragma once
+
+#include <cstdlib>
+#include <functional>
+
+#include <fmt/format.h>
+
+#include "base/random.h"
+#include "control/rollout/judge.h"
+#include "control/rollout/meter.h"
+
+namespace outrider::rollout::trials {
+
+using CanaryResult = Judge::CanaryResult;
+
+inline bool at_full_size() {
+    return std::getenv("OUTRIDER_LONG") != nullptr;
+}
+
+// A route's id is its number. Route 0 stands for requests that match no route.
+inline std::string key_of(RouteId route) {
+    return "in/r" + std::to_string(route);
+}
+
+inline std::shared_ptr<RouteLayout> layout_with(const std::vector<RouteId>& routes) {
+    auto layout = std::make_shared<RouteLayout>();
+    layout->routes[key_of(kUnrouted)] = {};
+    for (const RouteId id : routes) {
+        layout->routes[key_of(id)] = {id};
+        layout->hash = layout->hash * 31 % 1'000'003 + id;
+    }
+    return layout;
+}
+
+// Describes one sidecar in the second that a Pattern is asked about. The trial begins after second 0.
+struct Sidecar {
+    int index = 0;
+    int second = 0;
+    bool tried = false;  // serves the new version
+    Random* random = nullptr;
+    Meter::Alerts alerts{};
+    Totals totals{};
+    Meter meter{};
+
+    // Each request gets `status` with the probability `share`, and otherwise 200.
+    void send(RouteId route, int requests, double share = 0, int status = 500, const char* own_error = "") {
+        if (requests == 0) return;
+        RouteTotals& to = totals.routes[key_of(route)];
+        for (int i = 0; i < requests; ++i, ++totals.requests, ++to.requests) {
+            if (share == 0 || random->unit() >= share) continue;
+            const bool own = *own_error != '\0';
+            const std::string cause =
+                fmt::format("{} by {}{}", status, own ? "outrider: " : "the application", own_error);
+            if (status < 400) {
+                ++to.redirects;
+            } else if (status >= 500 || own) {
+                ++to.failures;
+                ++to.failure_causes[cause];
+            } else {
+                ++to.rejections;
+                ++to.rejection_causes[cause];
+            }
+        }
+    }
+    void send_unrouted(int requests) { send(kUnrouted, requests, 1, 404, "no route matched"); }
+    // Returns 1 in each `seconds`-th second.
+    int every(int seconds) const { return second % seconds == 0 ? 1 : 0; }
+};
+using Pattern = std::function<void(Sidecar&)>;
+
+struct Conditions {
+    int sidecars = 3;
+    int canaries = 1;  // the first ones
+    int watch = 60;
+    int lead = 2;  // seconds of traffic before the trial
+    std::uint64_t seed = 1;
+    std::shared_ptr<const RouteLayout> old_routes = layout_with({1, 2});
+    std::shared_ptr<const RouteLayout> new_routes{};  // null: the same
+};
+
+struct Outcome {
+    CanaryResult result = CanaryResult::kTooFew;
+    int second = 0;
+    std::string reason{};
+    bool undone() const { return result == CanaryResult::kBad; }
+    bool committed() const { return result == CanaryResult::kGood; }
+};
+
+// Ends the trial by the coordinator's rules.
+inline Outcome trial(const Pattern& pattern, const Conditions& setup = {}) {
+    Random random(setup.seed);
+    std::vector<Sidecar> all(static_cast<std::size_t>(setup.sidecars));
+    Judge judge;
+    for (int second = -setup.lead; second < 10 * setup.watch; ++second) {
+        const Instant now{1h + second * 1s};
+        const bool due = second % 5 == 4;
+        std::map<std::string, Counts> reports;
+        int index = 0;
+        for (Sidecar& one : all) {
+            const bool canary = index < setup.canaries;
+            const bool lists =
+                (canary ? index : index - setup.canaries) < static_cast<int>(Meter::kListersMax);
+            one.index = index++;
+            one.second = second;
+            one.tried = canary && second > 0;
+            one.random = &random;
+            one.alerts.clear();
+            pattern(one);
+            one.totals.layout =
+                canary && second >= 0 && setup.new_routes ? setup.new_routes : setup.old_routes;
+            const Meter::Role role = second < 0 ? Meter::Role{} : Meter::Role{17, 17, canary, lists};
+            if (due || second <= 0) one.meter.observe(now, one.totals, one.alerts, role);
+            if (due) reports[std::to_string(one.index)] = one.meter.counts();
+        }
+        if (!due) continue;
+        CanaryResult result = judge.evaluate(now, reports);
+        if (second + 2 >= Judge::kOverdueFactor * setup.watch) result = judge.conclude();
+        if (result == CanaryResult::kBad || (result == CanaryResult::kGood && second + 2 >= setup.watch))
+            return {result, second, judge.reason()};
+    }
+    return {};
+}
+
+}  // namespace outrider::rollout::trials

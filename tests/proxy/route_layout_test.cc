@@ -1,0 +1,58 @@
+#include "proxy/rollout/route_layout.h"
+
+#include <gtest/gtest.h>
+
+#include "config/load.h"
+
+namespace outrider::proxy::route_layout_test {
+namespace {
+
+// Each of `routes` holds the keys of one route.
+rollout::RouteLayout layout_with(const std::vector<std::string>& routes) {
+    std::string text = "[[listener]]\nname = 'in'\nlisten = '127.0.0.1:80'\n";
+    for (const std::string& route : routes)
+        text += "[[route]]\nlistener = 'in'\n" + route + "\n";
+    const auto no_variables = [](const std::string&) { return std::optional<std::string>(); };
+    return layout_of(config::parse(text, "file", no_variables, "host").settings.value());
+}
+
+bool first_is_meant(std::vector<std::string> routes) {
+    routes.emplace_back("respond = {}");
+    return layout_with(routes).routes.at("in/route-1").meant_to_redirect;
+}
+
+TEST(RouteLayout, ARouteKeepsItsIdWhenItIsRenamedOrShifted) {
+    const auto before = layout_with({"match.path = '/pay'\nrespond = {}", "respond = {}"});
+    const auto renamed =
+        layout_with({"name = 'pay'\nmatch.path = '/pay'\nrespond.status = 500", "respond = {}"});
+    const auto shifted =
+        layout_with({"match.path = '/new'\nrespond = {}", "match.path = '/pay'\nrespond = {}"});
+    const rollout::RouteId pay = before.routes.at("in/route-1").id;
+    EXPECT_EQ(renamed.routes.at("in/pay").id, pay);
+    EXPECT_EQ(renamed.hash, before.hash);
+    EXPECT_EQ(shifted.routes.at("in/route-2").id, pay);
+    EXPECT_NE(shifted.routes.at("in/route-1").id, pay);
+    EXPECT_NE(shifted.hash, before.hash);
+    EXPECT_EQ(before.routes.at("in/(no route)").id, rollout::kUnrouted);
+}
+
+TEST(RouteLayout, ARedirectThatEndsIsMeant) {
+    EXPECT_TRUE(first_is_meant({"match.path = '/a'\nredirect.path = '/b'"}));
+    EXPECT_TRUE(first_is_meant({"match.path_prefix = '/a'\nredirect.prefix = '/ab'"}));
+    EXPECT_TRUE(first_is_meant({"match.path = '/a'\nredirect.host = 'elsewhere.example'"}));
+    EXPECT_TRUE(first_is_meant({"match.host = 'a.example'\nredirect.host = 'www.a.example'"}));
+    EXPECT_TRUE(first_is_meant({"match.headers.x-forwarded-proto = 'http'\nredirect.scheme = 'https'"}));
+    EXPECT_TRUE(first_is_meant({"match.methods = ['POST']\nredirect = { status = 303, path = '/b' }"}));
+}
+
+TEST(RouteLayout, ARedirectThatComesBackIsNotMeant) {
+    EXPECT_FALSE(first_is_meant({"match.path = '/a'\nredirect.scheme = 'http'"}));
+    EXPECT_FALSE(first_is_meant({"match.path = '/a'\nredirect.scheme = 'https'"}));
+    EXPECT_FALSE(first_is_meant({"match.path_prefix = '/a'\nredirect.prefix = '/a/v2'"}));
+    EXPECT_FALSE(first_is_meant({"match.host = 'a.example'\nredirect.host = 'a.example'"}));
+    EXPECT_FALSE(first_is_meant(
+        {"match.path = '/a'\nredirect.path = '/b/c'", "match.path_prefix = '/b'\nredirect.path = '/a'"}));
+}
+
+}  // namespace
+}  // namespace outrider::proxy::route_layout_test
