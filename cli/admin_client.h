@@ -22,6 +22,9 @@ Result<config::HostPort> admin_address(const AdminTarget& target);
 config::HostPort reachable_address(config::HostPort address);
 Result<HttpResponse> admin_call(const config::HostPort& address, const std::string& method,
                                 const std::string& path, Duration timeout);
+// Does the same on the caller's loop, without blocking.
+http::Fetch start_admin_call(uv::Loop& loop, const config::HostPort& address, const std::string& method,
+                             const std::string& path, Duration timeout, const HttpCallDone& done);
 
 std::string unreachable_message(const config::HostPort& address, const std::string& reason);
 // Prints the reason on stderr, and returns the exit code 1.

@@ -8,29 +8,35 @@
 
 namespace outrider::cli {
 
-Result<HttpResponse> http_call(const config::HostPort& address, http::FetchRequest request,
-                               const HttpCallOptions& options) {
+http::Fetch start_http_call(uv::Loop& loop, const config::HostPort& address, http::FetchRequest request,
+                            const HttpCallOptions& options, const HttpCallDone& done) {
     request.authority = config::is_unix_socket(address.host) ? "localhost" : config::to_string(address);
     request.fields += "User-Agent: outrider-cli\r\nConnection: close\r\n";
+    const auto is_expected = [server = std::string(options.server)](const http::ResponseHead& head) {
+        return server.empty() || head.value_of("Server") == server;
+    };
+    const auto on_head = [is_expected](const http::ResponseHead& head) {
+        return is_expected(head) ? http::FetchStep::kContinue : http::FetchStep::kStop;
+    };
+    const auto on_done = [is_expected, done](http::FetchResult& result) {
+        if (result.failure) return done(Error{result.failure->reason});
+        if (!is_expected(result.head)) return done(Error{"another web server does"});
+        done(HttpResponse{result.head.status, std::move(result.body)});
+    };
+    return http::fetch(loop,
+                       {std::make_shared<http::NamedHost>(loop, address.host, address.port), options.tls},
+                       std::move(request), {on_head, options.on_body, on_done});
+}
+
+Result<HttpResponse> http_call(const config::HostPort& address, http::FetchRequest request,
+                               const HttpCallOptions& options) {
     uv::Loop loop;
     Result<HttpResponse> response = HttpResponse{};
-    const auto on_head = [&](const http::ResponseHead& head) {
-        if (options.server.empty() || head.value_of("Server") == options.server)
-            return http::FetchStep::kContinue;
-        response = Error{"another web server does"};
-        return http::FetchStep::kStop;
-    };
-    const auto on_done = [&](http::FetchResult& result) {
-        if (result.failure) {
-            response = Error{result.failure->reason};
-        } else if (response) {
-            response = HttpResponse{result.head.status, std::move(result.body)};
-        }
-        loop.stop();
-    };
     const http::Fetch call =
-        http::fetch(loop, {std::make_shared<http::NamedHost>(loop, address.host, address.port), options.tls},
-                    std::move(request), {on_head, options.on_body, on_done});
+        start_http_call(loop, address, std::move(request), options, [&](Result<HttpResponse> result) {
+            response = std::move(result);
+            loop.stop();
+        });
     loop.run();
     return response;
 }

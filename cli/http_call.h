@@ -27,4 +27,9 @@ struct HttpResponse {
 Result<HttpResponse> http_call(const config::HostPort& address, http::FetchRequest request,
                                const HttpCallOptions& options = {});
 
+// Does the same on the caller's loop, without blocking.
+using HttpCallDone = std::function<void(Result<HttpResponse>)>;
+http::Fetch start_http_call(uv::Loop& loop, const config::HostPort& address, http::FetchRequest request,
+                            const HttpCallOptions& options, const HttpCallDone& done);
+
 }  // namespace outrider::cli

@@ -272,7 +272,8 @@ int main(int argc, char** argv) {
     });
 
     bool once = false;
-    auto* top = app.add_subcommand("top", "Show what is wrong, the last hour, routes and clusters");
+    auto* top =
+        app.add_subcommand("top", "Show what is wrong, traffic, routes, clusters and leaders; q ends it");
     cli::add_admin_options(*top, target);
     top->add_flag("--once", once, "Print it once, without colours");
     top->callback([&] { code = cli::top(target, once); });

@@ -86,3 +86,16 @@ function(outrider_test name)
   gtest_discover_tests(${name} DISCOVERY_TIMEOUT 60 WORKING_DIRECTORY ${CMAKE_SOURCE_DIR}
                        PROPERTIES TIMEOUT 120 ${labels})
 endfunction()
+
+# Makes a text file a part of the binary. `header` declares `symbol` as `extern const char* const`.
+function(outrider_embed target path header symbol)
+  get_filename_component(path ${path} ABSOLUTE)
+  get_filename_component(name ${path} NAME)
+  set_property(DIRECTORY APPEND PROPERTY CMAKE_CONFIGURE_DEPENDS ${path})
+  file(READ ${path} text)
+  file(CONFIGURE OUTPUT ${name}.cc @ONLY CONTENT [[
+#include "@header@"
+const char* const @symbol@ = R"embedded(@text@)embedded";
+]])
+  target_sources(${target} PRIVATE ${CMAKE_CURRENT_BINARY_DIR}/${name}.cc)
+endfunction()

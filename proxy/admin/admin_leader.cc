@@ -89,8 +89,6 @@ Result<leadership::TransferCommand> transfer_command(const AdminRequest& request
     return leadership::TransferCommand{to, *force, *waits};
 }
 
-}  // namespace
-
 Json leaders_json(Server& server) {
     Json all = Json::array();
     for (const Leadership::View& group : server.leadership().view()) {
@@ -99,6 +97,28 @@ Json leaders_json(Server& server) {
             all.back()["members"].push_back({{"name", name}, {"may_lead", may_lead}});
     }
     return all;
+}
+
+}  // namespace
+
+Json leaders_summary_json(Server& server) {
+    Json out = Json::array();
+    for (Json& one : leaders_json(server)) {
+        const std::string name = one["group"];
+        const std::string group = name.substr(0, name.find('/'));
+        if (group == name) {
+            out.push_back(std::move(one));
+            continue;
+        }
+        if (out.empty() || out.back()["group"] != group)
+            out.push_back(
+                {{"group", group}, {"partitions", 0}, {"leaderless", 0}, {"led_by", Json::object()}});
+        const auto count = [](Json& number) { number = number.is_null() ? 1 : number.get<int>() + 1; };
+        Json& sum = out.back();
+        count(sum["partitions"]);
+        count(one.contains("leader") ? sum["led_by"][one["leader"].get<std::string>()] : sum["leaderless"]);
+    }
+    return out;
 }
 
 AdminReply Admin::leaders(const AdminRequest&) {

@@ -6,6 +6,7 @@
 #include <vector>
 
 #include "base/http/message.h"
+#include "base/page/page.h"
 #include "proxy/request/problem.h"
 
 namespace outrider::proxy {
@@ -31,27 +32,6 @@ std::string query_parameter(std::string_view query, std::string_view name) {
     return found.value_or("");
 }
 
-void append_html(std::string& out, std::string_view s) {
-    for (const char c : s) {
-        switch (c) {
-            case '<':
-                out += "&lt;";
-                break;
-            case '>':
-                out += "&gt;";
-                break;
-            case '&':
-                out += "&amp;";
-                break;
-            case '"':
-                out += "&quot;";
-                break;
-            default:
-                out += c;
-        }
-    }
-}
-
 namespace {
 
 // Colours the words that an operator looks for first.
@@ -59,7 +39,7 @@ void append_html_text(std::string& out, const std::string& text) {
     const bool good = text == "healthy" || text == "ready";
     const bool bad = text == "unhealthy" || text == "ejected";
     if (good || bad) out += good ? "<b class=\"good\">" : "<b class=\"bad\">";
-    append_html(out, text);
+    out += page::escaped(text);
     if (good || bad) out += "</b>";
 }
 
@@ -74,7 +54,7 @@ void append_html_rows(std::string& out, const Json& objects) {
     out += "<table><tr>";
     for (const std::string& column : columns) {
         out += "<th>";
-        append_html(out, column);
+        out += page::escaped(column);
         out += "</th>";
     }
     out += "</tr>";
@@ -103,7 +83,7 @@ void append_html_value(std::string& out, const Json& json) {
         out += "<table>";
         for (const auto& [key, value] : json.items()) {
             out += "<tr><th>";
-            append_html(out, key);
+            out += page::escaped(key);
             out += "</th><td>";
             append_html_value(out, value);
             out += "</td></tr>";
@@ -124,7 +104,7 @@ void append_html_value(std::string& out, const Json& json) {
 
 std::string html_page(std::string_view title, std::string_view body) {
     std::string out = "<!doctype html><html lang=\"en\"><head><meta charset=\"utf-8\"><title>outrider: ";
-    append_html(out, title);
+    out += page::escaped(title);
     out +=
         "</title><meta name=\"viewport\" content=\"width=device-width\"><style>"
         "body{font:15px/1.5 system-ui,sans-serif;margin:2rem auto;max-width:70rem;padding:0 "
@@ -135,12 +115,12 @@ std::string html_page(std::string_view title, std::string_view body) {
         "th{font-weight:600;color:#4a5568}ul{margin:0;padding-left:1.1rem}h1{font-size:1.3rem}h2{font-size:1."
         "05rem;margin-top:1.6rem}"
         ".good{color:#0a7d33}.bad{color:#b3261e}</style></head><body><nav>";
-    for (const char* page : {"/", "/clusters", "/listeners", "/routes", "/idempotency", "/server_info",
+    for (const char* path : {"/", "/clusters", "/listeners", "/routes", "/idempotency", "/server_info",
                              "/config", "/metrics", "/help"}) {
-        out += std::string("<a href=\"") + page + "\">" + (page[1] == '\0' ? "overview" : page + 1) + "</a>";
+        out += std::string("<a href=\"") + path + "\">" + (path[1] == '\0' ? "overview" : path + 1) + "</a>";
     }
     out += "</nav><h1>";
-    append_html(out, title);
+    out += page::escaped(title);
     out += "</h1>";
     out += body;
     out += "</body></html>\n";
@@ -158,7 +138,7 @@ AdminReply as_html(const AdminRequest& request, AdminReply reply) {
         append_html_value(body, Json::parse(reply.body, nullptr, false));
     } else {
         body = "<pre>";
-        append_html(body, reply.body);
+        body += page::escaped(reply.body);
         body += "</pre>";
     }
     return {reply.status, "text/html; charset=utf-8", html_page(request.path.substr(1), body), reply.allow};

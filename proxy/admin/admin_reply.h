@@ -22,9 +22,10 @@ using Json = nlohmann::ordered_json;
 Json clusters_json(const Server& server, const std::vector<ClusterReport>& reports);
 Json routes_json(const Snapshot& snapshot);
 Json server_json(Server& server);
-// These build the groups of /leader, and the contents of /rollout (null without rollouts).
-Json leaders_json(Server& server);
+// Builds the contents of /rollout, or null without rollouts.
 Json rollout_json(Server& server);
+// Lists the groups as /leader does, but counts a group's partitions by their leaders.
+Json leaders_summary_json(Server& server);
 // Counts the members of gossip, and lists the first `listed_max`: those that are not ready come first.
 Json members_summary_json(Server& server, std::size_t listed_max);
 
@@ -38,7 +39,6 @@ std::string query_parameter(std::string_view query, std::string_view name);
 bool wants_html(const AdminRequest& request);
 // Renders the reply's JSON as tables if the request accepts HTML.
 AdminReply as_html(const AdminRequest& request, AdminReply reply);
-void append_html(std::string& out, std::string_view s);
 void append_html_value(std::string& out, const Json& json);
 std::string html_page(std::string_view title, std::string_view body);
 

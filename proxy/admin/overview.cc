@@ -113,15 +113,18 @@ constexpr std::size_t kMembersListedMax = 20;
 // A file of roots may be a bundle of hundreds.
 constexpr std::size_t kRootsListedMax = 3;
 
-Json expiry_json(const uv::IdentityFiles& files) {
+Json expiry_json(Server& server) {
     Json out = Json::array();
-    const auto context = files.identity()->context();
-    if (!context) return out;
+    const auto context = server.certificates().identity()->context();
+    if (!context || !server.snapshot().settings.tls) return out;
     const auto list = [&](const char* role, const tls::Certificate& certificate) {
         const std::vector<std::string>& uris = certificate.names.uris;
+        // Programs that renew certificates do so long before the last tenth.
+        const std::int64_t end = certificate.not_after.unix_seconds();
+        const std::int64_t tenth = (end - certificate.not_before.unix_seconds()) / 10;
         out.push_back({{"role", role},
                        {"name", uris.empty() ? certificate.subject : uris.front()},
-                       {"not_before", rfc3339(certificate.not_before)},
+                       {"expires_soon", server.loop().wall().unix_seconds() >= end - tenth},
                        {"not_after", rfc3339(certificate.not_after)}});
     };
     for (const tls::Certificate& certificate : context->chain())
@@ -273,9 +276,9 @@ Json Overview::overview_json(const WorkerReport& report, std::int64_t after) {
     for (const StoreReport& store : stores_.reports())
         out["stores"].push_back(store_json(store.name, store.status, server_.loop().wall()));
     out["rollout"] = rollout_json(server_);
-    out["leaders"] = leaders_json(server_);
+    out["leaders"] = leaders_summary_json(server_);
     out["members"] = members_summary_json(server_, kMembersListedMax);
-    out["certificates"] = expiry_json(server_.certificates());
+    out["certificates"] = expiry_json(server_);
     out["hour"] = hour_json(after);
     return out;
 }

@@ -22,6 +22,8 @@ namespace outrider::proxy {
 
 struct WorkerReport;
 
+extern const char* const kOverviewScript;  // overview_page.js
+
 class Overview {
   public:
     static constexpr std::size_t kRoutesMax = 50;

@@ -1,30 +1,21 @@
-// Builds the overview for a browser: fills page/page.html with its initial data.
+// Builds the overview for a browser: the initial data for overview_page.js, and tables.
 #include <initializer_list>
 #include <string>
 
+#include "base/page/page.h"
 #include "base/uv/loop.h"
-#include "page/page.h"
 #include "proxy/admin/overview.h"
 
 namespace outrider::proxy {
 
 namespace {
 
-// Replaces each {{name}} in the text once; inserted values are not searched again.
-std::string fill(std::string_view text,
-                 std::initializer_list<std::pair<std::string_view, std::string_view>> values) {
-    std::string out;
-    for (;;) {
-        const std::size_t from = text.find("{{");
-        out += text.substr(0, from);
-        if (from == std::string_view::npos) return out;
-        const std::size_t to = text.find("}}", from);
-        for (const auto& [name, value] : values) {
-            if (text.substr(from + 2, to - from - 2) == name) out += value;
-        }
-        text.remove_prefix(to + 2);
-    }
-}
+constexpr const char* kFooter = R"(<footer>
+<a href="/clusters">clusters</a><a href="/listeners">listeners</a><a href="/routes">routes</a>
+<a href="/idempotency">keys</a><a href="/server_info">server</a><a href="/config">configuration</a>
+<a href="/metrics">metrics</a><a href="/overview">this page as JSON</a><a href="/help">all paths</a>
+</footer>
+)";
 
 // Serialises JSON for a script element, escaping '<' so that no value can end the element.
 std::string script_data(const Json& json) {
@@ -44,9 +35,9 @@ Json pick(const Json& from, std::initializer_list<const char*> keys) {
 
 std::string tables(const Json& overview) {
     std::string out = "<h1>";
-    append_html(out, overview["server"]["node"]["name"].get<std::string>());
-    out += "</h1><p>As of " + overview["time"].get<std::string>() +
-           ". Load the page again for newer figures.</p>";
+    out += page::escaped(overview["server"]["node"]["name"].get<std::string>());
+    out += "</h1><p>outrider " + overview["server"]["version"].get<std::string>() + ", as of " +
+           overview["time"].get<std::string>() + ". Load the page again for newer figures.</p>";
     if (overview["alerts"].empty()) {
         out += "<p><b class=\"good\">All is well</b> since " + overview["well_since"].get<std::string>() +
                "</p>";
@@ -66,7 +57,7 @@ std::string tables(const Json& overview) {
     append_html_value(out, routes);
     for (const Json& cluster : overview["clusters"]) {
         out += "<h2>Cluster ";
-        append_html(out, cluster["name"].get<std::string>());
+        out += page::escaped(cluster["name"].get<std::string>());
         out += "</h2>";
         Json endpoints = Json::array();
         for (const Json& endpoint : cluster["endpoints"])
@@ -74,23 +65,28 @@ std::string tables(const Json& overview) {
                 pick(endpoint, {"endpoint", "state", "reason", "since", "requests", "failures"}));
         append_html_value(out, endpoints);
     }
+    for (const auto& [key, title] : {std::pair{"rollout", "Version"},
+                                     {"leaders", "Leaders"},
+                                     {"members", "Members of gossip"},
+                                     {"certificates", "Certificates"}}) {
+        if (overview[key].empty()) continue;
+        out += std::string("<h2>") + title + "</h2>";
+        append_html_value(out, overview[key]);
+    }
     return out;
 }
 
 }  // namespace
 
 AdminReply Overview::page(const Json& overview) {
-    const std::string nonce = std::to_string(uv::random_seed()) + std::to_string(uv::random_seed());
-    std::string title;
-    append_html(title, "outrider: " + overview["server"]["node"]["name"].get<std::string>());
-    AdminReply reply{200, "text/html; charset=utf-8", {}, {}};
-    reply.body = fill(
-        kPage,
-        {{"nonce", nonce}, {"title", title}, {"tables", tables(overview)}, {"data", script_data(overview)}});
-    reply.content_policy = "default-src 'none'; connect-src 'self'; img-src data:; script-src 'nonce-" +
-                           nonce + "'; style-src 'nonce-" + nonce +
-                           "'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'";
-    return reply;
+    const std::string body = "<noscript>" + tables(overview) + "</noscript>\n<main id=\"page\"></main>\n" +
+                             kFooter + R"(<script type="application/json" id="data">)" +
+                             script_data(overview) + "</script>";
+    page::Document document = page::make_document(
+        "outrider: " + overview["server"]["node"]["name"].get<std::string>(), body, kOverviewScript,
+        std::to_string(uv::random_seed()) + std::to_string(uv::random_seed()));
+    return {
+        200, "text/html; charset=utf-8", std::move(document.html), {}, std::move(document.content_policy)};
 }
 
 }  // namespace outrider::proxy

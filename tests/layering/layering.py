@@ -29,11 +29,12 @@ ALL = ("*",)
 LAYERS: Dict[str, Sequence[str]] = {
     "base": (), "base/tls": ("base",), "base/uv": ("base", "base/tls"), "base/http": ("base", "base/uv"),
     "base/http1": ("base", "base/uv", "base/http"), "base/http2": BASE, "base/wal": ("base",),
+    "base/page": ("base",),
     "config": ("base", "base/tls"), "control/raft": ("base",), "filters/policy": ("base",),
     "filters/idempotency/rules": ("base",),
     "filters": (*BASE, "config", "filters/idempotency/rules", "filters/policy"),
     "filters/idempotency": (*BASE, "base/wal", "config", "filters/idempotency/rules", "filters/policy"),
-    "proxy": (*BASE, "base/wal", "config", "control/client", "control/kubernetes",
+    "proxy": (*BASE, "base/page", "base/wal", "config", "control/client", "control/kubernetes",
               "control/leadership", "control/mesh", "control/proto", "filters", "filters/idempotency",
               "control/rollout", "control/swim", "filters/idempotency/rules", "filters/policy"),
     "control/mesh": BASE, "control/swim": ("base", "control/proto"), "control/proto": (),

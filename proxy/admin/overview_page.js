@@ -1,146 +1,4 @@
-<!doctype html>
-<html lang="en">
-<head>
-<meta charset="utf-8">
-<title>{{title}}</title>
-<meta name="viewport" content="width=device-width, initial-scale=1">
-<meta name="color-scheme" content="light dark">
-<link rel="icon" href="data:,">
-<style nonce="{{nonce}}">
-:root {
-  --back: #f6f6f3; --card: #fff; --text: #1e2328; --soft: #646c75; --line: #e5e5df;
-  --good: #17794a; --warn: #a35f00; --bad: #bf342a; --bars: #a9bdd6; --slow: #3f689c; --quick: #9db4d0;
-}
-@media (prefers-color-scheme: dark) {
-  :root {
-    --back: #121416; --card: #1a1d20; --text: #e4e6e8; --soft: #9aa2aa; --line: #2b2f34;
-    --good: #56c28d; --warn: #e2a54a; --bad: #ff8175; --bars: #42566f; --slow: #88afe0; --quick: #4f6b8c;
-  }
-}
-* { box-sizing: border-box }
-body { margin: 0; background: var(--back); color: var(--text); font: 15px/1.5 system-ui, "Segoe UI", sans-serif;
-  font-variant-numeric: tabular-nums; overflow-wrap: break-word }
-.page { max-width: 66rem; margin: auto; padding: 2rem 1.5rem 4rem }
-header { display: flex; flex-wrap: wrap; gap: .2rem 1rem; align-items: baseline; color: var(--soft); font-size: .87rem }
-header b { color: var(--text); font-size: 1rem; font-weight: 600 }
-header .live { margin-left: auto }
-h1 { margin: 2.2rem 0 0; font-size: 2rem; line-height: 1.2; font-weight: 600; letter-spacing: -.015em }
-h1 + p { margin: .3rem 0 0; color: var(--soft) }
-.first { min-height: 100vh }
-h2 { margin: 3rem 0 .8rem; font-size: 1.05rem; font-weight: 600 }
-a { color: inherit; text-underline-offset: .2em }
-:focus-visible { outline: 2px solid var(--slow); outline-offset: 2px; border-radius: 4px }
-.soft { color: var(--soft) }
-.good { color: var(--good) }
-.warn { color: var(--warn) }
-.bad { color: var(--bad) }
-
-.alerts { list-style: none; margin: 1.6rem 0 0; padding: 0; display: grid; gap: .8rem }
-.alerts > li { background: var(--card); border: 1px solid var(--line); border-left: 4px solid var(--warn); border-radius: 8px;
-  padding: .9rem 1.2rem; overflow-wrap: anywhere }
-.alerts > .failing { border-left-color: var(--bad) }
-.alerts div { display: flex; flex-wrap: wrap; gap: 0 1.5rem; justify-content: space-between }
-.alerts b { font-weight: 600 }
-.alerts ul { margin: .35rem 0 0; padding: 0; list-style: none; color: var(--soft); font-size: .93rem }
-.alerts p { margin: .35rem 0 0 }
-
-.card { background: var(--card); border: 1px solid var(--line); border-radius: 8px }
-.head { display: flex; flex-wrap: wrap; gap: .5rem 1rem; align-items: baseline; justify-content: space-between }
-select { font: inherit; font-size: .93rem; color: inherit; background: var(--card); border: 1px solid var(--line); border-radius: 6px;
-  padding: .25rem .5rem; max-width: 100% }
-.traffic { padding: 1.2rem 1.4rem 1rem }
-.figures { display: grid; grid-template-columns: repeat(4, 1fr); gap: 1rem; margin: 0 0 1.2rem }
-.figures dt { color: var(--soft); font-size: .87rem }
-.figures dd { margin: 0; font-size: 1.5rem; line-height: 1.3; font-weight: 500; letter-spacing: -.01em }
-.chart { touch-action: pan-y; cursor: crosshair }
-.chart svg { display: block; width: 100% }
-.chart .scale { display: block; text-align: right; color: var(--soft); font-size: .75rem; line-height: 1.5 }
-.requests { height: 110px }
-.latency { height: 64px }
-svg * { vector-effect: non-scaling-stroke }
-.all { fill: var(--bars) }
-.failed { fill: var(--bad) }
-.p99, .p50 { fill: none; stroke: var(--slow); stroke-width: 1.5; stroke-linejoin: round }
-.p50 { stroke: var(--quick) }
-.base { stroke: var(--line) }
-.mark { stroke: var(--text); stroke-dasharray: 2 3 }
-.cursor { stroke: var(--soft) }
-.axis { display: flex; justify-content: space-between; color: var(--soft); font-size: .78rem; margin-top: .35rem }
-.key { margin: .7rem 0 0; color: var(--soft); font-size: .82rem; display: flex; flex-wrap: wrap; gap: .1rem 1.2rem }
-.key i { display: inline-block; width: .7rem; height: .7rem; border-radius: 2px; margin-right: .4rem; vertical-align: -1px;
-  background: var(--bars) }
-.key .f { background: var(--bad) }
-.key .s { background: var(--slow); height: 3px; vertical-align: 3px }
-.key .q { background: var(--quick); height: 3px; vertical-align: 3px }
-.key .m { background: none; border-left: 1px dashed var(--text); border-radius: 0; width: 0; margin-left: .3rem }
-
-.row, summary { display: grid; grid-template-columns: minmax(8rem, 1fr) repeat(5, 6.2rem); gap: 0 .8rem; padding: .65rem 1.2rem;
-  text-align: right }
-.row > :first-child, summary > :first-child { text-align: left; font-weight: 500 }
-.row { color: var(--soft); font-size: .82rem; padding-bottom: .4rem }
-.row > :first-child { font-weight: 400 }
-details, .card > .cluster + .cluster { border-top: 1px solid var(--line) }
-summary { cursor: pointer; list-style: none }
-summary > :first-child { display: flex }
-summary::-webkit-details-marker { display: none }
-summary > :first-child::before { content: "›"; width: .8rem; margin-right: .4rem; text-align: center;
-  color: var(--soft) }
-[open] > summary > :first-child::before { transform: rotate(90deg) }
-summary:hover { background: color-mix(in srgb, var(--line) 35%, transparent) }
-.inside { padding: .2rem 1.2rem 1.1rem 2.4rem; overflow-wrap: anywhere }
-.failures td:first-child { white-space: nowrap }
-.inside p { margin: 0 0 .4rem }
-
-.cluster { padding: 1rem 1.2rem .8rem }
-.cluster .head b { font-weight: 500 }
-table { width: 100%; border-collapse: collapse; font-size: .93rem }
-th { color: var(--soft); font-weight: 400; font-size: .82rem }
-th, td { text-align: right; vertical-align: top; padding: .3rem 0 .3rem 1rem }
-th:first-child, td:first-child { padding-left: 0 }
-.endpoints { table-layout: fixed }
-.endpoints th { width: 13% }
-.endpoints th.t { width: 26% }
-.endpoints th.t + .t { width: auto }
-.t { text-align: left }
-td small { display: block; color: var(--soft); font-size: .85rem }
-.dot::before { content: ""; display: inline-block; width: .5rem; height: .5rem; border-radius: 50%; background: currentColor;
-  margin-right: .5rem; vertical-align: .08rem }
-.plain { padding: .6rem 1.2rem .8rem }
-footer { margin-top: 3rem; color: var(--soft); font-size: .87rem; display: flex; flex-wrap: wrap; gap: .3rem 1.1rem }
-noscript table { margin: .3rem 0 1rem }
-noscript th, noscript td { text-align: left }
-
-@media (max-width: 44rem) {
-  .page { padding: 1.2rem 1rem 3rem }
-  h1 { margin-top: 1.5rem; font-size: 1.6rem }
-  h2 { margin-top: 2.2rem }
-  .figures { grid-template-columns: repeat(2, 1fr); gap: .6rem 1rem }
-  .traffic { padding: 1rem }
-  .wide { display: none }
-  .row, summary { grid-template-columns: minmax(0, 1fr) 3.9rem 3.7rem 4.1rem; gap: 0 .4rem; padding-left: .9rem; padding-right: .9rem }
-  .inside { padding: .2rem .9rem 1rem }
-  .cluster, .plain { padding-left: .9rem; padding-right: .9rem }
-  .endpoints thead, .failures thead { display: none }
-  .endpoints tr, .failures tr { display: block; padding: .35rem 0 }
-  .endpoints td, .failures td { display: block; padding: 0 }
-  .endpoints td:not(.t), .failures .wide { display: none }
-  .failures td:first-child { color: var(--soft); font-size: .85rem }
-}
-</style>
-</head>
-<body>
-<div class="page">
-<noscript>{{tables}}</noscript>
-<main id="page"></main>
-<footer>
-<a href="/clusters">clusters</a><a href="/listeners">listeners</a><a href="/routes">routes</a><a href="/idempotency">keys</a>
-<a href="/server_info">server</a><a href="/config">configuration</a><a href="/metrics">metrics</a><a href="/overview">this page as JSON</a>
-<a href="/help">all paths</a>
-</footer>
-</div>
-<script type="application/json" id="data">{{data}}</script>
-<script nonce="{{nonce}}">
-'use strict';
+// Draws the sidecar's page from /overview. It runs after base/page/common.js.
 // Everything shown is made of text nodes and attributes: no value of the JSON is ever read as HTML.
 const SVG = /^(svg|path|line)$/;
 function h(tag, attributes, ...children) {
@@ -150,31 +8,12 @@ function h(tag, attributes, ...children) {
   return node;
 }
 
-// Makes `old` look like `fresh` and keeps its nodes, so that focus, selection and opened rows stay.
-function update(old, fresh) {
-  if (old.nodeName !== fresh.nodeName || old.id !== fresh.id) return old.replaceWith(fresh);
-  if (old.nodeType === Node.TEXT_NODE) {
-    if (old.data !== fresh.data) old.data = fresh.data;
-    return;
-  }
-  for (const {name} of [...old.attributes]) if (name !== 'open' && !fresh.hasAttribute(name)) old.removeAttribute(name);
-  for (const {name, value} of fresh.attributes) if (old.getAttribute(name) !== value) old.setAttribute(name, value);
-  const now = [...old.childNodes], next = [...fresh.childNodes];
-  next.forEach((child, i) => now[i] ? update(now[i], child) : old.append(child));
-  now.slice(next.length).forEach(child => child.remove());
-}
-
 // toLocaleString() loads its tables at the first call: that took longer than all the rest before the first paint.
 const count = n => String(n).replace(/\B(?=(\d{3})+$)/g, ',');
 const plural = (n, noun) => `${count(n)} ${noun}${n === 1 ? '' : 's'}`;
 const digits = n => n >= 100 ? n.toFixed(0) : n >= 10 ? n.toFixed(1).replace('.0', '') : n.toFixed(2).replace(/\.?0+$/, '');
 const latency = us => !us ? '–' : us >= 1e6 ? digits(us / 1e6) + ' s' : digits(us / 1e3) + ' ms';
 const share = (part, all) => !all ? '–' : !part ? '0 %' : part / all < .0001 ? '< 0.01 %' : digits(100 * part / all) + ' %';
-const two = n => String(n).padStart(2, '0');
-const clock = (time, seconds = true) => {
-  const t = new Date(time);
-  return `${two(t.getHours())}:${two(t.getMinutes())}${seconds ? ':' + two(t.getSeconds()) : ''}`;
-};
 const date = time => {
   const t = new Date(time);
   return `${t.getFullYear()}-${two(t.getMonth() + 1)}-${two(t.getDate())} `;
@@ -186,12 +25,13 @@ const spell = seconds => {
 const since = (time, now) => h('time', {datetime: time, title: time, class: 'soft'},
   `since ${Date.parse(now) - Date.parse(time) > 86400e3 ? date(time) : ''}${clock(time)} · ${spell((Date.parse(now) - Date.parse(time)) / 1e3)}`);
 
-const POINTS = 720, GROUP = 6;        // a bar is 30 s
+const POINTS = 720, BARS_MAX = 120;
 let data = JSON.parse(document.getElementById('data').textContent);
 let hour = null;                      // the series, as far as they have been fetched
 let lost = null;                      // when the sidecar stopped responding
 let chosen = '';                      // the route that the charts show
 let cursor = null;                    // the selected bar
+let begin = data.hour.begin;          // the first point that was sampled
 
 function summary() {
   if (lost) return ['bad', 'The sidecar does not respond', h('span', {}, `since ${clock(lost)}. The data below is stale.`)];
@@ -201,15 +41,19 @@ function summary() {
   return ['warn', `Working, with ${plural(alerts.length, 'problem')}`, since(first, data.time)];
 }
 
+function version(r) {
+  const own = r.own_file ? (r.serves ? `version ${r.serves}: its own file` : 'its own file') : `version ${r.serves}`;
+  const behind = r.current != null && r.current !== r.serves && !r.canary;
+  const more = r.canary ? ', on trial' : behind ? `, but version ${r.current} is current` : r.next ? `, version ${r.next} is proposed` : '';
+  return h('a', {id: 'version', href: '/rollout', class: behind ? 'warn' : null}, `serves ${own}${more}`);
+}
+
 function top_part() {
   const s = data.server, [tone, title, when] = summary();
-  document.title = `${title} · ${s.node.name || 'outrider'}`;
-  const colour = {good: '2a9d64', warn: 'd9902f', bad: 'd0453a'}[tone];
-  const icon = `data:image/svg+xml,%3Csvg xmlns='http://www.w3.org/2000/svg' viewBox='0 0 8 8'%3E%3Ccircle cx='4' cy='4' r='3.5' fill='%23${colour}'/%3E%3C/svg%3E`;
-  const link = document.querySelector('link[rel=icon]');
-  if (link.href !== icon) link.href = icon;
+  mark_tab(tone, `${title} · ${s.node.name || 'outrider'}`);
   return [
-    h('header', {}, h('b', {}, s.node.name || 'outrider'), s.node.service ? h('span', {}, s.node.service) : null, h('span', {class: 'wide'}, `outrider ${s.version}`),
+    h('header', {}, h('b', {}, s.node.name || 'outrider'), s.node.service ? h('span', {}, s.node.service) : null, data.rollout ? version(data.rollout) : null,
+      h('span', {}, `outrider ${s.version}`),
       h('span', {}, `up ${spell(s.uptime_seconds)}`), h('span', {class: 'wide'}, `configuration ${s.config.generation}`),
       h('span', {class: 'live dot ' + (lost ? 'bad' : 'good')}, lost ? 'no response' : 'live')),
     h('div', {role: 'status'}, h('h1', {class: tone}, title), h('p', {}, when)),
@@ -219,14 +63,18 @@ function top_part() {
   ];
 }
 
-// Sums the hour into bars of GROUP points. Bars begin at multiples of GROUP, so they keep their shape.
+// The charts span the time since the start, up to an hour. So a bar is 5 s at first, and 30 s in the end.
+const first_point = () => Math.max(begin, hour.last - POINTS + 1);
+const bar_points = () => Math.max(1, Math.ceil((hour.last - first_point() + 1) / BARS_MAX));
+
+// Bars begin at multiples of their size, so they keep their shape.
 function bars() {
   const series = hour && (chosen ? hour.routes[chosen] : hour.all);
   if (!series) return [];
-  const out = [], end = Math.ceil((hour.last + 1) / GROUP) * GROUP;
-  for (let from = end - POINTS; from < end; from += GROUP) {
+  const out = [], first = first_point(), size = bar_points();
+  for (let from = Math.floor(first / size) * size; from <= hour.last; from += size) {
     const bar = {from, points: 0, requests: 0, failures: 0, p50_us: 0, p99_us: 0};
-    for (let n = Math.max(from, hour.first); n < from + GROUP && n <= hour.last; ++n) {
+    for (let n = Math.max(from, first); n < from + size && n <= hour.last; ++n) {
       const i = n - hour.first;
       bar.points += 1;
       bar.requests += series.requests[i];
@@ -243,34 +91,44 @@ function bars() {
 
 const time_of = point => Date.parse(hour.last_time) + (point - hour.last) * hour.step_seconds * 1e3;
 
+function axis(all) {
+  if (!all.length) return h('span', {}, 'The first figures come within 5 s.');
+  const from = time_of(all[0].from - 1), length = time_of(hour.last) - from;
+  return [0, 1, 2, 3, 4].map(i => h('span', {class: i % 2 ? 'wide' : null}, i < 4 ? clock(from + length * i / 4, length < 6e5) : 'now'));
+}
+
 function traffic() {
   const all = bars(), many = Math.max(.01, ...all.map(b => b.rate)), slow = Math.max(1, ...all.map(b => b.p99_us));
   const at = cursor != null && all[cursor], route = chosen && data.routes.find(r => r.name === chosen);
   const now = at || (route ? route.minute : data.minute);
   const block = (i, height) => `M${i + .1} ${100 - height}h.8v${height}h-.8z`;
-  const line = key => all.map((b, i) => b.requests ? `${i && all[i - 1].requests ? 'L' : 'M'}${i + .5} ${100 - 96 * b[key] / slow}` + (all[i + 1] && all[i + 1].requests || i && all[i - 1].requests ? '' : 'h.01') : '').join('');
+  const line = key => all.map((b, i) => {
+    const y = 100 - 96 * b[key] / slow;
+    return b.requests ? `${all[i - 1]?.requests ? '' : `M${i + .1} ${y}`}L${i + .5} ${y}${all[i + 1]?.requests ? '' : 'h.4'}` : '';
+  }).join('');
+  const width = Math.max(1, all.length), seconds = hour ? (hour.last - first_point() + 1) * hour.step_seconds : 0;
   const verticals = [
-    hour ? hour.reloads.map(r => (r.point - (all[0] ? all[0].from : 0)) / GROUP).filter(x => x >= 0).map(x => h('line', {class: 'mark', x1: x, x2: x, y1: 0, y2: 100})) : [],
+    hour ? hour.reloads.map(r => (r.point - (all[0] ? all[0].from : 0)) / bar_points()).filter(x => x >= 0).map(x => h('line', {class: 'mark', x1: x, x2: x, y1: 0, y2: 100})) : [],
     at ? h('line', {class: 'cursor', x1: cursor + .5, x2: cursor + .5, y1: 0, y2: 100}) : null];
-  const chart = (name, ...inner) => h('svg', {class: name, viewBox: `0 0 ${POINTS / GROUP} 100`, preserveAspectRatio: 'none', 'aria-hidden': 'true'},
-    h('line', {class: 'base', x1: 0, x2: POINTS / GROUP, y1: 100, y2: 100}), inner, verticals.flat().map(v => v && v.cloneNode()));
+  const chart = (name, ...inner) => h('svg', {class: name, viewBox: `0 0 ${width} 100`, preserveAspectRatio: 'none', 'aria-hidden': 'true'},
+    h('line', {class: 'base', x1: 0, x2: width, y1: 100, y2: 100}), inner, verticals.flat().map(v => v && v.cloneNode()));
   const failures = all.map((b, i) => b.failures ? block(i, Math.max(3, 96 * b.rate / many * b.failures / b.requests)) : '').join('');
   const reloads = hour ? hour.reloads : [];
   return [
-    h('div', {class: 'head'}, h('h2', {}, 'The last hour'), h('select', {id: 'route', 'aria-label': 'Route'}, h('option', {value: ''}, 'all requests'),
+    h('div', {class: 'head'}, h('h2', {}, seconds >= 3600 ? 'The last hour' : seconds ? `The last ${spell(seconds)}` : 'Requests'), h('select', {id: 'route', 'aria-label': 'Route'}, h('option', {value: ''}, 'all requests'),
       data.routes.filter(r => r.minute).map(r => h('option', {value: r.name}, r.name)))),
     h('div', {class: 'card traffic'},
       h('dl', {class: 'figures'}, [
         [at ? `Requests, ${clock(time_of(at.from - 1))}` : 'Requests, last minute', count(now.requests)],
         ['Failed', h('span', {class: now.failures ? 'bad' : ''}, share(now.failures, now.requests))],
         ['p50', latency(now.p50_us)], ['p99', latency(now.p99_us)]].map(([name, value]) => h('div', {}, h('dt', {}, name), h('dd', {}, value)))),
-      h('div', {class: 'chart', id: 'chart', tabindex: 0, role: 'img', 'aria-label': 'Requests and latency of the last hour. The arrow keys show the figures of a moment.'},
+      h('div', {class: 'chart', id: 'chart', tabindex: 0, role: 'img', 'aria-label': 'Requests and latency over time. The arrow keys show the figures of a moment.'},
         h('span', {class: 'scale'}, many > .01 ? `${digits(many)} requests/s` : '\u00a0'),
         chart('requests', h('path', {class: 'all', d: all.map((b, i) => b.requests ? block(i, 96 * b.rate / many) : '').join('')}),
           h('path', {class: 'failed', d: failures})),
         h('span', {class: 'scale'}, slow > 1 ? latency(slow) : '\u00a0'),
         chart('latency', h('path', {class: 'p50', d: line('p50_us')}), h('path', {class: 'p99', d: line('p99_us')}))),
-      h('div', {class: 'axis'}, hour ? [60, 45, 30, 15, 0].map(m => h('span', {class: m % 30 ? 'wide' : null}, m ? clock(time_of(hour.last) - m * 6e4, false) : 'now')) : ' '),
+      h('div', {class: 'axis'}, axis(all)),
       h('p', {class: 'key'}, h('span', {}, h('i', {}), 'requests'), h('span', {}, h('i', {class: 'f'}), 'failed'), h('span', {}, h('i', {class: 'q'}), 'p50'),
         h('span', {}, h('i', {class: 's'}), 'p99'),
         reloads.length ? h('span', {}, h('i', {class: 'm'}), `reload: ${reloads.slice(-3).map(r => clock(time_of(r.point), false)).join(', ')}`) : null)),
@@ -313,6 +171,33 @@ function clusters() {
   }))];
 }
 
+const list = (id, title, heads, rows, more) => [h('h2', {}, title), h('div', {class: 'card plain', id},
+  table(heads.map(name => [name, 't']), rows, 'list'), more > 0 ? h('p', {class: 'note'}, h('a', {href: '/' + id}, `and ${count(more)} more`)) : null)];
+const dot = (tone, ...text) => h('span', {class: 'dot ' + tone}, text);
+const named = name => name === data.server.node.name ? `${name} (this sidecar)` : name;
+
+function leader(g) {
+  if (g.partitions) return [g.leaderless ? dot('bad', `${g.leaderless} without a leader`) : dot('good', 'each has a leader'),
+    Object.entries(g.led_by).map(([name, n]) => h('small', {}, `${named(name)} leads ${n}`))];
+  return [g.leader ? [dot('good', named(g.leader)), h('small', {}, `for ${spell(g.since_seconds)}, token ${g.token}`)] : dot('bad', 'no leader'),
+    g.detail ? h('small', {}, g.detail) : null];
+}
+
+function peers() {
+  const m = data.members, left = c => (Date.parse(c.not_after) - Date.parse(data.time)) / 1e3;
+  return [
+    data.leaders.length ? list('leader', 'Leaders', ['Group', 'Leader', 'Members that are heard'], data.leaders.map(g => [
+      [g.group, g.partitions ? h('small', {}, plural(g.partitions, 'partition')) : null], leader(g),
+      h('span', {class: 'names'}, (g.members || []).map(one => h('span', {}, one.name, one.may_lead ? null : h('span', {class: 'soft'}, ' (may not lead)'))))])) : null,
+    m ? list('members', `Members of gossip: ${count(m.ready)} of ${count(m.count)} ready`, ['Member', 'State', 'Service', 'Address'], m.listed.map(one => [
+      named(one.name), one.ready ? dot('good', 'ready') : one.state === 'alive' ? dot('warn', 'not ready') : dot({suspect: 'warn', dead: 'bad'}[one.state] || 'soft', one.state),
+      one.service, one.address]), m.count - m.listed.length) : null,
+    data.certificates.length ? list('certificates', 'Certificates', ['Role', 'Expiry', 'Name'], data.certificates.map(c => [c.role,
+      [left(c) <= 0 ? dot('bad', `expired ${spell(-left(c))} ago`) : dot(c.expires_soon ? 'warn' : 'good', `expires in ${spell(left(c))}`),
+        h('small', {}, date(c.not_after) + clock(c.not_after))], c.name])) : null,
+  ];
+}
+
 function extras() {
   const batches = data.routes.filter(r => r.batch), shared = data.routes.filter(r => r.collapse);
   const part = (title, ...rest) => [h('h2', {}, title), h('div', {class: 'card plain'}, table(...rest))];
@@ -330,8 +215,8 @@ function extras() {
 function draw(first = false) {
   const page = document.getElementById('page');
   const part = (id, content) => h('section', {id}, content);
-  update(page, h('main', {id: 'page', class: first ? 'first' : null}, part('now', top_part()),
-    first ? null : [part('hour', traffic()), part('routes', routes()), part('clusters', clusters()), part('more', extras())]));
+  update(page, h('main', {id: 'page', class: first ? 'first' : lost ? 'stale' : null}, part('now', top_part()),
+    first ? null : [part('hour', traffic()), part('routes', routes()), part('clusters', clusters()), part('peers', peers()), part('more', extras())]));
 }
 
 // Appends the new points. Point numbers continue across a restart of the sidecar, so the history stays.
@@ -345,6 +230,7 @@ function take(fresh) {
     next.first = next.last - next.all.requests.length + 1;
     hour = next;
   } else {
+    begin = next.begin;
     hour = next.first > next.last - POINTS + 1 ? null : next;     // null: refetch the whole hour
   }
   data = fresh;
@@ -362,8 +248,7 @@ async function poll() {
     lost = lost || Date.now();
   }
   draw();
-  if (!document.hidden) setTimeout(poll, pause);
-  else document.addEventListener('visibilitychange', poll, {once: true});
+  poll_after(pause, poll);
 }
 
 document.addEventListener('change', event => {
@@ -371,12 +256,17 @@ document.addEventListener('change', event => {
   chosen = event.target.value;
   draw();
 });
-const look = at => { if (cursor !== at) { cursor = at; draw(); } };
+function look(bar) {
+  const at = bar == null ? null : Math.max(0, Math.min(bars().length - 1, bar));
+  if (cursor === at) return;
+  cursor = at;
+  draw();
+}
 document.addEventListener('pointermove', event => {
   const chart = event.target.closest('#chart');
   if (!chart) return event.pointerType === 'mouse' && document.activeElement.id !== 'chart' && look(null);
   const box = chart.getBoundingClientRect();
-  look(Math.max(0, Math.min(POINTS / GROUP - 1, Math.floor((event.clientX - box.left) / box.width * POINTS / GROUP))));
+  look(Math.floor((event.clientX - box.left) / box.width * bars().length));
 });
 document.addEventListener('keydown', event => {
   if (event.target.id !== 'chart') return;
@@ -384,7 +274,7 @@ document.addEventListener('keydown', event => {
   if (event.key === 'Escape') look(null);
   if (!step) return;
   event.preventDefault();
-  look(Math.max(0, Math.min(POINTS / GROUP - 1, (cursor == null ? POINTS / GROUP : cursor) + step)));
+  look((cursor ?? bars().length) + step);
 });
 document.addEventListener('focusout', event => event.target.id === 'chart' && look(null));
 
@@ -394,6 +284,3 @@ requestAnimationFrame(() => setTimeout(() => {
   draw();
   poll();
 }));
-</script>
-</body>
-</html>

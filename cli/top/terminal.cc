@@ -1,0 +1,136 @@
+#include "cli/top/terminal.h"
+
+#include <array>
+#include <cerrno>
+#include <csignal>
+
+#include <poll.h>
+#include <sys/ioctl.h>
+#include <termios.h>
+#include <unistd.h>
+
+namespace outrider::cli {
+
+namespace {
+
+// These switch the alternate screen, the cursor and line wrapping. Without wrapping, a line of wide
+// characters cannot shift the lines below it.
+constexpr std::string_view kEnterScreen = "\x1b[?1049h\x1b[?25l\x1b[?7l";
+constexpr std::string_view kLeaveScreen = "\x1b[0m\x1b[?7h\x1b[?25h\x1b[?1049l";
+
+// Signal handlers use this state, so everything that touches it is async-signal-safe.
+termios g_settings_before;
+volatile std::sig_atomic_t g_screen_taken = 0;
+volatile std::sig_atomic_t g_keys_taken = 0;
+
+bool write_fully(std::string_view bytes) {
+    while (!bytes.empty()) {
+        const ssize_t written = ::write(STDOUT_FILENO, bytes.data(), bytes.size());
+        if (written >= 0) {
+            bytes.remove_prefix(static_cast<std::size_t>(written));
+        } else if (errno == EAGAIN) {
+            // Another program has left the terminal non-blocking.
+            pollfd output{STDOUT_FILENO, POLLOUT, 0};
+            ::poll(&output, 1, -1);
+        } else if (errno != EINTR) {
+            return false;
+        }
+    }
+    return true;
+}
+
+// A background job, as under timeout(1), is stopped as soon as it reads keys or changes the settings.
+bool in_background() {
+    const pid_t foreground = ::tcgetpgrp(STDIN_FILENO);
+    return foreground > 0 && foreground != ::getpgrp();
+}
+
+void release_terminal() {
+    // Keys that were not read must not reach the shell.
+    if (g_keys_taken != 0) {
+        ::tcflush(STDIN_FILENO, TCIFLUSH);
+        ::tcsetattr(STDIN_FILENO, TCSANOW, &g_settings_before);
+    }
+    if (g_screen_taken != 0) write_fully(kLeaveScreen);
+    g_keys_taken = 0;
+    g_screen_taken = 0;
+}
+
+void release_and_raise(int number) {
+    const int error = errno;
+    release_terminal();
+    struct sigaction usual {};
+    struct sigaction own {};
+    usual.sa_handler = SIG_DFL;
+    ::sigaction(number, &usual, &own);
+    sigset_t only;
+    ::sigemptyset(&only);
+    ::sigaddset(&only, number);
+    ::pthread_sigmask(SIG_UNBLOCK, &only, nullptr);
+    ::raise(number);
+    // The signal has only stopped the process, which now continues.
+    ::sigaction(number, &own, nullptr);
+    errno = error;
+}
+
+bool ends_or_stops(int number) {
+    return number != SIGCHLD && number != SIGCONT && number != SIGURG && number != SIGWINCH;
+}
+
+}  // namespace
+
+std::optional<TerminalSize> terminal_size() {
+    winsize size{};
+    if (::ioctl(STDOUT_FILENO, TIOCGWINSZ, &size) != 0) return std::nullopt;
+    // A serial line or a new pty has no size.
+    return size.ws_col == 0 || size.ws_row == 0 ? TerminalSize{} : TerminalSize{size.ws_col, size.ws_row};
+}
+
+Terminal::Terminal() {
+    struct sigaction action {};
+    action.sa_handler = release_and_raise;
+    action.sa_flags = SA_RESTART;
+    ::sigfillset(&action.sa_mask);
+    for (int number = 1; number <= SIGRTMAX; ++number) {
+        // A signal that is ignored, as under nohup(1), or that has a handler stays as it is.
+        struct sigaction before {};
+        if (ends_or_stops(number) && ::sigaction(number, nullptr, &before) == 0 &&
+            before.sa_handler == SIG_DFL)
+            ::sigaction(number, &action, nullptr);
+    }
+    resumed();
+}
+
+Terminal::~Terminal() {
+    release_terminal();
+}
+
+bool Terminal::resumed() {
+    // Each flag is set before its change, so a signal in between restores too much and never too little.
+    if (g_keys_taken == 0 && !in_background() && ::tcgetattr(STDIN_FILENO, &g_settings_before) == 0) {
+        termios keys = g_settings_before;
+        keys.c_lflag &= ~static_cast<tcflag_t>(ICANON | ECHO);
+        keys.c_cc[VMIN] = 0;
+        keys.c_cc[VTIME] = 0;
+        g_keys_taken = 1;
+        ::tcsetattr(STDIN_FILENO, TCSANOW, &keys);
+    }
+    if (g_screen_taken != 0) return false;
+    g_screen_taken = 1;
+    write(kEnterScreen);
+    return true;
+}
+
+std::string Terminal::keys() {
+    pollfd input{STDIN_FILENO, POLLIN, 0};
+    if (in_background() || ::poll(&input, 1, 0) <= 0) return {};
+    std::array<char, 256> bytes;
+    const ssize_t got = ::read(STDIN_FILENO, bytes.data(), bytes.size());
+    return got > 0 ? std::string(bytes.data(), static_cast<std::size_t>(got)) : std::string();
+}
+
+bool Terminal::write(std::string_view bytes) {
+    return write_fully(bytes);
+}
+
+}  // namespace outrider::cli

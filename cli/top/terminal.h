@@ -1,0 +1,40 @@
+// Takes over the terminal for a full-screen command: the alternate screen, and keys without echo or Enter.
+//
+// Invariant: the terminal is as it was whenever the process ends or stops, except after SIGKILL and SIGSTOP.
+// A signal still has its usual effect, so the shell sees which signal ended the process.
+//
+// A process has at most one Terminal, and its stdout is a terminal.
+#pragma once
+
+#include <cstddef>
+#include <optional>
+#include <string>
+#include <string_view>
+
+namespace outrider::cli {
+
+struct TerminalSize {
+    std::size_t columns = 80;
+    std::size_t rows = 24;
+    friend bool operator==(const TerminalSize&, const TerminalSize&) = default;
+};
+
+// Returns nothing if stdout is not a terminal.
+std::optional<TerminalSize> terminal_size();
+
+class Terminal {
+  public:
+    Terminal();
+    ~Terminal();
+    Terminal(const Terminal&) = delete;
+    Terminal& operator=(const Terminal&) = delete;
+
+    // Returns what was typed since the last call. Does not wait.
+    std::string keys();
+    // True once after the process was stopped and continued: the screen must be drawn again.
+    bool resumed();
+    // Returns false if the terminal is gone.
+    bool write(std::string_view bytes);
+};
+
+}  // namespace outrider::cli

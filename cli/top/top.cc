@@ -1,0 +1,132 @@
+// Shows a sidecar's overview in a terminal each second, or prints it once.
+#include <algorithm>
+#include <cstdio>
+#include <string>
+#include <vector>
+
+#include <fmt/format.h>
+
+#include "base/uv/loop.h"
+#include "cli/admin_client.h"
+#include "cli/commands.h"
+#include "cli/top/terminal.h"
+#include "cli/top/view.h"
+#include "config/syntax.h"
+
+namespace outrider::cli {
+
+namespace {
+using namespace std::chrono_literals;
+
+constexpr Duration kRefresh = 1s;
+constexpr Duration kOverviewTimeout = 5s;
+// Keys and the terminal's size are polled, because libuv would make the shell's stdin non-blocking.
+constexpr Duration kKeysInterval = 50ms;
+
+const char* colour_of(Tone tone) {
+    static constexpr const char* kColours[] = {"",           "\x1b[1m",    "\x1b[2m",
+                                               "\x1b[1;32m", "\x1b[1;33m", "\x1b[1;31m"};
+    return kColours[static_cast<std::size_t>(tone)];
+}
+
+Result<std::vector<ScreenLine>> lines_from(const config::HostPort& address,
+                                           const Result<HttpResponse>& response,
+                                           std::optional<std::size_t> columns) {
+    const std::string failure = "no overview from " + config::to_string(address) + ": ";
+    if (!response) return Error{failure + response.error()};
+    if (response->status != 200) return Error{failure + "status " + std::to_string(response->status)};
+    auto lines = overview_lines(response->body, columns);
+    if (!lines) return Error{failure + lines.error()};
+    return lines;
+}
+
+// The request runs beside the keys, so `q` works while the sidecar hangs.
+class LiveView {
+  public:
+    explicit LiveView(config::HostPort address) : address_(std::move(address)) {}
+
+    void run() {
+        refresh();
+        poll_keys();
+        loop_.run();
+    }
+
+  private:
+    void refresh() {
+        fetch_ = start_admin_call(loop_, address_, "GET", "/overview", kOverviewTimeout,
+                                  [this](Result<HttpResponse> response) {
+                                      response_ = std::move(response);
+                                      draw();
+                                      loop_.after(kRefresh, [this] { refresh(); });
+                                  });
+    }
+
+    void poll_keys() {
+        const bool resumed = terminal_.resumed();
+        const std::string keys = terminal_.keys();
+        if (keys.find_first_of("qQ") != std::string::npos) return loop_.stop();
+        // The arrow keys end with A and B, and the page keys contain 5 and 6.
+        const std::size_t screen = size_.rows - 1;
+        for (const char key : keys) {
+            if (key == 'j' || key == 'B') first_ += 1;
+            if (key == ' ' || key == '6') first_ += screen;
+            if (key == 'k' || key == 'A') first_ -= std::min<std::size_t>(first_, 1);
+            if (key == 'b' || key == '5') first_ -= std::min(first_, screen);
+        }
+        if (resumed || !keys.empty() || terminal_size() != size_) draw();
+        loop_.after(kKeysInterval, [this] { poll_keys(); });
+    }
+
+    std::vector<ScreenLine> lines() const {
+        if (!response_)
+            return fit_lines({{"waiting for " + config::to_string(address_), Tone::kSoft}}, size_.columns);
+        auto lines = lines_from(address_, *response_, size_.columns);
+        return lines ? std::move(*lines) : fit_lines({{lines.error(), Tone::kBad}}, size_.columns);
+    }
+
+    void draw() {
+        size_ = terminal_size().value_or(size_);
+        const std::vector<ScreenLine> all = lines();
+        const std::size_t shown = std::min(all.size(), size_.rows - 1);
+        first_ = std::min(first_, all.size() - shown);
+        // A line is erased before it is written: afterwards, erasing would take a full line's last character.
+        std::string out = "\x1b[H";
+        for (std::size_t i = first_; i < first_ + shown; ++i)
+            out += fmt::format("\x1b[K{}{}\x1b[0m\r\n", colour_of(all[i].tone), all[i].text);
+        std::string help = "q: quit";
+        if (shown < all.size())
+            help +=
+                fmt::format("  j, k: scroll  lines {} to {} of {}", first_ + 1, first_ + shown, all.size());
+        out += fmt::format("\x1b[J\x1b[{};1H{}{}\x1b[0m", size_.rows, colour_of(Tone::kSoft),
+                           help.substr(0, size_.columns));
+        if (!terminal_.write(out)) loop_.stop();
+    }
+
+    const config::HostPort address_;
+    uv::Loop loop_;
+    Terminal terminal_;
+    TerminalSize size_{0, 1};  // as last drawn
+    std::size_t first_ = 0;    // the top line after scrolling
+    std::optional<Result<HttpResponse>> response_;
+    http::Fetch fetch_;
+};
+
+}  // namespace
+
+int top(const AdminTarget& target, bool once) {
+    const auto address = admin_address(target);
+    if (!address) return failed(address.error());
+    const std::optional<TerminalSize> size = terminal_size();
+    if (size && !once) {
+        LiveView(*address).run();
+        return 0;
+    }
+    const auto lines = lines_from(*address, admin_call(*address, "GET", "/overview", kOverviewTimeout),
+                                  size ? std::optional(size->columns) : std::nullopt);
+    if (!lines) return failed(lines.error());
+    for (const ScreenLine& line : *lines)
+        std::puts(line.text.c_str());
+    return 0;
+}
+
+}  // namespace outrider::cli

@@ -1,0 +1,346 @@
+#include "cli/top/view.h"
+
+#include <algorithm>
+#include <cstdint>
+#include <ctime>
+
+#include <fmt/format.h>
+#include <nlohmann/json.hpp>
+
+namespace outrider::cli {
+
+namespace {
+
+using Overview = nlohmann::ordered_json;
+using Screen = std::vector<ScreenLine>;
+
+// Output without a terminal is laid out for this width, but no line is wrapped.
+constexpr std::size_t kPipeColumns = 100;
+constexpr std::size_t kColumnsMin = 20;
+constexpr std::size_t kLabelColumns = 10;
+
+// ---- text ----
+
+// Names, paths and reasons are untrusted, so their control characters must not reach the terminal.
+std::string printable(std::string text) {
+    for (std::size_t i = 0; i < text.size(); ++i) {
+        const auto byte = static_cast<unsigned char>(text[i]);
+        const bool c1 = byte >= 0x80 && byte < 0xA0 && i > 0 && text[i - 1] == '\xC2';
+        if (c1) text[i - 1] = '?';
+        if (c1 || byte < 0x20 || byte == 0x7F) text[i] = '?';
+    }
+    return text;
+}
+
+bool begins_character(char c) {
+    return (static_cast<unsigned char>(c) & 0xC0) != 0x80;
+}
+
+std::size_t width_of(std::string_view text) {
+    return static_cast<std::size_t>(std::count_if(text.begin(), text.end(), begins_character));
+}
+
+std::string_view clip(std::string_view text, std::size_t columns) {
+    std::size_t end = 0;
+    for (std::size_t used = 0; end < text.size(); ++end) {
+        if (begins_character(text[end]) && used++ == columns) break;
+    }
+    return text.substr(0, end);
+}
+
+// Breaks at a space where it can, and indents the continuation.
+void add_wrapped(Screen& out, std::string_view text, Tone tone, std::size_t columns) {
+    const std::string hanging(std::min(text.find_first_not_of(' '), columns / 4) + 2, ' ');
+    for (std::string indent;; indent = hanging) {
+        std::string_view piece = clip(text, columns - indent.size());
+        const std::size_t space = text.rfind(' ', piece.size());
+        if (piece.size() < text.size() && space != std::string_view::npos && space > piece.size() / 2)
+            piece = piece.substr(0, space);
+        out.push_back({indent + std::string(piece), tone});
+        text.remove_prefix(std::min(text.find_first_not_of(' ', piece.size()), text.size()));
+        if (text.empty()) return;
+    }
+}
+
+std::string text_at(const Overview& object, const char* key) {
+    return object.at(key).get<std::string>();
+}
+
+std::uint64_t number_at(const Overview& object, const char* key) {
+    return object.at(key).get<std::uint64_t>();
+}
+
+// Returns the seconds from the overview's time to `rfc3339`.
+std::int64_t seconds_until(const Overview& overview, const std::string& rfc3339) {
+    const auto unix_seconds = [](const std::string& text) {
+        std::tm parts{};
+        ::strptime(text.c_str(), "%Y-%m-%dT%H:%M:%SZ", &parts);
+        return ::timegm(&parts);
+    };
+    return unix_seconds(rfc3339) - unix_seconds(text_at(overview, "time"));
+}
+
+template <typename Number>
+std::string spell_seconds(Number seconds) {
+    const double s = std::max(0.0, static_cast<double>(seconds));
+    return s < 90       ? fmt::format("{:.0f} s", s)
+           : s < 5400   ? fmt::format("{:.0f} min", s / 60)
+           : s < 129600 ? fmt::format("{:.0f} h", s / 3600)
+                        : fmt::format("{:.0f} days", s / 86400);
+}
+
+std::string since(const Overview& overview, const std::string& begin) {
+    return "since " + begin + " (" + spell_seconds(-seconds_until(overview, begin)) + ")";
+}
+
+std::string latency(std::uint64_t us) {
+    const double ms = static_cast<double>(us) / 1000;
+    return us == 0 ? "-" : fmt::format("{:.{}f} ms", ms, ms < 10 ? 1 : 0);
+}
+
+std::string share(std::uint64_t part, std::uint64_t all) {
+    if (all == 0) return "-";
+    const double percent = 100.0 * static_cast<double>(part) / static_cast<double>(all);
+    return part != 0 && percent < 0.01 ? "< 0.01 %" : fmt::format("{:.2f} %", percent);
+}
+
+// ---- tables ----
+
+struct TableRow {
+    std::vector<std::string> cells;
+    Tone tone = Tone::kPlain;
+};
+
+// `alignments` has '<' or '>' for each column. The first row is the heading. A column is as wide as its
+// longest cell, and a line that is too long for the terminal is wrapped later.
+void add_table(Screen& out, std::string_view alignments, const std::vector<TableRow>& rows,
+               std::size_t columns) {
+    std::vector<std::size_t> widths(alignments.size());
+    for (const TableRow& row : rows) {
+        for (std::size_t i = 0; i < row.cells.size(); ++i)
+            widths[i] = std::max(widths[i], std::min(width_of(row.cells[i]), columns / 2));
+    }
+    out.push_back({});
+    for (const TableRow& row : rows) {
+        std::string line;
+        for (std::size_t i = 0; i < row.cells.size(); ++i) {
+            const std::string& cell = row.cells[i];
+            const std::string space(widths[i] - std::min(widths[i], width_of(cell)), ' ');
+            line += (alignments[i] == '>' ? space + cell : cell + space) + (columns < 80 ? "  " : "   ");
+        }
+        out.push_back({line, &row == &rows.front() ? Tone::kHeading : row.tone});
+    }
+}
+
+// ---- the parts ----
+
+std::string version_served(const Overview& rollout) {
+    const std::uint64_t serves = number_at(rollout, "serves");
+    std::string out = serves == 0 ? "its own file" : fmt::format("version {}", serves);
+    if (serves != 0 && rollout.value("own_file", false)) out += ": its own file";
+    if (rollout.value("canary", false)) return out + ", on trial";
+    if (const std::uint64_t current = rollout.value("current", serves); current != serves)
+        return fmt::format("{}, but version {} is current", out, current);
+    if (rollout.contains("next")) out += fmt::format(", version {} is proposed", number_at(rollout, "next"));
+    return out;
+}
+
+void add_header(Screen& out, const Overview& overview) {
+    const Overview& server = overview.at("server");
+    std::string line = text_at(server.at("node"), "name");
+    if (const std::string service = text_at(server.at("node"), "service"); !service.empty())
+        line += "  " + service;
+    if (const Overview rollout = overview.value("rollout", Overview()); !rollout.is_null())
+        line += "  serves " + version_served(rollout);
+    out.push_back({fmt::format("{}  outrider {}  up {}  {}", line, text_at(server, "version"),
+                               spell_seconds(number_at(server, "uptime_seconds")), text_at(overview, "time")),
+                   Tone::kSoft});
+}
+
+void add_alerts(Screen& out, const Overview& overview) {
+    const Overview& alerts = overview.at("alerts");
+    if (alerts.empty())
+        out.push_back({"All is well, " + since(overview, text_at(overview, "well_since")), Tone::kGood});
+    for (const Overview& alert : alerts) {
+        out.push_back({text_at(alert, "what") + ", " + since(overview, text_at(alert, "since")),
+                       alert.at("failing").get<bool>() ? Tone::kBad : Tone::kWarning});
+        for (const Overview& detail : alert.at("details"))
+            out.push_back({"    " + detail.get<std::string>()});
+        out.push_back({"    " + text_at(alert, "action"), Tone::kSoft});
+    }
+}
+
+// Stretches or squeezes the last `count` points to `columns` characters. Each shows the mean of its points.
+std::string bars(const Overview& points, std::size_t count, std::size_t columns) {
+    std::vector<double> means(columns);
+    for (std::size_t i = 0; i < columns; ++i) {
+        const std::size_t from = i * count / columns;
+        const std::size_t to = std::max(from + 1, (i + 1) * count / columns);
+        for (std::size_t n = from; n < to; ++n)
+            means[i] += points.at(points.size() - count + n).get<std::uint32_t>();
+        means[i] /= static_cast<double>(to - from);
+    }
+    const double maximum = *std::max_element(means.begin(), means.end());
+    static constexpr const char* kBars[] = {"▁", "▂", "▃", "▄", "▅", "▆", "▇", "█"};
+    std::string out;
+    for (const double mean : means)
+        out += mean == 0 ? " " : kBars[static_cast<std::size_t>(mean / maximum * 7.999)];
+    return out;
+}
+
+// The chart spans the time since the sidecar's start, up to an hour.
+void add_chart(Screen& out, const Overview& hour, std::size_t columns) {
+    const Overview& all = hour.at("all");
+    std::uint64_t count = all.at("requests").size();
+    if (hour.contains("begin"))
+        count = std::min(count, number_at(hour, "last") + 1 - number_at(hour, "begin"));
+    out.push_back({});
+    if (count == 0) return out.push_back({"requests  the first figures come within 5 s", Tone::kSoft});
+    const std::size_t width = columns - kLabelColumns;
+    out.push_back({"requests  " + bars(all.at("requests"), count, width)});
+    if (const std::string failed = bars(all.at("failures"), count, width); failed != std::string(width, ' '))
+        out.push_back({"failed    " + failed, Tone::kBad});
+    const std::string begin = spell_seconds(count * number_at(hour, "step_seconds")) + " ago";
+    out.push_back({fmt::format("{:{}}{:{}}now", "", kLabelColumns, begin, width - 3), Tone::kSoft});
+}
+
+void add_routes(Screen& out, const Overview& overview, std::size_t columns) {
+    std::vector<TableRow> rows{{{"ROUTE, LAST MINUTE", "REQUESTS", "FAILED", "P50", "P99", "RETRIES"}}};
+    const auto row = [&](const std::string& name, const Overview& minute, const std::string& retries) {
+        const std::uint64_t requests = number_at(minute, "requests");
+        const std::uint64_t failures = number_at(minute, "failures");
+        rows.push_back({{name, std::to_string(requests), share(failures, requests),
+                         latency(number_at(minute, "p50_us")), latency(number_at(minute, "p99_us")), retries},
+                        failures != 0 ? Tone::kBad : Tone::kPlain});
+    };
+    row("all requests", overview.at("minute"), "");
+    for (const Overview& route : overview.at("routes")) {
+        if (!route.contains("minute")) continue;
+        row(text_at(route, "name"), route.at("minute"),
+            route.contains("retry") ? std::to_string(number_at(route.at("retry"), "retries")) : "-");
+    }
+    // Routes that fail must be on the first screen.
+    std::stable_partition(rows.begin() + 2, rows.end(),
+                          [](const TableRow& r) { return r.tone == Tone::kBad; });
+    add_table(out, "<>>>>>", rows, columns);
+}
+
+void add_clusters(Screen& out, const Overview& overview, std::size_t columns) {
+    std::vector<TableRow> rows{{{"CLUSTER, ENDPOINT", "ATTEMPTS", "FAILED", "STATE"}}};
+    for (const Overview& cluster : overview.at("clusters")) {
+        const std::uint64_t pending = number_at(cluster, "pending");
+        rows.push_back(
+            {{text_at(cluster, "name") + (pending != 0 ? fmt::format(": {} waiting", pending) : "")}});
+        for (const Overview& e : cluster.at("endpoints")) {
+            const std::string state = e.value("state", "unknown");
+            rows.push_back({{"  " + text_at(e, "endpoint"), std::to_string(number_at(e, "requests")),
+                             std::to_string(number_at(e, "failures")),
+                             state + (e.contains("reason") ? ": " + text_at(e, "reason") : "")},
+                            state == "healthy" || state == "cold" ? Tone::kPlain : Tone::kBad});
+        }
+    }
+    add_table(out, "<>><", rows, columns);
+}
+
+TableRow group_row(const Overview& group) {
+    const std::string name = text_at(group, "group");
+    std::vector<std::string> members;
+    if (group.contains("partitions")) {
+        for (const auto& [member, count] : group.at("led_by").items())
+            members.push_back(fmt::format("{} leads {}", member, count.get<std::uint64_t>()));
+        const std::uint64_t all = number_at(group, "partitions");
+        const std::uint64_t leaderless = number_at(group, "leaderless");
+        return {{name, fmt::format("{} of {} partitions have one", all - leaderless, all),
+                 fmt::to_string(fmt::join(members, ", "))},
+                leaderless != 0 ? Tone::kBad : Tone::kPlain};
+    }
+    for (const Overview& member : group.value("members", Overview::array()))
+        members.push_back(text_at(member, "name") +
+                          (member.value("may_lead", true) ? "" : " (may not lead)"));
+    const std::string heard = fmt::to_string(fmt::join(members, ", "));
+    if (!group.contains("leader")) return {{name, "no leader", heard}, Tone::kBad};
+    return {{name,
+             fmt::format("{}{} for {}", text_at(group, "leader"),
+                         group.value("leads", false) ? " (this sidecar)" : "",
+                         spell_seconds(group.at("since_seconds").get<double>())),
+             heard}};
+}
+
+void add_leaders(Screen& out, const Overview& overview, std::size_t columns) {
+    std::vector<TableRow> rows{{{"GROUP", "LEADER", "MEMBERS"}}};
+    for (const Overview& group : overview.value("leaders", Overview::array()))
+        rows.push_back(group_row(group));
+    if (rows.size() > 1) add_table(out, "<<<", rows, columns);
+}
+
+void add_members(Screen& out, const Overview& overview, std::size_t columns) {
+    const Overview members = overview.value("members", Overview());
+    if (members.is_null()) return;
+    const std::uint64_t count = number_at(members, "count");
+    std::vector<TableRow> rows{{{fmt::format("MEMBER, {} OF {} READY", number_at(members, "ready"), count),
+                                 "STATE", "SERVICE", "ADDRESS"}}};
+    for (const Overview& member : members.at("listed")) {
+        const bool ready = member.at("ready").get<bool>();
+        const std::string state = text_at(member, "state");
+        rows.push_back({{text_at(member, "name"),
+                         ready              ? "ready"
+                         : state == "alive" ? "not ready"
+                                            : state,
+                         text_at(member, "service"), text_at(member, "address")},
+                        ready ? Tone::kPlain : Tone::kWarning});
+    }
+    if (const std::size_t listed = rows.size() - 1; count > listed)
+        rows.push_back({{fmt::format("and {} more", count - listed)}, Tone::kSoft});
+    add_table(out, "<<<<", rows, columns);
+}
+
+void add_certificates(Screen& out, const Overview& overview, std::size_t columns) {
+    std::vector<TableRow> rows{{{"CERTIFICATE", "EXPIRY", "NAME"}}};
+    for (const Overview& certificate : overview.value("certificates", Overview::array())) {
+        const std::int64_t left = seconds_until(overview, text_at(certificate, "not_after"));
+        const Tone valid = certificate.at("expires_soon").get<bool>() ? Tone::kWarning : Tone::kPlain;
+        rows.push_back(
+            {{text_at(certificate, "role"),
+              left > 0 ? "expires in " + spell_seconds(left) : "expired " + spell_seconds(-left) + " ago",
+              text_at(certificate, "name")},
+             left > 0 ? valid : Tone::kBad});
+    }
+    if (rows.size() > 1) add_table(out, "<<<", rows, columns);
+}
+
+}  // namespace
+
+Screen fit_lines(const Screen& lines, std::optional<std::size_t> columns) {
+    Screen out;
+    for (const ScreenLine& line : lines) {
+        std::string text = printable(line.text);
+        text.erase(text.find_last_not_of(' ') + 1);
+        if (columns) {
+            add_wrapped(out, text, line.tone, std::max(*columns, kColumnsMin));
+        } else {
+            out.push_back({std::move(text), line.tone});
+        }
+    }
+    return out;
+}
+
+Result<Screen> overview_lines(std::string_view json, std::optional<std::size_t> columns) {
+    const std::size_t width = std::max(columns.value_or(kPipeColumns), kColumnsMin);
+    Screen out;
+    try {
+        const Overview overview = Overview::parse(json);
+        add_header(out, overview);
+        add_alerts(out, overview);
+        add_chart(out, overview.at("hour"), width);
+        add_routes(out, overview, width);
+        add_clusters(out, overview, width);
+        add_leaders(out, overview, width);
+        add_members(out, overview, width);
+        add_certificates(out, overview, width);
+    } catch (const Overview::exception&) {
+        return Error{"the response is not an overview that this version of outrider can read"};
+    }
+    return fit_lines(out, columns);
+}
+
+}  // namespace outrider::cli
