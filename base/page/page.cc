@@ -1,53 +1,18 @@
 #include "base/page/page.h"
 
-#include <algorithm>
-
 #include <fmt/format.h>
 
-#include "base/bytes.h"
+#include "base/printable.h"
 
 namespace outrider::page {
 
-namespace {
-
-// The last two ranges are U+202A to U+202E and U+2066 to U+2069, which let one name look like another.
-bool is_misleading(std::string_view character) {
-    const auto byte = [&](std::size_t i) { return static_cast<unsigned char>(character[i]); };
-    if (character.size() == 1)
-        return (byte(0) < 0x20 && byte(0) != '\n' && byte(0) != '\t') || byte(0) == 0x7F;
-    if (character.size() == 2) return byte(0) == 0xC2 && byte(1) < 0xA0;
-    return byte(0) == 0xE2 && ((byte(1) == 0x80 && byte(2) >= 0xAA && byte(2) <= 0xAE) ||
-                               (byte(1) == 0x81 && byte(2) >= 0xA6 && byte(2) <= 0xA9));
-}
-
-std::string_view html_of(std::string_view character) {
-    if (character.empty() || is_misleading(character)) return "\uFFFD";
-    switch (character.front()) {
-        case '<':
-            return "&lt;";
-        case '>':
-            return "&gt;";
-        case '&':
-            return "&amp;";
-        case '"':
-            return "&quot;";
-        case '\'':
-            return "&#39;";
-        default:
-            return character;
-    }
-}
-
-}  // namespace
-
-std::string escaped(std::string_view text, std::size_t bytes_max) {
+std::string escaped(std::string_view text) {
+    constexpr std::string_view kSpecial = "<>&\"'";
+    constexpr std::string_view kEntities[] = {"&lt;", "&gt;", "&amp;", "&quot;", "&#39;"};
     std::string out;
-    for (std::size_t at = 0; at < text.size();) {
-        const std::size_t size = utf8_sequence(text.substr(at));
-        const std::size_t end = at + std::max<std::size_t>(size, 1);
-        if (end > bytes_max) return out + "…";
-        out += html_of(text.substr(at, size));
-        at = end;
+    for (const char c : printable_lines(text)) {
+        const std::size_t special = kSpecial.find(c);
+        special == std::string_view::npos ? out += c : out += kEntities[special];
     }
     return out;
 }

@@ -5,7 +5,6 @@
 // requests to its own origin. So text that escapes by mistake can neither run nor send anything.
 #pragma once
 
-#include <cstddef>
 #include <string>
 #include <string_view>
 
@@ -14,9 +13,8 @@ namespace outrider::page {
 extern const char* const kStyle;         // style.css
 extern const char* const kCommonScript;  // common.js
 
-// Escapes untrusted text for an element or a quoted attribute. Invalid UTF-8, control characters and marks
-// that change the text's direction become U+FFFD. After `bytes_max` bytes of input, the text ends with "…".
-std::string escaped(std::string_view text, std::size_t bytes_max = std::string_view::npos);
+// Escapes untrusted text for an element or a quoted attribute, after printable_lines().
+std::string escaped(std::string_view text);
 
 struct Document {
     std::string html;

@@ -7,6 +7,8 @@
 #include <fmt/format.h>
 #include <nlohmann/json.hpp>
 
+#include "base/printable.h"
+
 namespace outrider::cli {
 
 namespace {
@@ -20,17 +22,6 @@ constexpr std::size_t kColumnsMin = 20;
 constexpr std::size_t kLabelColumns = 10;
 
 // ---- text ----
-
-// Names, paths and reasons are untrusted, so their control characters must not reach the terminal.
-std::string printable(std::string text) {
-    for (std::size_t i = 0; i < text.size(); ++i) {
-        const auto byte = static_cast<unsigned char>(text[i]);
-        const bool c1 = byte >= 0x80 && byte < 0xA0 && i > 0 && text[i - 1] == '\xC2';
-        if (c1) text[i - 1] = '?';
-        if (c1 || byte < 0x20 || byte == 0x7F) text[i] = '?';
-    }
-    return text;
-}
 
 bool begins_character(char c) {
     return (static_cast<unsigned char>(c) & 0xC0) != 0x80;
@@ -136,8 +127,9 @@ void add_table(Screen& out, std::string_view alignments, const std::vector<Table
 
 std::string version_served(const Overview& rollout) {
     const std::uint64_t serves = number_at(rollout, "serves");
-    std::string out = serves == 0 ? "its own file" : fmt::format("version {}", serves);
-    if (serves != 0 && rollout.value("own_file", false)) out += ": its own file";
+    const bool own_file = rollout.value("own_file", false);
+    std::string out = fmt::format("version {}{}", serves, own_file ? ": its own file" : "");
+    if (serves == 0 || rollout.value("suspended", false)) out = own_file ? "its own file" : "no version";
     if (rollout.value("canary", false)) return out + ", on trial";
     if (const std::uint64_t current = rollout.value("current", serves); current != serves)
         return fmt::format("{}, but version {} is current", out, current);
@@ -313,7 +305,8 @@ void add_certificates(Screen& out, const Overview& overview, std::size_t columns
 Screen fit_lines(const Screen& lines, std::optional<std::size_t> columns) {
     Screen out;
     for (const ScreenLine& line : lines) {
-        std::string text = printable(line.text);
+        // Names, paths and reasons are untrusted, so their control characters must not reach the terminal.
+        std::string text = printable_text(line.text);
         text.erase(text.find_last_not_of(' ') + 1);
         if (columns) {
             add_wrapped(out, text, line.tone, std::max(*columns, kColumnsMin));

@@ -156,7 +156,7 @@ def test_top_passes_no_control_byte_on():
     with app(script=lambda exchange: exchange.reply(fields=[(b"Server", b"outrider")],
                                                     body=response.encode())) as other:
         done = run("top", "--once", "--admin", f"127.0.0.1:{other.port}")
-    assert "a?[2Jb??c" in done.stdout, done.stdout
+    assert r"a\x1b[2Jb\xc2\x9bc" in done.stdout, done.stdout
 
 
 def test_top_without_a_sidecar_says_so():

@@ -25,7 +25,7 @@ const spell = seconds => {
 const since = (time, now) => h('time', {datetime: time, title: time, class: 'soft'},
   `since ${Date.parse(now) - Date.parse(time) > 86400e3 ? date(time) : ''}${clock(time)} · ${spell((Date.parse(now) - Date.parse(time)) / 1e3)}`);
 
-const POINTS = 720, BARS_MAX = 120;
+const POINTS = 720, BARS_MAX = 120, ROUTES_MAX = 200;
 let data = JSON.parse(document.getElementById('data').textContent);
 let hour = null;                      // the series, as far as they have been fetched
 let lost = null;                      // when the sidecar stopped responding
@@ -42,10 +42,11 @@ function summary() {
 }
 
 function version(r) {
-  const own = r.own_file ? (r.serves ? `version ${r.serves}: its own file` : 'its own file') : `version ${r.serves}`;
+  const file = r.own_file ? 'its own file' : 'no version';
+  const own = r.suspended ? 'no version' : !r.serves ? file : `version ${r.serves}${r.own_file ? ': ' + file : ''}`;
   const behind = r.current != null && r.current !== r.serves && !r.canary;
   const more = r.canary ? ', on trial' : behind ? `, but version ${r.current} is current` : r.next ? `, version ${r.next} is proposed` : '';
-  return h('a', {id: 'version', href: '/rollout', class: behind ? 'warn' : null}, `serves ${own}${more}`);
+  return h('a', {id: 'version', href: '/rollout', class: behind || r.suspended ? 'warn' : null}, `serves ${own}${more}`);
 }
 
 function top_part() {
@@ -116,7 +117,7 @@ function traffic() {
   const reloads = hour ? hour.reloads : [];
   return [
     h('div', {class: 'head'}, h('h2', {}, seconds >= 3600 ? 'The last hour' : seconds ? `The last ${spell(seconds)}` : 'Requests'), h('select', {id: 'route', 'aria-label': 'Route'}, h('option', {value: ''}, 'all requests'),
-      data.routes.filter(r => r.minute).map(r => h('option', {value: r.name}, r.name)))),
+      Object.keys(data.hour.routes).map(name => h('option', {id: 'option ' + name, value: name}, name)))),
     h('div', {class: 'card traffic'},
       h('dl', {class: 'figures'}, [
         [at ? `Requests, ${clock(time_of(at.from - 1))}` : 'Requests, last minute', count(now.requests)],
@@ -147,15 +148,18 @@ function failures(route) {
 }
 
 function routes() {
+  // Among many routes, those that fail must not be out of sight.
+  const many = data.routes.length > 20, failed = r => r.minute.failures > 0;
+  const shown = many ? [...data.routes].sort((a, b) => failed(b) - failed(a)).slice(0, ROUTES_MAX) : data.routes;
   return [h('h2', {}, 'Routes'), h('div', {class: 'card'},
     h('div', {class: 'row', 'aria-hidden': 'true'}, h('span', {}, 'in the last minute'), h('span', {}, 'Requests'), h('span', {}, 'Failed'), h('span', {class: 'wide'}, 'p50'), h('span', {}, 'p99'),
       h('span', {class: 'wide'}, 'Retries, total')),
-    data.routes.map(r => {
-      const m = r.minute || {requests: r.requests, failures: 0};
+    shown.map(r => {
+      const m = r.minute;
       return h('details', {id: 'route ' + r.name}, h('summary', {}, h('span', {}, r.name), h('span', {}, count(m.requests)),
         h('span', {class: m.failures ? 'bad' : 'soft'}, share(m.failures, m.requests)), h('span', {class: 'wide'}, latency(m.p50_us)), h('span', {}, latency(m.p99_us)),
         h('span', {class: 'wide'}, r.retry ? count(r.retry.retries) : '–')), h('div', {class: 'inside'}, failures(r)));
-    }))];
+    })), shown.length < data.routes.length ? h('p', {class: 'note'}, h('a', {href: '/routes'}, `and ${count(data.routes.length - shown.length)} more`)) : null];
 }
 
 const TONES = {healthy: 'good', cold: 'soft', new: 'warn', avoided: 'warn', unhealthy: 'bad', ejected: 'bad'};
@@ -166,7 +170,7 @@ function clusters() {
       h('span', {class: c.usable < c.endpoints.length || !c.usable ? 'warn' : 'soft'}, `${c.usable} of ${c.endpoints.length} usable${c.pending ? `, ${count(c.pending)} waiting` : ''}`)),
       shown.length ? table([['Endpoint', 't'], ['State', 't'], ['In flight', 'wide'], ['Attempts', ''], ['Failed', '']], shown.map(e => [
         e.endpoint, [h('span', {class: 'dot ' + (TONES[e.state] || 'soft')}, e.state || 'unknown'), e.reason ? h('small', {}, e.reason, e.since ? [', ', since(e.since, data.time)] : null) : null],
-        count(e.in_flight), count(e.requests), count(e.failures)]), 'endpoints') : null,
+        count(e.in_flight), count(e.requests), [count(e.failures), e.failures ? h('small', {}, share(e.failures, e.requests)) : null]]), 'endpoints') : null,
       sorted.length > shown.length ? h('p', {class: 'soft'}, `and ${sorted.length - shown.length} more`) : null);
   }))];
 }

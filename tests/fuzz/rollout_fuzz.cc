@@ -5,7 +5,8 @@
 #include "base/check.h"
 #include "base/printable.h"
 #include "config/overlay.h"
-#include "control/rollout/fleet.h"
+#include "control/page/fleet_page.h"
+#include "control/page/local_client.h"
 #include "control/rollout/judge.h"
 
 namespace {
@@ -29,6 +30,13 @@ void show_as_fleet(std::string_view bytes) {
         keys.keys.push_back({key, {1}, {1}, 1, text, {}});
     const std::string json = to_json(rollout::fleet_of("", keys));
     require(printable_text(json) == json, "the fleet is safe for a terminal");
+    const page::FleetContext context{.node = text, .silent_voters = {text}, .prefix = text, .service = text};
+    const std::string html = page::fleet_page(rollout::fleet_of("", keys), context, "1").html;
+    require(html.find("<script") == html.rfind("<script"), "the page has only its own script");
+    require(html.size() <= page::kFleetPageBytesMax, "the page is bounded");
+    const page::NamedField fields[] = {{"Host", bytes}};
+    require(!page::local_client_refusal("10.0.0.1", bytes, fields).empty(), "a remote client is refused");
+    page::local_client_refusal("::1", bytes, fields);
 }
 
 constexpr std::string_view kOwn = R"(

@@ -77,6 +77,8 @@ class ApiCall : public http::RequestHandler, public Request {
     // `last` is a refusal, or empty.
     void end_stream(const api::HttpResponse& last = {});
     void abort();
+    // The functions above begin with this. Returns false if the call had ended before.
+    bool deactivate();
 
     void on_refused(const api::Problem& problem) override { refuse(problem); }
 
@@ -91,8 +93,6 @@ class ApiCall : public http::RequestHandler, public Request {
     void on_aborted(http::AbortReason) final { deactivate(); }
     void on_closed() final;
     void check_leader();
-    // Returns false if the call had ended before.
-    bool deactivate();
 
     const std::shared_ptr<bool> active_ = std::make_shared<bool>(true);
     const bool admitted_;  // within the bound on calls

@@ -141,10 +141,11 @@ ApiCall* route_request(ApiServer& server, http::ServerStream& client, bool pages
         return CallSetup{server, client, make_transport(server.loop(), client), call};
     };
     if (const Page page = find_page(head)) return new ImmediateCall(over(json_transport), page);
+    if (is_fleet_request(head)) return new_fleet_call(over(json_transport));
     if (pages_only) {
         return new ImmediateCall(
             over(json_transport),
-            {404, kPlainText, "this port serves only /health /ready /live /version and /metrics\n"});
+            {404, kPlainText, "this port serves only /health /ready /live /version /metrics and /fleet\n"});
     }
     if (const auto call = find_websocket_call(head)) {
         if (auto refusal = websocket_refusal(head)) return new ImmediateCall(over(json_transport), *refusal);

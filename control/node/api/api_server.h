@@ -1,5 +1,5 @@
 // A node's client-facing server: etcd v3's API (control/api) in JSON and gRPC, plus /health /ready /live
-// /version /metrics.
+// /version /metrics /fleet.
 //
 // Each connection gets its responses in request order. Node does the waiting (see Request). Streams (watch,
 // lease keepalive) are ordinary requests with an open-ended response: one JSON object per line, or gRPC
@@ -26,6 +26,7 @@
 #include "base/uv/identity_files.h"
 #include "config/control_settings.h"
 #include "control/api/responses.h"
+#include "control/node/api/fleet_builder.h"
 #include "control/node/api/readiness_check.h"
 #include "control/node/node.h"
 
@@ -63,6 +64,7 @@ class ApiServer final : private WatchSink {
     // ---- for its calls ----
     uv::Loop& loop() { return loop_; }
     Node& node() { return node_; }
+    FleetBuilder& fleet() { return fleet_; }
     api::Identity identity() const;
     api::Responder responder(api::Encoding encoding) const { return api::Responder(identity(), encoding); }
     // Queues one step of a long call. All such steps together get a few milliseconds per turn of the loop.
@@ -120,6 +122,7 @@ class ApiServer final : private WatchSink {
     const config::ControlSettings& settings_;
     const uv::IdentityFiles& certificates_;
     ReadinessCheck readiness_;
+    FleetBuilder fleet_{*this};
     std::vector<std::unique_ptr<Port>> ports_;
     std::unordered_map<std::uint64_t, Watch> watches_;  // by the hub's id
     std::unordered_set<ApiCall*> streams_;

@@ -22,6 +22,9 @@ ApiCall* new_keep_alive_call(CallSetup setup);
 // api_elections.cc
 ApiCall* new_campaign_call(CallSetup setup);
 ApiCall* new_observe_call(CallSetup setup);
+// api_fleet.cc
+bool is_fleet_request(const http::RequestHead& head);
+ApiCall* new_fleet_call(CallSetup setup);
 // api_backup.cc
 ApiCall* new_backup_call(CallSetup setup);
 

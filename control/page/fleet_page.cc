@@ -1,0 +1,328 @@
+#include "control/page/fleet_page.h"
+
+#include <algorithm>
+#include <ctime>
+#include <map>
+#include <span>
+
+#include <fmt/chrono.h>
+#include <fmt/format.h>
+
+#include "base/bytes.h"
+#include "base/printable.h"
+
+namespace outrider::page {
+
+namespace {
+
+using rollout::Fleet;
+using Severity = Fleet::Severity;
+
+constexpr std::size_t kServicesOpenMax = 5;
+// A service shows this many sidecars at once. The others are folded away.
+constexpr std::size_t kRowsOpenMax = 10;
+constexpr std::size_t kItemsMax = 5;  // of a list in one line or cell
+constexpr std::size_t kShownBytesMax = 500;
+// Folded rows have their own budget, so that one large service cannot displace the other services.
+constexpr std::size_t kFoldedBytesMax = std::size_t{1} << 20;
+// Beyond the first size, a service gets only its line. Beyond the second, services are only counted.
+constexpr std::size_t kTablesBytesMax = std::size_t{2} << 20;
+constexpr std::size_t kLinesBytesMax = kFleetPageBytesMax - kFoldedBytesMax;
+
+std::string shown(std::string_view text, std::size_t bytes_max = kShownBytesMax) {
+    return escaped(printable_text(text, bytes_max));
+}
+
+std::string counted(std::size_t number) {
+    std::string out = std::to_string(number);
+    for (std::size_t at = out.size(); at > 3; at -= 3)
+        out.insert(at - 3, ",");
+    return out;
+}
+
+std::string plural(std::size_t number, std::string_view noun) {
+    return fmt::format("{} {}{}", counted(number), noun, number == 1 ? "" : "s");
+}
+
+// Lists the first names, and counts the others of `total`.
+std::string some_names(const std::vector<std::string>& names, std::size_t total) {
+    const std::size_t listed = std::min(names.size(), kItemsMax);
+    std::string out;
+    for (std::size_t i = 0; i < listed; ++i)
+        out += (i == 0 ? "" : ", ") + shown(names[i]);
+    return total > listed ? out + " and " + counted(total - listed) + " more" : out;
+}
+
+const char* tone_of(Severity severity) {
+    if (severity == Severity::kFailing) return "bad";
+    return severity == Severity::kWarning ? "warn" : "good";
+}
+
+std::string query_of(const FleetContext& context, std::string_view service) {
+    std::string out;
+    for (const auto& [name, value] :
+         {std::pair<const char*, std::string_view>{"prefix", context.prefix}, {"service", service}}) {
+        if (value.empty()) continue;
+        out += fmt::format("{}{}=", out.empty() ? "?" : "&amp;", name);
+        for (const char c : value.substr(0, kShownBytesMax)) {
+            const bool plain = ascii_digit(c) || (ascii_lower(c) >= 'a' && ascii_lower(c) <= 'z') || c == '-';
+            out += plain ? std::string(1, c) : fmt::format("%{:02X}", static_cast<unsigned char>(c));
+        }
+    }
+    return out;
+}
+
+// ---- one service ----
+
+std::string version_name(std::uint64_t number) {
+    return number == 0 ? "own file" : std::to_string(number);
+}
+
+std::string sidecar_row(const Fleet::Sidecar& sidecar) {
+    std::string problems;
+    for (const rollout::Health::Alert& problem : sidecar.problems)
+        problems +=
+            fmt::format(R"(<li class="{}">{}</li>)", problem.failing ? "bad" : "warn", shown(problem.what));
+    const char* const unready = sidecar.draining ? "draining" : "not ready";
+    const bool known = sidecar.application != rollout::Health::Application::kUnknown;
+    return fmt::format(
+        R"(<tr><td>{}<small>{}</small><td><span class="dot {}">{}</span><small>{}{}</small>)"
+        R"(<td data-label="version">{}{}<small>{}{}</small><td data-label="leads">{}<td>{}</tr>)",
+        shown(sidecar.name), shown(sidecar.address), tone_of(sidecar.severity),
+        sidecar.ready ? "ready" : unready, known ? "app " : "", known ? name_of(sidecar.application) : "",
+        version_name(sidecar.version), sidecar.canary ? ", canary" : "",
+        sidecar.outrider.empty() ? "" : "outrider ", shown(sidecar.outrider),
+        some_names(sidecar.leads, sidecar.leads.size()), problems.empty() ? "" : "<ul>" + problems + "</ul>");
+}
+
+std::string sidecars_table(const std::string& rows) {
+    return R"(<table class="list sidecars"><thead><tr><th>Sidecar<th>State<th>Version<th>Leads<th>What is wrong)"
+           "</thead><tbody>" +
+           rows + "</tbody></table>";
+}
+
+// Counts the sidecars that have the same problem, because a fault often hits hundreds alike.
+struct SharedProblem {
+    const rollout::Health::Alert* first = nullptr;
+    std::size_t sidecars = 0;
+};
+
+std::vector<SharedProblem> shared_problems(const Fleet::Service& service) {
+    std::vector<SharedProblem> out;
+    std::map<std::pair<std::string_view, bool>, std::size_t> positions;
+    for (const Fleet::Sidecar& sidecar : service.sidecars) {
+        for (const rollout::Health::Alert& problem : sidecar.problems) {
+            const auto [at, added] = positions.try_emplace({problem.id, problem.failing}, out.size());
+            if (added) out.push_back({&problem});
+            ++out[at->second].sidecars;
+        }
+    }
+    std::ranges::stable_sort(out, std::greater(),
+                             [](const SharedProblem& p) { return std::pair(p.first->failing, p.sidecars); });
+    return out;
+}
+
+std::string service_state(const Fleet::Service& service, const std::vector<SharedProblem>& problems) {
+    const bool failing_problem = !problems.empty() && problems.front().first->failing;
+    if (service.severity == Severity::kFailing && !failing_problem) return "No sidecar is ready";
+    if (!problems.empty()) return shown(problems.front().first->what, 120);
+    if (service.vanished_count != 0) return plural(service.vanished_count, "sidecar") + " vanished";
+    if (!service.rollout.empty()) return "a rollout runs";
+    return service.sidecars.empty() ? "no sidecars" : "well";
+}
+
+std::string service_notes(const Fleet::Service& service, const std::vector<SharedProblem>& problems) {
+    std::string out;
+    if (!service.rollout.empty()) out += "<p>" + shown(service.rollout) + "</p>";
+    std::vector<std::string> names;
+    for (const Fleet::Vanished& gone : service.vanished)
+        names.push_back(gone.address.empty() ? gone.name : gone.name + " (" + gone.address + ")");
+    if (!names.empty()) {
+        out += R"(<p><span class="warn">Vanished within the last hour, without a drain:</span> )" +
+               some_names(names, service.vanished_count) + "</p>";
+    }
+    if (service.sidecars.size() <= kRowsOpenMax) return out;
+    // The remaining lines sum up what the folded rows would hide.
+    for (const SharedProblem& problem : std::span(problems).first(std::min(problems.size(), kItemsMax))) {
+        out +=
+            fmt::format(R"(<p><span class="{}">{}:</span> {}</p>)", problem.first->failing ? "bad" : "warn",
+                        plural(problem.sidecars, "sidecar"), shown(problem.first->what));
+    }
+    names.clear();
+    for (const Fleet::Sidecar& sidecar : service.sidecars) {
+        for (const std::string& group : sidecar.leads)
+            names.push_back(sidecar.name + " leads " + group);
+    }
+    return names.empty() ? out : out + "<p>" + some_names(names, names.size()) + "</p>";
+}
+
+class ServiceList {
+  public:
+    explicit ServiceList(const FleetContext& context) : context_(context) {}
+
+    std::string render(std::span<const Fleet::Service> services) && {
+        out_ =
+            R"(<h2>Services</h2><div class="card"><div class="row" aria-hidden="true"><span>worst first</span>)"
+            "<span>State</span><span>Ready</span><span>Version</span></div>";
+        std::size_t listed = 0;
+        for (; listed < services.size() && out_.size() < kLinesBytesMax; ++listed) {
+            const bool unwell = services[listed].severity != Severity::kWell;
+            add(services[listed], services.size() == 1 || (unwell && listed < kServicesOpenMax));
+        }
+        out_ += "</div>";
+        if (listed < services.size()) out_ += left_out(plural(services.size() - listed, "more service"), "");
+        return std::move(out_);
+    }
+
+  private:
+    void add(const Fleet::Service& service, bool open) {
+        const std::vector<SharedProblem> problems = shared_problems(service);
+        // The id changes with the state, so the script opens a service that begins to fail.
+        out_ += fmt::format(
+            R"(<details id="{0}:{1}"{2}><summary><span>{1}</span><span class="dot {3}">{4}</span>)"
+            R"(<span class="wide">{5} of {6}</span><span class="wide">{7}</span></summary><div class="inside">)",
+            name_of(service.severity), shown(service.name), open ? " open" : "",
+            service.sidecars.empty() && service.severity == Severity::kWell ? "soft"
+                                                                            : tone_of(service.severity),
+            service_state(service, problems), counted(service.ready), counted(service.sidecars.size()),
+            service.version == 0 ? "own files" : std::to_string(service.version));
+        std::span<const Fleet::Sidecar> rest = service.sidecars;
+        if (out_.size() < kTablesBytesMax) {
+            out_ += service_notes(service, problems);
+            add_tables(rest);
+        }
+        if (!rest.empty()) out_ += left_out(plural(rest.size(), "more sidecar"), service.name);
+        out_ += "</div></details>\n";
+    }
+
+    // Removes from `rest` the sidecars that it adds.
+    void add_tables(std::span<const Fleet::Sidecar>& rest) {
+        std::string rows;
+        for (std::size_t i = 0; i < kRowsOpenMax && !rest.empty(); ++i, rest = rest.subspan(1))
+            rows += sidecar_row(rest.front());
+        if (!rows.empty()) out_ += sidecars_table(rows);
+        rows.clear();
+        std::size_t folded = 0;
+        for (; folded_bytes_ + rows.size() < kFoldedBytesMax && !rest.empty();
+             ++folded, rest = rest.subspan(1))
+            rows += sidecar_row(rest.front());
+        folded_bytes_ += rows.size();
+        if (folded != 0)
+            out_ += "<details><summary>Show " + plural(folded, "more sidecar") + "</summary>" +
+                    sidecars_table(rows) + "</details>";
+    }
+
+    std::string left_out(const std::string& what, std::string_view service) const {
+        if (service.empty() || !context_.service.empty())
+            return R"(<p class="note">Not shown: )" + what +
+                   ". <code>outrider ctl fleet</code> lists all.</p>";
+        return fmt::format(R"(<p class="note"><a href="/fleet{}">{}</a></p>)", query_of(context_, service),
+                           what);
+    }
+
+    const FleetContext& context_;
+    std::string out_;
+    std::size_t folded_bytes_ = 0;
+};
+
+// ---- the top of the page ----
+
+std::string node_alerts(const FleetContext& context) {
+    std::string out;
+    const auto add = [&](bool failing, const std::string& what, std::string_view action) {
+        out +=
+            fmt::format(R"(<li class="{}"><b>{}</b><p>{}</p></li>)", failing ? "failing" : "", what, action);
+    };
+    if (context.leader.empty()) {
+        add(true, "This node knows no leader of the quorum",
+            "The services below are as this node last knew them. Open the page of another node, or start the "
+            "nodes that are down.");
+    } else if (!context.obstacle.empty()) {
+        add(false, "This node is not ready: " + shown(context.obstacle),
+            "The services below may be out of date. Open the page of another node.");
+    }
+    if (!context.silent_voters.empty()) {
+        add(false,
+            "No connection to these voters of the quorum: " +
+                some_names(context.silent_voters, context.silent_voters.size()),
+            "The quorum stops without a majority of its voters. Start these nodes, or check the network.");
+    }
+    if (context.incomplete) {
+        add(false, "The quorum has more or larger reports than this page reads",
+            "Sidecars or their reports are missing below. Run <code>outrider ctl fleet SERVICE</code>.");
+    }
+    return out.empty() ? out : R"(<ul class="alerts">)" + out + "</ul>";
+}
+
+std::pair<const char*, std::string> headline(const Fleet& fleet, const FleetContext& context,
+                                             bool node_alerts) {
+    const auto count = [&](Severity severity) {
+        return static_cast<std::size_t>(
+            std::ranges::count(fleet.services, severity, &Fleet::Service::severity));
+    };
+    if (context.leader.empty()) return {"bad", "The state of the fleet is unknown"};
+    if (const std::size_t n = count(Severity::kFailing); n != 0)
+        return {"bad", plural(n, "service") + (n == 1 ? " is failing" : " are failing")};
+    if (const std::size_t n = count(Severity::kWarning); n != 0)
+        return {"warn", plural(n, "service") + (n == 1 ? " has a problem" : " have problems")};
+    if (node_alerts) return {"warn", "The quorum has a problem"};
+    if (std::ranges::all_of(fleet.services, [](const Fleet::Service& s) { return s.sidecars.empty(); }))
+        return {"warn", "No sidecar is registered"};
+    return {"good", context.service.empty() ? "All is well" : "This service is well"};
+}
+
+std::string totals(const Fleet& fleet, const FleetContext& context) {
+    const std::string time = fmt::format("As of {:%Y-%m-%d %H:%M:%S} UTC.",
+                                         fmt::gmtime(static_cast<std::time_t>(context.now.unix_seconds())));
+    if (fleet.services.empty())
+        return "Sidecars need [control] and node.service. If their control.prefix is not in this node's "
+               "control.prefixes, add ?prefix= to the address. " +
+               time;
+    std::size_t sidecars = 0;
+    std::size_t ready = 0;
+    std::size_t vanished = 0;
+    for (const Fleet::Service& service : fleet.services) {
+        sidecars += service.sidecars.size();
+        ready += service.ready;
+        vanished += service.vanished_count;
+    }
+    return fmt::format("{}, {} of {} ready{}. {}", plural(fleet.services.size(), "service"), counted(ready),
+                       plural(sidecars, "sidecar"),
+                       vanished == 0 ? "" : ", " + counted(vanished) + " vanished", time);
+}
+
+}  // namespace
+
+Document fleet_page(const Fleet& fleet, const FleetContext& context, std::string_view nonce) {
+    const std::string alerts = node_alerts(context);
+    const auto [tone, title] = headline(fleet, context, !alerts.empty());
+    const std::string body = fmt::format(
+        R"(<main id="page" class="fleet"><section id="now"><header><b>Fleet</b><span>quorum node {}</span>)"
+        R"(<span>{}</span><span>outrider {}</span><span class="live dot good">live</span></header>)"
+        R"(<div role="status"><h1 class="{}">{}</h1></div><p class="totals">{}</p>{}</section>)"
+        "\n"
+        R"(<section id="services">{}</section></main>)"
+        "\n"
+        R"(<footer><a href="/fleet{}">all services</a><a href="/fleet.json{}">this page as JSON</a>)"
+        R"(<a href="/metrics">metrics</a></footer>)",
+        shown(context.node), context.leader.empty() ? "no leader" : "leader " + shown(context.leader),
+        shown(context.outrider), tone, title, totals(fleet, context), alerts,
+        fleet.services.empty() ? "" : ServiceList(context).render(fleet.services), query_of(context, ""),
+        query_of(context, context.service));
+    return make_document(title + " · fleet", body, kFleetScript, nonce);
+}
+
+Fleet fleet_of_prefixes(const std::vector<std::string>& prefixes, const rollout::TxnResult& keys,
+                        const std::string& service) {
+    Fleet out{keys.revision, {}};
+    for (const std::string& prefix : prefixes) {
+        for (Fleet::Service& one : rollout::fleet_of(prefix, keys).services) {
+            if (prefixes.size() > 1) one.name.insert(0, prefix);
+            if (service.empty() || one.name == service) out.services.push_back(std::move(one));
+        }
+    }
+    std::ranges::stable_sort(out.services, {}, &Fleet::Service::severity);
+    return out;
+}
+
+}  // namespace outrider::page

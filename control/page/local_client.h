@@ -1,0 +1,21 @@
+// Decides who may see the quorum's page: a person on the node's machine, or at the end of `kubectl
+// port-forward` or `ssh -L`. Pure.
+//
+// A peer on loopback is not enough. It may be a proxy beside the node, which passes on anyone's requests. It
+// may also be a browser that runs a foreign page, whose name now resolves to 127.0.0.1 (DNS rebinding).
+#pragma once
+
+#include <span>
+#include <string_view>
+#include <utility>
+
+namespace outrider::page {
+
+using NamedField = std::pair<std::string_view, std::string_view>;  // name and value
+
+// Returns why the request is refused, or "" if it is admitted. `peer_ip` is as SocketAddress::ip() writes it,
+// which unwraps IPv4-mapped addresses. `fields` includes those that a Connection field drops.
+std::string_view local_client_refusal(std::string_view peer_ip, std::string_view authority,
+                                      std::span<const NamedField> fields);
+
+}  // namespace outrider::page

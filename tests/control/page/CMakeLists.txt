@@ -1,0 +1,1 @@
+outrider_test(fleet_page_test outrider_fleet_page)
