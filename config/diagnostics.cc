@@ -2,6 +2,7 @@
 
 #include <algorithm>
 #include <tuple>
+#include <utility>
 
 #include "base/bytes.h"
 #include "base/hex.h"
@@ -111,7 +112,7 @@ std::vector<Diagnostic> Diagnostics::take() {
     }
     errors_ = 0;
     overflowed_ = false;
-    return std::move(list_);
+    return std::exchange(list_, {});
 }
 
 }  // namespace outrider::config

@@ -137,6 +137,12 @@ Value convert(const toml::node& node) {
 
 }  // namespace
 
+const Value* member_named(const Value& table, std::string_view key) {
+    const auto it = std::find_if(table.members.begin(), table.members.end(),
+                                 [&](const Member& m) { return m.key == key; });
+    return it == table.members.end() ? nullptr : &it->value;
+}
+
 std::string_view kind_name(Value::Kind kind) {
     switch (kind) {
         case Value::Kind::kString:

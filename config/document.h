@@ -31,6 +31,9 @@ struct Member {
     Value value;
 };
 
+// Returns null if the table has no such key.
+const Value* member_named(const Value& table, std::string_view key);
+
 // Returns "a string", "an integer", ..., for sentences like "expected a string, found an integer".
 std::string_view kind_name(Value::Kind kind);
 

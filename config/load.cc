@@ -16,6 +16,7 @@
 #include "config/sections.h"
 #include "config/source.h"
 #include "config/validate.h"
+#include "config/variables.h"
 
 namespace outrider::config {
 namespace {
@@ -55,19 +56,21 @@ LoadResult parse(std::string_view text, const std::string& file_name, const EnvL
                  const std::string& host_name, std::optional<Bytes> memory_limit) {
     LoadResult result;
     Diagnostics diagnostics(file_name);
-    if (is_text(text, diagnostics)) {
-        const Value document = parse_document(text, diagnostics);
-        if (!diagnostics.has_errors()) {
-            ReadContext context{diagnostics, env, all_keys};
-            TableReader root(context, document, "");
-            Settings settings = read_sections(root, root, host_name);
-            root.finish();
-            fit_stores(settings, memory_limit, diagnostics);
-            validate(settings, diagnostics);
-            if (!diagnostics.has_errors()) result.settings = std::move(settings);
-        }
+    const Value document = is_text(text, diagnostics) ? parse_document(text, diagnostics) : Value();
+    if (!diagnostics.has_errors()) {
+        ReadContext context{diagnostics, env, all_keys};
+        TableReader root(context, document, "");
+        Settings settings = read_sections(root, root, host_name);
+        root.finish();
+        fit_stores(settings, memory_limit, diagnostics);
+        validate(settings, diagnostics);
+        if (!diagnostics.has_errors()) result.settings = std::move(settings);
     }
     result.diagnostics = diagnostics.take();
+    if (result.diagnostics.empty()) return result;
+    const Variables variables(document, env);
+    for (Diagnostic& found : result.diagnostics)
+        variables.conceal(found);
     return result;
 }
 
@@ -93,7 +96,9 @@ Result<HostPort> load_admin_address(const std::string& path) {
     root.finish();
     if (diagnostics.has_errors() && is_control_file(path))
         return Error{path + " configures a node of the quorum, not a sidecar"};
-    for (const Diagnostic& d : diagnostics.take()) {
+    const Variables variables(document, env);
+    for (Diagnostic& d : diagnostics.take()) {
+        variables.conceal(d);
         const bool in_other_table = d.key.find('.') != std::string::npos && !d.key.starts_with("admin.");
         if (d.severity == Diagnostic::Severity::kError && !in_other_table) return Error{to_string(d)};
     }

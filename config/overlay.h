@@ -6,8 +6,8 @@
 //     leak a secret.
 //   * A route reaches a guarded endpoint without its leader_guard, for requests that the file guards. A
 //     follower would write.
-//   * During a trial, a route with idempotency keys changes its name, scope, store, key, mode or methods, or
-//     loses requests to another route. A retry could run twice.
+//   * A proposal loses a safety (safeties.h) that `--allow` does not name. It is compared with the version in
+//     use, and with the file as far as that version still has the file's safeties.
 #pragma once
 
 #include <string>
@@ -23,13 +23,16 @@ struct Layer {
     std::string_view text;
 };
 
-// Each diagnostic names the layer that it is about. `baseline` holds the settings that other sidecars serve
-// during a trial, and is null without a trial.
-LoadResult parse_layers(const Layer& own, const Layer& version, const Settings* baseline,
+// Describes the rollout of a version that is not committed yet.
+struct Proposal {
+    std::string_view in_use{};  // the current text; empty: own file
+    std::vector<std::string> allow{};
+    bool trial = true;  // false with --now
+};
+
+// Each diagnostic names the layer that it is about. `proposal` is null for a committed version.
+LoadResult parse_layers(const Layer& own, const Layer& version, const Proposal* proposal,
                         const EnvLookup& env, const std::string& host_name,
                         std::optional<Bytes> memory_limit = {});
-
-// Finds what no sidecar would accept: a text that is not TOML, or has no route.
-std::vector<Diagnostic> check_version_syntax(const Layer& version);
 
 }  // namespace outrider::config

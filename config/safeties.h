@@ -10,6 +10,7 @@
 
 #include <cstddef>
 #include <optional>
+#include <set>
 #include <string>
 #include <string_view>
 #include <vector>
@@ -40,5 +41,8 @@ std::vector<Weakening> weakenings(const Settings& before, const Settings& after)
 
 // Returns the safeties that occur in `found`, sorted and each once.
 std::vector<std::string> safeties_of(const std::vector<Weakening>& found);
+
+// Spells each endpoint in one way. Another DNS name for the same machine counts as another endpoint.
+std::set<std::string> endpoints_of(const ClusterSettings& cluster, const NodeSettings& node);
 
 }  // namespace outrider::config

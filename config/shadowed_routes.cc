@@ -59,4 +59,26 @@ bool shadows(const MatchSettings& earlier, const MatchSettings& later) {
     return shadows(earlier, later, work);
 }
 
+// Two hosts or paths that share a request are nested, so the narrower one is their overlap.
+std::optional<MatchSettings> overlap(const MatchSettings& a, const MatchSettings& b, std::size_t& work) {
+    work += 1 + a.headers.size() * b.headers.size() + a.methods.size() * b.methods.size();
+    const MatchSettings* const path = path_covers(a, b) ? &b : path_covers(b, a) ? &a : nullptr;
+    if (path == nullptr || (!host_covers(a.host, b.host) && !host_covers(b.host, a.host)))
+        return std::nullopt;
+    for (const HeaderMatch& one : a.headers) {
+        for (const HeaderMatch& other : b.headers) {
+            if (one.value != other.value && iequals(one.name, other.name)) return std::nullopt;
+        }
+    }
+    MatchSettings out{host_covers(a.host, b.host) ? b.host : a.host, path->path, path->path_prefix,
+                      a.methods.empty() ? b.methods : a.methods, a.headers};
+    out.headers.insert(out.headers.end(), b.headers.begin(), b.headers.end());
+    if (b.methods.empty()) return out;
+    std::erase_if(out.methods, [&](const std::string& method) {
+        return std::find(b.methods.begin(), b.methods.end(), method) == b.methods.end();
+    });
+    if (out.methods.empty()) return std::nullopt;
+    return out;
+}
+
 }  // namespace outrider::config

@@ -2,6 +2,7 @@
 #pragma once
 
 #include <cstddef>
+#include <optional>
 #include <string_view>
 
 #include "config/settings.h"
@@ -17,5 +18,9 @@ bool prefix_matches(std::string_view prefix, std::string_view path);
 bool shadows(const MatchSettings& earlier, const MatchSettings& later);
 // This overload adds an upper bound on its comparisons to `work`.
 bool shadows(const MatchSettings& earlier, const MatchSettings& later, std::size_t& work);
+
+// Returns the match for the requests that both match, if there are any. Two values of one header exclude each
+// other, although a request could repeat the header.
+std::optional<MatchSettings> overlap(const MatchSettings& a, const MatchSettings& b, std::size_t& work);
 
 }  // namespace outrider::config

@@ -6,6 +6,7 @@
 #include "base/log.h"
 #include "config/source.h"
 #include "config/validate.h"
+#include "config/variables.h"
 #include "proxy/rollout/rollouts.h"
 #include "proxy/server.h"
 
@@ -142,7 +143,8 @@ ReloadResult Server::check(const config::LoadResult& loaded) const {
         result.messages.push_back(config::to_string(d));
     if (!loaded.settings) return result;
     if (const auto ok = check_parts(*loaded.settings); !ok) {
-        result.messages.push_back(ok.error());
+        result.messages.push_back(
+            config::variables_of(own_text_, config::process_environment()).conceal(ok.error()));
         return result;
     }
     result.ok = true;

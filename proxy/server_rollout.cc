@@ -2,6 +2,7 @@
 // sidecar's condition to Rollouts.
 #include "base/process_limits.h"
 #include "config/overlay.h"
+#include "config/safeties.h"
 #include "config/source.h"
 #include "proxy/admin/overview.h"
 #include "proxy/application_watch.h"
@@ -14,12 +15,12 @@ namespace outrider::proxy {
 namespace {
 
 config::LoadResult load_version(const config::Layer& own, const rollout::Version& version,
-                                std::string name = {}, const config::Settings* beside = nullptr) {
+                                std::string name = {}, const config::Proposal* proposal = nullptr) {
     if (!version.text)
         return config::parse(own.text, own.name, config::process_environment(), config::host_name(),
                              memory_limit());
     if (name.empty()) name = "version " + std::to_string(version.id.number);
-    return config::parse_layers(own, {name, *version.text}, beside, config::process_environment(),
+    return config::parse_layers(own, {name, *version.text}, proposal, config::process_environment(),
                                 config::host_name(), memory_limit());
 }
 
@@ -62,8 +63,10 @@ Result<void> Server::open_rollouts(const config::Settings& settings) {
     if (!settings.control || settings.node.service.empty()) return {};
     Rollouts::Hooks hooks;
     hooks.check = [this](const rollout::Participant::Check& asked) {
+        const auto in_use = rollouts_->participant().committed().text;
+        const config::Proposal proposal{in_use ? *in_use : std::string_view(), asked.allow, asked.trial};
         config::LoadResult loaded = load_version({config_path_, own_text_}, asked.version, asked.file,
-                                                 asked.trial ? &snapshot_->settings : nullptr);
+                                                 asked.proposed ? &proposal : nullptr);
         Rollouts::Findings found{{}, take_warnings(loaded), {}};
         if (ReloadResult result = check(loaded); result.ok) {
             found.clusters = std::move(loaded.settings->clusters);
@@ -73,6 +76,15 @@ Result<void> Server::open_rollouts(const config::Settings& settings) {
         return found;
     };
     hooks.serve = [this](const rollout::Version& version) { return serve_version(version); };
+    hooks.own_file = [this] {
+        Rollouts::OwnFile out{config::variables_of(own_text_, config::process_environment()), {}};
+        if (!rollouts_->participant().serving().text) return out;
+        if (const auto own = load_version({config_path_, own_text_}, {}).settings) {
+            out.differs = {config::safeties_of(config::weakenings(snapshot_->settings, *own)),
+                           config::safeties_of(config::weakenings(*own, snapshot_->settings))};
+        }
+        return out;
+    };
     hooks.condition = [this, layout = std::shared_ptr<const rollout::RouteLayout>(),
                        generation = std::uint64_t{0}]() mutable {
         if (std::exchange(generation, snapshot_->generation) != snapshot_->generation || !layout)

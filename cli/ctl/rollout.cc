@@ -8,13 +8,14 @@
 #include "base/bytes.h"
 #include "base/printable.h"
 #include "base/uv/acceptor.h"
+#include "cli/ctl/rollout_diff.h"
 #include "cli/ctl/run.h"
-#include "config/overlay.h"
 #include "config/source.h"
 #include "config/syntax.h"
 #include "control/client/lease.h"
 #include "control/client/transact.h"
 #include "control/rollout/coordinator.h"
+#include "control/rollout/own_files.h"
 #include "proxy/admin/admin_reply.h"
 
 namespace outrider::cli {
@@ -133,24 +134,18 @@ int lead_rollout(const RolloutCommand& command) {
     });
 }
 
+int diff_file(RolloutCommand& command, std::size_t changes_max) {
+    config::VersionText version;
+    if (const int code = read_version(command.path, command.plan.keys.service, version); code != 0)
+        return code;
+    command.plan.text = version.text;
+    CtlRun run(*command.options);
+    return run.run([&] { print_diff(run, command.plan.keys, version, changes_max, [&] { run.finish(); }); });
+}
+
 int apply_file(RolloutCommand& command) {
-    const auto complain = [](const std::string& reason) {
-        std::fprintf(stderr, "outrider ctl: %s\n", reason.c_str());
-    };
-    Result<std::string> text = config::read_file(command.path);
-    if (!text) {
-        complain(command.path + " " + text.error());
-        return 2;
-    }
-    if (text->size() > rollout::kTextBytesMax) {
-        complain(command.path + " is larger than 512 KiB");
-        return 1;
-    }
-    const auto mistakes = config::check_version_syntax({command.path, *text});
-    for (const config::Diagnostic& mistake : mistakes)
-        complain(config::to_string(mistake));
-    if (!mistakes.empty()) return 1;
-    command.plan.text = std::move(*text);
+    constexpr std::size_t kChangesShown = 40;
+    if (const int code = diff_file(command, kChangesShown); code != 0) return code;
     command.plan.file = command.path.substr(command.path.rfind('/') + 1);
     return lead_rollout(command);
 }
@@ -200,10 +195,15 @@ void print_status(CtlRun& run, const std::string& service, const rollout::View& 
                                     {"ready", registration.ready},
                                     {"outrider", sidecar.report->outrider},
                                     {"serves", sidecar.report->serves},
-                                    {"why", why}});
+                                    {"why", why},
+                                    {"own_file_weaker", sidecar.report->own_file.weaker},
+                                    {"own_file_stricter", sidecar.report->own_file.stricter}});
     }
+    std::string warnings;
+    for (const std::string& line : rollout::own_file_warnings(view))
+        warnings += "warning " + printable(line) + "\n";
     run.print(run.json() ? json_line(json)
-                         : head + (table.empty() ? "no sidecar is registered\n" : table.text()));
+                         : head + (table.empty() ? "no sidecar is registered\n" : table.text()) + warnings);
 }
 
 // A later commit does not rewrite older records, and a killed `ctl` writes nothing.
@@ -324,6 +324,9 @@ void add_ctl_rollout(CLI::App& ctl, const CtlOptionsPtr& options) {
         command->plan.undo = true;
         *command->options->code = lead_rollout(*command);
     });
+    CLI::App* const diff = add("diff", "Show what the file would change, and which safeties it would lose");
+    diff->add_option("file", command->path, "A sidecar's file")->required();
+    diff->callback([command] { *command->options->code = diff_file(*command, SIZE_MAX); });
     add("status", "Which sidecar serves what, and why")->callback([command] {
         *command->options->code = show_rollouts(*command, false);
     });

@@ -59,8 +59,8 @@ void release_terminal() {
 void release_and_raise(int number) {
     const int error = errno;
     release_terminal();
-    struct sigaction usual {};
-    struct sigaction own {};
+    struct sigaction usual{};
+    struct sigaction own{};
     usual.sa_handler = SIG_DFL;
     ::sigaction(number, &usual, &own);
     sigset_t only;
@@ -87,13 +87,13 @@ std::optional<TerminalSize> terminal_size() {
 }
 
 Terminal::Terminal() {
-    struct sigaction action {};
+    struct sigaction action{};
     action.sa_handler = release_and_raise;
     action.sa_flags = SA_RESTART;
     ::sigfillset(&action.sa_mask);
     for (int number = 1; number <= SIGRTMAX; ++number) {
         // A signal that is ignored, as under nohup(1), or that has a handler stays as it is.
-        struct sigaction before {};
+        struct sigaction before{};
         if (ends_or_stops(number) && ::sigaction(number, nullptr, &before) == 0 &&
             before.sa_handler == SIG_DFL)
             ::sigaction(number, &action, nullptr);

@@ -316,6 +316,7 @@ Report Participant::report() const {
     Report out{settings_.process, settings_.outrider, serving_.id.number, vote_.version.id,
                vote_.why,         vote_.warnings,     draining_,          meter_.counts()};
     out.requests_per_minute = meter_.per_minute_at_vote();
+    out.own_file = own_file_;
     return out;
 }
 

@@ -106,12 +106,15 @@ class Participant {
     void on_served(Instant now, const Version& version, Lines why);
     // The sidecar's own file has changed, so all checks are void.
     void on_reloaded();
+    // The report carries this comparison with the version that is served.
+    void on_own_file(OwnFile differs) { own_file_ = std::move(differs); }
     // Starts a graceful shutdown, after which only SendTxn effects follow. Returns the final state to save.
     const Saved& leave();
 
     // False until the first Serve.
     bool started() const { return started_; }
     const Version& serving() const { return serving_; }
+    const OwnFile& own_file() const { return own_file_; }
     bool suspended() const { return serving_ == Version::none(); }
     // Returns the newest version that is known to be committed, whether or not it is served.
     const Version& committed() const { return saved_.current; }
@@ -164,6 +167,7 @@ class Participant {
     const Settings settings_;
     Presence presence_;
     Meter meter_;
+    OwnFile own_file_;
     std::map<VersionId, Candidate> candidates_;
     Candidate vote_;  // the vote in the report
     Saved saved_;     // desired state on disk

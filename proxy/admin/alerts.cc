@@ -2,6 +2,7 @@
 
 #include <algorithm>
 
+#include "control/rollout/own_files.h"
 #include "proxy/admin/key_search.h"
 #include "proxy/gossip/gossip.h"
 #include "proxy/leadership/election_backend.h"
@@ -311,6 +312,14 @@ void check_rollouts(std::vector<Alert>& out, const Rollouts& rollouts) {
                        "This sidecar cannot store its version, so a restart needs the quorum",
                        "Make room in node.state, or correct its permissions.",
                        {participant.disk_error()}});
+    }
+    // An alert that only canaries have would undo each trial that adds a safety.
+    if (const std::string how = rollout::describe(rollouts.participant().own_file());
+        !how.empty() && !rollouts.participant().canary()) {
+        out.push_back({"own file", false,
+                       "The own file is " + how + " than the version that this sidecar serves",
+                       "Compare them with `outrider ctl rollout diff FILE`. Then apply the file, or put the "
+                       "version's routes into the file and reload."});
     }
 }
 

@@ -6,6 +6,7 @@
 #include "base/uv/acceptor.h"
 #include "config/diagnostics.h"
 #include "control/client/transact.h"
+#include "control/rollout/own_files.h"
 
 namespace outrider::proxy {
 namespace {
@@ -70,11 +71,13 @@ void Rollouts::refresh() {
 
 void Rollouts::reloaded() {
     participant_->on_reloaded();
+    own_file_.reset();
     refresh();
 }
 
 void Rollouts::on_timeout(Instant now) {
     const uv::Loop::Event event(loop_);
+    if (!own_file_) look_at_own_file();
     end_lookups(now);
     Participant::Condition condition = hooks_.condition();
     observe_health(now, condition.ready);
@@ -96,7 +99,17 @@ void Rollouts::on_timeout(Instant now) {
 void Rollouts::observe_health(Instant now, bool ready) {
     if (std::exchange(health_ready_, ready) == ready && now < health_due_) return;
     health_due_ = now + kHealthEvery;
-    participant_->presence().on_health(now, hooks_.health());
+    rollout::Health health = hooks_.health();
+    for (auto& alert : health.alerts) {
+        alert.id = own_file_->variables.conceal(alert.id);
+        alert.what = own_file_->variables.conceal(alert.what);
+    }
+    participant_->presence().on_health(now, std::move(health));
+}
+
+void Rollouts::look_at_own_file() {
+    own_file_ = hooks_.own_file();
+    participant_->on_own_file(own_file_->differs);
 }
 
 // A SIGKILL that ends a long drain is no vanishing, so the key goes when the drain begins.
@@ -174,6 +187,12 @@ void Rollouts::log_changes(const std::string& address) {
             name_, address, config::printable(newer->address));
     }
     const rollout::Report report = participant_->report();
+    if (const std::string how = rollout::describe(participant_->own_file());
+        !participant_->canary() && std::exchange(logged_difference_, how) != how && !how.empty()) {
+        log_warning(
+            "the own file is {} than version {}, which stays in force; see `outrider ctl rollout diff`", how,
+            report.serves);
+    }
     if (std::exchange(logged_refusal_, report.why) != report.why && !report.why.empty())
         log_warning("refused version {} of {}: {}", report.checked.number, keys_.service, report.why.front());
 }
@@ -212,7 +231,9 @@ void Rollouts::carry_out(const Participant::Check& check) {
 
 void Rollouts::end_lookups(Instant now) {
     if (lookups_.empty()) return;
-    const Discovery::Prepared names = discovery_.prepared();
+    Discovery::Prepared names = discovery_.prepared();
+    for (std::string& warning : names.warnings)
+        warning = own_file_->variables.conceal(warning);
     while (!lookups_.empty() && (names.settled || now >= lookups_.front().until)) {
         Lookup& first = lookups_.front();
         first.warnings.insert(first.warnings.begin(), names.warnings.begin(), names.warnings.end());
@@ -245,6 +266,7 @@ void Rollouts::carry_out(const Participant::Serve& serve) {
     participant_->on_served(loop_.now(), version, std::move(why));
     if (const std::string doubt = participant_->doubt(); !doubt.empty())
         log_warning("the quorum has not responded since the start, so this sidecar {}", doubt);
+    look_at_own_file();
 }
 
 // ---- shutdown ----

@@ -13,6 +13,7 @@
 #include <optional>
 #include <string>
 
+#include "config/variables.h"
 #include "control/client/lease.h"
 #include "control/rollout/participant.h"
 #include "proxy/rollout/registry_watch.h"
@@ -29,7 +30,12 @@ class Rollouts final : private Timer {
         rollout::Lines warnings;
         std::vector<config::ClusterSettings> clusters;
     };
+    struct OwnFile {
+        config::Variables variables;
+        rollout::OwnFile differs;  // from the served version
+    };
     struct Hooks {
+        std::function<OwnFile()> own_file;
         std::function<Findings(const Participant::Check&)> check;
         std::function<rollout::Lines(const rollout::Version&)> serve;  // returns errors
         std::function<Participant::Condition()> condition;
@@ -79,6 +85,7 @@ class Rollouts final : private Timer {
     void end_lookups(Instant now);
     void observe_health(Instant now, bool ready);
     void keep_seen(Instant now, const Participant::Condition& condition);
+    void look_at_own_file();
     void take_lease();
     void watch();
     void set_failure(const std::string& reason);
@@ -101,7 +108,9 @@ class Rollouts final : private Timer {
     std::map<std::string, RegistryWatch> registries_;  // by service
     std::vector<Lookup> lookups_;
     Instant health_due_;
-    bool health_ready_ = false;  // when last observed
+    bool health_ready_ = false;        // when last observed
+    std::optional<OwnFile> own_file_;  // empty: out of date
+    std::string logged_difference_;
     std::string failure_;
     rollout::Lines logged_refusal_;
     bool logged_successor_ = false;

@@ -18,11 +18,10 @@ std::string route(const std::string& keys = "") {
 }
 
 // Returns the errors, one a line.
-std::string errors(const std::string& own, const std::string& version, bool trial = false) {
-    const std::string text = kTop + own + kApp;
-    const Settings alone = parse(text, "own", kEnvironment, "host").settings.value();
-    const LoadResult joined =
-        parse_layers({"own", text}, {"new", version}, trial ? &alone : nullptr, kEnvironment, "host");
+std::string errors(const std::string& own, const std::string& version,
+                   std::optional<Proposal> proposal = {}) {
+    const LoadResult joined = parse_layers({"own", kTop + own + kApp}, {"new", version},
+                                           proposal ? &*proposal : nullptr, kEnvironment, "host");
     std::string out;
     for (const Diagnostic& found : joined.diagnostics)
         out += found.severity == Diagnostic::Severity::kError ? to_string(found) + "\n" : "";
@@ -38,15 +37,13 @@ TEST(Layers, AVersionReplacesRoutesAndClustersAndNothingElse) {
     ASSERT_EQ(joined.settings.value().routes.size(), 1U);
     EXPECT_EQ(joined.settings->routes[0].name, "fresh");
     EXPECT_EQ(joined.settings->drain, DrainSettings{});
-    ASSERT_EQ(joined.diagnostics.size(), 2U);
+    ASSERT_EQ(joined.diagnostics.size(), 1U);
     EXPECT_THAT(to_string(joined.diagnostics[0]), testing::StartsWith("own:1:"));
-    EXPECT_THAT(to_string(joined.diagnostics[1]), HasSubstr("new:4:2: warning: [drain] differs"));
 }
 
 TEST(Layers, AnUnknownKeyNamesItsPlaceAndTheProgramsVersion) {
     EXPECT_EQ(errors(route(), route("zzzzzz = 1") + kApp),
               "new:4:1: route[1].zzzzzz: unknown key; this is outrider " OUTRIDER_VERSION "\n");
-    EXPECT_THAT(errors(route(), route() + kApp + "[[routes]]\n"), HasSubstr("did you mean 'route'"));
 }
 
 TEST(Layers, AVersionReadsOnlyTheVariablesOfTheOwnRoutes) {
@@ -79,33 +76,45 @@ TEST(Layers, AGuardedEndpointStaysGuarded) {
                 unguarded);
 }
 
-TEST(Layers, ARouteWithKeysKeepsItsIdentityDuringATrial) {
-    const std::string own = "[store.a]\nkind = 'memory'\n[store.b]\nkind = 'memory'\n" +
-                            route("name = 'pay'\nidempotency.store = 'a'");
-    EXPECT_EQ(errors(own, route("name = 'pay'\nidempotency = { store = 'a', window = '1h' }") + kApp, true),
-              "");
-    for (const char* const keys :
-         {"name = 'other'\nidempotency.store = 'a'", "name = 'pay'\nidempotency.store = 'b'",
-          "name = 'pay'\nidempotency = { store = 'a', scope = ['source'] }", "name = 'pay'"}) {
-        EXPECT_THAT(errors(own, route(keys) + kApp, true), HasSubstr("--now allows the change"));
-        EXPECT_EQ(errors(own, route(keys) + kApp), "");
-    }
+const std::string kStore = "[store.a]\nkind = 'memory'\n";
+const std::string kWebOnly = route("name = 'pay'\ncallers = ['web']");
+
+TEST(Layers, OnlyAllowWithItsNameRemovesCallers) {
+    const std::string open = route("name = 'pay'") + kApp;
+    EXPECT_EQ(errors(kWebOnly, open, Proposal{}),
+              "new:1:1: route[1]: route 'pay' loses its callers, so every client may call; if that is meant, "
+              "use --allow callers\n");
+    EXPECT_NE(errors(kWebOnly, open, Proposal{"", {"keys", "ranges"}, false}), "");
+    EXPECT_EQ(errors(kWebOnly, open, Proposal{"", {"callers"}, true}), "");
+    EXPECT_EQ(errors(kWebOnly, open), "") << "a committed version is not judged again";
 }
 
-TEST(Layers, ARouteWithKeysLosesNoRequestDuringATrial) {
-    const std::string keys = "name = 'pay'\nidempotency.store = 'a'\nmatch.path_prefix = '/pay'\n";
-    const std::string old = route("match.path = '/pay/old'");
-    const std::string own = "[store.a]\nkind = 'memory'\n" + old + route(keys);
-    EXPECT_EQ(errors(own,
-                     old + route("match.path = '/new'") + route("match.methods = ['GET']") + route(keys) +
-                         route() + kApp,
-                     true),
-              "");
-    for (const std::string& routes :
-         {route("match.path = '/pay/fast'") + route(keys), route() + route(keys),
-          route(keys + "match.host = 'a'"), route(keys + "idempotency.header = 'Key'"),
-          route(keys + "idempotency.key = ['json:/id']"), route(keys + "idempotency.mode = 'webhook'")})
-        EXPECT_THAT(errors(own, routes + kApp, true), HasSubstr("--now allows the change"));
+TEST(Layers, ForgettingKeysNeedsBothAllowAndNow) {
+    const std::string own = kStore + route("name = 'pay'\nidempotency.store = 'a'");
+    const std::string renamed = route("name = 'other'\nidempotency.store = 'a'") + kApp;
+    EXPECT_THAT(errors(own, renamed, Proposal{"", {}, false}), HasSubstr("use --allow keys --now"));
+    EXPECT_THAT(errors(own, renamed, Proposal{"", {"keys"}, true}), HasSubstr("must not run side by side"));
+    EXPECT_EQ(errors(own, renamed, Proposal{"", {"keys"}, false}), "");
+}
+
+TEST(Layers, AProposalIsComparedWithTheVersionInUseAndWithTheOwnFile) {
+    const std::string open = route("name = 'pay'") + kApp;
+    EXPECT_THAT(errors(route(), open, Proposal{kWebOnly + kApp}), HasSubstr("--allow callers"));
+    EXPECT_EQ(errors(kWebOnly, open, Proposal{open}), "") << "an earlier rollout has allowed that";
+    const std::string closed = "[[route]]\nlistener = 'in'\nrespond.status = 503\n";
+    EXPECT_EQ(errors(kWebOnly, closed, Proposal{}), "");
+    EXPECT_THAT(errors(kWebOnly, open, Proposal{closed}), HasSubstr("the own file's route 'pay' loses its"));
+}
+
+TEST(Layers, NoRefusalQuotesAVariable) {
+    const std::string named = "name = '${NAME}'\n";
+    const std::string own = kGroup + route(named + "callers = ['web']\nleader_guard = 'g'");
+    for (const std::string& version : {route(named + "leader_guard = 'g'"), route(named) + route(named),
+                                       route("headers.request.remove = ['A: ${NAME}']")}) {
+        const std::string refused = errors(own, version + kApp, Proposal{});
+        EXPECT_THAT(refused, HasSubstr("${NAME}'"));
+        EXPECT_THAT(refused, testing::Not(HasSubstr("sss")));
+    }
 }
 
 TEST(Layers, TheQuorumRequiresAService) {

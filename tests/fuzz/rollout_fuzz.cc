@@ -5,6 +5,7 @@
 #include "base/check.h"
 #include "base/printable.h"
 #include "config/overlay.h"
+#include "config/version_text.h"
 #include "control/page/fleet_page.h"
 #include "control/page/local_client.h"
 #include "control/rollout/judge.h"
@@ -66,7 +67,15 @@ extern "C" int LLVMFuzzerTestOneInput(const std::uint8_t* data, std::size_t size
         ++lookups;
         return std::string(32, 's');
     };
-    config::parse_layers({"own", kOwn}, {"version", bytes}, nullptr, environment, "host");
-    require(lookups <= 2, "only the own file reads the environment: alone, and joined with the version");
+    const config::Proposal proposal{bytes};
+    config::parse_layers({"own", kOwn}, {"version", bytes}, &proposal, environment, "host");
+    require(lookups <= 4,
+            "only the own file reads the environment: alone and joined, for values and messages");
+
+    const std::string stored = config::routing_text(bytes);
+    require(config::differences(bytes, stored).empty(), "the stored text has the file's routes and clusters");
+    require(config::version_from("", stored, "").left_out.empty(), "the stored text has no other section");
+    config::lost_safeties(bytes, kOwn);
+    config::lost_safeties(kOwn, bytes);
     return 0;
 }

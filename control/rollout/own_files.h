@@ -1,0 +1,15 @@
+// Describes the own files that differ from the current version in a safety. Pure.
+#pragma once
+
+#include "control/rollout/keys.h"
+
+namespace outrider::rollout {
+
+// Returns "weaker in callers", "stricter in keys, ranges", both, or "" if no safety differs.
+std::string describe(const OwnFile& file);
+
+// Returns one sentence for each kind of difference, with the names of the sidecars that serve the current
+// version.
+Lines own_file_warnings(const View& view);
+
+}  // namespace outrider::rollout
