@@ -1,4 +1,6 @@
-// `outrider ctl rollout`: apply and undo drive rollout::Coordinator; status and history only read.
+// `outrider ctl rollout`: apply, undo and abort drive a rollout::Command; status and history only read.
+#include <algorithm>
+#include <cctype>
 #include <charconv>
 #include <csignal>
 #include <cstdio>
@@ -12,17 +14,19 @@
 #include "cli/ctl/run.h"
 #include "config/source.h"
 #include "config/syntax.h"
+#include "config/version_text.h"
 #include "control/client/lease.h"
 #include "control/client/transact.h"
 #include "control/rollout/coordinator.h"
 #include "control/rollout/own_files.h"
+#include "control/rollout/undo.h"
 #include "proxy/admin/admin_reply.h"
 
 namespace outrider::cli {
 namespace {
 
 using namespace std::chrono_literals;
-using rollout::Coordinator;
+using rollout::Command;
 
 constexpr Duration kRolloutCallTimeout = 4s;
 constexpr Duration kReleaseTimeout = 1s;
@@ -30,8 +34,9 @@ constexpr Duration kReleaseTimeout = 1s;
 struct RolloutCommand {
     CtlOptionsPtr options;
     rollout::Plan plan;
+    std::optional<rollout::Undo::Wish> wish;  // undo and abort
     std::string path;
-    std::optional<std::uint64_t> shown;  // history N
+    std::optional<std::uint64_t> number;  // history N, undo --to N
 };
 
 std::string json_line(const proxy::Json& value) {
@@ -40,9 +45,9 @@ std::string json_line(const proxy::Json& value) {
 
 class RolloutRun final : private Timer {
   public:
-    RolloutRun(CtlRun& run, rollout::Plan plan)
+    RolloutRun(CtlRun& run, RolloutCommand given)
         : run_(run),
-          plan_(std::move(plan)),
+          given_(std::move(given)),
           lease_(
               run.client(), {rollout::kLease / 1s}, [this] { begin(); },
               [this](const std::string& reason) { interrupt("this command lost its lease: " + reason); }),
@@ -52,8 +57,14 @@ class RolloutRun final : private Timer {
 
   private:
     void begin() {
-        plan_.at = proxy::rfc3339(run_.loop().wall());
-        coordinator_.emplace(std::move(plan_), lease_.id(), uv::random_seed(), run_.loop().now());
+        given_.plan.at = proxy::rfc3339(run_.loop().wall());
+        const std::uint64_t seed = uv::random_seed();
+        const Instant now = run_.loop().now();
+        if (given_.wish) {
+            command_ = std::make_unique<rollout::Undo>(given_.plan, *given_.wish, lease_.id(), seed, now);
+        } else {
+            command_ = std::make_unique<rollout::Coordinator>(given_.plan, lease_.id(), seed, now);
+        }
         step();
     }
     void on_signal() {
@@ -61,30 +72,28 @@ class RolloutRun final : private Timer {
         interrupt("the command was interrupted");
     }
     void interrupt(const std::string& reason) {
-        if (!coordinator_) return run_.fail(reason);
-        coordinator_->abort(run_.loop().now(), reason);
+        if (!command_) return run_.fail(reason);
+        command_->abort(run_.loop().now(), reason);
         step();
     }
     void on_timeout(Instant) override {
         const uv::Loop::Event event(run_.loop());
-        coordinator_ ? step() : run_.fail("the quorum granted no lease in time; nothing has changed");
+        command_ ? step() : run_.fail("the quorum granted no lease in time; nothing has changed");
     }
 
     void step() {
-        for (const Coordinator::Line& line : coordinator_->take_lines())
+        for (const Command::Line& line : command_->take_lines())
             print(line);
-        if (const auto outcome = coordinator_->outcome())
-            return end(*outcome == Coordinator::Outcome::kDone ? 0 : 1);
-        if (const auto txn = coordinator_->poll(run_.loop().now())) {
-            client::transact(run_.client(), *txn, kRolloutCallTimeout,
-                             [this](const Result<rollout::TxnResult>& reply) {
-                                 const Instant now = run_.loop().now();
-                                 reply ? coordinator_->on_response(now, *reply)
-                                       : coordinator_->on_failure(now, reply.error());
-                                 step();
-                             });
+        if (const auto outcome = command_->outcome()) return end(*outcome == Command::Outcome::kDone ? 0 : 1);
+        if (const auto txn = command_->poll(run_.loop().now())) {
+            client::transact(
+                run_.client(), *txn, kRolloutCallTimeout, [this](const Result<rollout::TxnResult>& reply) {
+                    const Instant now = run_.loop().now();
+                    reply ? command_->on_response(now, *reply) : command_->on_failure(now, reply.error());
+                    step();
+                });
         }
-        if (const Instant at = coordinator_->wake_at(); at != Instant::max())
+        if (const Instant at = command_->wake_at(); at != Instant::max())
             run_.loop().timers().schedule(*this, at);
     }
     void end(int code) {
@@ -93,10 +102,10 @@ class RolloutRun final : private Timer {
         run_.loop().after(kReleaseTimeout, [this, code] { run_.finish(code); });
     }
     // Output errors are ignored: a closed terminal must not end the run before the trial is rolled back.
-    void print(const Coordinator::Line& line) const {
+    void print(const Command::Line& line) const {
         std::string text = fmt::format("{:<7} {}", line.step, printable(line.text));
-        proxy::Json json{
-            {"step", line.step}, {"text", line.text}, {"version", coordinator_->version().number}};
+        const rollout::VersionId& id = command_->version();
+        proxy::Json json{{"step", line.step}, {"text", line.text}, {"version", id.dry_run() ? 0 : id.number}};
         if (line.took) {
             json["seconds"] = seconds_of(*line.took);
             text = fmt::format("{:<84} {:4.{}f} s", text, seconds_of(*line.took), *line.took < 10s ? 1 : 0);
@@ -106,8 +115,8 @@ class RolloutRun final : private Timer {
     }
 
     CtlRun& run_;
-    rollout::Plan plan_;
-    std::optional<Coordinator> coordinator_;
+    RolloutCommand given_;
+    std::unique_ptr<Command> command_;
     client::Lease lease_;
     uv::Signals signals_;
     bool signalled_ = false;
@@ -130,7 +139,7 @@ int lead_rollout(const RolloutCommand& command) {
     // A lease retries for ever and reports no reason, so a read first checks that the quorum is reachable.
     return run.run([&] {
         read_view(run, keys, {rollout::get(keys.current())},
-                  [&](const rollout::View&) { leading.emplace(run, command.plan); });
+                  [&](const rollout::View&) { leading.emplace(run, command); });
     });
 }
 
@@ -150,17 +159,53 @@ int apply_file(RolloutCommand& command) {
     return lead_rollout(command);
 }
 
+std::string shell_word(const std::string& word) {
+    const auto plain = [](unsigned char c) {
+        return std::isalnum(c) != 0 ||
+               std::string_view("%+,-./:=@_").find(static_cast<char>(c)) != std::string_view::npos;
+    };
+    if (!word.empty() && std::all_of(word.begin(), word.end(), plain)) return word;
+    std::string out = "'";
+    for (const char c : word)
+        out += c == '\'' ? std::string("'\\''") : std::string(1, c);
+    return out + "'";
+}
+
+// Returns the options that lead a printed command to the same quorum and service. None of them is a secret.
+std::string options_to_repeat(const CLI::App& undo) {
+    std::string out;
+    for (const CLI::App* app = &undo; app != nullptr; app = app->get_parent()) {
+        for (const CLI::Option* option : app->get_options()) {
+            const std::string name = option->get_name();
+            if (option->count() == 0 || option->get_expected_min() == 0 || name == "--to" ||
+                name == "--allow")
+                continue;
+            for (const std::string& value : option->results())
+                out += " " + name + " " + shell_word(value);
+        }
+    }
+    return out;
+}
+
+std::vector<rollout::Undo::Loss> compare_texts(const std::string& before, const std::string& after) {
+    std::vector<rollout::Undo::Loss> out;
+    for (config::LostSafety& lost : config::lost_safeties(before, after))
+        out.push_back({std::move(lost.safety), std::move(lost.text)});
+    return out;
+}
+
 // ---- status and history ----
 
 std::string why_it_serves(const rollout::View& view, const rollout::View::Sidecar& sidecar) {
     const rollout::Report& report = sidecar.report.value;
     const std::uint64_t current = view.current->id.number;
+    if (sidecar.registration.lease.value == 0) return "is a key without a lease, which rollouts ignore";
     if (!sidecar.report) return "has written no report";
     if (report.draining) return "drains";
-    if (!report.why.empty())
+    if (!report.why.empty() && !report.checked.dry_run())
         return fmt::format("refuses version {}: {}", report.checked.number, report.why.front());
     if (view.next && report.serves == view.next->id.number) return "canary";
-    if (report.serves > current)
+    if (rollout::is_older(current, report.serves))
         return fmt::format(
             "keeps version {}, since the current version {} is older; the next apply brings all to one "
             "version",
@@ -174,7 +219,7 @@ void print_status(CtlRun& run, const std::string& service, const rollout::View& 
     std::string head = fmt::format("{}: version {} is current{}\n", service, current.number,
                                    own_files ? " (each sidecar's own file)" : "");
     proxy::Json json{{"service", service}, {"current", current.number}, {"sidecars", proxy::Json::array()}};
-    if (view.next) {
+    if (view.next && !view.next->id.dry_run()) {
         const rollout::Next& next = view.next.value;
         json["next"] = {{"version", next.id.number}, {"by", next.by}, {"canaries", next.canaries}};
         const std::string stage = next.canaries.empty() ? "the sidecars check it"
@@ -225,6 +270,7 @@ void print_history(CtlRun& run, const rollout::View& view, std::optional<std::ui
     if (shown && view.versions.empty()) return run.fail(fmt::format("the quorum has no version {}", *shown));
     Table table({"VERSION", "AT", "BY", "RESULT"});
     for (const auto& [number, record] : view.versions) {
+        if (record.lease.value != 0) continue;  // a dry run
         const std::string result = result_now(view, number, record->result);
         table.add({std::to_string(number), printable(record->at), printable(record->by), printable(result)});
         proxy::Json json{{"version", number}, {"at", record->at}, {"by", record->by}, {"result", result}};
@@ -240,11 +286,11 @@ int show_rollouts(const RolloutCommand& command, bool history) {
     const rollout::Keys& keys = command.plan.keys;
     std::vector<store::Op> reads{get(keys.rollouts()), get(keys.registry()), get(keys.reports())};
     if (history)
-        reads = {get(keys.rollouts()), get(command.shown ? keys.version(*command.shown) : keys.versions())};
+        reads = {get(keys.rollouts()), get(command.number ? keys.version(*command.number) : keys.versions())};
     CtlRun run(*command.options);
     return run.run([&] {
         read_view(run, keys, reads, [&](const rollout::View& view) {
-            history ? print_history(run, view, command.shown) : print_status(run, keys.service, view);
+            history ? print_history(run, view, command.number) : print_status(run, keys.service, view);
             run.finish();
         });
     });
@@ -279,7 +325,21 @@ void add_rollout_apply(CLI::App& apply, const std::shared_ptr<RolloutCommand>& c
     };
     apply.add_option_function<std::string>("--watch", take_watch, "How long the trial lasts (default 60s)");
     apply.add_flag_callback("--now", [command] { command->plan.trial = false; }, "Skip the trial");
+    apply.add_flag("--dry-run", command->plan.dry_run, "Ask all sidecars, and change nothing");
     apply.callback([command] { *command->options->code = apply_file(*command); });
+}
+
+void add_rollout_undo(CLI::App& undo, const std::shared_ptr<RolloutCommand>& command) {
+    undo.add_option("--to", command->number, "The version to restore; 0 is each sidecar's own file")
+        ->check(whole_number(0));
+    undo.add_flag("--now", "Has no effect: an undo never has a trial");
+    undo.callback([command, &undo] {
+        command->wish = rollout::Undo::Wish{.to = command->number,
+                                            .compare = compare_texts,
+                                            .routing = config::routing_text,
+                                            .options = options_to_repeat(undo)};
+        *command->options->code = lead_rollout(*command);
+    });
 }
 
 }  // namespace
@@ -306,9 +366,9 @@ void add_ctl_rollout(CLI::App& ctl, const CtlOptionsPtr& options) {
         return one;
     };
     CLI::App* const apply = add("apply", "Ask all sidecars, try the file on a few, then use it everywhere");
-    CLI::App* const undo = add("undo", "End a trial, or restore the previous version everywhere at once");
+    CLI::App* const undo = add("undo", "Restore the previous version everywhere at once, or end a trial");
     for (CLI::App* const one : {apply, undo}) {
-        one->add_option("--without", plan.without, "Go on without the votes of these sidecars")
+        one->add_option("--without", plan.without, "Do not wait for these sidecars")
             ->delimiter(',')
             ->allow_extra_args(false);
         one->add_option("--allow", plan.allow, "Accept that the version weakens this safety")
@@ -318,10 +378,9 @@ void add_ctl_rollout(CLI::App& ctl, const CtlOptionsPtr& options) {
         one->add_option("--by", plan.by, "Who rolls out, for the history (default USER@HOST)");
     }
     add_rollout_apply(*apply, command);
-    undo->add_option("--to", plan.to, "The version to restore; 0 is each sidecar's own file")
-        ->check(whole_number(0));
-    undo->callback([command] {
-        command->plan.undo = true;
+    add_rollout_undo(*undo, command);
+    add("abort", "End a trial; the current version stays")->callback([command] {
+        command->wish = rollout::Undo::Wish{.abort = true};
         *command->options->code = lead_rollout(*command);
     });
     CLI::App* const diff = add("diff", "Show what the file would change, and which safeties it would lose");
@@ -331,7 +390,7 @@ void add_ctl_rollout(CLI::App& ctl, const CtlOptionsPtr& options) {
         *command->options->code = show_rollouts(*command, false);
     });
     CLI::App* const history = add("history", "The last 20 versions with their results, or the text of one");
-    history->add_option("version", command->shown, "Print the text of this version")->check(whole_number(1));
+    history->add_option("version", command->number, "Print the text of this version")->check(whole_number(1));
     history->callback([command] { *command->options->code = show_rollouts(*command, true); });
 }
 

@@ -7,15 +7,18 @@ namespace outrider::rollout {
 
 enum class Bug : int {
     kNone = 0,
-    kYesBeforeSync = 401,       // the text is not durable
-    kCommitUncompared = 402,    // a newcomer cannot vote
-    kTrialWithoutLease = 403,   // `next` outlives ctl
-    kCanaryWithoutLease = 404,  // a disconnected canary continues
-    kServesBeforeTrying = 405,  // a crash leaves no trace
-    kFallsBack = 411,           // to the own file
-    kFollowsRestore = 412,      // to an older version
-    kForgetsItsVote = 413,      // a commit was missed
-    kNeverRests = 414,          // a crash loop goes on
+    kYesBeforeSync = 401,          // the text is not durable
+    kCommitUncompared = 402,       // a newcomer cannot vote
+    kTrialWithoutLease = 403,      // `next` outlives ctl
+    kCanaryWithoutLease = 404,     // a disconnected canary continues
+    kServesBeforeTrying = 405,     // a crash leaves no trace
+    kFallsBack = 411,              // to the own file
+    kFollowsRestore = 412,         // to an older version
+    kForgetsItsVote = 413,         // a commit was missed
+    kNeverRests = 414,             // a crash loop goes on
+    kTrustsEveryNumber = 421,      // a false report ends rollouts
+    kUndoAfterTheJudge = 422,      // the good version goes, too
+    kUndoYieldsToNewcomers = 423,  // a registration delays an undo
 };
 
 }  // namespace outrider::rollout

@@ -1,68 +1,25 @@
-// Coordinates one `rollout apply` or `rollout undo`: propose, check, try, commit. This is a two-phase commit
-// (Gray, 1978). The decision is a key in the quorum and the proposal is attached to a lease, so a dead
-// coordinator blocks nothing. Pure.
+// Coordinates one `rollout apply`: propose, check, try, commit. This is a two-phase commit (Gray, 1978). The
+// decision is a key in the quorum and the proposal is attached to a lease, so a dead coordinator blocks
+// nothing. Pure.
 //
-// The coordinator reads the service's keys, decides on at most one write, and reads again. It never trusts
-// the response to a write, so a lost response needs no special handling.
-//
-// Invariants (tests/sim/sim_rollout.cc):
+// Invariants (tests/sim/sim_rollout.cc), beside those of command.h:
 //   * A trial begins, and a commit takes effect, only if each registered sidecar voted yes. Sidecars in
 //     Plan::without, and those that drain without voting, are exempt.
-//   * Each write compares the revisions it was based on, so a late duplicate does no harm.
-//   * Outcome::kDone means that the proposal was committed. kFailed means that it never will be.
+//   * Outcome::kDone means that the proposal was committed, or that all sidecars accept a dry run.
+//   * A dry run ends after the check, and writes only keys that vanish with its lease.
 #pragma once
 
 #include <set>
-#include <utility>
 
-#include "base/random.h"
+#include "control/rollout/command.h"
 #include "control/rollout/judge.h"
 
 namespace outrider::rollout {
 
-struct Plan {
-    Keys keys;
-    std::string by;
-    std::string at;  // RFC 3339
-    bool undo = false;
-    std::optional<std::uint64_t> to;  // undo; nothing: the previous version
-    std::string file;                 // apply
-    std::string text;                 // apply
-    bool trial = true;
-    double canary_share = 0.1;
-    std::size_t canary_count = 0;  // 0: the share decides
-    Duration watch = 60s;
-    std::vector<std::string> without;
-    Lines allow;  // safeties that may be weakened
-};
-
-class Coordinator {
+class Coordinator final : public Command {
   public:
-    static constexpr Duration kSilence = 10s;
-
-    enum class Outcome : std::uint8_t { kDone, kFailed, kUnknown };
-    // One line for the operator.
-    struct Line {
-        std::string step;
-        std::string text;
-        std::optional<Duration> took;
-    };
-
-    // The shell holds `lease`, and revokes it once there is an outcome.
-    Coordinator(Plan plan, store::LeaseId lease, std::uint64_t seed, Instant now);
-
-    // Returns the transaction to send now, if any. One call of on_response() or on_failure() must follow
-    // each.
-    std::optional<store::TxnRequest> poll(Instant now);
-    Instant wake_at() const { return in_flight_ || outcome_ ? Instant::max() : ask_at_; }
-    void on_response(Instant now, const TxnResult& reply);
-    void on_failure(Instant now, const std::string& reason);
-    // Rolls back unless the rollout is committed. Ctrl-C and a lost lease call this.
-    void abort(Instant now, const std::string& reason);
-
-    std::vector<Line> take_lines() { return std::exchange(lines_, {}); }
-    std::optional<Outcome> outcome() const { return outcome_; }
-    const VersionId& version() const { return next_.id; }
+    Coordinator(Plan plan, store::LeaseId lease, std::uint64_t seed, Instant now)
+        : Command(std::move(plan), lease, seed, now) {}
 
   private:
     enum class Stage : std::uint8_t {
@@ -72,8 +29,6 @@ class Coordinator {
         kTry,
         kCommit,
         kWithdraw,  // takes the proposal back
-        kSpread,    // sidecars follow the commit
-        kReturn,    // canaries go back
     };
     struct Canary {
         std::string process;
@@ -82,24 +37,24 @@ class Coordinator {
         bool served = false;
     };
 
+    void add_reads(std::vector<store::Op>& reads) override;
+    void decide() override;
+    void interrupt(const std::string& reason) override;
+    void give_up(const std::string& reason) override;
+    Duration pause() const override { return stage_ == Stage::kTry ? 200ms : Command::pause(); }
+
     void enter(Stage stage);
-    void say(std::string step, std::string text, bool timed = false);
-    void finish(Outcome outcome, std::string step, std::string text);
     void stop(std::string step, const std::string& reason);
-    void stop_waiting(const std::string& reason);
-    void decide();
     bool owns_next() const { return view_.next && view_.next->id == next_.id && view_.next.lease == lease_; }
-    store::Op record(std::string_view result) const;
     store::TxnRequest if_votes_hold() const;
 
+    bool behind_dry_run() const;
     void look();
-    bool prepare_undo();
     void propose();
     void confirm_proposal();
     void lead();
     void commit();
     void withdraw();
-    void await_sidecars();
 
     // coordinator_trial.cc
     bool count_votes();
@@ -109,15 +64,7 @@ class Coordinator {
     void draw();
     void try_version(bool agreed);
 
-    Plan plan_;
-    const store::LeaseId lease_;
-    Random random_;
     Stage stage_ = Stage::kLook;
-    View view_;
-    Next next_;
-    std::optional<store::TxnRequest> write_;  // sent before the next read
-    std::optional<std::uint64_t> wanted_text_;
-    std::optional<Next> foreign_;  // the rollout that `undo` ends
     store::TxnRequest proposal_;
     // The proposal is valid only while `current` has this revision.
     store::Revision current_before_;
@@ -128,19 +75,9 @@ class Coordinator {
     std::set<std::string> drawn_;
     std::size_t canaries_wanted_ = 0;
     Judge judge_;
-    Line result_;  // why the proposal is withdrawn
-    std::vector<Line> lines_;
-    std::optional<Outcome> outcome_;
-    Instant now_, stage_began_, last_response_at_, ask_at_{};
-    unsigned failed_writes_ = 0;
-    bool in_flight_ = false;
-    bool writing_ = false;
+    Line result_;               // why the proposal is withdrawn
     bool read_record_ = false;  // view_ has the proposal's record
-    bool commit_sent_ = false;
     std::set<Judge::CanaryResult> said_waiting_;
 };
-
-// Returns "a, b, c", or "a, b, c, d, e and 25 more".
-std::string some_names(const std::vector<std::string>& names);
 
 }  // namespace outrider::rollout

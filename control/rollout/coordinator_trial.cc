@@ -11,25 +11,7 @@
 namespace outrider::rollout {
 namespace {
 
-constexpr std::size_t kRemarksMax = 20;
 constexpr std::uint64_t kBusiestShare = 3;  // a busy sidecar has a third
-
-// Maps a sentence to the sidecars that said it, since most of them say the same.
-using Remarks = std::map<std::string, std::vector<std::string>>;
-
-Lines remark_lines(const Remarks& remarks) {
-    Lines out;
-    for (const auto& [text, names] : remarks) {
-        if (out.size() < kRemarksMax) out.push_back(some_names(names) + ": " + text);
-    }
-    return out;
-}
-
-bool has_voted(const View::Sidecar& sidecar, const VersionId& id) {
-    const VersionId& checked = sidecar.report->checked;
-    return sidecar.report->process == sidecar.registration->process && checked.number == id.number &&
-           (checked.sha256.empty() || checked.sha256 == id.sha256);
-}
 
 }  // namespace
 
@@ -75,7 +57,8 @@ void Coordinator::end_check() {
     if (count == 0) return stop("refused", "no sidecar is left to check the version");
     const auto all = std::count_if(view_.sidecars.begin(), view_.sidecars.end(),
                                    [](const auto& sidecar) { return !sidecar.second.report->draining; });
-    say("check", fmt::format("{} of {} sidecars accept version {}", count, all, next_.id.number), true);
+    const std::string what = plan_.dry_run ? "the file" : fmt::format("version {}", next_.id.number);
+    say("check", fmt::format("{} of {} sidecars accept {}", count, all, what), true);
     Remarks warnings;
     for (const std::string& name : accepting_) {
         for (const std::string& warning : view_.sidecars[name].report->warnings)
@@ -83,6 +66,7 @@ void Coordinator::end_check() {
     }
     for (std::string& line : remark_lines(warnings))
         say("warning", std::move(line));
+    if (plan_.dry_run) return stop("done", "this was a dry run: nothing has changed");
     if (plan_.trial && count == 1)
         say("try", "skipped: only one sidecar takes part, and a trial needs another for the comparison");
     if (!plan_.trial || count == 1) return enter(Stage::kCommit);

@@ -261,7 +261,6 @@ std::string encode(const Next& value) {
                  {"by", value.by},
                  {"file", value.file},
                  {"trial", value.trial},
-                 {"undo", value.undo},
                  {"allow", value.allow},
                  {"canaries", value.canaries},
                  {"others", value.others}});
@@ -273,7 +272,6 @@ void decode(std::string_view text, Next& out) {
     out.by = as_text(field(in, "by"));
     out.file = as_text(field(in, "file"));
     out.trial = as_flag(field(in, "trial"));
-    out.undo = as_flag(field(in, "undo"));
     out.allow = as_lines(field(in, "allow"), kLinesMax);
     out.canaries = as_lines(field(in, "canaries"), kCanariesMax);
     out.others = as_lines(field(in, "others"), kCanariesMax);

@@ -26,6 +26,8 @@ inline constexpr std::size_t kLineBytesMax = 500;
 inline constexpr std::size_t kNameBytesMax = 260;  // of an alert's id, or a group
 inline constexpr std::size_t kLeadsMax = 32;
 inline constexpr std::uint64_t kNumberMax = std::uint64_t{1} << 53;
+inline constexpr std::uint64_t kDryRunsFrom = kNumberMax / 2;
+inline constexpr std::uint64_t kNumberGapMax = 100'000;
 inline constexpr Duration kLease = 10s;
 inline constexpr Duration kSeenLease = 1h;
 inline constexpr Duration kReportEvery = 5s;
@@ -40,8 +42,16 @@ std::string sha256_of(std::string_view text);
 struct VersionId {
     std::uint64_t number = 0;
     std::string sha256;
+    // A dry run draws a number that no version has, so that its votes never count for a version.
+    bool dry_run() const { return number >= kDryRunsFrom; }
     friend auto operator<=>(const VersionId&, const VersionId&) = default;
 };
+
+// A sidecar never goes to an older version, which the quorum shows after a restore. Only a false key causes a
+// gap above kNumberGapMax. Such a gap does not count, or one huge number would end all rollouts for good.
+constexpr bool is_older(std::uint64_t number, std::uint64_t than) {
+    return number < than && (number == 0 || than - number <= kNumberGapMax);
+}
 
 // registry/SERVICE/NAME, and seen/SERVICE/NAME
 struct Registration {
@@ -137,7 +147,6 @@ struct Next {
     bool trial = false;  // false with --now
     std::vector<std::string> canaries;
     std::vector<std::string> others;
-    bool undo = false;
     Lines allow{};  // the words after --allow
     friend bool operator==(const Next&, const Next&) = default;
 };

@@ -2,7 +2,7 @@
 
 #include <fmt/format.h>
 
-#include "control/rollout/coordinator.h"
+#include "control/rollout/command.h"
 
 namespace outrider::rollout {
 namespace {

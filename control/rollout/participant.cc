@@ -80,7 +80,7 @@ void Participant::learn(Instant now) {
     }
     // A quorum that was restored from a backup may name an older version.
     const VersionId& id = view.current->id;
-    const bool older = id.number < saved_.current.id.number && !bug(Bug::kFollowsRestore);
+    const bool older = is_older(id.number, saved_.current.id.number) && !bug(Bug::kFollowsRestore);
     if (id.number != 0 && !older && id != saved_.current.id) saved_.current = {id, text_of(id.sha256)};
     if (informed_ && saved_.accepted.id != view.next->id) saved_.accepted = {};
     if (now < retry_at_) return;
@@ -188,11 +188,16 @@ const Participant::Candidate* Participant::next() const {
 void Participant::vote() {
     const Candidate* const proposed = next();
     if (proposed == nullptr) {
+        if (vote_.version.id.dry_run()) vote_ = {};
         const Candidate* const committed = current();
         if (committed != nullptr && !committed->why.empty()) vote_ = *committed;
         if (committed != nullptr && committed->good() && committed->version.id == vote_.version.id &&
             !vote_.good())
             vote_ = {};
+        return;
+    }
+    if (proposed->version.id.dry_run()) {
+        if (proposed->stage == Candidate::Stage::kChecked) vote_ = *proposed;
         return;
     }
     if (proposed->good()) saved_.accepted = proposed->version;

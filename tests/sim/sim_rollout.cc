@@ -3,10 +3,10 @@
 //
 // Requests and responses are lost, late or repeated. Sidecars join, drain, crash, reload, lose the quorum, a
 // stored text or their disk. Operators race, press Ctrl-C and are killed. The quorum is restored from an old
-// backup. Some sidecars refuse a text, and some texts crash.
+// backup. Some sidecars refuse a text, and some texts crash. Somebody writes false reports.
 //
 // In every seed:
-//   * No trial begins and no commit happens unless each registered sidecar accepts the text.
+//   * No trial begins and no `apply` commits unless each registered sidecar accepts the text.
 //   * A sidecar serves only what was committed, or tried on it. It says yes only with the text on its disk.
 //   * No trial outlives the lease of its operator, or that of its canary.
 //   * A sidecar never begins to serve a version that is older than a commit of which it knows or once knew.
@@ -14,6 +14,10 @@
 //   * A committed version crashes a sidecar three times in a minute at most.
 //   * An operator hears the truth about the commit.
 //   * When the harm is over, a good version reaches everybody.
+//   * An undo then commits within a second, in spite of a dead sidecar, new sidecars and a false report.
+//   * An undo commits once, only a text that was in use, and loses no safety unasked. Without --to it commits
+//     nothing after an undone trial. `abort` commits nothing, and a dry run leaves nothing.
+#include <algorithm>
 #include <deque>
 #include <map>
 #include <memory>
@@ -24,6 +28,7 @@
 #include "base/random.h"
 #include "control/rollout/coordinator.h"
 #include "control/rollout/participant.h"
+#include "control/rollout/undo.h"
 #include "control/store/store.h"
 #include "tests/sim/runner.h"
 
@@ -58,6 +63,7 @@ class Service {
             expect(serves && committed_.contains(last.core->version()),
                    "a good version did not reach " + sidecar.name);
         }
+        if (one_in(3)) undo_against_all_odds(last);
         for (const Operator& one : operators_)
             check_ending(one);
         summary_.ended = now_;
@@ -90,7 +96,10 @@ class Service {
         std::vector<Instant> crashes;  // by disk.trying
     };
     struct Operator : Client {
-        std::optional<Coordinator> core;
+        std::unique_ptr<Command> core;
+        Plan plan;
+        std::optional<Undo::Wish> wish;
+        bool too_late = false;  // began after an undone trial
         bool voted = false;
         bool committed = false;
     };
@@ -160,9 +169,15 @@ class Service {
         View view = keys_.view_of(result_of(store_->read({{}, {get(keys_.prefix)}, {}})));
         const VersionId id = commit ? view.current->id : view.next->id;
         note(by, commit ? "commits " + encode(view.current.value) : "next is " + encode(view.next.value));
+        const auto writer = std::find_if(operators_.begin(), operators_.end(),
+                                         [&](const Operator& one) { return one.name == by; });
+        const bool undo = writer != operators_.end() && writer->wish;
+        if (commit && undo) check_undo(*writer, view.versions[id.number]->text);
+        expect(!id.dry_run() || (!commit && view.next->canaries.empty()), "a dry run is served");
         for (Sidecar& sidecar : sidecars_) {
             const View::Sidecar& known = view.sidecars[sidecar.name];
-            if ((commit || !view.next->canaries.empty()) && known.registration && !known.report->draining)
+            if (!undo && (commit || !view.next->canaries.empty()) && known.registration &&
+                !known.report->draining)
                 expect(!refuses(sidecar, view.versions[id.number]->text),
                        "a version is used that the registered " + sidecar.name + " refuses");
             if (!cut(sidecar) && !(harming_ && one_in(20)))
@@ -180,6 +195,11 @@ class Service {
         }
         if (commit) committed_.insert(id);
         if (commit && harming_ && one_in(4)) miss_commit(some_sidecar());
+        if (commit) texts_in_use_.push_back(view.versions[id.number]->text);
+        tried_ = !commit && (tried_ || !view.next->canaries.empty());
+        trial_undone_ = !commit && (trial_undone_ || (tried_ && !view.next));
+        for (Operator& one : operators_)
+            one.too_late &= !commit;
         summary_.commits += commit ? 1 : 0;
     }
 
@@ -294,7 +314,8 @@ class Service {
         }
         wake(sidecar, sidecar.core->wake_at(now_));
         const Report report = sidecar.core->report();
-        if (report.why.empty() && report.checked.number != 0 &&
+        expect(!sidecar.disk.accepted.id.dry_run(), sidecar.name + " stores a dry run");
+        if (report.why.empty() && report.checked.number != 0 && !report.checked.dry_run() &&
             std::exchange(sidecar.last_yes, report.checked) != report.checked)
             expect(sidecar.disk.accepted.id == report.checked,
                    sidecar.name + " says yes before the text is on its disk");
@@ -380,7 +401,7 @@ class Service {
 
     Sidecar& some_sidecar() { return sidecars_[random_.below(sidecars_.size())]; }
 
-    Operator& operate() {
+    Operator& operate(std::optional<Undo::Wish> wish = {}) {
         Operator& one = operators_.emplace_back();
         one.name = fmt::format("ctl{}", ++summary_.operations);
         one.up = true;
@@ -388,23 +409,33 @@ class Service {
         Sidecar& picky = some_sidecar();
         const std::string kinds[] = {
             "good", "good", "good", "not for " + picky.name, "fails", "crashes", "not for " + picky.name};
-        Plan plan;
+        Plan& plan = one.plan;
         plan.keys = keys_;
         plan.by = one.name;
         plan.text = kinds[harming_ ? random_.below(std::size(kinds)) : 0] + " by " + one.name;
-        plan.undo = harming_ && one_in(5);
+        if (harming_ && one_in(3)) plan.text += " with callers";
+        if (one_in(2)) plan.allow = {"callers"};
+        plan.dry_run = harming_ && !wish && one_in(8);
         plan.trial = one_in(2);
         plan.canary_share = random_.unit();
         plan.watch = between(0s, 8s);
-        note(one.name, plan.undo ? "undoes" : "applies " + plan.text);
-        one.core.emplace(std::move(plan), one.lease, random_.next(), now_);
+        note(one.name, wish ? "undoes or aborts" : "applies " + plan.text);
+        if (wish) {
+            wish->compare = lost_callers;
+            wish->routing = [](const std::string& text) { return text; };
+            one.too_late = trial_undone_ && !wish->to;
+            one.core = std::make_unique<Undo>(plan, *wish, one.lease, random_.next(), now_);
+        } else {
+            one.core = std::make_unique<Coordinator>(plan, one.lease, random_.next(), now_);
+        }
+        one.wish = std::move(wish);
         give(one, 0s, [] {});
         latecomer_ = &picky;
         return one;
     }
 
     void step(Operator& one) {
-        for (const Coordinator::Line& line : one.core->take_lines()) {
+        for (const Command::Line& line : one.core->take_lines()) {
             note(one.name, line.step + " " + line.text);
             one.voted |= line.step == "check";
         }
@@ -424,11 +455,51 @@ class Service {
     }
 
     void check_ending(const Operator& one) {
-        if (restored_at_ != Instant{} || one.core->version().number == 0) return;
-        if (one.core->outcome() == Coordinator::Outcome::kDone)
-            expect(one.committed, one.name + " claims a commit");
-        if (one.core->outcome() == Coordinator::Outcome::kFailed)
+        const VersionId& id = one.core->version();
+        if (restored_at_ != Instant{} || id.number == 0) return;
+        // Two undos that race share one commit.
+        if (one.core->outcome() == Command::Outcome::kDone && !one.plan.dry_run)
+            expect(one.wish ? committed_.contains(id) : one.committed, one.name + " claims a commit");
+        if (one.core->outcome() == Command::Outcome::kFailed)
             expect(!one.committed, one.name + " denies its commit");
+        if (one.plan.dry_run)
+            expect(result_of(store_->read({{}, {get(keys_.version(id.number))}, {}})).keys.empty(),
+                   "a dry run stays in the history");
+    }
+
+    static std::vector<Undo::Loss> lost_callers(const std::string& before, const std::string& after) {
+        if (!before.ends_with("callers") || after.ends_with("callers")) return {};
+        return {{"callers", "lost"}};
+    }
+
+    void check_undo(const Operator& one, const std::string& text) {
+        expect(!one.wish->abort, "an abort commits");
+        expect(listed(texts_in_use_, text), "an undo restores a text that was never in use");
+        if (restored_at_ != Instant{}) return;
+        expect(!one.committed, "an undo commits twice");
+        expect(!one.too_late, "an undo after an undone trial takes back the current version");
+        expect(text.empty() || !one.plan.allow.empty() || lost_callers(texts_in_use_.back(), text).empty(),
+               "an undo loses a safety unasked");
+    }
+
+    void undo_against_all_odds(const Operator& good) {
+        const Operator& bad = operate();
+        while (bad.up && !summary_.violation)
+            run_for(1s);
+        sidecars_.front().stop(now_);
+        lie();
+        const Operator& undo = operate(Undo::Wish{});
+        for (int i = 0; i < 1000 && !undo.committed; ++i) {
+            apply(store::PutRequest{keys_.registry() + "new", std::to_string(i), undo.lease});
+            run_for(1ms);
+        }
+        expect(undo.committed, "an undo does not commit within a second");
+        run_for(4s);
+        expect(undo.core->outcome() == Command::Outcome::kDone, "an undo waits for a dead sidecar");
+        for (const Sidecar& sidecar : sidecars_) {
+            expect(!sidecar.up || text_of(sidecar.core->serving()) == good.plan.text,
+                   "an undo did not reach " + sidecar.name);
+        }
     }
 
     // ---- what goes wrong ----
@@ -438,11 +509,14 @@ class Service {
         after(between(0s, one_in(3) ? 100ms : pause_), [this] { harm(); });
         const std::uint64_t what = random_.below(20);
         if (what < 7) {
-            operate();
+            const std::optional<std::uint64_t> to[] = {std::nullopt, random_.below(committed_.size() + 2)};
+            one_in(4) ? operate(Undo::Wish{.abort = what == 0, .to = to[what / 5]}) : operate();
         } else if (what < 14) {
             harm(some_sidecar(), what - 7);
         } else if (what == 14 && one_in(4) && restored_at_ == Instant{}) {
             restore();
+        } else if (what == 15 && one_in(2)) {
+            lie();
         }
         for (Operator& one : operators_) {
             if (!one.up || what < 17) continue;
@@ -456,6 +530,21 @@ class Service {
     void miss_commit(Sidecar& sidecar) {
         sidecar.cut_until = now_ + between(0s, 40s);
         if (sidecar.up) crash(sidecar);
+    }
+
+    void lie() {
+        Client liar;
+        if (one_in(2)) grant(liar);
+        Report report;
+        report.serves = one_in(2) ? kNumberMax - random_.below(3) : random_.below(1000);
+        report.checked.number = random_.below(committed_.size() * 3);
+        report.why = {"no"};
+        report.draining = one_in(2);
+        note("liar", encode(report));
+        apply(store::TxnRequest{{},
+                                {put(keys_.registry() + "liar", "{}", liar.lease),
+                                 put(keys_.reports() + "liar", encode(report), liar.lease)},
+                                {}});
     }
 
     void harm(Sidecar& sidecar, std::uint64_t what) {
@@ -505,6 +594,8 @@ class Service {
     std::deque<Sidecar> sidecars_;
     Sidecar* latecomer_ = nullptr;
     std::deque<Operator> operators_;
+    std::vector<std::string> texts_in_use_{""};  // the current one is last
+    bool tried_ = false, trial_undone_ = false;  // since the last commit
     std::set<VersionId> committed_{VersionId{}};
     std::map<std::pair<VersionId, std::string>, const Operator*> trials_;  // by version and canary
 };

@@ -1,4 +1,4 @@
-outrider_test(rollout_test outrider_rollout)
+outrider_test(rollout_test outrider_rollout outrider_store)
 
 # This prints how many of 2,000 healthy trials the judge undoes.
 add_test(NAME judge_figures COMMAND rollout_test --gtest_filter=*HealthyTrials*)

@@ -1,0 +1,219 @@
+#include "control/rollout/command.h"
+
+#include <algorithm>
+#include <set>
+
+#include <fmt/format.h>
+
+#include "control/rollout/bugs.h"
+#include "control/rollout/judge.h"
+
+namespace outrider::rollout {
+namespace {
+
+constexpr Duration kPausePerSidecar = 300us;  // a read returns every report
+constexpr Duration kFailurePause = 300ms;
+constexpr Duration kRollbackTimeout = 2s;
+constexpr unsigned kFailedWritesMax = 5;
+constexpr std::size_t kDropsMax = 100;  // etcd allows 128 operations
+constexpr std::size_t kRemarksMax = 20;
+
+}  // namespace
+
+std::string some_names(const std::vector<std::string>& names) {
+    if (names.size() <= 6) return fmt::format("{}", fmt::join(names, ", "));
+    return fmt::format("{} and {} more", fmt::join(names.begin(), names.begin() + 5, ", "), names.size() - 5);
+}
+
+Lines remark_lines(const Remarks& remarks) {
+    Lines out;
+    for (const auto& [text, names] : remarks) {
+        if (out.size() < kRemarksMax) out.push_back(some_names(names) + ": " + text);
+    }
+    return out;
+}
+
+bool has_voted(const View::Sidecar& sidecar, const VersionId& id) {
+    const VersionId& checked = sidecar.report->checked;
+    return sidecar.report->process == sidecar.registration->process && checked.number == id.number &&
+           (checked.sha256.empty() || checked.sha256 == id.sha256);
+}
+
+Command::Command(Plan plan, store::LeaseId lease, std::uint64_t seed, Instant now)
+    : plan_(std::move(plan)),
+      lease_(bug(Bug::kTrialWithoutLease) ? store::LeaseId{} : lease),
+      random_(seed),
+      now_(now),
+      stage_began_(now),
+      last_response_at_(now) {}
+
+std::optional<store::TxnRequest> Command::poll(Instant now) {
+    if (now < wake_at()) return std::nullopt;
+    in_flight_ = true;
+    writing_ = write_.has_value();
+    if (writing_) return std::exchange(write_, std::nullopt);
+    const Keys& keys = plan_.keys;
+    store::TxnRequest txn;
+    txn.success = {get(keys.rollouts()), get(keys.registry()), get(keys.reports())};
+    if (!ending_) add_reads(txn.success);
+    return txn;
+}
+
+void Command::on_response(Instant now, const TxnResult& reply) {
+    now_ = last_response_at_ = ask_at_ = now;
+    in_flight_ = false;
+    if (writing_) failed_writes_ = 0;
+    if (writing_ || outcome_) return;
+    view_ = plan_.keys.view_of(reply);
+    // No sidecar registers without a lease. Such a key never expires, and would hold up every rollout.
+    std::erase_if(view_.sidecars, [](const auto& one) { return one.second.registration.lease.value == 0; });
+    if (!ending_) {
+        decide();
+    } else if (ending_->committed) {
+        watch_commit();
+    } else {
+        watch_return();
+    }
+    if (!write_) ask_at_ += pause() + kPausePerSidecar * std::ssize(view_.sidecars);
+}
+
+void Command::on_failure(Instant now, const std::string& reason) {
+    now_ = now;
+    in_flight_ = false;
+    ask_at_ = now + kFailurePause;
+    if (writing_) ++failed_writes_;
+    if (!outcome_ && (now - last_response_at_ >= kSilence || failed_writes_ >= kFailedWritesMax))
+        ending_ ? end_wait() : give_up(reason);
+}
+
+void Command::abort(Instant now, const std::string& reason) {
+    now_ = ask_at_ = now;
+    if (!outcome_) ending_ ? end_wait() : interrupt(reason);
+}
+
+void Command::give_up(const std::string& reason) {
+    if (!commit_sent_) return finish(Outcome::kFailed, "stopped", reason);
+    finish(Outcome::kUnknown, "unknown",
+           fmt::format("version {} may be in use; ask `rollout status` ({})", next_.id.number, reason));
+}
+
+void Command::say(std::string step, std::string text, bool timed) {
+    lines_.push_back({std::move(step), std::move(text), std::nullopt});
+    if (timed) lines_.back().took = now_ - stage_began_;
+}
+
+void Command::finish(Outcome outcome, std::string step, std::string text) {
+    say(std::move(step), std::move(text));
+    outcome_ = outcome;
+}
+
+// ---- writing ----------------------------------------------------------------------------------------------
+
+// After a restore only the sidecars remember the highest numbers, so their reports count. A report may be
+// false, so a number counts only if it would keep a sidecar from following. The result is older than none.
+std::uint64_t Command::free_number() const {
+    std::set<std::uint64_t> used{view_.current->id.number};
+    for (const auto& [number, old] : view_.versions)
+        used.insert(number);
+    // Only a false key reaches this bound. The numbers then continue from a lower one.
+    const auto sane_end = used.lower_bound(kDryRunsFrom / 2);
+    std::uint64_t free = sane_end == used.begin() ? 1 : *std::prev(sane_end) + 1;
+    for (const auto& [name, sidecar] : view_.sidecars)
+        used.insert({sidecar.report->serves, sidecar.report->checked.number});
+    for (const std::uint64_t number : used) {
+        if (number == free || is_older(free, number)) free = number + 1;
+    }
+    return bug(Bug::kTrustsEveryNumber) ? *used.rbegin() + 1 : free;
+}
+
+void Command::drop_old_versions(std::vector<store::Op>& writes) const {
+    auto newer = static_cast<std::size_t>(
+        std::distance(view_.versions.begin(), view_.versions.lower_bound(next_.id.number)));
+    for (const auto& [number, old] : view_.versions) {
+        // A number above the new one is false, or belongs to a dry run.
+        const bool kept = number < next_.id.number ? newer-- < kVersionsKept : old.lease.value != 0;
+        // Twenty refused proposals must not take away the text that new sidecars need, or the one for `undo`.
+        const bool needed = number == view_.current->id.number || number == view_.current->previous;
+        if (!kept && !needed && writes.size() < kDropsMax) writes.push_back(drop(plan_.keys.version(number)));
+    }
+}
+
+VersionId Command::draw_dry_run() {
+    return {kDryRunsFrom + random_.below(kNumberMax - kDryRunsFrom), sha256_of(plan_.text)};
+}
+
+store::Op Command::record(const VersionId& id, std::string_view result) const {
+    const std::string key = plan_.keys.version(id.number);
+    if (id.dry_run() && result != kProposed) return drop(key);
+    return put(key, encode(Record{plan_.by, plan_.at, plan_.text, std::string(result)}),
+               id.dry_run() ? lease_ : store::LeaseId{});
+}
+
+std::vector<store::Op> Command::commit_writes() const {
+    // After the same file was applied twice, `undo` must still bring another text.
+    const Current& before = view_.current.value;
+    const bool repeated = before.id.sha256 == next_.id.sha256;
+    return {
+        put(plan_.keys.current(), encode(Current{next_.id, repeated ? before.previous : before.id.number})),
+        drop(plan_.keys.next()), record(next_.id, kInUse)};
+}
+
+// ---- waiting for the sidecars -----------------------------------------------------------------------------
+
+void Command::await_commit(Duration gap_max) {
+    const std::uint64_t number = next_.id.number;
+    const Line result{"done",
+                      fmt::format("version {} is in use; `rollout status` shows who serves it", number)};
+    ending_ = Ending{number, Outcome::kDone, result, true, gap_max};
+    stage_began_ = now_;
+}
+
+void Command::await_return(std::uint64_t tried, Outcome outcome, Line result) {
+    ending_ = Ending{tried, outcome, std::move(result)};
+    stage_began_ = now_;
+}
+
+void Command::watch_return() {
+    const bool served = std::any_of(view_.sidecars.begin(), view_.sidecars.end(), [this](const auto& one) {
+        return !one.second.report->draining && one.second.report->serves == ending_->number;
+    });
+    if (!served || ending_->number == 0 || now_ - stage_began_ >= kRollbackTimeout) end_wait();
+}
+
+void Command::watch_commit() {
+    const std::uint64_t number = ending_->number;
+    std::size_t serving = 0;
+    Remarks behind;
+    bool refused = false, expected = false;
+    for (const auto& [name, sidecar] : view_.sidecars) {
+        const Report& report = sidecar.report.value;
+        if (report.draining) continue;
+        if (report.serves == number || is_older(number, report.serves)) {
+            ++serving;
+        } else if (report.checked.number == number && !report.why.empty()) {
+            refused = true;
+            behind[fmt::format("not on version {}: {}", number, report.why.front())].push_back(name);
+        } else {
+            expected |= !listed(plan_.without, name);
+            behind[fmt::format("not on version {} yet: dead, slow or cut off; see `rollout status`", number)]
+                .push_back(name);
+        }
+    }
+    if (serving > std::exchange(ending_->serving, serving)) ending_->progress_at = now_;
+    const bool recent = serving == 0 || now_ - ending_->progress_at < ending_->gap_max;
+    if (expected && recent && now_ - stage_began_ < kSilence) return;
+    for (std::string& line : remark_lines(behind))
+        say("warning", std::move(line));
+    if (serving == 0 && refused) {
+        return finish(
+            Outcome::kUnserved, "failed",
+            fmt::format("version {} is current, but no sidecar serves it, and a new one may not start; "
+                        "choose another version with `rollout undo --to` or `rollout apply`",
+                        number));
+    }
+    finish(Outcome::kDone, "done",
+           fmt::format("{} {} version {}", with_commas(serving),
+                       serving == 1 ? "sidecar serves" : "sidecars serve", number));
+}
+
+}  // namespace outrider::rollout

@@ -1,0 +1,263 @@
+#include "control/rollout/undo.h"
+
+#include <algorithm>
+#include <set>
+
+#include <fmt/format.h>
+
+#include "control/rollout/bugs.h"
+
+namespace outrider::rollout {
+namespace {
+
+// A dead sidecar stays registered for a lease, and must not delay an undo for so long.
+constexpr Duration kStragglerTimeout = 3s;
+constexpr const char* kSafetyWords[] = {"callers", "keys", "ranges"};
+
+}  // namespace
+
+void Undo::add_reads(std::vector<store::Op>& reads) {
+    reads.push_back(get(plan_.keys.versions(), true));
+    if (wanted_) reads.push_back(get(plan_.keys.version(*wanted_)));
+}
+
+void Undo::decide() {
+    if (const auto number = std::exchange(wanted_, std::nullopt); number && view_.versions.contains(*number))
+        records_[*number] = view_.versions[*number];
+    if (commit_sent_ && !commit_has_failed()) return;
+    if (!wish_.to && !no_rollout_to_end()) return;
+    // An undo that another one overtakes must not revert that one.
+    if (!previous_) previous_ = view_.current->previous;
+    const std::optional<std::uint64_t> from = last_in_use();
+    if (!from || (!wish_.to && !choose_previous(*from)) || !take_text()) return;
+    const std::optional<std::vector<Loss>> lost = losses(*from);
+    if (lost && allowed(*lost)) commit();
+}
+
+bool Undo::refuse(std::string text) {
+    finish(Outcome::kFailed, "refused", std::move(text));
+    return false;
+}
+
+// A missing record is an empty one.
+const Record* Undo::record_of(std::uint64_t number) {
+    const auto it = view_.versions.find(number);
+    Stored<Record>& known = records_[number];
+    if (it == view_.versions.end() || number == 0) return &(known = {}).value;
+    if (known.modified == it->second.modified) return &known.value;
+    wanted_ = number;
+    return nullptr;
+}
+
+// Two undos that race choose the same number and text. Both then report the one commit.
+bool Undo::commit_has_failed() {
+    const Record* const own = record_of(next_.id.number);
+    if (own == nullptr) return false;
+    if (own->result == kInUse && own->text == plan_.text) {
+        await_commit(kStragglerTimeout);
+    } else if (view_.current.modified == current_before_ && !view_.versions.contains(next_.id.number)) {
+        // The first write may still arrive, and a fresh start would commit twice.
+        write_ = commit_;
+        wanted_ = next_.id.number;
+    } else {
+        commit_sent_ = false;
+        next_ = {};
+        return true;
+    }
+    return false;
+}
+
+bool Undo::no_rollout_to_end() {
+    const Stored<Next>& next = view_.next;
+    // A dry run or a leftover key is no rollout. The undo's commit removes it.
+    const bool real =
+        next->id.number != 0 && !next->id.dry_run() && (next.lease.value != 0 || !next->canaries.empty());
+    if (next && (real || wish_.abort) && ended_.value_or(next->id) == next->id) {
+        ended_ = next->id;
+        write_ = {{unchanged(plan_.keys.next(), next.modified)}, {drop(plan_.keys.next())}, {}};
+        wanted_ = next->id.number;
+        return false;
+    }
+    if (!ended_) {
+        return !wish_.abort ||
+               refuse(
+                   "nothing to abort: no rollout is in progress; `rollout undo` takes back a version in use");
+    }
+    const Record* const ended = record_of(ended_->number);
+    if (ended == nullptr) return false;
+    if (ended->result == kInUse && sha256_of(ended->text) == ended_->sha256) {
+        return !wish_.abort ||
+               refuse(fmt::format("too late: version {} is in use; `rollout undo` takes it back",
+                                  ended_->number));
+    }
+    const std::string what = ended_->number == 0 || ended_->dry_run()
+                                 ? "the proposal"
+                                 : fmt::format("the trial of version {}", ended_->number);
+    await_return(
+        ended_->number, Outcome::kDone,
+        {"done", fmt::format("{} is undone; version {} stays current", what, view_.current->id.number)});
+    return false;
+}
+
+// Returns the current version, unless its key is damaged. Sidecars then keep the last version that was in
+// use.
+std::optional<std::uint64_t> Undo::last_in_use() {
+    const VersionId& current = view_.current->id;
+    const Record* found = record_of(current.number);
+    if (found == nullptr) return std::nullopt;
+    if (found->result == kInUse && sha256_of(found->text) == current.sha256) return current.number;
+    for (auto it = view_.versions.rbegin(); it != view_.versions.rend(); ++it) {
+        found = record_of(it->first);
+        if (found == nullptr) return std::nullopt;
+        if (found->result == kInUse) return it->first;
+    }
+    return 0;
+}
+
+bool Undo::choose_previous(std::uint64_t from) {
+    if (from == 0)
+        return refuse("nothing to undo, and nothing for --to: no version of the service was in use");
+    if (from != view_.current->id.number) {
+        return refuse(fmt::format(
+            "the key {} is missing or damaged, and version {} was the last in use; choose a version from "
+            "`rollout history`, and name it with --to",
+            plan_.keys.current(), from));
+    }
+    // The operator may have meant a trial that the judge ended a moment ago. A killed command leaves no
+    // result.
+    for (auto it = view_.versions.upper_bound(from); it != view_.versions.end(); ++it) {
+        if (it->first >= kDryRunsFrom || bug(Bug::kUndoAfterTheJudge)) break;
+        const Record* const later = record_of(it->first);
+        if (later == nullptr) return false;
+        if (later->result != kProposed && !later->result.starts_with("undone")) continue;
+        return refuse(
+            fmt::format("version {} is undone already, so nothing has changed. To take back the current "
+                        "version {} as well, "
+                        "run: outrider ctl rollout undo --to {}{}",
+                        it->first, from, view_.current->previous, wish_.options));
+    }
+    wish_.to = previous_;
+    return true;
+}
+
+bool Undo::take_text() {
+    const std::uint64_t number = wish_.to.value_or(0);
+    if (number != 0 && !view_.versions.contains(number))
+        return refuse(fmt::format("the quorum has no version {}; see `rollout history`", number));
+    if (!view_.current && view_.versions.empty() && view_.sidecars.empty()) {
+        return refuse(fmt::format("no sidecar is registered below {}; check --service and --prefix",
+                                  plan_.keys.registry()));
+    }
+    const Record* const target = record_of(number);
+    if (target == nullptr) return false;
+    if (number != 0 && target->result != kInUse) {
+        return refuse(fmt::format(
+            "version {} was never in use; `rollout history {}` prints its text for `rollout apply`", number,
+            number));
+    }
+    plan_.text = wish_.routing(target->text);
+    // An empty text would stand for the own files.
+    if (plan_.text.empty()) plan_.text = target->text;
+    plan_.file = number == 0 ? "each sidecar's own file" : fmt::format("version {}", number);
+    return true;
+}
+
+// ---- safeties ---------------------------------------------------------------------------------------------
+
+// The quorum does not have the sidecars' own files, so only the sidecars can compare a text with them.
+std::optional<std::vector<Undo::Loss>> Undo::losses(std::uint64_t from) {
+    const Record* const before = record_of(from);
+    if (before == nullptr) return std::nullopt;
+    if (before->text.empty() && !plan_.text.empty()) return ask_sidecars();
+    if (!plan_.text.empty()) return wish_.compare(before->text, plan_.text);
+    Remarks weaker;
+    for (const auto& [name, sidecar] : view_.sidecars) {
+        // A canary compares its file with the trial, whose end needs no --allow.
+        if (view_.next && listed(view_.next->canaries, name)) continue;
+        for (const char* const safety : kSafetyWords) {
+            if (listed(sidecar.report->own_file.weaker, safety)) weaker[safety].push_back(name);
+        }
+    }
+    std::vector<Loss> lost;
+    for (const auto& [safety, names] : weaker)
+        lost.push_back({safety, fmt::format("{}: the own file has weaker {}", some_names(names), safety)});
+    return lost;
+}
+
+// This is a dry run, but no vote: silence and other objections do not count.
+std::optional<std::vector<Undo::Loss>> Undo::ask_sidecars() {
+    if (question_.number == 0) {
+        question_ = draw_dry_run();
+        stage_began_ = now_;
+    }
+    std::map<std::string, Remarks> objections;
+    std::vector<std::string> silent;
+    for (const auto& [name, sidecar] : view_.sidecars) {
+        if (!has_voted(sidecar, question_)) {
+            if (!sidecar.report->draining) silent.push_back(name);
+            continue;
+        }
+        for (const std::string& reason : sidecar.report->why) {
+            for (const std::string safety : kSafetyWords) {
+                if (reason.find("--allow " + safety) != std::string::npos)
+                    objections[safety][reason].push_back(name);
+            }
+        }
+    }
+    if (!silent.empty() && now_ - stage_began_ < kStragglerTimeout) {
+        if (view_.next->id == question_) return std::nullopt;
+        Next asked;
+        asked.id = question_;
+        asked.by = plan_.by;
+        asked.file = plan_.file;
+        asked.allow = plan_.allow;
+        const Keys& keys = plan_.keys;
+        write_ = {
+            {unchanged(keys.next(), view_.next.modified), unchanged(keys.current(), view_.current.modified)},
+            {record(question_, kProposed), put(keys.next(), encode(asked), lease_)},
+            {}};
+        return std::nullopt;
+    }
+    if (!silent.empty())
+        say("warning", some_names(silent) + ": silent, so the safeties of the own file were not compared");
+    std::vector<Loss> lost;
+    for (const auto& [safety, remarks] : objections) {
+        for (std::string& line : remark_lines(remarks))
+            lost.push_back({safety, std::move(line)});
+    }
+    return lost;
+}
+
+bool Undo::allowed(const std::vector<Loss>& lost) {
+    std::set<std::string> missing;
+    for (const Loss& loss : lost) {
+        say("warning", loss.text);
+        if (!listed(plan_.allow, loss.safety)) missing.insert(loss.safety);
+    }
+    if (missing.empty()) return true;
+    std::set<std::string> all = missing;
+    all.insert(plan_.allow.begin(), plan_.allow.end());
+    return refuse(fmt::format(
+        "going back to {} weakens {}. To accept that, run: outrider ctl rollout undo --allow {} --to {}{}",
+        plan_.file, fmt::join(missing, " and "), fmt::join(all, " --allow "), wish_.to.value_or(0),
+        wish_.options));
+}
+
+void Undo::commit() {
+    const Keys& keys = plan_.keys;
+    if (commit_.success.empty())
+        say("undo", (wish_.to == 0u ? "back to " : "back to the text of ") + plan_.file);
+    next_.id = {free_number(), sha256_of(plan_.text)};
+    current_before_ = view_.current.modified;
+    commit_ = {{unchanged(keys.current(), current_before_), unchanged(keys.version(next_.id.number), {})},
+               commit_writes(),
+               {}};
+    if (bug(Bug::kUndoYieldsToNewcomers))
+        commit_.compare.push_back(not_newer(keys.registry(), view_.revision));
+    drop_old_versions(commit_.success);
+    write_ = commit_;
+    wanted_ = next_.id.number;
+    commit_sent_ = true;
+}
+
+}  // namespace outrider::rollout
