@@ -7,6 +7,7 @@
 
 #include "control/rollout/bugs.h"
 #include "control/rollout/judge.h"
+#include "control/rollout/own_files.h"
 
 namespace outrider::rollout {
 namespace {
@@ -103,6 +104,8 @@ void Command::say(std::string step, std::string text, bool timed) {
 }
 
 void Command::finish(Outcome outcome, std::string step, std::string text) {
+    for (std::string& warning : own_file_warnings(view_))
+        say("warning", std::move(warning));
     say(std::move(step), std::move(text));
     outcome_ = outcome;
 }

@@ -1,0 +1,122 @@
+"""A rollout removes no safety unasked, and stores no secret (docs/rollouts.md, "Safeties").
+
+tests/config/safeties_test.cc has the ways to lose a safety.
+"""
+import json
+import signal
+import time
+
+import pytest
+
+from harness import toml_table
+from harness.coordination import KINDS, plain, under
+from harness.service import POLL_INTERVAL, TIMEOUT, Service, says
+from harness.sidecar import cluster, is_sanitized, route, wait_until
+
+STORE = toml_table("[store.keys]", {"kind": "memory"})
+# The listener asks for no certificate, so every client gets 403.
+CLOSED = says("closed", callers=["spiffe://test/web"])
+
+
+@pytest.fixture
+def service():
+    with Service(KINDS["outrider"](1)) as one:
+        yield one
+
+
+def statuses(service):
+    return {one.fetch("/", one.port)[0] for one in service.sidecars}
+
+
+def alerts(sidecar):
+    return " ".join(alert["what"] for alert in json.loads(sidecar.page("/overview")[1])["alerts"])
+
+
+def diff(service, text, *words):
+    (path := service.directory / "next.toml").write_text(text)
+    return service.ctl("diff", path, *words)
+
+
+def test_callers_go_only_with_allow_and_stricter_own_files_are_named(service):
+    first, second = service.start(CLOSED, size=2)
+    for words in (), ("--now",), ("--dry-run",), ("--now", "--allow", "keys"):
+        service.apply(says("open"), *words).ends(1, "loses its callers", "--allow callers")
+    assert statuses(service) == {403}
+    named = "ledger-0, ledger-1: the own file is stricter in callers than version"
+    service.apply(says("open"), "--now", "--allow", "callers").ends(0, named)
+    assert statuses(service) == {200}
+    service.apply(says("still open"), "--now").ends(0, named)
+    service.ctl("status").ends(0, named)
+    first.logs("the own file is stricter in callers")
+    wait_until(lambda: "stricter in callers" in alerts(first), TIMEOUT, "the alert", POLL_INTERVAL)
+
+    second.routes = says("open")
+    second.write()
+    second.signal(signal.SIGHUP)
+    second.logs("is in use")
+    output = service.apply(CLOSED, "--now").ends(0, "ledger-1: the own file is weaker in callers")
+    assert "ledger-0: the own file" not in output and statuses(service) == {403}
+    wait_until(lambda: "own file" not in alerts(first), TIMEOUT, "the alert's end", POLL_INTERVAL)
+
+
+def test_keys_and_ranges_need_both_allow_and_now(service):
+    def routes(name, start):
+        return (route(name, ranges={"key": "path:1", "from": {"": "a", start: "b"}},
+                      idempotency={"store": "keys"}) + cluster("a", 9) + cluster("b", 10))
+
+    service.start(routes("pay", "m") + STORE, size=1)
+    for safety, text in ("keys", routes("payments", "m")), ("ranges", routes("payments", "n")):
+        service.apply(text, "--now").ends(1, f"--allow {safety} --now")
+        service.apply(text, "--allow", safety).ends(1, "must not run side by side")
+        service.apply(text, "--allow", safety, "--now").ends(0)
+    service.apply(routes("payments", "n") + says("other")).ends(0)
+
+
+def test_diff_shows_the_changes_and_writes_nothing(service):
+    service.start(size=1)
+    service.apply(CLOSED, "--now").ends(0, "diff    + route")
+    stored = service.keys("versions"), service.keys("rollouts")
+    diff(service, "# why\n" + CLOSED).ends(0, "no change from version 1")
+    shown = diff(service, says("open")).ends(0, '"closed" -> "open"', "this needs --allow callers")
+    assert all(json.loads(line)["text"] for line in diff(service, says("x"), "--json").ends(0).splitlines())
+    shop = toml_table("[node]", {"service": "shop"}) + CLOSED
+    diff(service, shop).ends(1, "belongs to the service 'shop'")
+    service.apply(shop, "--now").ends(1, "belongs to the service 'shop'")
+    assert (service.keys("versions"), service.keys("rollouts")) == stored
+    assert service.apply(says("open"), "--now").ends(1).startswith(shown)
+
+
+def test_no_secret_reaches_the_quorum_or_a_message(service):
+    def routes(host, **keys):
+        return route("${SECRET}", cluster="app", **keys) + cluster("app", host + ":9")
+
+    sidecar, = service.start(routes("127.0.0.1"), size=1)
+    other = toml_table("[gossip]", {"keys": ["sesame" * 6]}) + "# sesame\n"
+    wrong = other + routes("127.0.0.1", headers={"request": {"remove": ["Bearer: ${SECRET}"]}})
+    line = wrong[:wrong.index("Bearer")].count("\n") + 1
+    said = service.apply(wrong).ends(1, f"sidecar.toml:{line}:", "'Bearer: ${SECRET}' is not a header name")
+    assert "hunter2" not in sidecar.log(None)
+    said += service.apply(other + routes("127.0.0.1") + says("x"), "--now").ends(0, "route '${SECRET}'")
+    assert sidecar.fetch("/", sidecar.port)[0] >= 500
+    wait_until(lambda: "${SECRET}" in str(service.keys("reports")["ledger-0"].get("alerts")), TIMEOUT,
+               "an alert about the route", POLL_INTERVAL)
+    stored = "".join(plain(kv["value"]) for kv in service.quorum.ok("/v3/kv/range", under("outrider/"))["kvs"])
+    assert not [secret for secret in ("hunter2", "sesame") if secret in said + stored]
+
+
+@pytest.mark.skipif(is_sanitized(), reason="it measures CPU time")
+def test_a_check_of_1500_routes_takes_under_a_second(service):
+    def main_thread_seconds():
+        pid = sidecar.child.pid
+        with open(f"/proc/{pid}/task/{pid}/schedstat", encoding="ascii") as file:
+            return int(file.read().split()[0]) / 1e9
+
+    tenants = [route(f"t{i}", cluster="app", match={"headers": {"X-Tenant": str(i)}}, callers=[f"t{i}"],
+                     idempotency={"store": "keys"}) for i in range(1500)]
+    sidecar, = service.start("".join(tenants) + cluster("app", 9) + STORE, size=1)
+    service.apply("".join(tenants) + cluster("app", 9), "--now").ends(0)
+    before, began = main_thread_seconds(), time.monotonic()
+    service.apply("".join(reversed(tenants)) + cluster("app", 9), "--dry-run").ends(0)
+    seconds = main_thread_seconds() - before
+    print(f"the check took {seconds:.2f} s of CPU, and the command {time.monotonic() - began:.2f} s")
+    assert seconds < 1
