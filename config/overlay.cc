@@ -135,24 +135,37 @@ struct Routing {
     const Value& document;
 };
 
-void refuse_weakening(const Weakening& found, const std::string& what, const Proposal& proposal,
-                      Diagnostics& diagnostics) {
-    const bool allowed = std::count(proposal.allow.begin(), proposal.allow.end(), found.safety) != 0;
-    const bool at_once = needs_now(found.safety);
-    if (allowed && !(at_once && proposal.trial)) return;
-    const std::string flags = "--allow " + std::string(found.safety) + (at_once ? " --now" : "");
-    const std::string key = found.after ? indexed("route", *found.after) : "route";
-    diagnostics.error(diagnostics.position_of(key), key,
-                      what +
-                          (allowed ? "; two such versions must not run side by side, so use "
-                                   : "; if that is meant, use ") +
-                          flags);
-}
+// Refuses the losses that the proposal does not allow.
+class Refusals {
+  public:
+    Refusals(const Proposal& proposal, Diagnostics& diagnostics)
+        : proposal_(proposal), diagnostics_(diagnostics) {}
+
+    void add(const Weakening& found, const std::string& what) {
+        const bool allowed = std::count(proposal_.allow.begin(), proposal_.allow.end(), found.safety) != 0;
+        const bool at_once = needs_now(found.safety);
+        if ((allowed && !(at_once && proposal_.trial)) || ++counts_[found.safety] > kPerSafetyMax) return;
+        const std::string key = found.after ? indexed("route", *found.after) : "route";
+        const char* const advice = allowed ? "; two such versions must not run side by side, so use --allow "
+                                           : "; if that is meant, use --allow ";
+        diagnostics_.error(diagnostics_.position_of(key), key,
+                           what + advice + std::string(found.safety) + (at_once ? " --now" : ""));
+    }
+
+  private:
+    // A report has ten lines, and must name each safety.
+    static constexpr std::size_t kPerSafetyMax = 3;
+
+    const Proposal& proposal_;
+    Diagnostics& diagnostics_;
+    std::map<std::string_view, std::size_t> counts_;
+};
 
 void check_safeties(const Routing& own, const Routing& version, const Proposal& proposal,
                     const EnvLookup& env, Diagnostics& diagnostics) {
     std::vector<Weakening> below_own = weakenings(own.settings, version.settings);
     std::vector<std::string> said;
+    Refusals refusals(proposal, diagnostics);
     if (!proposal.in_use.empty()) {
         Diagnostics ignored("");
         const Value document = parse_document(proposal.in_use, ignored);
@@ -160,7 +173,7 @@ void check_safeties(const Routing& own, const Routing& version, const Proposal& 
         in_use.node = own.settings.node;
         for (const Weakening& found : weakenings(in_use, version.settings)) {
             said.push_back(explain(found, document, version.document));
-            refuse_weakening(found, said.back(), proposal, diagnostics);
+            refusals.add(found, said.back());
         }
         // What the version in use has lost already is not lost again. The own file still counts, because two
         // versions could remove a route and bring it back without its safety.
@@ -174,8 +187,7 @@ void check_safeties(const Routing& own, const Routing& version, const Proposal& 
     for (const Weakening& found : below_own) {
         const std::string what = explain(found, own.document, version.document);
         if (std::binary_search(said.begin(), said.end(), what)) continue;
-        refuse_weakening(found, (proposal.in_use.empty() ? "" : "the own file's ") + what, proposal,
-                         diagnostics);
+        refusals.add(found, (proposal.in_use.empty() ? "" : "the own file's ") + what);
     }
 }
 

@@ -173,7 +173,8 @@ void Meter::list_routes(const Totals& totals) {
     for (const auto& [key, route] : totals.layout->routes) {
         const auto now = counts_.routes.find(route.id);
         if (now == counts_.routes.end() || badness(now->second) == 0) continue;
-        counts_.route_names.try_emplace(route.id, key.substr(key.find('/') + 1));
+        counts_.route_names.try_emplace(route.id,
+                                        route.name.empty() ? key.substr(key.find('/') + 1) : route.name);
         if (const auto before = routes_before_.find(route.id); before != routes_before_.end())
             counts_.routes_before.insert(*before);
     }

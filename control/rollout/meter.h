@@ -27,6 +27,7 @@ struct RouteLayout {
         RouteId id = kUnrouted;
         bool forwards = false;           // to the group's leader
         bool meant_to_redirect = false;  // `redirect`, and no loop
+        std::string name{};              // for reports; empty: the key's
     };
     std::uint64_t hash = 1;  // see Counts::layout
     std::map<std::string, Route> routes{};

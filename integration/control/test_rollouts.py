@@ -230,7 +230,7 @@ def versions_come_and_go_without_a_lost_request(service):
     service.ctl("undo").ends(1, "nothing to undo")
     with service.traffic() as statuses:
         service.apply(says("one") + '[drain]\ndelay = "9s"\n', "--now", "--by", "ci").ends(
-            0, f"check   {service.size} of {service.size} sidecars accept version 1", "[drain] differs")
+            0, f"check   {service.size} of {service.size} sidecars accept version 1", "not stored: [drain]")
         service.apply(says("two"), "--now").ends(0)
         for words, word in (((), "one"), (("--to", 0), "own"), (("--to", 1), "one")):
             service.ctl("undo", *words).ends(0)
@@ -289,7 +289,7 @@ def one_no_stops_all_also_that_of_a_newcomer(service):
     picky.signal(signal.SIGHUP)
     wait_until(lambda: picky.word() == "three" and picky.page("/ready?sidecar")[0] == 200, TIMEOUT,
                "the version", POLL_INTERVAL)
-    service.apply(says("four")).ends(1, "--now allows the change")
+    service.apply(says("four")).ends(1, "--allow keys --now")
 
 
 @scene
@@ -432,7 +432,7 @@ def test_a_large_text_arrives_whole(kind):
     seconds of CPU."""
     if missing := KINDS[kind].missing():
         pytest.skip(missing)
-    large = says("large") + "#" + '"' * 500_000
+    large = says("large") + route("long", respond={"body": '"' * 250_000})
     with Service(KINDS[kind](1)) as service:
         service.start()
         with service.traffic() as statuses:

@@ -273,7 +273,7 @@ class World(contextlib.ExitStack):
         path = node.directory / f"version-{len(self.commands)}.toml"
         path.write_text(node.routes())
         self.commands.append(Command([PROGRAM, "ctl", "--endpoints", self.quorum.endpoints, "rollout",
-                                      "apply", path, "--service", node.service, *how]))
+                                      "apply", path, "--service", node.service, "--allow", "callers", *how]))
         self.callback(shutil.rmtree, self.commands[-1].directory)
         self.callback(self.commands[-1].kill)
         return self.commands[-1].start()

@@ -62,6 +62,8 @@ class Rollouts final : private Timer {
     void close(std::function<void()> done);
 
     const Participant& participant() const { return *participant_; }
+    // Hides values in text for the quorum. Only the hooks `condition` and `health` may call this.
+    const config::Variables& variables() const { return own_file_->variables; }
     const std::string& service() const { return keys_.service; }
     bool connected() const { return participant_->presence().leased() && failure_.empty(); }
     // Says why the quorum is unreachable; empty otherwise.

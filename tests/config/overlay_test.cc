@@ -106,6 +106,16 @@ TEST(Layers, AProposalIsComparedWithTheVersionInUseAndWithTheOwnFile) {
     EXPECT_THAT(errors(kWebOnly, open, Proposal{closed}), HasSubstr("the own file's route 'pay' loses its"));
 }
 
+TEST(Layers, ManyLossesOfOneSafetyDoNotHideAnother) {
+    std::string own;
+    for (int i = 0; i < 20; ++i)
+        own += route("callers = ['web']\nmatch.path = '/" + std::to_string(i) + "'");
+    const std::string refused =
+        errors(kStore + own + route("idempotency.store = 'a'"), route() + kApp, Proposal{});
+    EXPECT_EQ(std::count(refused.begin(), refused.end(), '\n'), 4);
+    EXPECT_THAT(refused, HasSubstr("--allow keys"));
+}
+
 TEST(Layers, NoRefusalQuotesAVariable) {
     const std::string named = "name = '${NAME}'\n";
     const std::string own = kGroup + route(named + "callers = ['web']\nleader_guard = 'g'");
