@@ -45,13 +45,13 @@ struct Side {
         const auto found = clusters.find(name);
         return found == clusters.end() ? none : found->second;
     }
-    bool reaches(const Route& route, const Endpoints& endpoints) const {
-        const auto has = [&](const std::string& name) {
-            return intersect(cluster(name).endpoints, endpoints);
-        };
-        return (route.mirror && has(route.mirror->cluster)) ||
-               std::any_of(route.clusters.begin(), route.clusters.end(),
-                           [&](const WeightedCluster& choice) { return has(choice.name); });
+    // Lists the endpoints of each cluster that gets the route's requests, or copies of them.
+    std::vector<const Endpoints*> upstreams(const Route& route) const {
+        std::vector<const Endpoints*> out;
+        for (const WeightedCluster& choice : route.clusters)
+            out.push_back(&cluster(choice.name).endpoints);
+        if (route.mirror) out.push_back(&cluster(route.mirror->cluster).endpoints);
+        return out;
     }
 
     const std::vector<Route>& routes;
@@ -234,7 +234,7 @@ class Comparison {
     void find_bypass(std::size_t i) {
         const Route& old = old_.routes[i];
         const MatchSettings protected_paths = upstream_view(old);
-        for (const std::size_t k : new_ways()) {
+        for (const auto& [k, gained] : new_ways()) {
             const Route& now = new_.routes[k];
             const bool alike = now.listener == old.listener && now.rewrite == old.rewrite &&
                                (!old.rewrite.prefix || now.match.path_prefix == old.match.path_prefix);
@@ -245,7 +245,7 @@ class Comparison {
             if (alike && overlap(old.match, now.match, work_)) continue;  // follow() has judged it
             for (const WeightedCluster& choice : old.clusters) {
                 const Endpoints& endpoints = old_.cluster(choice.name).endpoints;
-                if (!new_.reaches(now, endpoints) || (alike && was_open(endpoints))) continue;
+                if (!intersect(gained, endpoints) || (alike && was_open(endpoints))) continue;
                 return void(add(kCallers, i, k, "has an upstream that more callers can reach"));
             }
         }
@@ -254,30 +254,41 @@ class Comparison {
     bool was_open(const Endpoints& endpoints) {
         work_ += old_.routes.size();
         return std::any_of(old_.routes.begin(), old_.routes.end(), [&](const Route& route) {
-            return route.callers.empty() && old_.reaches(route, endpoints);
+            const std::vector<const Endpoints*> reached = old_.upstreams(route);
+            return route.callers.empty() &&
+                   std::any_of(reached.begin(), reached.end(),
+                               [&](const auto* some) { return intersect(*some, endpoints); });
         });
     }
 
-    // Lists the new routes that do what no old route did: for these requests, callers and upstreams.
-    const std::vector<std::size_t>& new_ways() {
+    // Returns the endpoints that no old route let the requests and callers of the new route `k` reach.
+    Endpoints endpoints_gained(std::size_t k) {
+        const Route& now = new_.routes[k];
+        Endpoints gained;
+        for (const Endpoints* const some : new_.upstreams(now))
+            gained.insert(some->begin(), some->end());
+        const auto subtract = [&](const Route& old) {
+            if (old.listener != now.listener || !shadows(old.match, now.match, work_) ||
+                old.rewrite != now.rewrite || !admits_all(old, now) ||
+                (now.rewrite.prefix && old.match.path_prefix != now.match.path_prefix))
+                return;
+            for (const Endpoints* const some : old_.upstreams(old)) {
+                work_ += gained.size();
+                std::erase_if(gained, [&](const std::string& one) { return some->contains(one); });
+            }
+        };
+        // The route's own predecessor usually leaves nothing.
+        if (same_match_[k] < old_.routes.size()) subtract(old_.routes[same_match_[k]]);
+        for (std::size_t i = 0; i < old_.routes.size() && !gained.empty() && !exhausted(); ++i)
+            subtract(old_.routes[i]);
+        return gained;
+    }
+
+    const std::map<std::size_t, Endpoints>& new_ways() {
         if (new_ways_) return *new_ways_;
         new_ways_.emplace();
         for (const std::size_t k : all_) {
-            const Route& now = new_.routes[k];
-            const auto precedes = [&](const Route& old) {
-                const auto known = [&](const WeightedCluster& choice) {
-                    return old_.reaches(old, new_.cluster(choice.name).endpoints);
-                };
-                return old.listener == now.listener && shadows(old.match, now.match, work_) &&
-                       old.rewrite == now.rewrite &&
-                       (!now.rewrite.prefix || old.match.path_prefix == now.match.path_prefix) &&
-                       admits_all(old, now) && (!now.mirror || known({now.mirror->cluster})) &&
-                       std::all_of(now.clusters.begin(), now.clusters.end(), known);
-            };
-            const bool same = same_match_[k] < old_.routes.size() && precedes(old_.routes[same_match_[k]]);
-            if (same || now.clusters.empty()) continue;
-            if (exhausted() || std::none_of(old_.routes.begin(), old_.routes.end(), precedes))
-                new_ways_->push_back(k);
+            if (Endpoints gained = endpoints_gained(k); !gained.empty()) (*new_ways_)[k] = std::move(gained);
         }
         return *new_ways_;
     }
@@ -355,8 +366,8 @@ class Comparison {
     const Side old_, new_;
     // For each new route, this holds the first old route with the same listener and match, or the end.
     std::vector<std::size_t> same_match_;
-    std::vector<std::size_t> all_, sharded_;  // indexes of new routes
-    std::optional<std::vector<std::size_t>> new_ways_;
+    std::vector<std::size_t> all_, sharded_;                    // indexes of new routes
+    std::optional<std::map<std::size_t, Endpoints>> new_ways_;  // by new route
     std::size_t work_ = 0;
     std::vector<Weakening> found_;
 };

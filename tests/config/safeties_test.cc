@@ -83,6 +83,11 @@ TEST(Safeties, NoOtherWayMayLeadToAnUpstreamBehindCallers) {
     const std::string inner = route(kWeb + "match.host = 'inner'");
     const std::string site = route("match.host = 'www'", "cluster = 'site'");
     EXPECT_EQ(lost(inner + site, inner + route("match.host = 'www'")), "callers");
+    const auto with_pool = [&](const std::string& endpoints) {
+        return inner + route("", "cluster = 'pool'", "public") + cluster("pool", endpoints);
+    };
+    EXPECT_EQ(lost(with_pool("'p:1'"), with_pool("'p:1', 'localhost:3000'")), "callers");
+    EXPECT_EQ(lost(with_pool("'localhost:3000'"), with_pool("'p:1', 'localhost:3000'")), "");
     EXPECT_EQ(lost(inner + site, inner + site + "mirror.cluster = 'app'\n"), "callers");
     EXPECT_EQ(lost(inner + site, inner + site + route("match.host = 'b'\ncallers = ['b']")), "");
 }
