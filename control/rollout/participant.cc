@@ -86,7 +86,7 @@ void Participant::learn(Instant now) {
     if (now < retry_at_) return;
     retry_at_ = now + kRetry;
     resting_ = false;
-    if (home_ == Version::none() && !refusal().empty()) candidates_.erase(saved_.current.id);
+    if (!refusal().empty()) candidates_.erase(saved_.current.id);
 }
 
 void Participant::list_candidates() {

@@ -49,7 +49,7 @@ class Participant {
     static constexpr Duration kLongStartTimeout = 30s;
     static constexpr Duration kProbation = 60s;
     static constexpr unsigned kCrashesMax = 3;
-    // A suspended sidecar tries the current version again after this time.
+    // A sidecar that does not serve the current version tries it again after this time.
     static constexpr Duration kRetry = 60s;
 
     struct Settings {

@@ -123,7 +123,7 @@ def a_suspended_sidecar_does_not_lead(service):
 
     app = service.new("app", service="app").start()
     guarded = (route("pay", match={"path": "/pay"}, cluster="app", leader_guard="ledger")
-               + cluster("app", app.port, health={"timeout": "5s"}))
+               + cluster("app", app.port, health={"timeout": "2s"}))
     group = toml_table("[leadership.ledger]", {"secret": "s" * 32, "backend": "control", "lease": "3s"})
     one, = service.start(guarded + says("own") + group, size=1)
     service.apply(guarded + says("one"), "--now").ends(0)

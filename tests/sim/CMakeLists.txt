@@ -70,7 +70,7 @@ file(GLOB rollout CONFIGURE_DEPENDS ${CMAKE_SOURCE_DIR}/control/rollout/*.cc)
 add_executable(sim_rollout_bugs sim_rollout.cc runner.cc active_bug.cc ${rollout})
 target_link_libraries(sim_rollout_bugs PRIVATE outrider_node)
 target_compile_definitions(sim_rollout_bugs PRIVATE OUTRIDER_BUGS)
-target_compile_options(sim_rollout_bugs PRIVATE -O0)  # it runs five seeds
+target_compile_options(sim_rollout_bugs PRIVATE -O0)  # it runs one seed for each bug
 add_test(NAME sim_rollout_seeds COMMAND sim_rollout --seeds 1..1000 --seconds 4)
 
 file(GLOB policy CONFIGURE_DEPENDS ${CMAKE_SOURCE_DIR}/filters/policy/*.cc)

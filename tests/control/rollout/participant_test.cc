@@ -174,6 +174,15 @@ TEST_F(Shell, ARunningSidecarKeepsItsVersionButDoesNotStartWithIt) {
     EXPECT_EQ(served, (std::vector<std::uint64_t>{17, 18}));
 }
 
+TEST_F(Shell, ARunningSidecarTriesARefusedCommitAgain) {
+    run(0s);
+    why = {"cannot open the store"};
+    write(keys.current(), 18);
+    why.clear();
+    run(60s);
+    EXPECT_EQ(core->serving().id, id);
+}
+
 TEST_F(Shell, ADamagedTextIsFetchedAndNeverReplacedByTheOwnFile) {
     run(0s);
     disk.current.text = nullptr;
