@@ -30,8 +30,14 @@ void drop_service_field(const ResponseHead& head) {
 }
 
 bool is_service_refusal(const ResponseHead& head) {
-    return head.status == kServiceRefusedStatus && head.value_of(kServiceField) == kServiceRefused &&
-           head.find(FieldId::kVia) == nullptr;
+    return (head.status == kServiceRefusedStatus || head.status == 400) &&
+           head.value_of(kServiceField) == kServiceRefused && head.find(FieldId::kVia) == nullptr;
+}
+
+std::string_view service_refusal_reason(const ResponseHead& head) {
+    return head.status == kServiceRefusedStatus ? "a sidecar of another service has this address"
+                                                : "the sidecar at this address requires TLS: cluster.tls is "
+                                                  "missing, or it is of another service";
 }
 
 }  // namespace outrider::http

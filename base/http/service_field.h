@@ -2,6 +2,7 @@
 //
 // A caller names the service in Outrider-Service. A sidecar of another service responds with 421 and
 // "Outrider-Service: refused" before it routes the request, and the caller resends even a POST elsewhere.
+// A listener that requires TLS reads no plain text, so it adds the field to its 400 without knowing the name.
 //
 // A forged refusal would get a request executed twice, so it meets two barriers:
 //   * a sidecar removes the field from every response that it passes on
@@ -41,5 +42,7 @@ void drop_service_field(const ResponseHead& head);
 
 // The head must belong to a request that named a service.
 bool is_service_refusal(const ResponseHead& head);
+// Says for a refusal why its endpoint is unusable.
+std::string_view service_refusal_reason(const ResponseHead& head);
 
 }  // namespace outrider::http

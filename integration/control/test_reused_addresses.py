@@ -6,6 +6,7 @@ import contextlib
 import itertools
 import json
 import os
+import re
 import time
 
 import pytest
@@ -22,6 +23,7 @@ REFUSAL = [(b"Outrider-Service", b"refused"), (b"Proxy-Status", b"mail-0; error=
 REASON = "a sidecar of another service has this address"
 STORE = '[store.keys]\nkind = "memory"\n'
 LARGE = os.urandom(3 << 20)
+BATCH = {"format": "json-array", "path": "/bulk"}
 NUMBERS = itertools.count()
 
 
@@ -121,11 +123,11 @@ WAYS = {
     "tls": (LARGE, post, TLS),
     "key": (LARGE[:200_000], lambda body: post(body, ("Idempotency-Key", f"key-{next(NUMBERS)}")),
             {"routed": {"idempotency": {"store": "keys"}}, "more": STORE}),
-    "batch": (b"1", post, {"routed": {"batch": {}}}),
+    "batch": (b"1", post, {"routed": {"batch": BATCH}}),
     "pipelined": (b"", lambda _: request_bytes(), {"channel": {"mode": "pipelined"}}),
     "hedged": (b"", lambda _: request_bytes("/slow"), {"routed": {"hedge": {"after": "1ms"}}}),
     "panic": (b"x", post, {"panic_percent": 100}),
-    "header_rule": (b"x", post, {"routed": {"request_headers": {"set": {FIELD: "mail"}}}}),
+    "header_rule": (b"x", post, {"routed": {"headers": {"request": {"set": {FIELD: "mail"}}}}}),
     "own_name": (b"x", lambda body: post(body, (FIELD, "shop")), {}),
 }
 
@@ -174,16 +176,26 @@ def test_a_grpc_call_goes_elsewhere(fleet, size):
 
 
 def test_the_caller_itself_and_a_sidecar_without_a_service_refuse_too(fleet):
-    # The TLS that this listener requires must not hide the refusal behind a 400.
-    with callee("", fleet.mail_app.port, inbound={"tls": "mutual"}) as nameless, \
+    with callee("", fleet.mail_app.port) as nameless, \
             fleet.shop(nameless.port, fleet.ledger.port, itself=True) as shop:
         assert [send(shop, post(b"x")).status for _ in range(4)] == [200] * 4
         assert refusals(shop) == 2 and len(fleet.ledger_app.heads) == 4
 
 
+@pytest.mark.parametrize("mode, keys, reason", [("mutual", {}, "requires TLS"), ("mutual", HTTP2, "not valid HTTP"),
+                                                ("off", TLS, "TLS handshake failed")])
+def test_another_service_with_other_tls_is_left_too(fleet, mode, keys, reason):
+    with callee("mail", fleet.mail_app.port, inbound={"tls": mode}) as mail, \
+            fleet.shop(mail.port, fleet.ledger.port, **keys) as shop:
+        assert [send(shop, post(LARGE)).status for _ in range(4)] == [200] * 4
+        assert len(fleet.ledger_app.heads) == 4
+        wait_until(lambda: re.search(f":{mail.port} is unhealthy: .*{reason}", shop.log()), what="the reason")
+
+
 def test_a_refusal_claims_no_key_gives_no_direct_response_and_is_no_failure(fleet):
     direct = route("direct", match={"path": "/direct"}, respond={"body": "mail"})
-    with app() as upstream, callee("mail", upstream.port, STORE + direct, idempotency={"store": "keys"}) as mail:
+    with app() as upstream, \
+            callee("mail", upstream.port, STORE + direct, idempotency={"store": "keys"}) as mail:
         key = ("Idempotency-Key", "one")
         for target in ("/", "/direct"):
             response = mail.get(target, method="POST", body=b"x", fields=[key, (FIELD, "ledger")])
@@ -194,7 +206,7 @@ def test_a_refusal_claims_no_key_gives_no_direct_response_and_is_no_failure(flee
         assert scrape(mail).sum("outrider_http_failures_total") == 0
 
 
-@pytest.mark.parametrize("health", [{}, {"health": {"kind": "tcp", "interval": "100ms"}}])
+@pytest.mark.parametrize("health", [{}, {"health": {"kind": "tcp", "interval": "500ms"}}])
 def test_an_endpoint_returns_only_with_the_right_service(fleet, health):
     with callee("mail", fleet.mail_app.port) as mail, fleet.shop(mail.port, **health) as shop:
         wait_until(lambda: endpoints(shop)[mail.port]["state"] == "healthy", what="the first check")
@@ -250,8 +262,8 @@ def forge(exchange):
 
 FORGERIES = {
     "plain": {},
-    "stored": {"idempotency": {"store": "keys"}},
-    "batch": {"batch": {"envelope": True}},
+    "stored": {"idempotency": {"store": "keys", "not_executed": ["429"]}},
+    "batch": {"batch": {**BATCH, "envelope": True}},
     "collapsed": {"collapse": {}},
 }
 
@@ -263,7 +275,7 @@ def test_an_application_cannot_forge_the_refusal(fleet, way):
     rules = {"remove": ["Via"], "set": {FIELD: "refused"}} if way == "plain" else {"remove": ["Via"]}
     key = [("Idempotency-Key", "one")] if way == "stored" else []
     request = request_bytes() if way == "collapsed" else post(b"1", *key)
-    with callee("ledger", fleet.ledger_app.port, STORE if key else "", response_headers=rules,
+    with callee("ledger", fleet.ledger_app.port, STORE if key else "", headers={"response": rules},
                 **FORGERIES[way]) as ledger, fleet.shop(ledger.port, limits={"hold": "5s"}) as shop:
         for sidecar in (shop, shop, ledger):
             response = send(sidecar, request)

@@ -182,9 +182,10 @@ void Attempt::on_connected() {
 }
 void Attempt::on_response_head(http::ResponseHead& head) {
     if (!endpoint_->address.service.empty() && http::is_service_refusal(head)) {
-        cluster_->record_misdirection(*endpoint_);
+        const std::string_view reason = http::service_refusal_reason(head);
+        cluster_->record_misdirection(*endpoint_, reason);
         cancel(AttemptOutcome::kMisdirected, true);
-        return call_.attempt_misdirected(*this);
+        return call_.attempt_misdirected(*this, reason);
     }
     // Any other head shows that no refusal will come.
     if (go_ahead_timer_.scheduled()) call_.worker().loop().schedule(go_ahead_timer_, Duration(0));
@@ -231,6 +232,8 @@ void Attempt::on_failed(const http::ClientFailure& failure) {
         cluster_->record_refusal(*endpoint_, error.text, wall);
     } else if (failure.error == http::ClientError::kConnectTimeout) {
         cluster_->record_connect_timeout(*endpoint_, error.text, wall);
+    } else if (suggests_other_service(failure)) {
+        cluster_->record_connect_timeout(*endpoint_, error.text, wall);
     } else if (!local && at_fault(failure)) {
         cluster_->record_failure(*endpoint_, error.text, wall);
     }
@@ -268,6 +271,15 @@ bool Attempt::at_fault(const http::ClientFailure& failure) const {
     const bool foreign = request.protocol(request.cluster()) != request.cluster().protocol;
     return !foreign || (request.context.grpc && head_sent_) ||
            failure.error == http::ClientError::kReadTimeout;
+}
+
+// A sidecar of another service cannot refuse if the handshake of TLS or HTTP/2 fails. The last usable
+// endpoint stays, so that clients see the error.
+bool Attempt::suggests_other_service(const http::ClientFailure& failure) const {
+    const bool no_handshake =
+        failure.is_tls_error() || (failure.unprocessed && failure.error == http::ClientError::kProtocol);
+    return no_handshake && !endpoint_->address.service.empty() && at_fault(failure) &&
+           cluster_->has_other(*endpoint_);
 }
 
 // Handles per_try_timeout.

@@ -81,6 +81,7 @@ class Attempt final : private http::ClientHandler, private LateAttempt, private 
     bool occupies_endpoint() const override { return occupies_endpoint_; }
     void evict() override;
     bool at_fault(const http::ClientFailure& failure) const;
+    bool suggests_other_service(const http::ClientFailure& failure) const;
     void end(AttemptOutcome outcome, bool failed);
     void report_progress() const;
     void trace(AttemptOutcome outcome, bool failed) const;

@@ -453,11 +453,11 @@ void Call::resend_or_fail(Attempt& attempt, const http::ClientFailure& failure,
     fail(error.failure, has_detail ? failure.reason : "");
 }
 
-void Call::attempt_misdirected(Attempt& attempt) {
+void Call::attempt_misdirected(Attempt& attempt, std::string_view reason) {
     not_delivered();
     const policy::Step step =
         decide(attempt, {.end = policy::AttemptEnd::kMisdirected, .delivery = policy::Delivery::kUnprocessed},
-               kOtherServiceReason);
+               reason);
     if (step.action == policy::Step::Action::kAwaitOther) return;
     if (step.action != policy::Step::Action::kResend) return fail(Failure::kOnlyOtherService);
     no_connection_ = Failure::kOnlyOtherService;

@@ -77,7 +77,7 @@ class Call final : public ResponseSource, private RequestBody::Reader, private W
     // An attempt that has timed out may still be active.
     void attempt_failed(Attempt& attempt, const http::ClientFailure& failure);
     // A sidecar of another service has refused the attempt, which has ended.
-    void attempt_misdirected(Attempt& attempt);
+    void attempt_misdirected(Attempt& attempt, std::string_view reason);
     Worker& worker() const { return worker_; }
     Request& request() const { return *request_; }
     ResponseSink& sink() const { return sink_; }

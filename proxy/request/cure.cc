@@ -118,8 +118,8 @@ Cure cure_for(Failure failure) {
         case kOtherService:
             return excused("the request was meant for another service", "node.service");
         case kOnlyOtherService:
-            return {"another service had the endpoint's address", "node.address, cluster.discover",
-                    "If this lasts, correct node.address of the called service."};
+            return {"the endpoint was of another service, or required TLS", "node.address, cluster.tls",
+                    "If this lasts, correct node.address of the called service, or cluster.tls."};
         case kMisdirected:
             return excused("a member forwarded to this sidecar, which does not lead");
         case kWrongMember:

@@ -359,6 +359,8 @@ void Exchange::on_timeout(Instant) {
 void Exchange::on_bad_request(int status, const char* reason) {
     response_.reset();
     if (context().arena == nullptr) prepare_context();
+    if (client_->transport().tls_failure().kind == tls::FailureKind::kPlainText)
+        context().response_fields.add(http::kServiceField, http::kServiceRefused);
     fail({.failure = failure_for_bad_request(status), .detail = reason, .status = status});
 }
 

@@ -100,7 +100,7 @@ void Mirror::on_stream_closed() {
 
 void Mirror::on_response_head(http::ResponseHead& head) {
     if (endpoint_->address.service.empty() || !http::is_service_refusal(head)) return;
-    cluster_->record_misdirection(*endpoint_);
+    cluster_->record_misdirection(*endpoint_, http::service_refusal_reason(head));
     abandon();
 }
 

@@ -117,9 +117,8 @@ Problem problem_for(Failure failure) {
                 {}};
         case Failure::kOnlyOtherService:
             return {503, "destination_unavailable",
-                    "A sidecar of another service has the endpoint's address, and executed nothing. If this "
-                    "lasts, "
-                    "correct node.address of the called service.",
+                    "The endpoint's sidecar belongs to another service, or requires TLS. Nothing was done. "
+                    "If this lasts, correct node.address of the called service, or cluster.tls.",
                     Flag::kUH, true};
         case Failure::kMisdirected:
             return {421, "destination_unavailable", "This member of the group does not lead.", Flag::kNL};

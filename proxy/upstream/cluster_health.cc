@@ -193,13 +193,14 @@ void ClusterHealth::mark_refused(EndpointHealth& endpoint, std::string_view reas
     on_changed_(name_);
 }
 
-void ClusterHealth::on_misdirected(EndpointHealth& endpoint, Instant now, WallTime wall) {
+void ClusterHealth::on_misdirected(EndpointHealth& endpoint, std::string_view reason, Instant now,
+                                   WallTime wall) {
     {
         const std::lock_guard lock(mutex_);
         if (endpoint.removed_ || endpoint.misdirected() || endpoint.cold()) return;
-        endpoint.unhealthy_reason_ = kOtherServiceReason;
+        endpoint.unhealthy_reason_ = reason;
         endpoint.checked_since_ = wall;
-        log_warning("cluster {}: {} is unhealthy: {}", name_, endpoint.id_, kOtherServiceReason);
+        log_warning("cluster {}: {} is unhealthy: {}", name_, endpoint.id_, reason);
         endpoint.set(EndpointHealth::kUnhealthy | EndpointHealth::kRefused | EndpointHealth::kMisdirected);
         endpoint.generation_.fetch_add(1, std::memory_order_relaxed);
         keep_one_usable(now);

@@ -30,8 +30,6 @@
 
 namespace outrider::proxy {
 
-inline constexpr std::string_view kOtherServiceReason = "a sidecar of another service has this address";
-
 class EndpointHealth {
   public:
     bool usable() const { return bits_.load(std::memory_order_relaxed) == 0; }
@@ -140,7 +138,7 @@ class ClusterHealth {
     }
     // A sidecar of another service has refused a request. Unlike other refusals, this one also counts in
     // panic.
-    void on_misdirected(EndpointHealth& endpoint, Instant now, WallTime wall);
+    void on_misdirected(EndpointHealth& endpoint, std::string_view reason, Instant now, WallTime wall);
 
   private:
     void eject(EndpointHealth& endpoint, std::uint32_t streak, std::string_view reason, Instant now,

@@ -210,7 +210,8 @@ http::Fetch start_probe(uv::Loop& loop, const config::HealthSettings& settings,
                     stay_open = request.stay_open,
                     report = std::move(done)](const http::FetchResult& response) {
         if (names_service && http::is_service_refusal(response.head))
-            return report(ProbeResult::kRefused, std::string(kOtherServiceReason), {});
+            return report(ProbeResult::kRefused, std::string(http::service_refusal_reason(response.head)),
+                          {});
         const ProbeOutcome outcome =
             connect_only ? judge_tcp_probe(response, stay_open) : judge_probe(response, settings);
         report(outcome.result, outcome.reason, std::string(response.head.value_of(http::kAppliedField)));

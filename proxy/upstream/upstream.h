@@ -167,9 +167,9 @@ class WorkerCluster final : public ClusterCapacity {
         if (endpoint.address.health)
             picker_.health().on_connect_timeout(*endpoint.address.health, reason, loop().now(), wall);
     }
-    void record_misdirection(const Endpoint& endpoint) {
+    void record_misdirection(const Endpoint& endpoint, std::string_view reason) {
         if (endpoint.address.health)
-            picker_.health().on_misdirected(*endpoint.address.health, loop().now(), loop().wall());
+            picker_.health().on_misdirected(*endpoint.address.health, reason, loop().now(), loop().wall());
     }
     ProbeConnections& probes() { return probes_; }
     // Closes the connections that are older than their endpoint's last refusal: idle ones at once, and the

@@ -59,8 +59,8 @@ TEST_F(ClusterHealthTest, ANewEndpointIsUsedAtOnceIfNothingCanWaitOrCheck) {
 TEST_F(ClusterHealthTest, AnEndpointOfAnotherServiceStaysMarkedUntilACheckPasses) {
     configure(false, 5s);
     health.on_refused(*members[0], "connection refused", t0, {});
-    health.on_misdirected(*members[0], t0, {});
-    EXPECT_EQ(health.statuses()[0].reason, kOtherServiceReason);
+    health.on_misdirected(*members[0], "another service", t0, {});
+    EXPECT_EQ(health.statuses()[0].reason, "another service");
     health.record_check(*members[0], false, "connection refused", t0, {});
     EXPECT_TRUE(members[0]->misdirected());
     health.record_check(*members[0], true, {}, t0, {});

@@ -53,6 +53,8 @@ TEST(ServiceField, AResponseThatASidecarPassedOnIsNoRefusal) {
     const std::string refused = "Outrider-Service: refused\r\n";
     EXPECT_TRUE(refuses(421, refused));
     EXPECT_FALSE(refuses(421, refused + "Via: 1.1 ledger-0\r\n"));
+    EXPECT_TRUE(refuses(400, refused));
+    EXPECT_FALSE(refuses(400, refused + "Via: 1.1 ledger-0\r\n"));
     EXPECT_FALSE(refuses(200, refused));
     EXPECT_FALSE(refuses(421, ""));
     EXPECT_FALSE(refuses(421, "Outrider-Service: ledger\r\n"));
