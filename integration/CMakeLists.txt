@@ -19,7 +19,7 @@ endif()
 set(load clients_view control_history control_sessions demo everything exec_group exec_programs failover fence_slow
          gossip handover handover_figure http2_bounds keys_under_faults leadership leadership_control leadership_faults
          leadership_partitions patroni pipeline quorum_view reads reload_storm rollouts rounds_slow slow standby stripe
-         transfer leaders_under_faults)
+         transfer undo leaders_under_faults)
 
 # These wait for short leases. CI runs them without a sanitizer, so that they can run beside others.
 set(leases fencing positions positions_control reach reach_mixed transfer_control)

@@ -78,7 +78,8 @@ ReloadResult Server::reload(bool dry_run) {
     if (rollouts_ && !rollouts_->participant().started()) {
         result.messages.emplace_back(
             "this sidecar still waits for its service's version; reload when it is ready");
-    } else if (rollouts_ && rollouts_->participant().voting()) {
+    } else if (rollouts_ && rollouts_->participant().voting() &&
+               !rollouts_->participant().presence().view().next->id.dry_run()) {
         result.messages.emplace_back("a rollout is in progress (check or trial); reload after it ends");
     } else {
         config::LoadResult loaded = load_own_file(text);

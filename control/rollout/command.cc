@@ -84,7 +84,7 @@ void Command::on_failure(Instant now, const std::string& reason) {
     ask_at_ = now + kFailurePause;
     if (writing_) ++failed_writes_;
     if (!outcome_ && (now - last_response_at_ >= kSilence || failed_writes_ >= kFailedWritesMax))
-        ending_ ? end_wait() : give_up(reason);
+        ending_ ? end_wait() : cancel(reason);
 }
 
 void Command::abort(Instant now, const std::string& reason) {
@@ -92,7 +92,7 @@ void Command::abort(Instant now, const std::string& reason) {
     if (!outcome_) ending_ ? end_wait() : interrupt(reason);
 }
 
-void Command::give_up(const std::string& reason) {
+void Command::cancel(const std::string& reason) {
     if (!commit_sent_) return finish(Outcome::kFailed, "stopped", reason);
     finish(Outcome::kUnknown, "unknown",
            fmt::format("version {} may be in use; ask `rollout status` ({})", next_.id.number, reason));

@@ -70,9 +70,9 @@ class Command {
     virtual void add_reads(std::vector<store::Op>& reads) = 0;
     // Acts on view_. It is no longer called after finish(), await_commit() or await_return().
     virtual void decide() = 0;
-    virtual void interrupt(const std::string& reason) { give_up(reason); }
+    virtual void interrupt(const std::string& reason) { cancel(reason); }
     // Ends the command without another word from the quorum.
-    virtual void give_up(const std::string& reason);
+    virtual void cancel(const std::string& reason);
     virtual Duration pause() const { return 30ms; }
 
     void say(std::string step, std::string text, bool timed = false);

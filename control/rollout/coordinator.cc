@@ -13,13 +13,13 @@ void Coordinator::add_reads(std::vector<store::Op>& reads) {
     if (read_record_) reads.push_back(get(plan_.keys.version(next_.id.number)));
 }
 
-void Coordinator::give_up(const std::string& reason) {
-    if (commit_sent_ || canaries_.empty()) return Command::give_up(reason);
+void Coordinator::cancel(const std::string& reason) {
+    if (commit_sent_ || canaries_.empty()) return Command::cancel(reason);
     finish(Outcome::kFailed, "undone", fmt::format("the canaries go back by themselves ({})", reason));
 }
 
 void Coordinator::interrupt(const std::string& reason) {
-    if (stage_ == Stage::kLook) return give_up(reason);
+    if (stage_ == Stage::kLook) return cancel(reason);
     if (stage_ != Stage::kWithdraw) stop(plan_.dry_run ? "stopped" : "undone", reason);
 }
 

@@ -40,7 +40,7 @@ class Coordinator final : public Command {
     void add_reads(std::vector<store::Op>& reads) override;
     void decide() override;
     void interrupt(const std::string& reason) override;
-    void give_up(const std::string& reason) override;
+    void cancel(const std::string& reason) override;
     Duration pause() const override { return stage_ == Stage::kTry ? 200ms : Command::pause(); }
 
     void enter(Stage stage);

@@ -32,7 +32,7 @@ bool Coordinator::count_votes() {
             reasons[reason].push_back(name);
         if (sidecar.report->why.empty() && !sidecar.report->draining) accepting_.push_back(name);
     }
-    const char* const step = canaries_.empty() ? "refused" : "undone";
+    const char* const step = next_.canaries.empty() ? "refused" : "undone";
     if (!reasons.empty()) {
         const Lines lines = remark_lines(reasons);
         for (std::size_t i = 1; i < lines.size(); ++i)

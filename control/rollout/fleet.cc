@@ -120,7 +120,7 @@ Fleet::Service service_of(std::string_view name, const ServiceValues& values) {
     Fleet::Service out;
     out.name = shown_name(name);
     out.version = values.current.id.number;
-    if (const std::optional<Next>& next = values.next) {
+    if (const std::optional<Next>& next = values.next; next && !next->id.dry_run()) {
         out.rollout = fmt::format("{} rolls out version {}: {}", shown_name(next->by), next->id.number,
                                   next->canaries.empty() ? "the sidecars check it" : "on trial");
     }

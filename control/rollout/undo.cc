@@ -12,7 +12,13 @@ namespace {
 
 // A dead sidecar stays registered for a lease, and must not delay an undo for so long.
 constexpr Duration kStragglerTimeout = 3s;
-constexpr const char* kSafetyWords[] = {"callers", "keys", "ranges"};
+
+struct SafetyWord {
+    const char* allow;
+    const char* setting;  // a text without it lacks the safety
+};
+constexpr SafetyWord kSafetyWords[] = {
+    {"callers", "callers"}, {"keys", "idempotency"}, {"ranges", "clusters"}};
 
 }  // namespace
 
@@ -170,17 +176,31 @@ std::optional<std::vector<Undo::Loss>> Undo::losses(std::uint64_t from) {
     if (before == nullptr) return std::nullopt;
     if (before->text.empty() && !plan_.text.empty()) return ask_sidecars();
     if (!plan_.text.empty()) return wish_.compare(before->text, plan_.text);
+    return losses_to_own_files(from, before->text);
+}
+
+std::vector<Undo::Loss> Undo::losses_to_own_files(std::uint64_t from, const std::string& text) const {
     Remarks weaker;
+    bool compared = false;
     for (const auto& [name, sidecar] : view_.sidecars) {
         // A canary compares its file with the trial, whose end needs no --allow.
-        if (view_.next && listed(view_.next->canaries, name)) continue;
-        for (const char* const safety : kSafetyWords) {
-            if (listed(sidecar.report->own_file.weaker, safety)) weaker[safety].push_back(name);
+        if (listed(view_.next->canaries, name)) continue;
+        compared |= sidecar.report->serves == from;
+        for (const SafetyWord& safety : kSafetyWords) {
+            if (listed(sidecar.report->own_file.weaker, safety.allow)) weaker[safety.allow].push_back(name);
         }
     }
     std::vector<Loss> lost;
     for (const auto& [safety, names] : weaker)
-        lost.push_back({safety, fmt::format("{}: the own file has weaker {}", some_names(names), safety)});
+        lost.push_back({safety, fmt::format("{}: the own file is weaker in {}", some_names(names), safety)});
+    for (const SafetyWord& safety : kSafetyWords) {
+        if (compared || text.find(safety.setting) == std::string::npos) continue;
+        lost.push_back(
+            {safety.allow,
+             fmt::format(
+                 "no sidecar serves version {}, so none can tell whether its own file has that version's {}",
+                 from, safety.allow)});
+    }
     return lost;
 }
 
@@ -198,13 +218,14 @@ std::optional<std::vector<Undo::Loss>> Undo::ask_sidecars() {
             continue;
         }
         for (const std::string& reason : sidecar.report->why) {
-            for (const std::string safety : kSafetyWords) {
-                if (reason.find("--allow " + safety) != std::string::npos)
-                    objections[safety][reason].push_back(name);
+            for (const SafetyWord& safety : kSafetyWords) {
+                if (reason.find(std::string("--allow ") + safety.allow) != std::string::npos)
+                    objections[safety.allow][reason].push_back(name);
             }
         }
     }
-    if (!silent.empty() && now_ - stage_began_ < kStragglerTimeout) {
+    const bool all_silent = silent.size() == view_.sidecars.size();
+    if (!silent.empty() && now_ - stage_began_ < (all_silent ? kSilence : kStragglerTimeout)) {
         if (view_.next->id == question_) return std::nullopt;
         Next asked;
         asked.id = question_;
@@ -218,8 +239,11 @@ std::optional<std::vector<Undo::Loss>> Undo::ask_sidecars() {
             {}};
         return std::nullopt;
     }
-    if (!silent.empty())
+    if (all_silent) {
+        say("warning", "no sidecar responds, so the safeties of the own files were not compared");
+    } else if (!silent.empty()) {
         say("warning", some_names(silent) + ": silent, so the safeties of the own file were not compared");
+    }
     std::vector<Loss> lost;
     for (const auto& [safety, remarks] : objections) {
         for (std::string& line : remark_lines(remarks))

@@ -47,6 +47,7 @@ class Undo final : public Command {
     bool choose_previous(std::uint64_t from);
     bool take_text();
     std::optional<std::vector<Loss>> losses(std::uint64_t from);
+    std::vector<Loss> losses_to_own_files(std::uint64_t from, const std::string& text) const;
     std::optional<std::vector<Loss>> ask_sidecars();
     bool allowed(const std::vector<Loss>& lost);
     void commit();

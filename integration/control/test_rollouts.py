@@ -234,7 +234,7 @@ def versions_come_and_go_without_a_lost_request(service):
         service.apply(says("two"), "--now").ends(0)
         for words, word in (((), "one"), (("--to", 0), "own"), (("--to", 1), "one")):
             service.ctl("undo", *words).ends(0)
-            assert set(service.words()) == {word}
+            service.all_say(word)
     assert set(statuses) == {200}
     service.ctl("undo", "--to", 99).ends(1, "no version 99")
     assert re.search(r"^1 .* ci +replaced$.*^5 .* in use$", service.ctl("history").ends(0), re.M | re.S)
@@ -246,7 +246,7 @@ def versions_come_and_go_without_a_lost_request(service):
     first.logs("stay unused")
     assert first.word() == "one"
     service.ctl("undo", "--to", 0).ends(0)
-    assert first.word() == "edited"
+    wait_until(lambda: first.word() == "edited", TIMEOUT, "the own file", POLL_INTERVAL)
 
 
 @scene
@@ -314,17 +314,14 @@ def a_trial_has_one_operator_and_ends_with_ctrl_c_or_undo(service):
 
 
 @scene
-def undo_ends_a_bad_text_also_after_two_applies_and_beside_another_undo(service):
+def undo_ends_a_bad_text_also_after_two_applies_and_beside_a_hung_sidecar(service):
     hung = service.start()[0]
     for text, code in ((says("good"), 0), (KEYED, 1), (says("bad"), 0), (says("bad"), 0)):
         service.apply(text, "--now").ends(code)
     service.ctl("undo", "--to", 2).ends(1, "never in use")
     hung.signal(signal.SIGSTOP)
-    first = service.ctl("undo")
-    wait_until(lambda: "next" in service.keys("rollouts"), TIMEOUT, "the proposal", POLL_INTERVAL)
-    service.ctl("undo", "--without", hung.member).ends(0)
+    service.ctl("undo").ends(0, hung.member, "not on version 5 yet")
     hung.signal(signal.SIGCONT)
-    first.ends(1)
     service.all_say("good")
 
 

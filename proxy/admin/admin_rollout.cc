@@ -23,7 +23,7 @@ Json rollout_json(Server& server) {
              {"why", report.why},
              {"warnings", report.warnings}};
     if (participant.presence().informed()) out["current"] = view.current->id.number;
-    if (view.next) out["next"] = view.next->id.number;
+    if (view.next && !view.next->id.dry_run()) out["next"] = view.next->id.number;
     if (!rollouts->failure().empty()) out["failure"] = rollouts->failure();
     return out;
 }

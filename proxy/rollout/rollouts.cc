@@ -193,6 +193,7 @@ void Rollouts::log_changes(const std::string& address) {
             "the own file is {} than version {}, which stays in force; see `outrider ctl rollout diff`", how,
             report.serves);
     }
+    if (report.checked.dry_run()) return;
     if (std::exchange(logged_refusal_, report.why) != report.why && !report.why.empty())
         log_warning("refused version {} of {}: {}", report.checked.number, keys_.service, report.why.front());
 }

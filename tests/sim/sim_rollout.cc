@@ -3,7 +3,7 @@
 //
 // Requests and responses are lost, late or repeated. Sidecars join, drain, crash, reload, lose the quorum, a
 // stored text or their disk. Operators race, press Ctrl-C and are killed. The quorum is restored from an old
-// backup. Some sidecars refuse a text, and some texts crash. Somebody writes false reports.
+// backup. Some sidecars refuse a text, and some texts crash. A client writes false reports.
 //
 // In every seed:
 //   * No trial begins and no `apply` commits unless each registered sidecar accepts the text.

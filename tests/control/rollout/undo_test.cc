@@ -153,6 +153,15 @@ TEST_F(UndoTest, LearnsFromReportsThatOwnFilesAreWeaker) {
     EXPECT_EQ(view().current->id.number, 2u);
 }
 
+TEST_F(UndoTest, AssumesThatOwnFilesAreWeakerIfNoSidecarCanTell) {
+    commit(1, "idempotency = {}");
+    report("suspended", 0);
+    EXPECT_TRUE(has(run(), "undo --allow keys --to 0"));
+    report("a", 1);
+    run();
+    EXPECT_EQ(view().current->id.number, 2u);
+}
+
 TEST_F(UndoTest, AsksTheSidecarsBeforeItReplacesTheirOwnFiles) {
     commit(1, "open");
     commit(2, "");
