@@ -31,6 +31,9 @@ set(whole_cluster kubernetes_pods kubernetes_inject kubernetes_figures kubernete
 # Memory pools are off under AddressSanitizer, and resident memory means nothing there. So these run in both presets.
 set(both budget clients everything framing_roundtrip http2 http2_bounds ledger reload_storm)
 
+# Its bound on CPU time needs a release build, and its other tests need a sanitizer.
+list(APPEND both safeties)
+
 set(release
     # A sanitizer's runtime would be in the way: it opens files, and reads the clock first.
     clocks descriptors silence token_clocks

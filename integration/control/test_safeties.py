@@ -24,6 +24,12 @@ def service():
         yield one
 
 
+def start_without_application(service, routes):
+    service.sidecars = [service.new("ledger-0", routes).start()]
+    service.registered(ready=False)
+    return service.sidecars[0]
+
+
 def statuses(service):
     return {one.fetch("/", one.port)[0] for one in service.sidecars}
 
@@ -64,7 +70,7 @@ def test_keys_and_ranges_need_both_allow_and_now(service):
         return (route(name, ranges={"key": "path:1", "from": {"": "a", start: "b"}},
                       idempotency={"store": "keys"}) + cluster("a", 9) + cluster("b", 10))
 
-    service.start(routes("pay", "m") + STORE, size=1)
+    start_without_application(service, routes("pay", "m") + STORE)
     for safety, text in ("keys", routes("payments", "m")), ("ranges", routes("payments", "n")):
         service.apply(text, "--now").ends(1, f"--allow {safety} --now")
         service.apply(text, "--allow", safety).ends(1, "must not run side by side")
@@ -90,7 +96,7 @@ def test_no_secret_reaches_the_quorum_or_a_message(service):
     def routes(host, **keys):
         return route("${SECRET}", cluster="app", **keys) + cluster("app", host + ":9")
 
-    sidecar, = service.start(routes("127.0.0.1"), size=1)
+    sidecar = start_without_application(service, routes("127.0.0.1"))
     other = toml_table("[gossip]", {"keys": ["sesame" * 6]}) + "# sesame\n"
     wrong = other + routes("127.0.0.1", headers={"request": {"remove": ["Bearer: ${SECRET}"]}})
     line = wrong[:wrong.index("Bearer")].count("\n") + 1
@@ -113,7 +119,7 @@ def test_a_check_of_1500_routes_takes_under_a_second(service):
 
     tenants = [route(f"t{i}", cluster="app", match={"headers": {"X-Tenant": str(i)}}, callers=[f"t{i}"],
                      idempotency={"store": "keys"}) for i in range(1500)]
-    sidecar, = service.start("".join(tenants) + cluster("app", 9) + STORE, size=1)
+    sidecar = start_without_application(service, "".join(tenants) + cluster("app", 9) + STORE)
     service.apply("".join(tenants) + cluster("app", 9), "--now").ends(0)
     before, began = main_thread_seconds(), time.monotonic()
     service.apply("".join(reversed(tenants)) + cluster("app", 9), "--dry-run").ends(0)
