@@ -12,6 +12,7 @@ from harness.service import POLL_INTERVAL, TIMEOUT, Service, says
 from harness.sidecar import cluster, route, wait_until
 
 SCENES = {}
+RARE = {"path": "/rare"}
 GROUP = '[leadership.g]\nbackend = "control"\nsecret = "%s"\n' % ("k" * 40)
 # One request in 25 is too few for the rules about whole sidecars, if it is rejected or redirected.
 PATHS = ["/"] * 24 + ["/rare"]
@@ -22,6 +23,10 @@ def scene(function):
     return function
 
 
+def unnamed(*routes):
+    return "".join(routes).replace('name = "all"\n', "")
+
+
 def application(service, routes=says("app")):
     return service.new(f"app-{len(service.all_sidecars)}", routes, "app").start().port
 
@@ -29,47 +34,48 @@ def application(service, routes=says("app")):
 @scene
 def a_wrong_port_behind_a_guard_is_undone_at_a_follower(service):
     def guarded(port):
-        return route(cluster="app", leader_guard="g") + cluster("app", port, health={"path": "/"})
+        return (says("rare", name="open", match=RARE) + route(cluster="app", leader_guard="g")
+                + cluster("app", port, health={"path": "/"}))
     sidecars = service.start(guarded(application(service)) + GROUP, size=2)
-    wait_until(lambda: all(one.word() == "app" for one in sidecars), TIMEOUT, "a leader", POLL_INTERVAL)
+    wait_until(lambda: any(one.page("/leader/g")[0] == 200 for one in sidecars), TIMEOUT, "a leader",
+               POLL_INTERVAL)
     follower = next(one for one in sidecars if one.page("/leader/g")[0] != 200)
-    leader = next(one for one in sidecars if one is not follower)
-    with service.traffic([follower]):
-        service.apply(guarded(free_port())).ends(1, "only the canaries have an alert")
-    assert leader.word() == "app"
+    # Only the follower gets requests, so it becomes the canary.
+    with service.traffic([follower], paths=["/rare"]) as statuses:
+        wait_until(lambda: statuses[200] >= 20, TIMEOUT, "some requests", POLL_INTERVAL)
+        service.apply(guarded(free_port())).ends(1, f"only the canaries have an alert ({follower.member}: ")
+    service.all_say("app")
 
 
 @scene
 def a_rare_route_is_judged_although_its_number_shifts(service):
-    rare = {"path": "/rare"}
-    service.start(says("rare", match=rare) + says("own"), size=2)
+    service.start(unnamed(says("rare", match=RARE), says("own")), size=2)
     with service.traffic(paths=PATHS):
-        service.apply(says("new", match={"path": "/new"}) + route(match=rare, respond={"status": 404})
-                      + says("one")).ends(1, "the route route-2 fails")
+        service.apply(unnamed(says("new", match={"path": "/new"}), route(match=RARE, respond={"status": 404}),
+                              says("one"))).ends(1, "the route route-2 fails")
 
 
 @scene
 def a_rare_redirect_loop_is_undone(service):
-    rare = {"path": "/rare"}
-    service.start(says("rare", match=rare) + says("own"), size=2)
+    service.start(unnamed(says("rare", match=RARE), says("own")), size=2)
     with service.traffic(paths=PATHS):
-        service.apply(route("moved", match=rare, redirect={"path": "/rare"}) + says("one")).ends(
+        service.apply(route("moved", match=RARE, redirect={"path": "/rare"}) + says("one")).ends(
             1, "the route moved redirects")
 
 
 @scene
 def a_redirect_that_ends_is_committed(service):
-    rare = {"path": "/rare"}
-    service.start(says("rare", match=rare) + says("own"), size=2)
+    service.start(unnamed(says("rare", match=RARE), says("own")), size=2)
     with service.traffic(paths=PATHS):
-        service.apply(route(match=rare, redirect={"path": "/"}) + says("one"), "--watch", "14s").ends(0)
+        service.apply(route("moved", match=RARE, redirect={"path": "/"}) + says("one"),
+                      "--watch", "14s").ends(0)
 
 
 @scene
 def a_fix_reaches_a_service_without_a_ready_sidecar(service):
     def to(port):
         return route(cluster="app") + cluster("app", port, limits={"hold": "0s"})
-    port = application(service, route(match={"path": "/rare"}, respond={"status": 404}) + says("app"))
+    port = application(service, route("rare", match=RARE, respond={"status": 404}) + says("app"))
     service.sidecars = [service.new(f"ledger-{number}", to(free_port())).start() for number in range(2)]
     wait_until(lambda: len(service.keys("registry")) == 2, TIMEOUT, "the registrations", POLL_INTERVAL)
     assert [one.page("/ready")[0] for one in service.sidecars] == [503, 503]
