@@ -88,10 +88,8 @@ Result<void> Server::open_rollouts(const config::Settings& settings) {
     hooks.condition = [this, layout = std::shared_ptr<const rollout::RouteLayout>(),
                        generation = std::uint64_t{0}]() mutable {
         if (std::exchange(generation, snapshot_->generation) != snapshot_->generation || !layout) {
-            rollout::RouteLayout next = layout_of(snapshot_->settings);
-            for (auto& [key, route] : next.routes)
-                route.name = rollouts_->variables().conceal(key.substr(key.find('/') + 1));
-            layout = std::make_shared<const rollout::RouteLayout>(std::move(next));
+            layout = std::make_shared<const rollout::RouteLayout>(
+                layout_of(snapshot_->settings, rollouts_->variables()));
         }
         return rollout::Participant::Condition{advertised_address(snapshot_->settings, listeners_.bound()),
                                                ready_for_callers(), draining(),

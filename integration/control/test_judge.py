@@ -14,8 +14,8 @@ from harness.sidecar import cluster, route, wait_until
 SCENES = {}
 RARE = {"path": "/rare"}
 GROUP = '[leadership.g]\nbackend = "control"\nsecret = "%s"\n' % ("k" * 40)
-# One request in 25 is too few for the rules about whole sidecars, if it is rejected or redirected.
-PATHS = ["/"] * 24 + ["/rare"]
+# One request in 30 is too few for the rules about whole sidecars, if it is rejected or redirected.
+PATHS = ["/"] * 29 + ["/rare"]
 
 
 def scene(function):

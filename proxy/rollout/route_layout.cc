@@ -16,14 +16,14 @@ namespace {
 
 constexpr unsigned kRedirectsMax = 20;  // as in the Fetch standard
 
-rollout::RouteId id_of(const config::RouteSettings& route) {
+rollout::RouteId id_of(const config::RouteSettings& route, const config::Variables& variables) {
     const config::MatchSettings& match = route.match;
     std::multiset<std::string> conditions(match.methods.begin(), match.methods.end());
     for (const config::HeaderMatch& header : match.headers)
         conditions.insert(header.name + ":" + header.value);
-    const std::uint64_t hash = policy::key_hash(
+    const std::uint64_t hash = policy::key_hash(variables.conceal(
         fmt::format("{}\n{}\n{}\n{}\n{}", route.listener, match.host, match.path,
-                    match.path_prefix == "/" ? "" : match.path_prefix, fmt::join(conditions, "\n")));
+                    match.path_prefix == "/" ? "" : match.path_prefix, fmt::join(conditions, "\n"))));
     return std::max<rollout::RouteId>(static_cast<rollout::RouteId>(hash), rollout::kUnrouted + 1);
 }
 
@@ -106,16 +106,18 @@ class RedirectWalk {
 
 }  // namespace
 
-rollout::RouteLayout layout_of(const config::Settings& settings) {
+rollout::RouteLayout layout_of(const config::Settings& settings, const config::Variables& variables) {
     rollout::RouteLayout out;
     const RedirectWalk walk(settings);
     for (const config::ListenerSettings& listener : settings.listeners)
         out.routes[listener.name + "/" + std::string(OutcomeTable::kNoRoute)] = {};
     for (const config::RouteSettings& route : settings.routes) {
-        const rollout::RouteId id = id_of(route);
+        const rollout::RouteId id = id_of(route, variables);
+        const std::string name = variables.conceal(route.name);
         const std::string key = route.listener + "/" + route.name;
-        out.routes[key] = {id, false, route.redirect && !walk.loops(route)};
-        if (!route.leader_guard.empty()) out.routes[key + std::string(kLeaderSuffix)] = {id, true, false};
+        out.routes[key] = {id, false, route.redirect && !walk.loops(route), name};
+        if (!route.leader_guard.empty())
+            out.routes[key + std::string(kLeaderSuffix)] = {id, true, false, name};
         out.hash = mix64(out.hash + id) % rollout::kNumberMax | 1;
     }
     return out;

@@ -5,10 +5,12 @@
 #pragma once
 
 #include "config/settings.h"
+#include "config/variables.h"
 #include "control/rollout/meter.h"
 
 namespace outrider::proxy {
 
-rollout::RouteLayout layout_of(const config::Settings& settings);
+// Ids and names go to the quorum, so they are made from the text without the values of `variables`.
+rollout::RouteLayout layout_of(const config::Settings& settings, const config::Variables& variables);
 
 }  // namespace outrider::proxy

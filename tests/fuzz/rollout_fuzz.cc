@@ -40,6 +40,21 @@ void show_as_fleet(std::string_view bytes) {
     page::local_client_refusal("::1", bytes, fields);
 }
 
+// The counts come from a canary and, with other outcomes, from another sidecar.
+void judge_with(rollout::Counts canary) {
+    rollout::Counts other = canary;
+    canary.canary = true;
+    other.canary = false;
+    other.layout /= 2;
+    for (auto& [id, tally] : other.routes)
+        tally = {tally.requests, tally.redirects, tally.failures, 0};
+    rollout::Judge judge;
+    for (int round = 0; round < 3; ++round, ++canary.millis, ++other.millis)
+        judge.evaluate({}, {{"a", canary}, {"b", other}});
+    judge.conclude();
+    judge.summary();
+}
+
 constexpr std::string_view kOwn = R"(
 control.endpoints = ["q:1"]
 leadership.g = { backend = "control", secret = "${SECRET}" }
@@ -57,9 +72,7 @@ extern "C" int LLVMFuzzerTestOneInput(const std::uint8_t* data, std::size_t size
     round_trip<rollout::Current>(bytes);
     round_trip<rollout::Record>(bytes);
     show_as_fleet(bytes);
-    rollout::Judge judge;
-    judge.evaluate({}, {{"a", round_trip<rollout::Report>(bytes).counts}});
-    judge.summary();
+    judge_with(round_trip<rollout::Report>(bytes).counts);
     if (bytes.starts_with('{')) return 0;
 
     int lookups = 0;

@@ -8,12 +8,13 @@ namespace outrider::proxy::route_layout_test {
 namespace {
 
 // Each of `routes` holds the keys of one route.
-rollout::RouteLayout layout_with(const std::vector<std::string>& routes) {
+rollout::RouteLayout layout_with(const std::vector<std::string>& routes, const std::string& secret = "") {
     std::string text = "[[listener]]\nname = 'in'\nlisten = '127.0.0.1:80'\n";
     for (const std::string& route : routes)
         text += "[[route]]\nlistener = 'in'\n" + route + "\n";
-    const auto no_variables = [](const std::string&) { return std::optional<std::string>(); };
-    return layout_of(config::parse(text, "file", no_variables, "host").settings.value());
+    const auto environment = [&](const std::string&) { return std::optional(secret); };
+    return layout_of(config::parse(text, "file", environment, "host").settings.value(),
+                     config::variables_of(text, environment));
 }
 
 bool first_is_meant(std::vector<std::string> routes) {
@@ -34,6 +35,11 @@ TEST(RouteLayout, ARouteKeepsItsIdWhenItIsRenamedOrShifted) {
     EXPECT_NE(shifted.routes.at("in/route-1").id, pay);
     EXPECT_NE(shifted.hash, before.hash);
     EXPECT_EQ(before.routes.at("in/(no route)").id, rollout::kUnrouted);
+}
+
+TEST(RouteLayout, AnIdDoesNotDependOnTheValueOfAVariable) {
+    const std::string route = "match.headers.x-token = '${TOKEN}'\nrespond = {}";
+    EXPECT_EQ(layout_with({route}, "hunter2").hash, layout_with({route}, "swordfish").hash);
 }
 
 TEST(RouteLayout, ARedirectThatEndsIsMeant) {
