@@ -66,7 +66,9 @@ void Upstream::respond() {
         case Fault::kUnavailable:
             return send_response(503);
         case Fault::kServerError:
-            if (reader_.has("\noutrider-service:") && world_.dice().chance(0.5)) return send_response(421);
+            // An application's 421 frees a key, because route.idempotency.not_executed lists it.
+            if (reader_.has("\noutrider-service:") && world_.dice().chance(0.5))
+                return send_response(reader_.has("\nidempotency-key:") ? 400 : 421);
             return send_response(world_.dice().one_of({500, 502, 503, 504}));
         default:
             return send_response(200);
@@ -85,7 +87,7 @@ void Upstream::send_response(int status) {
     if (fault_ == Fault::kUnavailable && dice.chance(0.5))
         text += "Proxy-Status: next; error=connection_refused\r\n";
     // An older release passes the application's field on, and adds Via.
-    if (status == 421) text += "Outrider-Service: refused\r\nVia: 1.1 older\r\n";
+    if (status / 100 == 4) text += "Outrider-Service: refused\r\nVia: 1.1 older\r\n";
     if (closes) text += "Connection: close\r\n";
     if (in_chunks) text += "Transfer-Encoding: chunked\r\n";
     if (!in_chunks && !until_close) text += fmt::format("Content-Length: {}\r\n", body.size());
