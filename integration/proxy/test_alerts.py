@@ -145,7 +145,10 @@ def test_a_dead_voter_is_an_alert_at_the_others():
 def test_a_dead_node_of_the_quorum_is_an_alert_also_behind_one_address():
     def knows(nodes):
         endpoints = [f"127.0.0.1:{node.port}" for node in nodes]
-        return Sidecar(toml_table("[control]", {"endpoints": endpoints}) + route(respond={"status": 200}))
+        sidecar = Sidecar(toml_table("[control]", {"endpoints": endpoints}) + route(respond={"status": 200}))
+        sidecar.body += toml_table("[node]", {"name": f"knows-{len(nodes)}", "service": "web",
+                                              "state": str(sidecar.directory / "state")})
+        return sidecar
 
     quorum = Quorum()
     try:
