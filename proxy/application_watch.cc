@@ -22,7 +22,7 @@ bool any_worker_counts(const ClusterEntry& cluster, Metric* ClusterMetrics::* me
     return std::ranges::any_of(cluster.metrics, [&](const auto& one) { return (one.*metric)->value() > 0; });
 }
 
-// Reads the tables of proc_net(5). A wrong "no" only starts the probes, which then find the truth.
+// Reads the tables of proc_net(5).
 bool kernel_lists_listener(const config::HostPort& endpoint) {
     std::string line;
     if (config::is_unix_socket(endpoint.host)) {
@@ -59,6 +59,7 @@ void ApplicationWatch::configure(const Snapshot& snapshot) {
         if (!is_application(settings, *cluster.settings)) continue;
         Watched& watched = clusters_[name] = before[name];
         watched.cluster = &cluster;
+        watched.absent = false;
     }
 }
 
@@ -68,15 +69,23 @@ void ApplicationWatch::start(std::function<void()> then) {
     if (!std::exchange(started_, true)) loop_.schedule(*this, Duration(0));
 }
 
-void ApplicationWatch::start_if_absent() {
+void ApplicationWatch::look() {
     if (started_) return;
+    confirmations_.clear();
     for (auto& [name, watched] : clusters_) {
         const config::ClusterSettings& settings = *watched.cluster->settings;
-        if (settings.health || health_.paused(name) ||
-            any_worker_counts(*watched.cluster, &ClusterMetrics::connections))
-            continue;
-        watched.absent = std::ranges::none_of(settings.endpoints, kernel_lists_listener);
-        if (watched.absent) return start();
+        watched.absent = !watched.hidden && !settings.health && !health_.paused(name) &&
+                         !any_worker_counts(*watched.cluster, &ClusterMetrics::connections) &&
+                         std::ranges::none_of(settings.endpoints, kernel_lists_listener);
+        if (!watched.absent) continue;
+        // The kernel does not list a socket behind NAT, or in another network namespace.
+        const auto confirm = [this, cluster = name](ProbeResult result, const std::string&, const auto&) {
+            const auto it = clusters_.find(cluster);
+            if (it == clusters_.end() || result != ProbeResult::kPassed) return;
+            it->second.absent = false;
+            it->second.hidden = true;
+        };
+        health_.probe_ports(name, confirm, confirmations_);
     }
 }
 
@@ -84,6 +93,7 @@ void ApplicationWatch::close() {
     started_ = probed_ = true;
     loop_.cancel(*this);
     probes_.clear();
+    confirmations_.clear();
     waiting_.clear();
 }
 
@@ -148,7 +158,8 @@ policy::Readiness::Dependency ApplicationWatch::describe(const std::string& name
             any_worker_counts(*watched.cluster, &ClusterMetrics::success) ? State::kUp : State::kUnwatched;
     }
     if (state == State::kDown && health_.paused(name)) state = State::kPaused;
-    return {"cluster " + name, state, settings.limits.hold,
+    // A look cannot tell for how long the application has been down.
+    return {"cluster " + name, state, watched.absent && !started_ ? Duration(0) : settings.limits.hold,
             "the application does not respond at " + config::to_string(settings.endpoints.front()) +
                 " (cluster " + name + (why.empty() ? "" : ": " + why) + ")"};
 }

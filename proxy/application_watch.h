@@ -31,9 +31,9 @@ class ApplicationWatch final : private Timer {
     void configure(const Snapshot& snapshot);
     // Begins to probe, unless it has begun. `then` runs once the first probes have ended, perhaps at once.
     void start(std::function<void()> then = {});
-    // Calls start() if the kernel lists no listening socket for a cluster. So the page and the metrics see a
-    // dead application, while a running one still gets no probe.
-    void start_if_absent();
+    // Before start(), asks the kernel whether anything listens on the clusters' ports. So the page and the
+    // metrics see a dead application, while a running one still gets no probe.
+    void look();
     bool watches(const std::string& cluster) const { return clusters_.contains(cluster); }
     bool probed() const { return probed_; }
     std::vector<policy::Readiness::Dependency> dependencies() const;
@@ -44,7 +44,8 @@ class ApplicationWatch final : private Timer {
     struct Watched {
         const ClusterEntry* cluster = nullptr;
         bool listens = false;  // by the last conclusive round
-        bool absent = false;   // by start_if_absent()
+        bool absent = false;   // by the last look()
+        bool hidden = false;   // listens, but is not listed
         std::string failure{};
     };
     void on_timeout(Instant now) override;
@@ -57,6 +58,7 @@ class ApplicationWatch final : private Timer {
     const std::function<void()> changed_;
     std::map<std::string, Watched> clusters_;  // by name
     std::vector<http::Fetch> probes_;          // of the current round
+    std::vector<http::Fetch> confirmations_;   // of the last look()
     std::size_t pending_ = 0;
     std::vector<std::function<void()>> waiting_;  // bounded by the admin connections
     bool started_ = false;

@@ -70,7 +70,7 @@ void Server::watch_application(std::function<void()> then) {
 }
 
 void Server::look_for_application() {
-    application_->start_if_absent();
+    application_->look();
 }
 
 // Gossip and the registry ask often, so they need not wait for the first probe.

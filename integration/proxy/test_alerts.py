@@ -15,6 +15,7 @@ from harness.ledger_group import Group
 from harness.pki import DOMAIN, ROOT, TlsSidecar
 from harness.quorum import Quorum
 from harness.sidecar import Sidecar, app, cluster, request_bytes, route, wait_until
+from harness.upstream import ScriptedUpstream
 from harness.wire import RawClient, Truncated
 
 TIMEOUT = 30
@@ -128,6 +129,8 @@ def test_a_dead_application_shows_although_nothing_asks_for_readiness():
         assert not upstream.connections
         upstream.stop()
         alert(sidecar, "not ready: the application does not respond")
+        with ScriptedUpstream(port=upstream.port):
+            assert not alerts(sidecar) and scrape(sidecar).value("outrider_ready") == 1
 
 
 def test_a_dead_voter_is_an_alert_at_the_others():

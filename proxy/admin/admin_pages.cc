@@ -370,6 +370,7 @@ AdminReply Admin::certificates(const AdminRequest&) {
 }
 
 AdminReply Admin::server_info(const AdminRequest&) {
+    server_.look_for_application();
     return json_reply(server_json(server_));
 }
 
