@@ -78,6 +78,11 @@ list(APPEND release fleet_figure)
 list(APPEND load fleet_figure)
 list(APPEND nightly fleet_figure)
 
+# This one needs Chromium, and times the quorum's page.
+list(APPEND release fleet_browser)
+list(APPEND load fleet_browser)
+list(APPEND nightly fleet_browser)
+
 list(APPEND release ${whole_cluster})
 list(APPEND nightly ${whole_cluster})
 list(APPEND load ${whole_cluster})

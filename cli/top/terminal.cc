@@ -98,14 +98,14 @@ Terminal::Terminal() {
             before.sa_handler == SIG_DFL)
             ::sigaction(number, &action, nullptr);
     }
-    resumed();
+    take();
 }
 
 Terminal::~Terminal() {
     release_terminal();
 }
 
-bool Terminal::resumed() {
+bool Terminal::take() {
     // Each flag is set before its change, so a signal in between restores too much and never too little.
     if (g_keys_taken == 0 && !in_background() && ::tcgetattr(STDIN_FILENO, &g_settings_before) == 0) {
         termios keys = g_settings_before;

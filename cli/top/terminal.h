@@ -31,8 +31,8 @@ class Terminal {
 
     // Returns what was typed since the last call. Does not wait.
     std::string keys();
-    // True once after the process was stopped and continued: the screen must be drawn again.
-    bool resumed();
+    // Takes the terminal again if a stop has released it. Returns true if the screen must be drawn again.
+    bool take();
     // Returns false if the terminal is gone.
     bool write(std::string_view bytes);
 };

@@ -62,7 +62,7 @@ class LiveView {
     }
 
     void poll_keys() {
-        const bool resumed = terminal_.resumed();
+        const bool resumed = terminal_.take();
         const std::string keys = terminal_.keys();
         if (keys.find_first_of("qQ") != std::string::npos) return loop_.stop();
         // The arrow keys end with A and B, and the page keys contain 5 and 6.
@@ -85,6 +85,9 @@ class LiveView {
     }
 
     void draw() {
+        // After a stop, the response may come before the next poll, and must not overwrite the shell's
+        // screen.
+        terminal_.take();
         size_ = terminal_size().value_or(size_);
         const std::vector<ScreenLine> all = lines();
         const std::size_t shown = std::min(all.size(), size_.rows - 1);

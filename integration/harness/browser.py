@@ -32,6 +32,9 @@ class Browser:
             wait_until(self._listens, 20, "chromedriver")
             arguments = ["--headless=new", "--no-sandbox", "--disable-gpu", "--disable-dev-shm-usage",
                          "--disable-background-networking", "--disable-component-update", "--no-first-run",
+                         # No name resolves, except one that plays a foreign site after DNS rebinding.
+                         "--host-resolver-rules=MAP rebound.test 127.0.0.1, MAP * ~NOTFOUND, "
+                         "EXCLUDE 127.0.0.1, EXCLUDE localhost", "--no-proxy-server",
                          f"--user-data-dir={self.home.name}/profile", f"--window-size={width},{height}"]
             options = {"args": arguments,
                        "prefs": {} if scripts else {"profile.managed_default_content_settings.javascript": 2}}

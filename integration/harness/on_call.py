@@ -1,7 +1,13 @@
 """Sidecars with faults, for the tests of the operator's pages."""
 import contextlib
+import json
 
-from harness import free_port
+from harness import free_port, toml_table
+from harness.coordination import KINDS, put
+from harness.gossip_group import KEY
+from harness.pki import DOMAIN, ROOT, tls_section
+from harness.quorum import ControlNode
+from harness.service import TIMEOUT, Service, says
 from harness.sidecar import Sidecar, app, cluster, route, wait_until
 
 EVIL = "</script><img src=x onerror=alert(1)>"
@@ -37,3 +43,52 @@ def evil_sidecar():
         sidecar.get("/" + EVIL.replace(" ", "+"), fields=[("X-Request-Id", EVIL)])
         sidecar.reload(f'"{EVIL}" = 1\n' + sidecar.body)
         yield sidecar
+
+
+@contextlib.contextmanager
+def equipped_sidecar():
+    """Yields a sidecar that leads, gossips, serves version 1, and has a certificate near its end."""
+    certificate = ROOT.issue(f"{DOMAIN}/ledger", begins=-90 * 86400, lasts=3 * 86400)
+    group = {"secret": "s" * 32, "backend": "control"}
+    sections = (tls_section(certificate.directory) + toml_table("[leadership.books]", group)
+                + toml_table("[leadership.shards]", {**group, "partitions": 4})
+                + toml_table("[gossip]", {"keys": [KEY], "listen": f"127.0.0.1:{free_port()}"}))
+    with Service(KINDS["outrider"](1)) as service:
+        sidecar, = service.start(sections + says("own"), size=1)
+        service.apply(says("one"), "--now").ends(0)
+
+        def settled():
+            overview = sidecar.json("/overview")
+            books, shards = overview["leaders"]
+            return overview["rollout"]["serves"] == 1 and books["leads"] and shards["leaderless"] == 0
+        wait_until(settled, TIMEOUT, "the version and the leads", 0.1)
+        yield sidecar
+
+
+class NodeWithAdmin(ControlNode):
+    """A node of the quorum with [admin] listen."""
+
+    admin_host = "127.0.0.1"
+
+    def __init__(self, *arguments, **settings):
+        super().__init__(*arguments, **settings)
+        self.admin_port = free_port()
+
+    def command(self):
+        command = super().command()
+        with self.config.open("a") as file:
+            file.write(toml_table("[admin]", {"listen": f"{self.admin_host}:{self.admin_port}"}))
+        return command
+
+
+def register(node, service, names, prefix="outrider/", ready=True, alerts=(), **report):
+    """Writes the keys that sidecars of these names would write."""
+    report = {"outrider": "0.1.0", "application": "healthy", "alerts": list(alerts), **report}
+    puts = []
+    for number, name in enumerate(names):
+        registration = {"address": f"10.0.{number // 250}.{number % 250 + 1}:8080", "ready": ready}
+        values = {"registry": registration, "reports": report, "seen": registration}
+        puts += [{"request_put": put(f"{prefix}{folder}/{service}/{name}", json.dumps(value))}
+                 for folder, value in values.items()]
+    for first in range(0, len(puts), 120):
+        node.call("/kv/txn", {"success": puts[first:first + 120]})

@@ -6,7 +6,7 @@ import re
 import pytest
 
 from harness import free_port
-from harness.on_call import eject, evil_sidecar, half_healthy
+from harness.on_call import eject, equipped_sidecar, evil_sidecar, half_healthy
 from harness.sidecar import Sidecar, app, cluster, request_bytes, route, run, wait_until
 from harness.wire import RawClient
 
@@ -148,6 +148,26 @@ def test_top_prints_once_when_stdout_is_no_terminal(pair):
         assert done.returncode == 0 and "\x1b" not in done.stdout
         assert "Cluster app: 1 of 2 endpoints out, since 20" in done.stdout
         assert re.search(rf"{pair.bad} +3 +\d+ +ejected: 3 failures in a row", done.stdout), done.stdout
+
+
+def test_top_and_the_plain_tables_show_leaders_members_the_version_and_certificates():
+    with equipped_sidecar() as sidecar:
+        text = run("top", "--admin", f"127.0.0.1:{sidecar.admin_port}").stdout
+        page = sidecar.admin("/", fields=HTML).body.decode()
+    for pattern in (r"serves version 1  outrider \d", r"books +ledger-0 \(this sidecar\) for \d+ s +ledger-0",
+                    "shards +4 of 4 partitions have one +ledger-0 leads 4", r"ledger-0 +(not )?ready +ledger",
+                    "own +expires in 3 days +spiffe://shop.test/ledger"):
+        assert re.search(pattern, text), (pattern, text)
+    for title in "Version", "Leaders", "Members of gossip", "Certificates":
+        assert f"<h2>{title}</h2>" in page
+
+
+def test_top_refuses_other_json():
+    for body in b"[]", b'{"hour": 1}', b"{":
+        with app(script=lambda exchange, body=body: exchange.reply(fields=[(b"Server", b"outrider")],
+                                                                   body=body)) as other:
+            done = run("top", "--admin", f"127.0.0.1:{other.port}")
+        assert done.returncode == 1 and "not an overview" in done.stderr
 
 
 def test_top_passes_no_control_byte_on():

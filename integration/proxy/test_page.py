@@ -8,7 +8,7 @@ import pytest
 
 from harness import not_applicable
 from harness.browser import MISSING, Browser
-from harness.on_call import EVIL, eject, evil_sidecar, half_healthy
+from harness.on_call import EVIL, eject, equipped_sidecar, evil_sidecar, half_healthy
 from harness.sidecar import wait_until
 
 pytestmark = pytest.mark.skipif(
@@ -76,6 +76,30 @@ def test_the_page_says_when_the_sidecar_does_not_respond(pair, browser):
     finally:
         pair.child.send_signal(signal.SIGCONT)
     wait_until(lambda: browser.text("h1") == "All is well", 15, "the recovery")
+
+
+def test_the_chart_fills_its_width_in_the_first_minute(pair, browser):
+    browser.open(f"http://127.0.0.1:{pair.admin_port}/")
+
+    def filled():
+        pair.get("/x")
+        return browser.run("""
+            const width = selector => document.querySelector(selector)?.getBoundingClientRect().width;
+            return width('#chart .all') / width('#chart') > 0.75""")
+    wait_until(filled, 45, "bars across the chart", 0.2)
+    assert browser.console_errors() == []
+
+
+def test_the_page_shows_leaders_members_the_version_and_certificates(browser):
+    with equipped_sidecar() as sidecar:
+        browser.open(f"http://127.0.0.1:{sidecar.admin_port}/")
+        wait_until(lambda: "Certificates" in browser.text(), 10, "the whole page")
+        assert "serves version 1" in browser.text("header") and "outrider 0." in browser.text("header")
+        assert "ledger-0 (this sidecar)\nfor" in browser.text("#leader")
+        assert "leads 4" in browser.text("#leader")
+        assert f"127.0.0.1:{sidecar.port}" in browser.text("#members")
+        assert "expires in 3 days" in browser.text("#certificates .warn")
+        assert browser.console_errors() == []
 
 
 def test_the_page_works_without_scripts(pair):
