@@ -86,7 +86,7 @@ std::string since(const Overview& overview, const std::string& begin) {
 
 std::string latency(std::uint64_t us) {
     const double ms = static_cast<double>(us) / 1000;
-    return us == 0 ? "-" : fmt::format("{:.{}f} ms", ms, ms < 10 ? 1 : 0);
+    return us == 0 ? "-" : fmt::format("{:.{}f} ms", ms, ms < 1 ? 2 : (ms < 10 ? 1 : 0));
 }
 
 std::string share(std::uint64_t part, std::uint64_t all) {
@@ -231,7 +231,7 @@ void add_clusters(Screen& out, const Overview& overview, std::size_t columns) {
                             state == "healthy" || state == "cold" ? Tone::kPlain : Tone::kBad});
         }
     }
-    add_table(out, "<>><", rows, columns);
+    if (rows.size() > 1) add_table(out, "<>><", rows, columns);
 }
 
 TableRow group_row(const Overview& group) {

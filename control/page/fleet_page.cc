@@ -20,7 +20,7 @@ using Severity = Fleet::Severity;
 
 constexpr std::size_t kServicesOpenMax = 5;
 // A service shows this many sidecars at once. The others are folded away.
-constexpr std::size_t kRowsOpenMax = 10;
+constexpr std::size_t kRowsOpenMax = 5;
 constexpr std::size_t kItemsMax = 5;  // of a list in one line or cell
 constexpr std::size_t kShownBytesMax = 500;
 // Folded rows have their own budget, so that one large service cannot displace the other services.
@@ -162,7 +162,7 @@ class ServiceList {
 
     std::string render(std::span<const Fleet::Service> services) && {
         out_ =
-            R"(<h2>Services</h2><div class="card"><div class="row" aria-hidden="true"><span>worst first</span>)"
+            R"(<h2>Services</h2><div class="card"><div class="row" aria-hidden="true"><span>Worst first</span>)"
             "<span>State</span><span>Ready</span><span>Version</span></div>";
         std::size_t listed = 0;
         for (; listed < services.size() && out_.size() < kLinesBytesMax; ++listed) {

@@ -50,8 +50,9 @@ def equipped_sidecar():
     """Yields a sidecar that leads, gossips, serves version 1, and has a certificate near its end."""
     certificate = ROOT.issue(f"{DOMAIN}/ledger", begins=-90 * 86400, lasts=3 * 86400)
     group = {"secret": "s" * 32, "backend": "control"}
+    shards = {**group, "partitions": 4, "partition_by": "header:Id"}
     sections = (tls_section(certificate.directory) + toml_table("[leadership.books]", group)
-                + toml_table("[leadership.shards]", {**group, "partitions": 4})
+                + toml_table("[leadership.shards]", shards)
                 + toml_table("[gossip]", {"keys": [KEY], "listen": f"127.0.0.1:{free_port()}"}))
     with Service(KINDS["outrider"](1)) as service:
         sidecar, = service.start(sections + says("own"), size=1)
@@ -59,8 +60,8 @@ def equipped_sidecar():
 
         def settled():
             overview = sidecar.json("/overview")
-            books, shards = overview["leaders"]
-            return overview["rollout"]["serves"] == 1 and books["leads"] and shards["leaderless"] == 0
+            books, partitioned = overview["leaders"]
+            return overview["rollout"]["serves"] == 1 and books["leads"] and partitioned["leaderless"] == 0
         wait_until(settled, TIMEOUT, "the version and the leads", 0.1)
         yield sidecar
 

@@ -102,10 +102,11 @@ function traffic() {
   const all = bars(), many = Math.max(.01, ...all.map(b => b.rate)), slow = Math.max(1, ...all.map(b => b.p99_us));
   const at = cursor != null && all[cursor], route = chosen && data.routes.find(r => r.name === chosen);
   const now = at || (route ? route.minute : data.minute);
-  const block = (i, height) => `M${i + .1} ${100 - height}h.8v${height}h-.8z`;
+  const gap = Math.min(.2, all.length / 200);
+  const block = (i, height) => `M${i + gap / 2} ${100 - height}h${1 - gap}v${height}h${gap - 1}z`;
   const line = key => all.map((b, i) => {
     const y = 100 - 96 * b[key] / slow;
-    return b.requests ? `${all[i - 1]?.requests ? '' : `M${i + .1} ${y}`}L${i + .5} ${y}${all[i + 1]?.requests ? '' : 'h.4'}` : '';
+    return b.requests ? `${all[i - 1]?.requests ? '' : `M${i} ${y}`}L${i + .5} ${y}${all[i + 1]?.requests ? '' : 'h.5'}` : '';
   }).join('');
   const width = Math.max(1, all.length), seconds = hour ? (hour.last - first_point() + 1) * hour.step_seconds : 0;
   const verticals = [
@@ -164,6 +165,7 @@ function routes() {
 
 const TONES = {healthy: 'good', cold: 'soft', new: 'warn', avoided: 'warn', unhealthy: 'bad', ejected: 'bad'};
 function clusters() {
+  if (!data.clusters.length) return null;
   return [h('h2', {}, 'Clusters'), h('div', {class: 'card'}, data.clusters.map(c => {
     const sorted = [...c.endpoints].sort((a, b) => (a.state === 'healthy') - (b.state === 'healthy')), shown = sorted.slice(0, 20);
     return h('div', {class: 'cluster', id: 'cluster ' + c.name}, h('div', {class: 'head'}, h('b', {}, c.name),
@@ -190,7 +192,7 @@ function leader(g) {
 function peers() {
   const m = data.members, left = c => (Date.parse(c.not_after) - Date.parse(data.time)) / 1e3;
   return [
-    data.leaders.length ? list('leader', 'Leaders', ['Group', 'Leader', 'Members that are heard'], data.leaders.map(g => [
+    data.leaders.length ? list('leader', 'Leaders', ['Group', 'Leader', 'Running members'], data.leaders.map(g => [
       [g.group, g.partitions ? h('small', {}, plural(g.partitions, 'partition')) : null], leader(g),
       h('span', {class: 'names'}, (g.members || []).map(one => h('span', {}, one.name, one.may_lead ? null : h('span', {class: 'soft'}, ' (may not lead)'))))])) : null,
     m ? list('members', `Members of gossip: ${count(m.ready)} of ${count(m.count)} ready`, ['Member', 'State', 'Service', 'Address'], m.listed.map(one => [

@@ -86,7 +86,7 @@ TEST(FleetPage, SumsUpWhatFoldedRowsWouldHide) {
 
 TEST(FleetPage, IsBoundedAndSaysWhatItLeavesOut) {
     const std::string loud(500, '"');
-    std::vector<Fleet::Service> services(6, service_with("loud", 50, 13, loud));
+    std::vector<Fleet::Service> services(12, service_with("loud", 50, 13, loud));
     services.push_back(service_with("quiet", 1));
     std::string html = html_of(services);
     EXPECT_LE(html.size(), kFleetPageBytesMax);
