@@ -1,8 +1,6 @@
 // `outrider ctl fleet` prints rollout::Fleet, whose strings are already safe for a terminal.
 #include "control/rollout/fleet.h"
 
-#include <algorithm>
-
 #include <fmt/format.h>
 
 #include "cli/ctl/run.h"
@@ -14,6 +12,9 @@ namespace outrider::cli {
 namespace {
 
 using rollout::Fleet;
+
+constexpr Duration kFleetStatusTimeout = std::chrono::seconds(2);
+constexpr std::string_view kEmptyFleetAdvice = "check --prefix and --endpoints, and node.service in the sidecars' files";
 
 struct FleetCommand {
     CtlOptionsPtr options;
@@ -60,6 +61,9 @@ std::string sidecars_table(const Fleet::Service& service) {
 
 std::string fleet_text(const Fleet& fleet) {
     std::string out;
+    for (const std::string& voter : fleet.silent_voters)
+        out += fmt::format("the quorum's voter {} is down or cut off; see `outrider ctl status`\n", voter);
+    if (fleet.services.empty()) out += fmt::format("no sidecar is registered; {}\n", kEmptyFleetAdvice);
     for (const Fleet::Service& service : fleet.services) {
         if (!out.empty()) out += "\n";
         out += service_heading(service) + vanished_lines(service) + sidecars_table(service);
@@ -67,26 +71,31 @@ std::string fleet_text(const Fleet& fleet) {
     return out;
 }
 
+void print_fleet(CtlRun& run, const Fleet& fleet) {
+    run.print(run.json() ? to_json(fleet) + "\n" : fleet_text(fleet));
+    run.finish();
+}
+
 int show_fleet(const FleetCommand& command) {
     store::TxnRequest read;
     for (const std::string& folder : rollout::fleet_folders(command.prefix, command.service))
         read.success.push_back(rollout::get(folder));
     CtlRun run(*command.options);
-    const auto print = [&](const Result<rollout::TxnResult>& reply) {
-        if (!reply) return run.fail(reply.error());
-        const Fleet fleet = rollout::fleet_of(command.prefix, *reply);
-        const char* const advice = "check --prefix and --endpoints, and node.service in the sidecars' files";
-        if (fleet.services.empty() && !command.service.empty())
-            return run.fail(fmt::format("the quorum knows no service {}; {}", command.service, advice));
-        if (run.json()) {
-            run.print(to_json(fleet) + "\n");
-        } else {
-            run.print(fleet.services.empty() ? fmt::format("no sidecar is registered; {}\n", advice)
-                                             : fleet_text(fleet));
-        }
-        run.finish();
+    Fleet fleet;
+    // The fleet is worth showing without the quorum's status, so a failure of that call is ignored.
+    const auto on_status = [&](const client::Reply<v3::StatusResponse>& reply) {
+        for (const std::string& voter : reply.body.outridersilentvoters())
+            fleet.add_silent_voter(voter);
+        print_fleet(run, fleet);
     };
-    return run.run([&] { client::transact(run.client(), read, {}, print); });
+    const auto on_keys = [&](const Result<rollout::TxnResult>& reply) {
+        if (!reply) return run.fail(reply.error());
+        fleet = rollout::fleet_of(command.prefix, *reply);
+        if (fleet.services.empty() && !command.service.empty())
+            return run.fail(fmt::format("the quorum knows no service {}; {}", command.service, kEmptyFleetAdvice));
+        run.client().call(v3::StatusRequest(), {.timeout = kFleetStatusTimeout}, on_status);
+    };
+    return run.run([&] { client::transact(run.client(), read, {}, on_keys); });
 }
 
 }  // namespace

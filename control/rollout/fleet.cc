@@ -165,6 +165,10 @@ nlohmann::ordered_json sidecar_json(const Fleet::Sidecar& sidecar) {
 
 }  // namespace
 
+void Fleet::add_silent_voter(std::string_view name) {
+    if (silent_voters.size() < kLinesMax) silent_voters.push_back(shown_name(name));
+}
+
 std::vector<std::string> fleet_folders(const std::string& prefix, const std::string& service) {
     std::vector<std::string> out;
     for (const char* const folder : kFleetFolders)
@@ -187,7 +191,7 @@ std::string_view name_of(Severity severity) {
 
 std::string to_json(const Fleet& fleet) {
     using Ordered = nlohmann::ordered_json;
-    Ordered out{{"revision", fleet.revision.value}, {"services", Ordered::array()}};
+    Ordered out{{"revision", fleet.revision.value}, {"silent_voters", fleet.silent_voters}, {"services", Ordered::array()}};
     for (const Fleet::Service& service : fleet.services) {
         Ordered one{{"name", service.name},         {"state", name_of(service.severity)},
                     {"version", service.version},   {"rollout", service.rollout},

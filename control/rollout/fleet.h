@@ -48,6 +48,10 @@ struct Fleet {
 
     store::Revision revision;
     std::vector<Service> services;
+    Lines silent_voters{};  // of the quorum itself
+
+    // Notes a voter to which the node that was asked has no connection.
+    void add_silent_voter(std::string_view name);
 };
 
 // Returns the folders to read, each for get() or range_of(). An empty `service` stands for all services.

@@ -152,6 +152,12 @@ def test_scene(plays, scene, kind):
     plays[scene, kind].result()
 
 
+def test_a_dead_voter_is_named():
+    with KINDS["outrider"](3) as quorum:
+        quorum.kill(0)
+        wait_until(lambda: "voter m0 is down" in ctl(quorum, "fleet").stdout, TIMEOUT, "the voter", 0.5)
+
+
 def test_an_empty_fleet_and_wrong_usage():
     with KINDS["outrider"](1) as quorum:
         assert "no sidecar is registered" in ctl(quorum, "fleet").stdout

@@ -61,7 +61,9 @@ struct FleetBuilder::Build {
                 keys.keys.push_back(record->key_value());
             }
         }
-        const rollout::Fleet fleet = page::fleet_of_prefixes(prefixes, keys, query.service);
+        rollout::Fleet fleet = page::fleet_of_prefixes(prefixes, keys, query.service);
+        for (const std::string& voter : context.silent_voters)
+            fleet.add_silent_voter(voter);
         result = query.json
                      ? page::Document{to_json(fleet) + "\n", "default-src 'none'; frame-ancestors 'none'"}
                      : page::fleet_page(fleet, context, nonce);
