@@ -14,7 +14,8 @@ namespace {
 using rollout::Fleet;
 
 constexpr Duration kFleetStatusTimeout = std::chrono::seconds(2);
-constexpr std::string_view kEmptyFleetAdvice = "check --prefix and --endpoints, and node.service in the sidecars' files";
+constexpr std::string_view kEmptyFleetAdvice =
+    "check --prefix and --endpoints, and node.service in the sidecars' files";
 
 struct FleetCommand {
     CtlOptionsPtr options;
@@ -92,7 +93,8 @@ int show_fleet(const FleetCommand& command) {
         if (!reply) return run.fail(reply.error());
         fleet = rollout::fleet_of(command.prefix, *reply);
         if (fleet.services.empty() && !command.service.empty())
-            return run.fail(fmt::format("the quorum knows no service {}; {}", command.service, kEmptyFleetAdvice));
+            return run.fail(
+                fmt::format("the quorum knows no service {}; {}", command.service, kEmptyFleetAdvice));
         run.client().call(v3::StatusRequest(), {.timeout = kFleetStatusTimeout}, on_status);
     };
     return run.run([&] { client::transact(run.client(), read, {}, on_keys); });

@@ -85,6 +85,11 @@ TEST_F(FleetModel, ACanaryIsNotBehind) {
     EXPECT_THAT(service().rollout, HasSubstr("ann rolls out version 1"));
 }
 
+TEST_F(FleetModel, ADryRunIsNoVersion) {
+    set("rollouts/a/next", R"({"by":"ann","version":)" + std::to_string(kDryRunsFrom) + "}");
+    EXPECT_EQ(service().rollout, "");
+}
+
 TEST_F(FleetModel, EscapesAndBoundsEveryText) {
     const std::string hostile = "\x1b[2J\x7f" + std::string(5000, '\a');
     Report report;
