@@ -62,7 +62,7 @@ def reports_follow_the_application_and_the_leader(service):
     group = toml_table("[leadership.books]", {"secret": "s" * 32, "backend": "control"})
     sidecars = {f"ledger-{number}": service.new(
         f"ledger-{number}", group + route(cluster="app", leader_guard="books")
-        + cluster("app", app.port, health={"interval": "500ms", "timeout": "5s"})).start()
+        + cluster("app", app.port, health={"interval": "1s", "timeout": "1s"})).start()
         for number, app in enumerate(apps)}
     wait_until(lambda: service.keys("registry"), TIMEOUT, "a registration", POLL_INTERVAL)
 
@@ -91,12 +91,17 @@ def a_flapping_alert_is_written_seldom_and_stops_no_rollout(service):
         one.write()
         time.sleep(0.7)
     assert report_writes(service, one.member) - before <= (time.monotonic() - began) / 5 + 1
-    service.apply(says("one"), "--now").ends(0)
+    command = service.apply(says("one"), "--now")
+    while command.alive():
+        service.quorum.put("outrider/reports/ledger/busy", "{}")
+    command.ends(0)
 
 
 def an_idle_sidecar_writes_nothing(service):
     one, = service.start(size=1)
-    wait_until(lambda: service.keys("seen"), TIMEOUT, "its key", POLL_INTERVAL)
+    # A slow start leaves an alert in the report for 5 s.
+    until(service, lambda found: service.keys("seen") and "alerts" not in service.keys("reports")[one.member],
+          "its last write")
     before = service.quorum.revision()
     time.sleep(12)
     # A starved sidecar loses its lease, and registers again.
