@@ -55,4 +55,5 @@ def test_an_idle_sidecar_calls_the_quorum_once_in_three_seconds(capsys):
         each, writes = (calls() - before) / len(sidecars), service.quorum.revision() - revision
     with capsys.disabled():
         print(f"\nan idle sidecar in {seconds} s: {each:.1f} calls, {writes} writes")
-    assert writes == 0 and each <= seconds / 3
+    # The window may catch one more renewal, and one more check of the watch.
+    assert writes == 0 and each <= seconds / 3 + 2
