@@ -191,7 +191,9 @@ std::string_view name_of(Severity severity) {
 
 std::string to_json(const Fleet& fleet) {
     using Ordered = nlohmann::ordered_json;
-    Ordered out{{"revision", fleet.revision.value}, {"silent_voters", fleet.silent_voters}, {"services", Ordered::array()}};
+    Ordered out{{"revision", fleet.revision.value},
+                {"silent_voters", fleet.silent_voters},
+                {"services", Ordered::array()}};
     for (const Fleet::Service& service : fleet.services) {
         Ordered one{{"name", service.name},         {"state", name_of(service.severity)},
                     {"version", service.version},   {"rollout", service.rollout},
