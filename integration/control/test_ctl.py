@@ -56,7 +56,8 @@ def rows(text):
 
 
 @pytest.mark.parametrize("words", [[]] + [[group] for group in GROUPS] + [
-    [group, command] for group, commands in GROUPS.items() for command in commands] + [["watch"], ["status"], ["fleet"]])
+    [group, command] for group, commands in GROUPS.items() for command in commands] + [
+    ["watch"], ["status"], ["fleet"]])
 def test_every_command_has_help(words):
     text = done(run("ctl", *words, "--help"))
     for command in GROUPS.get(words[0], []) if len(words) == 1 else (GROUPS if not words else []):
