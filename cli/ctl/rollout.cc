@@ -332,7 +332,7 @@ void add_rollout_apply(CLI::App& apply, const std::shared_ptr<RolloutCommand>& c
 void add_rollout_undo(CLI::App& undo, const std::shared_ptr<RolloutCommand>& command) {
     undo.add_option("--to", command->number, "The version to restore; 0 is each sidecar's own file")
         ->check(whole_number(0));
-    undo.add_flag("--now", "Has no effect: an undo never has a trial");
+    undo.add_flag("--now")->description("Has no effect: an undo never has a trial");
     undo.callback([command, &undo] {
         command->wish = rollout::Undo::Wish{.to = command->number,
                                             .compare = compare_texts,

@@ -14,7 +14,9 @@ void Presence::on_lease(store::LeaseId lease) {
 }
 
 const Registration* Presence::successor() const {
-    const bool taken = was_registered_ && own_.registration && own_.registration->process != process_;
+    // No sidecar registers without a lease. Such a key would keep this sidecar out for ever.
+    const bool taken =
+        was_registered_ && own_.registration.lease.value != 0 && own_.registration->process != process_;
     return taken ? &own_.registration.value : nullptr;
 }
 

@@ -124,10 +124,11 @@ bool Undo::choose_previous(std::uint64_t from) {
     if (from == 0)
         return refuse("nothing to undo, and nothing for --to: no version of the service was in use");
     if (from != view_.current->id.number) {
-        return refuse(fmt::format(
-            "the key {} is missing or damaged, and version {} was the last in use; choose a version from "
-            "`rollout history`, and name it with --to",
-            plan_.keys.current(), from));
+        return refuse(
+            fmt::format("the key {} or its record is missing or damaged, and version {} was the last in use; "
+                        "choose a version from "
+                        "`rollout history`, and name it with --to",
+                        plan_.keys.current(), from));
     }
     // The operator may have meant a trial that the judge ended a moment ago. A killed command leaves no
     // result.

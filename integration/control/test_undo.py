@@ -33,7 +33,7 @@ def settled(service):
 
 
 def nothing_stops_an_undo(service):
-    dead, _ = service.start(says("own") + STORE, size=2)
+    dead, alive = service.start(says("own") + STORE, size=2)
     service.apply(KEYED + says("good"), "--now").ends(0)
     service.apply(KEYED.replace(":9", ":8") + says("bad"), "--now").ends(0)
     dead.kill()
@@ -43,7 +43,9 @@ def nothing_stops_an_undo(service):
     service.quorum.put("outrider/registry/ledger/liar", "{}", lease=lease)
     service.quorum.put("outrider/reports/ledger/liar",
                        json.dumps({"serves": 2**53 - 1, "checked": 2**53 - 2, "why": ["no"]}), lease=lease)
+    service.quorum.put(f"outrider/registry/ledger/{alive.member}", '{"process":"false"}')
     service.quorum.put("outrider/rollouts/ledger/next", "[garbage")
+    service.registered()
     service.ctl("undo").ends(0, "liar", "picky", "not on version 3")
     service.all_say("good")
     assert picky.page("/ready")[0] == 503
