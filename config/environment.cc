@@ -63,8 +63,9 @@ Expansion expand_environment(std::string_view text, const EnvLookup& env) {
                 return out;
             }
         } else {
-            out.text += text.front();
-            text.remove_prefix(1);
+            const std::string_view plain = text.substr(0, text.find('$', 1));
+            out.text += plain;
+            text.remove_prefix(plain.size());
         }
     }
     return out;

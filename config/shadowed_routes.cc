@@ -35,7 +35,7 @@ bool headers_cover(const MatchSettings& earlier, const MatchSettings& later, std
     work += earlier.headers.size() * later.headers.size();
     return std::all_of(earlier.headers.begin(), earlier.headers.end(), [&](const HeaderMatch& wanted) {
         return std::any_of(later.headers.begin(), later.headers.end(), [&](const HeaderMatch& other) {
-            return iequals(other.name, wanted.name) && other.value == wanted.value;
+            return other.value == wanted.value && iequals(other.name, wanted.name);
         });
     });
 }

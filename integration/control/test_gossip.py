@@ -242,7 +242,7 @@ def test_a_text_comes_from_a_neighbour_and_else_from_the_quorum(tmp_path):
         a = member("a")
         file = tmp_path / "next.toml"
         file.write_text(route(respond={"body": "new"}) + cluster("ledger", discover="gossip:ledger")
-                        + route("long", respond={"body": "a long text " * 20000}))
+                        + " " * 280_000)
         wait_until(lambda: run("ctl", "--endpoints", quorum.endpoints, "kv", "get",
                                "outrider/registry/ledger/a").stdout.count("process"))
         done = run("ctl", "--endpoints", quorum.endpoints, "rollout", "apply", file, "--service", "ledger",

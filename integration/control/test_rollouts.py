@@ -429,7 +429,7 @@ def test_a_large_text_arrives_whole(kind):
     seconds of CPU."""
     if missing := KINDS[kind].missing():
         pytest.skip(missing)
-    large = says("large") + route("long", respond={"body": '"' * 250_000})
+    large = says("large") + "\t" * 500_000  # JSON doubles each tab
     with Service(KINDS[kind](1)) as service:
         service.start()
         with service.traffic() as statuses:

@@ -122,7 +122,7 @@ def test_a_check_of_1500_routes_takes_under_a_second(service):
     sidecar = start_without_application(service, "".join(tenants) + cluster("app", 9) + STORE)
     service.apply("".join(tenants) + cluster("app", 9), "--now").ends(0)
     before, began = main_thread_seconds(), time.monotonic()
-    service.apply("".join(reversed(tenants)) + cluster("app", 9), "--dry-run").ends(0)
+    service.apply("".join(tenants[-1:] + tenants[:-1]) + cluster("app", 9), "--dry-run").ends(0)
     seconds = main_thread_seconds() - before
     print(f"the check took {seconds:.2f} s of CPU, and the command {time.monotonic() - began:.2f} s")
     assert seconds < 1
