@@ -84,7 +84,8 @@ Step after_connect_failure(const CallHistory& history, const AttemptResult& resu
 
 // The refused endpoints may already have left the cluster, so `endpoints` does not show which ones are
 // untried.
-Step after_misdirection(const CallHistory& history, const CallSituation& call) {
+Step after_misdirection(const CallHistory& history, const AttemptResult& result, const CallSituation& call) {
+    if (result.delivery == Delivery::kMaybeExecuted) return fail(ResendReason::kNotSafe);
     if (!call.body_replayable) return fail(ResendReason::kBodyNotReplayable);
     if (call.hold_over && !call.other_endpoint) return fail(ResendReason::kHoldOver);
     if (history.misdirected == kMisdirectedMax) return fail(ResendReason::kAlreadyResent);
@@ -134,7 +135,7 @@ RetryDecision ask_route(const CallHistory& history, AttemptResult result, const 
 Step after_failure(const CallHistory& history, const AttemptResult& result, const CallSituation& call,
                    const std::optional<RouteRetry>& route) {
     if (is_connect_failure(result.end)) return after_connect_failure(history, result, call);
-    if (result.end == AttemptEnd::kMisdirected) return after_misdirection(history, call);
+    if (result.end == AttemptEnd::kMisdirected) return after_misdirection(history, result, call);
 
     // The resends that cost no budget come first. [route.retry] alone decides about the reset of a new
     // connection, which no idle timeout explains.

@@ -374,7 +374,7 @@ TEST_F(NextStep, NoInputResendsAnUnsafeRequestThatMayHaveBeenExecuted) {
             }
         }
     }
-    EXPECT_EQ(reasons.size(), 7u) << "every kind of resend was reached";
+    EXPECT_EQ(reasons.size(), 8u) << "every kind of resend was reached";
     EXPECT_EQ(budget.retries_in_window(t0), route_retries);
 }
 
