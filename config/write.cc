@@ -84,6 +84,8 @@ class RestartValues final : public FieldPrinter {
 
     void on_tables(Key key, const Tables& all, const Notes& notes) override {
         const std::string path = prefix_ + std::string(key);
+        // A reload replaces these whole. The alerts ask each second, and there may be thousands of routes.
+        if (path == "route" || path == "cluster") return;
         for (std::size_t i = 0; i < all.size; ++i) {
             if (notes.restart) {
                 TomlWriter whole(Secrets::kShow, path, true);
