@@ -232,7 +232,10 @@ Judge::CanaryResult Judge::evaluate_alerts() {
     CanaryResult result = CanaryResult::kGood;
     for (const auto& [name, reporter] : reporters_) {
         for (const auto& [id, what] : reporter.counts.new_alerts) {
-            if (!reporter.counts.canary || common_alerts_.contains(id) || 2 * old[id] > others) continue;
+            const std::string graver = id + kFailingMark;
+            if (!reporter.counts.canary || common_alerts_.contains(id) || common_alerts_.contains(graver) ||
+                2 * (old[id] + old[graver]) > others)
+                continue;
             result = CanaryResult::kSuspect;
             if (!listed(reporter.lasting_alerts, id)) continue;
             reason_ = fmt::format("only the canaries have an alert ({}: {})", name, what);
@@ -243,13 +246,17 @@ Judge::CanaryResult Judge::evaluate_alerts() {
 }
 
 // One quiet window may be chance. A bad result needs two, and kRequestsMin missing requests.
+//
+// Only successes count at the others. Clients repeat what fails, so the fix for a broken service may well
+// reduce the canaries' requests.
 Judge::CanaryResult Judge::evaluate_traffic(Instant now) {
     struct Flow {
         double requests = 0, expected = 0;
     } tried, elsewhere;
     for (const auto& [name, reporter] : reporters_) {
         Flow& flow = reporter.counts.canary ? tried : elsewhere;
-        flow.requests += static_cast<double>(reporter.window.requests);
+        const Sample window = sample_of(reporter.window, kRedirects);
+        flow.requests += reporter.counts.canary ? window.requests : window.requests - window.bad;
         flow.expected += reporter.expected;
     }
     const bool others_go_on = elsewhere.requests > 0 && elsewhere.requests >= kStarved * elsewhere.expected;

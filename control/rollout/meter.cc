@@ -12,6 +12,7 @@ constexpr std::size_t kRecentSamples = 10;
 constexpr Duration kPastEvery = 60s;
 // The alerts of a bad version outlast its trial for a moment. They must not excuse the next attempt.
 constexpr Duration kRecovery = 10s;
+constexpr Duration kAlertMemory = 10min;
 
 // The judge weighs the requests behind "traffic" alerts itself. The other alerts here are about files,
 // operators and clients, and say nothing against a version.
@@ -24,6 +25,11 @@ bool concerns_the_judge(std::string_view id) {
 std::string without_route_number(const std::string& id) {
     const std::string stem = id.substr(0, id.find_last_not_of("0123456789") + 1);
     return stem.ends_with(" route-") ? stem : id;
+}
+
+std::string id_in_counts(const Health::Alert& alert) {
+    const std::string id = without_route_number(alert.id);
+    return alert.failing ? id + kFailingMark : id;
 }
 
 const RouteTotals& totals_in(const Totals& totals, const std::string& key) {
@@ -97,8 +103,9 @@ void Meter::observe(Instant now, const Totals& totals, const Alerts& alerts, con
     if (role.canary) {
         recovered_at_ = now + kRecovery;
     } else {
-        remember(now, totals, alerts);
+        remember_totals(now, totals);
     }
+    if (role.trial == 0) remember_alerts(now, alerts);
     if (now < due_) return;
     due_ = now + kReportEvery;
     counts_.millis = static_cast<std::uint64_t>(millis_of(now - began_));
@@ -131,17 +138,35 @@ void Meter::restart(Instant now, const Totals& totals, const Role& role) {
     if (removed_.size() > Counts::kRoutesMax) removed_.resize(Counts::kRoutesMax);
 }
 
-void Meter::remember(Instant now, const Totals& totals, const Alerts& alerts) {
+void Meter::remember_totals(Instant now, const Totals& totals) {
     const bool switched = totals.layout != past_[1].layout;
     if (switched || now >= past_due_) {
         past_[0] = switched ? totals : std::move(past_[1]);
         past_[1] = totals;
         past_due_ = now + kPastEvery;
     }
-    if (counts_.version != 0 || now < recovered_at_) return;
-    usual_alerts_.clear();
-    for (const Health::Alert& alert : alerts)
-        usual_alerts_[without_route_number(alert.id)] |= alert.failing;
+}
+
+void Meter::remember_alerts(Instant now, const Alerts& alerts) {
+    const auto remember = [&](const std::string& id, bool warning) {
+        if (now < recovered_at_ && !is_usual(id)) return;
+        PastAlert& past = past_alerts_.try_emplace(id, PastAlert{now}).first->second;
+        past.flickers |= warning && past.seen < alerts_remembered_at_;
+        past.seen = now;
+    };
+    for (const Health::Alert& alert : alerts) {
+        remember(without_route_number(alert.id), !alert.failing);
+        if (alert.failing) remember(id_in_counts(alert), false);
+    }
+    alerts_remembered_at_ = now;
+    std::erase_if(past_alerts_, [&](const auto& past) { return now - past.second.seen > kAlertMemory; });
+}
+
+// A warning that comes and goes, as for an unsteady endpoint, may reach a canary first by chance.
+bool Meter::is_usual(const std::string& id) const {
+    const auto past = past_alerts_.find(id);
+    return past != past_alerts_.end() &&
+           (past->second.flickers || past->second.seen >= alerts_remembered_at_);
 }
 
 void Meter::count_outcomes(const Totals& totals) {
@@ -192,15 +217,13 @@ void Meter::list_routes(const Totals& totals) {
     });
 }
 
-// An alert that has begun to fail requests is new: "1 of 2 endpoints out" may have become "none is usable".
 void Meter::list_alerts(const Alerts& alerts) {
     counts_.new_alerts.clear();
     counts_.old_alerts.clear();
     for (const Health::Alert& alert : alerts) {
         if (!concerns_the_judge(alert.id)) continue;
-        const std::string id = without_route_number(alert.id);
-        const auto usual = usual_alerts_.find(id);
-        if (usual == usual_alerts_.end() || (alert.failing && !usual->second)) {
+        const std::string id = id_in_counts(alert);
+        if (!is_usual(id)) {
             if (counts_.new_alerts.size() < kLinesMax) counts_.new_alerts.try_emplace(id, alert.what);
         } else if (counts_.old_alerts.size() < kLinesMax) {
             counts_.old_alerts.push_back(id);

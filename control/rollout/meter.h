@@ -69,9 +69,16 @@ class Meter {
     Instant due() const { return due_; }
 
   private:
+    struct PastAlert {
+        Instant seen{};
+        bool flickers = false;  // a warning that has returned
+    };
+
+    bool is_usual(const std::string& id) const;
     std::uint64_t per_minute(Instant now, const Totals& totals) const;
     void restart(Instant now, const Totals& totals, const Role& role);
-    void remember(Instant now, const Totals& totals, const Alerts& alerts);
+    void remember_totals(Instant now, const Totals& totals);
+    void remember_alerts(Instant now, const Alerts& alerts);
     void count_outcomes(const Totals& totals);
     void list_routes(const Totals& totals);
     void list_alerts(const Alerts& alerts);
@@ -80,8 +87,9 @@ class Meter {
     // These copies were taken up to two minutes and up to one minute ago. Both have the same layout.
     std::array<Totals, 2> past_;
     Instant past_due_{};
-    std::map<std::string, bool> usual_alerts_;  // and whether they are failing
-    Instant recovered_at_{};                    // from the last trial as a canary
+    std::map<std::string, PastAlert> past_alerts_;  // outside of trials
+    Instant alerts_remembered_at_{};
+    Instant recovered_at_{};  // from the last trial as a canary
     std::map<RouteId, Tally> routes_before_;
     std::vector<RouteId> removed_;
     Totals base_;

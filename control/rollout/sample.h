@@ -8,6 +8,10 @@
 
 namespace outrider::rollout {
 
+// In Counts, this ends the id of an alert that fails requests. "No endpoint is usable" has the same id as the
+// warning "1 of 2 endpoints out", which must not excuse it.
+inline constexpr char kFailingMark = '!';
+
 // Says which outcomes count as bad. Each level includes those before it. So a fix that turns failures into
 // the application's ordinary 404s is worse on no level.
 enum Level : std::uint8_t { kFailures, kRejections, kRedirects };

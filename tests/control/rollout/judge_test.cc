@@ -164,6 +164,25 @@ TEST(Judge, ExcusesAnAlertThatIsOldOrShortOrCommon) {
         EXPECT_TRUE(with_alert([](const Sidecar& one) { return one.tried; }, id).committed()) << id;
 }
 
+TEST(Judge, AWarningAtTheOthersDoesNotExcuseAnAlertThatFailsRequests) {
+    const auto with = [](bool canary_fails, int since) {
+        return trial([=](Sidecar& one) {
+            one.send(1, 20);
+            if (one.tried) one.alerts.push_back({"endpoints app", canary_fails});
+            if (one.index > 0 && one.second > since) one.alerts.push_back({"endpoints app", !canary_fails});
+        });
+    };
+    for (const int since : {-10, 0}) {
+        EXPECT_TRUE(with(true, since).undone());
+        EXPECT_TRUE(with(false, since).committed());
+    }
+}
+
+TEST(Judge, CommitsAFixThatEndsAStormOfRetriesOrRedirects) {
+    for (const int status : {503, 404, 308})
+        EXPECT_TRUE(trial(canaries_have({}, {1, status, "", 400}, 1)).committed()) << status;
+}
+
 // Each sidecar fails 0.1% of its requests, and about once a minute half of a second's requests.
 TEST(Judge, UndoesAtMostOneOfFourHundredHealthyTrialsWithBursts) {
     const int count = at_full_size() ? 2000 : 400;

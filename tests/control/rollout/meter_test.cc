@@ -51,7 +51,7 @@ TEST(Meter, AnAlertIsNewIfItBeganOrBeganToFailRequests) {
     const Meter::Alerts later{{"endpoints a", true}, {"endpoints b", false}, {"keyless route-10"}, {"ready"}};
     meter.observe(kStart + 1s, {}, later, kCanary);
     meter.observe(kStart + 5s, {}, later, kCanary);
-    EXPECT_THAT(meter.counts().new_alerts, ElementsAre(Key("endpoints a"), Key("ready")));
+    EXPECT_THAT(meter.counts().new_alerts, ElementsAre(Key("endpoints a!"), Key("ready")));
 }
 
 TEST(Meter, AnAlertOfAnUndoneTrialDoesNotExcuseTheNextOne) {
@@ -64,6 +64,35 @@ TEST(Meter, AnAlertOfAnUndoneTrialDoesNotExcuseTheNextOne) {
         meter.observe(kStart + pause + 5s, {}, alerts, {8, 8, true, true});
         EXPECT_EQ(meter.counts().new_alerts.empty(), pause == 20s);
     }
+}
+
+TEST(Meter, AnAlertThatATrialHasCuredDoesNotExcuseTheNextOne) {
+    Meter meter;
+    const Meter::Alerts alerts{{"endpoints app", true}};
+    meter.observe(kStart, {}, alerts, {});
+    meter.observe(kStart + 1s, {}, {}, kCanary);
+    meter.observe(kStart + 2s, {}, {}, {});
+    meter.observe(kStart + 3s, {}, alerts, {8, 8, true, true});
+    meter.observe(kStart + 7s, {}, alerts, {8, 8, true, true});
+    EXPECT_EQ(meter.counts().new_alerts.size(), 1U);
+}
+
+TEST(Meter, AWarningThatCameTwiceWithinTenMinutesIsNotNew) {
+    const auto is_new = [](int times, Duration pause, bool failing) {
+        Meter meter;
+        const Meter::Alerts alerts{{"endpoints app", failing}};
+        Instant now = kStart;
+        for (int i = 0; i < 2 * times; ++i)
+            meter.observe(now += 1s, {}, i % 2 == 0 ? alerts : Meter::Alerts{}, {});
+        meter.observe(now += pause, {}, {}, {});
+        meter.observe(now + 1s, {}, alerts, kCanary);
+        meter.observe(now + 5s, {}, alerts, kCanary);
+        return !meter.counts().new_alerts.empty();
+    };
+    EXPECT_FALSE(is_new(2, 9min, false));
+    EXPECT_TRUE(is_new(1, 9min, false));
+    EXPECT_TRUE(is_new(2, 11min, false));
+    EXPECT_TRUE(is_new(2, 9min, true));
 }
 
 TEST(Meter, OnlyTheFirstSidecarsOfATrialListTheirRoutes) {
