@@ -182,8 +182,9 @@ def test_the_caller_itself_and_a_sidecar_without_a_service_refuse_too(fleet):
         assert refusals(shop) == 2 and len(fleet.ledger_app.heads) == 4
 
 
-@pytest.mark.parametrize("mode, keys, reason", [("mutual", {}, "requires TLS"), ("mutual", HTTP2, "not valid HTTP"),
-                                                ("off", TLS, "TLS handshake failed")])
+@pytest.mark.parametrize("mode, keys, reason",
+                         [("mutual", {}, "requires TLS"), ("mutual", HTTP2, "not valid HTTP"),
+                          ("off", TLS, "TLS handshake failed")])
 def test_another_service_with_other_tls_is_left_too(fleet, mode, keys, reason):
     with callee("mail", fleet.mail_app.port, inbound={"tls": mode}) as mail, \
             fleet.shop(mail.port, fleet.ledger.port, **keys) as shop:
