@@ -110,6 +110,7 @@ void Call::start_request(http::ClientStream& stream, const Endpoint& endpoint, s
                                  out.field(f.name, f.value);
                              if (hooks_) hooks_->write_fields(out);
                              if (!claim.empty()) out.field(http::kClaimField, claim);
+                             // The receiver ignores this field unless it follows every Via.
                              if (!service.empty()) out.field(http::kServiceField, service);
                              if (asks_go_ahead) out.field(http::kGoAheadField, "?1");
                              if (context.grpc) out.field("te", "trailers");
