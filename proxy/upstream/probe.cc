@@ -207,11 +207,14 @@ http::Fetch start_probe(uv::Loop& loop, const config::HealthSettings& settings,
         return is_expected(head.status, settings) ? http::FetchStep::kContinue : http::FetchStep::kStop;
     };
     sink.on_done = [settings, names_service, connect_only = request.connect_only,
-                    stay_open = request.stay_open,
+                    stay_open = request.stay_open, health = endpoint.health,
                     report = std::move(done)](const http::FetchResult& response) {
         if (names_service && http::is_service_refusal(response.head))
             return report(ProbeResult::kRefused, std::string(http::service_refusal_reason(response.head)),
                           {});
+        // A request was refused while this check was in flight. A connection does not show the service.
+        if (names_service && connect_only && health->misdirected())
+            return report(ProbeResult::kUnknown, {}, {});
         const ProbeOutcome outcome =
             connect_only ? judge_tcp_probe(response, stay_open) : judge_probe(response, settings);
         report(outcome.result, outcome.reason, std::string(response.head.value_of(http::kAppliedField)));

@@ -24,7 +24,7 @@ enum class ProbeResult : std::uint8_t {
     kPassed,
     kFailed,
     kRefused,  // see refusal_reason()
-    kUnknown,  // out of local descriptors
+    kUnknown,  // no descriptor, or outdated
 };
 // `reason` says why the probe did not pass. `applied` is the response's Outrider-Applied, whatever its
 // status.
