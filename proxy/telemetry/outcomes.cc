@@ -60,7 +60,9 @@ RequestOutcome RouteOutcomes::add(unsigned worker, const Ending& ending, Duratio
     }
     const std::lock_guard lock(cell.mutex);
     counter.add();
-    if (cell.endings.size() < kEndingsMax || cell.endings.contains(ending)) ++cell.endings[ending];
+    // The table is never emptied, so an application's statuses must leave room for outrider's own errors.
+    const std::size_t kinds_max = ending.error ? 2 * kEndingsMax : kEndingsMax;
+    if (cell.endings.size() < kinds_max || cell.endings.contains(ending)) ++cell.endings[ending];
     return outcome;
 }
 

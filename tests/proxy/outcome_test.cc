@@ -110,6 +110,15 @@ TEST(RouteOutcomes, SumsItsWorkersAndBoundsTheKindsOfEndings) {
     EXPECT_EQ(counts.endings.size(), RouteOutcomes::kEndingsMax);
 }
 
+TEST(RouteOutcomes, NamesAnOwnErrorAfterManyKindsOfResponses) {
+    RouteOutcomes route(1);
+    for (int status = 400; status < 600; ++status)
+        route.add(0, {.status = status}, 1ms);
+    const Ending limited{.status = 429, .error = Failure::kRateLimited};
+    route.add(0, limited, 1ms);
+    EXPECT_TRUE(route.read().endings.contains(limited));
+}
+
 TEST(OutcomeTable, KeepsRemovedRoutesUntilItIsFull) {
     OutcomeTable table;
     const auto used = table.at({"main", "used"}, 1);
