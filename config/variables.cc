@@ -10,7 +10,7 @@ namespace {
 
 // A shorter value would also be found in ordinary words and numbers.
 constexpr std::size_t kBareValueMin = 4;
-// A longer value is no ordinary word, so it is also found inside one.
+// A longer value is no ordinary word, so it is also found inside one. So is a value that the file puts there.
 constexpr std::size_t kWordBytesMax = 11;
 
 bool is_word_byte(std::string_view text, std::size_t at) {
@@ -19,7 +19,7 @@ bool is_word_byte(std::string_view text, std::size_t at) {
 }
 
 // Returns how many bytes of `value` stand at text[at], or 0.
-std::size_t length_at(std::string_view text, std::size_t at, std::string_view value) {
+std::size_t length_at(std::string_view text, std::size_t at, std::string_view value, bool in_word) {
     std::size_t length = 0;
     while (length < value.size() && at + length < text.size() &&
            ascii_lower(text[at + length]) == ascii_lower(value[length]))
@@ -30,7 +30,8 @@ std::size_t length_at(std::string_view text, std::size_t at, std::string_view va
     const auto splits_word = [&](std::size_t cut) {
         return cut > 0 && is_word_byte(text, cut - 1) && is_word_byte(text, cut);
     };
-    return length > kWordBytesMax || !(splits_word(at) || splits_word(at + length)) ? length : 0;
+    const bool whole_word = !splits_word(at) && !splits_word(at + length);
+    return in_word || length > kWordBytesMax || whole_word ? length : 0;
 }
 
 // Empties each quotation of more than one byte. `text` may have apostrophes, but its quotations have none.
@@ -57,15 +58,22 @@ Variables::Variables(const Value& document, const EnvLookup& env) {
 }
 
 void Variables::note(const Value& value, const EnvLookup& env, bool published) {
-    bool has_value = false;
+    std::vector<std::string> names;
     Expansion expansion = expand_environment(value.string, [&](const std::string& name) {
         std::optional<std::string> found = env ? env(name) : std::nullopt;
         if (!found || found->empty()) return found;
-        has_value = true;
+        names.push_back(name);
         if (!published) values_[name] = *found;
         return found;
     });
-    if (has_value) strings_[value.at] = {value.string, std::move(expansion.text)};
+    for (const std::string& name : published ? std::vector<std::string>() : names) {
+        const std::string &text = expansion.text, &found = values_[name];
+        for (std::size_t at = text.find(found); at != std::string::npos;
+             at = text.find(found, at + found.size())) {
+            if (length_at(text, at, found, false) == 0) in_words_.insert(name);
+        }
+    }
+    if (!names.empty()) strings_[value.at] = {value.string, std::move(expansion.text)};
     for (const Value& element : value.elements)
         note(element, env, published);
     for (const Member& member : value.members)
@@ -78,7 +86,8 @@ std::string Variables::conceal(std::string_view text) const {
         std::size_t longest = 0;
         std::string_view name;
         for (const auto& [variable, value] : values_) {
-            if (const std::size_t length = length_at(text, at, value); length > longest) {
+            const std::size_t length = length_at(text, at, value, in_words_.contains(variable));
+            if (length > longest) {
                 longest = length;
                 name = variable;
             }

@@ -5,6 +5,7 @@
 #pragma once
 
 #include <map>
+#include <set>
 #include <string>
 #include <string_view>
 #include <vector>
@@ -35,6 +36,7 @@ class Variables {
     void note(const Value& value, const EnvLookup& env, bool published);
 
     std::map<std::string, std::string> values_;  // by name
+    std::set<std::string> in_words_;             // names, as in "v${NAME}"
     std::map<Position, Expanded> strings_;
 };
 

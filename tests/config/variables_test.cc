@@ -23,6 +23,11 @@ TEST(Variables, ATextNamesTheVariableInPlaceOfItsValue) {
     EXPECT_EQ(variables_of("node.name = '${POD}'", giving("ledger-0")).conceal("ledger-0"), "ledger-0");
 }
 
+TEST(Variables, AValueThatTheFilePutsInsideAWordIsFoundThere) {
+    EXPECT_EQ(variables_of("a = 'v${PIN}x'", giving("hunter2")).conceal("route 'vhunter2x'"),
+              "route 'v${PIN}x'");
+}
+
 TEST(Variables, ADiagnosticQuotesTheStringAsItIsWritten) {
     const LoadResult loaded =
         parse("[[listener]]\nname = 'in'\nlisten = '127.0.0.1:${PORT}'", "f", giving("x"), "host");
