@@ -84,6 +84,15 @@ MatchSettings upstream_view(const Route& route) {
     return out;
 }
 
+// Says whether both routes forward a request in the same way. Another Host
+// opens no way to `old`, unless more than the path and method tells the requests of `old` apart.
+bool forwards_alike(const Route& old, const Route& now) {
+    const bool by_path = old.match.host.empty() && old.match.headers.empty();
+    return now.listener == old.listener && now.rewrite.prefix == old.rewrite.prefix &&
+           (by_path || now.rewrite.host == old.rewrite.host) &&
+           (!old.rewrite.prefix || now.match.path_prefix == old.match.path_prefix);
+}
+
 // ---- keys ----
 
 bool same_selector(const Selector& a, const Selector& b) {
@@ -236,8 +245,7 @@ class Comparison {
         const MatchSettings protected_paths = upstream_view(old);
         for (const auto& [k, gained] : new_ways()) {
             const Route& now = new_.routes[k];
-            const bool alike = now.listener == old.listener && now.rewrite == old.rewrite &&
-                               (!old.rewrite.prefix || now.match.path_prefix == old.match.path_prefix);
+            const bool alike = forwards_alike(old, now);
             if (alike && !now.callers.empty()) continue;
             if (exhausted()) return void(add(kCallers, i, {}, kTooMany));
             work_ += 1 + old.callers.size() * now.callers.size();

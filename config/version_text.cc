@@ -69,7 +69,7 @@ std::string take_statement(std::string_view& text) {
     return out;
 }
 
-// Replaces each variable by a word that depends on its name alone, in a form that is valid for `key`.
+// Replaces each variable by a word that depends on its name and default, in a form that is valid for `key`.
 void write_stand_ins(Value& value, std::string_view key) {
     for (Value& element : value.elements)
         write_stand_ins(element, key);
@@ -79,7 +79,12 @@ void write_stand_ins(Value& value, std::string_view key) {
     const auto word = [](const std::string& text) {
         return "v" + std::to_string(std::hash<std::string>()(text) % 1'000'000'007);
     };
-    std::string text = expand_environment(value.string, word).text;
+    const auto stand_in = [&](const std::string& name) {
+        const std::string& written = value.string;
+        const std::size_t at = written.find("${" + name + ":-");
+        return word(at == std::string::npos ? name : written.substr(at, written.find('}', at) - at));
+    };
+    std::string text = expand_environment(value.string, stand_in).text;
     const bool is_path = key == "path" || key == "path_prefix" || key == "prefix";
     const bool is_selector = key == "key" || key == "hash_key" || key == "scope";
     if (key == "endpoints") text = word(value.string) + ":1";

@@ -75,6 +75,10 @@ TEST(Safeties, NoOtherWayMayLeadToAnUpstreamBehindCallers) {
     const std::string stripped = "match.path_prefix = '/v2'\nrewrite.prefix = '/'";
     EXPECT_EQ(lost(kAdmin + route(), kAdmin + route(stripped) + route()), "callers");
     EXPECT_EQ(lost(kAdmin + route(), kAdmin + route(stripped, "cluster = 'site'") + route()), "");
+    const std::string renamed = "rewrite.host = 'inner'";
+    EXPECT_EQ(lost(kAdmin + route(), kAdmin + route(renamed)), "");
+    const std::string by_host = route(kWeb + "match.host = 'inner'");
+    EXPECT_EQ(lost(by_host + route(), by_host + route(renamed)), "callers");
     const std::string outside = route("", "cluster = 'app'", "public");
     EXPECT_EQ(lost(kAdmin, outside), "callers");
     EXPECT_EQ(lost(kAdmin + outside, kAdmin + outside), "");
@@ -170,6 +174,7 @@ TEST(Safeties, VariablesAreComparedAsWritten) {
     };
     EXPECT_EQ(lost(text("web", "${A}"), text("web", "${A}")), "");
     EXPECT_EQ(lost(text("web", "${A}"), text("shop", "${B}")), "callers ranges");
+    EXPECT_EQ(lost(text("${WHO:-web}", "${A:-a}"), text("${WHO:-*}", "${A:-b}")), "callers ranges");
 }
 
 RouteSettings keyed_route(const std::string& name, MatchSettings match) {
