@@ -132,14 +132,30 @@ void read_view(CtlRun& run, const rollout::Keys& keys, std::vector<store::Op> re
                      });
 }
 
-int lead_rollout(const RolloutCommand& command) {
+// The quorum has just responded, so if this read fails repeatedly, the keys themselves are the cause.
+void probe_sidecars(CtlRun& run, const rollout::Keys& keys, int attempts,
+                    std::function<void(bool readable)> done) {
+    client::transact(run.client(), {{}, {rollout::get(keys.registry()), rollout::get(keys.reports())}, {}},
+                     kRolloutCallTimeout,
+                     [&run, keys, attempts, done = std::move(done)](const Result<rollout::TxnResult>& reply) {
+                         if (reply || attempts == 1) return done(static_cast<bool>(reply));
+                         probe_sidecars(run, keys, attempts - 1, done);
+                     });
+}
+
+int lead_rollout(RolloutCommand& command) {
     CtlRun run(*command.options);
     std::optional<RolloutRun> leading;
     const rollout::Keys& keys = command.plan.keys;
+    const auto lead = [&](bool readable) {
+        command.plan.reads_sidecars = readable;
+        leading.emplace(run, command);
+    };
     // A lease retries for ever and reports no reason, so a read first checks that the quorum is reachable.
     return run.run([&] {
-        read_view(run, keys, {rollout::get(keys.current())},
-                  [&](const rollout::View&) { leading.emplace(run, command); });
+        read_view(run, keys, {rollout::get(keys.current())}, [&](const rollout::View&) {
+            command.wish ? probe_sidecars(run, keys, 2, lead) : lead(true);
+        });
     });
 }
 
@@ -149,7 +165,7 @@ int diff_file(RolloutCommand& command, std::size_t changes_max) {
         return code;
     command.plan.text = version.text;
     CtlRun run(*command.options);
-    return run.run([&] { print_diff(run, command.plan.keys, version, changes_max, [&] { run.finish(); }); });
+    return run.run([&] { print_diff(run, command.plan, version, changes_max, [&] { run.finish(); }); });
 }
 
 int apply_file(RolloutCommand& command) {

@@ -1,5 +1,6 @@
 #include "cli/ctl/rollout_diff.h"
 
+#include <algorithm>
 #include <cstdio>
 
 #include <fmt/format.h>
@@ -29,8 +30,9 @@ void print_diff_lines(const CtlRun& run, const std::string& step, const rollout:
 }
 
 // An empty `current` stands for the sidecars' own files.
-void print_comparison(const CtlRun& run, std::uint64_t number, const std::string& current,
-                      const config::VersionText& version, std::size_t changes_max) {
+void print_comparison(const CtlRun& run, rollout::Plan& plan, std::uint64_t number,
+                      const std::string& current, const config::VersionText& version,
+                      std::size_t changes_max) {
     const rollout::Lines changes = config::differences(current, version.text);
     if (current.empty()) {
         print_diff_line(
@@ -43,10 +45,17 @@ void print_comparison(const CtlRun& run, std::uint64_t number, const std::string
             fmt::format("{} version {}", changes.empty() ? "no change from" : "changes from", number));
     }
     print_diff_lines(run, "diff", changes, changes_max);
+    // Only the sidecars know whether a change with a variable changes a value.
+    const bool certain = std::none_of(changes.begin(), changes.end(), [](const std::string& line) {
+        return line.find("${") != std::string::npos;
+    });
     rollout::Lines lost;
     for (const config::LostSafety& one : config::lost_safeties(current, version.text)) {
         lost.push_back(fmt::format("{}; this needs --allow {}{}", one.text, one.safety,
                                    config::needs_now(one.safety) ? " --now" : ""));
+        const bool allowed =
+            rollout::listed(plan.allow, one.safety) && !(plan.trial && config::needs_now(one.safety));
+        if (certain && !allowed && plan.objection.empty()) plan.objection = lost.back();
     }
     print_diff_lines(run, "warning", lost, changes_max);
     if (!version.left_out.empty()) {
@@ -73,18 +82,19 @@ int read_version(const std::string& path, const std::string& service, config::Ve
     return out.mistakes.empty() ? 0 : 1;
 }
 
-void print_diff(CtlRun& run, const rollout::Keys& keys, const config::VersionText& version,
-                std::size_t changes_max, std::function<void()> done) {
+void print_diff(CtlRun& run, rollout::Plan& plan, const config::VersionText& version, std::size_t changes_max,
+                std::function<void()> done) {
+    const rollout::Keys keys = plan.keys;
     const auto read = [&run, keys](const std::string& key, std::function<void(rollout::View)> then) {
         client::transact(run.client(), {{}, {rollout::get(key)}, {}}, {},
                          [&run, keys, then = std::move(then)](const Result<rollout::TxnResult>& reply) {
                              reply ? then(keys.view_of(*reply)) : run.fail(reply.error());
                          });
     };
-    read(keys.current(), [=, &run, &version](const rollout::View& first) {
+    read(keys.current(), [=, &run, &plan, &version](const rollout::View& first) {
         const std::uint64_t number = first.current->id.number;
-        read(keys.version(number), [=, &run, &version](rollout::View second) {
-            print_comparison(run, number, second.versions[number]->text, version, changes_max);
+        read(keys.version(number), [=, &run, &plan, &version](rollout::View second) {
+            print_comparison(run, plan, number, second.versions[number]->text, version, changes_max);
             done();
         });
     });

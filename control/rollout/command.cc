@@ -46,7 +46,12 @@ Command::Command(Plan plan, store::LeaseId lease, std::uint64_t seed, Instant no
       random_(seed),
       now_(now),
       stage_began_(now),
-      last_response_at_(now) {}
+      last_response_at_(now) {
+    if (plan_.reads_sidecars) return;
+    say("warning",
+        fmt::format("cannot read the keys below {} and {}, so no sidecar counts; look there for false keys",
+                    plan_.keys.registry(), plan_.keys.reports()));
+}
 
 std::optional<store::TxnRequest> Command::poll(Instant now) {
     if (now < wake_at()) return std::nullopt;
@@ -55,7 +60,9 @@ std::optional<store::TxnRequest> Command::poll(Instant now) {
     if (writing_) return std::exchange(write_, std::nullopt);
     const Keys& keys = plan_.keys;
     store::TxnRequest txn;
-    txn.success = {get(keys.rollouts()), get(keys.registry()), get(keys.reports())};
+    txn.success = {get(keys.rollouts())};
+    if (plan_.reads_sidecars)
+        txn.success.insert(txn.success.end(), {get(keys.registry()), get(keys.reports())});
     if (!ending_) add_reads(txn.success);
     return txn;
 }
@@ -184,6 +191,7 @@ void Command::watch_return() {
 }
 
 void Command::watch_commit() {
+    if (!plan_.reads_sidecars) return end_wait();
     const std::uint64_t number = ending_->number;
     std::size_t serving = 0;
     Remarks behind;

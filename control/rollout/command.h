@@ -30,6 +30,10 @@ struct Plan {
     std::size_t canary_count = 0;  // 0: the share decides
     Duration watch = 60s;
     std::vector<std::string> without;
+    // `apply` refuses with this reason even if all sidecars accept: an older outrider judges no safeties.
+    std::string objection;
+    // An undo goes on without the sidecars' keys if false ones have made those too large to read.
+    bool reads_sidecars = true;
 };
 
 class Command {
@@ -66,7 +70,7 @@ class Command {
     // The shell holds `lease`, and revokes it once there is an outcome.
     Command(Plan plan, store::LeaseId lease, std::uint64_t seed, Instant now);
 
-    // Each read returns `current`, `next` and the sidecars' keys. This adds further keys.
+    // Each read returns `current`, `next` and usually the sidecars' keys. This adds further keys.
     virtual void add_reads(std::vector<store::Op>& reads) = 0;
     // Acts on view_. It is no longer called after finish(), await_commit() or await_return().
     virtual void decide() = 0;

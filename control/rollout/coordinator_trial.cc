@@ -55,6 +55,7 @@ bool Coordinator::count_votes() {
 void Coordinator::end_check() {
     const std::size_t count = accepting_.size();
     if (count == 0) return stop("refused", "no sidecar is left to check the version");
+    if (!plan_.objection.empty()) return stop("refused", plan_.objection);
     const auto all = std::count_if(view_.sidecars.begin(), view_.sidecars.end(),
                                    [](const auto& sidecar) { return !sidecar.second.report->draining; });
     const std::string what = plan_.dry_run ? "the file" : fmt::format("version {}", next_.id.number);

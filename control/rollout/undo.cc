@@ -17,8 +17,7 @@ struct SafetyWord {
     const char* allow;
     const char* setting;  // a text without it lacks the safety
 };
-constexpr SafetyWord kSafetyWords[] = {
-    {"callers", "callers"}, {"keys", "idempotency"}, {"ranges", "clusters"}};
+constexpr SafetyWord kSafetyWords[] = {{"callers", "callers"}, {"keys", "idempotency"}, {"ranges", "ranges"}};
 
 }  // namespace
 

@@ -19,8 +19,9 @@ struct Member {
 // Runs a coordinator among sidecars named "0", "1" and so on. They accept the version and get no requests.
 class Rollout {
   public:
-    Rollout(std::vector<Member> members, std::size_t canaries, std::uint64_t seed = 1)
-        : members_(std::move(members)), coordinator_(plan_with(canaries), {7}, seed, kStart) {}
+    Rollout(std::vector<Member> members, std::size_t canaries, std::uint64_t seed = 1,
+            const std::string& objection = {})
+        : members_(std::move(members)), coordinator_(plan_with(canaries, objection), {7}, seed, kStart) {}
 
     std::vector<std::string> canaries() {
         while (next_.canaries.empty() && step())
@@ -38,8 +39,9 @@ class Rollout {
   private:
     static constexpr Instant kStart{100s};
 
-    static Plan plan_with(std::size_t canaries) {
+    static Plan plan_with(std::size_t canaries, const std::string& objection) {
         Plan plan;
+        plan.objection = objection;
         plan.keys = {"", "ledger"};
         plan.text = "routes";
         plan.canary_count = canaries;
@@ -124,6 +126,10 @@ TEST(Trial, IsUndoneAfterThreeTimesTheWatchWithoutRequests) {
     EXPECT_THAT(rollout.finish(), HasSubstr("too few requests: 0 of 50"));
     EXPECT_GE(rollout.elapsed(), 60s);
     EXPECT_LE(rollout.elapsed(), 60s + kReportEvery);
+}
+
+TEST(Coordinator, RefusesALossThatOlderSidecarsAccept) {
+    EXPECT_EQ(Rollout({{}, {}}, 1, 1, "this needs --allow callers").finish(), "this needs --allow callers");
 }
 
 }  // namespace

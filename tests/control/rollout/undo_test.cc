@@ -160,6 +160,19 @@ TEST_F(UndoTest, AssumesThatOwnFilesAreWeakerIfNoSidecarCanTell) {
     report("a", 1);
     run();
     EXPECT_EQ(view().current->id.number, 2u);
+    commit(3, "ranges = {}");
+    EXPECT_TRUE(has(run(), "undo --allow ranges --to 2"));
+}
+
+TEST_F(UndoTest, GoesOnWithoutReportsThatCannotBeRead) {
+    commit(1, "good");
+    commit(2, "bad");
+    report("huge", 9);
+    plan_.reads_sidecars = false;
+    const std::string said = run();
+    EXPECT_TRUE(has(said, "warning cannot read the keys below")) << said;
+    EXPECT_TRUE(has(said, "done version 3 is in use")) << said;
+    EXPECT_EQ(current_text(), "good");
 }
 
 TEST_F(UndoTest, AsksTheSidecarsBeforeItReplacesTheirOwnFiles) {
