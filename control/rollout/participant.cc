@@ -82,6 +82,7 @@ void Participant::learn(Instant now) {
     const VersionId& id = view.current->id;
     const bool older = is_older(id.number, saved_.current.id.number) && !bug(Bug::kFollowsRestore);
     if (id.number != 0 && !older && id != saved_.current.id) saved_.current = {id, text_of(id.sha256)};
+    if (informed_) saved_.never_rolled_out = saved_.current.id.number == 0;
     if (informed_ && saved_.accepted.id != view.next->id) saved_.accepted = {};
     if (now < retry_at_) return;
     retry_at_ = now + kRetry;
@@ -244,7 +245,7 @@ std::optional<Version> Participant::wanted(Instant now) const {
     const Candidate& committed = *current();
     // The crash of a canary ends its trial, so a commit is unlikely.
     const bool missed = in_doubt() && saved_.accepted.id != crashed_ && !bug(Bug::kForgetsItsVote);
-    const bool sure = saved_.current.id.number != 0 && !missed;
+    const bool sure = (saved_.current.id.number != 0 || saved_.never_rolled_out) && !missed;
     if (!started_ && !informed_ && now < (sure ? start_by_ : long_start_by_)) return std::nullopt;
     if (committed.good()) return committed.version;
     if (!committed.why.empty()) {

@@ -131,6 +131,7 @@ def a_caller_that_restarts_without_the_quorum_is_not_ready(service):
     service.start()
     caller = service.new("shop-0", CALLER, "shop").start()
     wait_until(lambda: endpoints(caller) == service.size, TIMEOUT, "all endpoints", POLL_INTERVAL)
+    wait_until(lambda: caller.page("/ready")[0] == 200, TIMEOUT, "its first readiness", POLL_INTERVAL)
     caller.end()
     caller.cut()
     caller.start()

@@ -54,6 +54,10 @@ rollout::Saved VersionFiles::read_saved() const {
     for (rollout::VersionId id; lines >> role >> id.number >> id.sha256;) {
         // An older outrider wrote further roles.
         if (role != "served" && role != "accepted") continue;
+        if (id.number == 0) {
+            out.never_rolled_out = true;
+            continue;
+        }
         rollout::Version& version = role == "served" ? out.current : out.accepted;
         version = {id, nullptr};
         if (std::string text = read(kTextFile + id.sha256); rollout::sha256_of(text) != id.sha256) {
@@ -89,8 +93,9 @@ Result<void> VersionFiles::write_all(const rollout::Saved& saved) const {
         const std::string name = kTextFile + version->id.sha256;
         if (version->text && needed.insert(name).second) put(name, *version->text);
     }
+    const std::string served = saved.never_rolled_out ? "served 0 -\n" : version_line("served", saved.current.id);
     put("versions",
-        owner_ + version_line("served", saved.current.id) + version_line("accepted", saved.accepted.id));
+        owner_ + served + version_line("accepted", saved.accepted.id));
     put("trying", version_line("trying", saved.trying, fmt::format(" {}", saved.crashes)));
     // A text that cannot be removed now is found again by the next save.
     std::vector<std::string> names;

@@ -44,6 +44,14 @@ TEST_F(StateDirectory, KeepsVersionsAndCrashesForItsServiceAlone) {
     EXPECT_EQ(load("shop"), Saved{});
 }
 
+TEST_F(StateDirectory, TellsVersionZeroFromAnUnknownVersion) {
+    for (const bool known : {true, false}) {
+        const Saved saved{{}, numbered(1), {}, 0, known};
+        ASSERT_EQ(save(saved), "");
+        EXPECT_EQ(load(), saved);
+    }
+}
+
 TEST_F(StateDirectory, AFailedSaveLeavesNoOlderTextToServe) {
     ASSERT_EQ(save({numbered(3), {}, {}, 0}), "");
     std::filesystem::create_directory(directory + "/versions.tmp");

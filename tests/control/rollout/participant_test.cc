@@ -149,6 +149,29 @@ TEST_F(Shell, WithoutAStoredVersionTheOwnFileComesAfterThirtySeconds) {
     EXPECT_EQ(core->doubt(), "");
 }
 
+TEST_F(Shell, AServiceWithoutARolloutStartsAfterTwoSeconds) {
+    id = {};
+    run(0s);
+    reachable = false;
+    crash();
+    run(2s);
+    EXPECT_EQ(core->not_ready(), "");
+    EXPECT_THAT(core->doubt(), HasSubstr("own file"));
+    reachable = true;
+    write(keys.current(), 1);
+    EXPECT_FALSE(disk.never_rolled_out);
+}
+
+TEST_F(Shell, AYesToTheFirstRolloutMakesTheStartWait) {
+    id = {};
+    run(0s);
+    write(keys.next(), 1);
+    reachable = false;
+    crash();
+    run(29s);
+    EXPECT_FALSE(core->started());
+}
+
 TEST_F(Shell, TheOwnFileEndsWhenTheQuorumNamesAVersionThatCannotBeServed) {
     reachable = false;
     run(30s);
