@@ -131,6 +131,8 @@ std::optional<Participant::Effect> Participant::examine(Instant now, Candidate& 
     // A vote compares the proposal with what is served, so it waits for the start. A crash in the first check
     // must count.
     if (!started_ && (proposed || !all_saved())) return std::nullopt;
+    // Without the current text, the check would compare the proposal's safeties with those of the own file.
+    if (proposed && current()->stage < Stage::kFetched) return std::nullopt;
     candidate.stage = Stage::kChecking;
     candidate.round = ++round_;
     const Next& proposal = presence_.view().next.value;

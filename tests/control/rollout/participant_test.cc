@@ -10,7 +10,7 @@ namespace {
 
 using testing::HasSubstr;
 
-// Carries out each effect at once. The quorum has the one key `key`.
+// Carries out each effect at once. The quorum has `key` and `other_keys`.
 class Shell : public testing::Test {
   protected:
     // Advances to this time since the last start.
@@ -21,10 +21,12 @@ class Shell : public testing::Test {
     }
     void carry_out(const Participant::SendTxn&) {
         if (!reachable) return core->presence().on_failure(now);
-        core->presence().on_response(now, {{2}, {{key, {2}, {2}, 1, encode(Current{id}), {}}}});
+        TxnResult reply{{2}, other_keys};
+        reply.keys.push_back({key, {2}, {2}, 1, encode(Current{id}), {}});
+        core->presence().on_response(now, reply);
     }
     void carry_out(const Participant::Fetch& fetch) {
-        core->on_text(now, fetch.id, reachable ? std::optional(text) : std::nullopt);
+        core->on_text(now, fetch.id, reachable && fetch.id != slow ? std::optional(text) : std::nullopt);
     }
     void carry_out(const Participant::Check& check) { core->on_checked(check.round, why, {}); }
     void carry_out(const Participant::Save& save) {
@@ -61,6 +63,8 @@ class Shell : public testing::Test {
     std::string key = keys.current();
     std::string text = "routes";
     VersionId id{17, sha256_of(text)};
+    std::vector<store::KeyValue> other_keys;
+    VersionId slow;  // its fetch fails
     bool reachable = true;
     Lines why, serve_errors;
     std::string disk_error;
@@ -250,6 +254,18 @@ TEST_F(Shell, AYesToAnEndedProposalDelaysNoStart) {
     crash();
     run(2s);
     EXPECT_EQ(core->serving().id.number, 17U);
+}
+
+TEST_F(Shell, AVoteWaitsForTheTextOfTheCurrentVersion) {
+    run(0s);
+    slow = {18, sha256_of("routes 18")};
+    other_keys = {{keys.current(), {2}, {2}, 1, encode(Current{slow}), {}}};
+    write(keys.next(), 19);
+    EXPECT_NE(core->report().checked, id);
+    slow = {};
+    text = "routes 18";
+    run(2s);
+    EXPECT_EQ(core->report().checked, id);
 }
 
 TEST_F(Shell, AFailedSwitchIsTriedAgainAfterAMinute) {
