@@ -34,7 +34,7 @@ void Server::register_metrics() {
         s.gauge("ready", "1 while /ready returns 200.", not_ready_reason().empty() ? 1 : 0);
         if (rollouts_) {
             s.gauge("rollout_version",
-                    "The version of the service that this sidecar serves; 0 is its own file.",
+                    "The version of the service that this sidecar serves; 0 is its own file or none.",
                     static_cast<double>(rollouts_->participant().serving().id.number),
                     {{"service", rollouts_->service()}});
             s.gauge("control_connected", "1 while this sidecar has a lease and the quorum responds.",

@@ -50,7 +50,9 @@ std::string sidecars_table(const Fleet::Service& service) {
         const bool known = sidecar.application != rollout::Health::Application::kUnknown;
         const char* const unready = sidecar.draining ? "drains" : "no";
         table.add({cell(sidecar.name), cell(sidecar.address), cell(sidecar.outrider),
-                   fmt::format("{}{}", sidecar.version, sidecar.canary ? " (canary)" : ""),
+                   sidecar.no_version
+                       ? "none"
+                       : fmt::format("{}{}", sidecar.version, sidecar.canary ? " (canary)" : ""),
                    sidecar.ready ? "yes" : unready, known ? std::string(name_of(sidecar.application)) : "-",
                    cell(fmt::format("{}", fmt::join(sidecar.leads, ","))),
                    sidecar.problems.empty() ? "-" : sidecar.problems.front().what});

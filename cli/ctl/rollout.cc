@@ -220,6 +220,7 @@ std::string why_it_serves(const rollout::View& view, const rollout::View::Sideca
     if (report.draining) return "drains";
     if (!report.why.empty() && !report.checked.dry_run())
         return fmt::format("refuses version {}: {}", report.checked.number, report.why.front());
+    if (report.no_version) return "serves no version yet";
     if (view.next && report.serves == view.next->id.number) return "canary";
     if (rollout::is_older(current, report.serves))
         return fmt::format(
@@ -250,12 +251,14 @@ void print_status(CtlRun& run, const std::string& service, const rollout::View& 
         table.add({printable_text(name, rollout::kNameBytesMax),
                    registration.address.empty() ? "-" : printable(registration.address),
                    registration.ready ? "yes" : "no", printable(sidecar.report->outrider),
-                   std::to_string(sidecar.report->serves), printable(why)});
+                   sidecar.report->no_version ? "none" : std::to_string(sidecar.report->serves),
+                   printable(why)});
         json["sidecars"].push_back({{"name", name.substr(0, rollout::kNameBytesMax)},
                                     {"address", registration.address},
                                     {"ready", registration.ready},
                                     {"outrider", sidecar.report->outrider},
                                     {"serves", sidecar.report->serves},
+                                    {"no_version", sidecar.report->no_version},
                                     {"why", why},
                                     {"own_file_weaker", sidecar.report->own_file.weaker},
                                     {"own_file_stricter", sidecar.report->own_file.stricter}});

@@ -74,8 +74,9 @@ std::string query_of(const FleetContext& context, std::string_view service) {
 
 // ---- one service ----
 
-std::string version_name(std::uint64_t number) {
-    return number == 0 ? "own file" : std::to_string(number);
+std::string version_name(const Fleet::Sidecar& sidecar) {
+    if (sidecar.no_version) return "none";
+    return sidecar.version == 0 ? "own file" : std::to_string(sidecar.version);
 }
 
 std::string sidecar_row(const Fleet::Sidecar& sidecar) {
@@ -90,9 +91,9 @@ std::string sidecar_row(const Fleet::Sidecar& sidecar) {
         R"(<td data-label="version">{}{}<small>{}{}</small><td data-label="leads">{}<td>{}</tr>)",
         shown(sidecar.name), shown(sidecar.address), tone_of(sidecar.severity),
         sidecar.ready ? "ready" : unready, known ? "app " : "", known ? name_of(sidecar.application) : "",
-        version_name(sidecar.version), sidecar.canary ? ", canary" : "",
-        sidecar.outrider.empty() ? "" : "outrider ", shown(sidecar.outrider),
-        some_names(sidecar.leads, sidecar.leads.size()), problems.empty() ? "" : "<ul>" + problems + "</ul>");
+        version_name(sidecar), sidecar.canary ? ", canary" : "", sidecar.outrider.empty() ? "" : "outrider ",
+        shown(sidecar.outrider), some_names(sidecar.leads, sidecar.leads.size()),
+        problems.empty() ? "" : "<ul>" + problems + "</ul>");
 }
 
 std::string sidecars_table(const std::string& rows) {

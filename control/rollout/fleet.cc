@@ -78,9 +78,11 @@ std::vector<Health::Alert> problems_of(const Fleet::Sidecar& sidecar, const Repo
         add("application", true, "The application is unhealthy");
     if (!report.why.empty() && report.checked == current.id) {
         std::erase_if(out, [](const Health::Alert& alert) { return alert.id == "version"; });
-        add("version", false,
+        add("version", report.no_version,
             fmt::format("This sidecar refuses the current version {}: {}", current.id.number,
                         report.why.front()));
+    } else if (report.no_version) {
+        add("version", false, "This sidecar serves no version yet");
     } else if (report.serves != current.id.number && !sidecar.canary) {
         add("version", false,
             fmt::format("This sidecar serves version {}, but version {} is current", report.serves,
@@ -99,6 +101,7 @@ Fleet::Sidecar sidecar_of(std::string_view name, const SidecarValues& values, co
     out.address = shown_name(registration.address);
     out.outrider = shown_name(report.outrider);
     out.version = report.serves;
+    out.no_version = report.no_version;
     out.ready = registration.ready;
     out.draining = report.draining;
     out.canary = service.next && report.serves != 0 && report.serves == service.next->id.number;
@@ -152,6 +155,7 @@ nlohmann::ordered_json sidecar_json(const Fleet::Sidecar& sidecar) {
     out["address"] = sidecar.address;
     out["outrider"] = sidecar.outrider;
     out["version"] = sidecar.version;
+    out["no_version"] = sidecar.no_version;
     out["ready"] = sidecar.ready;
     out["draining"] = sidecar.draining;
     out["canary"] = sidecar.canary;

@@ -23,6 +23,7 @@ struct Fleet {
         std::string address;
         std::string outrider;       // the program's version
         std::uint64_t version = 0;  // that it serves
+        bool no_version = false;    // not even its own file
         bool ready = false;
         bool draining = false;
         bool canary = false;

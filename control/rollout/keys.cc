@@ -231,6 +231,7 @@ std::string encode(const Report& value) {
     if (!value.checked.sha256.empty()) out["sha256"] = value.checked.sha256;
     if (!value.warnings.empty()) out["warnings"] = cut_lines(value.warnings);
     if (value.draining) out["draining"] = true;
+    if (value.no_version) out["no_version"] = true;
     add_health(out, value.health);
     if (!value.own_file.weaker.empty()) out["own_file_weaker"] = value.own_file.weaker;
     if (!value.own_file.stricter.empty()) out["own_file_stricter"] = value.own_file.stricter;
@@ -248,6 +249,7 @@ void decode(std::string_view text, Report& out) {
     out.why = as_lines(field(in, "why"), kLinesMax);
     out.warnings = as_lines(field(in, "warnings"), kLinesMax);
     out.draining = as_flag(field(in, "draining"));
+    out.no_version = as_flag(field(in, "no_version"));
     out.health = as_health(in);
     out.own_file = {as_lines(field(in, "own_file_weaker"), kLinesMax),
                     as_lines(field(in, "own_file_stricter"), kLinesMax)};

@@ -137,6 +137,7 @@ struct Report {
     Health health{};
     OwnFile own_file{};
     std::uint64_t requests_per_minute = 0;  // at the time of the vote
+    bool no_version = false;                // it is suspended, or its start waits
 };
 
 // rollouts/SERVICE/next

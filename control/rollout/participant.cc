@@ -325,6 +325,7 @@ Report Participant::report() const {
                vote_.why,         vote_.warnings,     draining_,          meter_.counts()};
     out.requests_per_minute = meter_.per_minute_at_vote();
     out.own_file = own_file_;
+    out.no_version = !started_ || suspended();
     return out;
 }
 

@@ -34,10 +34,10 @@ struct Version {
 
 // Survives a restart.
 struct Saved {
-    Version current;       // the newest known commit
-    Version accepted;      // got a yes; outcome unknown
-    VersionId trying;      // a crash counts against it
-    unsigned crashes = 0;  // of `trying`, in a row
+    Version current;                // the newest known commit
+    Version accepted;               // got a yes; outcome unknown
+    VersionId trying;               // a crash counts against it
+    unsigned crashes = 0;           // of `trying`, in a row
     bool never_rolled_out = false;  // the quorum has named version 0
     friend bool operator==(const Saved&, const Saved&) = default;
 };

@@ -105,7 +105,8 @@ def three_crashes_suspend_a_sidecar_until_a_new_version(service):
     assert is_suspended(one) and "crashed three times with version 1" in alerts(one)
     service.registered(ready=False)
     assert not service.keys("registry")[one.member]["ready"]
-    service.ctl("status").ends(0, "refuses version 1: this sidecar crashed")
+    service.ctl("status").ends(0, " none ", "refuses version 1: this sidecar crashed")
+    assert " none " in run("ctl", "--endpoints", service.quorum.endpoints, "fleet").stdout
     assert one.reload()[0] == 200 and is_suspended(one)
     service.apply(says("two"), "--now").ends(0)
     gets_ready(one)
@@ -114,6 +115,21 @@ def three_crashes_suspend_a_sidecar_until_a_new_version(service):
     assert is_suspended(one)
     service.ctl("undo", "--to", 0).ends(0)
     service.all_say("own")
+
+
+@scene
+def an_undo_of_suspended_sidecars_needs_allow_too(service):
+    def pay(**keys):
+        return route("pay", match={"path": "/pay"}, cluster="app", **keys) + cluster("app", app.port)
+
+    app = service.new("app", service="app").start()
+    one, = service.start(pay() + says("own") + toml_table("[store.keys]", {"kind": "memory"}), size=1)
+    service.apply(pay(idempotency={"store": "keys"}) + says("one"), "--now").ends(0)
+    crash_three_times(one, "one")
+    assert is_suspended(one)
+    wait_until(lambda: service.keys("reports").get(one.member, {}).get("why"), TIMEOUT, "its report",
+               POLL_INTERVAL)
+    service.ctl("undo").ends(1, "--allow keys")
 
 
 @scene

@@ -93,9 +93,9 @@ Result<void> VersionFiles::write_all(const rollout::Saved& saved) const {
         const std::string name = kTextFile + version->id.sha256;
         if (version->text && needed.insert(name).second) put(name, *version->text);
     }
-    const std::string served = saved.never_rolled_out ? "served 0 -\n" : version_line("served", saved.current.id);
-    put("versions",
-        owner_ + served + version_line("accepted", saved.accepted.id));
+    const std::string served =
+        saved.never_rolled_out ? "served 0 -\n" : version_line("served", saved.current.id);
+    put("versions", owner_ + served + version_line("accepted", saved.accepted.id));
     put("trying", version_line("trying", saved.trying, fmt::format(" {}", saved.crashes)));
     // A text that cannot be removed now is found again by the next save.
     std::vector<std::string> names;

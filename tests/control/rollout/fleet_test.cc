@@ -66,6 +66,17 @@ TEST_F(FleetModel, AServiceWithoutAReadySidecarFailsUnlessAllDrain) {
     EXPECT_EQ(service().severity, Severity::kFailing);
 }
 
+TEST_F(FleetModel, ASuspendedSidecarFails) {
+    set("rollouts/a/current", encode(Current{{3, "x"}}));
+    Report suspended;
+    suspended.checked = {3, "x"};
+    suspended.why = {"no store"};
+    suspended.no_version = true;
+    add("a/suspended", suspended, false);
+    EXPECT_TRUE(service().sidecars.at(0).no_version);
+    EXPECT_EQ(service().sidecars.at(0).severity, Severity::kFailing);
+}
+
 TEST_F(FleetModel, FindsTheProblemsOfASidecarThatReportsNoAlerts) {
     set("rollouts/a/current", encode(Current{{3, "x"}}));
     set("registry/a/old", R"({"ready":false})");
