@@ -350,7 +350,7 @@ class Service {
         });
     }
     void carry_out(Sidecar& sidecar, const Participant::Save& save) {
-        give(sidecar, delay(), [&sidecar, save] {
+        give(sidecar, delay(), [this, &sidecar, save] {
             store(sidecar, save.saved);
             sidecar.core->on_saved("");
         });
@@ -373,7 +373,10 @@ class Service {
         after(100ms, [this, &sidecar] { start(sidecar); });
     }
 
-    static void store(Sidecar& sidecar, const Saved& saved) {
+    void store(Sidecar& sidecar, const Saved& saved) {
+        expect(
+            !saved.never_rolled_out || sidecar.disk.never_rolled_out || sidecar.core->presence().informed(),
+            sidecar.name + " stores version 0 without the quorum");
         if (saved.trying != sidecar.disk.trying) sidecar.crashes.clear();
         sidecar.disk = saved;
         sidecar.floor = std::max(sidecar.floor, saved.current.id.number);
@@ -390,7 +393,8 @@ class Service {
                sidecar.name + " serves an older version");
         sidecar.floor = id.number;
         if (core.presence().informed() || now_ - sidecar.started >= 30s) return;
-        expect(id.number != 0, sidecar.name + " does not wait for the quorum");
+        expect(id.number != 0 || sidecar.disk.never_rolled_out,
+               sidecar.name + " does not wait for the quorum");
         const VersionId& yes = sidecar.last_yes;
         expect(yes.number <= id.number || !committed_.contains(yes) ||
                    trials_.contains({yes, sidecar.name}) || restored_at_ != Instant{},
