@@ -78,7 +78,7 @@ def test_usage_errors_exit_with_2_and_say_why(words):
 
 @pytest.mark.parametrize("words, said", [
     (["frobnicate"], '"frobnicate" is not a command of outrider ctl; there are kv, watch, '
-     'lease, member, status, rollout, snapshot, leadership, gossip\n'),
+     'lease, member, status, rollout, fleet, snapshot, leadership, gossip\n'),
     (["kv", "ls", "x", "--prefix"],
      '"ls" is not a command of outrider ctl kv; there are get, put, create, cas, del, compact\n'),
     (["member", "rm"],
@@ -88,7 +88,7 @@ def test_usage_errors_exit_with_2_and_say_why(words):
     (["watch", "k", "--count", "0"], '--count: "0" is not a whole number, at least 1\n'),
     (["kv", "get", "k", "--limit", "1.5"], '--limit: "1.5" is not a whole number, at least 0\n'),
     (["--endpoints", "https://a:1", "--cert", "tls.crt", "status"],
-     "--cert and --key need each other, and --cacert\n")])
+     "--cert and --key need each other, and --cacert; $OUTRIDER_KEY counts only if it names a file\n")])
 def test_what_is_wrong_is_named(words, said):
     result = run("ctl", *words)
     assert (result.returncode == 2
