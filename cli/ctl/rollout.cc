@@ -235,8 +235,11 @@ void print_status(CtlRun& run, const std::string& service, const rollout::View& 
     const bool own_files = current.number == 0 || current.sha256 == rollout::sha256_of("");
     std::string head = fmt::format("{}: version {} is current{}\n", service, current.number,
                                    own_files ? " (each sidecar's own file)" : "");
+    if (view.current_damaged()) head = fmt::format("{}: {}\n", service, rollout::kCurrentDamaged);
     proxy::Json json{{"service", service}, {"current", current.number}, {"sidecars", proxy::Json::array()}};
-    if (view.next && !view.next->id.dry_run()) {
+    if (view.next && view.next->id.number == 0) {
+        head += fmt::format("{}\n", rollout::kNextDamaged);
+    } else if (view.next && !view.next->id.dry_run()) {
         const rollout::Next& next = view.next.value;
         json["next"] = {{"version", next.id.number}, {"by", next.by}, {"canaries", next.canaries}};
         const std::string stage = next.canaries.empty() ? "the sidecars check it"

@@ -60,7 +60,9 @@ bool Coordinator::behind_dry_run() const {
 
 void Coordinator::look() {
     if (behind_dry_run()) return;
-    if (view_.next) {
+    if (view_.next && view_.next->id.number == 0) {
+        finish(Outcome::kFailed, "refused", std::string(kNextDamaged));
+    } else if (view_.next) {
         finish(Outcome::kFailed, "refused",
                fmt::format(
                    "{} was first and rolls out version {}; wait for its end, or end it with `rollout abort`",

@@ -23,6 +23,7 @@ struct SidecarValues {
 
 struct ServiceValues {
     Current current;
+    bool current_damaged = false;
     std::optional<Next> next;
     std::map<std::string_view, SidecarValues> sidecars;
 };
@@ -54,7 +55,10 @@ std::map<std::string_view, ServiceValues> values_by_service(const std::string& p
         if (folder == "registry/") out[service].sidecars[name].registration = &entry.value;
         if (folder == "reports/") out[service].sidecars[name].report = &entry.value;
         if (folder == "seen/") out[service].sidecars[name].seen = &entry.value;
-        if (folder == "rollouts/" && name == "current") decode(entry.value, out[service].current);
+        if (folder == "rollouts/" && name == "current") {
+            decode(entry.value, out[service].current);
+            out[service].current_damaged = out[service].current.id.number == 0;
+        }
         if (folder == "rollouts/" && name == "next") decode(entry.value, out[service].next.emplace());
     }
     return out;
@@ -123,7 +127,11 @@ Fleet::Service service_of(std::string_view name, const ServiceValues& values) {
     Fleet::Service out;
     out.name = shown_name(name);
     out.version = values.current.id.number;
-    if (const std::optional<Next>& next = values.next; next && !next->id.dry_run()) {
+    const std::optional<Next>& next = values.next;
+    if (values.current_damaged || (next && next->id.number == 0)) {
+        out.rollout = values.current_damaged ? kCurrentDamaged : kNextDamaged;
+        out.severity = Severity::kWarning;
+    } else if (next && !next->id.dry_run()) {
         out.rollout = fmt::format("{} rolls out version {}: {}", shown_name(next->by), next->id.number,
                                   next->canaries.empty() ? "the sidecars check it" : "on trial");
     }

@@ -205,7 +205,13 @@ struct View {
     Stored<Next> next;
     std::map<std::string, Sidecar> sidecars;
     std::map<std::uint64_t, Stored<Record>> versions;
+
+    // No command writes a version 0, so such a key holds garbage.
+    bool current_damaged() const { return current && current->id.number == 0; }
 };
+inline constexpr std::string_view kCurrentDamaged =
+    "the key `current` is damaged; choose a version from `rollout history`, and run `rollout undo --to`";
+inline constexpr std::string_view kNextDamaged = "the key `next` is damaged; `rollout abort` removes it";
 
 struct Keys {
     std::string prefix;

@@ -82,7 +82,9 @@ void Participant::learn(Instant now) {
     const VersionId& id = view.current->id;
     const bool older = is_older(id.number, saved_.current.id.number) && !bug(Bug::kFollowsRestore);
     if (id.number != 0 && !older && id != saved_.current.id) saved_.current = {id, text_of(id.sha256)};
-    if (informed_) saved_.never_rolled_out = saved_.current.id.number == 0;
+    if (std::exchange(current_damaged_, view.current_damaged()) != view.current_damaged())
+        candidates_.erase(VersionId{});
+    if (informed_) saved_.never_rolled_out = saved_.current.id.number == 0 && !current_damaged_;
     if (informed_ && saved_.accepted.id != view.next->id) saved_.accepted = {};
     if (now < retry_at_) return;
     retry_at_ = now + kRetry;
@@ -116,6 +118,9 @@ std::optional<Participant::Effect> Participant::examine(Instant now, Candidate& 
             candidate.refuse(
                 fmt::format("this sidecar crashed or was killed {} times, each within a minute of its start",
                             kCrashesMax));
+        } else if (version.id.number == 0 && current_damaged_) {
+            // The service probably has a version, whose safeties the own file may lack.
+            candidate.refuse(std::string(kCurrentDamaged));
         } else if (version.id.number == 0) {
             candidate.stage = Stage::kChecked;
         } else if (version.text || version.id.sha256 == sha256_of("")) {

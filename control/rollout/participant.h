@@ -186,6 +186,7 @@ class Participant {
     Instant retry_at_;
     std::uint64_t round_ = 0;
     bool informed_ = false;
+    bool current_damaged_ = false;
     bool started_ = false;
     bool confirmed_ = false;  // it has served the quorum's version
     bool resting_ = false;

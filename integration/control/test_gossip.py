@@ -39,6 +39,7 @@ def test_callers_follow_the_members_of_a_service(start):
     a, b, c = group(start, "abc", drain={"delay": "500ms"})
     caller = start(Member("caller", [f"localhost:{b.gossip_port}"], service="shop"))
     assert caller.reached() == ["a", "b", "c"]  # as soon as it is ready
+    assert "trust_forwarded" not in a.log(), "a calling sidecar is no load balancer"
     assert caller.ctl("members").stdout.splitlines()[1].split() == ["a", "ledger", "alive", "yes", a.endpoint,
                                                                     a.gossip_at]
 

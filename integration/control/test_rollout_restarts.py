@@ -65,6 +65,20 @@ def without_the_quorum_and_a_stored_version_the_own_file_comes_after_30_s(servic
 
 
 @scene
+def a_damaged_current_key_is_not_taken_for_version_0(service):
+    old, = service.start(size=1)
+    service.apply(says("one"), "--now").ends(0)
+    service.quorum.put("outrider/rollouts/ledger/current", "garbage")
+    fresh = service.new("fresh").start()
+    assert is_suspended(fresh) and "`current` is damaged" in fresh.page("/ready")[1] and old.word() == "one"
+    assert "ledger: the key `current` is damaged" in service.ctl("status").ends(0)
+    service.ctl("undo", "--to", "1").ends(0)
+    service.sidecars.append(fresh)
+    service.all_say("one")
+    gets_ready(fresh)
+
+
+@scene
 def a_yes_without_a_known_outcome_makes_a_start_wait(service):
     service.start(size=2)
     service.apply(says("one"), "--now").ends(0)

@@ -138,6 +138,7 @@ def a_caller_that_restarts_without_the_quorum_is_not_ready(service):
     wait_until(lambda: "cluster ledger has no endpoints yet" in caller.page("/ready")[1], TIMEOUT,
                "the reason", POLL_INTERVAL)
     assert caller.page("/ready")[0] == 503
+    assert "registry:ledger does not respond" in caller.page("/overview")[1]
     service.heal()
     wait_until(lambda: caller.page("/ready")[0] == 200, TIMEOUT, "its readiness", POLL_INTERVAL)
 

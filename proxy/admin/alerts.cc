@@ -84,7 +84,15 @@ void check_cluster(std::vector<Alert>& out, const Server& server, const ClusterE
     const bool expected = statuses.empty() ? name.ends_with(kLeaderSuffix)
                                            : std::ranges::any_of(statuses, &EndpointStatus::cold);
     if (!expected && (usable != statuses.size() || statuses.empty())) out.push_back(std::move(endpoints));
-    if (!discovery.empty() && of_service) {
+    const auto& source = cluster.settings->discover;
+    if (!discovery.empty() && source &&
+        (source->kind == config::DiscoverKind::kRegistry || source->kind == config::DiscoverKind::kGossip)) {
+        out.push_back({"discovery " + name,
+                       false,
+                       "Cluster " + name + ": " + config::to_string(*source) + " does not respond",
+                       "Correct the cause above. The endpoints known before stay in use.",
+                       {discovery}});
+    } else if (!discovery.empty() && of_service) {
         out.push_back(
             {"discovery " + name, false, "Cluster " + name + ": " + discovery,
              "Correct this cause. While the API server does not respond or refuses, the endpoints known "
@@ -293,8 +301,8 @@ void check_rollouts(std::vector<Alert>& out, const Rollouts& rollouts) {
     if (participant.resting()) {
         out.push_back(
             {"crashes", true, "This sidecar crashed three times with " + version + ", so it responds 503",
-             "Read its last log, and look at its memory limit. It tries again after a minute, or with "
-             "a new version: `outrider ctl rollout undo`."});
+             "It tries again after a minute, or with a new version. Read its last log, and look at its "
+             "memory limit; SIGKILL counts as a crash. If other sidecars crash too, undo the version."});
     } else if (rollout::Lines why = participant.refusal(); !why.empty()) {
         out.push_back({"version", participant.suspended(),
                        "This sidecar does not serve the current " + version,

@@ -25,8 +25,7 @@ Cure cure_for(Failure failure) {
         case kNoRoute:
             return {"no route matched", "route.match", "Compare the requests with the routes."};
         case kNoVersion:
-            return {
-                "the sidecar cannot serve its service's version", {}, "Run `outrider ctl rollout status`."};
+            return {"the sidecar cannot serve its service's version", {}, "`outrider ctl fleet` says why."};
         case kBadRequest:
             return excused("the request is not valid HTTP");
         case kConnectMethod:

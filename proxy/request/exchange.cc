@@ -76,6 +76,7 @@ void Exchange::on_request() {
         http::take_named_service(client_->request(), request_->configuration->shared->settings.node.service);
     prepare_context();
     request_->is_poll = named.is_probe;
+    request_->from_sidecar = named.match == http::NamedService::Match::kOwn;
     // Any other error would reach the caller's client, although the right service could serve the request.
     if (named.match == http::NamedService::Match::kOther) return refuse_other_service();
     if (const std::optional<Failed> refusal = check_transport()) return fail(*refusal);

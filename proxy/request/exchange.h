@@ -76,8 +76,8 @@ class Exchange final : public http::RequestHandler, public Linked, private Respo
     filters::Context& context() { return request_->context; }
     void prepare_context();
     void identify_caller();
-    // These three return why the request is refused.
     void refuse_other_service();
+    // These three return why the request is refused.
     std::optional<Failed> check_transport();
     std::optional<Failed> check_head();
     std::optional<Failed> check_path();

@@ -14,11 +14,10 @@ Problem problem_for(Failure failure) {
         case Failure::kNoRoute:
             return {404, "destination_not_found", "No route matches this request.", Flag::kNR};
         case Failure::kNoVersion:
-            return {
-                503, "proxy_configuration_error",
-                "This sidecar cannot serve its service's version; `outrider ctl rollout status` says why. "
-                "Nothing was done; send the request again.",
-                Flag::kUH, true};
+            return {503, "proxy_configuration_error",
+                    "This sidecar cannot serve its service's version; `outrider ctl fleet` says why. "
+                    "Nothing was done; send the request again.",
+                    Flag::kUH, true};
         case Failure::kBadRequest:
         case Failure::kClientTooSlow:
         case Failure::kAmbiguousPath:

@@ -166,7 +166,7 @@ void Request::on_unused() {
     listener = nullptr;
     route = nullptr;
     forget_calls();
-    is_poll = forwards_key = counted_ = false;
+    is_poll = from_sidecar = forwards_key = counted_ = false;
     ending = {};
     partition = 0;
     branch = Branch::kNone;
@@ -203,7 +203,7 @@ void Request::count() {
     }
     const RouteMetrics& metrics =
         route == nullptr ? listener->unrouted[worker] : route->metrics[context.choice][worker];
-    if (context.dropped_forwarding) [[unlikely]]
+    if (context.dropped_forwarding && !from_sidecar) [[unlikely]]
         listener->dropped_forwarding->record(listener->settings->name, context.peer_ip, context.received);
     if (context.range) route->range_requests[*context.range][worker]->add();
     metrics.requests->add(client->status);

@@ -217,6 +217,7 @@ class Request final : public RefCounted {
     Ref<CallHooks> hooks;  // null for most requests
     // True for another member's poll or a caller's probe, which is neither counted nor logged.
     bool is_poll = false;
+    bool from_sidecar = false;    // it named this service
     Ref<RefCounted> stream_slot;  // see ServerStream::hold_stream_slot()
 
     // For the access log.
