@@ -20,6 +20,7 @@ using namespace std::chrono_literals;
 
 constexpr Duration kRefresh = 1s;
 constexpr Duration kOverviewTimeout = 5s;
+constexpr const char* kOverviewPath = "/overview?brief";
 // Keys and the terminal's size are polled, because libuv would make the shell's stdin non-blocking.
 constexpr Duration kKeysInterval = 50ms;
 
@@ -53,7 +54,7 @@ class LiveView {
 
   private:
     void refresh() {
-        fetch_ = start_admin_call(loop_, address_, "GET", "/overview", kOverviewTimeout,
+        fetch_ = start_admin_call(loop_, address_, "GET", kOverviewPath, kOverviewTimeout,
                                   [this](Result<HttpResponse> response) {
                                       response_ = std::move(response);
                                       draw();
@@ -124,7 +125,7 @@ int top(const AdminTarget& target, bool once) {
         LiveView(*address).run();
         return 0;
     }
-    const auto lines = lines_from(*address, admin_call(*address, "GET", "/overview", kOverviewTimeout),
+    const auto lines = lines_from(*address, admin_call(*address, "GET", kOverviewPath, kOverviewTimeout),
                                   size ? std::optional(size->columns) : std::nullopt);
     if (!lines) return failed(lines.error());
     for (const ScreenLine& line : *lines)

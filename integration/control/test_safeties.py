@@ -8,7 +8,7 @@ import time
 
 import pytest
 
-from harness import toml_table
+from harness import not_applicable, toml_table
 from harness.coordination import KINDS, plain, under
 from harness.service import POLL_INTERVAL, TIMEOUT, Service, says
 from harness.sidecar import cluster, is_sanitized, route, wait_until
@@ -111,7 +111,7 @@ def test_no_secret_reaches_the_quorum_or_a_message(service):
     assert not [secret for secret in ("hunter2", "sesame") if secret in said + stored]
 
 
-@pytest.mark.skipif(is_sanitized(), reason="it measures CPU time")
+@pytest.mark.skipif(is_sanitized(), reason=not_applicable("it measures CPU time"))
 def test_a_check_of_1500_routes_takes_under_a_second(service):
     def main_thread_seconds():
         pid = sidecar.child.pid

@@ -22,7 +22,7 @@ TIMEOUT = 30
 
 
 def alerts(sidecar):
-    return sidecar.json("/overview")["alerts"]
+    return sidecar.json("/overview?brief")["alerts"]
 
 
 def alert(sidecar, text):
@@ -34,7 +34,7 @@ def under(name, **keys):
 
 
 def routes(sidecar):
-    return {one["name"]: one for one in sidecar.json("/overview")["routes"]}
+    return {one["name"]: one for one in sidecar.json("/overview?brief")["routes"]}
 
 
 def misbehaves(exchange):
@@ -83,7 +83,7 @@ def test_each_kind_of_failure_is_an_alert_that_names_its_setting():
         assert (shown["absent"]["minute"]["failures"], shown["absent"]["minute"]["rejections"]) == (0, 3)
         assert shown["(no route)"]["newest_failures"][0]["path"] == "/typo"
         assert shown["cut"]["newest_failures"][0]["status"] == 200
-        assert sidecar.json("/overview")["minute"]["failures"] == 12
+        assert sidecar.json("/overview?brief")["minute"]["failures"] == 12
         assert scrape(sidecar).value("outrider_http_failures_total", listener="inbound", route="cut") == 3
         large = sidecar.get("/large", method="POST", body=b"x" * 2000)
         assert (large.status, json.loads(large.body)["settings"]) == (413, "listener.max_body_bytes")
@@ -100,12 +100,12 @@ def test_an_endpoint_shows_the_failures_that_retries_hide_and_a_reload_loses_no_
         with Sidecar(to("app")) as sidecar:
             assert {sidecar.get("/").status for _ in range(60)} == {200}
             alert(sidecar, "Route all: 15 retries for 60 requests")
-            (endpoint,) = sidecar.json("/overview")["clusters"][0]["endpoints"]
+            (endpoint,) = sidecar.json("/overview?brief")["clusters"][0]["endpoints"]
             assert (endpoint["requests"], endpoint["failures"]) == (75, 15)
             assert sidecar.reload(to("renamed"))[0] == 200
             sidecar.get("/")
             wait_until(lambda: routes(sidecar)["all"]["minute"]["requests"] == 61, TIMEOUT, "the sample", 0.1)
-            assert sidecar.json("/overview")["minute"]["failures"] == 0
+            assert sidecar.json("/overview?brief")["minute"]["failures"] == 0
 
 
 def test_failed_handshakes_and_a_certificate_near_its_end_are_alerts():

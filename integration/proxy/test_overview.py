@@ -87,6 +87,8 @@ def test_the_hour_counts_every_request_once_and_marks_reloads(pair):
     assert len(hour["all"]["requests"]) == 720 == hour["last"] - hour["first"] + 1
     assert sum(hour["routes"]["all"]["requests"]) == 20 and sum(hour["routes"]["pay"]["requests"]) == 0
     assert hour["reloads"][0]["generation"] == 2
+    brief = overview(pair, "?brief")["hour"]
+    assert brief["routes"] == {} and sum(brief["all"]["requests"]) == 20
     newer = overview(pair, f"?after={hour['last'] - 3}")["hour"]
     assert (newer["first"] == hour["last"] - 2
             and len(newer["all"]["p99_us"]) == newer["last"] - newer["first"] + 1)

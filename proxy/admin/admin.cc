@@ -272,8 +272,9 @@ const std::vector<Admin::Route>& Admin::routes() {
          "what is wrong now, the last hour, routes and clusters: a page for a browser, else as /overview",
          &Admin::overview, kAsIs},
         {"/overview", "GET",
-         "the same as JSON; ?after=POINT leaves out the points of the hour up to that one", &Admin::overview,
-         kAsIs},
+         "the same as JSON; ?after=POINT leaves out the points of the hour up to that one, and ?brief "
+         "those of each route",
+         &Admin::overview, kAsIs},
         {"/help", "GET", "this list", &Admin::help, kHtml},
         {"/ready", "GET",
          "200 when this sidecar should receive traffic, else 503 with the reason; ?sidecar leaves out the "

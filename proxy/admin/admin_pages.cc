@@ -345,7 +345,8 @@ void Admin::overview(const AdminRequest& request, const Done& done) {
     std::int64_t after = page ? std::numeric_limits<std::int64_t>::max() : 0;
     const std::string text = query_parameter(request.query, "after");
     std::from_chars(text.data(), text.data() + text.size(), after);
-    overview_->collect(after, [page, done](const Json& overview) {
+    const bool brief = !query_parameter(request.query, "brief").empty();
+    overview_->collect({after, !brief}, [page, done](const Json& overview) {
         done(page ? Overview::page(overview)
                   : AdminReply{200,
                                "application/json",

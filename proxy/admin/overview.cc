@@ -206,10 +206,10 @@ std::vector<Alert> Overview::alerts() {
     return history_.update(std::move(found), now);
 }
 
-void Overview::collect(std::int64_t after, const std::function<void(Json)>& done) {
-    const auto respond = [this, after, done] {
+void Overview::collect(Points points, const std::function<void(Json)>& done) {
+    const auto respond = [this, points, done] {
         server_.collect_reports(
-            [this, after, done](const WorkerReport& report) { done(overview_json(report, after)); });
+            [this, points, done](const WorkerReport& report) { done(overview_json(report, points)); });
     };
     server_.look_for_application();
     if (server_.quorum() == nullptr) return respond();
@@ -240,7 +240,8 @@ Json Overview::all_routes_json() const {
     return out;
 }
 
-Json Overview::hour_json(std::int64_t after) const {
+Json Overview::hour_json(Points points) const {
+    const std::int64_t after = points.after;
     const TrafficHour& all = hours_.at("");
     const std::int64_t last = all.last();
     // Points are numbered from the machine's boot, so in its first hour the oldest number is negative.
@@ -252,7 +253,7 @@ Json Overview::hour_json(std::int64_t after) const {
         reloads.push_back({{"point", reload.point}, {"generation", reload.generation}});
     Json routes = Json::object();
     for (const auto& [name, hour] : hours_) {
-        if (!name.empty()) routes[name] = points_json(hour, from, last);
+        if (points.of_routes && !name.empty()) routes[name] = points_json(hour, from, last);
     }
     return {{"step_seconds", TrafficHour::kStep / 1s},
             {"begin", std::max(all.first(), oldest)},
@@ -264,7 +265,7 @@ Json Overview::hour_json(std::int64_t after) const {
             {"routes", routes}};
 }
 
-Json Overview::overview_json(const WorkerReport& report, std::int64_t after) {
+Json Overview::overview_json(const WorkerReport& report, Points points) {
     const std::vector<Alert> wrong = alerts();
     Json out = {{"time", rfc3339(server_.loop().wall())}, {"alerts", alerts_json(wrong)}};
     if (wrong.empty()) out["well_since"] = rfc3339(history_.well_since());
@@ -279,7 +280,7 @@ Json Overview::overview_json(const WorkerReport& report, std::int64_t after) {
     out["leaders"] = leaders_summary_json(server_);
     out["members"] = members_summary_json(server_, kMembersListedMax);
     out["certificates"] = expiry_json(server_);
-    out["hour"] = hour_json(after);
+    out["hour"] = hour_json(points);
     return out;
 }
 

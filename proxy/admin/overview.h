@@ -30,8 +30,12 @@ class Overview {
 
     explicit Overview(Server& server);
 
-    // Includes the points of the hour whose number is above `after`; 0 includes all of them.
-    void collect(std::int64_t after, const std::function<void(Json)>& done);
+    // Selects the points of the hour. With many routes they are most of an overview.
+    struct Points {
+        std::int64_t after = 0;  // those with a higher number; 0: all
+        bool of_routes = true;   // false: only the routes' sum
+    };
+    void collect(Points points, const std::function<void(Json)>& done);
 
     // Returns the present alerts, worst first.
     std::vector<Alert> alerts();
@@ -46,8 +50,8 @@ class Overview {
     void sample();
     void sample_routes(Instant now);
     Json all_routes_json() const;
-    Json hour_json(std::int64_t after) const;
-    Json overview_json(const WorkerReport& report, std::int64_t after);
+    Json hour_json(Points points) const;
+    Json overview_json(const WorkerReport& report, Points points);
 
     Server& server_;
     // The key is the route's name on the page, or "" for all requests.
