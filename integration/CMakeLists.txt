@@ -21,6 +21,9 @@ set(load clients_view control_history control_sessions demo everything exec_grou
          leadership_partitions patroni pipeline quorum_view reads reload_storm rollouts rounds_slow slow standby stripe
          transfer undo leaders_under_faults)
 
+# A trial needs a steady rate of requests, and a large body waits only 1 s for its go-ahead.
+list(APPEND load judge reused_addresses)
+
 # These wait for short leases. CI runs them without a sanitizer, so that they can run beside others.
 set(leases fencing positions positions_control reach reach_mixed transfer_control)
 set(figures exec_programs handover_figure positions_postgres rounds_slow)
