@@ -22,7 +22,8 @@ class Shell : public testing::Test {
     void carry_out(const Participant::SendTxn&) {
         if (!reachable) return core->presence().on_failure(now);
         TxnResult reply{{2}, other_keys};
-        reply.keys.push_back({key, {2}, {2}, 1, encode(Current{id}), {}});
+        // A service without a rollout has no such key.
+        if (id.number != 0) reply.keys.push_back({key, {2}, {2}, 1, encode(Current{id}), {}});
         core->presence().on_response(now, reply);
     }
     void carry_out(const Participant::Fetch& fetch) {
@@ -164,6 +165,18 @@ TEST_F(Shell, AServiceWithoutARolloutStartsAfterTwoSeconds) {
     reachable = true;
     write(keys.current(), 1);
     EXPECT_FALSE(disk.never_rolled_out);
+}
+
+TEST_F(Shell, ADamagedCurrentKeySuspendsASidecarWithoutAStoredVersion) {
+    id = {};
+    other_keys = {{keys.current(), {2}, {2}, 1, "garbage", {}}};
+    run(0s);
+    EXPECT_TRUE(core->suspended());
+    EXPECT_FALSE(disk.never_rolled_out);
+    other_keys.clear();
+    core->presence().on_changed();
+    run(1s);
+    EXPECT_FALSE(core->suspended());
 }
 
 TEST_F(Shell, AYesToTheFirstRolloutMakesTheStartWait) {
