@@ -154,7 +154,12 @@ def wait_until_idle(sidecar):
 
     def levels():
         metrics = scrape(sidecar)
-        return {name: metrics.sum(name) for name in names if metrics.sum(name) != 0}
+        found = {name: metrics.sum(name) for name in names if metrics.sum(name) != 0}
+        # A scrape is not atomic, and may fall between a failed attempt and its resend.
+        for one in sidecar.json("/clusters")["clusters"]:
+            if one["pending"] != 0 or any(endpoint["in_flight"] != 0 for endpoint in one["endpoints"]):
+                found[one["name"]] = one
+        return found
 
     left = {}
 
@@ -167,9 +172,6 @@ def wait_until_idle(sidecar):
         wait_until(over, 20)
     except AssertionError:
         raise AssertionError(f"not over: {left}") from None
-    for one in sidecar.json("/clusters")["clusters"]:
-        assert one["pending"] == 0, one
-        assert all(endpoint["in_flight"] == 0 for endpoint in one["endpoints"]), one
 
 
 def line_of(sidecar, path, timeout=5):
