@@ -10,6 +10,7 @@
 
 #include "base/bytes.h"
 #include "base/printable.h"
+#include "control/rollout/judge.h"
 
 namespace outrider::page {
 
@@ -25,23 +26,17 @@ constexpr std::size_t kItemsMax = 5;  // of a list in one line or cell
 constexpr std::size_t kShownBytesMax = 500;
 // Folded rows have their own budget, so that one large service cannot displace the other services.
 constexpr std::size_t kFoldedBytesMax = std::size_t{1} << 20;
-// Beyond the first size, a service gets only its line. Beyond the second, services are only counted.
+// Once the page is this large, each further service gets one line and no table.
 constexpr std::size_t kTablesBytesMax = std::size_t{2} << 20;
+// Once the page is this large, it only counts the remaining services.
 constexpr std::size_t kLinesBytesMax = kFleetPageBytesMax - kFoldedBytesMax;
 
 std::string shown(std::string_view text, std::size_t bytes_max = kShownBytesMax) {
     return escaped(printable_text(text, bytes_max));
 }
 
-std::string counted(std::size_t number) {
-    std::string out = std::to_string(number);
-    for (std::size_t at = out.size(); at > 3; at -= 3)
-        out.insert(at - 3, ",");
-    return out;
-}
-
 std::string plural(std::size_t number, std::string_view noun) {
-    return fmt::format("{} {}{}", counted(number), noun, number == 1 ? "" : "s");
+    return fmt::format("{} {}{}", rollout::with_commas(number), noun, number == 1 ? "" : "s");
 }
 
 // Lists the first names, and counts the others of `total`.
@@ -50,7 +45,7 @@ std::string some_names(const std::vector<std::string>& names, std::size_t total)
     std::string out;
     for (std::size_t i = 0; i < listed; ++i)
         out += (i == 0 ? "" : ", ") + shown(names[i]);
-    return total > listed ? out + " and " + counted(total - listed) + " more" : out;
+    return total > listed ? out + " and " + rollout::with_commas(total - listed) + " more" : out;
 }
 
 const char* tone_of(Severity severity) {
@@ -185,7 +180,8 @@ class ServiceList {
             name_of(service.severity), shown(service.name), open ? " open" : "",
             service.sidecars.empty() && service.severity == Severity::kWell ? "soft"
                                                                             : tone_of(service.severity),
-            service_state(service, problems), counted(service.ready), counted(service.sidecars.size()),
+            service_state(service, problems), rollout::with_commas(service.ready),
+            rollout::with_commas(service.sidecars.size()),
             service.version == 0 ? "own files" : std::to_string(service.version));
         std::span<const Fleet::Sidecar> rest = service.sidecars;
         if (out_.size() < kTablesBytesMax) {
@@ -287,9 +283,9 @@ std::string totals(const Fleet& fleet, const FleetContext& context) {
         ready += service.ready;
         vanished += service.vanished_count;
     }
-    return fmt::format("{}, {} of {} ready{}. {}", plural(fleet.services.size(), "service"), counted(ready),
-                       plural(sidecars, "sidecar"),
-                       vanished == 0 ? "" : ", " + counted(vanished) + " vanished", time);
+    return fmt::format("{}, {} of {} ready{}. {}", plural(fleet.services.size(), "service"),
+                       rollout::with_commas(ready), plural(sidecars, "sidecar"),
+                       vanished == 0 ? "" : ", " + rollout::with_commas(vanished) + " vanished", time);
 }
 
 }  // namespace
