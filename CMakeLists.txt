@@ -1,5 +1,5 @@
 cmake_minimum_required(VERSION 3.22)
-project(outrider VERSION 0.1.0 LANGUAGES C CXX)
+project(outrider VERSION 0.2.0 LANGUAGES C CXX)
 add_compile_definitions(OUTRIDER_VERSION="${PROJECT_VERSION}")
 
 set(CMAKE_CXX_STANDARD 20)

@@ -9,7 +9,7 @@ spec:
     spec:
       initContainers:
         - name: outrider
-          image: outrider:0.1.0
+          image: outrider:0.2.0
           restartPolicy: Always       # a sidecar: starts before the application and exits after it
           args: ["run", "-c", "/etc/outrider/sidecar.toml"]
           env:
