@@ -226,6 +226,16 @@ Result<std::string> parse_path(std::string_view text) {
     return std::string(text);
 }
 
+Result<std::string> parse_json_pointer(std::string_view text) {
+    if (is_json_pointer(text)) return std::string(text);
+    return Error{in_quotes(text) + " is not a JSON pointer, such as \"/instances\""};
+}
+
+Result<std::string> parse_member_name(std::string_view text) {
+    if (!text.empty() && text.size() <= 256 && text.front() != '/') return std::string(text);
+    return Error{in_quotes(text) + " is not the name of a member, such as \"index\""};
+}
+
 Result<std::string> parse_path_and_query(std::string_view text) {
     const std::size_t mark = std::min(text.find('?'), text.size());
     if (Result<std::string> path = parse_path(text.substr(0, mark)); !path) return path;

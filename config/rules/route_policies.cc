@@ -107,15 +107,25 @@ void check_collapse(TableReader& table, const CollapseSettings& s) {
     }
 }
 
-void check_batch(TableReader& route, TableReader& table, const MatchSettings& match, const BatchSettings& s) {
-    if (s.format == BatchFormat::kJsonRpc && s.envelope) {
-        table.error("envelope",
-                    "cannot be used with json-rpc, whose responses already carry a result for each item");
+void check_batch_format(TableReader& table, const BatchSettings& s) {
+    if (s.envelope && s.format != BatchFormat::kJsonArray && s.format != BatchFormat::kNdjson)
+        table.error("envelope", "can be used only with json-array and ndjson");
+    if (s.format != BatchFormat::kJsonField) {
+        for (const char* key : {"items", "results", "renumber"})
+            if (table.has(key)) table.error(key, "can be used only with format = \"json-field\"");
+    } else if (!table.has("items") || !table.has("results")) {
+        table.error_here(
+            "json-field requires items and results, such as items = \"/instances\", results = "
+            "\"/predictions\"");
     }
+}
+
+void check_batch(TableReader& route, TableReader& table, const MatchSettings& match, const BatchSettings& s) {
+    if (table.valid("format")) check_batch_format(table, s);
     const auto& methods = match.methods;
     if (!methods.empty() && std::find(methods.begin(), methods.end(), "POST") == methods.end()) {
         table.error_here("batches POST requests, and match.methods does not list POST");
-    } else if (match.path.empty()) {
+    } else if (match.path.empty() && !s.path.empty()) {
         route.warning("batch",
                       "all calls go to batch.path, so the upstream does not see the path of each request; "
                       "give the route an exact match.path");

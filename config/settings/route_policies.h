@@ -179,44 +179,80 @@ inline void describe(FieldVisitor& v, CollapseSettings& s) {
                    "that the application's response depends on."});
 }
 
-enum class BatchFormat : std::uint8_t { kJsonArray, kNdjson, kJsonRpc };
-inline constexpr Choice<BatchFormat> kBatchFormats[] = {{"json-array", BatchFormat::kJsonArray},
-                                                        {"ndjson", BatchFormat::kNdjson},
-                                                        {"json-rpc", BatchFormat::kJsonRpc}};
+enum class BatchFormat : std::uint8_t { kJsonArray, kNdjson, kJsonRpc, kJsonField, kLines, kInflux };
+inline constexpr Choice<BatchFormat> kBatchFormats[] = {
+    {"lines", BatchFormat::kLines},          {"influx", BatchFormat::kInflux},
+    {"json-field", BatchFormat::kJsonField}, {"json-array", BatchFormat::kJsonArray},
+    {"ndjson", BatchFormat::kNdjson},        {"json-rpc", BatchFormat::kJsonRpc}};
 
 // [route.batch]: small POST requests leave together, in one call of the upstream's bulk interface.
 struct BatchSettings {
     BatchFormat format = BatchFormat::kJsonArray;
-    std::string path;
+    std::string path{};  // empty: the request's own
+    std::string items{};
+    std::string results{};
+    std::string renumber{};
+    bool envelope = false;
+    bool atomic = false;
     std::uint32_t max_items = 100;
     Bytes max_bytes{1024 * 1024};
+    std::uint32_t max_in_flight = 1;
     Duration linger{};
-    bool envelope = false;
-    bool split_on_failure = true;
     friend bool operator==(const BatchSettings&, const BatchSettings&) = default;
 };
 
 inline void describe(FieldVisitor& v, BatchSettings& s) {
-    v.field("format", s.format, kBatchFormats,
-            {.required = "format = \"json-array\"", .doc = "The format of a call and of its response."});
+    v.field(
+        "format", s.format, kBatchFormats,
+        {.required = "format = \"lines\"",
+         .doc = "The format of a call and of its response. `lines` and `influx` are for clients that trust "
+                "each other, with rows that stand alone: no header row or SQL in the body."});
     v.field("path", s.path, parse_path,
-            {.required = "path = \"/orders/bulk\"",
+            {.unset = "the request's own",
              .values = "a path",
              .doc = "The path of the bulk interface, for POST. `rewrite.prefix` does not change it."});
-    v.field("max_items", s.max_items, {1, 10'000}, {.doc = "The most requests in a call."});
-    v.field("max_bytes", s.max_bytes, {Bytes{kKiB}, Bytes{16 * kMiB}},
-            {.doc = "The largest body of a call. A request with a larger body gets 413."});
-    v.field("linger", s.linger, {0s, 1s},
-            {.doc = "With no call in flight, a request waits this long for others. This makes calls larger, "
-                    "but every client waits longer."});
+    v.field("items", s.items, parse_json_pointer,
+            {.unset = "none",
+             .values = "a JSON pointer",
+             .doc = "`json-field` requires it: the array of items in a request, such as `\"/instances\"`."});
+    v.field("results", s.results, parse_json_pointer,
+            {.unset = "none",
+             .values = "a JSON pointer",
+             .doc = "`json-field` requires it: the array in the response that has one result for each item, "
+                    "such as `\"/predictions\"`."});
+    v.field("renumber", s.renumber, parse_member_name,
+            {.unset = "none",
+             .values = "a member's name",
+             .doc = "Only with `json-field`: the member of a result that has its item's position, such as "
+                    "`\"index\"`. Results are matched by it, and it counts from 0 for each client."});
     v.field("envelope", s.envelope,
-            {.shown = s.format != BatchFormat::kJsonRpc,
-             .doc = "Elements of the response are `{\"status\": 201, \"headers\": {\"Location\": \"/7\"}, "
-                    "\"body\": …}`, so that each request can have a status of its own. Without it each "
-                    "element is the body of a 200. Not with `json-rpc`."});
-    v.field("split_on_failure", s.split_on_failure,
-            {.doc = "When the application refuses a whole call, requests with an idempotency key are sent "
-                    "again one by one, because a single bad one may have caused the refusal."});
+            {.shown = s.format == BatchFormat::kJsonArray || s.format == BatchFormat::kNdjson,
+             .doc = "Only with `json-array` and `ndjson`: elements of the response are `{\"status\": 201, "
+                    "\"headers\": {\"Location\": \"/7\"}, \"body\": …}`, so that each request can have a "
+                    "status of its own. Without it each element is the body of a 200."});
+    v.field(
+        "atomic", s.atomic,
+        {.doc = "Says that the server stores all of a call or nothing. The requests of a refused call are "
+                "then sent again, as on a `safe` route, so that a bad item fails only its own client. "
+                "**A server that writes partly would store items twice.**"});
+    v.field(
+        "max_items", s.max_items, {1, 10'000},
+        {.doc = "The most items in a call: requests, or lines, or elements of `items`. A request with more "
+                "goes alone."});
+    v.field(
+        "max_bytes", s.max_bytes, {Bytes{kKiB}, Bytes{16 * kMiB}},
+        {.doc = "The largest body of a call. A larger request goes alone; with `json-array`, `ndjson` and "
+                "`json-rpc` it gets 413."});
+    v.field(
+        "max_in_flight", s.max_in_flight, {1, 1024},
+        {.doc = "How many calls run at once, for each worker and each set of requests that may share a "
+                "call. Raise it for a server that works on several calls at once; calls become smaller."});
+    v.field("linger", s.linger, {0s, 1s},
+            {.doc = "A request waits this long for others, unless its call is full. This makes calls larger, "
+                    "but every client waits longer."});
+    v.removed("split_on_failure",
+              "was replaced by atomic; write atomic = true if the server stores all of a call or nothing, "
+              "and otherwise delete the key");
 }
 
 }  // namespace outrider::config

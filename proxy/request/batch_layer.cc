@@ -29,6 +29,8 @@ policy::BatchFormat format_of(config::BatchFormat format) {
             return policy::BatchFormat::kNdjson;
         case config::BatchFormat::kJsonRpc:
             return policy::BatchFormat::kJsonRpc;
+        default:
+            break;
     }
     return policy::BatchFormat::kJsonArray;
 }
@@ -581,7 +583,7 @@ void BatchLayer::Batch::on_rejected() {
     const bool worth_retry =
         status_ / 100 == 4 || (route.retry && policy::status_listed(request.route->retry, status_));
     const bool split =
-        parts_.size() > 1 && layer_->settings_.split_on_failure &&
+        parts_.size() > 1 && layer_->settings_.atomic &&
         (route.safe || route.upstream_deduplicates ? worth_retry : idempotency::is_rejection(status_));
     std::vector<MemberId> one_by_one;
     if (queued_) {

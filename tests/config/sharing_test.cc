@@ -57,14 +57,14 @@ TEST(ConfigSharing, NeedsACluster) {
     }
 }
 
-TEST(ConfigBatch, FormatAndPathAreRequiredTheRestHasDefaults) {
+TEST(ConfigBatch, TheFormatIsRequiredAndTheRestHasDefaults) {
     const LoadResult result = parse_text(batching(kBatch));
     ASSERT_TRUE(result.settings) << testing::PrintToString(lines_of(result));
     EXPECT_THAT(result.diagnostics, IsEmpty());
     BatchSettings expected;
     expected.path = "/orders/bulk";
     EXPECT_EQ(result.settings->routes.at(0).batch, expected);
-    EXPECT_THAT(lines_of(parse_text(batching(""))), ElementsAre(HasSubstr("format"), HasSubstr("path")));
+    EXPECT_THAT(lines_of(parse_text(batching(""))), ElementsAre(HasSubstr("format")));
 }
 
 TEST(ConfigBatch, MistakesAreNamed) {
@@ -75,7 +75,15 @@ TEST(ConfigBatch, MistakesAreNamed) {
         {"format = \"ndjson\", path = \"/b\", max_items = 0", "max_items"},
         {"format = \"ndjson\", path = \"/b\", max_bytes = \"17MiB\"", "max_bytes"},
         {"format = \"ndjson\", path = \"/b\", linger = \"2s\"", "linger"},
-        {"format = \"json-rpc\", path = \"/b\", envelope = true", "cannot be used with json-rpc"},
+        {"format = \"json-rpc\", path = \"/b\", envelope = true", "only with json-array and ndjson"},
+        {R"(format = "lines", envelope = true)", "only with json-array and ndjson"},
+        {R"(format = "lines", items = "/a")", "only with format = \"json-field\""},
+        {R"(format = "json-field", items = "/a")", "requires items and results"},
+        {R"(format = "json-field", items = "a", results = "/b")", "not a JSON pointer"},
+        {R"(format = "json-field", items = "/a", results = "/b", renumber = "/i")",
+         "not the name of a member"},
+        {R"(format = "lines", max_in_flight = 0)", "max_in_flight"},
+        {R"(format = "lines", split_on_failure = false)", "was replaced by atomic"},
     };
     for (const auto& [keys, said] : cases) {
         const LoadResult result = parse_text(batching(keys));
@@ -96,7 +104,9 @@ TEST(ConfigSharing, WhatIsWrittenReadsBackEqual) {
     for (const std::string& lines :
          {std::string("collapse = {}"), std::string("collapse.vary = [\"Accept\", \"Cookie\"]"),
           std::string("match.path = \"/o\"\nbatch = { format = \"json-rpc\", path = \"/rpc\", linger = "
-                      "\"3ms\", max_items = 7, max_bytes = \"2KiB\", split_on_failure = false }"),
+                      "\"3ms\", max_items = 7, max_bytes = \"2KiB\", atomic = true, max_in_flight = 3 }"),
+          std::string(R"(batch = { format = "influx" })"),
+          std::string(R"(batch = { format = "json-field", items = "/a/b", results = "/c", renumber = "i" })"),
           std::string("match.path = \"/o\"\nbatch = { format = \"ndjson\", path = \"/b\", envelope = true "
                       "}")}) {
         const LoadResult first = parse_text(forwarding(lines));
