@@ -3,7 +3,8 @@
 // Each struct in config/settings/ is followed by a function describe(), which presents every key to a
 // FieldVisitor: its name, its member, its range and its documentation. The member's initializer is the
 // default. The reader, /config, the list of changes that need a restart, the key tables of
-// docs/configuration.md and the JSON Schema are all visitors, so a new setting needs a member and one call.
+// docs/reference/configuration.md and the JSON Schema are all visitors, so a new setting needs a member and
+// one call.
 //
 // Invariants:
 //   * describe() itself changes nothing. A member changes only when a visitor parses a value or adds a table.
@@ -76,7 +77,7 @@ struct Notes {
     bool shown = true;
     // Receives whether the file has the key. The default of such a limit does not apply to gRPC calls.
     bool* given = nullptr;
-    // Markdown for the reference and for editors. Links are relative to docs/.
+    // Markdown for the reference and for editors. Links are relative to docs/reference/.
     std::string_view doc{};
 };
 

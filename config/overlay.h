@@ -1,5 +1,5 @@
-// Overlays a sidecar's own file with a version of its service (docs/rollouts.md). The version's routes and
-// clusters replace those of the file, and all other sections stay.
+// Overlays a sidecar's own file with a version of its service (docs/recipes/rollouts.md). The version's
+// routes and clusters replace those of the file, and all other sections stay.
 //
 // In addition to the mistakes that `validate` finds, these are errors:
 //   * The version reads an environment variable that the file's routes and clusters do not read. It could

@@ -1,4 +1,5 @@
-// Says which safeties are lost when one set of routes and clusters replaces another (docs/rollouts.md). Pure.
+// Says which safeties are lost when one set of routes and clusters replaces another
+// (docs/recipes/rollouts.md). Pure.
 //
 // The comparison follows requests, not route names. It looks at each pair of an old and a new route that can
 // get the same request, so it notices routes that are added, reordered, widened or removed.

@@ -1,6 +1,6 @@
 // Times the graceful end of a sidecar. Main thread only.
 //
-//   1. Each leadership is handed over (docs/leadership.md).
+//   1. Each leadership is handed over (docs/explanations/leadership.md).
 //   2. The sidecar serves until drain.delay is over, so that its callers notice that it is not ready.
 //   3. The listeners close, and the requests in flight get drain.timeout to end.
 //

@@ -18,7 +18,7 @@ class KeylessRequests {
   public:
     static constexpr std::string_view kAdvice =
         "A repeat of such a request is executed again. Compare the route's `key` with what the sender sends, "
-        "and check that the application refuses unsigned requests (docs/webhooks.md).";
+        "and check that the application refuses unsigned requests (docs/recipes/webhooks.md).";
 
     void record(std::string_view route, std::string_view reason, WallTime now);
     // Returns why the latest such request had no key, if it came within the last hour.

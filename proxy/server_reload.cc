@@ -53,7 +53,8 @@ std::string leadership_differs(const config::Settings& now, const config::Settin
     if (identity(now) == identity(next)) return {};
     return "leadership: groups, members, secret, lease, standby, guarded listeners, [control], node.name, "
            "node.address and node.state stay as they are while a sidecar runs. To change the secret, restart "
-           "one sidecar at a time, with a list of the old and the new secret (docs/leadership.md). For the "
+           "one sidecar at a time, with a list of the old and the new secret "
+           "(docs/explanations/leadership.md). For the "
            "other keys, stop all sidecars of the "
            "group, then start them with the new file";
 }

@@ -2,7 +2,7 @@
 // The request line is read without llhttp, which knows only a list of methods and no query in raw UTF-8.
 //
 // This is a pull parser without side effects: step() takes bytes, returns what it found, and never calls
-// back. Ambiguous input is an error and is never repaired (docs/http.md has the table).
+// back. Ambiguous input is an error and is never repaired (docs/explanations/http.md has the table).
 //
 // Memory: a head that arrives in one piece is parsed in place. Only an unfinished head is copied into the
 // parser, and that copy is freed when the head ends. An idle parser holds no buffer.

@@ -1,5 +1,5 @@
 // Adds the limits on a client's HTTP/2 connection that nghttp2 lacks. Pure: time is an argument.
-// docs/http2.md has the table.
+// docs/explanations/http2.md has the table.
 #pragma once
 
 #include <array>

@@ -1,4 +1,5 @@
-// Defines the TLS options and failures that the rest of the program sees. docs/tls.md explains them to users.
+// Defines the TLS options and failures that the rest of the program sees. docs/recipes/tls.md explains them
+// to users.
 #pragma once
 
 #include <array>

@@ -1,4 +1,5 @@
-// Adds the sidecar to the workloads in a file of Kubernetes manifests. docs/inject.md says what changes.
+// Adds the sidecar to the workloads in a file of Kubernetes manifests. docs/recipes/inject.md says what
+// changes.
 //
 // Invariants:
 //   * The result depends on the text and the options alone. A second injection changes nothing.

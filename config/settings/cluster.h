@@ -94,7 +94,8 @@ inline void describe(FieldVisitor& v, HealthSettings& s) {
                     "an unstable endpoint out of use. A process that has just started needs one success."});
     v.field("prober", s.prober, kProbers,
             {.doc = "Every sidecar checks for itself, or [one checks for its whole "
-                    "service](gossip.md#one-prober-for-all). That needs `[gossip]` and `[node] service`."});
+                    "service](../explanations/gossip.md#one-prober-for-all). That needs `[gossip]` and "
+                    "`[node] service`."});
     v.removed("detector",
               "was removed; delete it. Failed checks are always counted: in place of \"phi\", write "
               "unhealthy_after = 2");
@@ -139,7 +140,8 @@ inline void describe(FieldVisitor& v, LimitSettings& s) {
         {.doc =
              "Connections to all endpoints together. This protects an upstream that needs a process or a "
              "thread for each one. Requests wait while all are in use. The limit cannot be below the number "
-             "of workers. HTTP/2 connections of NTLM clients are [counted apart](http2.md#to-upstreams)."});
+             "of workers. HTTP/2 connections of NTLM clients are [counted "
+             "apart](../explanations/http2.md#to-upstreams)."});
     v.field("max_pending", s.max_pending, {0, 1'000'000},
             {.doc = "Requests that wait for a connection or for an endpoint. A longer queue survives longer "
                     "pauses, but some clients may have given up by then."});
@@ -235,23 +237,27 @@ inline void describe(FieldVisitor& v, ClusterSettings& s) {
             .doc = "Outrider resolves a DNS name and uses each of its addresses as an endpoint. Above 4096 "
                    "endpoints in the cluster it ignores the rest, with a warning in the log. `localhost` is "
                    "one endpoint: 127.0.0.1 first, and `::1` after a refusal."});
-    v.field("discover", s.discover, parse_discover,
-            {.unset = "none",
-             .values = "`\"dns:NAME:PORT\"` `\"dns-srv:NAME\"` `\"registry:SERVICE\"` `\"gossip:SERVICE\"` "
-                       "`\"kubernetes:SERVICE[.NAMESPACE]:PORT\"`",
-             .doc = "The ready pods of a [Kubernetes Service](kubernetes.md#calling-another-service). Or "
-                    "the ready sidecars of a service, which needs `[control]` or `[gossip]`. Or endpoints "
-                    "from DNS, looked up again when their time to live ends or all of them refuse: every A "
-                    "and AAAA address, or "
-                    "host, port and weight of SRV records. SRV targets of a lower priority get requests only "
-                    "while no endpoint of a higher one is usable, or in panic (`panic_percent`)."});
+    v.field(
+        "discover", s.discover, parse_discover,
+        {.unset = "none",
+         .values = "`\"dns:NAME:PORT\"` `\"dns-srv:NAME\"` `\"registry:SERVICE\"` `\"gossip:SERVICE\"` "
+                   "`\"kubernetes:SERVICE[.NAMESPACE]:PORT\"`",
+         .doc =
+             "The ready pods of a [Kubernetes Service](../recipes/kubernetes.md#calling-another-service). Or "
+             "the ready sidecars of a service, which needs `[control]` or `[gossip]`. Or endpoints "
+             "from DNS, looked up again when their time to live ends or all of them refuse: every A "
+             "and AAAA address, or "
+             "host, port and weight of SRV records. SRV targets of a lower priority get requests only "
+             "while no endpoint of a higher one is usable, or in panic (`panic_percent`)."});
     v.field("protocol", s.protocol, kProtocols,
             {.doc = "The protocol of the endpoints. With `http2` the requests of a client [share a "
-                    "connection](http2.md#to-upstreams). gRPC calls always take HTTP/2."});
+                    "connection](../explanations/http2.md#to-upstreams). gRPC calls always take HTTP/2."});
     v.field("reuse", s.reuse, kReuses,
             {.doc = "With `auto`, an HTTP/1.1 connection to loopback or a Unix socket [serves one client "
-                    "connection](http.md#connections-to-the-application), unless the cluster pipelines. "
-                    "An HTTP/2 connection carries [one client at a time](http2.md#to-upstreams). With "
+                    "connection](../explanations/http.md#connections-to-the-application), unless the cluster "
+                    "pipelines. "
+                    "An HTTP/2 connection carries [one client at a "
+                    "time](../explanations/http2.md#to-upstreams). With "
                     "`always` all clients share connections: that is quicker for clients that connect for "
                     "each request, but the application must keep no state with a connection. In HTTP/2 one "
                     "client can then fail the requests of others."});
@@ -269,11 +275,13 @@ inline void describe(FieldVisitor& v, ClusterSettings& s) {
             {.doc = "The time limit for opening a connection. After that the request goes to another "
                     "endpoint, or waits for one (`limits.hold`). Linux resends a lost SYN after 1 s: with a "
                     "shorter timeout, one lost packet looks like a dead endpoint."});
-    v.field("read_timeout", s.read_timeout, {0s, 24h},
-            {.given = &s.read_timeout_given,
-             .doc = "The longest silence of the upstream while outrider waits for a response, or while the "
-                    "upstream reads nothing of the request. Then the client gets 504, or a cut response. "
-                    "`\"0s\"` is none. The default does not apply to [gRPC calls](grpc.md#time)."});
+    v.field(
+        "read_timeout", s.read_timeout, {0s, 24h},
+        {.given = &s.read_timeout_given,
+         .doc =
+             "The longest silence of the upstream while outrider waits for a response, or while the "
+             "upstream reads nothing of the request. Then the client gets 504, or a cut response. "
+             "`\"0s\"` is none. The default does not apply to [gRPC calls](../explanations/grpc.md#time)."});
     v.field(
         "idle_timeout", s.idle_timeout, {1ms, 24h},
         {.doc = "How long an unused connection stays open. Each worker keeps 64 of them for each endpoint, "
@@ -290,7 +298,8 @@ inline void describe(FieldVisitor& v, ClusterSettings& s) {
     v.field(
         "tls", s.tls, kTlsModes,
         {.values = "`off` `mutual` `public`",
-         .doc = "Whether connections use [TLS](tls.md). `mutual` trusts `ca` and shows our certificate; "
+         .doc = "Whether connections use [TLS](../recipes/tls.md). `mutual` trusts `ca` and shows our "
+                "certificate; "
                 "`public` trusts the system's roots. A `public` endpoint gets its own name as `Host` when "
                 "the client's is `localhost` or an IP address."});
     v.field("server_name", s.server_name, tls::parse_server_name,

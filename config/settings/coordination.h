@@ -32,7 +32,8 @@ inline void describe(FieldVisitor& v, QuorumSettings& s) {
              .doc = "The beginning of every key. Two environments in one quorum need different prefixes."});
     v.field("tls", s.tls, kTlsModes,
             {.values = "`off` `mutual` `public`",
-             .doc = "Whether connections use [TLS](tls.md). `mutual` trusts `ca` and shows our certificate; "
+             .doc = "Whether connections use [TLS](../recipes/tls.md). `mutual` trusts `ca` and shows our "
+                    "certificate; "
                     "`public` trusts the system's roots."});
     v.field("server_name", s.server_name, tls::parse_server_name,
             {.unset = "each endpoint's host",
@@ -126,15 +127,17 @@ inline void describe(FieldVisitor& v, LeadershipSettings& s) {
             .secret = true,
             .or_string = true,
             .doc = "Authenticates the members to each other: one secret, or a list. Two members need one "
-                   "secret in common, so a [rolling update can change it](leadership.md#changes)."});
+                   "secret in common, so a [rolling update can change "
+                   "it](../explanations/leadership.md#changes)."});
     v.field(
         "standby", s.standby, kStandbys,
         {.doc = "With `hot` the application runs beside every member. With `cold` it runs only beside the "
-                "leader, under [`outrider exec`](exec.md)."});
+                "leader, under [`outrider exec`](../recipes/exec.md)."});
     v.field("lease", s.lease, {1s, 60s},
             {.unset = "`\"5s\"`; `\"15s\"` with `backend = \"kubernetes\"`",
              .doc = "After this time a dead leader is replaced, and a leader that reaches no majority stops. "
-                    "With a [shorter lease](leadership.md#how-long-a-lease) that happens sooner, but a slow "
+                    "With a [shorter lease](../explanations/leadership.md#how-long-a-lease) that happens "
+                    "sooner, but a slow "
                     "network, disk or machine may cost a leader its lead. A quorum waits at least 2 s."});
     v.field("hold", s.hold, {1s, 5min},
             {.unset = "`lease` + 2 s; more for a cold standby",
@@ -143,25 +146,26 @@ inline void describe(FieldVisitor& v, LeadershipSettings& s) {
                     "of a planned hand-over does not count."});
     v.field(
         "reads", s.reads, kReads,
-        {.doc =
-             "Whose application serves GET and HEAD on guarded routes. `followers` spreads reads over all "
-             "instances, if the application [reports how far it is](leadership.md#reads-from-followers)."});
+        {.doc = "Whose application serves GET and HEAD on guarded routes. `followers` spreads reads over all "
+                "instances, if the application [reports how far it "
+                "is](../explanations/leadership.md#reads-from-followers)."});
     v.field("max_staleness", s.max_staleness, {100ms, 5min},
             {.doc = "Where the application reports positions: how far behind the leader a follower may be. A "
                     "member that is further behind serves no reads, and [does not stand for "
-                    "election](leadership.md#replicas-that-lag). Each follower asks the leader four times in "
+                    "election](../explanations/leadership.md#replicas-that-lag). Each follower asks the "
+                    "leader four times in "
                     "this time, so a short time costs more messages."});
     v.field("backend", s.backend, kLeadershipBackends,
             {.doc = "Three or five members vote. For groups of any size, the quorum of "
                     "[`[control]`](#control-a-quorum-for-sidecars) decides, or a [Kubernetes "
-                    "Lease](leadership.md#with-a-kubernetes-lease) with the group's name."});
+                    "Lease](../explanations/leadership.md#with-a-kubernetes-lease) with the group's name."});
     // A rule refuses these keys with a Lease, and says why.
     const bool knows_partitions = s.backend != LeadershipBackend::kMembers;
     v.field("partitions", s.partitions, {2, 1024},
             {.unset = "none",
              .known = knows_partitions,
              .doc = "Only with `backend = \"control\"`: so many parts have a [leader "
-                    "each](partitions.md#one-leader-for-each-partition). It never changes."});
+                    "each](../explanations/partitions.md#one-leader-for-each-partition). It never changes."});
     v.field("partition_by", s.partition_by, parse_ranges_key,
             {.unset = "required with `partitions`",
              .values = "`header:NAME` `query:NAME` `path:N`",

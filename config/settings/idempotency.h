@@ -88,7 +88,8 @@ struct IdempotencySettings {
 inline void describe(FieldVisitor& v, IdempotencySettings& s) {
     v.list("key", s.key, parse_key_part, {1, 4},
            {.values = "`header:NAME` `query:NAME` `json:POINTER`",
-            .doc = "[Where the key is](webhooks.md#where-the-key-is). Several values form one key, and each "
+            .doc = "[Where the key is](../recipes/webhooks.md#where-the-key-is). Several values form one "
+                   "key, and each "
                    "has 1 to 255 bytes. `json:/id` names a string or a number in the body (RFC 6901). `Host` "
                    "and fields that frame messages are not allowed."});
     v.field("header", s.header, parse_key_header,
@@ -96,7 +97,8 @@ inline void describe(FieldVisitor& v, IdempotencySettings& s) {
              .values = "a header's name",
              .doc = "`header = \"NAME\"` is short for `key = [\"header:NAME\"]`."});
     v.field("mode", s.mode, kKeyModes,
-            {.doc = "`request` is for callers that repeat a request byte for byte. [`webhook`](webhooks.md) "
+            {.doc = "`request` is for callers that repeat a request byte for byte. "
+                    "[`webhook`](../recipes/webhooks.md) "
                     "compares neither credentials nor bodies, keeps a key only after a 2xx, and replays "
                     "only the status."});
     v.field("syntax", s.syntax, kKeySyntaxes,
@@ -118,7 +120,8 @@ inline void describe(FieldVisitor& v, IdempotencySettings& s) {
          .doc = "**Who the caller is.** A response is replayed only for the same values. `credentials` is "
                 "every field of the request that [tells callers apart](#which-fields-carry-credentials); the "
                 "same key and request with other credentials get 409. Every other entry [separates callers "
-                "fully](idempotency.md#who-shares-a-key), so a retry with another value is executed again. A "
+                "fully](../explanations/idempotency.md#who-shares-a-key), so a retry with another value is "
+                "executed again. A "
                 "scope in the file replaces the default: `[\"credentials\", \"query:tenant\"]` adds to it, "
                 "and `[\"header:X-User\"]` replays after a token was refreshed. Name what something in front "
                 "has checked. `source` is the client's address, which behind a proxy is the proxy's. `[]`: "
@@ -155,7 +158,8 @@ inline void describe(FieldVisitor& v, IdempotencySettings& s) {
              .doc = "When the outcome of the first request is unknown (a broken connection, a crash): with "
                     "`reject` retries get 409 until the window ends or an operator decides. With `reexecute` "
                     "the next retry is executed, **perhaps for the second time** (a warning says so). "
-                    "With `fence` the application [marks its transaction](postgres.md#exactly-once), and a "
+                    "With `fence` the application [marks its "
+                    "transaction](../recipes/postgres.md#exactly-once), and a "
                     "retry is executed only if no mark was committed. `fence` needs a `postgres` store, and "
                     "implies `require`."});
     v.list(
@@ -269,7 +273,8 @@ inline void describe(FieldVisitor& v, StoreSettings& s) {
     v.field("wait_replicas", s.wait_replicas, {0, 16},
             {.shown = redis,
              .doc = "Only `redis`: a request leaves only after [so many replicas have its "
-                    "key](idempotency-redis.md#replicas). If fewer confirm within `operation_timeout`, the "
+                    "key](../recipes/idempotency-redis.md#replicas). If fewer confirm within "
+                    "`operation_timeout`, the "
                     "store has failed (`on_store_error`). With the number of replicas, a failover loses no "
                     "key, but new keys are refused while a replica is down."});
     v.field("accept_loss", s.accept_loss,
@@ -295,13 +300,14 @@ inline void describe(FieldVisitor& v, StoreSettings& s) {
          .doc =
              "Only `log`: the size of one file of the log. A file is deleted when all its keys have expired, "
              "so smaller files free the disk sooner. The default is at most an eighth of the memory limit."});
-    v.field("max_memory", s.max_memory, {Bytes{kMiB}, Bytes{1024 * kGiB}},
-            {.shown = !shared,
-             .doc = "Only `memory` and `log`: the memory for all keys and responses. The default is lower "
-                    "[under a memory limit](operations.md#memory-limits). When the memory is full, "
-                    "`on_store_error` decides about new keys until old ones expire. You need the rate of "
-                    "requests with a key × `window` × (the size of a response + 600 bytes), and at least "
-                    "four times the largest `max_response` of the store's routes."});
+    v.field(
+        "max_memory", s.max_memory, {Bytes{kMiB}, Bytes{1024 * kGiB}},
+        {.shown = !shared,
+         .doc = "Only `memory` and `log`: the memory for all keys and responses. The default is lower "
+                "[under a memory limit](../recipes/operations.md#memory-limits). When the memory is full, "
+                "`on_store_error` decides about new keys until old ones expire. You need the rate of "
+                "requests with a key × `window` × (the size of a response + 600 bytes), and at least "
+                "four times the largest `max_response` of the store's routes."});
     v.field("max_waiting", s.max_waiting, {0, 1'000'000},
             {.doc = "How many retries may wait for a first request (`in_flight = \"wait\"`), in the whole "
                     "process. A further one gets 409 at once."});

@@ -63,7 +63,8 @@ inline void describe(FieldVisitor& v, ListenerSettings& s) {
     v.field("body_idle_timeout", s.body_idle_timeout, kClientTimeout,
             {.given = &s.body_idle_timeout_given,
              .doc = "A client that sends no byte of the request body for this long gets 408. The default "
-                    "does not apply to [gRPC calls](grpc.md#time), nor does that of `min_body_rate`."});
+                    "does not apply to [gRPC calls](../explanations/grpc.md#time), nor does that of "
+                    "`min_body_rate`."});
     v.field("min_body_rate", s.min_body_rate, {Bytes{0}, Bytes{kGiB}},
             {.given = &s.min_body_rate_given,
              .doc = "Per second, after 5 s of grace: clients that send a body more slowly are closed, but "
@@ -92,31 +93,35 @@ inline void describe(FieldVisitor& v, ListenerSettings& s) {
                     "HTTP/2 gets 505. gRPC clients need `true`."});
     v.field("max_streams", s.max_streams, {1, 100'000},
             {.doc = "Requests in flight on one HTTP/2 connection. Above it a client waits, or opens another "
-                    "connection. [The budget](operations.md#the-budget) bounds the streams of all "
+                    "connection. [The budget](../recipes/operations.md#the-budget) bounds the streams of all "
                     "connections together."});
     v.list(
         "trust_forwarded", s.trusted_networks, parse_network, {0, 256},
         {.values = "networks (`\"10.0.0.0/8\"`), addresses, `\"unix:\"`",
          .or_boolean = &s.trust_forwarded,
-         .doc =
-             "`false`: [forwarding fields](http.md#behind-a-load-balancer) and `Outrider-*` are dropped or "
-             "rewritten. A list names your load balancers: outrider trusts their `X-Forwarded-For` and "
-             "`X-Forwarded-Proto`, and nothing else. `true` trusts all these fields from every client."});
+         .doc = "`false`: [forwarding fields](../explanations/http.md#behind-a-load-balancer) and "
+                "`Outrider-*` are dropped or "
+                "rewritten. A list names your load balancers: outrider trusts their `X-Forwarded-For` and "
+                "`X-Forwarded-Proto`, and nothing else. `true` trusts all these fields from every client."});
     v.field(
         "normalize_path", s.normalize_path,
         {.unset = "only ambiguous paths",
          .shown = s.normalize_path_given,
          .given = &s.normalize_path_given,
-         .doc = "By default a path [passes as it came](http.md#paths), unless an application could read it "
+         .doc = "By default a path [passes as it came](../explanations/http.md#paths), unless an application "
+                "could read it "
                 "as a path of another route. `true` normalises every path, and refuses escaped slashes. "
                 "`false` passes every path, so another spelling can evade a route that protects a path."});
-    v.field("half_close", s.half_close,
-            {.doc = "`true`: a client that closes only its sending direction (`shutdown(SHUT_WR)`, `nc -N`) "
-                    "still gets its responses. `false`: only if the response begins within 1 s, because [a "
-                    "client that gives up looks the same](http.md#clients-that-disconnect)."});
-    v.field("tls", s.tls, kTlsModes,
-            {.doc = "Whether clients speak [TLS](tls.md), and show a certificate. `optional` also takes "
-                    "plain text, while a fleet moves."});
+    v.field(
+        "half_close", s.half_close,
+        {.doc = "`true`: a client that closes only its sending direction (`shutdown(SHUT_WR)`, `nc -N`) "
+                "still gets its responses. `false`: only if the response begins within 1 s, because [a "
+                "client that gives up looks the same](../explanations/http.md#clients-that-disconnect)."});
+    v.field(
+        "tls", s.tls, kTlsModes,
+        {.doc =
+             "Whether clients speak [TLS](../recipes/tls.md), and show a certificate. `optional` also takes "
+             "plain text, while a fleet moves."});
 }
 
 }  // namespace outrider::config

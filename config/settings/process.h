@@ -35,14 +35,14 @@ inline void describe(FieldVisitor& v, NodeSettings& s) {
                 "listener on `0.0.0.0` or `[::]`, and need an IP address."});
     v.field("zone", s.zone, parse_optional_node_name,
             {.doc = "The zone in which this sidecar runs; shown in `/server_info`."});
-    v.field(
-        "state", s.state, parse_directory,
-        {.unset = "none",
-         .values = "the path of a directory",
-         .doc = "A directory for this sidecar alone, which it locks. Required with "
-                "[`[leadership]`](#leadershipname-one-leader-at-a-time) where members vote: the sidecar "
-                "remembers the highest token there. With `[control]` it keeps its last "
-                "[versions](rollouts.md#what-a-sidecar-serves) there. In Kubernetes an `emptyDir` will do."});
+    v.field("state", s.state, parse_directory,
+            {.unset = "none",
+             .values = "the path of a directory",
+             .doc = "A directory for this sidecar alone, which it locks. Required with "
+                    "[`[leadership]`](#leadershipname-one-leader-at-a-time) where members vote: the sidecar "
+                    "remembers the highest token there. With `[control]` it keeps its last "
+                    "[versions](../recipes/rollouts.md#what-a-sidecar-serves) there. In Kubernetes an "
+                    "`emptyDir` will do."});
 }
 
 inline constexpr unsigned kWorkersMax = 256;
@@ -129,7 +129,7 @@ inline void describe(FieldVisitor& v, DrainSettings& s) {
         {.doc =
              "After SIGTERM `/ready` returns 503 while requests are still accepted: time for load balancers "
              "to notice. A delay that is too short loses requests; a longer one only slows the stop. With "
-             "[socket activation](operations.md#restarts-of-outrider) there is no delay."});
+             "[socket activation](../recipes/operations.md#restarts-of-outrider) there is no delay."});
     v.field("timeout", s.timeout, {0s, 24h},
             {.doc = "How long exchanges may then take before they are cut. `delay` and `timeout` together "
                     "must stay below the orchestrator's own limit (Kubernetes: 30 s)."});

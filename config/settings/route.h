@@ -46,7 +46,8 @@ inline void describe(FieldVisitor& v, MatchSettings& s) {
     v.field("path", s.path, parse_path,
             {.unset = "any",
              .values = "a path",
-             .doc = "The whole path, without the query, in its [normal form](http.md#paths). There are no "
+             .doc = "The whole path, without the query, in its [normal form](../explanations/http.md#paths). "
+                    "There are no "
                     "wildcards."});
     v.field("path_prefix", s.path_prefix, parse_path,
             {.unset = "any",
@@ -290,19 +291,22 @@ inline void describe(FieldVisitor& v, RouteSettings& s) {
     v.field("buffer_body", s.buffer_body, {Bytes{0}, Bytes{64 * kMiB}},
             {.shown = !s.clusters.empty(),
              .doc = "Collects this much of a body before the request leaves, so that [slow "
-                    "uploads](http.md#slow-uploads) occupy no worker of the application. gRPC calls and "
+                    "uploads](../explanations/http.md#slow-uploads) occupy no worker of the application. "
+                    "gRPC calls and "
                     "upgrades leave at once. Needs a cluster."});
     v.field("safe", s.safe,
             {.doc = "The route's requests only read, whatever their method. So they may be retried and "
                     "hedged like a GET. Set it for gRPC methods and POST queries without an effect."});
     v.field("upstream_deduplicates", s.upstream_deduplicates,
             {.doc = "The upstream executes each idempotency key once, so `retry` and `hedge` may [repeat a "
-                    "POST that has a key](idempotency.md#retries-and-hedges-by-the-sidecar). It needs no "
+                    "POST that has a key](../explanations/idempotency.md#retries-and-hedges-by-the-sidecar). "
+                    "It needs no "
                     "store. With an upstream that ignores keys, such a request is executed twice."});
     v.list("callers", s.callers, tls::parse_caller_pattern, kCallersCount,
            {.unset = "everybody",
             .values = "SPIFFE ids or DNS names",
-            .doc = "[Who may call](tls.md#who-may-call); others get 403. A last `*` stands for any rest."});
+            .doc = "[Who may call](../recipes/tls.md#who-may-call); others get 403. A last `*` stands for "
+                   "any rest."});
     v.field(
         "leader_guard", s.leader_guard, parse_name,
         {.unset = "none",

@@ -7,7 +7,8 @@
 
 namespace outrider::node {
 
-// Returns the exit code, or exits with one (docs/control.md, "Exit codes"). Startup errors go to stderr.
+// Returns the exit code, or exits with one (docs/explanations/control.md, "Exit codes"). Startup errors go to
+// stderr.
 int run_control(const config::ControlNodeSettings& settings);
 
 }  // namespace outrider::node

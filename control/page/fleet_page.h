@@ -1,4 +1,4 @@
-// Renders the fleet as the quorum's page, worst first (docs/fleet.md). Pure.
+// Renders the fleet as the quorum's page, worst first (docs/recipes/fleet.md). Pure.
 //
 // The HTML is complete without scripts. Its script only fetches the page again.
 //

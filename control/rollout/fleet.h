@@ -1,5 +1,5 @@
 // Describes all services and sidecars that a quorum knows, for `outrider ctl fleet` and for the quorum's page
-// (docs/fleet.md). Pure.
+// (docs/recipes/fleet.md). Pure.
 //
 // A sidecar has vanished if its key under seen/ exists without its registration. That key has a lease of
 // kSeenLease, which an orderly drain revokes. So the list needs no clock, no history and no cleaning.
@@ -62,7 +62,7 @@ Fleet fleet_of(const std::string& prefix, const TxnResult& reply);
 
 // Returns "failing", "warning" or "well".
 std::string_view name_of(Fleet::Severity severity);
-// Returns one line without its end. docs/fleet.md lists the fields.
+// Returns one line without its end. docs/recipes/fleet.md lists the fields.
 std::string to_json(const Fleet& fleet);
 
 }  // namespace outrider::rollout

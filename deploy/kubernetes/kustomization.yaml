@@ -1,4 +1,4 @@
-# Three nodes of the quorum (docs/control.md):  kubectl apply -k deploy/kubernetes
+# Three nodes of the quorum (docs/explanations/control.md):  kubectl apply -k deploy/kubernetes
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 resources: [control.yaml]

@@ -1,4 +1,4 @@
-# Two replicas of a service, of which one may write (docs/leadership.md):  kubectl apply -f deploy/kubernetes/leader.yaml
+# Two replicas of a service, of which one may write (docs/explanations/leadership.md):  kubectl apply -f deploy/kubernetes/leader.yaml
 # They elect their leader by the Lease `ledger`, which the first of them creates. Replace the container `app` by yours.
 apiVersion: v1
 kind: ServiceAccount

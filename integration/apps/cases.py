@@ -1,6 +1,7 @@
 """The requests of the differential test: each trait once alone, and then random combinations of traits.
 
-docs/differences.md calls traits by their names. Several traits share a name when they share a reason.
+docs/explanations/differences.md calls traits by their names. Several traits share a name when they share a
+reason.
 """
 import dataclasses
 import random

@@ -1,4 +1,5 @@
-"""What works directly works through the smallest configuration, or stands in docs/differences.md."""
+"""What works directly works through the smallest configuration, or stands in
+docs/explanations/differences.md."""
 import functools
 import random
 

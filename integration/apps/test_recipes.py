@@ -19,7 +19,6 @@ def test_nginx_also_compresses_and_redirects_to_the_sidecar():
 
 
 def test_each_server_has_a_recipe_that_warns_of_local_addresses():
-    pages = {path.stem: path.read_text() for path in (DOCS / "recipes").glob("*.md") if path.stem != "README"}
-    assert pages.keys() == COMMANDS.keys()
-    for name, text in pages.items():
+    for name in COMMANDS:
+        text = (DOCS / "recipes" / f"{name}.md").read_text()
         assert "Behind any proxy all clients look local" in text, name

@@ -1,4 +1,5 @@
-"""Runs the text of docs/webhooks.md: real receivers behind the recipes' files, and the senders' libraries."""
+"""Runs the text of docs/recipes/webhooks.md: real receivers behind the recipes' files, and the senders'
+libraries."""
 import base64
 import contextlib
 import hmac
@@ -15,7 +16,7 @@ from harness import Process, accepts, free_port, node_environment
 from harness.sidecar import Sidecar, wait_until
 
 HERE = pathlib.Path(__file__).parent
-PAGE = (HERE.parents[1] / "docs" / "webhooks.md").read_text()
+PAGE = (HERE.parents[1] / "docs/recipes/webhooks.md").read_text()
 SECRET = "whsec_" + base64.b64encode(b"a secret of the test").decode()
 
 

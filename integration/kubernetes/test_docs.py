@@ -1,4 +1,4 @@
-"""Runs the commands of docs/kubernetes.md in a whole cluster, each section in a namespace of its own.
+"""Runs the commands of docs/recipes/kubernetes.md in a whole cluster, each section in a namespace of its own.
 
 A section's ```sh blocks are one script, in which every command must succeed. Afterwards every workload must
 be ready, and the section must have done what its text says.
@@ -16,7 +16,7 @@ import yaml
 from harness.kubernetes import POLL_INTERVAL, REPOSITORY, TIMEOUT, Cluster
 from harness.sidecar import PROGRAM, wait_until
 
-PAGE = (REPOSITORY / "docs/kubernetes.md").read_text()
+PAGE = (REPOSITORY / "docs/recipes/kubernetes.md").read_text()
 DEPLOYMENT = pathlib.Path(__file__).with_name("deployment.yaml")
 IMAGE = "registry.example/outrider:0.2.0"
 NOT_RUN = {

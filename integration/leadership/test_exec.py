@@ -240,7 +240,7 @@ def test_the_kernel_kills_the_process_group_when_wrapper_and_supervisor_die_toge
         os.kill(pid_of(wrapper, "supervisor"), signal.SIGKILL)
         wrapper.kill()
         wait_until_gone(group)
-        os.kill(daemon, signal.SIGKILL)  # docs/exec.md names this gap
+        os.kill(daemon, signal.SIGKILL)  # docs/recipes/exec.md names this gap
 
 
 @pytest.mark.parametrize("at_sigterm, code", [("exit 0", 0), ("exit 143", 0), ("exit 5", 5)])

@@ -1,4 +1,5 @@
-"""Paths, ids and statuses arrive as they were sent, and the forwarding fields agree (docs/http.md)."""
+"""Paths, ids and statuses arrive as they were sent, and the forwarding fields agree
+(docs/explanations/http.md)."""
 import pytest
 
 from harness import toml_table

@@ -1,5 +1,5 @@
 """Tests which callers a route accepts, what the application reads, and what two callers never share
-(docs/tls.md)."""
+(docs/recipes/tls.md)."""
 import concurrent.futures
 import contextlib
 import hmac

@@ -1,4 +1,4 @@
-"""Clients that send a whole request and close (docs/http.md, "Clients that disconnect")."""
+"""Clients that send a whole request and close (docs/explanations/http.md, "Clients that disconnect")."""
 import json
 
 import pytest

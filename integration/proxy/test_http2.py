@@ -1,4 +1,5 @@
-"""HTTP/2 from clients: messages, windows, drain, reload, and the clients that others wrote. docs/http2.md
+"""HTTP/2 from clients: messages, windows, drain, reload, and the clients that others wrote.
+docs/explanations/http2.md
 says what is promised."""
 import contextlib
 import os

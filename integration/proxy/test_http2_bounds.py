@@ -1,4 +1,4 @@
-"""One attack for each bound of docs/http2.md, and the honest traffic that looks most like it.
+"""One attack for each bound of docs/explanations/http2.md, and the honest traffic that looks most like it.
 
 Meanwhile a probe asks on a connection of its own, to the same worker. It must get every response; its p99 is
 reported.

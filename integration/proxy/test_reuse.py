@@ -1,4 +1,5 @@
-"""Which client connections use an upstream connection (docs/http.md, "Connections to the application")."""
+"""Which client connections use an upstream connection (docs/explanations/http.md, "Connections to the
+application")."""
 import contextlib
 import json
 import socket

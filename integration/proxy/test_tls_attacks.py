@@ -1,4 +1,4 @@
-"""Each bound of docs/tls.md, met by a hostile client while an honest one is measured."""
+"""Each bound of docs/recipes/tls.md, met by a hostile client while an honest one is measured."""
 import contextlib
 import ctypes
 import re

@@ -1,4 +1,5 @@
-"""Uploads that are refused or acknowledged early, and slow uploads (docs/http.md, "Slow uploads")."""
+"""Uploads that are refused or acknowledged early, and slow uploads (docs/explanations/http.md, "Slow
+uploads")."""
 import concurrent.futures
 import contextlib
 import socket

@@ -304,10 +304,10 @@ void check_rollouts(std::vector<Alert>& out, const Rollouts& rollouts) {
              "It tries again after a minute, or with a new version. Read its last log, and look at its "
              "memory limit; SIGKILL counts as a crash. If other sidecars crash too, undo the version."});
     } else if (rollout::Lines why = participant.refusal(); !why.empty()) {
-        out.push_back({"version", participant.suspended(),
-                       "This sidecar does not serve the current " + version,
-                       "Correct the sidecar's own file, or roll out a new version (docs/rollouts.md).",
-                       std::move(why)});
+        out.push_back(
+            {"version", participant.suspended(), "This sidecar does not serve the current " + version,
+             "Correct the sidecar's own file, or roll out a new version (docs/recipes/rollouts.md).",
+             std::move(why)});
     }
     if (const std::string doubt = participant.doubt(); !doubt.empty()) {
         out.push_back({"unconfirmed", false, "This sidecar started without the quorum and " + doubt,
@@ -366,12 +366,12 @@ void check_file(std::vector<Alert>& out, const Server& server) {
 void check_unknown_keys(std::vector<Alert>& out, const StoreReport& store) {
     const std::uint64_t unknown = store.status.unknown.value_or(0);
     if (unknown == 0) return;
-    Alert alert{
-        "unknown " + store.name, false,
-        "Store " + store.name + ": the outcome of " + count_of(unknown, "key") + " is unknown",
-        "Run `outrider keys list --state unknown`, and look each request up in the application after "
-        "its attempt_end. Then run `outrider keys resolve KEY` with --executed if the request took "
-        "effect, and with --not-executed only if it did not (docs/idempotency.md, \"Outcome unknown\")."};
+    Alert alert{"unknown " + store.name, false,
+                "Store " + store.name + ": the outcome of " + count_of(unknown, "key") + " is unknown",
+                "Run `outrider keys list --state unknown`, and look each request up in the application after "
+                "its attempt_end. Then run `outrider keys resolve KEY` with --executed if the request took "
+                "effect, and with --not-executed only if it did not (docs/explanations/idempotency.md, "
+                "\"Outcome unknown\")."};
     for (const idempotency::KeyView& key : store.unknown_keys)
         alert.details.push_back(entry_text(key) + ": " + std::string(cause_text(key.why)));
     if (const std::size_t named = alert.details.size(); named != 0 && unknown > named)

@@ -11,7 +11,7 @@ namespace outrider::proxy {
 
 namespace {
 
-// These two are those of OutriderErrorRate and OutriderRetries in docs/metrics.md.
+// These two are those of OutriderErrorRate and OutriderRetries in docs/reference/metrics.md.
 constexpr std::uint64_t kFailedPercent = 1;
 constexpr std::uint64_t kRetriedPercent = 5;
 // Any stranger can have a request or two refused.
@@ -114,7 +114,7 @@ void check_policies(std::vector<Alert>& out, const RouteMinute& route) {
                        subject + ": " + count_of(counts.unmarked, "request") +
                            " succeeded without outrider.mark() in the last minute",
                        "Make the handler commit its mark before it responds, or set on_unknown = \"reject\". "
-                       "Until then a retry may be booked twice (docs/postgres.md)."});
+                       "Until then a retry may be booked twice (docs/recipes/postgres.md)."});
     }
 }
 

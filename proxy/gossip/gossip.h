@@ -1,5 +1,5 @@
-// Runs swim::Swim over a mesh::Port, and connects it to the sidecar (docs/gossip.md). Members become
-// endpoints, marks and health results reach the health checker, and neighbours exchange version texts.
+// Runs swim::Swim over a mesh::Port, and connects it to the sidecar (docs/explanations/gossip.md). Members
+// become endpoints, marks and health results reach the health checker, and neighbours exchange version texts.
 //
 // Runs on the main thread. Close discovery and the health checker before destroying this object, and run one
 // more loop iteration afterwards.

@@ -21,7 +21,8 @@ namespace outrider::proxy {
 
 inline constexpr std::string_view kTokenDoubtAdvice =
     "Correct the wrong clock, or start the members that did not reply. The group then replaces a token that "
-    "is too low. Until then the storage may refuse writes, if members lost their state (docs/leadership.md, "
+    "is too low. Until then the storage may refuse writes, if members lost their state "
+    "(docs/explanations/leadership.md, "
     "\"Clocks\").";
 
 class ElectionBackend {

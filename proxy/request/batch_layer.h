@@ -1,6 +1,6 @@
-// Sends many small requests in one call (docs/configuration.md, batch). The layer buffers and joins their
-// bodies, and splits the response. filters/policy/batch.h decides when a call is sent, and batch_format.h
-// writes its body.
+// Sends many small requests in one call (docs/reference/configuration.md, batch). The layer buffers and joins
+// their bodies, and splits the response. filters/policy/batch.h decides when a call is sent, and
+// batch_format.h writes its body.
 //
 // A batch is a Request of its own; its parts are the clients' requests. It has the head of the part that has
 // the most time left.

@@ -1,6 +1,6 @@
-// Collapses identical requests into one call (docs/configuration.md, collapse). The first request makes the
-// call. Requests that arrive before the response head wait for that response, and each reads it at its own
-// speed. filters/policy/collapse.h says what may be shared.
+// Collapses identical requests into one call (docs/reference/configuration.md, collapse). The first request
+// makes the call. Requests that arrive before the response head wait for that response, and each reads it at
+// its own speed. filters/policy/collapse.h says what may be shared.
 //
 // A group is a call with its readers. The upstream is read as fast as the fastest reader consumes the
 // response. One buffer holds the bytes that slower readers still need. A response of known length is shared

@@ -1,4 +1,5 @@
-// Handles the gRPC calls of an exchange. Their result is grpc-status, not the HTTP status (docs/grpc.md).
+// Handles the gRPC calls of an exchange. Their result is grpc-status, not the HTTP status
+// (docs/explanations/grpc.md).
 #include "base/http/field_names.h"
 #include "proxy/request/exchange.h"
 

@@ -1,5 +1,5 @@
-// Executes a request at most once for each idempotency key (docs/idempotency.md). The layer claims the key in
-// the route's store, records the first request's response, and replays it to duplicates.
+// Executes a request at most once for each idempotency key (docs/explanations/idempotency.md). The layer
+// claims the key in the route's store, records the first request's response, and replays it to duplicates.
 //
 //     body -> claim --Forward--> owner --response, failure--> report --recorded--> the client's response
 //                   \--anything else--> the client's response

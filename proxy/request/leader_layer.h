@@ -1,5 +1,6 @@
 // Guards a route: only the sidecar that leads the request's group or partition passes the request to its
-// application (docs/leadership.md). Any other member forwards the request to the leader's sidecar.
+// application (docs/explanations/leadership.md). Any other member forwards the request to the leader's
+// sidecar.
 //
 //     LeaderLayer -+- local:   FilterLayer -> [IdempotencyLayer, CollapseLayer, BatchLayer] -> Call
 //                  +- forward: FilterLayer -> ForwardLayer -> Call

@@ -1,4 +1,4 @@
-// docs/configuration.md tells the truth: its files and outputs are real, and no key is missing.
+// docs/reference/configuration.md tells the truth: its files and outputs are real, and no key is missing.
 #include <cstdlib>
 #include <fstream>
 #include <map>
@@ -16,7 +16,7 @@ namespace {
 using testing::HasSubstr;
 
 std::string reference() {
-    std::ifstream file(std::string(OUTRIDER_DOCS) + "/configuration.md");
+    std::ifstream file(std::string(OUTRIDER_DOCS) + "/reference/configuration.md");
     std::ostringstream text;
     text << file.rdbuf();
     return text.str();
@@ -87,14 +87,15 @@ std::string with_current_tables(std::string page) {
 TEST(ConfigDocs, TheKeyTablesAreThoseOfTheDeclarations) {
     const std::string current = with_current_tables(reference());
     if (std::getenv("OUTRIDER_UPDATE_DOCS") != nullptr)
-        std::ofstream(std::string(OUTRIDER_DOCS) + "/configuration.md") << current;
-    EXPECT_TRUE(reference() == current) << "docs/configuration.md is stale. Edit config/settings/, not the "
-                                           "tables, and run this in the top folder:\n"
-                                        << kRegenerate;
+        std::ofstream(std::string(OUTRIDER_DOCS) + "/reference/configuration.md") << current;
+    EXPECT_TRUE(reference() == current)
+        << "docs/reference/configuration.md is stale. Edit config/settings/, not the "
+           "tables, and run this in the top folder:\n"
+        << kRegenerate;
     // Tables with the same keys need only one marker.
     for (const auto& [path, table] : reference_tables()) {
         EXPECT_NE(current.find(table), std::string::npos)
-            << "docs/configuration.md needs <!-- keys: " << path << " --> and <!-- end of keys -->";
+            << "docs/reference/configuration.md needs <!-- keys: " << path << " --> and <!-- end of keys -->";
         EXPECT_THAT(table, testing::Not(HasSubstr("|  |\n"))) << "a key of " << path << " has no doc";
     }
 }

@@ -7,10 +7,10 @@ Rules:
   link        a relative link leads to a file, its #anchor to a heading
   file        a file or folder named in code in README.md or ARCHITECTURE.md exists
   name        a `Class::member` of ARCHITECTURE.md exists in the sources
-  toml        a TOML block is a whole configuration that `outrider validate` takes; so is the one in the
-  manifests admin       the admin paths of docs/operations.md are those of proxy/admin/admin.cc, with their
-  methods subcommand  `outrider NAME --option` is in the binary's --help error       a Proxy-Status error is
-  one of proxy/request/problem.cc
+  toml        a TOML block is a whole configuration that `outrider validate` takes; so is each one in deploy/
+  admin       the admin paths of docs/recipes/operations.md and their methods are those of the program
+  subcommand  `outrider NAME --option` is in the binary's --help
+  error       a Proxy-Status error is one of proxy/request/problem.cc
 """
 
 import os
@@ -22,9 +22,9 @@ import textwrap
 from typing import Dict, Iterator, List, NamedTuple, Set, Tuple
 
 NAMED_FILES = ("README.md", "ARCHITECTURE.md", "CONTRIBUTING.md", "SECURITY.md")
-ADMIN_REFERENCE = "docs/operations.md"
+ADMIN_REFERENCE = "docs/recipes/operations.md"
 # Its blocks are fragments and deliberate mistakes; tests/config/docs_test.cc runs them.
-NOT_WHOLE = {"docs/configuration.md"}
+NOT_WHOLE = {"docs/reference/configuration.md"}
 SOURCE_FOLDERS = ("base", "config", "filters", "proxy", "control", "cli")
 FILE_ENDINGS = (".cc", ".h", ".py", ".md", ".toml", ".yaml", ".service", ".cmake", ".txt", ".conf")
 SKIPPED = {"build", ".git", ".cache", "node_modules", "__pycache__"}
@@ -198,7 +198,7 @@ def check_admin(root: str) -> Iterator[Violation]:
         if path not in observed:
             yield Violation(ADMIN_REFERENCE, 1, "admin", f"{method} {path} is not in the table")
     for document in documents(root):
-        if document == "docs/http.md":  # speaks of requests, not of the admin interface
+        if document == "docs/explanations/http.md":  # speaks of requests, not of the admin interface
             continue
         text = read(root, document)
         for match in re.finditer(r"`(GET|POST) (/[\w/]+)", text):
@@ -262,7 +262,7 @@ def check_subcommands(root: str, outrider: str) -> Iterator[Violation]:
 
 def check_errors(root: str) -> Iterator[Violation]:
     table = read(root, "proxy/request/problem.cc")
-    for path in ("docs/http.md", "docs/operations.md"):
+    for path in ("docs/explanations/http.md", "docs/recipes/operations.md"):
         text = read(root, path)
         for match in re.finditer(r"[`=]((?:connection|http|destination|dns|proxy|tls)_[a-z_]+)", text):
             if f'"{match.group(1)}"' not in table:

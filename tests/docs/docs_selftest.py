@@ -23,12 +23,12 @@ esac
 """
 
 TREE = {
-    "README.md": "# A\n[b](docs/http.md#what-is-it)\n"
+    "README.md": "# A\n[b](docs/explanations/http.md#what-is-it)\n"
     "`scripts/demo` `base/` `x.cc` `outrider ready --timeout 1s` `POST /drain`\n"
     "```toml\na = 1\n```\n```\noutrider run -c f.toml\noutrider ctl --endpoints x kv a --limit 1\n"
     "outrider ctl: no\nscripts/demo\n```\n", "ARCHITECTURE.md": "# B\n`Thing::go` in `base/x.cc`\n",
-    "docs/http.md": "# What is it?\n`connection_refused`\n```toml\nb = 1\n```\n",
-    "docs/operations.md": "# C\n| `/ready` | GET | x |\n| `/drain` | POST | y |\n",
+    "docs/explanations/http.md": "# What is it?\n`connection_refused`\n```toml\nb = 1\n```\n",
+    "docs/recipes/operations.md": "# C\n| `/ready` | GET | x |\n| `/drain` | POST | y |\n",
     "deploy/pod.yaml": "data:\n  s.toml: |\n"
     "    c = 1\n\n    d = 1\nkind: x\nexec: [\"outrider\", \"ready\", \"--timeout\", \"1s\"]\n",
     "deploy/o.service": "ExecStart=/usr/local/bin/outrider run -c /etc/f.toml\n",
@@ -62,7 +62,7 @@ class Docs(unittest.TestCase):
 
     def test_each_lie_is_named(self):
         lies = [
-            ("link", dict(README_md=("docs/http.md#", "docs/none.md#"))),
+            ("link", dict(README_md=("docs/explanations/http.md#", "docs/none.md#"))),
             ("link", dict(README_md=("#what-is-it", "#what-was-it"))),
             ("file", dict(README_md=("`scripts/demo`", "`scripts/none`"))),
             ("file", dict(README_md=("`x.cc`", "`y.cc`"))),
@@ -79,18 +79,20 @@ class Docs(unittest.TestCase):
             ("subcommand", dict(README_md=("--limit", "--limits"))),
             ("subcommand", dict(deploy_pod_yaml=('"ready"', '"steady"'))),
             ("subcommand", dict(deploy_o_service=("outrider run", "outrider walk"))),
-            ("error", dict(docs_http_md=("connection_refused", "connection_lost"))),
+            ("error", dict(docs_explanations_http_md=("connection_refused", "connection_lost"))),
         ]
         for rule, lie in lies:
             with self.subTest(rule=rule, lie=lie):
                 self.assertEqual(self.found(**lie), [rule])
 
     def test_the_admin_table_holds_both_ways(self):
-        self.assertEqual(self.found(docs_operations_md=("| `/ready` | GET | x |\n", "")), ["admin"])
+        self.assertEqual(self.found(docs_recipes_operations_md=("| `/ready` | GET | x |\n", "")),
+                         ["admin"])
         self.assertEqual(self.found(proxy_admin_admin_cc=('{"/ready", "GET", "x", true},\n', "")), ["admin"])
 
     def test_too_few_configurations_mean_blindness(self):
-        self.assertEqual(self.found(README_md=("```toml", "```"), docs_http_md=("```toml", "```")), ["toml"])
+        self.assertEqual(self.found(README_md=("```toml", "```"),
+                                    docs_explanations_http_md=("```toml", "```")), ["toml"])
 
 
 if __name__ == "__main__":

@@ -1,4 +1,4 @@
-# The Redis in which the example's sidecars share their idempotency keys (docs/idempotency-redis.md).
+# The Redis in which the example's sidecars share their idempotency keys (docs/recipes/idempotency-redis.md).
 # While it is down, a request with a key gets 503 and is not executed.
 apiVersion: v1
 kind: Service

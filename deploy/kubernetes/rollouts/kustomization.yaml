@@ -1,4 +1,4 @@
-# The example's ledger, whose sidecars take versions from the quorum (docs/rollouts.md):
+# The example's ledger, whose sidecars take versions from the quorum (docs/recipes/rollouts.md):
 #   kubectl apply -k deploy/kubernetes && kubectl apply -k deploy/kubernetes/rollouts
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization

@@ -127,7 +127,7 @@ class StatusParts {
             status_.ok = false;
             status_.problem =
                 "Redis refuses the commands that count and list unknown keys; give its user the permissions "
-                "in docs/idempotency-redis.md";
+                "in docs/recipes/idempotency-redis.md";
         }
         done_(std::move(status_));
     }
