@@ -2,7 +2,9 @@
 if(PYTHON3)
   add_test(NAME docs COMMAND ${PYTHON3} -B ${CMAKE_CURRENT_SOURCE_DIR}/docs.py ${CMAKE_SOURCE_DIR} $<TARGET_FILE:outrider>)
   add_test(NAME docs_selftest COMMAND ${PYTHON3} -B ${CMAKE_CURRENT_SOURCE_DIR}/docs_selftest.py)
-  set_tests_properties(docs docs_selftest PROPERTIES TIMEOUT 60 LABELS release)
+  add_test(NAME docs_reference
+           COMMAND ${PYTHON3} -B ${CMAKE_CURRENT_SOURCE_DIR}/reference.py ${CMAKE_SOURCE_DIR} $<TARGET_FILE:outrider>)
+  set_tests_properties(docs docs_selftest docs_reference PROPERTIES TIMEOUT 60 LABELS release)
 else()
   message(WARNING "python3 not found: the documentation's tests are left out (scripts/setup test installs it)")
 endif()

@@ -1,0 +1,106 @@
+#!/usr/bin/env python3
+"""Keeps the reference of commands, reasons and alerts equal to the program.
+
+    reference.py ROOT OUTRIDER             exit 1: a page is stale
+    reference.py ROOT OUTRIDER --update    rewrites the pages of commands and reasons below their mark
+"""
+
+import pathlib
+import re
+import subprocess
+import sys
+
+MARK = "<!-- tests/docs/reference.py writes the rest of this page. -->\n"
+HELP_COLUMN = 28  # CLI11 begins a description this far after its name
+STRINGS = r'(?:"(?:[^"\\]|\\.)*"\s*)+'
+
+
+def table(head, rows):
+    lines = [head, ["---"] * len(head), *rows]
+    return "".join("| " + " | ".join(cell.replace("|", "\\|") for cell in line) + " |\n" for line in lines)
+
+
+def entries(text):
+    """Yields the names and descriptions in a help text. Types are left out: versions of CLI11 differ."""
+    for found in re.finditer(r"^( {2,4})(\S.*)(?:\n {30,}(.*))?", text, re.M):
+        name, *kind = found[2].split(" ", 2)
+        if len(found[1]) == 2 and not re.match(r"[a-z-]", name) or name in ("-h,--help", "Options:"):
+            continue
+        takes_value = name.startswith("-") and kind and re.match(r"TEXT|U?INT|FLOAT", kind[0])
+        description = (found[3] or found[2][HELP_COLUMN:]).strip()
+        yield name.replace(",", ", ") + (" VALUE" if takes_value else ""), description
+
+
+def commands(outrider, words=()):
+    text = subprocess.run([outrider, *words, "--help"], capture_output=True, text=True, check=True,
+                          timeout=30).stdout
+    own, _, below = text.partition("\nSubcommands:\n")
+    title = " ".join(("outrider", *words))
+    rows = [[f"`{name}`", description] for name, description in entries(own)]
+    subcommands = list(entries(below))
+    rows += [[f"[{name}](#{title.replace(' ', '-')}-{name})", summary] for name, summary in subcommands]
+    page = f"\n{'###' if len(words) > 1 else '##'} {title}\n\n{text.splitlines()[0]}\n"
+    if rows:
+        page += "\n" + table(["argument", "meaning"], rows)
+    return page + "".join(commands(outrider, (*words, name)) for name, _ in subcommands)
+
+
+def returned(source):
+    """Maps each failure in a switch to the expression that the switch returns for it."""
+    source = re.sub(r"(^|\s)//.*", "", source)
+    for name, value in re.findall(rf"constexpr std::string_view (k\w+) =\s*({STRINGS});", source):
+        source = re.sub(rf"\b{name}\b", lambda _: value, source)
+    cases = re.findall(rf'((?:case (?:Failure::)?k\w+:\s*)+)return ((?:{STRINGS}|[^";])*);', source)
+    return {name: value for labels, value in cases for name in re.findall(r"\bk\w+", labels)}
+
+
+def texts(expression):
+    """Returns the string arguments of an expression. `{}` counts as an empty one."""
+    return ["".join(re.findall(r'"((?:[^"\\]|\\.)*)"', literal)).replace('\\"', '"')
+            for literal in re.findall(rf"{STRINGS}|\{{\}}", expression)]
+
+
+def reasons(root):
+    source = (root / "proxy/request/problem.cc").read_text()
+    problems, cures = returned(source), returned((root / "proxy/request/cure.cc").read_text())
+    assert problems and problems.keys() == cures.keys(), problems.keys() ^ cures.keys()
+    from_parser = re.findall(r"status == (\d+)\) return Failure::(\w+)", source)
+    statuses = {name: status for status, name in from_parser}
+    rows = set()
+    for name, problem in problems.items():
+        cause, settings, advice = (texts(cures[name]) + ["", ""])[:3]
+        error = " ".join(f"`{text}`" for text in texts(problem) if re.fullmatch(r"[a-z_]+|urn:\S+", text))
+        settings = ", ".join(f"`{setting}`" for setting in settings.split(", ") if setting)
+        rows.add((statuses.get(name) or re.search(r"\d+", problem)[0], error,
+                  " ".join(f"`{flag}`" for flag in re.findall(r"Flag::k(\w+)", problem)), cause,
+                  f"{advice} {settings and f'See {settings}.'}".strip()))
+    return "\n" + table(["status", "error and type", "flag", "cause", "what to do"], sorted(rows))
+
+
+def stale_alerts(root):
+    """Returns the ids that only the sources have, or only the page."""
+    begin = r'(?:out\.push_back\(\s*\{|\bAlert(?: \w+)?\{)\s*(?:\.id = )?"([a-z ]+?) ?"'
+    files = ("alerts.cc", "traffic_alerts.cc", "quorum_probe.cc")
+    raised = {name for file in files for name in re.findall(begin, (root / "proxy/admin" / file).read_text())}
+    listed = re.findall(r"^\| `([a-z ]+)` \|", (root / "docs/reference/alerts.md").read_text(), re.M)
+    return sorted(raised ^ set(listed))
+
+
+def main():
+    if len(sys.argv) < 3 or sys.argv[3:] not in ([], ["--update"]):
+        sys.exit(__doc__)
+    root, problems = pathlib.Path(sys.argv[1]), []
+    for name, generated in (("commands", commands(sys.argv[2])), ("reasons", reasons(root))):
+        path = root / f"docs/reference/{name}.md"
+        current = path.read_text().partition(MARK)[0] + MARK + generated
+        if sys.argv[3:]:
+            path.write_text(current)
+        if path.read_text() != current:
+            problems.append(f"{path} is stale; run {' '.join(sys.argv)} --update")
+    problems += [f"the alert `{name}` is in only one of proxy/admin/ and docs/reference/alerts.md"
+                 for name in stale_alerts(root)]
+    sys.exit("\n".join(problems) or 0)
+
+
+if __name__ == "__main__":
+    main()
