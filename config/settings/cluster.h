@@ -278,10 +278,9 @@ inline void describe(FieldVisitor& v, ClusterSettings& s) {
     v.field(
         "read_timeout", s.read_timeout, {0s, 24h},
         {.given = &s.read_timeout_given,
-         .doc =
-             "The longest silence of the upstream while outrider waits for a response, or while the "
-             "upstream reads nothing of the request. Then the client gets 504, or a cut response. "
-             "`\"0s\"` is none. The default does not apply to [gRPC calls](../explanations/grpc.md#time)."});
+         .doc = "The longest silence of the upstream while outrider waits for a response, or while the "
+                "upstream reads nothing of the request. Then the client gets 504, or a cut response. "
+                "`\"0s\"` is none. The default does not apply to [gRPC calls](../recipes/grpc.md#time)."});
     v.field(
         "idle_timeout", s.idle_timeout, {1ms, 24h},
         {.doc = "How long an unused connection stays open. Each worker keeps 64 of them for each endpoint, "

@@ -159,7 +159,7 @@ inline void describe(FieldVisitor& v, IdempotencySettings& s) {
                     "`reject` retries get 409 until the window ends or an operator decides. With `reexecute` "
                     "the next retry is executed, **perhaps for the second time** (a warning says so). "
                     "With `fence` the application [marks its "
-                    "transaction](../recipes/postgres.md#exactly-once), and a "
+                    "transaction](../recipes/exactly-once.md), and a "
                     "retry is executed only if no mark was committed. `fence` needs a `postgres` store, and "
                     "implies `require`."});
     v.list(
@@ -304,7 +304,7 @@ inline void describe(FieldVisitor& v, StoreSettings& s) {
         "max_memory", s.max_memory, {Bytes{kMiB}, Bytes{1024 * kGiB}},
         {.shown = !shared,
          .doc = "Only `memory` and `log`: the memory for all keys and responses. The default is lower "
-                "[under a memory limit](../recipes/operations.md#memory-limits). When the memory is full, "
+                "[under a memory limit](../explanations/limits.md#memory-limits). When the memory is full, "
                 "`on_store_error` decides about new keys until old ones expire. You need the rate of "
                 "requests with a key × `window` × (the size of a response + 600 bytes), and at least "
                 "four times the largest `max_response` of the store's routes."});

@@ -63,7 +63,7 @@ inline void describe(FieldVisitor& v, ListenerSettings& s) {
     v.field("body_idle_timeout", s.body_idle_timeout, kClientTimeout,
             {.given = &s.body_idle_timeout_given,
              .doc = "A client that sends no byte of the request body for this long gets 408. The default "
-                    "does not apply to [gRPC calls](../explanations/grpc.md#time), nor does that of "
+                    "does not apply to [gRPC calls](../recipes/grpc.md#time), nor does that of "
                     "`min_body_rate`."});
     v.field("min_body_rate", s.min_body_rate, {Bytes{0}, Bytes{kGiB}},
             {.given = &s.min_body_rate_given,
@@ -91,10 +91,11 @@ inline void describe(FieldVisitor& v, ListenerSettings& s) {
     v.field("http2", s.http2,
             {.doc = "`false`: clients must speak HTTP/1.1. ALPN does not offer `h2`, and the preface of "
                     "HTTP/2 gets 505. gRPC clients need `true`."});
-    v.field("max_streams", s.max_streams, {1, 100'000},
-            {.doc = "Requests in flight on one HTTP/2 connection. Above it a client waits, or opens another "
-                    "connection. [The budget](../recipes/operations.md#the-budget) bounds the streams of all "
-                    "connections together."});
+    v.field(
+        "max_streams", s.max_streams, {1, 100'000},
+        {.doc = "Requests in flight on one HTTP/2 connection. Above it a client waits, or opens another "
+                "connection. [The budget](../explanations/limits.md#the-budget) bounds the streams of all "
+                "connections together."});
     v.list(
         "trust_forwarded", s.trusted_networks, parse_network, {0, 256},
         {.values = "networks (`\"10.0.0.0/8\"`), addresses, `\"unix:\"`",

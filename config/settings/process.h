@@ -129,7 +129,7 @@ inline void describe(FieldVisitor& v, DrainSettings& s) {
         {.doc =
              "After SIGTERM `/ready` returns 503 while requests are still accepted: time for load balancers "
              "to notice. A delay that is too short loses requests; a longer one only slows the stop. With "
-             "[socket activation](../recipes/operations.md#restarts-of-outrider) there is no delay."});
+             "[socket activation](../recipes/systemd.md#restarts-of-outrider) there is no delay."});
     v.field("timeout", s.timeout, {0s, 24h},
             {.doc = "How long exchanges may then take before they are cut. `delay` and `timeout` together "
                     "must stay below the orchestrator's own limit (Kubernetes: 30 s)."});

@@ -302,11 +302,12 @@ inline void describe(FieldVisitor& v, RouteSettings& s) {
                     "POST that has a key](../explanations/idempotency.md#retries-and-hedges-by-the-sidecar). "
                     "It needs no "
                     "store. With an upstream that ignores keys, such a request is executed twice."});
-    v.list("callers", s.callers, tls::parse_caller_pattern, kCallersCount,
-           {.unset = "everybody",
-            .values = "SPIFFE ids or DNS names",
-            .doc = "[Who may call](../recipes/tls.md#who-may-call); others get 403. A last `*` stands for "
-                   "any rest."});
+    v.list(
+        "callers", s.callers, tls::parse_caller_pattern, kCallersCount,
+        {.unset = "everybody",
+         .values = "SPIFFE ids or DNS names",
+         .doc = "[Who may call](../explanations/tls.md#who-may-call); others get 403. A last `*` stands for "
+                "any rest."});
     v.field(
         "leader_guard", s.leader_guard, parse_name,
         {.unset = "none",

@@ -124,7 +124,7 @@ inline void describe(FieldVisitor& v, RateLimitSettings& s) {
             {.unset = "none",
              .values = "`header:NAME` `source` `caller`",
              .doc = "One bucket for each value of the header, for each "
-                    "[caller](../recipes/tls.md#who-may-call), or for "
+                    "[caller](../explanations/tls.md#who-may-call), or for "
                     "each address of a client, instead of one for the route. A client that chooses the "
                     "header's value chooses its bucket, so use a header that a trusted proxy has checked."});
     v.field("max_keys", s.max_keys, {1, 1'000'000},

@@ -1,6 +1,6 @@
 """The requests of the differential test: each trait once alone, and then random combinations of traits.
 
-docs/explanations/differences.md calls traits by their names. Several traits share a name when they share a
+docs/reference/differences.md calls traits by their names. Several traits share a name when they share a
 reason.
 """
 import dataclasses

@@ -1,5 +1,5 @@
 """Sends each case directly and through outrider, and holds the differences against
-docs/explanations/differences.md.
+docs/reference/differences.md.
 
 A difference has a verb, such as "adds to the request", and a subject, such as a field's name. A row of the
 list explains it if the row has that verb, and names the subject. A difference without a subject, such as
@@ -24,7 +24,7 @@ class Difference(NamedTuple):
 
 def listed():
     """Returns the list's entries as (verb, name). A name may end in `*`."""
-    page = (DOCS / "explanations/differences.md").read_text()
+    page = (DOCS / "reference/differences.md").read_text()
     rows = re.findall(r"^\| ([^|`]+) \| ([^|]*`[^|]*) \|", page, re.M)
     return {(verb, name.lower()) for verb, names in rows for name in re.findall(r"`([^`]+)`", names)}
 

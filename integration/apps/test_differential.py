@@ -1,5 +1,5 @@
 """What works directly works through the smallest configuration, or stands in
-docs/explanations/differences.md."""
+docs/reference/differences.md."""
 import functools
 import random
 

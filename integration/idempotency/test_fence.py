@@ -1,5 +1,5 @@
 """on_unknown = "fence" with a real PostgreSQL, in front of scripts and the examples of
-docs/recipes/postgres.md."""
+docs/recipes/exactly-once.md."""
 import contextlib
 import json
 import pathlib
@@ -20,7 +20,7 @@ from harness.sidecar import PROGRAM, Sidecar, cluster, request_bytes, route, wai
 from harness.upstream import ScriptedUpstream
 
 pytestmark = pytest.mark.skipif(bool(MISSING), reason=MISSING)
-DOCS = pathlib.Path(__file__).resolve().parents[2] / "docs/recipes/postgres.md"
+DOCS = pathlib.Path(__file__).resolve().parents[2] / "docs/recipes/exactly-once.md"
 FENCE = {"store": "db", "on_unknown": "fence"}
 FORGED = [(name, "forged") for name in ("Outrider-Claim", "outrider_claim", "OUTRIDER.CLAIM")]
 PAYMENT = b'{"amount": 5}'

@@ -1,4 +1,4 @@
-"""gRPC calls between grpcio's client and grpcio's server (docs/explanations/grpc.md)."""
+"""gRPC calls between grpcio's client and grpcio's server (docs/recipes/grpc.md)."""
 import concurrent.futures
 import os
 import queue

@@ -1,5 +1,5 @@
 """An unchanged gRPC server in Go: the same calls directly and through outrider
-(docs/explanations/grpc.md)."""
+(docs/recipes/grpc.md)."""
 import contextlib
 import os
 import pathlib

@@ -1,4 +1,4 @@
-"""The windows of HTTP/2 streams grow over a long link (docs/explanations/http2.md, "Windows and memory").
+"""The windows of HTTP/2 streams grow over a long link (docs/explanations/http2.md).
 
 A peer seems far when it acknowledges SETTINGS late. test_grpc_go.py measures the rate over a delayed link.
 """

@@ -265,7 +265,7 @@ struct Admin::Route {
     unsigned options;
 };
 
-// tests/docs/docs.py compares the paths and methods with docs/recipes/operations.md. The first match wins.
+// tests/docs/docs.py compares the paths and methods with docs/reference/admin.md. The first match wins.
 const std::vector<Admin::Route>& Admin::routes() {
     static const std::vector<Route> all = {
         {"/", "GET",

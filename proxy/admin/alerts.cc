@@ -370,8 +370,7 @@ void check_unknown_keys(std::vector<Alert>& out, const StoreReport& store) {
                 "Store " + store.name + ": the outcome of " + count_of(unknown, "key") + " is unknown",
                 "Run `outrider keys list --state unknown`, and look each request up in the application after "
                 "its attempt_end. Then run `outrider keys resolve KEY` with --executed if the request took "
-                "effect, and with --not-executed only if it did not (docs/explanations/idempotency.md, "
-                "\"Outcome unknown\")."};
+                "effect, and with --not-executed only if it did not (docs/recipes/unknown-keys.md)."};
     for (const idempotency::KeyView& key : store.unknown_keys)
         alert.details.push_back(entry_text(key) + ": " + std::string(cause_text(key.why)));
     if (const std::size_t named = alert.details.size(); named != 0 && unknown > named)

@@ -114,7 +114,7 @@ void check_policies(std::vector<Alert>& out, const RouteMinute& route) {
                        subject + ": " + count_of(counts.unmarked, "request") +
                            " succeeded without outrider.mark() in the last minute",
                        "Make the handler commit its mark before it responds, or set on_unknown = \"reject\". "
-                       "Until then a retry may be booked twice (docs/recipes/postgres.md)."});
+                       "Until then a retry may be booked twice (docs/recipes/exactly-once.md)."});
     }
 }
 

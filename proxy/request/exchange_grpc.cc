@@ -1,5 +1,5 @@
 // Handles the gRPC calls of an exchange. Their result is grpc-status, not the HTTP status
-// (docs/explanations/grpc.md).
+// (docs/recipes/grpc.md).
 #include "base/http/field_names.h"
 #include "proxy/request/exchange.h"
 

@@ -93,7 +93,7 @@ void count_unmarked(const Request& request, Worker& worker) {
     if (!throttle.allows(worker.loop().now())) return;
     log_warning(
         "route {}: request {} succeeded without a committed outrider.mark(). With on_unknown = \"fence\", "
-        "a handler that omits the mark or ignores its error may book twice (docs/recipes/postgres.md)",
+        "a handler that omits the mark or ignores its error may book twice (docs/recipes/exactly-once.md)",
         request.route->settings->name, request.context.request_id);
 }
 

@@ -8,7 +8,7 @@ Rules:
   file        a file or folder named in code in README.md or ARCHITECTURE.md exists
   name        a `Class::member` of ARCHITECTURE.md exists in the sources
   toml        a TOML block is a whole configuration that `outrider validate` takes; so is each one in deploy/
-  admin       the admin paths of docs/recipes/operations.md and their methods are those of the program
+  admin       the admin paths of docs/reference/admin.md and their methods are those of the program
   subcommand  `outrider NAME --option` is in the binary's --help
   error       a Proxy-Status error is one of proxy/request/problem.cc
 """
@@ -22,7 +22,7 @@ import textwrap
 from typing import Dict, Iterator, List, NamedTuple, Set, Tuple
 
 NAMED_FILES = ("README.md", "ARCHITECTURE.md", "CONTRIBUTING.md", "SECURITY.md")
-ADMIN_REFERENCE = "docs/recipes/operations.md"
+ADMIN_REFERENCE = "docs/reference/admin.md"
 # Its blocks are fragments and deliberate mistakes; tests/config/docs_test.cc runs them.
 NOT_WHOLE = {"docs/reference/configuration.md"}
 SOURCE_FOLDERS = ("base", "config", "filters", "proxy", "control", "cli")
@@ -248,7 +248,7 @@ def check_subcommands(root: str, outrider: str) -> Iterator[Violation]:
             command: Tuple[str, ...] = (words[0],)
             text = helps.setdefault(command, help_of(*command))
             for word in words[1:]:
-                if word == "--":
+                if word in ("--", "|"):  # another program's arguments follow
                     break
                 if word in commands_in(helps[command]):
                     command += (word,)
@@ -262,7 +262,7 @@ def check_subcommands(root: str, outrider: str) -> Iterator[Violation]:
 
 def check_errors(root: str) -> Iterator[Violation]:
     table = read(root, "proxy/request/problem.cc")
-    for path in ("docs/explanations/http.md", "docs/recipes/operations.md"):
+    for path in ("docs/explanations/http.md", "docs/recipes/tls.md", "docs/recipes/troubleshooting.md"):
         text = read(root, path)
         for match in re.finditer(r"[`=]((?:connection|http|destination|dns|proxy|tls)_[a-z_]+)", text):
             if f'"{match.group(1)}"' not in table:

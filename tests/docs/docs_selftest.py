@@ -28,7 +28,8 @@ TREE = {
     "```toml\na = 1\n```\n```\noutrider run -c f.toml\noutrider ctl --endpoints x kv a --limit 1\n"
     "outrider ctl: no\nscripts/demo\n```\n", "ARCHITECTURE.md": "# B\n`Thing::go` in `base/x.cc`\n",
     "docs/explanations/http.md": "# What is it?\n`connection_refused`\n```toml\nb = 1\n```\n",
-    "docs/recipes/operations.md": "# C\n| `/ready` | GET | x |\n| `/drain` | POST | y |\n",
+    "docs/reference/admin.md": "# C\n| `/ready` | GET | x |\n| `/drain` | POST | y |\n",
+    "docs/recipes/tls.md": "# T\n", "docs/recipes/troubleshooting.md": "# T\n",
     "deploy/pod.yaml": "data:\n  s.toml: |\n"
     "    c = 1\n\n    d = 1\nkind: x\nexec: [\"outrider\", \"ready\", \"--timeout\", \"1s\"]\n",
     "deploy/o.service": "ExecStart=/usr/local/bin/outrider run -c /etc/f.toml\n",
@@ -86,7 +87,7 @@ class Docs(unittest.TestCase):
                 self.assertEqual(self.found(**lie), [rule])
 
     def test_the_admin_table_holds_both_ways(self):
-        self.assertEqual(self.found(docs_recipes_operations_md=("| `/ready` | GET | x |\n", "")),
+        self.assertEqual(self.found(docs_reference_admin_md=("| `/ready` | GET | x |\n", "")),
                          ["admin"])
         self.assertEqual(self.found(proxy_admin_admin_cc=('{"/ready", "GET", "x", true},\n', "")), ["admin"])
 
