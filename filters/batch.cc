@@ -3,7 +3,8 @@
 //
 // A call is made in one client's name, so requests share a call only when every forwarded field is equal.
 // Per-request fields (id, trace, deadline, key) and fields that the call replaces are not compared.
-#include <array>
+#include <algorithm>
+#include <iterator>
 #include <string>
 
 #include "base/bytes.h"
@@ -33,7 +34,6 @@ bool is_per_request_field(const Context& c, const http::FieldRef& f) {
     switch (f.id) {
         case http::FieldId::kHost:
         case http::FieldId::kContentLength:
-        case http::FieldId::kContentType:
         case http::FieldId::kTransferEncoding:
         case http::FieldId::kTrailer:
         case http::FieldId::kExpect:
@@ -42,6 +42,8 @@ bool is_per_request_field(const Context& c, const http::FieldRef& f) {
         case http::FieldId::kTracestate:
         case http::FieldId::kVia:
             return true;
+        case http::FieldId::kContentType:
+            return !c.route->batch->keeps_format();
         case http::FieldId::kXForwardedFor:
         case http::FieldId::kXForwardedProto:
             return !c.trusts_address_and_scheme();  // not passed on
@@ -55,17 +57,35 @@ bool is_per_request_field(const Context& c, const http::FieldRef& f) {
     }
 }
 
+// True for a field that would be wrong for a longer body.
+bool describes_body_bytes(std::string_view name) {
+    constexpr std::string_view kNames[] = {"Content-Digest", "Content-Encoding", "Content-MD5",
+                                           "Content-Range",  "Digest",           "Repr-Digest"};
+    return std::any_of(std::begin(kNames), std::end(kNames),
+                       [&](std::string_view one) { return iequals(one, name); });
+}
+
+bool fits_format(const http::RequestHead& request, const config::BatchSettings& batch) {
+    const std::string_view type = request.value_of(http::FieldId::kContentType);
+    if (!batch.keeps_format()) return is_json(type) && request.query().empty();
+    // A large upload is an ordinary request, without the total timeout of a batch.
+    if (request.framing == http::Framing::kLength && request.content_length > batch.max_bytes.value)
+        return false;
+    // The body decides the rest, because curl labels every body as a form.
+    constexpr std::string_view kMultipart = "multipart/";
+    return !iequals(type.substr(0, kMultipart.size()), kMultipart);
+}
+
 bool is_batchable(const Context& c) {
-    if (c.tie != 0) return false;  // authenticated on its own connection
+    if (c.tie != 0 || c.grpc) return false;  // a tie authenticates its connection
     const http::RequestHead& request = *c.request;
-    if (request.method != http::Method::kPost || request.upgrade || !request.query().empty()) return false;
-    if (request.framing == http::Framing::kNone) return false;
-    if (!is_json(request.value_of(http::FieldId::kContentType))) return false;
+    if (request.method != http::Method::kPost || request.upgrade) return false;
+    if (request.framing == http::Framing::kNone || !fits_format(request, *c.route->batch)) return false;
     for (const http::FieldRef& f : request.all()) {
         const std::string_view name = request.name(f);
         // A key that this route does not store is meant for the application, which would not see it in a
         // batch.
-        if (iequals(name, "Content-Encoding") || (!c.key && is_key_header(c, name))) return false;
+        if (describes_body_bytes(name) || (!c.key && is_key_header(c, name))) return false;
     }
     return true;
 }
@@ -78,7 +98,7 @@ class Batch final : public Filter {
         const auto add = [&group](std::string_view part) {
             group.append(std::to_string(part.size())).append(":").append(part);
         };
-        add(c.request->path());
+        add(c.request->path_and_query());
         add(client_scheme(c));
         for (const http::FieldRef& f : c.request->all()) {
             if (f.dropped || is_per_request_field(c, f)) continue;

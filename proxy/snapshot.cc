@@ -511,6 +511,7 @@ std::shared_ptr<const Snapshot> build_snapshot(config::Settings settings, std::u
             if (route.listener != listener.name) continue;
             entry.routes.push_back(build_route(*snapshot, route, listener, parts));
             entry.routes.back().index = i;
+            entry.batches |= route.batch.has_value();
         }
         entry.paths = path_handling(*snapshot, entry);
         entry.matches_escapes = matches_escapes(entry);

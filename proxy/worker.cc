@@ -74,6 +74,12 @@ class Worker::Listener final : public http2::ServerHandler {
     // False once a removed listener has lost its last connection.
     bool has_routes() const { return entry_ != nullptr; }
 
+    // True if a new connection belongs on the first worker, where its requests can share calls.
+    bool gathers() const {
+        return has_routes() && entry_->batches &&
+               entry_->connections[0]->value() < policy::kGatheredConnections;
+    }
+
     // Offers the next kCandidates connections to `oldest`. `since_of` returns nullopt for one that must stay.
     template <typename SinceOf>
     void find_oldest(Victim& oldest, SinceOf since_of) {
@@ -443,8 +449,9 @@ void Worker::on_accept(Listener& listener, int fd) {
     const std::size_t count = placement_.open.size();
     for (std::size_t i = 0; i < count; ++i)
         open[i] = placement_.open[i].value.load(std::memory_order_relaxed);
-    std::size_t target =
-        draining_ || stopped_ ? index_ : policy::place_connection({open.data(), count}, index_);
+    std::size_t target = draining_ || stopped_ ? index_
+                         : listener.gathers()  ? 0
+                                               : policy::place_connection({open.data(), count}, index_);
     if (full && !draining_ && !stopped_) target = (index_ + 1) % count;  // it may have idle connections
     placement_.open[target].value.fetch_add(1, std::memory_order_relaxed);
     if (target == index_) {

@@ -199,6 +199,11 @@ struct BatchSettings {
     Bytes max_bytes{1024 * 1024};
     std::uint32_t max_in_flight = 1;
     Duration linger{};
+    // True if a call has the format of a request, so that a request can go alone as it is.
+    bool keeps_format() const {
+        return format == BatchFormat::kLines || format == BatchFormat::kInflux ||
+               format == BatchFormat::kJsonField;
+    }
     friend bool operator==(const BatchSettings&, const BatchSettings&) = default;
 };
 
@@ -246,7 +251,7 @@ inline void describe(FieldVisitor& v, BatchSettings& s) {
                 "`json-rpc` it gets 413."});
     v.field(
         "max_in_flight", s.max_in_flight, {1, 1024},
-        {.doc = "How many calls run at once, for each worker and each set of requests that may share a "
+        {.doc = "How many calls run at once, for each set of requests that may share a "
                 "call. Raise it for a server that works on several calls at once; calls become smaller."});
     v.field("linger", s.linger, {0s, 1s},
             {.doc = "A request waits this long for others, unless its call is full. This makes calls larger, "

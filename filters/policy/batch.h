@@ -1,39 +1,29 @@
-// Coalesces small requests into one upstream call (natural batching). Pure: the caller owns requests and
-// calls, and arms one timer for next_deadline().
+// Decides when requests leave together in one upstream call (natural batching). Pure: the caller owns
+// requests and calls, and arms one timer for next_deadline().
 //
-// With nothing in flight a request is sent at once, so a lone client never waits. While a call is in flight
-// the next call fills, so the batch size follows the load and no timer needs tuning. `linger` adds a bounded
-// wait for an upstream with expensive calls: a call is sent when full, or `linger` after its first member
-// came.
-//
-// By default one call is in flight. With in_flight_max above 1 further calls are sent, but only full ones,
-// since a partial call gains by waiting. That suits an application that handles several calls at once.
+// While fewer than in_flight_max calls run, a request is sent at once, so a lone client never waits.
+// Otherwise the next call fills, so the batch size follows the load and no timer needs tuning. `linger` adds
+// a bounded wait: a call is then sent when it is full, or `linger` after its first member came.
 //
 // Each set of requests that may share a call has one queue. They have the same route, worker and forwarded
 // header values (above all Authorization: a call is made in ONE client's name).
 //
-// A member that leaves while queued is removed. If the member is in flight, its part of the response is
-// dropped.
-//
-// With split_on_failure, the retryable members of a failed call are resent one by one, since one member may
-// have caused the failure. The other members get the error, because they may have been executed. A call of
-// one member is not split; that would be a retry, which the retry policy decides. The caller should not split
-// a call that got no connection or timed out, since each member would fail in the same way.
+// The members of a refused call may return in two halves. Repeating that finds one bad member among n in
+// 2 log2(n) calls.
 //
 // Invariants
-//   * Members are sent in arrival order.
-//   * A call has 1 to items_max members of at most bytes_max in total. The caller's byte counts include the
-//     format's overhead.
-//   * At most waiting_max members wait; at the bound the caller responds 503.
-//   * next_deadline() has a value exactly when a member waits, nothing is in flight and the call is not full.
-//   * Each member exits exactly once: through finished(), failed() or leave().
+//   * Members are sent in arrival order, and members that return go first.
+//   * A call has at least one member, at most items_max items, and at most bytes_max bytes. The caller's byte
+//     counts include the format's overhead.
+//   * No member arrives while waiting_max members wait; the caller responds 503.
+//   * At most in_flight_max calls have been returned by next() and not finished().
 #pragma once
 
 #include <cstddef>
 #include <cstdint>
 #include <deque>
-#include <map>
 #include <optional>
+#include <span>
 #include <vector>
 
 #include "base/time.h"
@@ -43,7 +33,6 @@ namespace outrider::policy {
 
 // Ids are never reused.
 enum class MemberId : std::uint64_t {};
-enum class CallId : std::uint64_t {};
 
 // items_max and in_flight_max must be at least 1.
 struct BatchLimits {
@@ -57,62 +46,46 @@ struct BatchLimits {
 class BatchQueue {
   public:
     explicit BatchQueue(BatchLimits limits) : limits_(limits) {}
-    void configure(BatchLimits limits) { limits_ = limits; }
 
     struct Member {
         MemberId id{};
-        Bytes bytes;
-        bool repeatable = false;  // idempotent method, or a key
+        Bytes bytes{};
+        std::size_t items = 1;
     };
     enum class Arrival : std::uint8_t {
         kQueued,    // call next()
-        kTooLarge,  // for any call: 413
+        kTooLarge,  // for any call
         kFull,      // 503
     };
     Arrival arrive(const Member& member, Instant now);
+    // Queues the members of a refused call again. Each half gets a call that no other member joins.
+    void return_in_halves(std::span<const Member> members);
+    // Removes a member that waits.
+    void leave(MemberId id);
 
-    struct Call {
-        CallId id{};
-        std::vector<MemberId> members;
-    };
-    // Returns the call to send now. Repeat until nullopt: after an arrival, after a call ends, and at the
-    // deadline.
-    std::optional<Call> next(Instant now);
+    // Returns the members of the call to send now. Repeat until there are none: after an arrival, after a
+    // call ends, and at the deadline.
+    std::vector<MemberId> next(Instant now);
+    // Has a value exactly when only `linger` keeps a call from being sent.
     std::optional<Instant> next_deadline() const;
-
-    enum class Left : std::uint8_t { kRemoved, kDropResponse, kUnknown };
-    Left leave(MemberId id);
-    // Returns false if the member has left, so that its part of the response is dropped.
-    bool wants_response(CallId call, MemberId id) const;
-
-    // Ends a call after each member's part of the response was delivered.
-    void finished(CallId call);
-    struct Split {
-        std::vector<MemberId> one_by_one;
-        std::vector<MemberId> failed;
-    };
-    Split failed(CallId call, bool split_on_failure);
+    void finished();
 
     std::size_t waiting() const { return waiting_.size(); }
-    std::size_t calls_in_flight() const { return in_flight_.size(); }
+    std::size_t calls_in_flight() const { return in_flight_; }
 
   private:
     struct Waiting {
         Member member;
         Instant since{};
+        std::uint64_t half = 0;  // 0: has not returned
     };
-    struct Sent {
-        MemberId id{};
-        bool repeatable = false;
-        bool abandoned = false;
-    };
+    bool may_send() const { return !waiting_.empty() && in_flight_ < limits_.in_flight_max; }
     bool full() const;
 
-    BatchLimits limits_;
+    const BatchLimits limits_;
     std::deque<Waiting> waiting_;
-    std::uint64_t waiting_bytes_ = 0;
-    std::map<CallId, std::vector<Sent>> in_flight_;
-    std::uint64_t next_call_ = 1;
+    std::size_t in_flight_ = 0;
+    std::uint64_t last_half_ = 0;
 };
 
 }  // namespace outrider::policy

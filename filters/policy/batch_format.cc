@@ -3,7 +3,7 @@
 #include <algorithm>
 
 #include "base/bytes.h"
-#include "base/check.h"
+#include "filters/policy/batch_lines.h"
 #include "filters/policy/json_reader.h"
 #include "filters/policy/json_slices.h"
 
@@ -69,6 +69,7 @@ BatchSplitter::Part failed_part(std::string_view why) {
 BatchSplitter::Part read_element(bool envelope, dom::element element, std::string_view text) {
     BatchSplitter::Part part;
     if (!envelope) {
+        part.status = 200;
         part.body[0] = text;
         return part;
     }
@@ -102,10 +103,11 @@ std::optional<std::size_t> take_response(dom::element element, std::string_view 
     const auto [id] = find_members<1>(object, text, {"id"});
     std::uint64_t number = 0;
     if (id.count != 1 || id.element.get(number) != simdjson::SUCCESS) return std::nullopt;
-    if (number == 0 || number > items.size() || items[number - 1]->notification) return std::nullopt;
+    if (number == 0 || number > items.size() || items[number - 1]->size == 0) return std::nullopt;
     const std::size_t index = number - 1;
     const auto begin = static_cast<std::size_t>(id.text.data() - text.data());
-    parts[index].body = {text.substr(0, begin), items[index]->id(), text.substr(begin + id.text.size())};
+    parts[index].status = 200;
+    parts[index].body = {text.substr(0, begin), items[index]->piece(), text.substr(begin + id.text.size())};
     return index;
 }
 
@@ -133,89 +135,104 @@ std::optional<std::string> read_rpc_request(dom::element element, std::string_vi
     if (method.count != 1 || !method.element.is_string())
         return "a JSON-RPC request has one method, a string";
     if (id.count > 1) return "a JSON-RPC request has one id";
-    item.notification = id.count == 0;
-    if (item.notification) return std::nullopt;
+    if (id.count == 0) return std::nullopt;  // a notification
     if (!id.element.is_string() && !id.element.is_number() && !id.element.is_null())
         return "the id of a JSON-RPC request is a string, a number or null";
-    item.id_begin = static_cast<std::size_t>(id.text.data() - text.data());
-    item.id_size = id.text.size();
+    item.begin = static_cast<std::size_t>(id.text.data() - text.data());
+    item.size = id.text.size();
     return std::nullopt;
+}
+
+void append_lines(std::string& body, std::span<const BatchItem* const> items) {
+    for (const BatchItem* item : items) {
+        body.append(item->text);
+        if (!body.ends_with('\n')) body.push_back('\n');
+    }
+}
+
+void append_array(std::string& body, std::span<const BatchItem* const> items) {
+    for (std::size_t i = 0; i < items.size(); ++i) {
+        const BatchItem& item = *items[i];
+        body.append(i == 0 ? "[" : ",").append(item.text, 0, item.begin);
+        if (item.size != 0) body.append(std::to_string(i + 1));
+        body.append(item.text, item.begin + item.size);
+    }
+    body.push_back(']');
+}
+
+void append_field(std::string& body, std::span<const BatchItem* const> items) {
+    const BatchItem& first = *items.front();
+    body.append(first.text, 0, first.begin + first.size);
+    for (const BatchItem* item : items.subspan(1))
+        body.append(",").append(item->piece());
+    body.append(first.text, first.begin + first.size);
+}
+
+bool is_lines(BatchFormat format) {
+    return format == BatchFormat::kLines || format == BatchFormat::kInflux;
 }
 
 }  // namespace
 
 // --- admission ---------------------------------------------------------------------------------------------
 
-BatchAdmission::BatchAdmission(FormatLimits limits)
-    : limits_(limits), json_(std::make_unique<JsonReader>(limits.member_bytes_max.value, limits.depth_max)) {}
+BatchAdmission::BatchAdmission(BatchShape shape, FormatLimits limits)
+    : shape_(std::move(shape)),
+      limits_(limits),
+      json_(std::make_unique<JsonReader>(limits.member_bytes_max.value, limits.depth_max)) {}
 BatchAdmission::~BatchAdmission() = default;
 
-BatchAdmission::Decision BatchAdmission::decide(BatchFormat format, std::string_view body) {
-    const auto refuse = [](std::string reason) {
-        return Decision{.fit = BatchFit::kRefused, .reason = std::move(reason), .item = {}};
-    };
-    body = trim_json(body);
-    if (body.size() > limits_.member_bytes_max.value) return refuse("the body is too large for a batch");
+BatchAdmission::Decision BatchAdmission::decide(std::string_view body) {
+    if (shape_.format == BatchFormat::kJsonField) return decide_field(body);
+    if (!is_lines(shape_.format)) return decide_value(trim_json(body));
+    const std::size_t count =
+        shape_.format == BatchFormat::kInflux ? joinable_points(body) : joinable_lines(body);
+    if (count == 0) return {.fit = BatchFit::kBypass};
+    return {.fit = BatchFit::kMember, .item = {.text = std::string(body), .count = count}};
+}
+
+BatchAdmission::Decision BatchAdmission::decide_value(std::string_view body) {
+    if (body.size() > limits_.member_bytes_max.value) return {.reason = "the body is too large for a batch"};
     const std::string_view text = json_->hold(body);
     const auto element = json_->parse(text);
-    if (!element) return refuse("the body cannot be part of a batch: " + json_->error());
+    if (!element) return {.reason = "the body cannot be part of a batch: " + json_->error()};
 
-    Decision decision{.fit = BatchFit::kMember, .reason = {}, .item = {}};
-    if (format == BatchFormat::kJsonRpc) {
-        if (element->is_array() || has_ambiguous_name(*element))
-            return {.fit = BatchFit::kBypass, .reason = {}, .item = {}};
-        if (auto wrong = read_rpc_request(*element, text, decision.item)) return refuse(std::move(*wrong));
+    Decision decision{.fit = BatchFit::kMember};
+    if (shape_.format == BatchFormat::kJsonRpc) {
+        if (element->is_array() || has_ambiguous_name(*element)) return {.fit = BatchFit::kBypass};
+        if (auto wrong = read_rpc_request(*element, text, decision.item))
+            return {.reason = std::move(*wrong)};
     }
-    decision.item.text = text;
-    if (format == BatchFormat::kNdjson && text.find_first_of("\r\n") != std::string_view::npos) {
-        std::size_t size = 0;
-        decision.item.text.resize(text.size() + simdjson::SIMDJSON_PADDING);  // it writes whole vectors
-        const auto code = simdjson::minify(text.data(), text.size(), decision.item.text.data(), size);
-        require(code == simdjson::SUCCESS, "valid JSON must minify without error");
-        decision.item.text.resize(size);
-    }
+    const bool breaks_line =
+        shape_.format == BatchFormat::kNdjson && text.find_first_of("\r\n") != std::string_view::npos;
+    decision.item.text = breaks_line ? minified(text) : std::string(text);
     return decision;
 }
 
 // --- the call ----------------------------------------------------------------------------------------------
 
 std::string batch_body(BatchFormat format, std::span<const BatchItem* const> items) {
-    std::size_t size = 2;
-    for (const BatchItem* item : items) {
-        size += item->bytes_in_call().value;
-    }
+    if (is_lines(format) && items.size() == 1) return items.front()->text;
+    std::size_t size = 0;
+    for (const BatchItem* item : items)
+        size += item->bytes_in_call(format).value;
     std::string body;
     body.reserve(size);
-    if (format == BatchFormat::kNdjson) {
-        for (const BatchItem* item : items) {
-            body.append(item->text).push_back('\n');
-        }
-        return body;
+    if (format == BatchFormat::kJsonField) {
+        append_field(body, items);
+    } else if (is_lines(format) || format == BatchFormat::kNdjson) {
+        append_lines(body, items);
+    } else {
+        append_array(body, items);
     }
-    for (std::size_t i = 0; i < items.size(); ++i) {
-        const BatchItem& item = *items[i];
-        body.push_back(i == 0 ? '[' : ',');
-        if (item.id_size == 0) {
-            body.append(item.text);
-            continue;
-        }
-        body.append(item.text, 0, item.id_begin);
-        body.append(std::to_string(i + 1));
-        body.append(item.text, item.id_begin + item.id_size);
-    }
-    if (items.empty()) body.push_back('[');
-    body.push_back(']');
     return body;
-}
-
-std::string_view batch_content_type(BatchFormat format) {
-    return format == BatchFormat::kNdjson ? "application/x-ndjson" : "application/json";
 }
 
 // --- the response ------------------------------------------------------------------------------------------
 
-BatchSplitter::BatchSplitter(FormatLimits limits)
-    : limits_(limits),
+BatchSplitter::BatchSplitter(BatchShape shape, FormatLimits limits)
+    : shape_(std::move(shape)),
+      limits_(limits),
       json_(std::make_unique<JsonReader>(limits.response_bytes_max.value, limits.depth_max)) {}
 BatchSplitter::~BatchSplitter() = default;
 
@@ -227,23 +244,29 @@ std::string BatchSplitter::Part::joined() const {
     return out;
 }
 
-Result<BatchSplitter::Parts> BatchSplitter::split(BatchFormat format, bool envelope,
-                                                  std::span<const BatchItem* const> items,
+Result<BatchSplitter::Parts> BatchSplitter::split(std::span<const BatchItem* const> items,
                                                   std::string_view response) {
     if (response.size() > limits_.response_bytes_max.value) return Error{"the batch response is too large"};
-    switch (format) {
+    switch (shape_.format) {
         case BatchFormat::kJsonArray:
-            return split_array(json_->hold(trim_json(response)), envelope, items.size());
+            return split_array(json_->hold(trim_json(response)), items.size());
         case BatchFormat::kNdjson:
-            return split_lines(json_->hold(response), envelope, items.size());
+            return split_ndjson(json_->hold(response), items.size());
         case BatchFormat::kJsonRpc:
             return split_rpc(json_->hold(trim_json(response)), items);
+        case BatchFormat::kJsonField:
+            return split_field(json_->hold(trim_json(response)), items);
+        case BatchFormat::kLines:
+        case BatchFormat::kInflux:
+            break;
     }
-    return Error{"the batch has no format"};
+    if (response.empty()) return Parts{.parts = std::vector<Part>(items.size()), .texts = {}};
+    return Error{
+        "the server accepted a call of several requests, but sent a body, which cannot be split; the rows "
+        "may have been stored"};
 }
 
-Result<BatchSplitter::Parts> BatchSplitter::split_array(std::string_view held, bool envelope,
-                                                        std::size_t items) {
+Result<BatchSplitter::Parts> BatchSplitter::split_array(std::string_view held, std::size_t items) {
     const auto element = json_->parse(held);
     if (!element) return Error{"the batch response cannot be read: " + json_->error()};
     dom::array array;
@@ -252,14 +275,13 @@ Result<BatchSplitter::Parts> BatchSplitter::split_array(std::string_view held, b
     JsonSlices slices(held);
     std::size_t count = 0;
     for (const dom::element child : array) {
-        if (++count <= items) parts.parts.push_back(read_element(envelope, child, slices.next()));
+        if (++count <= items) parts.parts.push_back(read_element(shape_.envelope, child, slices.next()));
     }
     if (count != items) return wrong_count(count, items, "elements");
     return parts;
 }
 
-Result<BatchSplitter::Parts> BatchSplitter::split_lines(std::string_view held, bool envelope,
-                                                        std::size_t items) {
+Result<BatchSplitter::Parts> BatchSplitter::split_ndjson(std::string_view held, std::size_t items) {
     if (!simdjson::validate_utf8(held.data(), held.size()))
         return Error{"the batch response cannot be read: it is not UTF-8"};
     if (!held.empty() && held.back() == '\n') held.remove_suffix(1);  // ends the last line
@@ -272,7 +294,7 @@ Result<BatchSplitter::Parts> BatchSplitter::split_lines(std::string_view held, b
         const std::string_view line = trim_json(held.substr(0, end));
         held.remove_prefix(std::min(end + 1, held.size()));
         if (const auto element = json_->parse(line)) {
-            parts.parts.push_back(read_element(envelope, *element, line));
+            parts.parts.push_back(read_element(shape_.envelope, *element, line));
         } else {
             parts.parts.push_back(
                 failed_part("its line of the batch response cannot be read: " + json_->error()));
@@ -285,9 +307,9 @@ Result<BatchSplitter::Parts> BatchSplitter::split_rpc(std::string_view held,
                                                       std::span<const BatchItem* const> items) {
     Parts parts;
     parts.parts.resize(items.size());
-    std::vector<std::uint8_t> responses(items.size());
+    std::vector<std::size_t> responses(items.size());
     const bool none_expected =
-        std::all_of(items.begin(), items.end(), [](const BatchItem* item) { return item->notification; });
+        std::all_of(items.begin(), items.end(), [](const BatchItem* item) { return item->size == 0; });
     if (!held.empty() || !none_expected) {
         const auto element = json_->parse(held);
         if (!element) return Error{"the batch response cannot be read: " + json_->error()};
@@ -296,15 +318,11 @@ Result<BatchSplitter::Parts> BatchSplitter::split_rpc(std::string_view held,
         JsonSlices slices(held);
         for (const dom::element child : array) {
             const auto matched = take_response(child, slices.next(), items, parts.parts);
-            if (matched) {
-                responses[*matched] = static_cast<std::uint8_t>(std::min(responses[*matched] + 1, 2));
-            } else {
-                ++parts.strays;
-            }
+            if (matched) ++responses[*matched];
         }
     }
     for (std::size_t i = 0; i < items.size(); ++i) {
-        if (items[i]->notification) {
+        if (items[i]->size == 0) {
             parts.parts[i].status = 204;
         } else if (responses[i] == 0) {
             parts.parts[i] = failed_part("the batch response has no entry with its id");

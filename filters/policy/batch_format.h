@@ -1,18 +1,32 @@
 // Builds the body of a batch call from its members' bodies, and splits the response among the members. Pure.
 //
+//   lines        m1 LF m2 LF …     the response has no body (batch_lines.h says who may join)
+//   influx       the same
+//   json-field   {…,"a":[m1,m2,…]} an array in the response has one result for each item
 //   json-array   [m1,m2,…]         element i of the response belongs to member i
 //   ndjson       m1 LF m2 LF …     line i of the response belongs to member i
 //   json-rpc     [m1,m2,…] (2.0)   matched by id; the members' ids are replaced by 1, 2, … and restored
 //
-// A member must be exactly one JSON value: well-formed UTF-8, no byte order mark, nested at most depth_max
-// deep, and nothing after it. Any other body is refused (400) before it can break the call for others.
-// Surrounding whitespace is trimmed. An NDJSON member with a line break between tokens is minified. Values
-// are joined and split as written, never parsed and printed again, so no number changes its digits.
+// The first three formats use the interface that the clients use. A body that does not fit is kBypass, and a
+// call of one member has that member's body.
+//
+// In the other formats a member must be exactly one JSON value: well-formed UTF-8, no byte order mark, nested
+// at most depth_max deep, and nothing after it. Any other body is refused (400) before it can break the call
+// for others. Surrounding whitespace is trimmed. An NDJSON member with a line break between tokens is
+// minified. Values are joined and split as written, never parsed and printed again, so no number changes its
+// digits.
 //
 // With `envelope`, each response element is an object {"status": 201, "headers": {"Location": "/7"}, "body":
 // …}. The status is 200 to 999. The optional headers are strings or arrays of strings. The optional body is
 // any value, and is passed on as JSON. Framing and connection fields are dropped, since each message gets its
 // own framing. Without `envelope`, each element is the body of a 200.
+//
+// json-field
+//   * A member is an object with a non-empty array at `items`. Only members with an equal Decision::rest may
+//     share a call, which has the rest of its first member.
+//   * Each member gets the response with only its own results, and without the outermost member "usage". The
+//     response may contain NaN and Infinity.
+//   * With `renumber`, that member of a result names its item, and counts from 0 again for each member.
 //
 // JSON-RPC 2.0 (jsonrpc.org/specification)
 //   * A member is a request object: "jsonrpc": "2.0", a method, and at most one id (string, number or null).
@@ -26,21 +40,20 @@
 // Errors in a response affect
 //   * the whole call (split() fails): larger than response_bytes_max; not JSON, too deep, not an array
 //     (ndjson: not UTF-8); for json-array and ndjson, a count of elements or lines that differs from the
-//     members.
+//     members; for json-field, a wrong count or wrong numbers; for lines and influx, any body.
 //   * one member (Part::error): its line is not JSON; its element is not an envelope; for json-rpc, no
 //     response with its id, or several (none can be trusted).
-//   * no member (counted as strays): a json-rpc response with an unknown id (the string "1" is not 1), no id,
+//   * no member: a json-rpc response with an unknown id (the string "1" is not 1), no id,
 //     or two ids.
 //
-// The objects keep their buffers, at worst about 15 times response_bytes_max. One of each per worker serves
-// all routes with the same limits.
+// The objects keep their buffers, at worst about 15 times response_bytes_max.
 #pragma once
 
 #include <array>
 #include <cstddef>
 #include <cstdint>
+#include <list>
 #include <memory>
-#include <optional>
 #include <span>
 #include <string>
 #include <string_view>
@@ -52,7 +65,16 @@
 
 namespace outrider::policy {
 
-enum class BatchFormat : std::uint8_t { kJsonArray, kNdjson, kJsonRpc };
+enum class BatchFormat : std::uint8_t { kJsonArray, kNdjson, kJsonRpc, kJsonField, kLines, kInflux };
+
+// The members are the keys of [route.batch].
+struct BatchShape {
+    BatchFormat format = BatchFormat::kJsonArray;
+    bool envelope = false;
+    std::string items{};
+    std::string results{};
+    std::string renumber{};
+};
 
 struct FormatLimits {
     std::size_t depth_max = 64;
@@ -62,15 +84,18 @@ struct FormatLimits {
 
 // One member's part of a call.
 struct BatchItem {
-    std::string text;  // one JSON value
-    // Locates the id in the text. The size is 0 for a notification, and for formats other than JSON-RPC.
-    std::size_t id_begin = 0;
-    std::size_t id_size = 0;
-    bool notification = false;
+    std::string text{};
+    // These locate a piece of the text: the id of a JSON-RPC request, or the items of json-field without
+    // their brackets. The size is 0 for a notification, and in other formats.
+    std::size_t begin = 0;
+    std::size_t size = 0;
+    std::size_t count = 1;  // lines or items
 
-    std::string_view id() const { return std::string_view(text).substr(id_begin, id_size); }
+    std::string_view piece() const { return std::string_view(text).substr(begin, size); }
     // Returns an upper bound on the bytes that the item adds to a call's body, for BatchQueue.
-    Bytes bytes_in_call() const { return {text.size() + 24}; }
+    Bytes bytes_in_call(BatchFormat format) const {
+        return {text.size() + (format == BatchFormat::kJsonRpc ? 24 : 2)};
+    }
 };
 
 // Wraps simdjson's parser and the padded buffer that it needs.
@@ -78,7 +103,7 @@ class JsonReader;
 
 class BatchAdmission {
   public:
-    explicit BatchAdmission(FormatLimits limits);
+    explicit BatchAdmission(BatchShape shape, FormatLimits limits = {});
     ~BatchAdmission();
 
     enum class BatchFit : std::uint8_t {
@@ -88,48 +113,53 @@ class BatchAdmission {
     };
     struct Decision {
         BatchFit fit = BatchFit::kRefused;
-        std::string reason;  // a sentence, with kRefused
-        BatchItem item;      // with kMember
+        std::string reason{};  // a sentence, with kRefused
+        BatchItem item{};      // with kMember
+        std::string rest{};    // with json-field
     };
-    Decision decide(BatchFormat format, std::string_view body);
+    Decision decide(std::string_view body);
 
   private:
+    Decision decide_value(std::string_view body);
+    Decision decide_field(std::string_view body);
+
+    BatchShape shape_;
     FormatLimits limits_;
     std::unique_ptr<JsonReader> json_;
 };
 
-// The call's body, and its Content-Type.
+// Returns the call's body. There must be at least one item.
 std::string batch_body(BatchFormat format, std::span<const BatchItem* const> items);
-std::string_view batch_content_type(BatchFormat format);
 
 class BatchSplitter {
   public:
-    explicit BatchSplitter(FormatLimits limits);
+    explicit BatchSplitter(BatchShape shape, FormatLimits limits = {});
     ~BatchSplitter();
 
     struct Part {
         std::string error;  // if not empty, respond 502
-        int status = 200;
-        // The body in up to three pieces, valid until the next split() and while the items live. The body is
-        // JSON unless all pieces are empty.
+        int status = 0;     // 0: the status of the call
+        // The body in up to three pieces, valid until the next split() and while the items and Parts live.
+        // The body is JSON unless all pieces are empty.
         std::array<std::string_view, 3> body{};
         std::vector<std::pair<std::string, std::string>> fields;  // of an envelope
         std::string joined() const;
     };
     struct Parts {
-        std::vector<Part> parts;  // in item order
-        std::size_t strays = 0;   // responses that match no item
+        std::vector<Part> parts;       // in item order
+        std::list<std::string> texts;  // some bodies point into these
     };
-    // Splits the body of a 2xx response to batch_body(format, items). `envelope` does not apply to json-rpc,
-    // which has its own. The error is a sentence about the whole call.
-    Result<Parts> split(BatchFormat format, bool envelope, std::span<const BatchItem* const> items,
-                        std::string_view response);
+    // Splits the body of a 2xx response to batch_body(format, items). The error is a sentence about the whole
+    // call.
+    Result<Parts> split(std::span<const BatchItem* const> items, std::string_view response);
 
   private:
-    Result<Parts> split_array(std::string_view held, bool envelope, std::size_t items);
-    Result<Parts> split_lines(std::string_view held, bool envelope, std::size_t items);
+    Result<Parts> split_array(std::string_view held, std::size_t items);
+    Result<Parts> split_ndjson(std::string_view held, std::size_t items);
     Result<Parts> split_rpc(std::string_view held, std::span<const BatchItem* const> items);
+    Result<Parts> split_field(std::string_view held, std::span<const BatchItem* const> items);
 
+    BatchShape shape_;
     FormatLimits limits_;
     std::unique_ptr<JsonReader> json_;
 };

@@ -23,39 +23,9 @@ KeyValue unreadable_value(const std::string& because) {
     return {KeyValue::Kind::kUnreadable, "cannot be read, because " + because};
 }
 
-// Removes the first reference token from `pointer`, and returns it without escapes (RFC 6901 section 4).
-std::string take_reference(std::string_view& pointer) {
-    std::string token;
-    std::size_t at = 1;
-    for (; at < pointer.size() && pointer[at] != '/'; ++at) {
-        const bool escape = pointer[at] == '~';
-        if (escape) ++at;
-        token += !escape ? pointer[at] : pointer[at] == '0' ? '~' : '/';
-    }
-    pointer.remove_prefix(at);
-    return token;
-}
-
-JsonMember child_of(const JsonMember& parent, std::string_view token) {
-    if (dom::object object; parent.element.get(object) == simdjson::SUCCESS)
-        return find_members<1>(object, parent.text, {token})[0];
-    dom::array array;
-    std::optional<std::uint64_t> index = parse_decimal(token);
-    if (parent.element.get(array) != simdjson::SUCCESS || !index || (token[0] == '0' && token != "0"))
-        return {};
-    JsonSlices slices(parent.text);
-    for (const dom::element element : array) {
-        const std::string_view text = slices.next();
-        if ((*index)-- == 0) return {element, text, 1};
-    }
-    return {};
-}
-
 KeyValue value_at(JsonMember node, std::string_view pointer) {
-    while (!pointer.empty()) {
-        node = child_of(node, take_reference(pointer));
-        if (node.count != 1) return node.count == 0 ? absent_value() : repeated_value();
-    }
+    node = member_at(node, pointer);
+    if (node.count != 1) return node.count == 0 ? absent_value() : repeated_value();
     if (node.element.is_null()) return absent_value();
     if (node.element.is_number()) return {KeyValue::Kind::kFound, std::string(node.text)};
     std::string_view string;

@@ -37,7 +37,7 @@ class JsonReader {
         return {buffer_.data(), text.size()};
     }
     // Parses a part of the text that hold() returned. The element is valid until the next call.
-    std::optional<dom::element> parse(std::string_view held) {
+    std::optional<dom::element> parse(std::string_view held, NonFinite non_finite = NonFinite::kRefused) {
         if (held.substr(0, 3) == "\xef\xbb\xbf") {
             error_ = "it begins with a byte order mark";
             return std::nullopt;
@@ -45,7 +45,7 @@ class JsonReader {
         dom::element element;
         simdjson::error_code code = parser_.parse(held.data(), held.size(), false).get(element);
         // The codes for values beyond simdjson's limits differ between its versions, so every error counts.
-        if (code != simdjson::SUCCESS) code = parser_.parse(with_plain_values(held)).get(element);
+        if (code != simdjson::SUCCESS) code = parser_.parse(with_plain_values(held, non_finite)).get(element);
         if (code == simdjson::SUCCESS) return element;
         error_ = sentence(code);
         return std::nullopt;
@@ -100,5 +100,13 @@ std::array<JsonMember, N> find_members(dom::object object, std::string_view text
     }
     return found;
 }
+
+// Returns an object's member by its name, or an array's element by its decimal index.
+JsonMember child_of(const JsonMember& parent, std::string_view token);
+// Follows a valid JSON pointer (RFC 6901). It stops at a name that is absent or repeated, as `count` shows.
+JsonMember member_at(JsonMember node, std::string_view pointer);
+
+// Removes the white space outside strings. Every string of the text must be closed.
+std::string minified(std::string_view text);
 
 }  // namespace outrider::policy

@@ -63,9 +63,17 @@ void add_plain_string(std::string& out, std::string_view text) {
     }
 }
 
+// Returns the size of the non-finite number that the text begins with, or 0.
+std::size_t non_finite_size(std::string_view text) {
+    for (const std::string_view word : {"NaN", "Infinity", "-Infinity"}) {
+        if (text.starts_with(word)) return word.size();
+    }
+    return 0;
+}
+
 }  // namespace
 
-std::string with_plain_values(std::string_view text) {
+std::string with_plain_values(std::string_view text, NonFinite non_finite) {
     constexpr std::size_t kDigitsMax = 18;
     constexpr std::size_t kExponentDigitsMax = 2;
     std::string out;
@@ -74,8 +82,11 @@ std::string with_plain_values(std::string_view text) {
     bool exponent = false;
     while (!text.empty()) {
         const char c = text[0];
-        const std::size_t size = c == '"' ? string_end(text) : 1;
-        if (c == '"') {
+        const std::size_t word = non_finite == NonFinite::kAccepted ? non_finite_size(text) : 0;
+        const std::size_t size = c == '"' ? string_end(text) : std::max<std::size_t>(word, 1);
+        if (word != 0) {
+            out += "null";
+        } else if (c == '"') {
             add_plain_string(out, text.substr(0, size));
         } else if (!ascii_digit(c) || digits < (exponent ? kExponentDigitsMax : kDigitsMax)) {
             out += c;
@@ -105,7 +116,7 @@ std::string_view JsonSlices::take() {
 }
 
 std::string_view JsonSlices::next() {
-    if (keyed_) take();
+    if (keyed_) name_ = take();
     return take();
 }
 

@@ -5,6 +5,7 @@
 #pragma once
 
 #include <cstddef>
+#include <cstdint>
 #include <string>
 #include <string_view>
 
@@ -12,11 +13,14 @@ namespace outrider::policy {
 
 std::string_view trim_json(std::string_view text);
 
+// Python writes NaN, Infinity and -Infinity into JSON, although RFC 8259 has no such values.
+enum class NonFinite : std::uint8_t { kRefused, kAccepted };
+
 // Returns the same structure with values that simdjson accepts. JSON bounds neither numbers nor escapes (RFC
 // 8259 sections 6 and 8.2), but simdjson refuses lone surrogates and numbers beyond 64 bits or a double. So
 // long digit runs are truncated, and lone surrogates replaced. Malformed text stays malformed. Numbers of up
-// to 18 digits and surrogate pairs are unchanged.
-std::string with_plain_values(std::string_view text);
+// to 18 digits and surrogate pairs are unchanged. An accepted non-finite number becomes null.
+std::string with_plain_values(std::string_view text, NonFinite non_finite = NonFinite::kRefused);
 
 class JsonSlices {
   public:
@@ -26,12 +30,15 @@ class JsonSlices {
 
     // Returns the next element, or the value of the next member. Call it once per child.
     std::string_view next();
+    // Returns the name, in its quotes, of the member whose value next() returned last.
+    std::string_view name() const { return name_; }
 
   private:
     std::string_view take();  // consumes one value of rest_
     void skip_to_value();     // whitespace, commas and colons
 
     std::string_view rest_;
+    std::string_view name_;
     bool keyed_;
 };
 

@@ -18,4 +18,8 @@ inline std::size_t place_connection(std::span<const std::int64_t> open, std::siz
     return best;
 }
 
+// Only the requests of one loop can share a call, so 64 clients on 8 loops would make calls of 4 items. A
+// listener that batches therefore keeps this many connections on the first loop, and spreads only the others.
+inline constexpr std::int64_t kGatheredConnections = 256;
+
 }  // namespace outrider::policy

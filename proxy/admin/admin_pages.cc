@@ -146,11 +146,8 @@ Json batch_json(const RouteEntry& route) {
         calls += cell.size->count();
         waiting += cell.waiting->value();
     }
-    Json out = {{"path", route.settings->batch->path},
-                {"calls", calls},
-                {"requests", requests},
-                {"waiting", waiting},
-                {"sizes", sizes_json(route)}};
+    Json out = {{"calls", calls}, {"requests", requests}, {"waiting", waiting}, {"sizes", sizes_json(route)}};
+    if (!route.settings->batch->path.empty()) out["path"] = route.settings->batch->path;
     if (calls != 0) out["mean_size"] = static_cast<double>(requests) / static_cast<double>(calls);
     return out;
 }

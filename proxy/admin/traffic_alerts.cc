@@ -95,6 +95,19 @@ void check_rejections(std::vector<Alert>& out, const RouteMinute& route, std::ui
                    cause_lines(causes)});
 }
 
+// One such response is enough: the server has done the work, and clients that retry will double it.
+void check_batches(std::vector<Alert>& out, const RouteMinute& route) {
+    const Causes causes = causes_of(
+        route.counts.outcomes, [](const Ending& ending) { return ending.error == Failure::kBatchResponse; });
+    if (causes.empty()) return;
+    out.push_back(
+        {"traffic batch " + route.name, true,
+         fmt::format("{}: {} got 502 in the last minute, because the response to a batch could not be split",
+                     subject_of(route), count_of(sum_of(causes), "request")),
+         "The server may have stored the items. Compare route.batch.format with its responses: lines "
+         "and influx need a 2xx without a body. Give other requests a route without batch."});
+}
+
 void check_policies(std::vector<Alert>& out, const RouteMinute& route) {
     const TrafficCounts& counts = route.counts;
     const std::string subject = subject_of(route);
@@ -153,6 +166,7 @@ std::vector<Alert> traffic_alerts(std::vector<RouteMinute> routes) {
             route.unrouted ? by_listener[route.listener] : route.counts.outcomes.requests();
         check_failures(out, route, requests);
         check_rejections(out, route, requests);
+        check_batches(out, route);
         check_policies(out, route);
         check_connections(out, route);
     }

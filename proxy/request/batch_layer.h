@@ -1,10 +1,9 @@
-// Sends many small requests in one call (docs/reference/configuration.md, batch). The layer buffers and joins
-// their bodies, and splits the response. filters/policy/batch.h decides when a call is sent, and
-// batch_format.h writes its body.
+// Sends many small requests in one call (docs/explanations/batching.md). The layer buffers and joins their
+// bodies, and splits the response. filters/policy/batch.h decides when a call is sent, batch_format.h writes
+// its body, and batch_response.h decides what follows a refusal.
 //
 // A batch is a Request of its own; its parts are the clients' requests. It has the head of the part that has
-// the most time left.
-// A group is the set of requests that may share a call, and has one queue.
+// the most time left. A group is the set of requests that may share a call, and has one queue.
 //
 // A part with a key stays in its call after its client's timeout, for the late response. A call that has only
 // such parts no longer holds up its queue.
@@ -13,10 +12,9 @@
 #pragma once
 
 #include <cstdint>
-#include <memory>
 #include <string>
+#include <string_view>
 #include <unordered_map>
-#include <unordered_set>
 #include <vector>
 
 #include "base/timer_wheel.h"
@@ -35,7 +33,7 @@ class BatchLayer final : public Layer, private uv::TurnEnd, private Timer {
   public:
     static constexpr std::size_t kGroupsMax = 1024;                    // further groups are not batched
     static constexpr std::size_t kWaitingMax = 1024;                   // in one queue
-    static constexpr std::size_t kResponseMax = std::size_t{8} << 20;  // bytes of one response
+    static constexpr std::size_t kResponseMax = std::size_t{8} << 20;  // bytes of a split response
 
     BatchLayer(Worker& worker, const config::BatchSettings& settings, const BatchMetrics& metrics,
                Ref<Layer> next);
@@ -43,14 +41,16 @@ class BatchLayer final : public Layer, private uv::TurnEnd, private Timer {
     ResponseHandle handle(const Ref<Request>& request, ResponseSink& sink) override;
 
   private:
+    // batch_parts.h declares these three.
+    struct Group;
     class Part;
     class Batch;
     void on_turn_end() override;
     void on_timeout(Instant now) override;
-    void changed(const std::string& group);
-    void defer(const Ref<Part>& part);
-    void set_stalled(const std::string& group, bool stalled);
-    void send_from(const std::string& group);
+    // Returns null if there are too many groups.
+    Ref<Group> group_for(std::string key);
+    void changed(const Ref<Group>& group);
+    void send_from(const Ref<Group>& group);
     void arm();
 
     Worker& worker_;
@@ -60,13 +60,12 @@ class BatchLayer final : public Layer, private uv::TurnEnd, private Timer {
     const Ref<Layer> next_;
     policy::BatchAdmission admission_;
     policy::BatchSplitter splitter_;
-    std::unordered_map<std::string, policy::BatchQueue> groups_;
-    std::unordered_map<policy::MemberId, Part*> waiting_;
+    // Holds every group with a waiting part or a call in flight. A key points into its group.
+    std::unordered_map<std::string_view, Ref<Group>> groups_;
     std::uint64_t next_id_ = 1;
-    std::vector<std::string> changed_;  // groups to look at
-    // The calls of these groups wait for an endpoint.
-    std::unordered_set<std::string> stalled_;
-    std::vector<Ref<Part>> deferred_;
+    // The end of the turn looks at these groups, and fails these parts.
+    std::vector<Ref<Group>> changed_;
+    std::vector<Ref<Part>> failing_;
 };
 
 }  // namespace outrider::proxy

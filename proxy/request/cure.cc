@@ -137,11 +137,17 @@ Cure cure_for(Failure failure) {
         case kBatchMemberTooLarge:
             return {"the body is larger than a batch", "route.batch.max_bytes", kRaiseSize};
         case kBatchFull:
-            return {"too many requests waited for a batch", "route.batch.max_items",
-                    "Add capacity, or send larger batches."};
+            return {"too many requests waited for a batch",
+                    "route.batch.max_items, route.batch.max_in_flight",
+                    "Add capacity, or send more or larger batches."};
         case kBatchResponse:
-            return {"the response to the batch cannot be split", "route.batch.format, route.batch.envelope",
-                    "Compare the format with what the application sends."};
+            return {"the response to the batch cannot be split", "route.batch.format, route.batch.results",
+                    "Compare the format with what the application sends. The items may have taken effect."};
+        case kBatchRefused:
+            return {"the server refused a batch, and may have stored a part of it",
+                    "route.batch.atomic, route.safe",
+                    "Find the client that sends bad items. If the server stores all of a call or nothing, "
+                    "say so: then only that client fails."};
         case kKeyMissing:
             return {"the idempotency key is missing", "route.idempotency.require, route.idempotency.key",
                     "Make the clients send a key."};

@@ -145,6 +145,11 @@ Problem problem_for(Failure failure) {
                     true};
         case Failure::kBatchResponse:
             return {502, "http_protocol_error", "The response to the batch cannot be split.", Flag::kUPE};
+        case Failure::kBatchRefused:
+            return {502, "http_protocol_error",
+                    "The server refused a batch of several requests, and may have stored a part of it. This "
+                    "request may have taken effect, and was not sent again.",
+                    Flag::kUPE};
         case Failure::kKeyMissing:
             return {400,
                     "http_request_error",

@@ -64,6 +64,7 @@ enum class Failure : std::uint8_t {
     kBatchMemberTooLarge,
     kBatchFull,      // the queue is full
     kBatchResponse,  // the response cannot be split
+    kBatchRefused,   // perhaps stored in part
     // Idempotency keys:
     kKeyMissing,
     kKeyMalformed,

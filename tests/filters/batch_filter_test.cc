@@ -108,6 +108,24 @@ TEST_F(BatchFilter, OnlyWhatIsPassedOnAlikeSharesACall) {
            {"hop-by-hop fields", post("Connection: close, X-Hop\r\nX-Hop: 1\r\n"), post(), true}});
 }
 
+TEST_F(BatchFilter, FormatsThatKeepTheRequestsFormCompareQueryAndContentType) {
+    for (const auto format : {config::BatchFormat::kLines, config::BatchFormat::kJsonField}) {
+        one_.route.batch->format = format;
+        check(
+            one_, *filter_,
+            {{"the same", post("", "/w?db=a", "text/plain"), post("", "/w?db=a", "text/plain"), true},
+             {"another query", post("", "/w?db=a"), post("", "/w?db=b"), false},
+             {"no query", post("", "/w?db=a"), post("", "/w"), false},
+             {"another type", post("", "/w", "text/csv"), post("", "/w", "text/csv; charset=latin1"), false},
+             {"another user", post("Authorization: a\r\n"), post("Authorization: b\r\n"), false}});
+        EXPECT_TRUE(gathers("POST /o HTTP/1.1\r\nHost: h\r\nContent-Length: 2\r\n"));
+        EXPECT_FALSE(gathers("POST /o HTTP/1.1\r\nHost: h\r\nContent-Length: 2000000\r\n"));
+        EXPECT_FALSE(gathers(post("Content-Encoding: gzip\r\n")));
+        EXPECT_FALSE(gathers(post("Content-MD5: a\r\n")));
+        EXPECT_FALSE(gathers(post("", "/w", "Multipart/form-data; boundary=a")));
+    }
+}
+
 TEST_F(BatchFilter, WhatIsBelievedIsPassedOnAndSoCompared) {
     const std::vector<Pair> strangers = {
         {"forwarding", post("X-Forwarded-For: 1.1.1.1\r\n"), post("X-Forwarded-For: 2.2.2.2\r\n"), true},

@@ -5,10 +5,11 @@
 //     again unchanged.
 //   * A response splits into one JSON value per member, in the response's order (JSON-RPC: with the ids
 //     restored).
+//   * Joined lines or items can be joined again, and their counts add up.
 //   * Nothing is read outside of the input.
 //
-// In the first byte, bits 0 and 1 are the format, bit 2 the envelope, and bits 3 to 5 the number of members.
-// The member follows up to the first zero byte, and then the response.
+// In the first byte, bits 0, 1 and 6 are the format, bit 2 is the envelope or renumber, and bits 3 to 5 are
+// the number of members. The member follows up to the first zero byte, and then the response.
 #include <algorithm>
 #include <cstddef>
 #include <cstdint>
@@ -28,30 +29,53 @@ constexpr FormatLimits kLimits{
     .depth_max = 32, .member_bytes_max = {1 << 16}, .response_bytes_max = {1 << 17}};
 
 BatchItem known(BatchFormat format, BatchAdmission& admission) {
-    const std::string_view body =
-        format == BatchFormat::kJsonRpc ? R"({"jsonrpc":"2.0","method":"m","id":"x"})" : R"({"a":[1]})";
-    return admission.decide(format, body).item;
+    return admission
+        .decide(format == BatchFormat::kJsonRpc  ? R"({"jsonrpc":"2.0","method":"m","id":"x"})"
+                : format == BatchFormat::kInflux ? R"(m s="a" 1)"
+                                                 : R"({"a":[{"i":0}]})")
+        .item;
 }
 
-void check_member(BatchFormat format, std::string_view body, BatchAdmission& admission,
+// Checks the formats whose call looks like a request.
+void check_joined(const BatchShape& shape, std::string_view body, BatchAdmission& admission,
                   BatchSplitter& splitter) {
-    const auto decision = admission.decide(format, body);
+    const auto decision = admission.decide(body);
+    require(decision.fit != BatchFit::kRefused, "a body that does not fit goes alone");
+    if (decision.fit != BatchFit::kMember) return;
+    const BatchItem& item = decision.item;
+    require(batch_body(shape.format, std::vector{&item}) == body, "a lone member is unchanged");
+    const BatchItem other = known(shape.format, admission);
+    const std::vector<const BatchItem*> items{&item, &other, &item};
+    const std::string call = batch_body(shape.format, items);
+    const auto again = BatchAdmission(shape).decide(call);
+    require(again.fit == BatchFit::kMember && again.item.count == 2 * item.count + 1, "the counts add up");
+    require(again.rest == decision.rest, "a call has the rest of its first member");
+    if (shape.format != BatchFormat::kJsonField || !shape.renumber.empty()) return;
+    const auto parts = splitter.split(items, call);  // as if an application echoed it
+    require(parts.ok(), "a call comes apart");
+    require(admission.decide(parts->parts[1].joined()).item.piece() == other.piece(),
+            "a member leaves the others as they are");
+}
+
+void check_member(BatchFormat format, std::string_view body, BatchAdmission& admission) {
+    const auto decision = admission.decide(body);
     require((decision.fit == BatchFit::kRefused) == !decision.reason.empty(), "a refusal has a reason");
     if (decision.fit != BatchFit::kMember) return;
     const BatchItem& item = decision.item;
     if (format == BatchFormat::kNdjson)
         require(item.text.find_first_of("\r\n") == std::string::npos, "a line is one line");
-    const auto again = admission.decide(format, item.text);
+    const auto again = admission.decide(item.text);
     require(again.fit == BatchFit::kMember && again.item.text == item.text, "a member stays one");
 
     const BatchItem other = known(format, admission);
     const std::vector<const BatchItem*> items{&other, &item, &other};
     const std::string call = batch_body(format, items);
-    const auto parts = splitter.split(format, false, items, call);  // as if an application echoed it
+    BatchSplitter splitter({format}, kLimits);
+    const auto parts = splitter.split(items, call);  // as if an application echoed it
     require(parts.ok() && parts->parts.size() == 3, "a call comes apart");
     require(parts->parts[0].joined() == other.text && parts->parts[2].joined() == other.text,
             "a member leaves the others as they are");
-    if (item.notification) {
+    if (format == BatchFormat::kJsonRpc && item.size == 0) {
         require(parts->parts[1].status == 204 && parts->parts[1].joined().empty(),
                 "a notification has no response");
     } else {
@@ -59,25 +83,26 @@ void check_member(BatchFormat format, std::string_view body, BatchAdmission& adm
     }
 }
 
-void check_response(BatchFormat format, bool envelope, std::size_t members, std::string_view response,
+void check_response(BatchFormat format, std::size_t members, std::string_view response,
                     BatchAdmission& admission, BatchSplitter& splitter) {
     const BatchItem item = known(format, admission);
     const std::vector<const BatchItem*> items(members, &item);
-    const auto parts = splitter.split(format, envelope, items, response);
+    const auto parts = splitter.split(items, response);
     if (!parts) {
         require(!parts.error().empty(), "a failure has a sentence");
         return;
     }
     require(parts->parts.size() == members, "each member has its part");
-    BatchAdmission check({.depth_max = 33, .member_bytes_max = {1 << 17}, .response_bytes_max = {1 << 17}});
+    if (format > BatchFormat::kJsonRpc) return;
+    BatchAdmission check({},
+                         {.depth_max = 33, .member_bytes_max = {1 << 17}, .response_bytes_max = {1 << 17}});
     std::size_t from = 0;
     for (const auto& part : parts->parts) {
         if (!part.error.empty()) continue;
         require(part.status >= 200 && part.status <= 999, "a part has a final status");
         const std::string body = part.joined();
         if (body.empty()) continue;
-        require(check.decide(BatchFormat::kJsonArray, body).fit == BatchFit::kMember,
-                "a part is one JSON value");
+        require(check.decide(body).fit == BatchFit::kMember, "a part is one JSON value");
         if (format == BatchFormat::kJsonRpc) continue;
         const std::size_t at = response.find(body, from);
         require(at != std::string_view::npos, "the parts appear in the response, in order");
@@ -91,14 +116,15 @@ extern "C" int LLVMFuzzerTestOneInput(const std::uint8_t* data, std::size_t size
     if (size == 0) return 0;
     const std::uint8_t how = data[0];
     const std::string_view text(reinterpret_cast<const char*>(data) + 1, size - 1);
-    const auto format = static_cast<BatchFormat>((how & 3) % 3);
-    const bool envelope = (how & 4) != 0 && format != BatchFormat::kJsonRpc;
+    const auto format = static_cast<BatchFormat>((how & 3) % 3 + ((how & 64) != 0 ? 3 : 0));
+    const bool option = (how & 4) != 0;
+    const BatchShape shape{format, option, "/a", "/a", option ? "i" : ""};
     const std::size_t zero = std::min(text.find('\0'), text.size());
 
-    BatchAdmission admission(kLimits);
-    BatchSplitter splitter(kLimits);
-    check_member(format, text.substr(0, zero), admission, splitter);
-    check_response(format, envelope, (how >> 3) & 7, text.substr(std::min(zero + 1, text.size())), admission,
-                   splitter);
+    BatchAdmission admission(shape, kLimits);
+    BatchSplitter splitter(shape, kLimits);
+    format > BatchFormat::kJsonRpc ? check_joined(shape, text.substr(0, zero), admission, splitter)
+                                   : check_member(format, text.substr(0, zero), admission);
+    check_response(format, (how >> 3) & 7, text.substr(std::min(zero + 1, text.size())), admission, splitter);
     return 0;
 }

@@ -1,5 +1,6 @@
 #include "filters/policy/batch_format.h"
 
+#include <optional>
 #include <string>
 #include <vector>
 
@@ -17,14 +18,15 @@ using testing::Pair;
 using BatchFit = BatchAdmission::BatchFit;
 
 constexpr BatchFormat kArray = BatchFormat::kJsonArray;
-constexpr BatchFormat kLines = BatchFormat::kNdjson;
+constexpr BatchFormat kNdjson = BatchFormat::kNdjson;
 constexpr BatchFormat kRpc = BatchFormat::kJsonRpc;
 
 struct Call {
-    Call(BatchFormat f, const std::vector<std::string>& bodies) : format(f) {
-        BatchAdmission admission({});
+    Call(BatchFormat format, const std::vector<std::string>& bodies) : Call(BatchShape{format}, bodies) {}
+    Call(const BatchShape& s, const std::vector<std::string>& bodies) : shape(s) {
+        BatchAdmission admission(shape);
         for (const std::string& body : bodies) {
-            auto decision = admission.decide(f, body);
+            auto decision = admission.decide(body);
             EXPECT_EQ(decision.fit, BatchFit::kMember) << body << ": " << decision.reason;
             items.push_back(std::move(decision.item));
         }
@@ -32,9 +34,10 @@ struct Call {
             pointers.push_back(&item);
         }
     }
-    std::string body() const { return batch_body(format, pointers); }
+    std::string body() const { return batch_body(shape.format, pointers); }
     Result<BatchSplitter::Parts> split(std::string_view response, bool envelope = false) {
-        return splitter.split(format, envelope, pointers, response);
+        shape.envelope = envelope;
+        return splitter.emplace(shape).split(pointers, response);
     }
     // "status body" of each part, or "error: …".
     std::vector<std::string> parts(std::string_view response, bool envelope = false) {
@@ -47,10 +50,10 @@ struct Call {
         }
         return out;
     }
-    BatchFormat format;
+    BatchShape shape;
     std::vector<BatchItem> items;
     std::vector<const BatchItem*> pointers;
-    BatchSplitter splitter{FormatLimits{}};
+    std::optional<BatchSplitter> splitter;
 };
 
 // --- admission --------------------------------------------------------------------------------------------
@@ -101,11 +104,11 @@ TEST(BatchAdmission, AMemberIsExactlyOneJsonValue) {
         {R"("\ud8zz")", "not one JSON value"},
         {R"("\ud800\x")", "not one JSON value"},
     };
-    BatchAdmission admission({});
-    for (const BatchFormat format : {kArray, kLines}) {
+    for (const BatchFormat format : {kArray, kNdjson}) {
+        BatchAdmission admission({format});
         for (const auto& row : rows) {
             SCOPED_TRACE(row.body);
-            const auto decision = admission.decide(format, row.body);
+            const auto decision = admission.decide(row.body);
             EXPECT_EQ(decision.fit, row.reason.empty() ? BatchFit::kMember : BatchFit::kRefused);
             EXPECT_THAT(decision.reason, HasSubstr(row.reason));
             if (row.reason.empty()) {
@@ -116,9 +119,9 @@ TEST(BatchAdmission, AMemberIsExactlyOneJsonValue) {
 }
 
 TEST(BatchAdmission, AMemberIsBounded) {
-    BatchAdmission admission({.member_bytes_max = {100}});
-    EXPECT_EQ(admission.decide(kArray, '"' + std::string(98, 'x') + '"').fit, BatchFit::kMember);
-    EXPECT_EQ(admission.decide(kArray, '"' + std::string(99, 'x') + '"').fit, BatchFit::kRefused);
+    BatchAdmission admission({kArray}, {.member_bytes_max = {100}});
+    EXPECT_EQ(admission.decide('"' + std::string(98, 'x') + '"').fit, BatchFit::kMember);
+    EXPECT_EQ(admission.decide('"' + std::string(99, 'x') + '"').fit, BatchFit::kRefused);
 }
 
 TEST(BatchAdmission, AJsonRpcMemberIsARequest) {
@@ -149,10 +152,10 @@ TEST(BatchAdmission, AJsonRpcMemberIsARequest) {
         {R"({"jsonrpc":"2.0","method":"m","id":1,"id":2})", BatchFit::kRefused, "one id"},
         {R"({"jsonrpc":"2.0","method":"m","id":1,"\u0069d":2})", BatchFit::kRefused, "one id"},
     };
-    BatchAdmission admission({});
+    BatchAdmission admission({kRpc});
     for (const auto& row : rows) {
         SCOPED_TRACE(row.body);
-        const auto decision = admission.decide(kRpc, row.body);
+        const auto decision = admission.decide(row.body);
         EXPECT_EQ(decision.fit, row.fit);
         EXPECT_THAT(decision.reason, HasSubstr(row.reason));
     }
@@ -163,8 +166,8 @@ TEST(BatchAdmission, AJsonRpcMemberIsARequest) {
 TEST(BatchBody, ValuesAreTakenAsTheyWereWritten) {
     EXPECT_EQ(Call(kArray, {R"( {"a": 1.0e2} )", "7", R"("x")"}).body(), R"([{"a": 1.0e2},7,"x"])");
     EXPECT_EQ(Call(kArray, {"1"}).body(), "[1]");
-    EXPECT_EQ(Call(kLines, {R"({"a": 1})", "7"}).body(), "{\"a\": 1}\n7\n");
-    EXPECT_EQ(Call(kLines, {"{\"a\": 1,\r\n\"b\": \" x \"}"}).body(), "{\"a\":1,\"b\":\" x \"}\n");
+    EXPECT_EQ(Call(kNdjson, {R"({"a": 1})", "7"}).body(), "{\"a\": 1}\n7\n");
+    EXPECT_EQ(Call(kNdjson, {"{\"a\": 1,\r\n\"b\": \" x \"}"}).body(), "{\"a\":1,\"b\":\" x \"}\n");
 }
 
 TEST(BatchBody, JsonRpcIdsAreReplacedWhereTheyStand) {
@@ -181,7 +184,7 @@ TEST(BatchBody, ACallIsNoLargerThanItsItemsSay) {
     const Call call(kRpc, bodies);
     std::uint64_t bytes = 0;
     for (const BatchItem& item : call.items) {
-        bytes += item.bytes_in_call().value;
+        bytes += item.bytes_in_call(kRpc).value;
     }
     EXPECT_LE(call.body().size(), bytes);
 }
@@ -222,13 +225,13 @@ TEST(BatchSplitter, AnArrayThatDoesNotFitFailsTheCall) {
     EXPECT_THAT(call.parts(""), ElementsAre(HasSubstr("empty")));
     EXPECT_THAT(call.parts("<html>"), ElementsAre(HasSubstr("whole: ")));
     EXPECT_THAT(call.parts("[1,\"\xff\"]"), ElementsAre(HasSubstr("UTF-8")));
-    BatchSplitter small({.response_bytes_max = {8}});
-    EXPECT_TRUE(small.split(kArray, false, call.pointers, "[100,20]").ok());
-    EXPECT_THAT(small.split(kArray, false, call.pointers, "[100,200]").error(), HasSubstr("too large"));
+    BatchSplitter small({kArray}, {.response_bytes_max = {8}});
+    EXPECT_TRUE(small.split(call.pointers, "[100,20]").ok());
+    EXPECT_THAT(small.split(call.pointers, "[100,200]").error(), HasSubstr("too large"));
 }
 
 TEST(BatchSplitter, LineIBelongsToRequestIAndABadLineIsItsOwn) {
-    Call call(kLines, {"1", "2", "3"});
+    Call call(kNdjson, {"1", "2", "3"});
     EXPECT_THAT(call.parts("{\"a\": 1}\r\n2\n 3 \n"), ElementsAre("200 {\"a\": 1}", "200 2", "200 3"));
     EXPECT_THAT(call.parts("1\n2\n3"), ElementsAre("200 1", "200 2", "200 3"));
     EXPECT_THAT(call.parts("1\noops\n3\n"), ElementsAre("200 1", HasSubstr("error: its line"), "200 3"));
@@ -265,7 +268,7 @@ TEST(BatchSplitter, ABadEnvelopeIsItsMembersOwn) {
         Call call(kArray, {"1", "2"});
         EXPECT_THAT(call.parts("[" + std::string(bad) + R"(,{"status":200}])", true),
                     ElementsAre(HasSubstr("error: its part of the batch response"), "200 "));
-        Call lines(kLines, {"1"});
+        Call lines(kNdjson, {"1"});
         EXPECT_THAT(lines.parts(bad, true), ElementsAre(HasSubstr("error: ")));
     }
 }
@@ -295,7 +298,6 @@ TEST(BatchSplitter, JsonRpcResponsesThatCannotBeMatchedAreStrays) {
         SCOPED_TRACE(stray);
         const auto result = call.split("[" + std::string(stray) + R"(,{"id":2,"result":3}])");
         ASSERT_TRUE(result);
-        EXPECT_EQ(result->strays, 1u);
         EXPECT_FALSE(result->parts[0].error.empty());
         EXPECT_EQ(result->parts[1].joined(), R"({"id":8,"result":3})");
     }
@@ -309,6 +311,106 @@ TEST(BatchSplitter, NotificationsAloneNeedNoResponse) {
     EXPECT_THAT(call.parts(""), ElementsAre("204 ", "204 "));
     EXPECT_THAT(call.parts("[]"), ElementsAre("204 ", "204 "));
     EXPECT_THAT(call.parts("oops"), ElementsAre(HasSubstr("whole: ")));
+}
+
+// --- lines ------------------------------------------------------------------------------------------------
+
+TEST(BatchLines, ALineBreakIsAddedOnlyBetweenBodiesThatLackOne) {
+    EXPECT_EQ(Call(BatchFormat::kLines, {"a", "b\n", "c\r\n", "d\ne"}).body(), "a\nb\nc\r\nd\ne\n");
+    EXPECT_EQ(Call(BatchFormat::kLines, {"a"}).body(), "a");
+}
+
+TEST(BatchLines, OnlyAResponseWithoutABodyIsShared) {
+    Call call(BatchFormat::kInflux, {"m v=1 1", "m v=1 2"});
+    EXPECT_THAT(call.parts(""), ElementsAre("0 ", "0 "));
+    EXPECT_THAT(call.parts("ok"), ElementsAre(HasSubstr("whole: the server accepted")));
+}
+
+// --- json-field -------------------------------------------------------------------------------------------
+
+BatchShape field_shape(std::string renumber = "") {
+    return {.format = BatchFormat::kJsonField,
+            .items = "/in",
+            .results = "/out",
+            .renumber = std::move(renumber)};
+}
+
+TEST(BatchJsonField, ABodyWithoutOneArrayOfItemsGoesAlone) {
+    BatchAdmission admission(field_shape());
+    for (const char* body :
+         {"", " ", "{", "[[1]]", "{}", R"({"in":"text"})", R"({"in":[]})", R"({"in":{"a":1}})",
+          R"({"in":null})", R"({"in":[NaN]})", R"({"in":[1],"in":[2]})", R"({"in":[1],"\u0069n":[2]})",
+          R"({"in":[1]}{"in":[2]})"}) {
+        EXPECT_EQ(admission.decide(body).fit, BatchFit::kBypass) << body;
+    }
+    EXPECT_EQ(admission.decide(R"({"in":[1,[2,3],"]"]})").item.count, 3u);
+}
+
+TEST(BatchJsonField, TheTokensOfOneTextAreNotTakenForItems) {
+    BatchAdmission admission(field_shape("index"));
+    EXPECT_EQ(admission.decide(R"({"in":[5,6,7]})").fit, BatchFit::kBypass);
+    EXPECT_EQ(admission.decide(R"({"in":[[5,6],[7]]})").fit, BatchFit::kMember);
+}
+
+TEST(BatchJsonField, TheRestIsEqualApartFromWhiteSpaceAndTheOrderOfMembers) {
+    BatchAdmission admission(field_shape());
+    const auto rest = [&](std::string_view body) { return admission.decide(body).rest; };
+    const std::string one = rest(R"({"model":"a b","in":[1],"p":{"k":1}})");
+    EXPECT_EQ(rest(R"( { "p": { "k": 1 }, "in": [2, 3], "model": "a b" } )"), one);
+    for (const char* other :
+         {R"({"model":"ab","in":[1],"p":{"k":1}})", R"({"model":"a b","in":[1],"p":{"k":1.0}})",
+          R"({"model":"a b","in":[1]})", R"({"Model":"a b","in":[1],"p":{"k":1}})"}) {
+        EXPECT_NE(rest(other), one) << other;
+    }
+    EXPECT_NE(rest(R"({"in":[1],"m":1,"m":2})"), rest(R"({"in":[1],"m":2,"m":1})"));
+    EXPECT_NE(rest(R"({"in":[1],"m":100000000000000000000001})"),
+              rest(R"({"in":[1],"m":100000000000000000000002})"));
+}
+
+TEST(BatchJsonField, ItemsAndResultsPassByteForByte) {
+    Call call(field_shape(),
+              {R"( {"m":1, "in":[1.10] ,"n":2})", R"({"in":[ 18446744073709551616, "]" ],"n":2,"m":1})"});
+    EXPECT_EQ(call.body(), R"( {"m":1, "in":[1.10, 18446744073709551616, "]" ] ,"n":2})");
+    EXPECT_THAT(
+        call.parts(
+            R"({"usage": {"n": 3}, "model": "NaN", "out": [NaN, [-Infinity, 1e400], 0.10], "x": Infinity})"),
+        ElementsAre(R"(0 {"model":"NaN","out":[NaN],"x":Infinity})",
+                    R"(0 {"model":"NaN","out":[[-Infinity, 1e400],0.10],"x":Infinity})"));
+    EXPECT_EQ(Call(field_shape(), {" {\"in\": [ 1 ]}\n"}).body(), " {\"in\": [ 1 ]}\n");
+}
+
+TEST(BatchJsonField, PointersReachIntoNestedObjects) {
+    const BatchShape shape{.format = BatchFormat::kJsonField, .items = "/frame/data", .results = "/a/0/b~1c"};
+    Call call(shape,
+              {R"({"frame":{"data":[[1]],"columns":["x"]}})", R"({"frame":{"data":[[2]],"columns":["x"]}})"});
+    EXPECT_EQ(call.body(), R"({"frame":{"data":[[1],[2]],"columns":["x"]}})");
+    EXPECT_THAT(call.parts(R"({"a":[{"b/c":[7,8],"usage":1}],"usage":2})"),
+                ElementsAre(R"(0 {"a":[{"b/c":[7],"usage":1}]})", R"(0 {"a":[{"b/c":[8],"usage":1}]})"));
+    BatchAdmission admission(shape);
+    EXPECT_NE(admission.decide(R"({"frame":{"data":[[1]],"columns":["x"]}})").rest,
+              admission.decide(R"({"frame":{"data":[[1]],"columns":["y"]}})").rest);
+}
+
+TEST(BatchJsonField, AResponseThatDoesNotFitFailsTheCall) {
+    Call call(field_shape(), {R"({"in":[1]})", R"({"in":[2,3]})"});
+    for (const char* response :
+         {"", "[1,2,3]", "{}", R"({"out":[1,2]})", R"({"out":[1,2,3,4]})", R"({"out":{"a":1}})",
+          R"({"out":[1,2,3],"out":[4,5,6]})", R"({"out":[1,2,3NaN]})", R"({"out":[1,2,3])"}) {
+        EXPECT_THAT(call.parts(response), ElementsAre(HasSubstr("whole: "))) << response;
+    }
+}
+
+TEST(BatchJsonField, RenumberMatchesResultsInAnyOrder) {
+    Call call(field_shape("i"), {R"({"in":["a"]})", R"({"in":["b","c"]})"});
+    EXPECT_THAT(call.parts(R"({"out":[{"v":"c","i":2},{"i":0,"v":"a"},{"v":{"i":9},"i": 1 }]})"),
+                ElementsAre(R"(0 {"out":[{"i":0,"v":"a"}]})",
+                            R"(0 {"out":[{"v":{"i":9},"i": 0 },{"v":"c","i":1}]})"));
+    for (const std::string last : {R"({"i":1})", R"({"i":3})", R"({"i":-1})", R"({"i":"2"})", R"({"i":2.5})",
+                                   "{}", "2", R"({"i":2,"i":2})", R"({"i":NaN})"}) {
+        EXPECT_THAT(call.parts(R"({"out":[{"i":0},{"i":1},)" + last + "]}"),
+                    ElementsAre(HasSubstr("not numbered")))
+            << last;
+    }
 }
 
 // A value of every kind, with whitespace and strings that look like structure.
@@ -353,7 +455,7 @@ TEST(BatchSplitter, WhatIsPutTogetherComesApartAsItWas) {
         for (std::uint64_t i = 1 + random.below(8); i > 0; --i) {
             values.push_back(random_value(random, 0));
         }
-        for (const BatchFormat format : {kArray, kLines}) {
+        for (const BatchFormat format : {kArray, kNdjson}) {
             Call call(format, values);
             const std::string body = call.body();
             const auto result = call.split(body);  // an application that echoes

@@ -3,7 +3,6 @@
 #include <algorithm>
 #include <cstdio>
 #include <map>
-#include <set>
 
 #include <gmock/gmock.h>
 #include <gtest/gtest.h>
@@ -16,134 +15,128 @@ using namespace std::chrono_literals;
 using testing::ElementsAre;
 using testing::IsEmpty;
 using Arrival = BatchQueue::Arrival;
-using Left = BatchQueue::Left;
+using Member = BatchQueue::Member;
 
 const Instant t0{1000s};
 
-BatchQueue::Member member(std::uint64_t id, std::uint64_t bytes = 10, bool repeatable = true) {
-    return {.id = MemberId{id}, .bytes = {bytes}, .repeatable = repeatable};
+Member member(std::uint64_t id, std::uint64_t bytes = 10, std::size_t items = 1) {
+    return {.id = MemberId{id}, .bytes = {bytes}, .items = items};
 }
 void arrive(BatchQueue& queue, std::uint64_t first, std::uint64_t last, Instant now = t0) {
     for (std::uint64_t id = first; id <= last; ++id) {
         ASSERT_EQ(queue.arrive(member(id), now), Arrival::kQueued);
     }
 }
+std::vector<std::uint64_t> next(BatchQueue& queue, Instant now = t0) {
+    std::vector<std::uint64_t> ids;
+    for (const MemberId id : queue.next(now))
+        ids.push_back(static_cast<std::uint64_t>(id));
+    return ids;
+}
 
 TEST(BatchQueue, WithNothingInFlightARequestLeavesAtOnce) {
     BatchQueue queue({});
     arrive(queue, 1, 1);
-    EXPECT_EQ(queue.next_deadline(), t0);
-    const auto call = queue.next(t0);
-    ASSERT_TRUE(call);
-    EXPECT_THAT(call->members, ElementsAre(MemberId{1}));
-    EXPECT_FALSE(queue.next(t0));
+    EXPECT_THAT(next(queue), ElementsAre(1));
+    EXPECT_THAT(next(queue), IsEmpty());
 }
 
 TEST(BatchQueue, WhileACallIsInFlightTheNextOneFills) {
     BatchQueue queue({});
     arrive(queue, 1, 1);
-    const auto first = queue.next(t0);
+    next(queue);
     arrive(queue, 2, 4);
-    EXPECT_FALSE(queue.next(t0 + 1h));
+    EXPECT_THAT(next(queue, t0 + 1h), IsEmpty());
     EXPECT_EQ(queue.next_deadline(), std::nullopt);
-    queue.finished(first->id);
-    EXPECT_THAT(queue.next(t0)->members, ElementsAre(MemberId{2}, MemberId{3}, MemberId{4}));
+    queue.finished();
+    EXPECT_THAT(next(queue), ElementsAre(2, 3, 4));
 }
 
 TEST(BatchQueue, LingerIsABoundedWaitFromTheFirstMember) {
     BatchQueue queue({.items_max = 3, .linger = 5ms});
     arrive(queue, 1, 1, t0);
     arrive(queue, 2, 2, t0 + 4ms);
-    EXPECT_FALSE(queue.next(t0 + 4999us));
+    EXPECT_THAT(next(queue, t0 + 4999us), IsEmpty());
     EXPECT_EQ(queue.next_deadline(), t0 + 5ms);
-    const auto call = queue.next(t0 + 5ms);
-    EXPECT_EQ(call->members.size(), 2u);
+    EXPECT_THAT(next(queue, t0 + 5ms), ElementsAre(1, 2));
     arrive(queue, 3, 4, t0 + 6ms);
-    queue.finished(call->id);
+    queue.finished();
     EXPECT_EQ(queue.next_deadline(), t0 + 11ms);
     arrive(queue, 5, 5, t0 + 7ms);
     EXPECT_EQ(queue.next_deadline(), std::nullopt) << "it is full";
-    EXPECT_EQ(queue.next(t0 + 7ms)->members.size(), 3u);
+    EXPECT_THAT(next(queue, t0 + 7ms), ElementsAre(3, 4, 5));
 }
 
 TEST(BatchQueue, ACallIsBoundedByItemsAndByBytes) {
-    BatchQueue queue({.items_max = 3, .bytes_max = {100}});
+    BatchQueue queue({.items_max = 3, .bytes_max = {100}, .in_flight_max = 10});
     EXPECT_EQ(queue.arrive(member(1, 101), t0), Arrival::kTooLarge);
+    EXPECT_EQ(queue.arrive(member(1, 10, 4), t0), Arrival::kTooLarge);
     arrive(queue, 1, 5);
-    const auto first = queue.next(t0);
-    EXPECT_EQ(first->members.size(), 3u);
-    queue.finished(first->id);
-    queue.arrive(member(6, 81), t0);
-    queue.arrive(member(7, 100), t0);
-    const auto second = queue.next(t0);
-    EXPECT_THAT(second->members, ElementsAre(MemberId{4}, MemberId{5})) << "6 would make it 101 bytes";
-    queue.finished(second->id);
-    const auto third = queue.next(t0);
-    EXPECT_THAT(third->members, ElementsAre(MemberId{6}));
-    queue.finished(third->id);
-    EXPECT_THAT(queue.next(t0)->members, ElementsAre(MemberId{7}));
+    for (const Member& one : {member(6, 81), member(7, 100), member(8, 1, 2), member(9, 1, 2), member(10)})
+        queue.arrive(one, t0);
+    EXPECT_THAT(next(queue), ElementsAre(1, 2, 3));
+    EXPECT_THAT(next(queue), ElementsAre(4, 5)) << "6 would make it 101 bytes";
+    EXPECT_THAT(next(queue), ElementsAre(6));
+    EXPECT_THAT(next(queue), ElementsAre(7));
+    EXPECT_THAT(next(queue), ElementsAre(8)) << "9 would make it 4 items";
+    EXPECT_THAT(next(queue), ElementsAre(9, 10));
 }
 
-TEST(BatchQueue, OnlyFullCallsLeaveBesideAnother) {
-    BatchQueue queue({.items_max = 2, .in_flight_max = 2});
-    arrive(queue, 1, 1);
-    EXPECT_TRUE(queue.next(t0));
-    arrive(queue, 2, 2);
-    EXPECT_FALSE(queue.next(t0 + 1h));
+TEST(BatchQueue, SoManyCallsRunAtOnceAsInFlightMaxSays) {
+    BatchQueue queue({.in_flight_max = 2});
+    for (std::uint64_t id = 1; id <= 2; ++id) {
+        arrive(queue, id, id);
+        EXPECT_THAT(next(queue), ElementsAre(id));
+    }
     arrive(queue, 3, 5);
-    EXPECT_THAT(queue.next(t0)->members, ElementsAre(MemberId{2}, MemberId{3}));
-    EXPECT_FALSE(queue.next(t0)) << "two are in flight";
+    EXPECT_THAT(next(queue, t0 + 1h), IsEmpty());
+    queue.finished();
+    EXPECT_THAT(next(queue), ElementsAre(3, 4, 5));
 }
 
-TEST(BatchQueue, AtItsBoundItSaysNo) {
-    BatchQueue queue({.waiting_max = 2});
+TEST(BatchQueue, AtItsBoundItSaysNoAndDoesNotLinger) {
+    BatchQueue queue({.linger = 1s, .waiting_max = 2});
     arrive(queue, 1, 2);
     EXPECT_EQ(queue.arrive(member(3), t0), Arrival::kFull);
     queue.leave(MemberId{1});
     EXPECT_EQ(queue.arrive(member(3), t0), Arrival::kQueued);
+    EXPECT_THAT(next(queue), ElementsAre(2, 3));
 }
 
-TEST(BatchQueue, ALeavingMemberIsRemovedIfQueuedAndItsResponseDroppedIfSent) {
-    BatchQueue queue({});
-    arrive(queue, 1, 2);
-    EXPECT_EQ(queue.leave(MemberId{1}), Left::kRemoved);
-    EXPECT_EQ(queue.leave(MemberId{1}), Left::kUnknown);
-    arrive(queue, 3, 3);
-    const auto call = queue.next(t0);
-    EXPECT_THAT(call->members, ElementsAre(MemberId{2}, MemberId{3}));
-    EXPECT_EQ(queue.leave(MemberId{2}), Left::kDropResponse);
-    EXPECT_EQ(queue.leave(MemberId{2}), Left::kUnknown);
-    EXPECT_FALSE(queue.wants_response(call->id, MemberId{2}));
-    EXPECT_TRUE(queue.wants_response(call->id, MemberId{3}));
-    EXPECT_FALSE(queue.wants_response(call->id, MemberId{1}));
+TEST(BatchQueue, TheHalvesOfARefusedCallGoFirstApartAndWithoutLinger) {
+    BatchQueue queue({.linger = 1s, .in_flight_max = 10});
+    arrive(queue, 9, 9);
+    queue.return_in_halves(std::vector{member(1), member(2), member(3), member(4), member(5)});
+    EXPECT_THAT(next(queue), ElementsAre(1, 2));
+    queue.return_in_halves(std::vector{member(1), member(2)});
+    EXPECT_THAT(next(queue), ElementsAre(1));
+    EXPECT_THAT(next(queue), ElementsAre(2));
+    EXPECT_THAT(next(queue), ElementsAre(3, 4, 5));
+    EXPECT_THAT(next(queue), IsEmpty());
+    EXPECT_THAT(next(queue, t0 + 1s), ElementsAre(9));
 }
 
-TEST(BatchQueue, AFailedCallIsSplitIntoWhatMayBeRepeated) {
-    for (const bool split_on_failure : {true, false}) {
+TEST(BatchQueue, OneBadMemberAmong64IsAloneWithin13Calls) {
+    for (std::uint64_t bad = 1; bad <= 64; ++bad) {
         BatchQueue queue({});
-        queue.arrive(member(1, 10, true), t0);
-        queue.arrive(member(2, 10, false), t0);
-        queue.arrive(member(3, 10, true), t0);
-        queue.arrive(member(4, 10, true), t0);
-        const auto call = queue.next(t0);
-        queue.leave(MemberId{3});
-        const auto split = queue.failed(call->id, split_on_failure);
-        if (split_on_failure) {
-            EXPECT_THAT(split.one_by_one, ElementsAre(MemberId{1}, MemberId{4}));
-            EXPECT_THAT(split.failed, ElementsAre(MemberId{2}));
-        } else {
-            EXPECT_THAT(split.one_by_one, IsEmpty());
-            EXPECT_THAT(split.failed, ElementsAre(MemberId{1}, MemberId{2}, MemberId{4}));
+        arrive(queue, 1, 64);
+        std::size_t calls = 0;
+        std::size_t accepted = 0;
+        for (auto call = next(queue); !call.empty(); call = next(queue)) {
+            ++calls;
+            queue.finished();
+            if (std::count(call.begin(), call.end(), bad) == 0) {
+                accepted += call.size();
+            } else if (call.size() > 1) {
+                std::vector<Member> members;
+                for (const std::uint64_t id : call)
+                    members.push_back(member(id));
+                queue.return_in_halves(members);
+            }
         }
-        EXPECT_EQ(queue.calls_in_flight(), 0u);
+        EXPECT_EQ(accepted, 63u);
+        EXPECT_EQ(calls, 13u);
     }
-}
-
-TEST(BatchQueue, ACallOfOneIsNotSplit) {
-    BatchQueue queue({});
-    arrive(queue, 1, 1);
-    const auto split = queue.failed(queue.next(t0)->id, true);
-    EXPECT_THAT(split.failed, ElementsAre(MemberId{1}));
 }
 
 TEST(BatchQueue, EachLeavesOnceInOrderWithinTheBounds) {
@@ -156,8 +149,7 @@ TEST(BatchQueue, EachLeavesOnceInOrderWithinTheBounds) {
                                  .in_flight_max = 1 + random.below(3),
                                  .waiting_max = 30};
         BatchQueue queue(limits);
-        std::map<MemberId, std::uint64_t> waiting;
-        std::map<CallId, std::set<MemberId>> calls;
+        std::map<MemberId, Member> waiting;
         std::uint64_t next_id = 1;
         MemberId last_sent{};
         Instant now = t0;
@@ -165,41 +157,35 @@ TEST(BatchQueue, EachLeavesOnceInOrderWithinTheBounds) {
             now += Duration(random.below(500'000));
             const std::uint64_t what = random.below(10);
             if (what < 6) {
-                const auto m = member(next_id++, random.below(210), random.below(2) == 0);
+                const Member m = member(next_id++, random.below(210), 1 + random.below(3));
                 const auto arrival = queue.arrive(m, now);
-                EXPECT_EQ(arrival == Arrival::kTooLarge, m.bytes.value > 200);
-                if (arrival == Arrival::kQueued) waiting[m.id] = m.bytes.value;
+                EXPECT_EQ(arrival == Arrival::kTooLarge, m.bytes.value > 200 || m.items > limits.items_max);
+                if (arrival == Arrival::kQueued) waiting[m.id] = m;
             } else if (what < 7 && !waiting.empty()) {
-                EXPECT_EQ(queue.leave(waiting.begin()->first), Left::kRemoved);
+                queue.leave(waiting.begin()->first);
                 waiting.erase(waiting.begin());
-            } else if (!calls.empty()) {
-                const auto call = calls.begin();
-                if (what < 9) {
-                    queue.finished(call->first);
-                } else {
-                    const auto split = queue.failed(call->first, true);
-                    EXPECT_EQ(split.failed.size() + split.one_by_one.size(), call->second.size());
-                }
-                calls.erase(call);
+            } else if (queue.calls_in_flight() != 0) {
+                queue.finished();
             }
-            while (const auto call = queue.next(now)) {
+            for (auto call = queue.next(now); !call.empty(); call = queue.next(now)) {
                 std::uint64_t bytes = 0;
-                for (const MemberId id : call->members) {
+                std::size_t items = 0;
+                for (const MemberId id : call) {
                     ASSERT_GT(id, last_sent);
                     last_sent = id;
-                    bytes += waiting.at(id);
+                    bytes += waiting.at(id).bytes.value;
+                    items += waiting.at(id).items;
                     waiting.erase(id);
-                    calls[call->id].insert(id);
                 }
-                ASSERT_GE(call->members.size(), 1u);
-                ASSERT_LE(call->members.size(), limits.items_max);
+                ASSERT_LE(items, limits.items_max);
                 ASSERT_LE(bytes, 200u);
             }
             ASSERT_EQ(queue.waiting(), waiting.size());
-            ASSERT_LE(calls.size(), limits.in_flight_max);
+            ASSERT_LE(queue.calls_in_flight(), limits.in_flight_max);
             const auto deadline = queue.next_deadline();
             ASSERT_TRUE(!deadline || *deadline > now) << "what is due has left";
-            ASSERT_TRUE(waiting.empty() || deadline || !calls.empty()) << "no member waits forever";
+            ASSERT_TRUE(waiting.empty() || deadline || queue.calls_in_flight() == limits.in_flight_max)
+                << "no member waits without a reason";
         }
     }
 }
@@ -214,16 +200,16 @@ Rate closed_loop(std::size_t clients, BatchLimits limits, Duration fixed, Durati
     std::vector<Duration> asked(clients);
     std::vector<double> latencies;
     Duration now{};
-    std::deque<std::pair<Duration, BatchQueue::Call>> running;
+    std::deque<std::pair<Duration, std::vector<MemberId>>> running;
     Duration free_at{};
     const auto ask = [&](MemberId client) {
         asked[static_cast<std::size_t>(client)] = now;
-        queue.arrive({.id = client, .bytes = {100}, .repeatable = true}, t0 + now);
+        queue.arrive({.id = client, .bytes = {100}}, t0 + now);
     };
     const auto send = [&] {
-        while (auto call = queue.next(t0 + now)) {
-            free_at = std::max(free_at, now) + fixed + each * static_cast<int>(call->members.size());
-            running.emplace_back(free_at, std::move(*call));
+        for (auto call = queue.next(t0 + now); !call.empty(); call = queue.next(t0 + now)) {
+            free_at = std::max(free_at, now) + fixed + each * static_cast<int>(call.size());
+            running.emplace_back(free_at, call);
         }
     };
     for (std::size_t i = 0; i < clients; ++i) {
@@ -232,10 +218,10 @@ Rate closed_loop(std::size_t clients, BatchLimits limits, Duration fixed, Durati
     }
     while (now < 10s) {
         now = running.front().first;
-        const BatchQueue::Call call = std::move(running.front().second);
+        const std::vector<MemberId> call = std::move(running.front().second);
         running.pop_front();
-        queue.finished(call.id);
-        for (const MemberId client : call.members) {
+        queue.finished();
+        for (const MemberId client : call) {
             latencies.push_back(seconds_of(now - asked[static_cast<std::size_t>(client)]) * 1e3);
             ask(client);
         }
@@ -249,7 +235,7 @@ Rate closed_loop(std::size_t clients, BatchLimits limits, Duration fixed, Durati
 
 TEST(BatchSimulation, ACallThatCostsAMillisecondIsSharedByMany) {
     const BatchLimits unbatched{.items_max = 1};
-    for (const std::size_t clients : {std::size_t{1}, std::size_t{16}, std::size_t{256}}) {
+    for (const std::size_t clients : {std::size_t{1}, std::size_t{64}, std::size_t{256}}) {
         const Rate one = closed_loop(clients, unbatched, 1ms, 2us);
         const Rate many = closed_loop(clients, {}, 1ms, 2us);
         std::printf("%3zu clients: unbatched %7.0f/s p50 %6.2f ms   batched %7.0f/s p50 %6.2f ms\n", clients,
@@ -257,7 +243,7 @@ TEST(BatchSimulation, ACallThatCostsAMillisecondIsSharedByMany) {
         if (clients == 1) {
             EXPECT_LE(many.p50_ms, 1.05 * one.p50_ms);
         }
-        if (clients == 256) {
+        if (clients > 1) {
             EXPECT_GE(many.responses_per_second, 10 * one.responses_per_second);
         }
     }
