@@ -13,6 +13,7 @@
 #include "filters/policy/balancer.h"
 #include "proxy/leadership/leader_cluster.h"
 #include "proxy/leadership/leader_state.h"
+#include "proxy/request/routing.h"
 #include "proxy/upstream/cluster_health.h"
 
 namespace outrider::proxy {
@@ -455,13 +456,6 @@ PathHandling path_handling(const Snapshot& snapshot, const ListenerEntry& listen
     return depends ? PathHandling::kUnambiguous : PathHandling::kUnchanged;
 }
 
-bool matches_escapes(const ListenerEntry& listener) {
-    return std::any_of(listener.routes.begin(), listener.routes.end(), [](const RouteEntry& route) {
-        const config::MatchSettings& match = route.settings->match;
-        return match.path.find('%') != std::string::npos || match.path_prefix.find('%') != std::string::npos;
-    });
-}
-
 std::shared_ptr<DroppedForwarding> dropped_forwarding(const config::ListenerSettings& listener,
                                                       const Snapshot* previous) {
     const ListenerEntry* const had = previous != nullptr ? previous->listener(listener.name) : nullptr;
@@ -514,7 +508,7 @@ std::shared_ptr<const Snapshot> build_snapshot(config::Settings settings, std::u
             entry.batches |= route.batch.has_value();
         }
         entry.paths = path_handling(*snapshot, entry);
-        entry.matches_escapes = matches_escapes(entry);
+        index_routes(entry);
         entry.dropped_forwarding = dropped_forwarding(listener, parts.previous);
         add_forwarding_routes(*snapshot, entry, parts);
         entry.unrouted_outcomes =

@@ -21,7 +21,9 @@
 #include "filters/idempotency/rules/rules.h"
 #include "filters/idempotency/store.h"
 #include "filters/key_outcome.h"
+#include "filters/policy/path_choice.h"
 #include "filters/policy/retry.h"
+#include "filters/policy/route_index.h"
 #include "filters/policy/weighted_pick.h"
 #include "filters/rate_limiter.h"
 #include "filters/route_policies.h"
@@ -161,6 +163,7 @@ struct RouteEntry {
     std::uint64_t seed = 0;                          // per route and process
     // It is kept over reloads that do not change its settings.
     std::shared_ptr<filters::RateLimiter> rate_limiter;
+    policy::PathRoute path_route;
 };
 
 enum class PathHandling : std::uint8_t {
@@ -179,6 +182,7 @@ struct ListenerEntry {
     std::shared_ptr<DroppedForwarding> dropped_forwarding;
     std::shared_ptr<const http::ServerLimits> limits;
     std::vector<RouteEntry> routes;                           // in file order, then forwarding
+    policy::RouteIndex index;                                 // of `routes`, without forwarding
     std::vector<std::shared_ptr<LeaderState>> leader_states;  // one for each group
     std::vector<RouteMetrics> unrouted;                       // per worker: unmatched or invalid
     std::shared_ptr<RouteOutcomes> unrouted_outcomes;

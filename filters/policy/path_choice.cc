@@ -14,8 +14,6 @@
 namespace outrider::policy {
 namespace {
 
-constexpr unsigned kDecodingsMax = 2;
-
 // Bounds the readings with equally many decodings. Real paths have up to 8; only a crafted path has more.
 std::size_t readings_max(std::string_view path) {
     return std::clamp<std::size_t>(32 * 1024 / path.size(), 8, 128);
@@ -93,17 +91,6 @@ bool has_escape(std::string_view text) {
     return text.find('%') != std::string_view::npos;
 }
 
-// A route for "/caf%C3%A9" also owns the decoded path. A pattern that is not normal stays as it is: requests
-// are normalized before they could match it.
-std::string decoded_pattern(std::string_view pattern, unsigned decodings) {
-    std::string out(pattern);
-    if (decodings == 0 || !has_escape(pattern)) return out;
-    if (const Result<std::string> normal = normal_path(pattern); !normal || *normal != pattern) return out;
-    for (unsigned i = 0; i < decodings; ++i)
-        out = with_escapes_decoded(out);
-    return out;
-}
-
 // Returns the key as filters/selector.h reads it.
 std::string key_in(std::string_view reading, std::uint32_t segment) {
     const std::string_view text = path_segment(reading, segment).value_or("");
@@ -119,9 +106,12 @@ struct Destination {
     friend bool operator==(const Destination&, const Destination&) = default;
 };
 
-Destination destination_at(const PathRoute& route, std::string_view reading, std::string_view prefix) {
-    Destination out{.route = &route};
-    if (prefix.ends_with('/')) prefix.remove_suffix(1);
+Destination destination_of(std::string_view reading, unsigned decodings, const RouteOfReading& route_of) {
+    Destination out{.route = route_of(reading, decodings)};
+    if (out.route == nullptr) return out;
+    const PathRoute& route = *out.route;
+    std::string prefix = decoded_pattern(route.prefix, decodings);
+    if (prefix.ends_with('/')) prefix.pop_back();
     out.names_host = route.strips_prefix && reading.substr(prefix.size()).starts_with("//");
     if (route.range_segment != 0) {
         const std::string key = key_in(reading, route.range_segment);
@@ -132,47 +122,15 @@ Destination destination_at(const PathRoute& route, std::string_view reading, std
     return out;
 }
 
-// Routes readings that were decoded equally often.
-class ReadingRouter {
-  public:
-    ReadingRouter(std::span<const PathRoute> routes, unsigned decodings) {
-        for (const PathRoute& route : routes) {
-            entries_.push_back(
-                {&route, decoded_pattern(route.path, decodings), decoded_pattern(route.prefix, decodings)});
-        }
-    }
-
-    Destination destination_of(std::string_view reading) const {
-        for (const Entry& entry : entries_) {
-            if (path_matches(entry.path, entry.prefix, reading))
-                return destination_at(*entry.route, reading, entry.prefix);
-        }
-        return {};
-    }
-
-  private:
-    struct Entry {
-        const PathRoute* route;
-        std::string path;
-        std::string prefix;
-    };
-    std::vector<Entry> entries_;
-};
-
-bool is_unambiguous(std::string_view path, std::span<const PathRoute> routes) {
-    const bool decodes =
-        has_escape(path) || std::any_of(routes.begin(), routes.end(), [](const PathRoute& route) {
-            return has_escape(route.path) || has_escape(route.prefix);
-        });
-    const unsigned decodings_max = decodes ? kDecodingsMax : 0;
+bool is_unambiguous(std::string_view path, const RouteOfReading& route_of, bool matches_escapes) {
+    const unsigned decodings_max = matches_escapes || has_escape(path) ? kDecodingsMax : 0;
     std::set<std::string> readings{std::string(path)};
-    Destination expected;
+    const Destination expected = destination_of(path, 0, route_of);
     for (unsigned decodings = 0;; ++decodings) {
-        const ReadingRouter router(routes, decodings);
-        if (decodings == 0) expected = router.destination_of(path);
         if (!add_derived_readings(readings, readings_max(path))) return false;
         for (const std::string& reading : readings) {
-            if (leads_elsewhere(reading) || router.destination_of(reading) != expected) return false;
+            if (leads_elsewhere(reading) || destination_of(reading, decodings, route_of) != expected)
+                return false;
         }
         if (decodings == decodings_max) return true;
         std::set<std::string> decoded;
@@ -186,10 +144,25 @@ bool is_unambiguous(std::string_view path, std::span<const PathRoute> routes) {
 
 }  // namespace
 
-Result<std::string> choose_path(std::string_view path, std::span<const PathRoute> routes) {
-    if (is_unambiguous(path, routes)) return std::string(path);
+// A pattern that is not normal stays as it is: requests are normalized before they could match it.
+std::string decoded_pattern(std::string_view pattern, unsigned decodings) {
+    std::string out(pattern);
+    if (decodings == 0 || !has_escape(pattern)) return out;
+    if (const Result<std::string> normal = normal_path(pattern); !normal || *normal != pattern) return out;
+    for (unsigned i = 0; i < decodings; ++i)
+        out = with_escapes_decoded(out);
+    return out;
+}
+
+bool reading_matches(const PathRoute& route, std::string_view reading, unsigned decodings) {
+    return path_matches(decoded_pattern(route.path, decodings), decoded_pattern(route.prefix, decodings),
+                        reading);
+}
+
+Result<std::string> choose_path(std::string_view path, const RouteOfReading& route_of, bool matches_escapes) {
+    if (is_unambiguous(path, route_of, matches_escapes)) return std::string(path);
     Result<std::string> normal = normal_path(path);
-    if (!normal || (*normal != path && is_unambiguous(*normal, routes))) return normal;
+    if (!normal || (*normal != path && is_unambiguous(*normal, route_of, matches_escapes))) return normal;
     return Error{"The path is ambiguous: an application could read it as a path of another route or shard."};
 }
 

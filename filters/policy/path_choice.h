@@ -18,6 +18,7 @@
 
 #include <cstddef>
 #include <cstdint>
+#include <functional>
 #include <span>
 #include <string>
 #include <string_view>
@@ -46,9 +47,21 @@ inline bool path_matches(std::string_view exact, std::string_view prefix, std::s
            (prefix.back() == '/' || path.size() == prefix.size() || path[prefix.size()] == '/');
 }
 
+inline constexpr unsigned kDecodingsMax = 2;
+
+// Returns a route's `path` or `path_prefix` as it applies to a reading that was decoded `decodings` times.
+// A route for "/caf%C3%A9" also owns the decoded path.
+std::string decoded_pattern(std::string_view pattern, unsigned decodings);
+// Returns whether a reading that was decoded `decodings` times meets the route's `path` and `path_prefix`.
+bool reading_matches(const PathRoute& route, std::string_view reading, unsigned decodings);
+
+// Returns the first route, in file order, that reading_matches() and whose other conditions the request
+// meets; or null.
+using RouteOfReading = std::function<const PathRoute*(std::string_view reading, unsigned decodings)>;
+
 // Returns `path` if it is unambiguous, or else its normal form (base/url_path.h) if that is unambiguous.
-// `path` begins with '/' and has no query. `routes` lists, in file order, the routes whose other conditions
-// the request meets. An error is a full sentence.
-Result<std::string> choose_path(std::string_view path, std::span<const PathRoute> routes);
+// `path` begins with '/' and has no query. `matches_escapes` must be true if a route's pattern has a '%'.
+// An error is a full sentence.
+Result<std::string> choose_path(std::string_view path, const RouteOfReading& route_of, bool matches_escapes);
 
 }  // namespace outrider::policy

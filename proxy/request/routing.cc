@@ -3,7 +3,6 @@
 #include <algorithm>
 #include <string>
 #include <string_view>
-#include <vector>
 
 #include "base/bytes.h"
 #include "base/tls/caller.h"
@@ -18,9 +17,13 @@ std::string_view without_port(std::string_view authority) {
     return authority.substr(0, authority.find(':'));
 }
 
-bool host_matches(std::string_view wanted, std::string_view authority) {
-    std::string_view host = without_port(authority);
+std::string_view host_of(const http::RequestHead& request) {
+    std::string_view host = without_port(request.authority());
     if (!host.empty() && host.back() == '.') host.remove_suffix(1);  // a fully qualified name
+    return host;
+}
+
+bool host_matches(std::string_view wanted, std::string_view host) {
     if (wanted.size() > 1 && wanted[0] == '*' && wanted[1] == '.') {
         const std::string_view suffix = wanted.substr(1);
         return host.size() > suffix.size() && iequals(host.substr(host.size() - suffix.size()), suffix);
@@ -29,7 +32,7 @@ bool host_matches(std::string_view wanted, std::string_view authority) {
 }
 
 bool matches_apart_from_path(const config::MatchSettings& match, const http::RequestHead& request) {
-    if (!match.host.empty() && !host_matches(match.host, request.authority())) return false;
+    if (!match.host.empty() && !host_matches(match.host, host_of(request))) return false;
     if (!match.methods.empty() &&
         std::find(match.methods.begin(), match.methods.end(), request.method_text()) == match.methods.end()) {
         return false;
@@ -57,40 +60,58 @@ policy::PathRoute path_route(const RouteEntry& route) {
     return out;
 }
 
-// Returns the routes that some path would let this request reach.
-std::vector<policy::PathRoute> reachable_routes(const ListenerEntry& listener,
-                                                const http::RequestHead& head) {
-    std::vector<policy::PathRoute> routes;
-    for (const RouteEntry& route : listener.routes) {
-        if (!route.forwards && matches_apart_from_path(route.settings->match, head))
-            routes.push_back(path_route(route));
-    }
-    return routes;
+// Returns the first route that `takes_path` accepts and whose other conditions the request meets.
+template <typename TakesPath>
+const RouteEntry* first_route(const ListenerEntry& listener, const http::RequestHead& head,
+                              std::string_view path, const TakesPath& takes_path) {
+    const std::uint32_t found = listener.index.first(host_of(head), path, [&](std::uint32_t candidate) {
+        const RouteEntry& route = listener.routes[candidate];
+        return takes_path(route) && matches_apart_from_path(route.settings->match, head);
+    });
+    return found == policy::RouteIndex::kNone ? nullptr : &listener.routes[found];
+}
+
+Result<std::string> unambiguous_path(const ListenerEntry& listener, const http::RequestHead& head) {
+    const auto route_of = [&](std::string_view reading, unsigned decodings) {
+        const RouteEntry* const found = first_route(listener, head, reading, [&](const RouteEntry& route) {
+            return policy::reading_matches(route.path_route, reading, decodings);
+        });
+        return found != nullptr ? &found->path_route : nullptr;
+    };
+    return policy::choose_path(head.path(), route_of, listener.matches_escapes);
 }
 
 }  // namespace
+
+void index_routes(ListenerEntry& listener) {
+    for (std::uint32_t i = 0; i < listener.routes.size(); ++i) {
+        RouteEntry& route = listener.routes[i];
+        route.path_route = path_route(route);
+        const config::MatchSettings& match = route.settings->match;
+        const std::string& pattern = match.path.empty() ? match.path_prefix : match.path;
+        listener.matches_escapes |= pattern.find('%') != std::string::npos;
+        for (unsigned decodings = 0; decodings <= policy::kDecodingsMax; ++decodings)
+            listener.index.add(i, match.host, policy::decoded_pattern(pattern, decodings));
+    }
+}
 
 Result<void> settle_path(const ListenerEntry& listener, http::RequestHead& head, Arena& arena) {
     const std::string_view path = head.path();
     if (listener.paths == PathHandling::kUnchanged) return {};
     if (!listener.matches_escapes && is_plain_path(path)) return {};
-    const Result<std::string> chosen = listener.paths == PathHandling::kNormalized
-                                           ? normal_path(path)
-                                           : policy::choose_path(path, reachable_routes(listener, head));
+    const Result<std::string> chosen =
+        listener.paths == PathHandling::kNormalized ? normal_path(path) : unambiguous_path(listener, head);
     if (!chosen) return Error{chosen.error()};
     if (*chosen != path) head.replace_path(arena.join({*chosen, head.path_and_query().substr(path.size())}));
     return {};
 }
 
 const RouteEntry* find_route(const ListenerEntry& listener, const http::RequestHead& head) {
-    for (const RouteEntry& route : listener.routes) {
-        if (route.forwards) break;  // forwarding routes come last
+    const std::string_view path = head.path();
+    return first_route(listener, head, path, [&](const RouteEntry& route) {
         const config::MatchSettings& match = route.settings->match;
-        if (policy::path_matches(match.path, match.path_prefix, head.path()) &&
-            matches_apart_from_path(match, head))
-            return &route;
-    }
-    return nullptr;
+        return policy::path_matches(match.path, match.path_prefix, path);
+    });
 }
 
 bool allows_caller(const RouteEntry& route, std::string_view caller) {

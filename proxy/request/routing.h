@@ -10,6 +10,9 @@
 
 namespace outrider::proxy {
 
+// Prepares a listener for the functions below. Call it once, before the forwarding routes are added.
+void index_routes(ListenerEntry& listener);
+
 // Replaces the head's path if the listener's PathHandling demands another spelling. The new text lives in
 // `arena`. An error is a sentence for the client, whose request must be refused.
 Result<void> settle_path(const ListenerEntry& listener, http::RequestHead& head, Arena& arena);

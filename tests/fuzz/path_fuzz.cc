@@ -12,7 +12,7 @@
 
 #include "base/check.h"
 #include "base/url_path.h"
-#include "filters/policy/path_choice.h"
+#include "tests/filters/policy/linear_routes.h"
 
 namespace {
 
@@ -127,7 +127,7 @@ bool may_be_refused(const Readings& readings) {
 
 extern "C" int LLVMFuzzerTestOneInput(const std::uint8_t* data, std::size_t size) {
     const std::string path = path_from(data, size);
-    const auto chosen = outrider::policy::choose_path(path, kRoutes);
+    const auto chosen = outrider::policy::choose_path_among(path, kRoutes);
     const Readings readings = readings_of(path);
     const bool harmless = has_one_safe_owner(readings);
     require(harmless || !outrider::is_plain_path(path), "a plain path needs no check");
@@ -143,7 +143,7 @@ extern "C" int LLVMFuzzerTestOneInput(const std::uint8_t* data, std::size_t size
     }
     require(*chosen == path || (normal.ok() && *chosen == *normal), "a changed path is the normal form");
     require(has_one_safe_owner(readings_of(*chosen)), "all readings of the chosen path have one owner");
-    const auto again = outrider::policy::choose_path(*chosen, kRoutes);
+    const auto again = outrider::policy::choose_path_among(*chosen, kRoutes);
     require(again.ok() && *again == *chosen, "the leader's sidecar keeps a follower's choice");
     return 0;
 }

@@ -8,6 +8,7 @@
 #include <gtest/gtest.h>
 
 #include "filters/policy/balancer.h"
+#include "tests/filters/policy/linear_routes.h"
 
 namespace outrider::policy::path_choice_test {
 namespace {
@@ -16,7 +17,7 @@ using Routes = std::vector<PathRoute>;
 const Routes kGuarded = {{.prefix = "/admin"}, {.path = "/files/secret"}, {}};
 
 std::string chosen(const std::string& path, const Routes& routes = kGuarded) {
-    const Result<std::string> result = choose_path(path, routes);
+    const Result<std::string> result = choose_path_among(path, routes);
     return result ? *result : "refused";
 }
 

@@ -1,0 +1,64 @@
+// Narrows the routes of a listener to those that a request's host and path could match, so that the number
+// of routes does not decide what a request costs.
+//
+// The index is a tree: first the labels of a host from the right, then the segments of a path. A node is
+// known only by the hash of the way to it. A collision adds candidates, which the caller refuses.
+//
+// Invariants:
+//   * Every route whose host and path match is a candidate. The caller decides whether a candidate matches.
+//   * A search stops where the tree ends, however many labels and segments a request has.
+#pragma once
+
+#include <cstdint>
+#include <limits>
+#include <string_view>
+#include <unordered_map>
+#include <vector>
+
+namespace outrider::policy {
+
+class RouteIndex {
+  public:
+    static constexpr std::uint32_t kNone = std::numeric_limits<std::uint32_t>::max();
+
+    // `host` may begin with "*.", and `path` is a whole path or a prefix. An empty text matches everything.
+    // A route may be added under several paths, but `route` must not fall from one call to the next.
+    void add(std::uint32_t route, std::string_view host, std::string_view path);
+
+    // Returns the lowest candidate that `matches` accepts, or kNone. `host` has no port and no final dot.
+    template <typename Matches>
+    std::uint32_t first(std::string_view host, std::string_view path, const Matches& matches) const {
+        std::uint32_t found = kNone;
+        for (Key host_key = kRoot;; host_key = take_label(host_key, host)) {
+            auto node = nodes_.find(host_key);
+            if (node == nodes_.end()) break;
+            for (std::string_view rest = path; node != nodes_.end();) {
+                for (const std::uint32_t route : node->second.routes) {
+                    if (route >= found) break;
+                    if (matches(route)) found = route;
+                }
+                if (rest.empty() || !node->second.has_segments) break;
+                node = nodes_.find(take_segment(node->first, rest));
+            }
+            if (host.empty() || !has_hosts_) break;
+        }
+        return found;
+    }
+
+  private:
+    using Key = std::uint64_t;
+    static constexpr Key kRoot = 0xcbf29ce484222325;
+    struct Node {
+        std::vector<std::uint32_t> routes;  // ascending
+        bool has_segments = false;
+    };
+
+    // These remove the host's last label or the path's first segment, and return the key of that child.
+    static Key take_label(Key parent, std::string_view& host);
+    static Key take_segment(Key parent, std::string_view& path);
+
+    std::unordered_map<Key, Node> nodes_;
+    bool has_hosts_ = false;
+};
+
+}  // namespace outrider::policy
