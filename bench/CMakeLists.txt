@@ -15,6 +15,6 @@ add_executable(bench_loadgen loadgen.cc load_options.cc load_connection.cc load_
 set_target_properties(bench_loadgen PROPERTIES OUTPUT_NAME outrider-bench-load)
 target_link_libraries(bench_loadgen PRIVATE bench_common)
 
-add_executable(bench_watch watch.cc cpu_use.cc)
-set_target_properties(bench_watch PROPERTIES OUTPUT_NAME outrider-bench-watch)
-target_link_libraries(bench_watch PRIVATE bench_common)
+add_executable(bench_etcd etcd_load.cc grpc_connection.cc cpu_use.cc)
+set_target_properties(bench_etcd PROPERTIES OUTPUT_NAME outrider-bench-etcd)
+target_link_libraries(bench_etcd PRIVATE bench_common)

@@ -5,6 +5,7 @@
 //   GET /SIZE            200 with SIZE bytes ('x'), up to 1 TiB; HEAD as well
 //   GET /SIZE/DELAY      the same, DELAY milliseconds after the request was complete
 //   POST, PUT, … /SIZE   the same, once the request's body (Content-Length or chunked) was read
+//   /api/…/SIZE          the same as /SIZE
 //   anything else        404
 //
 // It has one thread, keep-alive and pipelining. It must never be the bottleneck of a proxy, so heads and
@@ -96,6 +97,7 @@ Response make_response(std::string_view status, std::uint64_t length) {
 // "/1024", "/1024/20"; a query is ignored.
 std::optional<Target> parse_target(std::string_view target) {
     target = target.substr(0, target.find('?'));
+    if (target.starts_with("/api/")) target.remove_prefix(target.rfind('/'));
     if (!target.starts_with('/')) return std::nullopt;
     Target result;
     const char* end = target.data() + target.size();

@@ -25,8 +25,7 @@ what to ask for
   --body BYTES           POST with such a body
   --chunked              ... sent as chunks of 16 KiB
   --json TEXT            POST with this body, as application/json
-  --numbers N            each ######## in that body is the request's number modulo N, as 8 hex digits (which
-                         are base64 as well)
+  --numbers N            each ######## in the path or that body is the request's number modulo N, as 8 hex digits
   --key unique|pool:N    an Idempotency-Key: another one in each request, or N of them in turn (the same
                          N each time this program is started); stored responses count as "replayed"
 
@@ -140,7 +139,6 @@ void check(const LoadOptions& options) {
         usage_error("--connections-max and --record want a --rate");
     }
     if (!options.json.empty() && options.body > 0) usage_error("--json and --body are two bodies");
-    if (options.numbers > 0 && options.json.empty()) usage_error("--numbers wants --json");
     if (options.slow_path.empty() != (options.slow_every == 0)) {
         usage_error("--slow-path and --slow-every belong together");
     }

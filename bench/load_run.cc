@@ -19,7 +19,7 @@ namespace {
 
 constexpr double kSecond = 1e9;
 constexpr std::string_view kKeyPlace = "0123456789abcdef-0123456789abcdef";  // placeholder for the key
-constexpr std::string_view kNumberPlace = "########";                        // placeholder in a JSON body
+constexpr std::string_view kNumberPlace = "########";                        // placeholder for a number
 constexpr std::uint64_t kCountedRunMax = 300'000'000'000;                    // callgrind slows a proxy
 
 std::uint64_t own_cpu_ns() {

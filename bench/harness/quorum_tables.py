@@ -60,16 +60,17 @@ def against(rows, peer, *figure):
 
 
 def print_load(workload, rows):
-    kind, clients = workload.split("/")
+    kind, clients, *shared = workload.split("/")
     names = {"put": "puts", "read": "linearizable reads", "serializable": "serializable reads"}
-    table(f"{names[kind]}, {clients} client{'s' if clients != '1' else ''} (ratios to {THEIRS}: "
+    who = "1 client" if clients == "1" else f"{clients} clients" + (" on one connection" if shared else "")
+    table(f"{names[kind]}, {who} (ratios to {THEIRS}: "
           "median of the rounds, min–max)", ["", "n", "CPU us/op", "min–max", "ratio", "op/s", "ratio",
                                              "p50 us", "ratio", "p99 us", "ratio", "foreign", "failed"],
           [[peer, str(len(runs)), number(median(runs, "cpu_us"), 1), spread(runs, "cpu_us"),
             against(rows, peer, "cpu_us"), number(median(runs, "rps")), against(rows, peer, "rps"),
             number(median(runs, "latency_us", "p50")), against(rows, peer, "latency_us", "p50"),
             number(median(runs, "latency_us", "p99")), against(rows, peer, "latency_us", "p99"),
-            number(median(runs, "foreign"), 2), number(sum(run["errors"] + run["non_200"] for run in runs))]
+            number(median(runs, "foreign"), 2), number(sum(run["errors"] for run in runs))]
            for peer, runs in rows.items()])
 
 
@@ -78,11 +79,11 @@ def print_watch(workload, rows):
           ["", "n", "CPU us/event", "min–max", "ratio",
            "events/s", "ratio", "delay p50 us", "ratio", "p99 us", "ratio", "foreign", "lost or twice"],
           [[peer, str(len(runs)), number(median(runs, "cpu_us"), 2), spread(runs, "cpu_us", digits=2),
-            against(rows, peer, "cpu_us"), number(median(runs, "events_per_second")),
-            against(rows, peer, "events_per_second"),
-            number(median(runs, "delay_us", "p50")), against(rows, peer, "delay_us", "p50"),
-            number(median(runs, "delay_us", "p99")), against(rows, peer, "delay_us", "p99"),
-            number(median(runs, "foreign"), 2), number(sum(run["out_of_order"] for run in runs))]
+            against(rows, peer, "cpu_us"), number(median(runs, "rps")),
+            against(rows, peer, "rps"),
+            number(median(runs, "latency_us", "p50")), against(rows, peer, "latency_us", "p50"),
+            number(median(runs, "latency_us", "p99")), against(rows, peer, "latency_us", "p99"),
+            number(median(runs, "foreign"), 2), number(sum(run["errors"] for run in runs))]
            for peer, runs in rows.items()])
 
 
