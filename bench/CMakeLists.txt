@@ -1,4 +1,4 @@
-# The programs that bench/compare, bench/resilience, bench/idempotency, bench/batch and bench/quorum drive.
+# The programs that bench/compare, bench/resilience, bench/idempotency and bench/quorum drive.
 # They link none of the code that the bench measures.
 add_library(bench_common STATIC framing.cc net.cc)
 

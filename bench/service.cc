@@ -8,8 +8,7 @@
 //
 //   /control?NAME=NUMBER&...   changes these from now on; what has begun ends as it began
 //   /health                    200 or `fail`, at once, without a slot
-//   anything else              a request. A JSON array as its body makes it a bulk request, which takes
-//                              the time of one request and returns an array of as many elements
+//   anything else              a request
 //
 // Every 100 ms it prints a line, so that its figures survive a kill. The line has the nanoseconds of
 // CLOCK_MONOTONIC, then this interval's requests, 200 responses, `fail` responses and health checks. The last
@@ -40,7 +39,6 @@ namespace {
 
 constexpr std::uint64_t kReportEvery = 100'000'000;
 constexpr std::size_t kRequestBytesMax = std::size_t{2} * 1024 * 1024;
-constexpr std::string_view kElement = "{\"done\":true}";  // one POST or bulk result
 constexpr std::size_t kQueueMax = 100'000;                // above any benchmark's load
 
 struct Behaviour {
@@ -62,38 +60,8 @@ struct Behaviour {
     }
 };
 
-// How many elements a JSON array has; nothing when this is none. It may be wrong in any other way.
-std::optional<std::size_t> elements_of(std::string_view json) {
-    if (!json.starts_with('[')) return std::nullopt;
-    std::size_t commas = 0;
-    std::size_t depth = 0;
-    bool in_string = false;
-    bool empty = true;
-    for (std::size_t i = 0; i < json.size(); ++i) {
-        const char c = json[i];
-        if (in_string) {
-            if (c == '\\') ++i;
-            in_string = c != '"';
-            continue;
-        }
-        in_string = c == '"';
-        if (c == ']' || c == '}') --depth;
-        if (depth == 1 && c == ',') ++commas;
-        if (depth > 0 && c > ' ') empty = false;
-        if (c == '[' || c == '{') ++depth;
-        if (depth == 0) return empty ? 0 : commas + 1;
-    }
-    return std::nullopt;
-}
-
 std::string response_body(std::string_view request_body) {
-    if (request_body.empty()) return std::string(63, 'x') + "\n";
-    const auto elements = elements_of(request_body);
-    if (!elements) return std::string(kElement);
-    std::string out = "[";
-    for (std::size_t i = 0; i < *elements; ++i)
-        (out += i == 0 ? "" : ",") += kElement;
-    return out + "]";
+    return request_body.empty() ? std::string(63, 'x') + "\n" : "{\"done\":true}";
 }
 
 struct Connection {

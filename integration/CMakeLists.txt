@@ -86,6 +86,11 @@ list(APPEND release fleet_browser)
 list(APPEND load fleet_browser)
 list(APPEND nightly fleet_browser)
 
+# This one needs MLflow, ClickHouse, InfluxDB, VictoriaMetrics and llama.cpp.
+list(APPEND release batch_servers)
+list(APPEND load batch_servers)
+list(APPEND nightly batch_servers)
+
 list(APPEND release ${whole_cluster})
 list(APPEND nightly ${whole_cluster})
 list(APPEND load ${whole_cluster})

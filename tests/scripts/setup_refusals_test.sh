@@ -58,4 +58,15 @@ expect "tests go on when micromamba fails" 0 "micromamba failed.*skipped" run_se
 expect "nightly stops when micromamba fails" 1 "micromamba failed" run_setup nightly
 expect "a build needs no Kubernetes" 0 "everything for 'build' is here" run_setup build
 
+# Kubernetes is installed too, and only the model servers are missing.
+printf '#!/bin/sh\ncase $* in *models*) exit 1 ;; esac\n' >"$dir/bin/grep"
+for program in kube-apiserver kubectl kube-controller-manager kube-scheduler kubelet kube-proxy; do
+    ln -s id "$dir/bin/$program"
+done
+expect "the bench stops when MLflow's installation fails" 1 "micromamba failed" run_setup bench
+rm "$dir/bin/micromamba"
+expect "the bench goes on without MLflow" 0 "bench/batch will leave it out" run_setup bench
+expect "nightly needs the model servers" 1 "MLflow and llama.cpp come from conda-forge" run_setup nightly
+expect "tests need no model server" 0 "everything for 'test' is here" run_setup test
+
 exit $failed
