@@ -95,7 +95,9 @@ class Server:
 
     def make_model(self):
         script = str(HERE / "batch_models.py")
-        subprocess.run([*WITH_MODELS, "python", "-I", script, self.name], cwd=self.directory, check=True)
+        run = subprocess.run([*WITH_MODELS, "python", "-I", script, self.name], cwd=self.directory,
+                             capture_output=True, text=True)
+        assert run.returncode == 0, run.stderr
 
 
 class ClickHouse(Server):

@@ -187,7 +187,7 @@ def test_clickhouse_takes_rows_with_and_without_a_final_newline(servers, form, r
     with Front(server, LINGER) as front:
         bodies = [row % number + b"\n" * (number % 2) for number in range(CLIENTS)]
         assert_results(server, front.post_together(bodies, target=INSERT + form))
-        assert front.calls() < CLIENTS / 2
+        assert 0 < front.calls() < CLIENTS / 2
     assert_stored_once(server, range(CLIENTS))
 
 
