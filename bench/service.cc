@@ -39,7 +39,7 @@ namespace {
 
 constexpr std::uint64_t kReportEvery = 100'000'000;
 constexpr std::size_t kRequestBytesMax = std::size_t{2} * 1024 * 1024;
-constexpr std::size_t kQueueMax = 100'000;                // above any benchmark's load
+constexpr std::size_t kQueueMax = 100'000;  // above any benchmark's load
 
 struct Behaviour {
     std::uint64_t service_us = 5000;

@@ -28,6 +28,16 @@ bool ends_open(std::string_view body) {
     return quoted;
 }
 
+// ClickHouse stops reading `VALUES` at a semicolon, ignores the rest of the body, and responds with 200.
+bool ends_statement(std::string_view body) {
+    char last = 0;
+    for (const char c : body) {
+        if (c == ';' && last == ')') return true;
+        if (static_cast<unsigned char>(c) > ' ') last = c;
+    }
+    return last == ';';
+}
+
 // Removes one section of a point, and the spaces after it. A string may begin only as a field's value, and
 // must end in its line: servers disagree on every other quote. Returns false for such a quote.
 bool skip_section(std::string_view& line, bool has_strings) {
@@ -55,7 +65,7 @@ bool has_timestamp(std::string_view line) {
 
 std::size_t joinable_lines(std::string_view body) {
     if (body.starts_with("\xef\xbb\xbf") || std::any_of(body.begin(), body.end(), is_binary_byte)) return 0;
-    if (ends_open(body)) return 0;
+    if (ends_open(body) || ends_statement(body)) return 0;
     std::size_t lines = 0;
     while (!body.empty())
         lines += take_line(body).find_first_not_of(" \t\r") != std::string_view::npos ? 1 : 0;

@@ -11,7 +11,8 @@ namespace outrider::policy {
 
 // Returns the number of lines that are not blank, or 0 if the body must go alone. That is so when it
 //   * is binary, or begins with a byte order mark, which servers skip only at the start of a body;
-//   * ends inside a quoted string or with a backslash, which would swallow the next client's line.
+//   * ends inside a quoted string or with a backslash, which would swallow the next client's line;
+//   * has the semicolon that ends an SQL statement, after which a server reads no further line.
 std::size_t joinable_lines(std::string_view body);
 
 // Does the same for InfluxDB's line protocol, and counts points. A body also goes alone when a point has no

@@ -12,9 +12,11 @@ namespace {
 // begins with the error's code. Other codes may follow a write.
 bool is_clickhouse_parse_error(std::string_view body) {
     constexpr std::string_view kPrefix = "Code: ";
-    constexpr std::string_view kCodes[] = {"6",  "25", "26",  "27",  "32",  "38",
-                                           "41", "72", "117", "130", "131", "376"};
+    constexpr std::string_view kCodes[] = {"6",  "25", "26",  "27",  "32",  "38",  "41", "53",
+                                           "69", "72", "117", "130", "131", "321", "376"};
     if (!body.starts_with(kPrefix) || body.find("DB::") == std::string_view::npos) return false;
+    // An unknown value of an enum has a general code, but only the parser names a row.
+    if (body.find("(at row ") != std::string_view::npos) return true;
     body.remove_prefix(kPrefix.size());
     return std::count(std::begin(kCodes), std::end(kCodes), body.substr(0, body.find_first_of(",."))) != 0;
 }

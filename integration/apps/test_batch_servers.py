@@ -191,6 +191,15 @@ def test_clickhouse_takes_rows_with_and_without_a_final_newline(servers, form, r
     assert_stored_once(server, range(CLIENTS))
 
 
+def test_clickhouse_loses_no_row_after_a_semicolon(servers):
+    """In one call, ClickHouse would ignore all rows after the first semicolon, and respond with 200."""
+    server = servers(ClickHouse)
+    with Front(server, LINGER) as front:
+        bodies = [b"(%d,'click')" % number + b";" * (number % 2) for number in range(CLIENTS)]
+        assert_results(server, front.post_together(bodies, target=INSERT + "Values"))
+    assert_stored_once(server, range(CLIENTS))
+
+
 def test_clickhouse_gets_binary_rows_unchanged(servers):
     server = servers(ClickHouse)
     with Front(server, LINGER) as front:

@@ -31,8 +31,10 @@ TEST(AfterRefusal, A500OfClickHouseCountsAsA400OnlyIfARowCouldNotBeParsed) {
     EXPECT_EQ(after_refusal(500, kBadRow, SecondTry::kAtomic), kSendHalves);
     EXPECT_EQ(after_refusal(500, kBadRow, SecondTry::kMayDouble), kUnknown);
     EXPECT_EQ(after_refusal(503, kBadRow, SecondTry::kAtomic), kShareStatus);
-    for (const char* body :
-         {"Code: 319. DB::Exception: Unknown status", "Code: 271, DB::Exception", "Code: 27, no"})
+    constexpr std::string_view kBadEnum = "Code: 49, DB::Exception: Unknown element 'z': (at row 2)";
+    EXPECT_EQ(after_refusal(500, kBadEnum, SecondTry::kAtomic), kSendHalves);
+    for (const char* body : {"Code: 49, DB::Exception", "Code: 319. DB::Exception: Unknown status",
+                             "Code: 271, DB::Exception", "Code: 27, no"})
         EXPECT_EQ(after_refusal(500, body, SecondTry::kAtomic), kShareStatus) << body;
 }
 
