@@ -50,7 +50,7 @@ set(release
     # This suite needs systemd's tools.
     systemd
     # These test real servers and clients; the suite `differential` runs the same code under a sanitizer.
-    differential_long etcd_go git npm recipes recipes_long webhook_recipes
+    differential_long etcd_go git npm recipes recipes_long tutorial webhook_recipes
     # These wait for a minute or more.
     grpc_go grpc_slow http2_timeouts keys_late_slow keys_slow leadership_faults slow uploads_slow
     # These wait for leases, or preload a slow disk.
@@ -99,7 +99,7 @@ list(APPEND load ${whole_cluster})
 set(punctual clocks grpc health hedging http2_upstreams limits orderly_restarts partitions reload restarts retries spin
              unix_sockets)
 list(APPEND punctual ${leases} exec rounds token_clocks)
-list(APPEND punctual recipes recipes_long)  # a server must restart within `hold`
+list(APPEND punctual recipes recipes_long tutorial)  # a server must restart within `hold`
 
 # A suite that takes more than 60 s is split: integration.NAME.1 and integration.NAME.2 each run half of its tests.
 set(split clients control control_disks control_members framing_roundtrip gossip idempotency idempotency_stores

@@ -29,9 +29,10 @@ class Terminal(Process):
 
     name = "terminal"
 
-    def __init__(self, server):
+    def __init__(self, server=None):
         super().__init__()
-        install(server, self.directory)
+        if server:
+            install(server, self.directory)
         (self.directory / "bin").mkdir()
         (self.directory / "bin" / "outrider").symlink_to(PROGRAM)
 
