@@ -3,8 +3,7 @@
 
     docs.py ROOT OUTRIDER      exit 0: true; 1: each false statement as file:line: rule: what
 
-Rules:
-  link        a relative link leads to a file, its #anchor to a heading
+pages.py checks the links. Rules:
   file        a file or folder named in code in README.md or ARCHITECTURE.md exists
   name        a `Class::member` of ARCHITECTURE.md exists in the sources
   toml        a TOML block is a whole configuration that `outrider validate` takes; so is each one in deploy/
@@ -84,28 +83,13 @@ def at(text: str, position: int) -> int:
     return text.count("\n", 0, position) + 1
 
 
+def slug(heading: str) -> str:
+    """Returns the anchor that GitHub makes of a heading."""
+    return re.sub(r"[^\w\- ]", "", heading.lower()).strip().replace(" ", "-")
+
+
 def anchors(text: str) -> Set[str]:
-    """As GitHub makes them of headings."""
-    prose, _ = split(text)
-    found = set()
-    for heading in re.findall(r"^#+ +(.*)$", prose, re.M):
-        kept = re.sub(r"[^\w\- ]", "", heading.lower())
-        found.add(kept.strip().replace(" ", "-"))
-    return found
-
-
-def check_links(root: str, path: str) -> Iterator[Violation]:
-    prose, _ = split(read(root, path))
-    for match in LINK.finditer(prose):
-        target, _, anchor = match.group(1).partition("#")
-        if re.match(r"[a-z]+:", target):
-            continue
-        file = os.path.normpath(os.path.join(os.path.dirname(path), target)) if target else path
-        line = at(prose, match.start())
-        if not os.path.exists(os.path.join(root, file)):
-            yield Violation(path, line, "link", f"{match.group(1)} leads nowhere")
-        elif anchor and anchor not in anchors(read(root, file)):
-            yield Violation(path, line, "link", f"{file} has no heading #{anchor}")
+    return {slug(heading) for heading in re.findall(r"^#+ +(.*)$", split(text)[0], re.M)}
 
 
 def check_files(root: str, path: str) -> Iterator[Violation]:
@@ -272,8 +256,6 @@ def check_errors(root: str) -> Iterator[Violation]:
 
 def check(root: str, outrider: str) -> List[Violation]:
     found: List[Violation] = []
-    for path in documents(root):
-        found += check_links(root, path)
     for path in NAMED_FILES:
         found += check_files(root, path)
     found += check_names(root, "ARCHITECTURE.md")

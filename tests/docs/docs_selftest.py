@@ -63,8 +63,6 @@ class Docs(unittest.TestCase):
 
     def test_each_lie_is_named(self):
         lies = [
-            ("link", dict(README_md=("docs/explanations/http.md#", "docs/none.md#"))),
-            ("link", dict(README_md=("#what-is-it", "#what-was-it"))),
             ("file", dict(README_md=("`scripts/demo`", "`scripts/none`"))),
             ("file", dict(README_md=("`x.cc`", "`y.cc`"))),
             ("file", dict(README_md=("\nscripts/demo\n```", "\nscripts/none\n```"))),

@@ -1,0 +1,109 @@
+#!/usr/bin/env python3
+"""Checks the documentation's links and shape. It needs no build, so scripts/lint runs it.
+
+    pages.py ROOT      exit 0: all is well; 1: each violation as file:line: rule: what
+
+Rules:
+  link       a relative link leads to a file, and its #anchor to a heading
+  reference  a page that a message, a comment or a manifest names exists, with its anchor or quoted heading
+  index      the README.md of each folder in docs/ links to every page of that folder
+  promise    each promise names a test, and that test is in the linked file
+  length     the README and the pages outside the reference stay short
+"""
+
+import os
+import re
+import sys
+from typing import Iterator, List
+
+from docs import LINK, Violation, anchors, at, read, slug, split, tree
+
+README_LINES_MAX = 150
+WORDS_MAX = 39000  # outside docs/reference/, as `wc -w` counts them
+PROMISES = "docs/explanations/promises.md"
+REFERENCE = re.compile(r'(?<![\w./-])(docs/[\w/-]+\.md)(?:#([\w-]+)|,\s+\\?"([^"\\]+)\\?")?')
+# A string literal or a comment may continue on the next line.
+CONTINUATION = re.compile(r'"\n\s*"|\n\s*(?://|#)')
+
+
+def check_links(root: str, path: str) -> Iterator[Violation]:
+    prose, _ = split(read(root, path))
+    for match in LINK.finditer(prose):
+        target, _, anchor = match.group(1).partition("#")
+        if re.match(r"[a-z]+:", target):
+            continue
+        file = os.path.normpath(os.path.join(os.path.dirname(path), target)) if target else path
+        line = at(prose, match.start())
+        if not os.path.exists(os.path.join(root, file)):
+            yield Violation(path, line, "link", f"{match.group(1)} leads nowhere")
+        elif anchor and anchor not in anchors(read(root, file)):
+            yield Violation(path, line, "link", f"{file} has no heading #{anchor}")
+
+
+def check_references(root: str, path: str) -> Iterator[Violation]:
+    try:
+        text = read(root, path)
+    except (UnicodeDecodeError, OSError):
+        return
+    if "docs/" not in text:
+        return
+    for page, anchor, heading in REFERENCE.findall(CONTINUATION.sub("", text)):
+        line = at(text, max(text.find(page), 0))
+        wanted = anchor or slug(" ".join(heading.split()))
+        if not os.path.exists(os.path.join(root, page)):
+            yield Violation(path, line, "reference", f"{page} does not exist")
+        elif wanted and wanted not in anchors(read(root, page)):
+            yield Violation(path, line, "reference", f"{page} has no heading #{wanted}")
+
+
+def check_indexes(root: str, pages: List[str]) -> Iterator[Violation]:
+    for page in pages:
+        folder, name = os.path.split(page)
+        index = f"{folder}/README.md"
+        listed = index in pages and f"]({name})" in read(root, index)
+        if not listed and page not in (index, "docs/index.md"):
+            yield Violation(page, 1, "index", f"add a link to this page to {index}")
+
+
+def check_promises(root: str) -> Iterator[Violation]:
+    text = read(root, PROMISES)
+    for row in re.finditer(r"^\| (?!promise |--- ).*", text, re.M):
+        line = at(text, row.start())
+        tests = re.findall(r"\[`(\w+)`\]\(\.\./\.\./([^)]+)\)", row.group())
+        if not tests:
+            yield Violation(PROMISES, line, "promise", "this promise names no test")
+        for name, file in tests:
+            defined = rf"^def {name}\(|^add_test\(NAME {name} "
+            if not (os.path.isfile(os.path.join(root, file)) and re.search(defined, read(root, file), re.M)):
+                yield Violation(PROMISES, line, "promise", f"{file} has no test {name}")
+
+
+def check_lengths(root: str, pages: List[str]) -> Iterator[Violation]:
+    lines = len(read(root, "README.md").splitlines())
+    if lines > README_LINES_MAX:
+        yield Violation("README.md", lines, "length", f"more than {README_LINES_MAX} lines")
+    words = sum(len(read(root, page).split()) for page in pages if not page.startswith("docs/reference/"))
+    if words >= WORDS_MAX:
+        yield Violation("docs/index.md", 1, "length",
+                        f"{words} words outside the reference; shorten the pages to under {WORDS_MAX}")
+
+
+def check(root: str) -> List[Violation]:
+    found: List[Violation] = []
+    files = list(tree(root))
+    for path in files:
+        if path.endswith(".md"):
+            found += check_links(root, path)
+        # The self-tests invent pages.
+        if not path.endswith("_selftest.py"):
+            found += check_references(root, path)
+    pages = [path for path in files if path.startswith("docs/") and path.endswith(".md")]
+    return [*found, *check_indexes(root, pages), *check_promises(root), *check_lengths(root, pages)]
+
+
+if __name__ == "__main__":
+    if len(sys.argv) != 2:
+        sys.exit("usage: pages.py ROOT")
+    violations = check(sys.argv[1])
+    print(*violations, f"pages: {len(violations)} violations", sep="\n")
+    sys.exit(1 if violations else 0)

@@ -1,0 +1,56 @@
+#!/usr/bin/env python3
+"""pages.py accepts a small correct tree, and names each mistake that is put into it."""
+
+import pathlib
+import tempfile
+import unittest
+
+import pages
+
+PAGE = "docs/explanations/a.md"
+TREE = {
+    "README.md": f"# A\n[b]({PAGE}#what-is-it)\n",
+    "docs/index.md": "# B\n",
+    "docs/reference/README.md": "word " * pages.WORDS_MAX,
+    "docs/explanations/README.md": "[a](a.md) [p](promises.md)\n",
+    PAGE: "# What is it?\n",
+    pages.PROMISES: "| promise | test |\n| --- | --- |\n| x | [`test_x`](../../x.py) |\n",
+    "x.py": f"# See {PAGE}#what-is-it.\ndef test_x():\n",
+    "x.cc": f'// See {PAGE}, "What\n// is it?".\nlog("({PAGE}, "\n    "\\"What is it?\\")");\n',
+}
+MISTAKES = [
+    ("link", "README.md", "a.md#", "none.md#", "reference"),
+    ("link", "README.md", f"({PAGE}#what-is-it", "(#b"),
+    ("reference", "x.py", "a.md", "none.md"),
+    ("reference", "x.py", "what-is-it", "what-was-it"),
+    ("reference", "x.cc", "// is it", "// was it"),
+    ("reference", "x.cc", "What is it", "What was it"),
+    ("index", "docs/explanations/README.md", "[a](a.md)", ""),
+    ("promise", "x.py", "test_x", "test_xy"),
+    ("promise", pages.PROMISES, "[`test_x`](../../x.py)", "none"),
+    ("length", "README.md", "# A", "\n" * (pages.README_LINES_MAX - 1)),
+    ("length", "docs/index.md", "B", "word " * pages.WORDS_MAX),
+]
+
+
+def rules_broken(files):
+    with tempfile.TemporaryDirectory() as root:
+        for path, text in files.items():
+            file = pathlib.Path(root, path)
+            file.parent.mkdir(parents=True, exist_ok=True)
+            file.write_text(text)
+        return [violation.rule for violation in pages.check(root)]
+
+
+class Pages(unittest.TestCase):
+    def test_a_correct_tree_is_clean(self):
+        self.assertEqual(rules_broken(TREE), [])
+
+    def test_each_mistake_is_named(self):
+        for rule, path, old, new, *more in MISTAKES:
+            with self.subTest(path=path, old=old):
+                self.assertEqual(rules_broken({**TREE, path: TREE[path].replace(old, new)}), [rule, *more])
+
+
+if __name__ == "__main__":
+    unittest.main()
