@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Keeps the reference of commands, reasons and alerts equal to the program.
+"""Keeps the reference of commands, reasons, alerts, metrics and the access log equal to the program.
 
     reference.py ROOT OUTRIDER             exit 1: a page is stale
     reference.py ROOT OUTRIDER --update    rewrites the pages of commands and reasons below their mark
@@ -77,13 +77,30 @@ def reasons(root):
     return "\n" + table(["status", "error and type", "flag", "cause", "what to do"], sorted(rows))
 
 
-def stale_alerts(root):
-    """Returns the ids that only the sources have, or only the page."""
-    begin = r'(?:out\.push_back\(\s*\{|\bAlert(?: \w+)?\{)\s*(?:\.id = )?"([a-z ]+?) ?"'
-    files = ("alerts.cc", "traffic_alerts.cc", "quorum_probe.cc")
-    raised = {name for file in files for name in re.findall(begin, (root / "proxy/admin" / file).read_text())}
-    listed = re.findall(r"^\| `([a-z ]+)` \|", (root / "docs/reference/alerts.md").read_text(), re.M)
-    return sorted(raised ^ set(listed))
+def in_sources(root, pattern, *globs):
+    files = [file for glob in globs for file in root.glob(glob)]
+    return {name for file in files for name in re.findall(pattern, file.read_text())}
+
+
+def in_tables(root, page):
+    """Returns the names in the first column of a page's tables."""
+    cells = re.findall(r"^\| (`[^|]*)\|", (root / "docs/reference" / page).read_text(), re.M)
+    return set(re.findall(r"`(?:outrider_)?([\w ]+)`", " ".join(cells)))
+
+
+def mismatches(root):
+    """Maps each hand-written page to the names that only the page has, or only the sources."""
+    alerts = in_sources(root, r'(?:out\.push_back\(\s*\{|\bAlert(?: \w+)?\{)\s*(?:\.id = )?"([a-z ]+?) ?"',
+                        "proxy/admin/*alerts.cc", "proxy/admin/quorum_probe.cc")
+    fields = in_sources(root, r'line\.key\(" ?(\w+)="', "proxy/telemetry/access_log.cc")
+    flags = in_sources(root, r'"([A-Z]{2,3})"', "filters/flags.h")
+    code = [f"{folder}/**/*.cc" for folder in ("base", "filters", "proxy", "control")]
+    metrics = in_tables(root, "metrics.md")
+    # Some metrics are registered through a variable, so any string literal may be the name of one.
+    return {"alerts.md": alerts ^ in_tables(root, "alerts.md"),
+            "access-log.md": (fields | flags) ^ in_tables(root, "access-log.md"),
+            "metrics.md": (in_sources(root, r'(?:counters?|gauge|histogram)\(\s*"(\w+)"', *code) - metrics
+                           | metrics - in_sources(root, r'"(\w+)"', *code))}
 
 
 def main():
@@ -97,8 +114,8 @@ def main():
             path.write_text(current)
         if path.read_text() != current:
             problems.append(f"{path} is stale; run {' '.join(sys.argv)} --update")
-    problems += [f"the alert `{name}` is in only one of proxy/admin/ and docs/reference/alerts.md"
-                 for name in stale_alerts(root)]
+    problems += [f"docs/reference/{page} and the sources disagree about: {', '.join(sorted(names))}"
+                 for page, names in mismatches(root).items() if names]
     sys.exit("\n".join(problems) or 0)
 
 
