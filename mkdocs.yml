@@ -4,7 +4,7 @@ site_name: outrider
 site_dir: build/site
 use_directory_urls: false     # so that the pages also open from the disk
 theme:
-  name: readthedocs
+  name: mkdocs
   highlightjs: false          # it would come from a CDN
   navigation_depth: 2
 hooks:

@@ -67,9 +67,9 @@ def check_indexes(root: str, pages: List[str]) -> Iterator[Violation]:
 
 def check_promises(root: str) -> Iterator[Violation]:
     text = read(root, PROMISES)
-    for row in re.finditer(r"^\| (?!promise |--- ).*", text, re.M):
-        line = at(text, row.start())
-        tests = re.findall(r"\[`(\w+)`\]\(\.\./\.\./([^)]+)\)", row.group())
+    for entry in re.finditer(r"^- .*(?:\n  .*)*", text, re.M):
+        line = at(text, entry.start())
+        tests = re.findall(r"\[`(\w+)`\]\(\.\./\.\./([^)]+)\)", entry.group())
         if not tests:
             yield Violation(PROMISES, line, "promise", "this promise names no test")
         for name, file in tests:

@@ -14,7 +14,7 @@ TREE = {
     "docs/reference/README.md": "word " * pages.WORDS_MAX,
     "docs/explanations/README.md": "[a](a.md) [p](promises.md)\n",
     PAGE: "# What is it?\n",
-    pages.PROMISES: "| promise | test |\n| --- | --- |\n| x | [`test_x`](../../x.py) |\n",
+    pages.PROMISES: "- **A promise.**\n  Test: [`test_x`](../../x.py)\n",
     "x.py": f"# See {PAGE}#what-is-it.\ndef test_x():\n",
     "x.cc": f'// See {PAGE}, "What\n// is it?".\nlog("({PAGE}, "\n    "\\"What is it?\\")");\n',
 }
