@@ -30,6 +30,8 @@ struct NamedService {
     enum class Match : std::uint8_t { kUnnamed, kOwn, kOther };
     Match match = Match::kUnnamed;
     bool wants_go_ahead = false;
+    // The request has kGoAheadField. A member that forwards a large body sends it without a service.
+    bool has_go_ahead_field = false;
     // The request is "OPTIONS *" with "Max-Forwards: 0", and only asks which service has this address.
     bool is_probe = false;
 };

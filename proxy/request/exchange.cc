@@ -83,7 +83,8 @@ void Exchange::on_request() {
     if (named.is_probe) return send_local_response(204, {});
     if (named.wants_go_ahead) request_->body.send_go_ahead();
     if (context().from_member) {
-        request_->body.owe_go_ahead(request_->head());
+        // A member of version 0.1 does not ask, and would pass the go-ahead on to its client.
+        if (named.has_go_ahead_field) request_->body.owe_go_ahead(request_->head());
         if (const std::optional<int> status = serve_member_poll(*request_))
             return send_local_response(*status, {});
     }

@@ -6,6 +6,7 @@
 
 #include "base/debug_log.h"
 #include "base/http/field_names.h"
+#include "base/http/service_field.h"
 #include "base/log.h"
 #include "control/leadership/hand_over.h"
 #include "proxy/leadership/leader_state.h"
@@ -24,6 +25,9 @@ constexpr unsigned kRepeatsMax = 2;
 // A waiting request checks this often whether its partition has a usable leader.
 constexpr Duration kLeaderCheckInterval = std::chrono::milliseconds(10);
 
+// A leader of version 0.1 sends no go-ahead. A large body waits this long before it goes to such a leader.
+constexpr Duration kOlderLeaderWait = std::chrono::seconds(1);
+
 constexpr std::string_view kRefusedByLeader =
     "The leader's sidecar refused this member, because it has another secret or belongs to another service.";
 
@@ -31,6 +35,11 @@ constexpr std::string_view kRefusedByLeader =
 bool found_no_connection(Failure failure) {
     return failure == Failure::kNoEndpoint || failure == Failure::kConnectRefused ||
            failure == Failure::kConnectTimeout;
+}
+
+bool may_wait_for_go_ahead(const http::RequestHead& head) {
+    if (head.framing == http::Framing::kLength) return head.content_length > RequestBody::kBeforeGoAhead;
+    return head.framing != http::Framing::kNone;
 }
 
 }  // namespace
@@ -41,7 +50,8 @@ class ForwardLayer::Hooks final : public CallHooks {
     Hooks(const Request& request, WorkerCluster& cluster)
         : state_(*request.route->leader_states[request.partition]),
           cluster_(cluster),
-          secured_(request.context.secured) {}
+          secured_(request.context.secured),
+          asks_go_ahead_(may_wait_for_go_ahead(request.head())) {}
 
     // True if the request must wait in the layer, and not in the cluster's queue.
     bool waits_in_layer() const {
@@ -54,6 +64,7 @@ class ForwardLayer::Hooks final : public CallHooks {
         return probes_ && !waits_in_layer();
     }
     bool knows_leader() const { return !state_.leader().empty(); }
+    bool leader_is_older() const { return state_.leader_is_older(); }
     // Call this whenever the request waits.
     void count_wait() {
         state_.hands_over() || state_.refusals.planned(now()) ? clock_.restart(now()) : clock_.run(now());
@@ -78,6 +89,7 @@ class ForwardLayer::Hooks final : public CallHooks {
     void write_fields(http::HeadWriter& out) const override {
         clock_.stop(now());
         out.field(http::kMemberField, state_.password());
+        if (asks_go_ahead_) out.field(http::kGoAheadField, "?1");
     }
 
     // The other sidecar responds with 421 if it does not lead, or if it has another secret.
@@ -121,6 +133,7 @@ class ForwardLayer::Hooks final : public CallHooks {
     LeaderState& state_;
     WorkerCluster& cluster_;
     const bool secured_;
+    const bool asks_go_ahead_;
     mutable leadership::HoldClock clock_;
     bool probes_ = false;
 };
@@ -153,10 +166,7 @@ class ForwardLayer::ForwardedRequest final : public Relay {
     void on_failed(const Failed& failed) override;
     void on_timeout(Instant) override {
         const uv::Loop::Event event(loop());
-        if (!calling_) return call_or_wait();
-        const RequestBody& body = request_->body;
-        if (request_->sent && body.paused() && !body.complete()) return expire();
-        time_go_ahead();
+        calling_ ? check_go_ahead() : call_or_wait();
     }
     void stop_waiting() override {
         loop().cancel(*this);
@@ -164,6 +174,7 @@ class ForwardLayer::ForwardedRequest final : public Relay {
     }
     void call_or_wait();
     void time_go_ahead();
+    void check_go_ahead();
     bool goes_on_after(Failure failure);
     void fail(Failure failure, std::string_view detail = {});
     uv::Loop& loop() const { return layer_.worker_.loop(); }
@@ -171,6 +182,7 @@ class ForwardLayer::ForwardedRequest final : public Relay {
     ForwardLayer& layer_;
     WorkerCluster& cluster_;
     const Ref<Hooks> hooks_;
+    Instant go_ahead_by_{};
     unsigned repeats_ = 0;
     bool calling_ = false;
     bool response_began_ = false;
@@ -206,8 +218,20 @@ void ForwardLayer::ForwardedRequest::call_or_wait() {
 
 // A body that awaits the go-ahead is neither complete nor blocked, so no timeout of its connection runs.
 void ForwardLayer::ForwardedRequest::time_go_ahead() {
+    if (request_->body.complete()) return;
     const Duration limit = request_->read_timeout(request_->cluster());
-    if (limit != Duration(0) && !request_->body.complete()) loop().schedule(*this, limit);
+    go_ahead_by_ = limit == Duration(0) ? Instant::max() : loop().now() + limit;
+    loop().schedule(*this, limit == Duration(0) ? kOlderLeaderWait : std::min(limit, kOlderLeaderWait));
+}
+
+void ForwardLayer::ForwardedRequest::check_go_ahead() {
+    RequestBody& body = request_->body;
+    if (body.complete()) return;
+    const bool stopped = request_->sent && body.paused();
+    if (stopped && hooks_->leader_is_older()) return body.on_go_ahead();
+    if (loop().now() < go_ahead_by_)
+        return loop().schedule(*this, std::min(go_ahead_by_, loop().now() + kOlderLeaderWait) - loop().now());
+    stopped ? expire() : time_go_ahead();
 }
 
 void ForwardLayer::ForwardedRequest::on_informational(http::ResponseHead& head) {
