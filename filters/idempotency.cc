@@ -23,17 +23,21 @@ using policy::KeyValue;
 
 IdempotencyKey key_of(const Context& c, const config::IdempotencySettings& settings, std::string_view key) {
     std::vector<idempotency::ScopeValue> own;
+    std::vector<idempotency::ScopeValue> former;
     std::vector<idempotency::ScopeValue> shared;
     for (const config::Selector& entry : settings.scope) {
         const idempotency::ScopeValue value{c.arena->copy(config::to_string(entry)),
                                             select_verbatim(entry, c)};
-        if (entry.kind != config::Selector::Kind::kCaller) own.push_back(value);
+        if (entry.kind != config::Selector::Kind::kCaller) {
+            own.push_back(value);
+            former.push_back({value.name, select_former(entry, c, value.value)});
+        }
         // Credentials change between a request and its retry, so they do not separate operations.
         if (entry.kind != config::Selector::Kind::kCredentials) shared.push_back(value);
     }
     // The identity's range key and partition key enter the digests that the idempotency layer computes.
     const RequestIdentity identity = identity_of(c);
-    return {idempotency::key_names({identity.host, identity.caller, own}, c.route->name, key),
+    return {idempotency::key_names({identity.host, identity.caller, own, former}, c.route->name, key),
             idempotency::key_digest(shared, c.route->name, key), c.arena->copy(key)};
 }
 

@@ -313,8 +313,11 @@ KeyNames key_names(const Sender& sender, std::string_view route, std::string_vie
     scope.insert(scope.end(), sender.scope.begin(), sender.scope.end());
     if (!sender.caller.empty()) scope.push_back({"caller", sender.caller});
     KeyNames names{key_digest(scope, route, key)};
-    if (host != sender.host) {
+    const std::span<const ScopeValue> former = sender.former_scope;
+    require(former.empty() || former.size() == sender.scope.size(), "both scopes must have the same entries");
+    if (host != sender.host || !std::equal(former.begin(), former.end(), sender.scope.begin())) {
         scope.front().value = sender.host;
+        std::copy(former.begin(), former.end(), scope.begin() + 1);
         names.former_key = key_digest(scope, route, key);
     }
     return names;

@@ -88,6 +88,7 @@ struct DigestHash {
 struct ScopeValue {
     std::string_view name;  // as configured ("header:Authorization"), case-insensitive
     std::optional<std::string_view> value;
+    friend bool operator==(const ScopeValue&, const ScopeValue&) = default;
 };
 
 Digest key_digest(std::span<const ScopeValue> scope, std::string_view route, std::string_view key);
@@ -97,13 +98,15 @@ struct Sender {
     std::string_view host;              // lower case, ", "-separated
     std::string_view caller;            // from its certificate, or empty
     std::span<const ScopeValue> scope;  // in configured order, without "caller"
+    // The same entries as version 0.1 read them. An empty span stands for `scope`.
+    std::span<const ScopeValue> former_scope{};
 };
 
 // The names under which a store looks for a sender's key.
 struct KeyNames {
     Digest key;
-    // Earlier versions treated a default port as part of the host, and stored the key under this name. It has
-    // a value only if it differs from `key`. Stores read it, and never claim it.
+    // Version 0.1 stored the key under this name, which has the former scope and a host's default port. It
+    // has a value only if it differs from `key`. Stores read it, and never claim it.
     std::optional<Digest> former_key{};
 };
 KeyNames key_names(const Sender& sender, std::string_view route, std::string_view key);
