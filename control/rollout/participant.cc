@@ -305,8 +305,10 @@ std::string Participant::not_ready() const {
     if (!started_) return "waiting for the service's version from the quorum";
     if (suspended()) {
         const Lines why = refusal();
-        return fmt::format("cannot serve version {}: {}", saved_.current.id.number,
-                           why.empty() ? "waiting for its text from the quorum" : why.front());
+        const bool replaceable = !why.empty() && saved_.current.id.number != 0;
+        return fmt::format("cannot serve version {}: {}{}", saved_.current.id.number,
+                           why.empty() ? "waiting for its text from the quorum" : why.front(),
+                           replaceable ? ". `outrider ctl rollout apply` replaces the version" : "");
     }
     // A rollout that follows a deploy must find each ready sidecar in the registry.
     return presence_.was_registered() || overdue_ ? "" : "waiting for its registration";
