@@ -91,6 +91,11 @@ list(APPEND release batch_servers)
 list(APPEND load batch_servers)
 list(APPEND nightly batch_servers)
 
+# This one builds version 0.1 from the history, and runs it beside this version.
+list(APPEND release rolling_upgrade)
+list(APPEND load rolling_upgrade)
+list(APPEND nightly rolling_upgrade)
+
 list(APPEND release ${whole_cluster})
 list(APPEND nightly ${whole_cluster})
 list(APPEND load ${whole_cluster})
@@ -172,7 +177,7 @@ foreach(suite IN ITEMS store_rules ${leases})
 endforeach()
 add_dependencies(threaded outrider)
 
-foreach(suite IN LISTS figures)
+foreach(suite IN LISTS figures ITEMS rolling_upgrade)
   set_tests_properties(integration.${suite} PROPERTIES TIMEOUT 1800)
 endforeach()
 foreach(suite IN LISTS whole_cluster)

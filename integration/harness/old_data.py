@@ -1,0 +1,293 @@
+"""Lets version 0.1 write keys, state and quorum data, and checks that the program under test continues on them.
+
+This command writes upgrade/data-0.1.tar.xz again. It is needed only after a change of write():
+
+    cd integration
+    OUTRIDER_FAULTY_CLOCK=../build/release/tests/faulty_clock/libfaulty_clock.so python3 -m harness.old_data
+
+The sidecars write with a wall clock that is 150 years ahead. So the keys in the log never expire, and a
+fencing token rises only if the stored one was read. The times in Redis are stored relative to its clock.
+"""
+import contextlib
+import json
+import pathlib
+import shutil
+import subprocess
+import tarfile
+import tempfile
+import time
+
+from harness import faulty_clock, free_port, toml_table
+from harness.coordination import b64, plain, under
+from harness.keyed import StoreKind, post_bytes, problem_of
+from harness.ledger_group import SECRET, Ledger, post
+from harness.service import POLL_INTERVAL, TIMEOUT, says
+from harness.sidecar import PROGRAM, Sidecar, cluster, route, wait_until
+from harness.versions import (SHAPES, Bank, MixedQuorum, MixedService, bank_routes, old_program, pay,
+                              stop_keeping_data)
+from harness.wire import RawClient
+
+ARCHIVE = pathlib.Path(__file__).resolve().parents[1] / "upgrade/data-0.1.tar.xz"
+AHEAD = 150 * 365 * 86400
+PUTS = 250
+REDIS_TIMES = ("claimed", "lease_end", "expires")
+
+# Maps each key that only version 0.1 has to the key that its error must name.
+SUCCESSORS = {"record": "not_executed", "detector": "unhealthy_after", "phi_threshold": "unhealthy_after",
+              "split_on_failure": "atomic"}
+STORE = toml_table("[store.keys]", {"kind": "memory"})
+
+
+def outdated_routes(removed=True):
+    """Returns routes that respond with "stored". By default they have all keys of SUCCESSORS."""
+    def old(**keys):
+        return keys if removed else {}
+
+    return (route("pay", match={"path": "/pay"}, cluster="app",
+                  idempotency={"store": "keys", **old(record="2xx-4xx")})
+            + route("rows", match={"path": "/rows"}, cluster="app",
+                    batch={"format": "json-array", "path": "/batch", **old(split_on_failure=True)})
+            + says("stored")
+            + cluster("app", 1, health={"path": "/", **old(detector="phi", phi_threshold=8)}))
+
+
+@contextlib.contextmanager
+def clock_ahead():
+    with tempfile.TemporaryDirectory() as directory:
+        clock = faulty_clock.FaultyClock(directory)
+        clock.set_wall(AHEAD)
+        yield {"LD_PRELOAD": faulty_clock.library(), **clock.environment()}
+        clock.close()
+
+
+@contextlib.contextmanager
+def running(body, program=PROGRAM, **options):
+    sidecar = Sidecar(body, **options)
+    sidecar.program = program
+    sidecar.start()
+    yield sidecar
+    if sidecar.alive():
+        sidecar.stop()
+    shutil.rmtree(sidecar.directory, ignore_errors=True)
+
+
+# ---- keys --------------------------------------------------------------------------------------------------
+
+
+def redis_command(redis, *words):
+    return subprocess.run(["redis-cli", "-p", str(redis.port), "--raw", *words], stdout=subprocess.PIPE,
+                          check=True).stdout[:-1]
+
+
+def dump_redis(redis):
+    now, out = int(time.time() * 1e6), {}
+    for name in redis_command(redis, "KEYS", "*").decode().split():
+        if redis_command(redis, "TYPE", name) == b"string":
+            out[name] = redis_command(redis, "GET", name).decode()
+            continue
+        fields = {field: redis_command(redis, "HGET", name, field)
+                  for field in redis_command(redis, "HKEYS", name).decode().split()}
+        out[name] = {field: int(value) - now if field in REDIS_TIMES else b64(value)
+                     for field, value in fields.items()}
+    return out
+
+
+def load_redis(redis, dump):
+    now = int(time.time() * 1e6)
+    for name, content in dump.items():
+        if isinstance(content, str):
+            assert redis.ask("SET", name, content) == b"+OK"
+            continue
+        for field, value in content.items():
+            stored = str(now + value) if field in REDIS_TIMES else plain(value).encode("latin-1")
+            assert redis.ask("HSET", name, field, stored) == b":1"
+
+
+def write_keys(data, kind, environment):
+    with StoreKind(kind) as store, Bank() as bank:
+        with running(bank_routes(bank) + store.table(), old_program(), environment=environment) as sidecar:
+            wait_until(lambda: pay(sidecar, "first").status == 201, TIMEOUT, "the store")
+            receipts = {shape: pay(sidecar, shape, shape).body.decode() for shape in SHAPES}
+            assert pay(sidecar, "broken").status == 502
+            with RawClient(sidecar.port) as client:
+                client.send(post_bytes("hung"))
+                wait_until(lambda: bank.executions["hung"])
+                sidecar.kill()
+        (data / f"{kind}-receipts.json").write_text(json.dumps(receipts))
+        if store.redis:
+            (data / "redis.json").write_text(json.dumps(dump_redis(store.redis)))
+        else:
+            shutil.copytree(store.directory, data / "log")
+
+
+def check_keys(data, kind):
+    receipts = json.loads((data / f"{kind}-receipts.json").read_text())
+    with StoreKind(kind) as store, Bank() as bank:
+        if store.redis:
+            load_redis(store.redis, json.loads((data / "redis.json").read_text()))
+        else:
+            shutil.copytree(data / "log", store.directory, dirs_exist_ok=True)
+        # The second start reads the records of both versions.
+        for _ in range(2):
+            with running(bank_routes(bank) + store.table()) as sidecar:
+                wait_until(lambda: pay(sidecar, "new").status == 201, TIMEOUT, "the store")
+                responses = {shape: pay(sidecar, shape, shape) for shape in SHAPES}
+                assert {shape: response.body.decode() for shape, response in responses.items()} == receipts
+                for response in responses.values():
+                    assert (response.status, response.one("x-bank")) == (201, b"yes")
+                problem_of(pay(sidecar, "plain", "query"), 422, "reused")
+                problem_of(pay(sidecar, "broken"), 409, "unknown")
+                assert pay(sidecar, "hung").status == 409
+        assert bank.executions == {"new": 1}
+
+
+# ---- fencing tokens ----------------------------------------------------------------------------------------
+
+
+def token_of_first_write(state, program=PROGRAM, quorum=None, **options):
+    """Starts the only member of a group, and returns the token that its application gets."""
+    backend = {"backend": "control"} if quorum else {"members": {"ledger-0": f"127.0.0.1:{free_port()}"}}
+    with Ledger() as ledger:
+        ledger.everywhere = []
+        body = (toml_table("[node]", {"name": "ledger-0", "state": str(state)})
+                + (toml_table("[control]", {"endpoints": [quorum.endpoints]}) if quorum else "")
+                + toml_table("[leadership.ledger]", {"secret": SECRET, "lease": "2s", **backend})
+                + route(cluster="app", leader_guard="ledger") + cluster("app", ledger.port))
+        with running(body, program, **options) as sidecar:
+            wait_until(lambda: post(sidecar, b"write").status == 200, TIMEOUT, "a leader", POLL_INTERVAL)
+        return ledger.writes[0][0]
+
+
+def check_token_of_votes(data):
+    with tempfile.TemporaryDirectory() as state:
+        shutil.copytree(data / "member", state, dirs_exist_ok=True)
+        assert token_of_first_write(state) > json.loads((data / "tokens.json").read_text())["votes"]
+
+
+def check_token_of_quorum(data):
+    with tempfile.TemporaryDirectory() as state, quorum_on(data) as quorum:
+        token = token_of_first_write(state, quorum=quorum)
+        assert token > json.loads((data / "tokens.json").read_text())["quorum"]
+
+
+# ---- the quorum and its versions ---------------------------------------------------------------------------
+
+
+def contents(quorum):
+    return quorum.ok("/v3/kv/range", under("data/"))["kvs"]
+
+
+def write_quorum(data, environment):
+    quorum = MixedQuorum(1, old_program())
+    with MixedService(quorum) as service:
+        service.program = old_program()
+        lease = quorum.ok("/v3/lease/grant", {"TTL": "3600"})["ID"]
+        quorum.put("data/leased", "value", lease=lease)
+        for service.name, routes in (("ledger", says("stored")), ("outdated", outdated_routes())):
+            sidecar = service.new("ledger-0", STORE + says("own")).start()
+            wait_until(lambda: sidecar.view()["registered"], TIMEOUT, "the registration", POLL_INTERVAL)
+            # That version's `ctl` stores the whole file.
+            service.apply(STORE + routes, "--now").ends(0)
+            wait_until(lambda: sidecar.word() == "stored", TIMEOUT, "the version", POLL_INTERVAL)
+            sidecar.end()
+            shutil.copytree(sidecar.state, data / service.name)
+        tokens = {"votes": token_of_first_write(data / "member", old_program(), environment=environment),
+                  "quorum": token_of_first_write(service.directory / "state", old_program(), quorum,
+                                                 environment=environment)}
+        (data / "tokens.json").write_text(json.dumps(tokens))
+        for number in range(PUTS):
+            quorum.put(f"data/{number % 200}", f"value {number}")
+        quorum.ok("/v3/kv/deleterange", under("data/19"))
+        (data / "contents.json").write_text(json.dumps(contents(quorum)))
+        subprocess.run([old_program(), "ctl", "snapshot", "save", data / "backup", "--endpoints",
+                        quorum.endpoints], check=True, stdout=subprocess.DEVNULL)
+        stop_keeping_data(quorum.members[0])
+        shutil.copytree(quorum.members[0].directory / "data", data / "quorum")
+
+
+def quorum_on(data):
+    quorum = MixedQuorum(1)
+    shutil.copytree(data / "quorum", quorum.members[0].directory / "data")
+    return quorum
+
+
+def check_quorum(data):
+    expected = json.loads((data / "contents.json").read_text())
+    with quorum_on(data) as quorum:
+        assert contents(quorum) == expected
+        assert quorum.put("new") > max(int(entry["mod_revision"]) for entry in expected)
+        quorum.ok("/v3/lease/revoke", {"ID": next(entry["lease"] for entry in expected if "lease" in entry)})
+        assert quorum.get("data/leased") is None
+        stop_keeping_data(quorum.members[0])
+        shutil.rmtree(quorum.members[0].directory / "data")
+        subprocess.run([PROGRAM, "ctl", "snapshot", "restore", data / "backup", "--config",
+                        quorum.members[0].directory / "control.toml"], check=True, stdout=subprocess.DEVNULL)
+        quorum.restart(0)
+        assert contents(quorum) == expected
+
+
+@contextlib.contextmanager
+def sidecar_of(data, name, source):
+    """Yields a service and its sidecar, which finds its version only in `source`: "quorum" or "state"."""
+    with MixedService(quorum_on(data)) as service:
+        service.name = name
+        sidecar = service.new("ledger-0", STORE + says("own"))
+        if source == "state":
+            shutil.copytree(data / name, sidecar.state)
+            sidecar.cut()
+        yield service, sidecar.start()
+
+
+def check_version(data, source):
+    with sidecar_of(data, "ledger", source) as (_, sidecar):
+        assert sidecar.word() == "stored"
+
+
+def check_outdated_version(data, source):
+    with sidecar_of(data, "outdated", source) as (service, sidecar):
+        wait_until(lambda: "cannot serve version 1" in sidecar.page("/ready")[1], TIMEOUT, "the refusal",
+                   POLL_INTERVAL)
+        status, reason = sidecar.page("/ready")
+        assert (status, sidecar.fetch("/", sidecar.port)[0]) == (503, 503)
+        assert "not_executed" in reason and "outrider ctl rollout apply" in reason, reason
+        for key, successor in SUCCESSORS.items():
+            wait_until(lambda: any(f".{key}: " in line and successor in line
+                                   for line in sidecar.log(None).splitlines()), what=f"{key} in the log")
+        service.heal()
+        wait_until(lambda: sidecar.view()["registered"], TIMEOUT, "the registration", POLL_INTERVAL)
+        service.apply(outdated_routes(removed=False), "--now").ends(0)
+        wait_until(lambda: sidecar.word() == "stored", TIMEOUT, "the mended version", POLL_INTERVAL)
+
+
+CHECKS = {
+    "keys in a log": lambda data: check_keys(data, "log"),
+    "keys in Redis": lambda data: check_keys(data, "redis"),
+    "token in the state": check_token_of_votes,
+    "token in the quorum": check_token_of_quorum,
+    "quorum and backup": check_quorum,
+    "version in the quorum": lambda data: check_version(data, "quorum"),
+    "version in the state": lambda data: check_version(data, "state"),
+    "removed keys in the quorum": lambda data: check_outdated_version(data, "quorum"),
+    "removed keys in the state": lambda data: check_outdated_version(data, "state"),
+}
+
+
+def write(data):
+    with clock_ahead() as environment:
+        write_keys(data, "log", environment)
+        write_keys(data, "redis", {})
+        write_quorum(data, environment)
+
+
+def main():
+    def anonymous(entry):
+        return entry.replace(uid=0, gid=0, uname="", gname="", mtime=0)
+
+    with tempfile.TemporaryDirectory() as directory:
+        write(pathlib.Path(directory))
+        with tarfile.open(ARCHIVE, "w:xz") as archive:
+            archive.add(directory, ".", filter=anonymous)
+
+
+if __name__ == "__main__":
+    main()
