@@ -1,11 +1,35 @@
-# The files that `cmake --install` installs, and the Debian package (scripts/package makes it and the tarball).
+# The files that `cmake --install` installs, and the Debian package (scripts/lib/make-packages makes it).
 include(GNUInstallDirs)
 
+# A package must name a mail address, and the project has none.
+set(CPACK_PACKAGE_CONTACT "The outrider authors <no-reply@outrider.invalid>")
+string(TIMESTAMP now "%a, %d %b %Y %H:%M:%S +0000" UTC)
+file(WRITE ${CMAKE_BINARY_DIR}/changelog "outrider (${PROJECT_VERSION}) unstable; urgency=medium
+
+  * CHANGELOG.md lists the changes.
+
+ -- ${CPACK_PACKAGE_CONTACT}  ${now}
+")
+
 install(TARGETS outrider RUNTIME DESTINATION ${CMAKE_INSTALL_BINDIR})
-install(FILES LICENSE ${CMAKE_BINARY_DIR}/NOTICES README.md DESTINATION ${CMAKE_INSTALL_DOCDIR})
+install(FILES ${CMAKE_BINARY_DIR}/copyright ${CMAKE_BINARY_DIR}/NOTICES README.md CHANGELOG.md
+        DESTINATION ${CMAKE_INSTALL_DOCDIR})
+file(WRITE ${CMAKE_BINARY_DIR}/copyright "Copyright 2026 The outrider authors
+
+Licensed under the Apache License, Version 2.0: see /usr/share/common-licenses/Apache-2.0.
+The file NOTICES has the licences of the libraries.
+")
 install(DIRECTORY docs examples DESTINATION ${CMAKE_INSTALL_DOCDIR})
 install(FILES deploy/outrider.bash DESTINATION share/bash-completion/completions RENAME outrider)
-install(FILES deploy/outrider.1 DESTINATION ${CMAKE_INSTALL_MANDIR}/man1)
+install(DIRECTORY deploy/grafana DESTINATION share/outrider)
+# The manual page comes from the program's --help, so it is made at install time.
+install(CODE "
+  execute_process(COMMAND \"${CMAKE_SOURCE_DIR}/scripts/lib/manual-page\" \"$<TARGET_FILE:outrider>\" COMMAND gzip -9n
+                  OUTPUT_FILE \"${CMAKE_BINARY_DIR}/outrider.1.gz\" COMMAND_ERROR_IS_FATAL ANY)
+  execute_process(COMMAND gzip -9nc \"${CMAKE_BINARY_DIR}/changelog\"
+                  OUTPUT_FILE \"${CMAKE_BINARY_DIR}/changelog.gz\" COMMAND_ERROR_IS_FATAL ANY)")
+install(FILES ${CMAKE_BINARY_DIR}/outrider.1.gz DESTINATION ${CMAKE_INSTALL_MANDIR}/man1)
+install(FILES ${CMAKE_BINARY_DIR}/changelog.gz DESTINATION ${CMAKE_INSTALL_DOCDIR})
 install(FILES examples/smallest.toml DESTINATION /etc/outrider RENAME sidecar.toml)
 foreach(unit outrider outrider-control)
   file(READ deploy/${unit}.service text)
@@ -32,11 +56,14 @@ set(CPACK_GENERATOR DEB)
 set(CPACK_SET_DESTDIR ON)
 set(CPACK_INSTALL_PREFIX /usr)
 set(CPACK_STRIP_FILES ON)
-set(CPACK_PACKAGE_CONTACT "The outrider authors")
 set(CPACK_PACKAGE_DESCRIPTION_SUMMARY "Sidecar proxy: safe retries, and restarts that no client notices")
+set(CPACK_PACKAGE_DESCRIPTION "Outrider runs beside each instance of a service. It remembers idempotency keys,
+so that a retried request takes effect once, and holds requests while the
+service restarts. The package enables and starts no service.")
 set(CPACK_DEBIAN_FILE_NAME DEB-DEFAULT)
 set(CPACK_DEBIAN_PACKAGE_SECTION net)
 set(CPACK_DEBIAN_PACKAGE_SHLIBDEPS ON)  # needs dpkg-dev and file
-set(CPACK_DEBIAN_PACKAGE_CONTROL_EXTRA ${CMAKE_BINARY_DIR}/conffiles)
-file(WRITE ${CMAKE_BINARY_DIR}/conffiles "/etc/outrider/sidecar.toml\n")
+file(GLOB CPACK_DEBIAN_PACKAGE_CONTROL_EXTRA ${CMAKE_SOURCE_DIR}/deploy/debian/*)
+# The modes in the package must not depend on the umask of the clone.
+set(CPACK_DEBIAN_PACKAGE_CONTROL_STRICT_PERMISSION ON)
 include(CPack)

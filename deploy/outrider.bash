@@ -1,12 +1,29 @@
-# Completion for bash: asks the program itself for its commands and options.
+# Completion for bash. It asks the program's --help for commands, options and their values, so it is never outdated.
+# shellcheck shell=bash
 _outrider() {
-    local words=() word
+    local program=${1/#\~\//$HOME/} current=$2 previous=$3 path=() word help helps='' words
+    COMPREPLY=()
+    help=$("$program" --help 2>/dev/null) || return 0
     for word in "${COMP_WORDS[@]:1:COMP_CWORD-1}"; do
-        [[ $word == -* ]] || words+=("$word")
+        [[ $word != -- ]] || return 0
+        # Only names of commands reach the program, so completion never runs what the user has typed.
+        [[ $word == [a-z]* && $help == *$'\nSubcommands:'*$'\n  '"$word "* ]] || continue
+        path+=("$word")
+        help=$("$program" "${path[@]}" --help 2>/dev/null)
+        # The options of a command also apply to the commands below it.
+        helps+=$help$'\n'
     done
-    local known
-    known=$("${COMP_WORDS[0]}" "${words[@]}" --help 2>/dev/null |
-        sed -nE 's/^  (-[^- ],)?(--[a-z-]+|[a-z]+)[ ,].*/\2/p')
-    mapfile -t COMPREPLY < <(compgen -W "$known" -- "${COMP_WORDS[COMP_CWORD]}")
+    helps=${helps:-$help}
+
+    # Without any reply, bash completes the names of files.
+    if [[ $previous =~ ^-[a-z0-9-]+$ ]] &&
+        words=$(grep -E "^ {2,4}(-[a-z],)?$previous(,[a-z-]+)? (TEXT|U?INT|FLOAT)" <<<"$helps"); then
+        words=$(sed -nE 's/.* TEXT:\{([^}]*)\}.*/\1/p' <<<"$words" | tr , ' ')
+    elif [[ $current == -* ]]; then
+        words=$(sed -nE 's/^ {2,4}(-[^ ]+).*/\1/p' <<<"$helps" | tr , '\n' | sort -u)
+    else
+        words=$(sed -nE '/^Subcommands:/,/^$/s/^  ([a-z][a-z0-9-]*).*/\1/p' <<<"$help")
+    fi
+    mapfile -t COMPREPLY < <(compgen -W "$words" -- "$current")
 }
 complete -o default -F _outrider outrider

@@ -96,6 +96,10 @@ list(APPEND release rolling_upgrade)
 list(APPEND load rolling_upgrade)
 list(APPEND nightly rolling_upgrade)
 
+# The suite `package` checks the files of scripts/package. The other two check what is installed beside the program.
+list(APPEND release dashboard manual package)
+list(APPEND nightly package)
+
 list(APPEND release ${whole_cluster})
 list(APPEND nightly ${whole_cluster})
 list(APPEND load ${whole_cluster})

@@ -1,0 +1,195 @@
+"""The Grafana dashboard's queries, asked of a real Prometheus that scrapes real sidecars and a quorum."""
+import contextlib
+import json
+import math
+import pathlib
+import re
+import shutil
+import threading
+import time
+import urllib.error
+import urllib.parse
+import urllib.request
+import uuid
+
+import pytest
+
+from harness import Process, free_port, pki, toml_table
+from harness.coordination import OutriderCluster
+from harness.service import TIMEOUT, Service
+from harness.sidecar import app, cluster, listener, route, wait_until
+
+DASHBOARD = json.loads((pathlib.Path(__file__).parents[2] / "deploy/grafana/outrider.json").read_text())
+PANELS = {panel["title"]: panel for panel in DASHBOARD["panels"] if panel["type"] != "row"}
+VARIABLES = {one["name"]: one for one in DASHBOARD["templating"]["list"] if one["type"] == "query"}
+
+
+def expand(query, **chosen):
+    """Replaces the variables as Grafana does. A variable that is not chosen has the value All."""
+    values = {"__rate_interval": "5m", **{name: one["allValue"] for name, one in VARIABLES.items()}, **chosen}
+    return re.sub(r"\$(\w+)", lambda found: values[found[1]], query)
+
+
+class Prometheus(Process):
+    name = "prometheus"
+
+    def __init__(self, jobs):
+        super().__init__()
+        self.port = free_port()
+        # It scrapes itself too, as a foreign process that no panel may show.
+        self.jobs = {**jobs, "foreign": [self.port]}
+
+    def command(self):
+        (self.directory / "prometheus.yml").write_text(json.dumps({
+            "global": {"scrape_interval": "1s"},
+            "scrape_configs": [
+                {"job_name": job, "static_configs": [{"targets": [f"127.0.0.1:{port}" for port in ports]}]}
+                for job, ports in self.jobs.items()]}))
+        return ["prometheus", "--config.file=prometheus.yml", "--storage.tsdb.path=data",
+                f"--web.listen-address=127.0.0.1:{self.port}"]
+
+    def get(self, path, **parameters):
+        url = f"http://127.0.0.1:{self.port}{path}?{urllib.parse.urlencode(parameters)}"
+        return urllib.request.build_opener(urllib.request.ProxyHandler({})).open(url, timeout=TIMEOUT)
+
+    def ready(self):
+        with contextlib.suppress(OSError), self.get("/-/ready"):
+            return True
+
+    def ask(self, path, **parameters):
+        try:
+            with self.get("/api/v1/" + path, **parameters) as response:
+                return json.load(response)["data"]
+        except urllib.error.HTTPError as error:
+            raise AssertionError(f"Prometheus refused {parameters}: {error.read()}") from None
+
+    def series(self, target, **chosen):
+        found = self.ask("query", query=expand(target["expr"], **chosen))["result"]
+        return [(one["metric"], float(one["value"][1])) for one in found]
+
+    def shown(self, title, **chosen):
+        """Returns the values of a panel's first query."""
+        return [value for _, value in self.series(PANELS[title]["targets"][0], **chosen)]
+
+    def waits_to_show(self, title, *values):
+        wait_until(lambda: self.shown(title) == list(values), TIMEOUT, f"{values} in {title!r}", 0.2)
+
+
+def every_feature(application):
+    return (pki.tls_section(pki.LEDGER.directory)
+            + listener(free_port(), "tls", tls="mutual")
+            + toml_table("[leadership.books]", {"secret": "s" * 32, "backend": "control"})
+            + route("keyed", match={"path": "/keyed"}, cluster="app", idempotency={"store": "keys"})
+            + route("led", match={"path": "/led"}, cluster="app", leader_guard="books")
+            + route("batched", match={"path": "/batched"}, cluster="app",
+                    batch={"format": "ndjson", "path": "/bulk"})
+            + route("broken", match={"path": "/broken"}, respond={"status": 500})
+            + route("retried", cluster="app", retry={"attempts": 2})
+            + toml_table("[[route]]", {"name": "secure", "listener": "tls", "cluster": "app"})
+            + cluster("app", application.port, health={"interval": "1s", "timeout": "1s"})
+            + toml_table("[store.keys]", {"kind": "log", "path": "./keys"}))
+
+
+@contextlib.contextmanager
+def traffic(service, sidecar):
+    """Keeps the counters rising. The route `broken` fails."""
+    ended = threading.Event()
+
+    def send():
+        while not ended.wait(0.2):
+            for path, field in (("/keyed", ("Idempotency-Key", f'"{uuid.uuid4()}"')),
+                                ("/batched", ("Content-Type", "application/json"))):
+                sidecar.get(path, method="POST", body=b"{}", fields=[field])
+            for path in "/led", "/broken", "/":
+                sidecar.get(path)
+            service.quorum.put("tick")
+
+    thread = threading.Thread(target=send)
+    thread.start()
+    try:
+        yield
+    finally:
+        ended.set()
+        thread.join()
+
+
+@pytest.fixture(scope="module")
+def scene():
+    if not shutil.which("prometheus"):
+        pytest.skip("prometheus is not installed (scripts/setup test)")
+    with contextlib.ExitStack() as stack:
+        application = app()
+        stack.callback(application.stop)
+        service = stack.enter_context(Service(OutriderCluster()))
+        sidecars = [service.new(f"ledger-{number}", every_feature(application)) for number in range(2)]
+        for sidecar in sidecars:
+            sidecar.log_keys["access"] = str(sidecar.access_log)
+            sidecar.start()
+        prometheus = stack.enter_context(Prometheus({"ledger": [one.admin_port for one in sidecars],
+                                                     "quorum": service.quorum.ports}))
+        with traffic(service, sidecars[0]):
+            deadline = time.monotonic() + TIMEOUT
+            while time.monotonic() < deadline and without_data(prometheus):
+                time.sleep(0.5)
+        yield prometheus, sidecars, application
+
+
+def without_data(prometheus):
+    return [(title, target["expr"]) for title, panel in PANELS.items() for target in panel["targets"]
+            if all(math.isnan(value) for _, value in prometheus.series(target))]
+
+
+def test_every_query_parses_and_returns_data(scene):
+    missing = without_data(scene[0])
+    assert not missing, "\n".join(map(str, missing))
+
+
+def test_every_legend_names_its_series_and_none_is_foreign(scene):
+    prometheus = scene[0]
+    for title, panel in PANELS.items():
+        for target in panel["targets"]:
+            found = [labels for labels, _ in prometheus.series(target)]
+            names = re.findall(r"{{(\w+)}}", target["legendFormat"])
+            assert all(any(name in labels for labels in found) for name in names), (title, found)
+            assert len({tuple(map(labels.get, names)) for labels in found}) == len(found), (title, found)
+            assert all(labels.get("instance") != f"127.0.0.1:{prometheus.port}" for labels in found), title
+
+
+def test_the_variables_list_the_targets_and_select_them(scene):
+    prometheus, sidecars, _ = scene
+    addresses = [f"127.0.0.1:{one.admin_port}" for one in sidecars]
+    choices = {}
+    for name, variable in VARIABLES.items():
+        selector, label = re.fullmatch(r"label_values\((.*), (\w+)\)", expand(variable["query"])).groups()
+        choices[name] = prometheus.ask(f"label/{label}/values", **{"match[]": selector})
+    assert choices == {"job": ["ledger"], "instance": sorted(addresses), "quorum": ["quorum"]}
+    assert len(prometheus.shown("Memory")) == 2
+    assert len(prometheus.shown("Memory", instance=addresses[0])) == 1
+    for title, panel in PANELS.items():
+        for target in panel["targets"]:
+            assert prometheus.series(target, job="other", quorum="other") == [], title
+
+
+def test_the_first_row_shows_what_is_wrong(scene):
+    """This test ruins the scene, so it comes last."""
+    prometheus, sidecars, application = scene
+    for title in ("Sidecars down", "Not ready", "Endpoints out", "No leader", "Unknown keys",
+                  "Quorum: no leader"):
+        prometheus.waits_to_show(title, 0)
+    wait_until(lambda: 0 < prometheus.shown("Failed requests")[0] < 1, TIMEOUT, "the share of failures", 0.2)
+    prometheus.waits_to_show("Missing peers", 0, 0, 0)
+    sidecars[1].kill()
+    prometheus.waits_to_show("Sidecars down", 1)
+    application.stop()
+    for title in "Not ready", "Endpoints out", "No leader":
+        prometheus.waits_to_show(title, 1)
+
+
+def test_each_panel_is_explained_and_has_its_own_place():
+    places = [panel["gridPos"] for panel in DASHBOARD["panels"]]
+    cells = [(at["x"] + x, at["y"] + y) for at in places for x in range(at["w"]) for y in range(at["h"])]
+    assert len(cells) == len(set(cells)) and max(cells)[0] < 24
+    assert len({panel["id"] for panel in DASHBOARD["panels"]}) == len(DASHBOARD["panels"])
+    assert len(PANELS) == sum(panel["type"] != "row" for panel in DASHBOARD["panels"]), "titles must differ"
+    for panel in PANELS.values():
+        assert panel["description"] and panel["datasource"]["uid"] == "${datasource}", panel["title"]

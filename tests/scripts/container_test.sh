@@ -1,0 +1,57 @@
+#!/bin/sh
+# What scripts/demo, scripts/test and scripts/package do on a system other than Debian, up to the engine's command
+# line. The nightly stages `image` and `container` use a real engine.
+set -eu
+root=$1
+dir=$(mktemp -d)
+trap 'rm -rf "$dir"' EXIT
+failed=0
+mkdir "$dir/bin"
+for tool in dirname sed; do ln -s "$(command -v "$tool")" "$dir/bin"; done
+
+expect() { # SENTENCE STATUS PATTERN SCRIPT ARGUMENT…
+    sentence=$1 want=$2 pattern=$3 script=$4
+    shift 4
+    status=0
+    env -i PATH="$dir/bin" OUTRIDER_OS_RELEASE="$dir/os-release" "$root/scripts/$script" "$@" >"$dir/out" 2>&1 || status=$?
+    if [ $status -eq "$want" ] && tr '\n' ' ' <"$dir/out" | grep -q -e "$pattern"; then
+        echo "ok: $sentence"
+    else
+        echo "FAILED: $sentence (exit $status, wanted $want with '$pattern')"
+        cat "$dir/out"
+        failed=1
+    fi
+}
+
+program() { # NAME COMMAND
+    printf '#!/bin/sh\n%s\n' "$2" >"$dir/bin/$1"
+    chmod +x "$dir/bin/$1"
+}
+
+# macOS has no os-release.
+for script in demo test package; do
+    expect "$script without an engine" 1 "^$script: Docker or Podman is needed" $script
+done
+expect "a tag of another version" 2 "the tag v0.0.1 does not match version [0-9]" package v0.0.1
+expect "the tag of this version" 1 "Docker or Podman is needed" package "v$2"
+
+printf 'ID=ubuntu\nVERSION_ID="24.04"\n' >"$dir/os-release"
+program docker 'echo "permission denied" >&2; exit 1'
+expect "a stopped engine" 1 "docker does not respond: permission denied.*start the engine" demo
+
+program podman 'echo "podman $*"'
+expect "the tests get their packages and arguments" 0 "SETUP_PROFILE=test.*podman run .* scripts/test -R Name" test -R Name
+expect "the demo is published on loopback" 0 "--publish 127.0.0.1:8080:1 --publish 127.0.0.1:9901:2 " demo
+expect "the demo's ports" 0 "1:7000:1 .*1:7001:2 .*demo --port 7000 --admin-port 7001 .* sh leader --lease 2s $" \
+    demo leader --port 7000 --lease 2s --admin-port=7000
+expect "a port that is no number" 2 "need a port number" demo --port '1; true'
+expect "a missing port" 2 "need a port number" demo --admin-port
+program bash 'case $2 in */8080) exit 0 ;; *) exit 1 ;; esac'
+expect "a port that is taken" 0 "--publish 127.0.0.1:8081:1 " demo
+
+printf 'ID=debian\nVERSION_ID="11"\n' >"$dir/os-release"
+expect "an old Debian" 0 "podman run" demo
+printf 'ID=debian\nVERSION_ID="13"\n' >"$dir/os-release"
+expect "Debian 13 needs no container" 1 "^setup: dpkg and apt-get are needed" demo
+
+exit $failed
