@@ -46,7 +46,7 @@ def test_the_tarball_has_a_static_program(version, tmp_path):
 
 
 def test_the_image_loads_and_runs(version):
-    name = output_of("podman", "load", "-i", only("*-image-*.tar.gz")).split()[-1]
+    name = output_of("podman", "load", "-i", only("*-image-*.tar")).split()[-1]
     assert name.endswith("/outrider:" + version)
     assert output_of("podman", "run", "--rm", "--network", "none", name, "--version").strip() == version
 
