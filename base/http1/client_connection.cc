@@ -10,7 +10,9 @@ namespace outrider::http {
 
 ClientConnection::ClientConnection(uv::Loop& loop, ClientOwner& owner, const ParserLimits& limits,
                                    ParserScratch& scratch)
-    : TcpStream(loop), owner_(owner), parser_(Http1Parser::Side::kResponse, limits, scratch) {}
+    : TcpStream(loop), owner_(owner), parser_(Http1Parser::Side::kResponse, limits, scratch) {
+    defer_small_writes();
+}
 
 void ClientConnection::open(const uv::SocketAddress& to, Duration connect_timeout, const tls::Options& tls) {
     open_error_ = connect(to);

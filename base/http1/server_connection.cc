@@ -29,7 +29,9 @@ ServerConnection::ServerConnection(uv::Loop& loop, ServerHandler& handler, Parse
     : TcpStream(loop),
       handler_(handler),
       limits_(handler.limits()),
-      parser_(Http1Parser::Side::kRequest, limits_->parser, scratch) {}
+      parser_(Http1Parser::Side::kRequest, limits_->parser, scratch) {
+    defer_small_writes();
+}
 
 void ServerConnection::renew_limits() {
     const auto& newest = handler_.limits();

@@ -1,6 +1,7 @@
 #include "base/uv/loop.h"
 
 #include <ctime>
+#include <utility>
 
 #include "base/check.h"
 #include "base/uv/secure_stream.h"
@@ -56,6 +57,7 @@ std::string end_text(int uv_error) {
 
 Loop::Loop() : timers_(read_clock()), read_buffer_(std::make_unique_for_overwrite<char[]>(kReadBuffer)) {
     batch_.text = std::make_unique_for_overwrite<char[]>(kBatchText);
+    outbox_.bytes = std::make_unique_for_overwrite<char[]>(kOutboxBytes);
     require(uv_loop_init(&loop_) == 0, "an event loop can be made");
     loop_.data = this;
     uv_timer_init(&loop_, &timer_);
@@ -68,7 +70,7 @@ Loop::Loop() : timers_(read_clock()), read_buffer_(std::make_unique_for_overwrit
     uv_prepare_start(&prepare_, [](uv_prepare_t* handle) {
         auto& loop = *static_cast<Loop*>(handle->data);
         // A stream that the hooks blocked or broke is notified afterwards, and may add hooks again.
-        while (!loop.turn_ends_.empty())
+        while (!loop.turn_ends_.empty() || !loop.outbox_.streams.empty())
             loop.run_turn_ends();
         loop.arm_timer();
         if (loop.spin_.on()) loop.sleep_or_poll();
@@ -100,6 +102,7 @@ TlsLoopState& Loop::tls_state() {
 void Loop::run() {
     while (!stopping_.load(std::memory_order_acquire))
         uv_run(&loop_, UV_RUN_DEFAULT);
+    send_outbox();
 }
 
 void Loop::stop() {
@@ -227,6 +230,7 @@ void Loop::run_turn_ends() {
         hook->on_turn_end();
     }
     turn_ends_.clear();
+    flush();
 }
 
 void Loop::flush_batch() {
@@ -238,6 +242,17 @@ void Loop::flush_batch() {
     batch_.bytes = 0;
     batch_.text_used = 0;
     if (!batch_.large.empty()) batch_.large.clear();
+}
+
+void Loop::send_outbox() {
+    char* next = outbox_.bytes.get();
+    for (TcpStream* const stream : outbox_.streams) {
+        uv_buf_t piece = uv_buf_init(next, std::exchange(stream->deferred_, 0));
+        next += piece.len;
+        stream->send_now({&piece, 1}, piece.len);
+    }
+    outbox_.streams.clear();
+    outbox_.used = 0;
 }
 
 void Loop::finish_event() {

@@ -7,10 +7,15 @@
 // buffer go out together without being copied. Every callback from libuv runs inside a Loop::Event; when it
 // ends, the batch is flushed and the streams that were blocked or broken by it are told.
 //
+// The outbox. A stream may let a small batch wait for the turn's end (TcpStream::defer_small_writes). Many
+// writes in a row cost less than writes between reads: caches stay warm, and a sleeping peer wakes less
+// often. Every other write sends the outbox first, so the writes of a loop keep their order.
+//
 // Sleeping. A turn's poll sleeps until something happens. With spin(), the loop first busy-polls while a
 // response is outstanding or has just ended (base/spin_policy.h).
 //
-// Memory: each loop has one read buffer (128 KiB) and one batch text (64 KiB). Idle connections hold neither.
+// Memory: each loop has one read buffer (128 KiB), one batch text and one outbox (64 KiB each). Idle
+// connections hold none of them.
 #pragma once
 
 #include <array>
@@ -64,6 +69,8 @@ class Loop {
     static constexpr std::size_t kReadBuffer = 128 * 1024;
     static constexpr std::size_t kBatchText = 64 * 1024;
     static constexpr std::size_t kBatchPieces = 64;
+    static constexpr std::size_t kOutboxBytes = 64 * 1024;
+    static constexpr std::size_t kOutboxWrites = 64;
 
     Loop();
     ~Loop();
@@ -113,8 +120,11 @@ class Loop {
     // Runs `f` after `delay` on this loop, once. For rare things; connections have their own Timer.
     void after(Duration delay, std::function<void()> f);
 
-    // Sends the batch now. Call this before freeing memory that was passed to write_stable().
-    void flush() { flush_batch(); }
+    // Sends the batch and the outbox now. Call this before freeing memory that was passed to write_stable().
+    void flush() {
+        flush_batch();
+        send_outbox();
+    }
 
     std::span<char> read_buffer() { return {read_buffer_.get(), kReadBuffer}; }
     TlsLoopState& tls_state();
@@ -151,9 +161,18 @@ class Loop {
         std::vector<std::unique_ptr<char[]>> large;  // texts that do not fit
     };
 
+    // The writes lie in `bytes` in the order of `streams`. A stream is listed at most once, and knows the
+    // size.
+    struct Outbox {
+        std::vector<TcpStream*> streams;
+        std::unique_ptr<char[]> bytes;
+        std::size_t used = 0;
+    };
+
     void refresh_now();
     void finish_event();
     void flush_batch();
+    void send_outbox();
     void notify_later(TcpStream& stream);
     void forget(TcpStream& stream);
     void run_tasks();
@@ -180,6 +199,7 @@ class Loop {
 
     TimerWheel timers_;
     Batch batch_;
+    Outbox outbox_;
     std::vector<TcpStream*> to_notify_;
     std::unordered_map<Timer*, std::unique_ptr<Timer>> one_shots_;
     std::unique_ptr<char[]> read_buffer_;

@@ -137,7 +137,7 @@ Result<void> TcpStream::adopt(int fd) {
 
 // A handle of libuv cannot move, and closes its descriptor. So this stream gets a second one.
 Result<void> TcpStream::take_over(TcpStream& from) {
-    loop_.flush_batch();
+    loop_.flush();
     if (from.blocked()) return Error{"cannot take over a connection whose peer does not read"};
     const int copy = ::fcntl(from.fd(), F_DUPFD_CLOEXEC, 0);
     if (copy < 0) return Error{"cannot take over a connection: " + error_text(-errno)};
@@ -374,11 +374,39 @@ void TcpStream::send_to_socket(std::span<uv_buf_t> pieces, std::size_t bytes) {
         queued_ += bytes;
         return loop_.notify_later(*this);
     }
-    if (deadline_turn_ == loop_.turn() && deadline_ != Instant::max() && read_boot_clock() >= deadline_) {
+    const bool urgent = deadline_turn_ == loop_.turn();
+    // A second write in one turn is not deferred, so a stream that produces a lot learns of back-pressure.
+    if (defers_ && !urgent && bytes <= kDeferredMax && deferred_ == 0 && queued_ == 0)
+        return defer(pieces, bytes);
+    loop_.send_outbox();
+    if (write_error_ != 0) return;
+    if (urgent && deadline_ != Instant::max() && read_boot_clock() >= deadline_) {
         write_error_ = UV_ETIMEDOUT;
         return loop_.notify_later(*this);
     }
     bytes_written_ += bytes;
+    send_now(pieces, bytes);
+}
+
+void TcpStream::defer(std::span<uv_buf_t> pieces, std::size_t bytes) {
+    Loop::Outbox& outbox = loop_.outbox_;
+    if (outbox.streams.size() == Loop::kOutboxWrites || outbox.used + bytes > Loop::kOutboxBytes)
+        loop_.send_outbox();
+    for (const uv_buf_t& piece : pieces) {
+        std::memcpy(outbox.bytes.get() + outbox.used, piece.base, piece.len);
+        outbox.used += piece.len;
+    }
+    outbox.streams.push_back(this);
+    deferred_ = static_cast<std::uint16_t>(bytes);
+    bytes_written_ += bytes;
+}
+
+void TcpStream::stop_deferring() {
+    defers_ = false;
+    if (deferred_ != 0) loop_.send_outbox();
+}
+
+void TcpStream::send_now(std::span<uv_buf_t> pieces, std::size_t bytes) {
     std::size_t sent = 0;
     if (queued_ == 0) {
         const int result = uv_try_write(reinterpret_cast<uv_stream_t*>(&tcp_), pieces.data(),
@@ -471,6 +499,7 @@ void TcpStream::keep_alive() {
 
 void TcpStream::shutdown_write() {
     if (closing_ || shutdown_wanted_ || !open_) return;
+    stop_deferring();
     if (loop_.batch_.owner == this) loop_.flush_batch();
     shutdown_wanted_ = true;
     if (tls_) tls_->send_close_notify();
@@ -483,6 +512,7 @@ void TcpStream::finish_shutdown() {
 
 void TcpStream::close(bool reset) {
     if (closing_) return;
+    stop_deferring();
     if (!reset && loop_.batch_.owner == this) loop_.flush_batch();
     if (tls_) tls_->on_close(reset);
     loop_.forget(*this);
@@ -513,7 +543,8 @@ std::size_t TcpStream::read_limit_for_sink() const {
     return room >= kRead + kRead / 2 ? kLargeRead : kRead;
 }
 
-bool TcpStream::end_arrived() const {
+bool TcpStream::end_arrived() {
+    send_before(Instant::max());
     char byte = 0;
     const ssize_t got = ::recv(fd(), &byte, 1, MSG_PEEK | MSG_DONTWAIT);
     return got >= 0 || (errno != EAGAIN && errno != EWOULDBLOCK && errno != EINTR);
@@ -534,8 +565,7 @@ bool TcpStream::peer_gone(bool fin_counts) const {
 std::size_t TcpStream::unsent() const {
     int in_kernel = 0;
     if (::ioctl(fd(), SIOCOUTQ, &in_kernel) != 0) in_kernel = 0;
-    return uv_stream_get_write_queue_size(reinterpret_cast<const uv_stream_t*>(&tcp_)) +
-           static_cast<std::size_t>(in_kernel);
+    return deferred_ + kept() + static_cast<std::size_t>(in_kernel);
 }
 
 int TcpStream::fd() const {

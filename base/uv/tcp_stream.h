@@ -99,6 +99,11 @@ class TcpStream {
     char* reserve(std::size_t size);
     void commit(std::size_t size);
 
+    // Lets small output wait in the loop's outbox until the turn's end (base/uv/loop.h). The output counts as
+    // written, but blocked() and write errors show only when it is sent. Output with a deadline never waits.
+    void defer_small_writes() { defers_ = true; }
+    static constexpr std::size_t kDeferredMax = 8 * 1024;
+
     // Output of this turn of the loop is not sent at or after `deadline` (CLOCK_BOOTTIME): the stream fails
     // with a write error instead. The clock is read right before the system call, because the process may be
     // paused at any moment. The earliest deadline of a turn counts.
@@ -127,8 +132,8 @@ class TcpStream {
         return uv_stream_get_write_queue_size(reinterpret_cast<const uv_stream_t*>(&tcp_));
     }
     // Returns true if a FIN, a reset or unsolicited bytes are waiting on a connection that should be idle.
-    // This is a system call.
-    bool end_arrived() const;
+    // This is a system call. The output of this turn is not deferred, because the result soon gets stale.
+    bool end_arrived();
 
     // Returns the unacknowledged bytes, in our queue and in the kernel. This system call is not for every
     // exchange.
@@ -186,6 +191,9 @@ class TcpStream {
     void claim_batch();
     void send_batch(std::span<uv_buf_t> pieces, std::size_t bytes);
     void send_to_socket(std::span<uv_buf_t> pieces, std::size_t bytes);
+    void defer(std::span<uv_buf_t> pieces, std::size_t bytes);
+    void stop_deferring();
+    void send_now(std::span<uv_buf_t> pieces, std::size_t bytes);
     void keep(std::span<uv_buf_t> pieces, std::size_t skip, std::size_t bytes);
     void set_queued(std::size_t bytes);
     void deliver_notices();
@@ -201,6 +209,8 @@ class TcpStream {
     Instant deadline_ = Instant::max();  // see send_before()
     std::uint64_t deadline_turn_ = 0;
     int write_error_ = 0;
+    std::uint16_t deferred_ = 0;  // bytes in the outbox
+    bool defers_ = false;
     bool open_ = false;
     bool dialled_ = false;
     bool reading_ = false;

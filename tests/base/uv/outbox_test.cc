@@ -1,0 +1,130 @@
+// Small writes wait for the turn's end, and nothing overtakes or loses them.
+#include <list>
+
+#include "tests/base/uv/loop_fixture.h"
+
+namespace outrider::uv::outbox_test {
+namespace {
+
+using namespace std::chrono_literals;
+
+// Nothing reads the peer's socket but the test, so the test sees exactly when bytes leave.
+struct Stream final : TcpStream {
+    explicit Stream(http::test::LoopRun& owner) : TcpStream(owner.loop()), run(owner) {
+        EXPECT_TRUE(adopt(sockets.ours));
+        defer_small_writes();
+    }
+    ~Stream() override {
+        close();
+        EXPECT_TRUE(run.until([&] { return closed; }));
+        ::close(sockets.theirs);
+    }
+    void on_read(std::string_view) override {}
+    void on_eof() override {}
+    void on_error(int code) override { error = code; }
+    void on_blocked() override { was_blocked = true; }
+    void on_closed() override { closed = true; }
+
+    // Writes in an event of its own, within the current turn.
+    void say(std::string_view text) {
+        const Loop::Event event(loop());
+        write_copy(text);
+    }
+    std::string arrived() const {
+        std::string bytes(64 * 1024, '\0');
+        const ssize_t size = ::recv(sockets.theirs, bytes.data(), bytes.size(), MSG_DONTWAIT);
+        return bytes.substr(0, size > 0 ? static_cast<std::size_t>(size) : 0);
+    }
+    // Waits for `size` bytes, without a turn of the loop.
+    std::string await(std::size_t size) const {
+        const timeval limit{20, 0};
+        ::setsockopt(sockets.theirs, SOL_SOCKET, SO_RCVTIMEO, &limit, sizeof limit);
+        std::string bytes(size, '\0');
+        ::recv(sockets.theirs, bytes.data(), size, MSG_WAITALL);
+        return bytes;
+    }
+
+    http::test::LoopRun& run;
+    const http::test::TcpPair sockets = http::test::tcp_pair();
+    int error = 0;
+    bool was_blocked = false;
+    bool closed = false;
+};
+
+class Outbox : public ::testing::Test {
+  protected:
+    http::test::LoopRun run;
+    Stream one{run};
+    Stream other{run};
+};
+
+TEST_F(Outbox, SmallWritesLeaveAtTheEndOfTheTurn) {
+    one.say("one");
+    other.say("other");
+    EXPECT_EQ(one.arrived() + other.arrived(), "");
+    EXPECT_EQ(one.bytes_written(), 3U);
+    EXPECT_EQ(one.unsent(), 3U);
+    run.settle(1);
+    EXPECT_EQ(one.await(3), "one");
+    EXPECT_EQ(other.await(5), "other");
+}
+
+TEST_F(Outbox, ASecondWriteOfAStreamLeavesAtOnceBehindTheFirst) {
+    one.say("first ");
+    one.say("second");
+    EXPECT_EQ(one.await(12), "first second");
+}
+
+TEST_F(Outbox, ALargeWriteLeavesAtOnceAndOvertakesNothing) {
+    const std::string large(TcpStream::kDeferredMax + 1, 'x');
+    one.say("one");
+    other.say(large);
+    EXPECT_EQ(one.await(3), "one");
+    EXPECT_EQ(other.await(large.size()), large);
+}
+
+TEST_F(Outbox, OutputWithADeadlineOrAfterACheckOfTheConnectionDoesNotWait) {
+    one.send_before(read_boot_clock() + 1h);
+    one.say("one");
+    EXPECT_EQ(one.await(3), "one");
+    EXPECT_FALSE(other.end_arrived());
+    other.say("other");
+    EXPECT_EQ(other.await(5), "other");
+}
+
+TEST_F(Outbox, OutputLeavesBeforeAShutdownAndBeforeAClose) {
+    one.say("one");
+    one.shutdown_write();
+    EXPECT_EQ(one.await(3), "one");
+    other.say("other");
+    other.close();
+    EXPECT_EQ(other.await(5), "other");
+}
+
+TEST_F(Outbox, AFullOutboxIsSent) {
+    for (const std::size_t size : {std::size_t{1}, TcpStream::kDeferredMax}) {
+        const std::size_t room = std::min(Loop::kOutboxWrites, Loop::kOutboxBytes / size);
+        std::list<Stream> streams;
+        for (std::size_t i = 0; i <= room; ++i)
+            streams.emplace_back(run).say(std::string(size, static_cast<char>('0' + i)));
+        EXPECT_EQ(streams.back().arrived(), "");
+        char expected = '0';
+        for (const Stream& stream : streams) {
+            if (&stream == &streams.back()) run.settle(1);
+            EXPECT_EQ(stream.await(size), std::string(size, expected++));
+        }
+    }
+}
+
+TEST_F(Outbox, AStreamLearnsThatItsPeerDoesNotRead) {
+    const std::string piece(TcpStream::kDeferredMax, 'x');
+    for (int turn = 0; turn < 100'000 && !one.was_blocked; ++turn) {
+        one.say(piece);
+        run.settle(1);
+    }
+    EXPECT_TRUE(one.was_blocked);
+    EXPECT_LE(one.queued(), piece.size());
+}
+
+}  // namespace
+}  // namespace outrider::uv::outbox_test
