@@ -17,6 +17,11 @@ http::ParserLimits without_head_limits(http::ParserLimits limits) {
     return limits;
 }
 
+template <typename... Pieces>
+void append(std::string& text, const Pieces&... pieces) {
+    (text.append(std::string_view(pieces)), ...);
+}
+
 // nghttp2 has already rejected a response's connection-specific fields.
 bool may_be_metadata(std::string_view name) {
     return name != "content-length" && name != "trailer" && name != "te" && !name.starts_with("outrider-");
@@ -37,7 +42,9 @@ std::string with_encoded_ends(std::string_view message) {
 }
 }  // namespace
 
-bool FieldBlock::add(std::string_view name, std::string_view value, const http::ParserLimits& limits) {
+// This runs for every field. Unless it is flattened, g++ calls memcmp or memcpy for each short literal.
+[[gnu::flatten]] bool FieldBlock::add(std::string_view name, std::string_view value,
+                                      const http::ParserLimits& limits) {
     facts_.size += name.size() + value.size() + kFieldOverhead;
     if (facts_.too_large || facts_.size > limits.head_bytes_max) {
         facts_.too_large = true;
@@ -83,18 +90,8 @@ void FieldBlock::add_pseudo(std::string_view name, std::string_view value) {
     text_ += value;
 }
 
-inline void FieldBlock::append(std::initializer_list<std::string_view> pieces) {
-    std::size_t more = 0;
-    for (const std::string_view piece : pieces)
-        more += piece.size();
-    text_.append(more, '\0');
-    char* out = text_.data() + text_.size() - more;
-    for (const std::string_view piece : pieces)
-        out = std::copy(piece.begin(), piece.end(), out);
-}
-
 void FieldBlock::add_line(std::string_view name, std::string_view value) {
-    append({name, ": ", value, "\r\n"});
+    append(text_, name, ": ", value, "\r\n");
     ++facts_.lines;
 }
 
@@ -106,10 +103,10 @@ void FieldBlock::start() {
     text_.reserve(3 * text_.size() + 64);  // the parts must not move
     if (facts_.status.size != 0) {
         const auto status = static_cast<int>(parse_decimal(part(facts_.status)).value_or(0));
-        append({"HTTP/1.1 ", part(facts_.status), " ", http::reason_phrase(status), "\r\n"});
+        append(text_, "HTTP/1.1 ", part(facts_.status), " ", http::reason_phrase(status), "\r\n");
     } else if (facts_.method.size != 0) {
         const Part target = facts_.path.size != 0 ? facts_.path : facts_.authority;  // CONNECT has no path
-        append({part(facts_.method), " ", part(target), " HTTP/1.1\r\n"});
+        append(text_, part(facts_.method), " ", part(target), " HTTP/1.1\r\n");
         if (facts_.authority.size != 0) add_line("host", part(facts_.authority));
     }
 }

@@ -68,7 +68,6 @@ class FieldBlock {
     std::string_view part(Part p) const { return {text_.data() + p.begin, p.size}; }
     void add_field(std::string_view name, std::string_view value);
     void add_pseudo(std::string_view name, std::string_view value);
-    void append(std::initializer_list<std::string_view> pieces);
     void add_line(std::string_view name, std::string_view value);
     void start();
     std::optional<BadHead> parse(bool more, http::Http1Parser& parser, http::Head& head);

@@ -33,8 +33,8 @@ bool is_connection_specific(std::string_view name, std::string_view value) {
 }
 }  // namespace
 
-// RFC 9113 section 8.2.1.
-bool RequestRules::add_field(std::string_view name, std::string_view value) {
+// RFC 9113 section 8.2.1. This runs for every field, so its comparisons are inlined.
+[[gnu::flatten]] bool RequestRules::add_field(std::string_view name, std::string_view value) {
     if (name.starts_with(':')) return !pseudo_ended_ && add_pseudo(name, value);
     pseudo_ended_ = true;
     if (!passes(nghttp2_check_header_name, name) || !passes(nghttp2_check_header_value, value)) return false;

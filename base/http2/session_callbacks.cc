@@ -28,13 +28,13 @@ std::uint8_t* bytes_of(std::string_view text) {
 }
 
 // The result is valid until the thread's next call. nghttp2 copies the fields, and lowers their names.
-std::span<const nghttp2_nv> fields_of(std::string_view lines) {
+[[gnu::flatten]] std::span<const nghttp2_nv> fields_of(std::string_view lines) {
     thread_local std::vector<nghttp2_nv> memory;
     std::vector<nghttp2_nv>& fields = memory;
     fields.clear();
     for_each_line(lines, [&](std::string_view name, std::string_view value) {
         std::uint8_t flags = NGHTTP2_NV_FLAG_NONE;
-        switch (http::field_id(name)) {
+        switch (name.starts_with(':') ? http::FieldId::kOther : http::field_id(name)) {
             case http::FieldId::kConnection:  // RFC 9113 section 8.2.2
             case http::FieldId::kKeepAlive:
             case http::FieldId::kProxyConnection:
