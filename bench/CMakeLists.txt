@@ -18,3 +18,7 @@ target_link_libraries(bench_loadgen PRIVATE bench_common)
 add_executable(bench_etcd etcd_load.cc grpc_connection.cc cpu_use.cc)
 set_target_properties(bench_etcd PROPERTIES OUTPUT_NAME outrider-bench-etcd)
 target_link_libraries(bench_etcd PRIVATE bench_common)
+
+add_executable(bench_copier copier.cc)
+set_target_properties(bench_copier PROPERTIES OUTPUT_NAME outrider-bench-copier)
+target_link_libraries(bench_copier PRIVATE bench_common)
