@@ -53,6 +53,9 @@ struct Stream final : TcpStream {
 
 class Outbox : public ::testing::Test {
   protected:
+    // In its very first turn a loop defers nothing.
+    void SetUp() override { run.settle(1); }
+
     http::test::LoopRun run;
     Stream one{run};
     Stream other{run};
