@@ -1,4 +1,4 @@
-"""Lets version 0.1 write keys, state and quorum data, and checks that the program under test continues on them.
+"""Lets version 0.1 write keys, state and quorum data, and checks that this version continues on them.
 
 This command writes upgrade/data-0.1.tar.xz again. It is needed only after a change of write():
 
@@ -17,14 +17,14 @@ import tarfile
 import tempfile
 import time
 
-from harness import faulty_clock, free_port, toml_table
+from harness import faulty_clock, toml_table
 from harness.coordination import b64, plain, under
 from harness.keyed import StoreKind, post_bytes, problem_of
-from harness.ledger_group import SECRET, Ledger, post
+from harness.ledger_group import post
 from harness.service import POLL_INTERVAL, TIMEOUT, says
 from harness.sidecar import PROGRAM, Sidecar, cluster, route, wait_until
-from harness.versions import (SHAPES, Bank, MixedQuorum, MixedService, bank_routes, old_program, pay,
-                              stop_keeping_data)
+from harness.versions import (SHAPES, Bank, MixedQuorum, MixedService, bank_routes, group_of, old_program,
+                              pay, stop_keeping_data)
 from harness.wire import RawClient
 
 ARCHIVE = pathlib.Path(__file__).resolve().parents[1] / "upgrade/data-0.1.tar.xz"
@@ -49,6 +49,10 @@ def outdated_routes(removed=True):
                     batch={"format": "json-array", "path": "/batch", **old(split_on_failure=True)})
             + says("stored")
             + cluster("app", 1, health={"path": "/", **old(detector="phi", phi_threshold=8)}))
+
+
+# Each service has further sections in its sidecar's file, and the routes of its version.
+SERVICES = {"ledger": ("", says("stored")), "outdated": (STORE, outdated_routes())}
 
 
 @contextlib.contextmanager
@@ -144,30 +148,35 @@ def check_keys(data, kind):
 # ---- fencing tokens ----------------------------------------------------------------------------------------
 
 
-def token_of_first_write(state, program=PROGRAM, quorum=None, **options):
-    """Starts the only member of a group, and returns the token that its application gets."""
-    backend = {"backend": "control"} if quorum else {"members": {"ledger-0": f"127.0.0.1:{free_port()}"}}
-    with Ledger() as ledger:
-        ledger.everywhere = []
-        body = (toml_table("[node]", {"name": "ledger-0", "state": str(state)})
-                + (toml_table("[control]", {"endpoints": [quorum.endpoints]}) if quorum else "")
-                + toml_table("[leadership.ledger]", {"secret": SECRET, "lease": "2s", **backend})
-                + route(cluster="app", leader_guard="ledger") + cluster("app", ledger.port))
-        with running(body, program, **options) as sidecar:
-            wait_until(lambda: post(sidecar, b"write").status == 200, TIMEOUT, "a leader", POLL_INTERVAL)
-        return ledger.writes[0][0]
+def token_of_first_write(group):
+    wait_until(lambda: post(group.sidecars[0], b"write").status == 200, TIMEOUT, "a leader", POLL_INTERVAL)
+    return group.written[0][0]
+
+
+def write_tokens(data, quorum, environment):
+    prefix, tokens = ["env", *map("=".join, environment.items())], {}
+    with group_of(old_program(), quorum, prefix=prefix) as group:
+        tokens["quorum"] = token_of_first_write(group)
+    with group_of(old_program(), prefix=prefix) as group:
+        tokens["votes"] = token_of_first_write(group)
+        for sidecar in group.sidecars:
+            stop_keeping_data(sidecar)
+            shutil.copytree(sidecar.directory / "state", data / sidecar.member)
+            shutil.rmtree(sidecar.directory)
+    (data / "tokens.json").write_text(json.dumps(tokens))
 
 
 def check_token_of_votes(data):
-    with tempfile.TemporaryDirectory() as state:
-        shutil.copytree(data / "member", state, dirs_exist_ok=True)
-        assert token_of_first_write(state) > json.loads((data / "tokens.json").read_text())["votes"]
+    group = group_of(PROGRAM)
+    for sidecar in group.sidecars:
+        shutil.copytree(data / sidecar.member, sidecar.directory / "state")
+    with group:
+        assert token_of_first_write(group) > json.loads((data / "tokens.json").read_text())["votes"]
 
 
 def check_token_of_quorum(data):
-    with tempfile.TemporaryDirectory() as state, quorum_on(data) as quorum:
-        token = token_of_first_write(state, quorum=quorum)
-        assert token > json.loads((data / "tokens.json").read_text())["quorum"]
+    with quorum_on(data) as quorum, group_of(PROGRAM, quorum) as group:
+        assert token_of_first_write(group) > json.loads((data / "tokens.json").read_text())["quorum"]
 
 
 # ---- the quorum and its versions ---------------------------------------------------------------------------
@@ -183,18 +192,15 @@ def write_quorum(data, environment):
         service.program = old_program()
         lease = quorum.ok("/v3/lease/grant", {"TTL": "3600"})["ID"]
         quorum.put("data/leased", "value", lease=lease)
-        for service.name, routes in (("ledger", says("stored")), ("outdated", outdated_routes())):
-            sidecar = service.new("ledger-0", STORE + says("own")).start()
+        for service.name, (sections, routes) in SERVICES.items():
+            sidecar = service.new("ledger-0", sections + says("own")).start()
             wait_until(lambda: sidecar.view()["registered"], TIMEOUT, "the registration", POLL_INTERVAL)
             # That version's `ctl` stores the whole file.
-            service.apply(STORE + routes, "--now").ends(0)
+            service.apply(sections + routes, "--now").ends(0)
             wait_until(lambda: sidecar.word() == "stored", TIMEOUT, "the version", POLL_INTERVAL)
             sidecar.end()
             shutil.copytree(sidecar.state, data / service.name)
-        tokens = {"votes": token_of_first_write(data / "member", old_program(), environment=environment),
-                  "quorum": token_of_first_write(service.directory / "state", old_program(), quorum,
-                                                 environment=environment)}
-        (data / "tokens.json").write_text(json.dumps(tokens))
+        write_tokens(data, quorum, environment)
         for number in range(PUTS):
             quorum.put(f"data/{number % 200}", f"value {number}")
         quorum.ok("/v3/kv/deleterange", under("data/19"))
@@ -231,7 +237,7 @@ def sidecar_of(data, name, source):
     """Yields a service and its sidecar, which finds its version only in `source`: "quorum" or "state"."""
     with MixedService(quorum_on(data)) as service:
         service.name = name
-        sidecar = service.new("ledger-0", STORE + says("own"))
+        sidecar = service.new("ledger-0", SERVICES[name][0] + says("own"))
         if source == "state":
             shutil.copytree(data / name, sidecar.state)
             sidecar.cut()
@@ -281,7 +287,8 @@ def write(data):
 
 def main():
     def anonymous(entry):
-        return entry.replace(uid=0, gid=0, uname="", gname="", mtime=0)
+        entry.uid, entry.gid, entry.uname, entry.gname, entry.mtime = 0, 0, "", "", 0
+        return entry
 
     with tempfile.TemporaryDirectory() as directory:
         write(pathlib.Path(directory))

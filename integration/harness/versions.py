@@ -11,6 +11,7 @@ import subprocess
 import threading
 
 from harness.coordination import OutriderCluster
+from harness.ledger_group import Group
 from harness.service import Command, Service
 from harness.sidecar import PROGRAM, cluster, route
 from harness.upstream import ScriptedUpstream
@@ -40,8 +41,12 @@ class MixedQuorum(OutriderCluster):
 
     def member_command(self, member):
         _, *words = super().member_command(member)
-        with open(words[-1], "a") as config:
-            config.write('snapshot_entries = 100\nsegment_bytes = "1MiB"\n')
+        config = pathlib.Path(words[-1])
+        text = config.read_text() + 'snapshot_entries = 100\nsegment_bytes = "1MiB"\n'
+        if len(self.members) == 1:
+            # The data holds this address, so it must be the same in each run. No peer connects to it.
+            text = text.replace(f'm0 = "127.0.0.1:{member.peer_port}"', 'm0 = "127.0.0.1:2380"')
+        config.write_text(text)
         return [member.program, *words]
 
 
@@ -60,6 +65,15 @@ class MixedService(Service):
         self.commands.append(Command([self.program, "ctl", "--endpoints", self.quorum.endpoints, "rollout",
                                       *map(str, words), "--service", self.name]))
         return self.commands[-1].start()
+
+
+def group_of(program, quorum=None, **options):
+    """Returns a group that has not started. Its keys in a quorum have the same prefix in each run."""
+    group = type("MixedGroup", (Group,), {"quorum": quorum})(**options)
+    for sidecar in group.sidecars:
+        sidecar.program = program
+        sidecar.body = sidecar.body.replace(group.keys, "outrider/")
+    return group
 
 
 class Bank(ScriptedUpstream):

@@ -14,11 +14,10 @@ import pytest
 from harness import free_port, old_data, toml_table
 from harness.coordination import key, plain, put, under
 from harness.keyed import StoreKind
-from harness.ledger_group import Group
 from harness.service import POLL_INTERVAL, TIMEOUT, says
 from harness.sidecar import PROGRAM, app, cluster, route, wait_until
-from harness.versions import (SHAPES, Bank, MixedQuorum, MixedService, bank_routes, old_program, pay,
-                              stop_keeping_data)
+from harness.versions import (SHAPES, Bank, MixedQuorum, MixedService, bank_routes, group_of, old_program,
+                              pay, stop_keeping_data)
 from harness.wire import ProtocolError, Truncated
 
 DOWN = (OSError, ProtocolError, Truncated, http.client.HTTPException)
@@ -88,7 +87,7 @@ class Payers:
         self.receipts = collections.defaultdict(set)
 
     def send(self, number):
-        sidecar = self.rng.choice(self.sidecars) if self.shared else self.sidecars[number % len(self.sidecars)]
+        sidecar = self.rng.choice(self.sidecars) if self.shared else self.sidecars[number % 3]
         response = pay(sidecar, f"key-{number}", random.Random(number).choice(list(SHAPES)))
         if response.status == 201:
             self.receipts[f"key-{number}"].add(response.body)
@@ -168,13 +167,14 @@ def make_leader(group, chosen):
 
 
 def check_large_bodies(group, numbers):
-    """Only this version knows the go-ahead for a large body. It must neither be awaited nor reach a client."""
+    """Only this version knows the go-ahead for a large body. No member may await it or pass it on."""
     for sidecar in group.sidecars:
         def upload():
             body = b"%d " % next(numbers) + bytes(LARGE)
             # Python's client takes a 102 for the final response.
-            with contextlib.closing(http.client.HTTPConnection("127.0.0.1", sidecar.port, timeout=20)) as client:
-                client.request("POST", "/append", body, {"X-Key": "large"})
+            client = http.client.HTTPConnection("127.0.0.1", sidecar.port, timeout=20)
+            with contextlib.closing(client):
+                client.request("POST", "/append?key=large", body)
                 response = client.getresponse()
                 assert response.status in (200, 502, 503)
                 return response.read() == body
@@ -201,10 +201,8 @@ def check_tokens(group, acknowledged):
 def test_there_are_never_two_leaders(backend, report):
     partitioned = backend == "partitions"
     with contextlib.nullcontext() if backend == "members" else MixedQuorum(1, old_program()) as quorum:
-        kind = type("MixedGroup", (Group,), {"quorum": quorum})
-        group = kind(**({"partitions": 4, "partition_by": "query:key"} if partitioned else {}))
-        for sidecar in group.sidecars:
-            sidecar.program = old_program()
+        partitions = {"partitions": 4, "partition_by": "query:key"} if partitioned else {}
+        group = group_of(old_program(), quorum, **partitions)
         acknowledged, numbers = [], itertools.count()
 
         def write():
@@ -308,7 +306,8 @@ def test_callers_of_each_version_find_and_reach_both(source):
                                                "join": [f"127.0.0.1:{ports[0]}"]}))
             state = stack.enter_context(tempfile.TemporaryDirectory())
             node = {"name": f"node-{number}", "service": service, "address": "127.0.0.1", "state": state}
-            return stack.enter_context(old_data.running(toml_table("[node]", node) + finding + routes, program))
+            body = toml_table("[node]", node) + finding + routes
+            return stack.enter_context(old_data.running(body, program))
 
         for number, program in enumerate((old_program(), PROGRAM)):
             upstream = stack.enter_context(app(b"%d" % number))
