@@ -231,6 +231,7 @@ void IdempotencyLayer::IdempotentRequest::on_whole_body() {
         key.shared,
         {request_->route->settings->name, std::string(key.text), std::string(request_->context.request_id)}};
     if (prints.former) keyed.former_operation = operation_of(*prints.former);
+    keyed.former_fingerprint = prints.former;
     layer_->store_.arrive(*this, keyed, request_->route->idempotency->policy, now());
 }
 

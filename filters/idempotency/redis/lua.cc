@@ -230,10 +230,11 @@ end
 // ---------------------------------------------------------------------------------------------------------
 
 constexpr std::string_view kArrive = R"lua(
-local former_operation = ARGV[13]
+local former_operation, former_fingerprint = ARGV[13], ARGV[14]
 local function same_request(k)
+  if not k.operation then return k.fingerprint == fingerprint or k.fingerprint == former_fingerprint end
   if k.operation == former_operation then return true end
-  return k.fingerprint == fingerprint and (not k.operation or k.operation == operation)
+  return k.fingerprint == fingerprint and k.operation == operation
 end
 local function judge(k)
   if not k.phase then return nil end

@@ -135,8 +135,10 @@ RedisCommand RedisScripts::begin(std::string& out, RedisScript script, ScriptBy 
 }
 
 void RedisScripts::arrive(std::string& out, const Claim& claim, ScriptBy by) const {
-    const std::optional<Digest>& former = claim.request.former_operation;
-    begin(out, RedisScript::kArrive, by, claim, 1).word(former ? former->hex() : "");
+    const KeyedRequest& request = claim.request;
+    begin(out, RedisScript::kArrive, by, claim, 2)
+        .word(request.former_operation ? request.former_operation->hex() : "")
+        .word(request.former_fingerprint ? request.former_fingerprint->raw() : "");
 }
 
 void RedisScripts::renew(std::string& out, const Claim& claim, Generation generation, Duration age,

@@ -135,6 +135,8 @@ struct KeyedRequest {
     KeyLabel label{};
     // The operation under Fingerprints::former. A key of an earlier version holds this one.
     std::optional<Digest> former_operation{};
+    // Fingerprints::former itself, because a key of version 0.1 holds no operation.
+    std::optional<Digest> former_fingerprint{};
 
     // True if a store gives both requests the same result.
     bool duplicates(const KeyedRequest& other) const {
