@@ -7,8 +7,11 @@ import functools
 import itertools
 import os
 import pathlib
+import shutil
 import subprocess
 import threading
+
+import pytest
 
 from harness.coordination import OutriderCluster
 from harness.ledger_group import Group
@@ -21,7 +24,11 @@ from harness.upstream import ScriptedUpstream
 def old_program():
     if given := os.environ.get("OUTRIDER_OLD_BIN"):
         return os.path.abspath(given)
-    script = pathlib.Path(__file__).resolve().parents[2] / "scripts/build-0.1"
+    root = pathlib.Path(__file__).resolve().parents[2]
+    if not shutil.which("git") or subprocess.run(["git", "-C", root, "cat-file", "-e", "fdebf5ebb225"],
+                                                 stderr=subprocess.DEVNULL).returncode != 0:
+        pytest.skip("version 0.1 needs git and a clone with the whole history")
+    script = root / "scripts/build-0.1"
     return subprocess.run([script], stdout=subprocess.PIPE, text=True, check=True).stdout.strip()
 
 

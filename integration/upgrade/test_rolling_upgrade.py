@@ -290,7 +290,10 @@ def test_either_ctl_changes_the_version_of_a_mixed_service():
                     service.all_say(word)
                 service.ctl("undo").ends(0)
                 service.all_say(first)
-            service.apply(says("never"), "--dry-run").ends(0)
+            if any(one.program != PROGRAM for one in service.sidecars):
+                service.apply(says("never"), "--dry-run").ends(1, "runs outrider 0.1")
+            else:
+                service.apply(says("never"), "--dry-run").ends(0)
             service.all_say(first)
 
 
