@@ -24,8 +24,7 @@ what to ask for
   --extra-fields N       N more header fields of 33 bytes in each request
   --body BYTES           POST with such a body
   --chunked              ... sent as chunks of 16 KiB
-  --json TEXT            POST with this body, as application/json
-  --numbers N            each ######## in the path or that body is the request's number modulo N, as 8 hex digits
+  --numbers N            each ######## in the path is the request's number modulo N, as 8 hex digits
   --key unique|pool:N    an Idempotency-Key: another one in each request, or N of them in turn (the same
                          N each time this program is started); stored responses count as "replayed"
 
@@ -104,7 +103,6 @@ const Option kOptions[] = {
     {"extra-fields", required_argument, [](O& o, Text value) { set(o.extra_fields, value); }},
     {"body", required_argument, [](O& o, Text value) { set(o.body, value); }},
     {"chunked", no_argument, [](O& o, Text) { o.chunked = true; }},
-    {"json", required_argument, [](O& o, Text value) { o.json = value; }},
     {"numbers", required_argument, [](O& o, Text value) { set(o.numbers, value); }},
     {"key", required_argument, [](O& o, Text value) { set_keys(o, value); }},
     {"seconds", required_argument, [](O& o, Text value) { set(o.seconds, value); }},
@@ -138,7 +136,6 @@ void check(const LoadOptions& options) {
     if (options.rate <= 0 && (options.connections_max > 0 || !options.record.empty())) {
         usage_error("--connections-max and --record want a --rate");
     }
-    if (!options.json.empty() && options.body > 0) usage_error("--json and --body are two bodies");
     if (options.slow_path.empty() != (options.slow_every == 0)) {
         usage_error("--slow-path and --slow-every belong together");
     }

@@ -43,8 +43,7 @@ struct LoadOptions {
     unsigned extra_fields = 0;  // added to each request
     std::uint64_t body = 0;     // size of a POST body
     bool chunked = false;       // frame that body as chunks
-    std::string json;           // JSON body to POST instead
-    // Each "########" in `json` becomes the request's number modulo this value; 0 = off.
+    // Each "########" in `path` becomes the request's number modulo this value; 0 = off.
     std::uint64_t numbers = 0;
     Keys keys = Keys::kNone;
     std::uint64_t keys_in_pool = 0;
