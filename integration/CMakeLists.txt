@@ -100,6 +100,11 @@ list(APPEND nightly rolling_upgrade)
 list(APPEND release dashboard manual package)
 list(APPEND nightly package)
 
+# These follow recipes with heavy programs, and wait for elections.
+list(APPEND release vault y_websocket)
+list(APPEND load vault y_websocket)
+list(APPEND nightly vault y_websocket)
+
 list(APPEND release ${whole_cluster})
 list(APPEND nightly ${whole_cluster})
 list(APPEND load ${whole_cluster})

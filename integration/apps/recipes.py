@@ -57,6 +57,15 @@ class Terminal(Process):
         assert self.alive(), f"{commands}\nfailed:\n{self.log()}"
 
 
+def configuration(name, replacements):
+    """Returns the first TOML block of a recipe. Each text to replace must occur in it."""
+    text = re.search(r"^```toml\n(.*?)^```", (DOCS / "recipes" / f"{name}.md").read_text(), re.S | re.M)[1]
+    for old, new in replacements.items():
+        assert old in text, f"the recipe {name} has no {old}"
+        text = text.replace(old, new)
+    return text
+
+
 def read(name):
     """Returns a recipe's shell blocks, and its other blocks as (file, text)."""
     blocks = re.findall(r"^```(\w+)\n(.*?)^```$", (DOCS / "recipes" / f"{name}.md").read_text(), re.M | re.S)
