@@ -1,7 +1,7 @@
 # Three nodes of the control plane's quorum (docs/explanations/control.md), each with a stable name and a persistent volume.
 #
-# `replicas` must equal the number of nodes in `peers`. Changing it adds or removes no member (docs/explanations/control.md#members).
-# Each volume belongs to its node. To replace a lost volume, see docs/explanations/control.md, "A lost volume in Kubernetes".
+# `replicas` must equal the number of nodes in `peers`. Changing it adds or removes no member (docs/recipes/quorum-nodes.md).
+# Each volume belongs to its node. To replace a lost volume, see docs/recipes/quorum-nodes.md, "A lost volume in Kubernetes".
 apiVersion: v1
 kind: ConfigMap
 metadata:
@@ -151,4 +151,4 @@ spec:
       spec:
         accessModes: ["ReadWriteOnce"]
         resources:
-          requests: { storage: 16Gi }     # seven times control.max_store (docs/explanations/control.md, Room on the disk), on a disk that syncs in milliseconds
+          requests: { storage: 16Gi }     # seven times control.max_store (docs/recipes/quorum.md, Room on the disk), on a disk that syncs in milliseconds

@@ -131,7 +131,7 @@ def test_inject_updates_objects_that_kubectl_apply_has_not_written(namespace, tm
 
 def test_a_restricted_namespace_accepts_the_pod_that_restores_a_backup(restricted):
     block = re.search(r"```yaml\n(apiVersion: v1\nkind: Pod\n.*?)```",
-                      (REPOSITORY / "docs/explanations/control.md").read_text(), re.S)
+                      (REPOSITORY / "docs/recipes/quorum-backup.md").read_text(), re.S)
     admit(restricted, yaml.safe_load(block[1]))
 
 

@@ -1,4 +1,4 @@
-"""The fencing statements of docs/explanations/leadership.md on a real PostgreSQL, and a secret that changes
+"""The fencing statements of docs/recipes/fencing.md on a real PostgreSQL, and a secret that changes
 in a rolling
 update."""
 import concurrent.futures
@@ -15,7 +15,7 @@ from harness.coordination import OutriderCluster
 from harness.ledger_group import SECRET, Group, Writers, post
 from harness.sidecar import wait_until
 
-PAGE = pathlib.Path(__file__).parents[2] / "docs/explanations/leadership.md"
+PAGE = pathlib.Path(__file__).parents[2] / "docs/recipes/fencing.md"
 
 
 @pytest.mark.skipif(bool(postgres.MISSING), reason=postgres.MISSING)

@@ -1,5 +1,5 @@
 """[leadership] as its users meet it: `outrider ctl leadership`, and the applications of
-docs/explanations/leadership.md."""
+docs/recipes/fencing.md."""
 import pathlib
 import re
 import shutil
@@ -12,7 +12,7 @@ from harness import accepts, free_port
 from harness.sidecar import run, wait_until
 from test_leadership import Group, post
 
-PAGE = pathlib.Path(__file__).parents[2] / "docs/explanations/leadership.md"
+PAGE = pathlib.Path(__file__).parents[2] / "docs/recipes/fencing.md"
 COMMANDS = {"python": [sys.executable], "js": [shutil.which("node")]}
 
 
