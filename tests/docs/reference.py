@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Keeps the reference of commands, reasons, alerts, metrics and the access log equal to the program.
+"""Keeps the pages of docs/reference equal to the program.
 
     reference.py ROOT OUTRIDER             exit 1: a page is stale
     reference.py ROOT OUTRIDER --update    rewrites the pages of commands and reasons below their mark
@@ -95,9 +95,13 @@ def mismatches(root):
     fields = in_sources(root, r'line\.key\(" ?(\w+)="', "proxy/telemetry/access_log.cc")
     flags = in_sources(root, r'"([A-Z]{2,3})"', "filters/flags.h")
     code = [f"{folder}/**/*.cc" for folder in ("base", "filters", "proxy", "control")]
+    node = in_sources(root, r'control(?:->|\.|\)\.)[\w<:>]+\(\s*"(\w+)"', "config/load_control.cc")
+    variables = set(re.findall(r"`(OUTRIDER_\w+)`", (root / "docs/reference/ctl.md").read_text()))
     metrics = in_tables(root, "metrics.md")
     # Some metrics are registered through a variable, so any string literal may be the name of one.
     return {"alerts.md": alerts ^ in_tables(root, "alerts.md"),
+            "quorum.md": node ^ in_tables(root, "quorum.md"),
+            "ctl.md": variables ^ in_sources(root, r'"(OUTRIDER_\w+)"', "cli/ctl/**/*.cc"),
             "access-log.md": (fields | flags) ^ in_tables(root, "access-log.md"),
             "metrics.md": (in_sources(root, r'(?:counters?|gauge|histogram)\(\s*"(\w+)"', *code) - metrics
                            | metrics - in_sources(root, r'"(\w+)"', *code))}
