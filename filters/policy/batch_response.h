@@ -16,7 +16,7 @@ enum class SecondTry : std::uint8_t {
 enum class AfterRefusal : std::uint8_t {
     kShareStatus,  // the status concerns every request
     kSendHalves,   // find the bad item
-    kUnknown,      // 502: nobody knows what was stored
+    kUnknown,      // 502: perhaps stored in part
 };
 
 // Takes the response to a call of several requests, whose status is not 2xx.

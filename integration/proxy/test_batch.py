@@ -1,19 +1,20 @@
 """Batches: requests that come at the same time leave in one call, and each client gets its part of the
 response."""
 import contextlib
+import functools
 import json
 import socket
 
 import pytest
 
-from harness import free_port
+from harness import batches, free_port
+from harness.batches import STORE, in_flight, says, waiting
 from harness.resilience import (GENEROUS_RETRY, Gate, Subject, Turns, cluster_of, endpoints, flags_of, resets,
                                 silent, wait_until_idle)
 from harness.sidecar import request_bytes, wait_until
 from harness.upstream import ScriptedUpstream
 from harness.wire import RawClient
 
-STORE = '\n[store.keys]\nkind = "memory"\n'
 JSON = ("Content-Type", "application/json")
 
 
@@ -39,14 +40,6 @@ def serve(subject):
     assert waiting(subject.sidecar) == 0
 
 
-def in_flight(sidecar):
-    return sidecar.json("/server_info")["in_flight"]
-
-
-def waiting(sidecar):
-    return next(one for one in sidecar.json("/routes")["routes"] if one["name"] == "all")["batch"]["waiting"]
-
-
 def post(body, target="/orders", fields=(), method="POST"):
     if not isinstance(body, bytes):
         body = json.dumps(body).encode()
@@ -63,35 +56,11 @@ def each(work=lambda item: item):
     return respond
 
 
-def says(status, body=b"no", fields=()):
-    def respond(exchange):
-        exchange.read_body()
-        exchange.reply(status=status, body=body, fields=fields)
-
-    return respond
-
-
 def calls(app):
     return [json.loads(one.body) for one in app.requests]
 
 
-@contextlib.contextmanager
-def behind(sidecar, app, requests, first=post(0), queued=True):
-    """A first call is held by the gate; `requests` have all come meanwhile, and wait. Yields the first client
-    and the others."""
-    before = len(app.requests)
-    with contextlib.ExitStack() as stack:
-        leader = stack.enter_context(RawClient(sidecar.port, timeout=20))
-        leader.send(first)
-        assert app.wait_for(lambda: len(app.requests) == before + 1)
-        clients = []
-        for number, data in enumerate(requests):
-            client = stack.enter_context(RawClient(sidecar.port, timeout=20))
-            client.send(data)
-            clients.append(client)
-            wait_until(lambda: waiting(sidecar) == number + 1 if queued else in_flight(sidecar) == number + 2,
-                       10, "its waiting")
-        yield leader, clients
+behind = functools.partial(batches.behind, first=post(0))
 
 
 # ---- what is batched ---------------------------------------------------------------------------------------
@@ -237,6 +206,24 @@ def test_ndjson(serve):
         assert app.requests[1].body == b"1\n2\n"
 
 
+@pytest.mark.parametrize("format", ["json-array", "ndjson"])
+def test_a_204_is_a_success_without_results(serve, format):
+    with endpoints(gate := Gate(says(204, b""))) as (app,):
+        with behind(serve(app.port, format=format), app, [post(1), post(2)]) as (first, clients):
+            gate.open()
+            assert [client.response().status for client in (first, *clients)] == [204] * 3
+
+
+def test_clients_get_the_fields_of_the_call_unless_an_envelope_replaces_them(serve):
+    body = b'[{"status": 200, "headers": {"x-own": "part"}, "body": 1}]'
+    fields = [(b"Access-Control-Allow-Origin", b"*"), (b"X-Own", b"call"), (b"Set-Cookie", b"a=b"),
+              (b"ETag", b'"1"'), (b"Content-Type", b"text/plain")]
+    with endpoints(says(200, body, fields)) as (app,):
+        response = ask_post(serve(app.port, batch={"envelope": True}), 1)
+    assert [response.one(name.decode().lower()) for name, _ in fields] == [
+        b"*", b"part", None, None, b"application/json"]
+
+
 def test_an_envelope_gives_each_its_own_status(serve):
     parts = [{"status": 201, "headers": {"Location": "/7", "Content-Length": "999"}, "body": {"id": 7}},
              {"status": 409, "body": "no"}, {"status": 204}, "no envelope"]
@@ -343,7 +330,7 @@ def test_a_reset_reaches_every_client(serve):
         assert len(app.requests) == 2
 
 
-@pytest.mark.parametrize("status", [400, 500])
+@pytest.mark.parametrize("status", [404, 500])
 def test_a_refused_call_without_keys_is_not_repeated(serve, status):
     gate = Gate(each())
     with endpoints(Turns(gate, says(status, b'{"why":1}',
@@ -365,7 +352,7 @@ def keyed(body, key):
     return post(body, fields=[("Idempotency-Key", f'"{key}"')])
 
 
-def test_a_refused_call_is_split_for_those_with_keys(serve):
+def test_a_refused_atomic_call_is_halved_and_each_key_stores_its_own_response(serve):
     def spoilt(exchange):
         items = json.loads(exchange.read_body())
         bad = "bad" in items
@@ -373,29 +360,27 @@ def test_a_refused_call_is_split_for_those_with_keys(serve):
 
     gate = Gate(each())
     with endpoints(Turns(gate, spoilt)) as (app,):
-        sidecar = serve(app.port, keys=True)
+        sidecar = serve(app.port, keys=True, batch={"atomic": True})
         requests = [keyed(1, "split-1"), keyed("bad", "split-2"), post(3), keyed(4, "split-4")]
         with behind(sidecar, app, requests) as (_, clients):
             gate.open()
             responses = [client.response() for client in clients]
-            assert [a.status for a in responses] == [200, 422, 422, 200]
-            assert [responses[n].body for n in (0, 1, 3)] == [b"1", b"bad", b"4"]
-            assert b"bad" not in responses[2].body
-        assert calls(app)[:2] == [[0], [1, "bad", 3, 4]]
-        assert sorted(calls(app)[2:], key=str) == [["bad"], [1], [4]]
+            assert [(a.status, a.body) for a in responses] == [(200, b"1"), (422, b"bad"), (200, b"3"),
+                                                               (200, b"4")]
+        assert calls(app) == [[0], [1, "bad", 3, 4], [1, "bad"], [1], ["bad"], [3, 4]]
         assert ask_post(sidecar, "bad",
                         fields=[("Idempotency-Key", '"split-2"')]).one("idempotent-replayed") == b"true"
 
 
-def test_without_split_every_client_gets_the_status_and_no_key_stores_the_body(serve):
+def test_without_atomic_every_client_gets_the_status_and_no_key_stores_the_body(serve):
     gate = Gate(each())
-    with endpoints(Turns(gate, says(400, b"private"))) as (app,):
-        sidecar = serve(app.port, keys=True, batch={"split_on_failure": False})
+    with endpoints(Turns(gate, says(410, b"private"))) as (app,):
+        sidecar = serve(app.port, keys=True)
         with behind(sidecar, app, [keyed(1, "whole-1"), keyed(2, "whole-2")]) as (_, clients):
             gate.open()
-            assert [client.response().status for client in clients] == [400, 400]
+            assert [client.response().status for client in clients] == [410, 410]
         again = ask_post(sidecar, 1, fields=[("Idempotency-Key", '"whole-1"')])
-        assert again.status == 400 and b"private" not in again.body
+        assert again.status == 410 and b"private" not in again.body
         assert len(app.requests) == 2
 
 
@@ -469,9 +454,8 @@ def test_a_call_that_takes_too_long_keeps_its_keys_in_flight(serve):
         assert len(app.requests) == 4
 
 
-def test_what_a_refused_call_may_have_done_is_remembered_when_its_parts_never_leave(serve):
-    """The application refuses a call, perhaps in the middle of the work, and is gone when the parts are to be
-    sent one by one."""
+def test_the_keys_of_a_refused_atomic_call_are_free_when_its_halves_never_leave(serve):
+    """The application refuses a call, and is gone when the halves are to be sent."""
     def refuses_and_ends(exchange):
         exchange.read_body()
         app._listener.shutdown(socket.SHUT_RDWR)
@@ -481,13 +465,14 @@ def test_what_a_refused_call_may_have_done_is_remembered_when_its_parts_never_le
 
     gate = Gate(each())
     with endpoints(Turns(gate, refuses_and_ends)) as (app,):
-        sidecar = serve(app.port, keys=True, cluster_keys={"limits": {"hold": "300ms"}})
+        sidecar = serve(app.port, keys=True, batch={"atomic": True},
+                        cluster_keys={"limits": {"hold": "300ms"}})
         with behind(sidecar, app, [keyed(1, "refused-1"), keyed(2, "refused-2")]) as (_, clients):
             gate.open()
             assert [client.response().status for client in clients] == [502, 502]
-        for number in (1, 2):
-            assert ask_post(sidecar, number,
-                            fields=[("Idempotency-Key", f'"refused-{number}"')]).status == 409
+    with endpoints(each()) as (app,):
+        serve(app.port, keys=True)
+        assert ask_post(sidecar, 1, fields=[("Idempotency-Key", '"refused-1"')]).body == b"1"
 
 
 def test_a_client_with_a_key_goes_and_its_part_is_recorded(serve):
@@ -534,10 +519,9 @@ def test_a_key_that_gave_up_during_its_call_is_not_sent_again(serve):
             assert app.wait_for(lambda: len(app.requests) == 2)
             assert clients[0].response().status == 504
             second.open()
-            # Its part alone is sent again, not the call with what has given up.
-            assert clients[1].response().body == b"2"
-        assert ask_post(sidecar, 1, fields=[("Idempotency-Key", '"late-1"')]).status == 409
-        assert calls(app) == [[0], [1, 2], [2]]
+            # A retry of the call would contain the part that has given up.
+            assert clients[1].response().status == 503
+        assert calls(app) == [[0], [1, 2]]
 
 
 # ---- clients that go ---------------------------------------------------------------------------------------

@@ -212,6 +212,10 @@ void BatchLayer::Batch::on_body(std::span<const std::string_view> slices, SliceL
     if (passes_through()) return parts_.front()->sink().on_body(slices, valid);
     for (const std::string_view s : slices) {
         const bool fits = response_body_.size() + s.size() <= kResponseMax;
+        if (!fits && parts_.size() > 1 && request_->route->settings->safe) {
+            (void)end_call();
+            return send_halves();
+        }
         if (!fits || !request_->reserve_bytes(s.size())) {
             return on_failed({Failure::kBatchResponse,
                               fits ? "Too many response bytes are buffered already."

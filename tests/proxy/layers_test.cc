@@ -309,7 +309,7 @@ class Layers : public testing::Test, private Timer {
             response.begun = true;
             http::ResponseHead head;
             // A 429 releases its key before its body has come.
-            constexpr int kStatuses[] = {200, 200, 200, 200, 200, 429, 429, 503};
+            constexpr int kStatuses[] = {200, 200, 200, 200, 200, 429, 429, 503, 400};
             head.status = kStatuses[random_.below(std::size(kStatuses))];
             head.framing = http::Framing::kUntilClose;
             response.sink.on_head(head);
@@ -394,6 +394,19 @@ TEST_F(Layers, KeysAroundBatches) {
     run(new_stack, "POST", "{\"a\":1}");
     EXPECT_EQ(waiting_.value(), 0);
     EXPECT_GT(late_responses_.value(), 0u);
+}
+
+// Refused calls are halved, and the response to a call of one passes through to a client that may pause.
+TEST_F(Layers, KeysAroundAtomicBatchesOfLines) {
+    settings_.batch = {.format = config::BatchFormat::kLines, .atomic = true, .max_in_flight = 2};
+    const auto new_stack = [&] {
+        const Ref<Layer> batches(
+            new BatchLayer(worker_, *settings_.batch, batch_metrics_, Ref<Layer>(upstream_.get())));
+        return new IdempotencyLayer(worker_, store_, batches);
+    };
+    run(new_stack, "POST", "a line");
+    EXPECT_EQ(waiting_.value(), 0);
+    EXPECT_GT(sizes_.sum(), sizes_.count());
 }
 
 }  // namespace

@@ -169,6 +169,13 @@ TEST(TrafficAlerts, AStrangersTwoRefusalsAndTheApplicationsRejectionsAreNoAlert)
     EXPECT_THAT(headlines({minute("a", {{{.status = 200, .client = Client::kLeft}, 100}})}), IsEmpty());
 }
 
+TEST(TrafficAlerts, OneBatchResponseThatCannotBeSplitIsAnAlert) {
+    const Ending unsplit{.status = 502, .error = Failure::kBatchResponse};
+    EXPECT_THAT(
+        headlines({minute("a", {{kOk, 1000}, {unsplit, 2}})}),
+        ElementsAre(HasSubstr("2 requests got 502 in the last minute, because the response to a batch")));
+}
+
 TEST(TrafficAlerts, TheCommonestCauseChoosesTheAction) {
     const std::vector<Alert> alerts = traffic_alerts({minute("a", {{kCut, 1}, {kLimited, 9}})});
     ASSERT_EQ(alerts.size(), 1u);

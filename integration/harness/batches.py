@@ -1,0 +1,42 @@
+"""Helpers for the tests of batches: they hold a first call, so that further requests wait and share one."""
+import contextlib
+
+from harness.sidecar import wait_until
+from harness.wire import RawClient
+
+STORE = '\n[store.keys]\nkind = "memory"\n'
+
+
+def in_flight(sidecar):
+    return sidecar.json("/server_info")["in_flight"]
+
+
+def waiting(sidecar):
+    return next(one for one in sidecar.json("/routes")["routes"] if one["name"] == "all")["batch"]["waiting"]
+
+
+def says(status, body=b"no", fields=()):
+    def respond(exchange):
+        exchange.read_body()
+        exchange.reply(status=status, body=body, fields=fields)
+
+    return respond
+
+
+@contextlib.contextmanager
+def behind(sidecar, app, requests, first, queued=True):
+    """A first call is held by the gate; `requests` have all come meanwhile, and wait. Yields the first client
+    and the others."""
+    before = len(app.requests)
+    with contextlib.ExitStack() as stack:
+        leader = stack.enter_context(RawClient(sidecar.port, timeout=20))
+        leader.send(first)
+        assert app.wait_for(lambda: len(app.requests) == before + 1)
+        clients = []
+        for number, data in enumerate(requests):
+            client = stack.enter_context(RawClient(sidecar.port, timeout=20))
+            client.send(data)
+            clients.append(client)
+            wait_until(lambda: waiting(sidecar) == number + 1 if queued else in_flight(sidecar) == number + 2,
+                       10, "its waiting")
+        yield leader, clients
