@@ -2,15 +2,15 @@
 
 import statistics
 
-from harness.report import described, number, print_goals, ratios
+from harness.report import middle_half, number, print_goals, ratios
 
-REFERENCE = "haproxy-features"
+REFERENCE, FLOOR = "haproxy-features", "copier"
 POOLED, PIPELINED, SPINNING = "outrider-features", "outrider-pipelined-features", "outrider-spin"
 
 # Each row holds peer, part, workload, figure, and the maximum ratio to the reference.
 RATIOS = (
-    (POOLED, "load", "1KiB/c64", ("cpu_us",), 0.78),
-    (POOLED, "load", "1KiB/c512", ("cpu_us",), 0.65),
+    (POOLED, "load", "1KiB/c64", ("cpu_us",), 0.65),
+    (POOLED, "load", "1KiB/c512", ("cpu_us",), 0.60),
     (PIPELINED, "load", "1KiB/c64", ("cpu_us",), 0.55),
     (PIPELINED, "load", "1KiB/c512", ("cpu_us",), 0.40),
     (SPINNING, "load", "1KiB/c1", ("latency_us", "p50"), 0.5),
@@ -38,9 +38,12 @@ def print_checks(records):
     checks = []
     for peer, part, workload, figure, most in RATIOS:
         found = ratios(rows_of(part, workload, peer), rows_of(part, workload, REFERENCE), *figure)
+        floor = ratios(rows_of(part, workload, FLOOR), rows_of(part, workload, REFERENCE), *figure)
+        beside = f" ({FLOOR}: {statistics.median(floor):.2f})" if floor and figure == ("cpu_us",) else ""
         if found:
             checks.append((f"{workload}: {peer}: {NAMES[figure[-1]].split(' us')[0]}, of {REFERENCE}'s",
-                           f"at most {most:.2f}", described(found), statistics.median(found) <= most))
+                           f"at most {most:.2f}{beside if peer == POOLED else ''}", middle_half(found),
+                           statistics.median(found) <= most))
     for peer, part, workload, figure, most in LIMITS:
         found = []
         for row in rows_of(part, workload, peer):

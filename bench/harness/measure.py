@@ -13,6 +13,9 @@ from harness.processes import Child, busy_seconds, memory_kib, read_line, run_se
 # Other processes may use this many CPU seconds a second on the two cores.
 FOREIGN_MAX = 0.06
 TRIES = 3
+# A proxy that uses less of its core waits for the load. It then finds less work in each turn of its loop, and
+# a request costs more.
+BUSY_MIN = 0.8
 
 
 @dataclass(frozen=True)
@@ -149,6 +152,11 @@ class Bench:
                 result[f"{state}_bytes"] = (rss - base) * 1024 / max(said["open"], 1)
                 result[f"{state}_lost"] = count - said["open"] + said["non_200"]
         return result
+
+
+def in_turns(contestants, number):
+    """Returns the order of round `number`. Neighbours stay neighbours, and each goes first equally often."""
+    return contestants[::-1] if number % 2 else contestants
 
 
 def disturbance(result):

@@ -2,7 +2,7 @@
 
 import statistics
 
-from harness.measure import FOREIGN_MAX, disturbance
+from harness.measure import BUSY_MIN, FOREIGN_MAX, disturbance
 
 
 def print_tables(records, base=None):
@@ -64,6 +64,13 @@ def described(found):
     return f"{statistics.median(found):.2f} ({min(found):.2f}–{max(found):.2f})" if found else "-"
 
 
+def middle_half(found):
+    """The median with the quartiles. Among many short runs, minimum and maximum show only disturbances."""
+    ordered = sorted(found)
+    quarter = len(ordered) // 4
+    return described(ordered[quarter:len(ordered) - quarter])
+
+
 def print_goals(rows):
     """Prints rows of (description, goal, measured, reached)."""
     if rows:
@@ -90,7 +97,7 @@ def print_load(workload, of_peer, base):
     for peer, runs in of_peer.items():
         cpu, rps = median(runs, "cpu_us"), median(runs, "rps")
         rows.append([peer, str(len(runs)),
-                     number(cpu, 1), spread(runs, "cpu_us"), ratio(cpu, median(reference, "cpu_us")),
+                     number(cpu, 1), spread(runs, "cpu_us"), middle_half(ratios(runs, reference, "cpu_us")),
                      number(rps), spread(runs, "rps", scale=1e-3) + "k",
                      ratio(rps, median(reference, "rps")),
                      number(median(runs, "cpu_share"), 2), number(median(runs, "system_share"), 2),
@@ -98,10 +105,14 @@ def print_load(workload, of_peer, base):
                      ratio(median(runs, "latency_us", "p50"), median(reference, "latency_us", "p50")),
                      number(median(runs, "latency_us", "p99")), number(median(runs, "pipelined"), 2),
                      number(disturbed(runs), 2), failures(runs)])
-    table(f"{workload}: closed loop, median of n rounds (ratios to {base})",
+    table(f"{workload}: closed loop, median of n runs (ratios to {base})",
           ["peer", "n", "CPU us/req", "min–max", "ratio", "req/s", "min–max", "ratio", "CPU", "sys",
            "p50 us", "ratio", "p99 us", "pipelined", "foreign", "failed"], rows)
     warn_if_disturbed(of_peer)
+    waiting = [peer for peer, runs in of_peer.items()
+               if peer != "direct" and median(runs, "cpu_share") < BUSY_MIN]
+    if waiting and not workload.endswith("/c1"):
+        print(f"  The load was the limit ({', '.join(waiting)}): CPU us/req depends on the load's speed.")
 
 
 def print_rate(workload, of_peer, base):
