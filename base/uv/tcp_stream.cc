@@ -266,6 +266,8 @@ void TcpStream::read_done(uv_stream_t* handle, ssize_t size, const uv_buf_t* buf
     if (size == 0 || stream->closing_) return;
     const Loop::Event event(stream->loop_);
     if (size > 0) {
+        // After an early response the owner closes or reuses the stream, unless blocked() is true.
+        if (stream->deferred_ != 0) stream->loop_.send_outbox();
         // The tail of a large body is a smaller read, so `large_` stays set down to a quarter of kRead.
         stream->large_ = static_cast<std::size_t>(size) >= (stream->large_ ? kRead / 4 : kRead);
         const std::string_view data(buffer->base, static_cast<std::size_t>(size));

@@ -1,4 +1,5 @@
 // Small writes wait for the turn's end, and nothing overtakes or loses them.
+#include <functional>
 #include <list>
 
 #include "tests/base/uv/loop_fixture.h"
@@ -19,7 +20,7 @@ struct Stream final : TcpStream {
         EXPECT_TRUE(run.until([&] { return closed; }));
         ::close(sockets.theirs);
     }
-    void on_read(std::string_view) override {}
+    void on_read(std::string_view) override { when_read(); }
     void on_eof() override {}
     void on_error(int code) override { error = code; }
     void on_blocked() override { was_blocked = true; }
@@ -46,6 +47,7 @@ struct Stream final : TcpStream {
 
     http::test::LoopRun& run;
     const http::test::TcpPair sockets = http::test::tcp_pair();
+    std::function<void()> when_read;
     int error = 0;
     bool was_blocked = false;
     bool closed = false;
@@ -102,6 +104,22 @@ TEST_F(Outbox, OutputLeavesBeforeAShutdownAndBeforeAClose) {
     other.say("other");
     other.close();
     EXPECT_EQ(other.await(5), "other");
+}
+
+TEST_F(Outbox, OutputLeavesBeforeItsStreamGetsInput) {
+    // Both streams are read in one turn, and the first writes to the second.
+    int reads = 0;
+    const auto prepare = [&](Stream& self, Stream& second) {
+        self.when_read = [&reads, &self, &second] {
+            if (++reads == 1) return second.write_copy("tail");
+            EXPECT_EQ(self.await(4), "tail");
+        };
+        self.start_reading();
+        EXPECT_EQ(::send(self.sockets.theirs, "x", 1, 0), 1);
+    };
+    prepare(one, other);
+    prepare(other, one);
+    EXPECT_TRUE(run.until([&] { return reads == 2; }));
 }
 
 TEST_F(Outbox, AFullOutboxIsSent) {
