@@ -1,8 +1,10 @@
 #include "proxy/request/routing.h"
 
 #include <algorithm>
+#include <optional>
 #include <string>
 #include <string_view>
+#include <vector>
 
 #include "base/bytes.h"
 #include "base/tls/caller.h"
@@ -60,23 +62,18 @@ policy::PathRoute path_route(const RouteEntry& route) {
     return out;
 }
 
-// Returns the first route that `takes_path` accepts and whose other conditions the request meets.
-template <typename TakesPath>
-const RouteEntry* first_route(const ListenerEntry& listener, const http::RequestHead& head,
-                              std::string_view path, const TakesPath& takes_path) {
-    const std::uint32_t found = listener.index.first(host_of(head), path, [&](std::uint32_t candidate) {
-        const RouteEntry& route = listener.routes[candidate];
-        return takes_path(route) && matches_apart_from_path(route.settings->match, head);
-    });
-    return found == policy::RouteIndex::kNone ? nullptr : &listener.routes[found];
-}
-
 Result<std::string> unambiguous_path(const ListenerEntry& listener, const http::RequestHead& head) {
+    // A crafted path has hundreds of readings, so each route searches the request's fields at most once.
+    std::vector<std::optional<bool>> reachable(listener.routes.size());
+    const std::string_view host = host_of(head);
     const auto route_of = [&](std::string_view reading, unsigned decodings) {
-        const RouteEntry* const found = first_route(listener, head, reading, [&](const RouteEntry& route) {
-            return policy::reading_matches(route.path_route, reading, decodings);
+        const std::uint32_t found = listener.index.first(host, reading, [&](std::uint32_t candidate) {
+            const RouteEntry& route = listener.routes[candidate];
+            std::optional<bool>& known = reachable[candidate];
+            if (!known.has_value()) known = matches_apart_from_path(route.settings->match, head);
+            return *known && policy::reading_matches(route.path_route, reading, decodings);
         });
-        return found != nullptr ? &found->path_route : nullptr;
+        return found == policy::RouteIndex::kNone ? nullptr : &listener.routes[found].path_route;
     };
     return policy::choose_path(head.path(), route_of, listener.matches_escapes);
 }
@@ -108,10 +105,12 @@ Result<void> settle_path(const ListenerEntry& listener, http::RequestHead& head,
 
 const RouteEntry* find_route(const ListenerEntry& listener, const http::RequestHead& head) {
     const std::string_view path = head.path();
-    return first_route(listener, head, path, [&](const RouteEntry& route) {
-        const config::MatchSettings& match = route.settings->match;
-        return policy::path_matches(match.path, match.path_prefix, path);
+    const std::uint32_t found = listener.index.first(host_of(head), path, [&](std::uint32_t candidate) {
+        const config::MatchSettings& match = listener.routes[candidate].settings->match;
+        return policy::path_matches(match.path, match.path_prefix, path) &&
+               matches_apart_from_path(match, head);
     });
+    return found == policy::RouteIndex::kNone ? nullptr : &listener.routes[found];
 }
 
 bool allows_caller(const RouteEntry& route, std::string_view caller) {
