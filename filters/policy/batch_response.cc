@@ -41,6 +41,8 @@ bool is_for_every_client(std::string_view field_name) {
         "Content-Digest", "Content-Disposition", "Content-Encoding", "Content-Length", "Content-Location",
         "Content-MD5", "Content-Range", "Digest", "ETag", "Last-Modified", "Repr-Digest", "Signature",
         "Signature-Input", "Trailer",
+        // These count the rows of all clients.
+        "X-ClickHouse-Progress", "X-ClickHouse-Summary",
         // These echo the request whose head the call had.
         "Request-Id", "X-Request-Id", "Traceparent", "Traceresponse", "Tracestate",
         // InfluxDB quotes a refused line in this field.
