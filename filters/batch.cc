@@ -29,6 +29,12 @@ bool is_key_header(const Context& c, std::string_view name) {
            (c.route->idempotency && c.route->idempotency->key_in_field(name));
 }
 
+// True for the field that holds the whole key of this route, which the call leaves out. The application may
+// need any other key field: a part of a key can name a tenant.
+bool is_stored_key(const Context& c, std::string_view name) {
+    return c.key && c.route->idempotency->key.size() == 1 && c.route->idempotency->key_in_field(name);
+}
+
 // True for a field that describes only one request, or that the call rewrites.
 bool is_per_request_field(const Context& c, const http::FieldRef& f) {
     switch (f.id) {
@@ -52,8 +58,7 @@ bool is_per_request_field(const Context& c, const http::FieldRef& f) {
         case http::FieldId::kOutrider:
             return !c.trusted() || iequals(c.request->name(f), http::kDeadlineField);
         default:
-            return iequals(c.request->name(f), "Accept-Encoding") ||
-                   (c.key && is_key_header(c, c.request->name(f)));
+            return iequals(c.request->name(f), "Accept-Encoding") || is_stored_key(c, c.request->name(f));
     }
 }
 
@@ -83,9 +88,7 @@ bool is_batchable(const Context& c) {
     if (request.framing == http::Framing::kNone || !fits_format(request, *c.route->batch)) return false;
     for (const http::FieldRef& f : request.all()) {
         const std::string_view name = request.name(f);
-        // A key that this route does not store is meant for the application, which would not see it in a
-        // batch.
-        if (describes_body_bytes(name) || (!c.key && is_key_header(c, name))) return false;
+        if (describes_body_bytes(name) || (is_key_header(c, name) && !is_stored_key(c, name))) return false;
     }
     return true;
 }

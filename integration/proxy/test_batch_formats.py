@@ -249,6 +249,20 @@ def test_elsewhere_a_refused_call_gives_502_and_leaves_keys_unknown(serve, subje
     assert key["state"] == "unknown"
 
 
+@pytest.mark.parametrize("key, field", [(["json:/id"], "Idempotency-Key"),
+                                        (["header:X-Tenant", "json:/id"], "X-Tenant")])
+def test_a_key_field_that_the_application_may_need_goes_alone(serve, key, field):
+    with endpoints(Turns(gate := Gate(says(204, b"")), says(204, b""))) as (app,):
+        sidecar = serve(app, LINES, idempotency={"store": "keys", "key": key})
+        first, second = (post(b'{"id":"%s-%s"}' % (field.encode(), name.encode()),
+                              fields=[("Content-Type", "application/json"), (field, name)]) for name in "ab")
+        with behind(sidecar, app, [], first) as (held, _):
+            assert ask(sidecar, second).status == 204
+            gate.open()
+            assert held.response(b"POST").status == 204
+        assert [one.one(field.lower()) for one in app.requests] == [b"a", b"b"]
+
+
 def test_a_key_stores_the_response_to_a_call_of_one(serve):
     with endpoints(says(201, b"made")) as (app,):
         sidecar = serve(app, LINES, idempotency={"store": "keys"})

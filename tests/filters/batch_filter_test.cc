@@ -62,7 +62,16 @@ TEST_F(BatchFilter, AKeyThatTheRouteDoesNotStoreIsForTheApplication) {
     EXPECT_FALSE(gathers(post("X-Once: 1\r\n")));
     one_.keyed = true;
     EXPECT_TRUE(gathers(post("X-Once: 1\r\n")));
-    EXPECT_TRUE(gathers(post("Idempotency-Key: \"1\"\r\n")));
+    // The application would take one client's key for the key of the whole call.
+    EXPECT_FALSE(gathers(post("X-Once: 1\r\nIdempotency-Key: \"1\"\r\n")));
+}
+
+TEST_F(BatchFilter, AFieldThatIsOnlyAPartOfTheKeyReachesTheApplication) {
+    one_.route.idempotency = config::IdempotencySettings{};
+    one_.route.idempotency->key = {{config::Selector::Kind::kHeader, "X-Tenant"},
+                                   {config::Selector::Kind::kJson, "/id"}};
+    one_.keyed = true;
+    EXPECT_FALSE(gathers(post("X-Tenant: 1\r\n")));
 }
 
 struct Pair {
