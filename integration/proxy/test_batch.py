@@ -469,10 +469,13 @@ def test_the_keys_of_a_refused_atomic_call_are_free_when_its_halves_never_leave(
                         cluster_keys={"limits": {"hold": "300ms"}})
         with behind(sidecar, app, [keyed(1, "refused-1"), keyed(2, "refused-2")]) as (_, clients):
             gate.open()
-            assert [client.response().status for client in clients] == [502, 502]
+            # The second half may find the endpoint marked as unhealthy.
+            assert {client.response().status for client in clients} <= {502, 503}
     with endpoints(each()) as (app,):
         serve(app.port, keys=True)
-        assert ask_post(sidecar, 1, fields=[("Idempotency-Key", '"refused-1"')]).body == b"1"
+        for number in (1, 2):
+            again = ask_post(sidecar, number, fields=[("Idempotency-Key", f'"refused-{number}"')])
+            assert again.body == b"%d" % number
 
 
 def test_a_client_with_a_key_goes_and_its_part_is_recorded(serve):
