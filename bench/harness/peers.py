@@ -29,9 +29,9 @@ class Peer:
     admin_port: int = 0
 
     @property
-    def is_direct(self):
-        """Returns whether this is the baseline without a proxy."""
-        return self.name == "direct"
+    def is_baseline(self):
+        """Returns whether this is no proxy, so that only its speed is of interest."""
+        return self.name in ("direct", "copier")
 
     def missing(self):
         """Returns what is missing and how to install it, or an empty string."""
