@@ -258,7 +258,7 @@ def check_outdated_version(data, source):
         assert "not_executed" in reason and "outrider ctl rollout apply" in reason, reason
         for key, successor in SUCCESSORS.items():
             wait_until(lambda: any(f".{key}: " in line and successor in line
-                                   for line in sidecar.log(None).splitlines()), what=f"{key} in the log")
+                                   for line in sidecar.view()["why"]), TIMEOUT, f"{key} in /rollout")
         service.heal()
         wait_until(lambda: sidecar.view()["registered"], TIMEOUT, "the registration", POLL_INTERVAL)
         service.apply(outdated_routes(removed=False), "--now").ends(0)
