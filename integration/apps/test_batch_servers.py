@@ -173,7 +173,8 @@ def test_a_bad_item_changes_nothing_for_others_and_gets_the_servers_response(ser
         responses = front.post_together([*bodies[:9], bad, *bodies[9:]])
     own = responses.pop(9)
     assert_results(server, responses)
-    assert (own.status, own.body) == (direct.status, direct.body)
+    # A share of a JSON response has no spaces between its tokens.
+    assert (own.status, own.body.replace(b" ", b"")) == (direct.status, direct.body.replace(b" ", b""))
     if kind in STORES:
         assert_stored_once(server, range(CLIENTS))
 
