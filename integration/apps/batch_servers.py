@@ -174,7 +174,9 @@ bind-address = "127.0.0.1:{self.port}"
 
     def points_received(self):
         """A point that is written twice replaces itself, so only this counter shows a second write."""
-        return json.loads(self.call("/debug/vars"))["write"]["values"]["pointReq"]
+        # The counters under "write" include the points that InfluxDB writes about itself.
+        counters = json.loads(self.call("/debug/vars"))[f"httpd:127.0.0.1:{self.port}"]
+        return counters["values"]["pointsWrittenOK"]
 
 
 class VictoriaMetrics(Server):
