@@ -44,10 +44,14 @@ Readiness::Facts Server::readiness_facts() const {
     }
     for (const config::LeadershipSettings& group : snapshot_->settings.leadership) {
         if (leadership_->alone(group.name)) {
-            facts.alone = group.name +
-                          ": no other member has been heard yet. Start the others, and check their addresses "
-                          "and UDP ports. A StatefulSet needs `podManagementPolicy: Parallel`, and its "
-                          "headless Service `publishNotReadyAddresses: true`";
+            facts.alone =
+                group.name +
+                ": no other member has been heard yet. Start the others, and check their addresses, "
+                "UDP ports and `secret`";
+            if (pod_.in_kubernetes)
+                facts.alone +=
+                    ". A StatefulSet needs `podManagementPolicy: Parallel`, and its "
+                    "headless Service `publishNotReadyAddresses: true`";
         }
         if (group.standby != config::Standby::kCold) continue;
         using State = Readiness::Dependency::State;

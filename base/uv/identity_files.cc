@@ -14,22 +14,30 @@ namespace {
 
 constexpr std::size_t kPemBytesMax = 1 << 20;
 
-// The message names the TOML key and not the path, because a user may have pasted the secret as the path.
+// A user may have pasted the secret as the path. So a message names only a path that ends like a PEM file's.
+std::string path_note(const std::string& path) {
+    if (path.find('\n') != std::string::npos) return {};
+    for (const char* ending : {".pem", ".crt", ".cer", ".cert", ".key"})
+        if (path.ends_with(ending)) return " (" + path + ")";
+    return {};
+}
+
 Result<void> read_pem(const std::string& key, const std::string& path, std::string& text) {
     if (path.empty()) return {};
     const std::string file = "the " + key + " file ";
+    const std::string note = path_note(path);
     // A named pipe must not stop the loop.
     const int fd = ::open(path.c_str(), O_RDONLY | O_CLOEXEC | O_NONBLOCK);
-    if (fd < 0) return Error{file + "cannot be read: " + error_text(-errno)};
+    if (fd < 0) return Error{file + "cannot be read: " + error_text(-errno) + note};
     std::array<char, 8192> block;
     ssize_t got = 0;
     while (text.size() <= kPemBytesMax && (got = ::read(fd, block.data(), block.size())) > 0)
         text.append(block.data(), static_cast<std::size_t>(got));
     const int error = errno;
     ::close(fd);
-    if (got < 0) return Error{file + "cannot be read: " + error_text(-error)};
-    if (text.size() > kPemBytesMax) return Error{file + "is larger than 1 MiB"};
-    if (text.empty()) return Error{file + "is empty"};
+    if (got < 0) return Error{file + "cannot be read: " + error_text(-error) + note};
+    if (text.size() > kPemBytesMax) return Error{file + "is larger than 1 MiB" + note};
+    if (text.empty()) return Error{file + "is empty" + note};
     return {};
 }
 

@@ -9,11 +9,13 @@
 #include <fmt/format.h>
 
 #include "base/bytes.h"
+#include "base/printable.h"
 #include "base/wal/posix_files.h"
 #include "cli/ctl/ctl.h"
 #include "cli/http_call.h"
 #include "config/control_settings.h"
 #include "config/syntax.h"
+#include "control/client/wire.h"
 #include "control/node/storage/backup.h"
 
 namespace outrider::cli {
@@ -24,8 +26,13 @@ int ctl_failed(const std::string& reason) {
     return 1;
 }
 
-std::string first_line(const std::string& text) {
-    return text.substr(0, text.find('\n'));
+std::string refusal_text(const HttpResponse& response) {
+    const v3::Refusal refusal = client::refusal_from(response.status, response.body);
+    const std::string text = printable_text(refusal.message());
+    if (response.status != 403) return text;
+    return text +
+           "; only the callers in the quorum's `operators` may take a backup, so give --cert and --key of "
+           "one";
 }
 
 // Decodes a streamed backup line by line, and writes it to a file.
@@ -103,8 +110,7 @@ Download download(const std::string& endpoint, const std::string& name, Duration
     if (!receiver.write_error().empty()) return {{}, receiver.write_error()};
     if (!receiver.parse_error().empty()) return {receiver.parse_error(), {}};
     if (!response) return {response.error(), {}};
-    if (response->status != 200)
-        return {fmt::format("responded with {}: {}", response->status, first_line(response->body)), {}};
+    if (response->status != 200) return {refusal_text(*response), {}};
     if (!receiver.complete()) return {"the backup ended too early", {}};
     if (const wal::IoError error = opened.file->sync_data())
         return {{}, fmt::format("cannot sync {}: {}", name, error.text())};

@@ -209,7 +209,10 @@ void Client::PendingCall::on_timeout(Instant now) {
         client_.finish(*this, std::move(*ended_));
     } else if (std::exchange(unsent_, false)) {
         connecting_ = false;
-        end_attempt({.kind = AttemptEnd::Kind::kNotSent}, "cannot be reached");
+        // The stream has logged why a handshake failed.
+        const bool plain = client_.options_.tls.mode == tls::Mode::kOff;
+        end_attempt({.kind = AttemptEnd::Kind::kNotSent},
+                    plain ? "cannot be reached" : "the connection or its TLS handshake failed");
     } else if (now >= deadline_) {
         on_deadline();
     } else if (pipeline_ != nullptr) {

@@ -35,7 +35,7 @@ class Server(Process):
 
 class Member(Sidecar):
     def __init__(self, number, server, quorum):
-        super().__init__("", listeners="", environment={"POD_IP": "127.0.0.1"})
+        super().__init__("", listeners="", environment={"POD_IP": "127.0.0.1", "ROOMS_SECRET": "s" * 32})
         self.host_name, self.server, self.quorum = f"rooms-{number}", server, quorum
 
     def text(self):

@@ -60,10 +60,13 @@ def test_ctl(node, tmp_path):
     assert "first" in ctl(node, "--server-name", CORE.name, "kv", "get", "a").stdout
     assert f"https://127.0.0.1:{node.port}" in ctl(node, "member", "list").stdout
     assert ctl(node, "snapshot", "save", tmp_path / "backup").returncode == 0
+    denied = ctl(node, "snapshot", "save", tmp_path / "denied", own=WEB)
+    assert denied.returncode == 1 and "`operators`" in denied.stderr and "{" not in denied.stderr, denied
     for own, more, words in [(None, [], "expects TLS"), (STRANGER.issue(ADMIN.name), [], "unknown ca"),
                              (ADMIN, ["--server-name", WEB.name], "not valid for the server's name")]:
         done = ctl(node, *more, "--timeout", "1s", "kv", "get", "a", own=own)
         assert (done.returncode, done.stdout) == (1, "") and words in done.stderr, done
+        assert "cannot be reached\n" not in done.stderr, done
     assert CORE.name.encode() in node.get("/certificates")[1]
     assert node.metric("outrider_tls_certificate_expiry_seconds") > 0
 

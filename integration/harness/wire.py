@@ -278,7 +278,7 @@ def pieces(data, rng):
 class RawClient:
     """One TCP connection to the proxy."""
 
-    def __init__(self, port, timeout=TIMEOUT, rng=None, receive_buffer=None, source=None):
+    def __init__(self, port, timeout=TIMEOUT, rng=None, receive_buffer=None, source=None, http2=False):
         self.sock = socket.socket(socket.AF_INET, socket.SOCK_STREAM)
         if source:
             self.sock.bind((source, 0))
@@ -287,7 +287,7 @@ class RawClient:
         self.sock.settimeout(timeout)
         self.sock.connect(("127.0.0.1", port))
         self.sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-        if OVER_HTTP2 and port in LISTENER_PORTS:
+        if http2 or (OVER_HTTP2 and port in LISTENER_PORTS):
             # The benchmarks use this file without python3-h2.
             from harness.over_http2 import Http2Socket
             self.sock = Http2Socket(self.sock)

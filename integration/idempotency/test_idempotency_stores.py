@@ -390,7 +390,7 @@ def test_a_log_of_another_version():
     with filled_log(1) as (store, segment, _, _):
         flip(segment, 8)
         said = refused_start(store)
-        assert segment.name in said and "version" in said, said
+        assert segment.name in said and "version" in said and "*.wal" not in said, said
 
 
 def test_damage_in_the_middle_is_not_guessed_about():
@@ -398,6 +398,7 @@ def test_damage_in_the_middle_is_not_guessed_about():
         flip(segment, 48 + 24 + 60)  # in the first record's payload
         said = refused_start(store)
         assert segment.name in said and "offset" in said, said
+        assert f"move all *.wal files out of {segment.parent}" in said and "executed again" in said, said
         flip(segment, 48 + 24 + 60)
 
 

@@ -2,10 +2,12 @@
 import contextlib
 import gzip
 import json
+import threading
 
 import pytest
 
 from harness.batches import STORE, behind, says, waiting
+from harness.http2_upstream import Http2Upstream
 from harness.resilience import Gate, Subject, Turns, endpoints, flags_of, wait_until_idle
 from harness.sidecar import request_bytes, wait_until
 from harness.wire import RawClient
@@ -212,6 +214,42 @@ def test_a_safe_route_halves_a_call_whose_response_is_too_large(serve):
     assert len(calls) == 3
 
 
+# ---- HTTP/2 ------------------------------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize("protocol", ["http1", "http2"])
+@pytest.mark.parametrize("batch", [LINES, FIELD], ids=["lines", "json-field"])
+def test_clients_of_both_protocols_share_a_call_to_an_upstream_of_either(serve, batch, protocol):
+    calls, released = [], threading.Event()
+
+    def result_of(body):
+        calls.append(body)
+        assert released.wait(20)
+        if batch is LINES:
+            return b""
+        return json.dumps({"predictions": [2 * item for item in json.loads(body)["instances"]]}).encode()
+
+    with contextlib.ExitStack() as stack:
+        if protocol == "http2":
+            app = stack.enter_context(Http2Upstream(lambda stream: stream.reply(result_of(stream.body))))
+        else:
+            (app,) = stack.enter_context(endpoints(lambda one: one.reply(body=result_of(one.read_body()))))
+        sidecar = serve(app, batch, cluster_keys={"protocol": protocol})
+        clients = [stack.enter_context(RawClient(sidecar.port, timeout=20, http2=number % 2 == 1))
+                   for number in range(4)]
+        for number, client in enumerate(clients):
+            client.send(post(b"%d" % number) if batch is LINES else instances(number))
+            wait_until(lambda: (len(calls), waiting(sidecar)) == (1, number), 20)
+        released.set()
+        responses = [client.response(b"POST") for client in clients]
+    assert [one.status for one in responses] == [200] * 4
+    if batch is LINES:
+        assert calls == [b"0", b"1\n2\n3\n"]
+    else:
+        assert [json.loads(call)["instances"] for call in calls] == [[0], [1, 2, 3]]
+        assert [json.loads(one.body)["predictions"] for one in responses] == [[0], [2], [4], [6]]
+
+
 # ---- a bad item --------------------------------------------------------------------------------------------
 
 
@@ -247,6 +285,15 @@ def test_elsewhere_a_refused_call_gives_502_and_leaves_keys_unknown(serve, subje
         assert f"responded {status} to a batch" in json.loads(one.body)["detail"]
     key = subject.sidecar.json(f"/idempotency/keys/partly-{status}?route=all&host=test")
     assert key["state"] == "unknown"
+
+
+@pytest.mark.parametrize("name", ["lines", "influx"])
+def test_atomic_is_advised_with_its_condition_and_never_for_influx(serve, subject, name):
+    responses, _ = share(serve, {"format": name}, says(400), [post(b"m v=1 1"), post(b"m v=2 2")])
+    for one in responses:
+        assert one.status == 502
+        assert (b"atomic" in one.body) == (b"Only if the server stores all" in one.body) == (name == "lines")
+    assert "atomic" not in str(subject.sidecar.json("/overview?brief")["alerts"])
 
 
 @pytest.mark.parametrize("key, field", [(["json:/id"], "Idempotency-Key"),

@@ -126,6 +126,12 @@ def test_validate_warns_of_a_stores_missing_ca(written):
     result = run("validate", "-c", written.config)
     assert (result.returncode, result.stdout) == (0, "OK\n")
     assert "warning: store keys: the ca file cannot be read" in result.stderr
+    assert "(/absent.crt)" in result.stderr
+
+
+def test_a_secret_in_place_of_a_path_is_not_printed():
+    result = run("ctl", "--cacert", "/c2VjcmV0+c2VjcmV0/c2VjcmV0", "kv", "get", "a")
+    assert "the ca file cannot be read" in result.stderr and "c2VjcmV0" not in result.stderr
 
 
 def test_validate_of_what_cannot_be_read(written):

@@ -128,12 +128,18 @@ def test_other_clusters_and_added_ones_do_not_count():
             assert reason(sidecar) == ""
 
 
-def test_a_member_must_have_heard_another_one_once():
+@pytest.mark.parametrize("in_pod", [False, True])
+def test_a_member_must_have_heard_another_one_once(monkeypatch, in_pod):
+    for name in ("KUBERNETES_SERVICE_HOST", "POD_NAME"):
+        monkeypatch.delenv(name, raising=False)
+    if in_pod:
+        monkeypatch.setenv("POD_NAME", "app-0")
     members = three_members()
     with app() as upstream:
         body = route(cluster="app", leader_guard="app") + cluster("app", upstream.port, health={})
         with member("app-0", members, body) as first:
-            assert "`podManagementPolicy: Parallel`" in reason(first)
+            assert "no other member has been heard yet" in reason(first)
+            assert ("`podManagementPolicy: Parallel`" in reason(first)) == in_pod
             with member("app-1", members, body) as second:
                 becomes_ready(first)
                 becomes_ready(second)

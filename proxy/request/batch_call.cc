@@ -13,6 +13,10 @@ namespace {
 constexpr std::string_view kRefusedWithOthers =
     "The application gave this status to a batch of several requests. Its response body is withheld, "
     "because it may quote other clients' requests.";
+// The format influx does not get this advice, because InfluxDB stores the good lines of a refused call.
+constexpr const char* kAtomicAdvice =
+    " Only if the server stores all of a call or nothing, set route.batch.atomic: then a bad item fails only "
+    "its own client. With any other server, that setting stores items twice.";
 
 bool has_field(std::span<const std::pair<std::string, std::string>> fields, std::string_view name) {
     return std::any_of(fields.begin(), fields.end(),
@@ -289,12 +293,14 @@ void BatchLayer::Batch::on_refused() {
         case policy::AfterRefusal::kSendHalves:
             return send_halves();
         case policy::AfterRefusal::kUnknown:
-            return fail_all({Failure::kBatchRefused,
-                             "The server responded " + std::to_string(status_) +
-                                 " to a batch of several requests, and may have stored a part of it. This "
-                                 "request may have taken effect, and was not sent again.",
-                             {},
-                             true});
+            return fail_all(
+                {Failure::kBatchRefused,
+                 "The server responded " + std::to_string(status_) +
+                     " to a batch of several requests, and may have stored a part of it. This "
+                     "request may have taken effect, and was not sent again." +
+                     (layer_->settings_.format == config::BatchFormat::kInflux ? "" : kAtomicAdvice),
+                 {},
+                 true});
     }
 }
 

@@ -144,10 +144,9 @@ Cure cure_for(Failure failure) {
             return {"the response to the batch cannot be split", "route.batch.format, route.batch.results",
                     "Compare the format with what the application sends. The items may have taken effect."};
         case kBatchRefused:
-            return {"the server refused a batch, and may have stored a part of it",
-                    "route.batch.atomic, route.safe",
-                    "Find the client that sends bad items. If the server stores all of a call or nothing, "
-                    "say so: then only that client fails."};
+            return {"the server refused a batch, and may have stored a part of it", "route.batch",
+                    "Find the client that sends bad items. If a setting could spare the other clients, the "
+                    "502's body names it and its condition."};
         case kKeyMissing:
             return {"the idempotency key is missing", "route.idempotency.require, route.idempotency.key",
                     "Make the clients send a key."};

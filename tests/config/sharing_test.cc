@@ -92,6 +92,12 @@ TEST(ConfigBatch, MistakesAreNamed) {
     }
 }
 
+TEST(ConfigBatch, AtomicWithInfluxIsWarnedAbout) {
+    const LoadResult result = parse_text(batching(R"(format = "influx", atomic = true)"));
+    EXPECT_TRUE(result.settings);
+    EXPECT_THAT(lines_of(result), ElementsAre(HasSubstr("is not true of InfluxDB")));
+}
+
 TEST(ConfigBatch, ARouteOfManyPathsIsWarnedAboutAndOneWithoutPostIsRefused) {
     const std::string batch = "\nbatch = { " + std::string(kBatch) + " }";
     EXPECT_THAT(lines_of(parse_text(forwarding("match.path_prefix = \"/o\"" + batch))),

@@ -24,6 +24,7 @@ NAMED_FILES = ("README.md", "ARCHITECTURE.md", "CONTRIBUTING.md", "SECURITY.md")
 ADMIN_REFERENCE = "docs/reference/admin.md"
 # Its blocks are fragments and deliberate mistakes; tests/config/docs_test.cc runs them.
 NOT_WHOLE = {"docs/reference/configuration.md"}
+SECRETS = ("OUTRIDER_GOSSIP_KEY", "GROUP_SECRET", "LEDGER_SECRET", "ROOMS_SECRET")
 SOURCE_FOLDERS = ("base", "config", "filters", "proxy", "control", "cli")
 FILE_ENDINGS = (".cc", ".h", ".py", ".md", ".toml", ".yaml", ".service", ".cmake", ".txt", ".conf")
 SKIPPED = {"build", ".git", ".cache", "node_modules", "__pycache__"}
@@ -154,11 +155,13 @@ def check_toml(root: str, outrider: str) -> Iterator[Violation]:
             file.flush()
             run = subprocess.run([outrider, "validate", "-c", file.name], capture_output=True, text=True,
                                  check=False, timeout=30,
-                                 env={**os.environ, "OUTRIDER_GOSSIP_KEY": "k" * 32, "POD_IP": "10.0.0.7"})
+                                 env={**os.environ, **dict.fromkeys(SECRETS, "k" * 32), "POD_IP": "10.0.0.7"})
             output = (run.stdout + run.stderr).replace(file.name, "block").strip()
         # The certificates that a page names are on the reader's machine.
-        output = output.removesuffix(
-            "\nblock: warning: tls: the certificate file cannot be read: no such file or directory")
+        output = re.sub(r"\nblock: warning: tls: the certificate file cannot be read: no such file.*\Z", "",
+                        output)
+        if re.search(r'^secret *= *\[?"(?!\$\{)', text, re.M):
+            yield Violation(path, line, "toml", "readers would copy this secret; write ${VARIABLE}")
         if run.returncode != 0 or output != "OK":
             yield Violation(path, line, "toml", output)
     if found < 3:
