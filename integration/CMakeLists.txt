@@ -19,7 +19,7 @@ endif()
 set(load clients_view control_history control_sessions demo everything exec_group exec_programs failover fence_slow
          gossip handover handover_figure http2_bounds keys_under_faults leadership leadership_control leadership_faults
          leadership_partitions patroni pipeline quorum_view reads reload_storm rollouts rounds_slow slow standby stripe
-         transfer undo leaders_under_faults)
+         transfer undo leaders_under_faults batch_under_faults)
 
 # A trial needs a steady rate of requests, and a large body waits only 1 s for its go-ahead.
 list(APPEND load judge reused_addresses)
@@ -69,7 +69,7 @@ set(nightly
     # These measure many changes of leader.
     ${figures}
     # Servers freeze, crash and fail over.
-    fence_slow keys_under_faults leaders_under_faults postgres_store_slow redis_failover)
+    batch_under_faults fence_slow keys_under_faults leaders_under_faults postgres_store_slow redis_failover)
 
 # These move 100 MB and measure resident memory.
 list(APPEND release control_large kubernetes_on_quorum_figure)
