@@ -47,6 +47,8 @@ set(release
     image postgres_schema
     # These wait for crashes and fail-overs of stores.
     fence_slow postgres_store_slow redis_failover valkey
+    # This one only reads --help, in many starts, which would take minutes under a sanitizer.
+    manual
     # This suite needs systemd's tools.
     systemd
     # These test real servers and clients; the suite `differential` runs the same code under a sanitizer.
