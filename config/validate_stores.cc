@@ -148,8 +148,8 @@ class RouteWarnings {
                                               route_.retry->on.any_5xx || !route_.retry->on.statuses.empty());
         if (route_.upstream_deduplicates && route_.batch) {
             warning("upstream_deduplicates",
-                    "allows retries of batches, which carry no keys; the upstream must "
-                    "recognise a repeated item by its content");
+                    "does not apply to batches, which carry no keys; remove it unless you need it for "
+                    "requests that go alone");
         }
         if (!retries && !route_.hedge) return;
         if (route_.upstream_deduplicates && !route_.batch) {

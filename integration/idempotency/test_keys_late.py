@@ -308,7 +308,7 @@ def test_a_silent_batch_goes_on_for_its_parts_with_keys(serve, script, state):
 
 def test_a_scheduled_retry_of_a_batch_completes_the_key_of_a_part_that_timed_out(serve):
     with endpoints(Turns(status(502, fields=[(b"Retry-After", b"2")]), doubles)) as (app,):
-        sidecar = serve(app.port, batch={**BATCH, "linger": "1s", "max_items": 2}, upstream_deduplicates=True,
+        sidecar = serve(app.port, batch={**BATCH, "linger": "1s", "max_items": 2}, safe=True,
                         retry={**GENEROUS_RETRY, "backoff": {"base": "1ms", "max": "2s"}})
         key, hasty = fresh_key(), [("Outrider-Deadline-Ms", "1500")]
         with posted(sidecar, fresh_key(), body=b"2", fields=JSON) as patient:

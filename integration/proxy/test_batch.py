@@ -513,8 +513,7 @@ def test_a_key_that_gave_up_while_it_waited_is_free_and_was_not_executed(serve):
 def test_a_key_that_gave_up_during_its_call_is_not_sent_again(serve):
     gate, second = Gate(each()), Gate(says(503))
     with endpoints(Turns(gate, second, each())) as (app,):
-        sidecar = serve(app.port, keys=True, upstream_deduplicates=True,
-                        retry={"attempts": 3, **GENEROUS_RETRY})
+        sidecar = serve(app.port, keys=True, safe=True, retry={"attempts": 3, **GENEROUS_RETRY})
         hasty = post(1, fields=[("Idempotency-Key", '"late-1"'), ("Outrider-Deadline-Ms", "2000")])
         with behind(sidecar, app, [hasty, keyed(2, "late-2")]) as (first, clients):
             gate.open()
@@ -592,23 +591,25 @@ def test_a_call_without_clients_is_cancelled(serve):
         assert json.loads(ask_post(sidecar, 5).body) == 5, "the queue goes on"
 
 
-def test_a_retry_of_a_call_whose_parts_all_have_keys(serve, subject):
+def test_a_retry_of_a_safe_call_whose_parts_all_have_keys(serve, subject):
     gate = Gate(each())
     with endpoints(Turns(gate, says(503), each())) as (app,):
-        sidecar = serve(app.port, keys=True, upstream_deduplicates=True,
-                        retry={"attempts": 3, **GENEROUS_RETRY})
+        sidecar = serve(app.port, keys=True, safe=True, retry={"attempts": 3, **GENEROUS_RETRY})
         with behind(sidecar, app, [keyed(1, "retry-1"), keyed(2, "retry-2")]) as (_, clients):
             gate.open()
             assert [client.response().body for client in clients] == [b"1", b"2"]
         assert calls(app) == [[0], [1, 2], [1, 2]]
 
 
+@pytest.mark.parametrize("deduplicates", [False, True])
 @pytest.mark.parametrize("code", [408, 409, 503])
-def test_keys_alone_do_not_repeat_a_call_that_may_have_taken_effect(serve, code):
+def test_keys_alone_do_not_repeat_a_call_that_may_have_taken_effect(serve, code, deduplicates):
     gate = Gate(each())
     with endpoints(Turns(gate, says(code), each())) as (app,):
-        sidecar = serve(app.port, keys=True, retry={"attempts": 3, **GENEROUS_RETRY})
-        with behind(sidecar, app, [keyed(1, f"once-{code}-1"), keyed(2, f"once-{code}-2")]) as (_, clients):
+        sidecar = serve(app.port, keys=True, upstream_deduplicates=deduplicates,
+                        retry={"attempts": 3, **GENEROUS_RETRY})
+        key = f"once-{code}-{deduplicates}"
+        with behind(sidecar, app, [keyed(1, f"{key}-1"), keyed(2, f"{key}-2")]) as (_, clients):
             gate.open()
             assert [client.response().status for client in clients] == [code, code]
         assert calls(app) == [[0], [1, 2]]

@@ -136,7 +136,9 @@ ResponseHandle FilterLayer::handle(const Ref<Request>& request, ResponseSink& si
             return ResponseHandle(new BufferingRequest(*this, request, sink));
         return ResponseHandle(new StoppedRequest(*this, request, sink, std::move(*stop)));
     }
-    if (request->context.route->upstream_deduplicates && passes_key_on(request->context))
+    // The call of a batch carries no key, so the upstream could not recognise its retry.
+    const filters::Context& context = request->context;
+    if (context.route->upstream_deduplicates && context.batch_group.empty() && passes_key_on(context))
         request->repeatable = true;
     sink.on_filters_passed();
     return next_->handle(request, sink);

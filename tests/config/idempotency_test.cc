@@ -311,7 +311,7 @@ TEST(ConfigIdempotency, RetriesAndHedgesArePointedOutOnlyWhereTheyCanExecuteAKey
             "warning: route[1].upstream_deduplicates: sends a key several times"},
            {"upstream_deduplicates = true\nmatch = { path = \"/one\" }\n"
             "batch = { format = \"ndjson\", path = \"/all\" }",
-            "warning: route[1].upstream_deduplicates: allows retries of batches, which carry no keys"}});
+            "warning: route[1].upstream_deduplicates: does not apply to batches, which carry no keys"}});
     check(with_memory,
           {{"retry = {}\nidempotency = { store = \"s\", methods = [\"PUT\"] }",
             "warning: route[1].retry: may send a PUT or DELETE twice although it has a key"},
