@@ -1,5 +1,5 @@
-// A TCP or Unix socket connection on a loop. It reads into the loop's shared buffer, writes at once, and
-// queues only what the kernel does not accept.
+// A TCP or Unix socket connection on a loop. It reads into the loop's shared buffer, writes by the end of the
+// turn (base/uv/loop.h), and queues only what the kernel does not accept.
 //
 // Derive from this class. Create the object with new, and delete it in on_closed(), the only callback after
 // close(). Callbacks arrive inside a Loop::Event.
