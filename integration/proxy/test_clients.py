@@ -221,12 +221,13 @@ def test_memory_of_a_burst_is_given_back():
     """The allocator would keep it."""
     if is_sanitized():
         pytest.skip(not_applicable("resident memory says nothing under a sanitizer"))
-    with Sidecar(route(respond={"body": "b" * 1_000_000}), inbound={"min_read_rate": "0"}) as big, \
+    with Sidecar(route(respond={"body": "b" * 500_000}), inbound={"min_read_rate": "0"}) as big, \
          contextlib.ExitStack() as stack:
         sidecar = stack.enter_context(Sidecar(route(cluster="app") + cluster("app", big.port), workers=2))
         memory = lambda: scrape(sidecar).value("process_resident_memory_bytes")  # noqa: E731
         before = memory()
-        clients = [stack.enter_context(RawClient(sidecar.port, receive_buffer=4096)) for _ in range(500)]
+        # Each connection keeps what the kernel did not take of its last read: 34 KB or more on average.
+        clients = [stack.enter_context(RawClient(sidecar.port, receive_buffer=4096)) for _ in range(800)]
         for client in clients:
             client.send(request_bytes())
         wait_until(lambda: memory() - before > 20e6, 20, "memory for answers that nobody reads")
