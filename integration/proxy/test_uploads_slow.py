@@ -1,6 +1,7 @@
 """Uploads with real clients and servers, with long timers, or with much memory."""
 import concurrent.futures
 import contextlib
+import shutil
 import subprocess
 import sys
 import time
@@ -48,6 +49,7 @@ def test_node_gets_an_early_refusal_over_http2():
         assert output_of("node", "-e", NODE, f"http://127.0.0.1:{sidecar.port}") == "2 403 refused\n"
 
 
+@pytest.mark.skipif(not shutil.which("javac"), reason="Java is not installed (scripts/setup nightly)")
 def test_java_gets_an_early_refusal_over_http2(tmp_path):
     (tmp_path / "Upload.java").write_text(JAVA)
     with refusing_sidecar("public") as (_, sidecar):
