@@ -12,7 +12,7 @@ import grpc
 import pytest
 from etcd3 import etcdrpc
 
-from harness.quorum import TIMEOUT, Quorum, raw, text
+from harness.quorum import TIMEOUT, Quorum, Refused, raw, text
 from harness.sidecar import wait_until
 
 COUNT = 100
@@ -52,7 +52,12 @@ def begun_range(node):
 
 def delete_and_compact(node):
     node.call("/kv/deleterange", EVERYTHING)
-    node.call("/kv/compaction", {"revision": node.put("other", "")["header"]["revision"]})
+    revision = node.put("other", "")["header"]["revision"]
+    try:
+        node.call("/kv/compaction", {"revision": revision})
+    except Refused as refusal:
+        # The quorum compacts this much history by itself, and may be first.
+        assert refusal.response["error"].endswith("required revision has been compacted")
 
 
 def is_complete(response):
