@@ -27,7 +27,7 @@ int ctl_failed(const std::string& reason) {
 }
 
 std::string refusal_text(const HttpResponse& response) {
-    const v3::Refusal refusal = client::refusal_from(response.status, response.body);
+    const auto refusal = client::refusal_from(response.status, response.body);
     const std::string text = printable_text(refusal.message());
     if (response.status != 403) return text;
     return text +
