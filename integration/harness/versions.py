@@ -28,6 +28,8 @@ def old_program():
     if not shutil.which("git") or subprocess.run(["git", "-C", root, "cat-file", "-e", "fdebf5ebb225"],
                                                  stderr=subprocess.DEVNULL).returncode != 0:
         pytest.skip("version 0.1 needs git and a clone with the whole history")
+    if subprocess.run(["pkg-config", "--exists", "yaml-cpp"]).returncode != 0:
+        pytest.skip("version 0.1 needs yaml-cpp, which is not installed (scripts/setup nightly)")
     script = root / "scripts/build-0.1"
     return subprocess.run([script], stdout=subprocess.PIPE, text=True, check=True).stdout.strip()
 
