@@ -54,6 +54,9 @@ class Node(Process):
     def ready(self):
         return accepts(self.port)
 
+    def stop(self):
+        self.kill()  # after SIGTERM, Node 18 would wait for the sidecar's idle connections
+
 
 class Forwarder(Process):
     """socat accepts on its own port, and closes the connection if the target refuses."""
