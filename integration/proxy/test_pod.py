@@ -199,7 +199,7 @@ def test_the_page_says_when_the_file_differs():
     with sidecar:
         publish("same", sidecar.text())
         assert not alerts(sidecar)
-        publish("two", sidecar.text().replace("200", "202"))
+        publish("two", sidecar.text().replace(OK, route(respond={"status": 202})))
         assert "kubectl exec POD -c outrider -- outrider reload" in alerts(sidecar)[differs]["action"]
         assert differs in run("top", "--once", "-c", sidecar.config).stdout
         assert sidecar.reload()[0] == 200 and not alerts(sidecar)

@@ -55,8 +55,8 @@ def sent(upstream):
 def test_a_request_and_its_attempt(serve, collector):
     with endpoints(echo) as (upstream,):
         sidecar = serve(upstream.port)
-        assert sidecar.get("/one?card=4111", host="shop.example",
-                           fields=[("Authorization", "Bearer 4111")]).status == 200
+        assert sidecar.get("/one?card=4111111111111111", host="shop.example",
+                           fields=[("Authorization", "Bearer 4111111111111111")]).status == 200
         request, (attempt,) = collector.of("/one")
         assert (request.name, request.parent, request.failed) == ("GET all", "", False)
         assert request["http.request.method"] == "GET"
@@ -71,7 +71,7 @@ def test_a_request_and_its_attempt(serve, collector):
         assert sent(upstream) == [(request.trace, attempt.id, "01")], \
                "the upstream's spans are the attempt's children"
         assert collector.resources[0]["service.name"] == "outrider"
-        assert not any(b"4111" in request.body for request in collector.requests)
+        assert not any(b"4111111111111111" in request.body for request in collector.requests)
 
 
 def test_the_callers_span_is_the_parent(serve, collector):
