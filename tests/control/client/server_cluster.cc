@@ -1,7 +1,9 @@
 #include "tests/control/client/server_cluster.h"
 
+#include <cerrno>
 #include <csignal>
 #include <cstdlib>
+#include <cstring>
 #include <fstream>
 #include <utility>
 
@@ -165,7 +167,7 @@ void ServerCluster::end(Member& member) {
     int status = 0;
     if (member.pid > 0) {
         ::kill(member.pid, SIGKILL);
-        ::waitpid(member.pid, &status, 0);
+        EXPECT_EQ(::waitpid(member.pid, &status, 0), member.pid) << std::strerror(errno);
         member.pid = -1;
     }
     if (member.reader.joinable()) {
@@ -195,7 +197,9 @@ void ServerCluster::pause(std::size_t member) {
 
 void ServerCluster::resume(std::size_t member) {
     ::kill(members_[member].pid, SIGCONT);
-    ::waitpid(members_[member].pid, nullptr, WCONTINUED);
+    int status = 0;
+    const pid_t resumed = ::waitpid(members_[member].pid, &status, WCONTINUED);
+    EXPECT_TRUE(resumed > 0 && WIFCONTINUED(status)) << "a member did not resume; wait status " << status;
 }
 
 }  // namespace outrider::client::test
