@@ -24,6 +24,9 @@ set(load clients_view control_history control_sessions demo everything exec_grou
 # A trial needs a steady rate of requests, and a large body waits only 1 s for its go-ahead.
 list(APPEND load judge reused_addresses)
 
+# These compile Go programs, or drive heavy programs. Among the waiting suites they would starve, and starve the others.
+list(APPEND load differential_long etcd_go grpc_go npm page positions_postgres)
+
 # These wait for short leases. CI runs them without a sanitizer, so that they can run beside others.
 set(leases fencing positions positions_control reach reach_mixed transfer_control)
 set(figures exec_programs handover_figure positions_postgres rounds_slow)

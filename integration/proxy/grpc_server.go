@@ -63,7 +63,7 @@ func respond(method string, request []byte, stream grpc.ServerStream) error {
 			}
 		}
 		<-stream.Context().Done()
-		return stream.Context().Err()
+		return status.FromContextError(stream.Context().Err()).Err()
 	}
 	return status.Error(codes.Unimplemented, "unknown method")
 }
