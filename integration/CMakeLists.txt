@@ -200,3 +200,5 @@ endforeach()
 
 # These need both cores: beside other suites they would starve a quorum.
 set_tests_properties(integration.reload_storm integration.slow PROPERTIES RUN_SERIAL TRUE)
+# These compare wall time with a bound, which means nothing on a shared core.
+set_tests_properties(integration.fleet_browser integration.fleet_figure PROPERTIES RUN_SERIAL TRUE)
