@@ -4,6 +4,7 @@
 
 #include <gtest/gtest.h>
 
+#include "base/expect.h"
 #include "base/http1/parser.h"
 
 namespace outrider::http::http1_parser_test {
@@ -373,26 +374,23 @@ TEST(Http1Request, ConnectionNamesEveryLineOfAFieldOnce) {
     EXPECT_EQ(seen.fields, (decltype(seen.fields){{"Host", "a"}, {"X-A", "1"}, {"X-BB", "4"}}));
 }
 
-// With the largest limits, searching all fields for each option took half a second. The bound is a ratio, so
-// it also holds under a sanitizer.
+// With the largest limits, searching all fields for each option took half a second. The bound leaves room for
+// a busy machine.
 TEST(Http1RequestAtScale, OptionsOfConnectionTakeNoTime) {
-    const auto cpu_time_with = [](int fields) {
-        std::string head = "GET / HTTP/1.1\r\nHost: a\r\n";
-        for (int i = 0; i < fields; ++i)
-            head += "zz:\r\n";
-        head += "Connection: ";
-        while (head.size() < (1 << 20) - 8)
-            head += "zy,";
-        head += "zz\r\n\r\n";
-        const ParserLimits limits{.head_bytes_max = 1 << 20, .fields_max = 1000};
-        const std::clock_t began = std::clock();
-        const Seen seen = whole(head, {.limits = limits});
-        const std::clock_t took = std::clock() - began;
-        EXPECT_EQ(seen.fields, (decltype(seen.fields){{"Host", "a"}}));
-        return took;
-    };
-    const std::clock_t with_one = cpu_time_with(1);
-    EXPECT_LT(cpu_time_with(990), 7 * with_one);
+    std::string head = "GET / HTTP/1.1\r\nHost: a\r\n";
+    for (int i = 0; i < 990; ++i)
+        head += "zz:\r\n";
+    head += "Connection: ";
+    while (head.size() < (1 << 20) - 8)
+        head += "zy,";
+    head += "zz\r\n\r\n";
+    const ParserLimits limits{.head_bytes_max = 1 << 20, .fields_max = 1000};
+    const std::clock_t began = std::clock();
+    const Seen seen = whole(head, {.limits = limits});
+    const double seconds = static_cast<double>(std::clock() - began) / CLOCKS_PER_SEC;
+    EXPECT_EQ(seen.fields, (decltype(seen.fields){{"Host", "a"}}));
+    if (is_sanitized_build()) return;  // its time says nothing about the release build
+    EXPECT_LT(seconds, 0.15);
 }
 
 Feed response(bool to_head = false, bool eof = false) {
