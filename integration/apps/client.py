@@ -4,8 +4,9 @@ import dataclasses
 import itertools
 import random
 import select
-import time
 
+from harness import clock
+from harness.clock import DEADLINE
 from harness.sidecar import wait_until
 from harness.wire import ProtocolError, RawClient, Response, TimedOut, Truncated
 
@@ -30,7 +31,7 @@ class Visit:
     def __init__(self, case, port, journal):
         self.case = case
         self.journal = journal
-        self.client = RawClient(port, timeout=20, source=ADDRESS)
+        self.client = RawClient(port, timeout=DEADLINE, source=ADDRESS)
         self.wire = self.client.wire
         self.ids = []
         self.outcomes = []
@@ -85,7 +86,7 @@ class Visit:
         cuts = sorted(rng.randrange(min(top, len(data))) for top in (8, 30, 200, 500, len(data), len(data)))
         for begin, end in zip([0, *cuts], [*cuts, len(data)]):
             self.client.send(data[begin:end])
-            time.sleep(0.001)  # makes separate reads likely
+            clock.sleep(0.001)  # makes separate reads likely
         self.read()
 
     def repeat(self):

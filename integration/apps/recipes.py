@@ -11,12 +11,11 @@ import shutil
 import subprocess
 import threading
 
-import pytest
-
 from apps.client import ADDRESS
 from apps.real_servers import DOCS, PATH, Journal, install, replace_in_files
 from harness import Process, accepts
-from harness.sidecar import PROGRAM, ask, namespace_or_skip, wait_until
+from harness.built import PROGRAM
+from harness.sidecar import ask, namespace_or_skip, wait_until
 from harness.wire import RawClient
 
 SIDECAR_PORT = 8080
@@ -123,7 +122,7 @@ def follow(name, more=lambda journal: None):
     (sidecar, start, restart), files = read(name)
     assert sidecar.startswith("outrider run --to ")
     server_port = int(re.search(r"--to \S+:(\d+)", sidecar)[1])
-    namespace = namespace_or_skip(pytest)
+    namespace = namespace_or_skip()
     with contextlib.closing(namespace), namespace.entered(), Terminal(name) as terminal:
         journal = Journal(terminal.directory)
         for path, text in files:

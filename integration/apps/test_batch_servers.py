@@ -14,7 +14,10 @@ import pytest
 from apps.batch_servers import (MODELS, START_SECONDS, ClickHouse, Embeddings, InfluxDB, MLflow,
                                 VictoriaMetrics, send)
 from harness import Process, free_port, not_applicable
+from harness.clock import DEADLINE
 from harness.sidecar import Sidecar, wait_until
+
+pytestmark = [pytest.mark.nightly, pytest.mark.realtime]
 
 CLIENTS = 24
 STORES = [ClickHouse, InfluxDB, VictoriaMetrics]
@@ -114,7 +117,7 @@ def test_the_command_of_the_recipe_works(servers, kind):
     server = servers(kind)
     with Front(server) as front:
         command = server.recipe("sh", front.port).replace("curl", "curl -sS --fail-with-body --noproxy '*'")
-        subprocess.run(command, shell=True, check=True, timeout=60)
+        subprocess.run(command, shell=True, check=True, timeout=DEADLINE)
         assert front.calls() == 1
     if kind in STORES:
         assert_stored_once(server, [1])
@@ -297,7 +300,7 @@ def test_influxdbs_shell_writes(servers):
 
     def write(number):
         subprocess.run(["influx", "-host", "127.0.0.1", "-port", str(front.port), "-database", "metrics",
-                        "-execute", f"INSERT {server.item(number).decode()}"], check=True, timeout=60)
+                        "-execute", f"INSERT {server.item(number).decode()}"], check=True, timeout=DEADLINE)
 
     with Front(server, LINGER) as front:
         together(write, range(8))

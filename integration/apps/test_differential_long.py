@@ -4,6 +4,8 @@ import pytest
 from apps import cases, differential
 from apps.real_servers import COMMANDS
 
+pytestmark = [pytest.mark.nightly, pytest.mark.realtime]
+
 
 @pytest.mark.parametrize("server", COMMANDS)
 def test_every_difference_is_in_the_list(server, rng):

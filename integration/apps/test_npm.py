@@ -4,9 +4,13 @@ import os
 import shutil
 import subprocess
 
+import pytest
+
 from apps.real_servers import in_front_of
 from harness import Process, accepts, free_port, node_environment
 from harness.sidecar import ask
+
+pytestmark = [pytest.mark.nightly, pytest.mark.realtime]
 
 # Without uplinks, a web page and the audit middleware, the registry contacts no other host.
 CONFIG = {

@@ -3,6 +3,8 @@ import pytest
 
 from apps import recipes
 
+pytestmark = [pytest.mark.nightly, pytest.mark.realtime]
+
 
 @pytest.mark.parametrize("name", ["uvicorn", "puma"])
 def test_the_server_learns_the_address_and_restarts_without_a_failure(name):

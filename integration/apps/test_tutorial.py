@@ -2,8 +2,6 @@
 import contextlib
 import re
 
-import pytest
-
 from apps.real_servers import DOCS
 from apps.recipes import Terminal
 from harness.sidecar import namespace_or_skip
@@ -13,7 +11,7 @@ def test_each_block_prints_what_the_tutorial_shows():
     page = (DOCS / "tutorial/README.md").read_text()
     steps = re.findall(r"^```sh\n(.*?)^```\n\n```text\n(.*?)^```$", page, re.M | re.S)
     assert 0 < 2 * len(steps) == len(re.findall(r"^```\w", page, re.M)), "each block needs its output"
-    namespace = namespace_or_skip(pytest)
+    namespace = namespace_or_skip()
     with contextlib.closing(namespace), namespace.entered(), Terminal() as terminal:
         terminal.run(f"export TMPDIR={terminal.directory} no_proxy='*'")
         for commands, shown in steps:

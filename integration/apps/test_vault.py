@@ -8,12 +8,11 @@ import shutil
 import ssl
 import subprocess
 import threading
-import time
 
 import pytest
 
 from apps.recipes import configuration
-from harness import Process
+from harness import Process, clock
 from harness.pki import ROOT
 from harness.sidecar import Sidecar, namespace_or_skip, wait_until
 
@@ -21,7 +20,11 @@ VAULT = shutil.which("vault", path=os.environ["PATH"] + ":/usr/local/lib/outride
 PORT = 8200
 PATIENCE = 90
 
-pytestmark = pytest.mark.skipif(not VAULT, reason="vault is not installed (scripts/setup nightly)")
+pytestmark = [
+    pytest.mark.nightly,
+    pytest.mark.realtime,
+    pytest.mark.skipif(not VAULT, reason="vault is not installed (scripts/setup nightly)"),
+]
 
 
 def call(connection, method, path, body=None, token=""):
@@ -87,9 +90,9 @@ class Writer(threading.Thread):
 
     def run(self):
         while not self.over.wait(0.02):
-            began = time.monotonic()
+            began = clock.now()
             result = through_sidecar("PUT", f"secret/{len(self.writes)}", {"a": "b"}, token=self.token)
-            self.writes.append((*result, time.monotonic() - began))
+            self.writes.append((*result, clock.now() - began))
 
     def wait_for_successes(self):
         count = len(self.writes) + 20
@@ -112,7 +115,7 @@ def start_cluster(stack, directory):
     """Returns three unsealed voters and the root token. The calling thread enters their namespace."""
     hosts = directory / "hosts"
     hosts.write_text("".join(f"127.0.0.{10 + number} vault-{number}\n" for number in range(3)))
-    namespace = namespace_or_skip(pytest, files={"/etc/hosts": hosts})
+    namespace = namespace_or_skip(files={"/etc/hosts": hosts})
     stack.callback(namespace.close)
     stack.enter_context(namespace.entered())
     nodes = [Node(number, namespace) for number in range(3)]

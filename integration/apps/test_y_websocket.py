@@ -5,14 +5,15 @@ import json
 import pathlib
 import signal
 import subprocess
-import time
 
 import pytest
 
 from apps.recipes import configuration
-from harness import Process, accepts, free_port, node_environment
+from harness import Process, accepts, clock, free_port, node_environment
 from harness.quorum import Quorum
 from harness.sidecar import Sidecar, wait_until
+
+pytestmark = [pytest.mark.nightly, pytest.mark.realtime]
 
 ROOMS = 12
 PATIENCE = 90
@@ -70,13 +71,13 @@ class Clients:
         rooms that were disconnected."""
         before, cut = self.tell("type"), []
         self.type_a_while()
-        began = time.monotonic()
+        began = clock.now()
         yield cut
         self.type_a_while()
         self.tell("rest")
         wait_until(lambda: self.converged() == ROOMS, PATIENCE, f"equal texts after {what}", 0.1)
         cut += [i for i, room in enumerate(self.tell("report")) if room["cuts"] > before[i]["cuts"]]
-        seconds = time.monotonic() - began
+        seconds = clock.now() - began
         print(f"{what}: {len(cut)} of {ROOMS} rooms reconnected; all converged after {seconds:.1f} s")
 
 
@@ -105,7 +106,7 @@ def test_without_outrider_clients_at_different_servers_do_not_converge(stack):
     clients.tell("type")
     clients.type_a_while()
     clients.tell("rest")
-    time.sleep(1)
+    clock.sleep(1)
     assert clients.converged() == 0
 
 

@@ -10,12 +10,13 @@ import struct
 import subprocess
 import tempfile
 import threading
-import time
 
 import pytest
 
-from harness import free_port, toml_table
-from harness.quorum import TIMEOUT, ControlNode, Quorum, Refused, copied_data, raw, refused, text
+from harness import clock, free_port, toml_table
+from harness.built import PROGRAM
+from harness.clock import DEADLINE
+from harness.quorum import ControlNode, Quorum, Refused, copied_data, raw, refused, text
 from harness.sidecar import run, run_unprivileged, wait_until
 
 
@@ -231,7 +232,7 @@ def test_a_client_that_asks_without_reading_is_no_longer_read(quorum):
             except TimeoutError:
                 break
         assert sent < bound, "everything was read"
-        stream.socket.settimeout(TIMEOUT)
+        stream.socket.settimeout(DEADLINE)
         cut = sent % len(message)
         rest = threading.Thread(target=stream.socket.sendall, args=(message[cut:] if cut else b"",))
         rest.start()
@@ -261,7 +262,7 @@ def test_watchers_that_hang_up_do_no_harm(quorum):
             stream.close()
         stop.set()
         writer.join()
-    wait_until(lambda: node.metric("outrider_control_watchers") == 0, TIMEOUT, "no watchers")
+    wait_until(lambda: node.metric("outrider_control_watchers") == 0, DEADLINE, "no watchers")
 
 
 def test_a_watcher_that_does_not_read_gets_everything_when_it_reads_again(quorum):
@@ -294,7 +295,7 @@ def test_what_is_too_large_is_refused(quorum):
     ("/v3/lease/keepalive", b'{"ID":"x"}', 400), ("/v3/kv/txn", b"[" * 100_000, 400)])
 def test_malformed_requests_are_refused(quorum, path, body, status):
     node = quorum.nodes[0]
-    with socket.create_connection(("127.0.0.1", node.port), TIMEOUT) as connection:
+    with socket.create_connection(("127.0.0.1", node.port), DEADLINE) as connection:
         connection.sendall(b"POST %s HTTP/1.1\r\nHost: x\r\nConnection: close\r\nContent-Length: %d\r\n\r\n%s"
                            % (path.encode(), len(body), body))
         assert int(connection.makefile("rb").readline().split()[1]) == status
@@ -305,15 +306,15 @@ def test_strangers_on_the_peer_port_do_no_harm(quorum):
     for data in (b"GET / HTTP/1.1\r\n\r\n", b"\0" * 100, os.urandom(5000), struct.pack("<II", 1 << 30, 0),
                  struct.pack("<II", 1 << 20, 0),  # as long as a frame may be, but not the first
                  struct.pack("<II", 4, 0) + b"abcd"):
-        with socket.create_connection(("127.0.0.1", node.peer_port), TIMEOUT) as connection:
+        with socket.create_connection(("127.0.0.1", node.peer_port), DEADLINE) as connection:
             connection.sendall(data)
-            connection.settimeout(TIMEOUT)
+            connection.settimeout(DEADLINE)
             try:
                 while connection.recv(4096):
                     pass
             except ConnectionResetError:
                 pass
-    with socket.create_connection(("127.0.0.1", node.peer_port), TIMEOUT) as slow:  # never a whole handshake
+    with socket.create_connection(("127.0.0.1", node.peer_port), DEADLINE) as slow:  # never a whole handshake
         slow.sendall(struct.pack("<II", 60_000, 0))
         slow.settimeout(0.05)
 
@@ -325,8 +326,8 @@ def test_strangers_on_the_peer_port_do_no_harm(quorum):
                 return False
             except OSError:
                 return True
-        wait_until(ended, TIMEOUT, "the end of one who never says who it is")
-    idle = [socket.create_connection(("127.0.0.1", node.peer_port), TIMEOUT) for _ in range(100)]
+        wait_until(ended, DEADLINE, "the end of one who never says who it is")
+    idle = [socket.create_connection(("127.0.0.1", node.peer_port), DEADLINE) for _ in range(100)]
     node.put("still", "here")
     for connection in idle:
         connection.close()
@@ -362,7 +363,8 @@ def test_a_killed_leader_is_replaced_and_comes_back(quorum):
         node.put(f"meanwhile/{node.node_name}", "x")
         assert node.range("before") == {"before": "kept"}
     leader.start()
-    wait_until(lambda: leader.metric("outrider_control_has_leader") == 1, TIMEOUT, "the old leader to follow")
+    wait_until(lambda: leader.metric("outrider_control_has_leader") == 1, DEADLINE,
+               "the old leader to follow")
     for node in others:
         assert leader.range(f"meanwhile/{node.node_name}") == {f"meanwhile/{node.node_name}": "x"}
 
@@ -376,7 +378,7 @@ def test_a_paused_leader_tells_nothing_old_when_it_goes_on(quorum):
     try:
         quorum.leader(among=others)
         others[0].put("paused", "new")
-        wait_until(lambda: others[0].call("/lease/timetolive", {"ID": lease}).get("TTL") == "-1", TIMEOUT,
+        wait_until(lambda: others[0].call("/lease/timetolive", {"ID": lease}).get("TTL") == "-1", DEADLINE,
                    "the lease to expire")
         # They wait in its socket: it reads them before it knows how long it slept.
         early = [leader.stream("/lease/keepalive", {"ID": lease}) for _ in range(3)]
@@ -444,14 +446,14 @@ def test_a_node_that_missed_a_snapshot_is_sent_it():
             others[0].put("many", "z" * 20_000 + str(i))
         behind.start()
         wait_until(lambda: behind.metric("outrider_control_applied_index") == others[0].metric(
-                     "outrider_control_applied_index"), TIMEOUT, "the node to catch up")
+                     "outrider_control_applied_index"), DEADLINE, "the node to catch up")
         assert behind.range("many", serializable=True)["many"].endswith("399")
         assert "installed the leader's snapshot of entry" in behind.log(None)
         names = os.listdir(behind.data)
         assert any(name.startswith("snapshot-") and name.endswith(".snap") for name in names), names
         behind.kill()
         behind.start()
-        wait_until(lambda: behind.range("many", serializable=True).get("many", "").endswith("399"), TIMEOUT,
+        wait_until(lambda: behind.range("many", serializable=True).get("many", "").endswith("399"), DEADLINE,
                    "it to have it after a restart")
     finally:
         quorum.stop()
@@ -461,8 +463,8 @@ def test_a_node_that_missed_a_snapshot_is_sent_it():
 
 def refusal(node):
     node.command()
-    done = subprocess.run([os.path.abspath(os.environ["OUTRIDER_BIN"]), "control", "-c", str(node.config)],
-                          capture_output=True, text=True, timeout=TIMEOUT)
+    done = subprocess.run([PROGRAM, "control", "-c", str(node.config)],
+                          capture_output=True, text=True, timeout=DEADLINE)
     assert done.returncode == 1, done
     return done.stderr
 
@@ -527,7 +529,7 @@ def test_nodes_with_different_lists_refuse_each_other_and_say_why():
     b = ControlNode("b", free_port(), ports[1], {"a": f"127.0.0.1:{ports[0]}", "b": f"127.0.0.1:{ports[1]}",
                                                  "c": f"127.0.0.1:{ports[2]}"})
     with a, b:
-        wait_until(lambda: "belongs to another cluster" in a.log(None) + b.log(None), TIMEOUT,
+        wait_until(lambda: "belongs to another cluster" in a.log(None) + b.log(None), DEADLINE,
                    "a refusal in the log")
         assert a.get("/health")[0] == 503
 
@@ -535,7 +537,7 @@ def test_nodes_with_different_lists_refuse_each_other_and_say_why():
 def test_mistakes_in_the_file_are_named(tmp_path):
     file = tmp_path / "control.toml"
     file.write_text('[control]\ndata = "/tmp/x"\npears = {}\nheartbeat = "400ms"\n')
-    done = subprocess.run([os.environ["OUTRIDER_BIN"], "validate", "-c", str(file)], capture_output=True,
+    done = subprocess.run([PROGRAM, "validate", "-c", str(file)], capture_output=True,
                           text=True)
     assert done.returncode == 1
     assert "control.pears: unknown key (did you mean 'peers'" in done.stdout or "unknown key" in done.stdout
@@ -583,7 +585,7 @@ def test_a_full_store_says_its_limit_and_is_emptied_as_it_says():
         deleted = node.call("/kv/deleterange",
                             {"key": text("k"), "range_end": text("l")})["header"]["revision"]
         assert int(deleted) == int(last) + 2
-        wait_until(lambda: node.metric("outrider_control_store_bytes") < 1 << 19, TIMEOUT,
+        wait_until(lambda: node.metric("outrider_control_store_bytes") < 1 << 19, DEADLINE,
                    "the deletion to be compacted")
         node.put("k", "there is room again")
     finally:
@@ -613,21 +615,21 @@ def test_history_does_not_fill_the_store():
 def test_history_is_kept_for_its_time_and_no_longer():
     quorum = Quorum(history="2s").start()
     try:
-        begun = time.monotonic()
+        begun = clock.now()
         first = quorum.nodes[0].put("k", "1")["header"]["revision"]
         quorum.nodes[0].put("k", "2")
-        while (read := time.monotonic()) - begun < 10:
+        while (read := clock.now()) - begun < 10:
             try:
                 assert quorum.nodes[0].range("k", revision=first) == {"k": "1"}
             except Refused as refusal:
                 assert refusal.response["error"] == "etcdserver: mvcc: required revision has been compacted"
                 break
-            time.sleep(0.05)  # the pause of a poll, bounded by the loop
+            clock.sleep(0.05)  # the pause of a poll, bounded by the loop
         assert 2 <= read - begun < 10
         for node in quorum.nodes:
             assert node.range("k") == {"k": "2"}
             wait_until(lambda node=node: node.metric("outrider_control_compacted_revision") == int(first) + 1,
-                       TIMEOUT, "the compaction")
+                       DEADLINE, "the compaction")
     finally:
         quorum.stop()
 
@@ -639,7 +641,7 @@ def test_one_node_is_a_quorum():
         node.put("alone", "1")
         node.stop_keeping_data()
         node.start()
-        wait_until(lambda: node.metric("outrider_control_leader") == 1, TIMEOUT, "a leader")
+        wait_until(lambda: node.metric("outrider_control_leader") == 1, DEADLINE, "a leader")
         assert node.range("alone") == {"alone": "1"}
         assert node.status()["raftTerm"] != "1"
     finally:
@@ -649,11 +651,11 @@ def test_one_node_is_a_quorum():
 def test_a_graceful_stop_hands_the_leadership_over(quorum):
     leader = quorum.leader()
     leader.signal(signal.SIGTERM)
-    begun = time.monotonic()
+    begun = clock.now()
     assert leader.wait() == 0
     leader._forget()
     assert "handing the leadership to" in leader.log(None)
-    assert time.monotonic() - begun < TIMEOUT
+    assert clock.now() - begun < 30
     quorum.nodes[0].start() if leader is quorum.nodes[0] else leader.start()
     quorum.leader()
 
@@ -665,10 +667,10 @@ def test_requests_in_receipt_are_bounded_together(quorum):
     held = []
     try:
         for _ in range(200):  # of 1.4 MB: 280 MB, of which 256 MiB are taken
-            client = socket.create_connection(("127.0.0.1", node.port), timeout=TIMEOUT)
+            client = socket.create_connection(("127.0.0.1", node.port), timeout=DEADLINE)
             held.append(client)
             client.sendall(head + b"x" * 1_400_000)
-        response_head = select.select(held, [], [], TIMEOUT)[0][0].recv(4096).decode()
+        response_head = select.select(held, [], [], DEADLINE)[0][0].recv(4096).decode()
         assert response_head.startswith("HTTP/1.1 429 ") and "etcdserver: too many requests" in response_head
         node.put("k", "v")  # small ones find room
         responded = select.select(held, [], [], 0)[0]

@@ -4,7 +4,8 @@ import json
 
 import pytest
 
-from harness.quorum import TIMEOUT, Quorum, raw, text
+from harness.clock import DEADLINE
+from harness.quorum import Quorum, raw, text
 from harness.sidecar import run, wait_until
 
 KEYS = 1000
@@ -47,9 +48,9 @@ def test_history_takes_at_most_64_mib_of_memory(quorum):
     large = "v" * (1 << 20)
     revisions = [int(leader.put("large", f"{large}{turn}")["header"]["revision"]) for turn in range(200)]
     for node in quorum.nodes:
-        wait_until(lambda node=node: node.metric("outrider_control_revision") == revisions[-1], TIMEOUT,
+        wait_until(lambda node=node: node.metric("outrider_control_revision") == revisions[-1], DEADLINE,
                    "all of it")
-        wait_until(lambda node=node: node.metric("outrider_control_history_bytes") <= 64 << 20, TIMEOUT,
+        wait_until(lambda node=node: node.metric("outrider_control_history_bytes") <= 64 << 20, DEADLINE,
                    "the compaction")
     assert leader.range("large", revision=str(revisions[-20])) == {"large": f"{large}180"}
 
@@ -76,8 +77,8 @@ def test_hashes_backups_and_writes_beside_a_large_compaction(quorum, tmp_path):
         return {(each["header"]["revision"], each["hash"])
                 for each in found if each["header"]["revision"] == str(revision)}
 
-    wait_until(lambda: len(agreed()) == 1, TIMEOUT, "one hash")
+    wait_until(lambda: len(agreed()) == 1, DEADLINE, "one hash")
     for node in quorum.nodes:
-        wait_until(lambda: node.metric("outrider_control_store_bytes") < full / 20, TIMEOUT,
+        wait_until(lambda: node.metric("outrider_control_store_bytes") < full / 20, DEADLINE,
                    "what was compacted to be gone")
         assert node.range("h/00000", serializable=True) == {"h/00000": VALUE + "29"}

@@ -12,8 +12,11 @@ import grpc
 import pytest
 from etcd3 import etcdrpc
 
-from harness.quorum import TIMEOUT, Quorum, Refused, raw, text
+from harness.clock import DEADLINE
+from harness.quorum import Quorum, Refused, raw, text
 from harness.sidecar import wait_until
+
+pytestmark = pytest.mark.slow
 
 COUNT = 100
 SIZE = 1_000_000
@@ -43,7 +46,7 @@ def resident_bytes(node):
 @contextlib.contextmanager
 def begun_range(node):
     """Yields a response whose body the client has not read."""
-    with contextlib.closing(node.connect(TIMEOUT)) as connection:
+    with contextlib.closing(node.connect(DEADLINE)) as connection:
         connection.request("POST", "/v3/kv/range", json.dumps(EVERYTHING))
         response = connection.getresponse()
         assert response.status == 200
@@ -104,7 +107,8 @@ def test_pipelined_ranges_are_complete_after_the_client_has_finished_sending(quo
     node = quorum.leader()
     body = json.dumps({**EVERYTHING, "limit": 3}).encode()
     request = b"POST /v3/kv/range HTTP/1.1\r\nHost: x\r\nContent-Length: %d\r\n\r\n%s" % (len(body), body)
-    with socket.create_connection((node.host, node.port), TIMEOUT) as client, client.makefile("rb") as stream:
+    with socket.create_connection((node.host, node.port),
+                                  DEADLINE) as client, client.makefile("rb") as stream:
         client.sendall(3 * request)
         client.shutdown(socket.SHUT_WR)
         _, *responses = stream.read().split(b"HTTP/1.1 200 OK\r\n")
@@ -121,7 +125,7 @@ def test_a_burst_of_large_writes_waits_instead_of_failing(quorum):
     body = json.dumps({"key": text("burst"), "value": text("x" * SIZE)}).encode()
     request = b"POST /v3/kv/put HTTP/1.1\r\nHost: x\r\nContent-Length: %d\r\n\r\n%s" % (len(body), body)
     with contextlib.ExitStack() as stack:
-        clients = [stack.enter_context(socket.create_connection((node.host, node.port), TIMEOUT))
+        clients = [stack.enter_context(socket.create_connection((node.host, node.port), DEADLINE))
                    for _ in range(80)]
         for client in clients:
             client.sendall(request[:-1])
@@ -137,7 +141,7 @@ def test_a_range_keeps_its_revision_while_its_keys_are_deleted_and_compacted(quo
     node = quorum.followers()[0]
     with begun_range(node) as response:
         delete_and_compact(node)
-        wait_until(lambda: node.metric("outrider_control_store_bytes") < 2 * SIZE, TIMEOUT, "the collection")
+        wait_until(lambda: node.metric("outrider_control_store_bytes") < 2 * SIZE, DEADLINE, "the collection")
         found = json.load(response)
     assert found["count"] == str(COUNT)
     assert all(raw(found["kvs"][number]["value"]) == value(number) for number in range(COUNT))

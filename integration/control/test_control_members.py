@@ -6,12 +6,13 @@ import signal
 import socket
 import subprocess
 import threading
-import time
 
 import pytest
 
-from harness import accepts, free_port
-from harness.quorum import TIMEOUT, ControlNode, Quorum, Refused, raw, refused, text
+from harness import accepts, clock, free_port
+from harness.built import PROGRAM
+from harness.clock import DEADLINE
+from harness.quorum import ControlNode, Quorum, Refused, raw, refused, text
 from harness.sidecar import wait_until
 
 BUMP = 1_000_000_000  # revisions that a restore leaves out
@@ -27,8 +28,8 @@ def quorum():
 
 
 def run(*arguments, expect=0):
-    done = subprocess.run([os.environ["OUTRIDER_BIN"], *map(str, arguments)], capture_output=True, text=True,
-                          timeout=TIMEOUT)
+    done = subprocess.run([PROGRAM, *map(str, arguments)], capture_output=True, text=True,
+                          timeout=DEADLINE)
     assert done.returncode == expect, done
     return done
 
@@ -67,7 +68,7 @@ def move(node, through):
 
 
 def caught_up(node, leader):
-    wait_until(lambda: applied(node) == applied(leader), TIMEOUT, f"{node.node_name} to catch up")
+    wait_until(lambda: applied(node) == applied(leader), DEADLINE, f"{node.node_name} to catch up")
 
 
 class Writer:
@@ -82,7 +83,7 @@ class Writer:
         self.thread = threading.Thread(target=self.work)
 
     def work(self):
-        last = time.monotonic()
+        last = clock.now()
         for number in range(10**9):
             if self.stopped.is_set():
                 return
@@ -91,7 +92,7 @@ class Writer:
                 nodes[number % len(nodes)].put(f"written/{number}", str(number))
             except (OSError, Refused):
                 continue
-            now = time.monotonic()
+            now = clock.now()
             self.longest = max(self.longest, now - last)
             last = now
             self.acknowledged.append(number)
@@ -111,7 +112,7 @@ class Writer:
 
     def wait_for_more(self, count=20):
         goal = len(self.acknowledged) + count
-        wait_until(lambda: len(self.acknowledged) >= goal, TIMEOUT, "more writes")
+        wait_until(lambda: len(self.acknowledged) >= goal, DEADLINE, "more writes")
 
 
 def test_a_learner_is_added_promoted_and_removed(quorum):
@@ -121,7 +122,7 @@ def test_a_learner_is_added_promoted_and_removed(quorum):
     join(quorum, node, through, learner=True)
     leader = quorum.leader()
     caught_up(node, leader)
-    wait_until(lambda: "core-9" in members(through), TIMEOUT, "its name")  # which its connection tells
+    wait_until(lambda: "core-9" in members(through), DEADLINE, "its name")  # which its connection tells
     assert members(through)["core-9"]["isLearner"]
     assert node.status()["isLearner"]
     assert node.range("before") == {"before": "1"}
@@ -131,7 +132,7 @@ def test_a_learner_is_added_promoted_and_removed(quorum):
     identity = members(through)["core-9"]["ID"]
     response = through.call("/cluster/member/promote", {"ID": identity})
     assert len(response["members"]) == 4
-    wait_until(lambda: not members(node)["core-9"].get("isLearner"), TIMEOUT, "it to vote")
+    wait_until(lambda: not members(node)["core-9"].get("isLearner"), DEADLINE, "it to vote")
     with pytest.raises(Refused) as again:
         through.call("/cluster/member/promote", {"ID": identity})
     assert again.value.response["error"] == "etcdserver: can only promote a learner member"
@@ -140,7 +141,7 @@ def test_a_learner_is_added_promoted_and_removed(quorum):
     node.start()  # its own data is enough now, `join` or not
     caught_up(node, quorum.leader())
     through.call("/cluster/member/remove", {"ID": identity})
-    wait_until(lambda: not node.alive(), TIMEOUT, "the removed node to end")
+    wait_until(lambda: not node.alive(), DEADLINE, "the removed node to end")
     assert node.wait() == 3
     assert "was removed from the cluster" in node.log(None)
     assert "core-9" not in members(through)
@@ -166,7 +167,7 @@ def test_a_dead_node_is_replaced_while_clients_write(quorum):
         node = newcomer(quorum)
         join(quorum, node, through)
         wait_until(lambda: "core-9" in members(through) and not members(through)["core-9"].get("isLearner"),
-                   TIMEOUT, "it to vote")
+                   DEADLINE, "it to vote")
         writer.wait_for_more()
         another = next(other for other in quorum.nodes if other is not node and other is not quorum.leader())
         another.kill()  # the new one is needed now
@@ -181,7 +182,7 @@ def test_the_leader_can_be_removed(quorum):
     others = quorum.followers()
     identity = members(leader)[leader.node_name]["ID"]
     others[0].call("/cluster/member/remove", {"ID": identity})
-    wait_until(lambda: not leader.alive(), TIMEOUT, "the removed node to end")
+    wait_until(lambda: not leader.alive(), DEADLINE, "the removed node to end")
     assert leader.wait() == 3
     quorum.nodes.remove(leader)
     quorum.leader()
@@ -195,7 +196,7 @@ def test_a_node_that_is_asked_to_remove_itself_says_that_it_did(quorum, role):
     identity = members(node)[node.node_name]["ID"]
     response = node.call("/cluster/member/remove", {"ID": identity})
     assert len(response["members"]) == 2 and identity not in [member["ID"] for member in response["members"]]
-    wait_until(lambda: not node.alive(), TIMEOUT, "the removed node to end")
+    wait_until(lambda: not node.alive(), DEADLINE, "the removed node to end")
     assert node.wait() == 3
     quorum.nodes.remove(node)
     assert node.node_name not in members(quorum.leader())
@@ -236,7 +237,7 @@ def test_a_rolling_restart_loses_no_write_and_little_time(quorum):
             writer.wait_for_more()
     for node in quorum.nodes:
         writer.check(node)
-    assert writer.longest < TIMEOUT
+    assert writer.longest < 30
 
 
 def test_a_backup_replaces_nothing_unasked(tmp_path):
@@ -323,7 +324,7 @@ def test_a_backup_becomes_a_new_cluster(quorum, tmp_path):
     revision = int(quorum.nodes[0].put("last", "1")["header"]["revision"])
     file = tmp_path / "backup.snap"
     source = quorum.followers()[0]
-    wait_until(lambda: source.metric("outrider_control_revision") == revision, TIMEOUT, "all of it there")
+    wait_until(lambda: source.metric("outrider_control_revision") == revision, DEADLINE, "all of it there")
     saved = json.loads(run("ctl", "--endpoints", f"127.0.0.1:{source.port}", "--json", "snapshot", "save",
                            file).stdout)
     assert saved["revision"] == revision and saved["keys"] == 202 and saved["leases"] == 1
@@ -363,7 +364,7 @@ def test_a_backup_becomes_a_new_cluster(quorum, tmp_path):
         restored.nodes[0].kill()
         restored.leader()
         restored.nodes[0].start()
-        wait_until(lambda: restored.nodes[0].range("b/new", serializable=True) == {"b/new": "y"}, TIMEOUT,
+        wait_until(lambda: restored.nodes[0].range("b/new", serializable=True) == {"b/new": "y"}, DEADLINE,
                    "it to follow")
     finally:
         restored.stop()
@@ -400,7 +401,7 @@ def test_a_node_that_does_not_know_what_is_committed_makes_no_backup(quorum, tmp
     for i in range(10):
         quorum.nodes[0].put(f"k{i}", "v")
     one, *others = quorum.nodes
-    wait_until(lambda: len(one.range("k", range_end=text("l"), serializable=True)) == 10, TIMEOUT,
+    wait_until(lambda: len(one.range("k", range_end=text("l"), serializable=True)) == 10, DEADLINE,
                "all of it")
     for node in others:
         node.kill()
@@ -415,7 +416,7 @@ def test_a_node_that_does_not_know_what_is_committed_makes_no_backup(quorum, tmp
     assert "this node has not heard from a leader since its start" in said and file.read_bytes() == good
     others[0].start()
     quorum.leader(among=[one, others[0]])
-    wait_until(lambda: len(one.range("k", range_end=text("l"), serializable=True)) == 10, TIMEOUT,
+    wait_until(lambda: len(one.range("k", range_end=text("l"), serializable=True)) == 10, DEADLINE,
                "all of it")
     run(*save)
     others[1].start()
@@ -429,7 +430,7 @@ def test_half_a_backup_does_not_look_like_a_whole_one(quorum):
         stream.end_input()
         stream.next()  # and no more, so that most of it is still there when the node ends
         node.signal(signal.SIGTERM)
-        wait_until(lambda: not accepts(node.port), TIMEOUT, "the node to refuse new connections")
+        wait_until(lambda: not accepts(node.port), DEADLINE, "the node to refuse new connections")
         rest = b""
         try:
             while piece := stream.socket.recv(1 << 20):
@@ -448,11 +449,11 @@ def test_joining_waits_until_the_member_is_added(quorum):
     node.start()
     del node.ready
     quorum.nodes[0].call("/cluster/member/add", {"peerURLs": [f"127.0.0.1:{node.peer_port}"]})
-    wait_until(node.ready, TIMEOUT, "it to serve")
+    wait_until(node.ready, DEADLINE, "it to serve")
     quorum.nodes.append(node)
     caught_up(node, quorum.leader(among=quorum.nodes[:3]))
     wait_until(lambda: not members(quorum.nodes[0]).get("core-9", {"isLearner": True}).get("isLearner"),
-               TIMEOUT, "it to vote")
+               DEADLINE, "it to vote")
 
 
 def test_a_voter_whose_disk_was_emptied_is_not_taken_back(quorum):
@@ -466,13 +467,13 @@ def test_a_voter_whose_disk_was_emptied_is_not_taken_back(quorum):
     node.start()
     del node.ready
     wait_until(lambda: any("the member with this address votes" in one.log(None) for one in quorum.nodes),
-               TIMEOUT, "a member to say why")
+               DEADLINE, "a member to say why")
     through = quorum.leader()
     through.call("/cluster/member/remove", {"ID": identity})
     through.call("/cluster/member/add", {"peerURLs": [f"127.0.0.1:{node.peer_port}"]})
-    wait_until(node.ready, TIMEOUT, "it to serve")
+    wait_until(node.ready, DEADLINE, "it to serve")
     quorum.nodes.append(node)
-    wait_until(lambda: "core-9" in members(through), TIMEOUT, "its name")
+    wait_until(lambda: "core-9" in members(through), DEADLINE, "its name")
     assert members(through)["core-9"]["ID"] != identity
 
 
@@ -486,7 +487,7 @@ def test_what_keeps_a_node_from_joining_is_said_once():
                           stderr=subprocess.STDOUT, text=True) as child:
         try:
             for listener in [*listeners.values()] * 3:  # three rounds, and the beginning of a fourth
-                listener.settimeout(TIMEOUT)
+                listener.settimeout(DEADLINE)
                 with listener.accept()[0] as question:
                     question.recv(1 << 16)  # what is not read would make the end a reset
             listeners["core-0"].accept()

@@ -4,7 +4,8 @@ import contextlib
 import pytest
 
 from harness import free_port
-from harness.quorum import TIMEOUT, ControlNode, text
+from harness.clock import DEADLINE
+from harness.quorum import ControlNode, text
 from harness.quorum_torture import RelayedQuorum
 from harness.sidecar import wait_until
 
@@ -20,19 +21,19 @@ def quorum():
 
 
 def reason(node):
-    status, body = node.get("/ready", TIMEOUT)
+    status, body = node.get("/ready", DEADLINE)
     assert (status == 200) == (body == b"ready\n")
     return body.decode().strip()
 
 
 def await_ready(*nodes):
     for node in nodes:
-        wait_until(lambda n=node: reason(n) == "ready", TIMEOUT, f"{node.node_name} being ready", 0.02)
+        wait_until(lambda n=node: reason(n) == "ready", DEADLINE, f"{node.node_name} being ready", 0.02)
 
 
 def kill(node):
     node.child.kill()
-    node.child.wait(TIMEOUT)
+    node.child.wait(DEADLINE)
 
 
 @pytest.mark.parametrize("cut", ["outbound", "inbound"])
@@ -49,9 +50,9 @@ def test_a_started_node_waits_for_a_voter_that_the_leader_hears(quorum, cut):
         assert said != "ready"
         return f"waiting for a connection with {other.node_name}, which" in said
 
-    wait_until(waits, TIMEOUT, "the reason", 0.02)
+    wait_until(waits, DEADLINE, "the reason", 0.02)
     # One direction works, so one end sees an open connection until its handshake fails.
-    wait_until(lambda: waits() and "no response" in started.log(None), TIMEOUT, "a failed handshake", 0.02)
+    wait_until(lambda: waits() and "no response" in started.log(None), DEADLINE, "a failed handshake", 0.02)
     started.put("it", "serves all the same")
     assert reason(other) == "ready"
     quorum.relay.heal()
@@ -93,7 +94,7 @@ def test_only_the_loss_of_the_majority_makes_a_node_unready(quorum):
         return all(status.get("leader") and int(status["raftTerm"]) > term
                    for status in map(ControlNode.status, survivors))
 
-    wait_until(elected, TIMEOUT, "a new leader")
+    wait_until(elected, DEADLINE, "a new leader")
     kill(survivors[1])
-    wait_until(lambda: reason(survivors[0]) == "no leader is known", TIMEOUT, "the loss of the majority")
+    wait_until(lambda: reason(survivors[0]) == "no leader is known", DEADLINE, "the loss of the majority")
     await_ready(survivors[1].start(), survivors[0])

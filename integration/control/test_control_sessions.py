@@ -8,7 +8,8 @@ import threading
 
 import pytest
 
-from harness.quorum import TIMEOUT, Quorum, Refused, raw, refused, text
+from harness.clock import DEADLINE
+from harness.quorum import Quorum, Refused, raw, refused, text
 from harness.session_writers import versions, writing
 from harness.sidecar import run, wait_until
 
@@ -124,7 +125,7 @@ def test_what_is_not_a_sessions_next_command_is_refused(quorum):
         "/kv/range", "/watch", "/lease/keepalive", "/lease/timetolive", "/session/open", "/session/close",
         "/cluster/member/add"))])
 def test_headers_that_cannot_be_kept_are_refused_before_anything_is_done(quorum, path, headers):
-    connection = http.client.HTTPConnection("127.0.0.1", quorum.nodes[0].port, timeout=TIMEOUT)
+    connection = http.client.HTTPConnection("127.0.0.1", quorum.nodes[0].port, timeout=DEADLINE)
     connection.request("POST", "/v3" + path, json.dumps({"key": text("never"), "value": text("x")}), headers)
     response = connection.getresponse()
     payload = json.loads(response.read())
@@ -157,7 +158,7 @@ def test_a_repeated_revocation_leaves_a_lease_of_the_same_id_its_end(quorum):
     quorum.nodes[0].put("ends", "x", lease="32")
     quorum.nodes[1].call("/lease/revoke", {"ID": "32"}, session=(session, 1))
     assert quorum.nodes[0].range("ends") == {"ends": "x"}
-    wait_until(lambda: not quorum.nodes[0].range("ends"), TIMEOUT, "the lease to end")
+    wait_until(lambda: not quorum.nodes[0].range("ends"), DEADLINE, "the lease to end")
 
 
 def test_what_filled_the_store_is_reported_as_done_when_it_is_retried(quorum):
@@ -185,7 +186,7 @@ def test_what_filled_the_store_is_reported_as_done_when_it_is_retried(quorum):
         except Refused as refusal:
             assert refusal.status == 429
             return None
-    wait_until(put, TIMEOUT, "room, since what was deleted is compacted")
+    wait_until(put, DEADLINE, "room, since what was deleted is compacted")
 
 
 def test_a_restored_cluster_knows_no_session_of_the_old_one(tmp_path):
@@ -234,11 +235,11 @@ def test_each_write_takes_effect_once_while_leaders_are_killed():
         with writing(quorum.nodes, 4) as writers:
             for _ in range(4):
                 done = sum(writer.done for writer in writers)
-                wait_until(lambda n=done: sum(writer.done for writer in writers) > n + 50, TIMEOUT, "writes")
+                wait_until(lambda n=done: sum(writer.done for writer in writers) > n + 50, DEADLINE, "writes")
                 leader = quorum.leader()
                 leader.kill()
                 done = sum(writer.done for writer in writers)
-                wait_until(lambda n=done: sum(writer.done for writer in writers) > n + 20, TIMEOUT,
+                wait_until(lambda n=done: sum(writer.done for writer in writers) > n + 20, DEADLINE,
                            "writes without it")
                 leader.start()
         done = [writer.done for writer in writers]
@@ -262,7 +263,8 @@ def test_ctl_says_of_each_write_that_it_was_done_while_leaders_are_killed():
         for count in itertools.count():
             if over.is_set():
                 return count
-            done = run("ctl", "--endpoints", endpoints, "kv", "put", f"ctl/{writer}", str(count), timeout=60)
+            done = run("ctl", "--endpoints", endpoints, "kv", "put", f"ctl/{writer}", str(count),
+                       timeout=DEADLINE)
             assert done.returncode == 0, done.stderr
         return 0
 
@@ -273,7 +275,7 @@ def test_ctl_says_of_each_write_that_it_was_done_while_leaders_are_killed():
                 for _ in range(4):
                     leader = quorum.leader()
                     seen = version(leader, "ctl/0")
-                    wait_until(lambda at=leader, n=seen: version(at, "ctl/0") > n + 2, TIMEOUT, "writes")
+                    wait_until(lambda at=leader, n=seen: version(at, "ctl/0") > n + 2, DEADLINE, "writes")
                     leader.kill()
                     quorum.leader()
                     leader.start()

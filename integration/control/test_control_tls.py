@@ -7,6 +7,7 @@ import subprocess
 import pytest
 
 from harness import free_port, toml_table
+from harness.clock import DEADLINE
 from harness.pki import (ADMIN, DOMAIN, LEDGER, ROOT, STRANGER, WEB, TlsClient, TlsSidecar, client_context,
                          tls_section)
 from harness.quorum import ControlNode, Quorum, refused, text
@@ -75,7 +76,8 @@ def test_etcdctl(node):
     def etcdctl(own, *arguments):
         return subprocess.run(["etcdctl", "--endpoints", f"https://localhost:{node.port}",
                                "--dial-timeout", "10s", *files_of(own), *arguments],
-                              env={"PATH": os.environ["PATH"]}, capture_output=True, text=True, timeout=30)
+                              env={"PATH": os.environ["PATH"]}, capture_output=True, text=True,
+                              timeout=DEADLINE)
     assert etcdctl(ADMIN, "put", "outrider/versions/etcdctl/1", "x").stdout == "OK\n"
     assert etcdctl(WEB, "endpoint", "status").returncode == 0  # its :authority is the whole URL
     assert "permission denied" in etcdctl(WEB, "--user", "root:x", "del", "--prefix", "outrider/").stderr

@@ -12,8 +12,10 @@ import uuid
 import pytest
 
 from harness import not_applicable
+from harness.clock import DEADLINE
 from harness.coordination import ALL, KINDS, Stream, WebSocket, b64, compare, key, plain, put, under
 from harness.sidecar import wait_until
+from harness.tiers import QUORUMS
 
 COMPACTED = "etcdserver: mvcc: required revision has been compacted"
 FUTURE = "etcdserver: mvcc: required revision is a future revision"
@@ -21,11 +23,9 @@ NO_KEY = "etcdserver: key is not provided"
 NO_LEASE = "etcdserver: requested lease not found"
 
 
-@pytest.fixture(scope="module", params=list(KINDS))
+@pytest.fixture(scope="module", params=QUORUMS)
 def cluster(request):
     kind = KINDS[request.param]
-    if kind.missing():
-        pytest.skip(kind.missing())
     with kind() as running:
         yield running
 
@@ -556,10 +556,10 @@ def test_a_lock_is_held_by_one_after_the_other(cluster, at):
             wait_until(lambda n=len(waiting): len(cluster.keys(under(at))) == n + 1, 30, "the next in line")
         assert not any(call.done() for call in waiting)
         assert cluster.body("/v3/lock/unlock", first) == {}
-        second = waiting[0].result(30)
+        second = waiting[0].result(DEADLINE)
         assert second["key"] == b64(f"{at}/{int(leases[1]):x}") and not waiting[1].done()
         cluster.ok("/v3/lease/revoke", {"ID": leases[1]})
-        assert waiting[1].result(30)["key"] == b64(f"{at}/{int(leases[2]):x}")
+        assert waiting[1].result(DEADLINE)["key"] == b64(f"{at}/{int(leases[2]):x}")
 
 
 def test_a_lock_without_a_lease_gets_one(cluster, at):
@@ -597,7 +597,7 @@ def test_an_election(cluster, at):
         assert plain(cluster.ok("/v3/election/leader", name)["kv"]["value"]) == "c"
         assert not other.done()
         assert cluster.body("/v3/election/resign", {"leader": leader}) == {}
-        assert other.result(30)["leader"]["lease"] == leases[1]
+        assert other.result(DEADLINE)["leader"]["lease"] == leases[1]
         assert plain(observer.line()["kv"]["value"]) == "b"
     cluster.refused("/v3/election/proclaim", {"leader": leader, "value": b64("d")}, 500, 2,
                     "election: not leader")

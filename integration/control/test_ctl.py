@@ -12,19 +12,20 @@ import uuid
 import pytest
 
 from harness import not_applicable
+from harness.built import PROGRAM
+from harness.clock import DEADLINE
 from harness.coordination import KINDS, b64, closed_port, ctl, plain
-from harness.sidecar import PROGRAM, run, wait_until
+from harness.sidecar import run, wait_until
+from harness.tiers import QUORUMS
 
 GROUPS = {"kv": ["get", "put", "create", "cas", "del", "compact"],
           "lease": ["grant", "revoke", "keepalive", "ttl", "list"],
           "member": ["list", "add", "remove", "promote", "update"], "leadership": ["list", "transfer"]}
 
 
-@pytest.fixture(scope="module", params=list(KINDS))
+@pytest.fixture(scope="module", params=QUORUMS)
 def cluster(request):
     kind = KINDS[request.param]
-    if kind.missing():
-        pytest.skip(kind.missing())
     with kind() as running:
         yield running
 
@@ -115,7 +116,7 @@ def test_keys_are_put_and_read_as_tables_values_and_json(cluster, at):
 
 def test_a_value_comes_from_standard_input(cluster, at):
     result = subprocess.run([PROGRAM, "ctl", "--endpoints", cluster.endpoints, "kv", "put", at, "-"],
-                            input=b"\x00\xff\n", capture_output=True, check=False, timeout=20)
+                            input=b"\x00\xff\n", capture_output=True, check=False, timeout=DEADLINE)
     assert result.returncode == 0, result
     kvs = json.loads(done(ctl(cluster, "kv", "get", at, "--json")))["kvs"]
     assert kvs[0]["value"] == b64(b"\x00\xff\n")
@@ -198,7 +199,7 @@ def test_a_watch_goes_on_until_it_is_interrupted(cluster, at):
         cluster.put(at, "2")
         assert watching.child.stdout.readline().endswith(f"{at}  2\n")
         watching.child.send_signal(signal.SIGINT)
-        assert watching.child.communicate(timeout=30) == ("", "") and watching.child.returncode == 0
+        assert watching.child.communicate(timeout=DEADLINE) == ("", "") and watching.child.returncode == 0
 
 
 # ---- leases ------------------------------------------------------------------------------------------------
@@ -233,7 +234,7 @@ def test_a_lease_is_kept_until_interrupted(cluster):
             for _ in range(5):
                 assert "renewed for" in keeping.stdout.readline()
             keeping.send_signal(signal.SIGTERM)
-            keeping.communicate(timeout=30)
+            keeping.communicate(timeout=DEADLINE)
             assert keeping.returncode == 0
         finally:
             keeping.kill()
@@ -249,7 +250,7 @@ def test_members_are_listed_added_and_removed(cluster):
     assert {member["ROLE"] for member in members} == {"voter"}
     # etcd refuses until all have been connected for five seconds; ctl asks again meanwhile.
     result = ctl(cluster, "--timeout", "20s", "member", "add", f"127.0.0.1:{closed_port()}", "--learner",
-                 timeout=40)
+                 timeout=DEADLINE)
     added = done(result)
     new = re.match(r"member (0x[0-9a-f]{16}) added\n", added).group(1)
     roles = {row["ID"]: row["ROLE"] for row in rows(added.split("\n", 1)[1])}

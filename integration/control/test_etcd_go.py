@@ -8,6 +8,8 @@ import pytest
 
 from harness.coordination import EtcdCluster, OutriderCluster
 
+pytestmark = [pytest.mark.nightly, pytest.mark.realtime]
+
 GOPATH = pathlib.Path("/usr/share/gocode")
 EXPECTED = ["has a leader true", "events 3000", "count 100", "observed a", "observed b",
             "rpc error: code = Unknown desc = election: no leader"]

@@ -18,9 +18,12 @@ import pytest
 from etcd3 import etcdrpc
 
 from harness import node_environment
-from harness.coordination import TIMEOUT, EtcdCluster, OutriderCluster, closed_port, key
+from harness.clock import DEADLINE
+from harness.coordination import EtcdCluster, OutriderCluster, closed_port, key
 from harness.quorum import Quorum
 from harness.sidecar import run, wait_until
+
+pytestmark = pytest.mark.needs("etcd", "etcdctl")
 
 ETCDCTL = os.environ.get("OUTRIDER_ETCDCTL", "etcdctl")  # for another version than Debian's
 Code = grpc.StatusCode
@@ -40,7 +43,8 @@ def command(endpoints, *words):
 
 
 def etcdctl(endpoints, *words, text="", check=True):
-    done = subprocess.run(command(endpoints, *words), input=text, capture_output=True, text=True, timeout=60,
+    done = subprocess.run(command(endpoints, *words), input=text, capture_output=True, text=True,
+                          timeout=DEADLINE,
                           check=False)
     assert done.returncode == 0 or not check, done
     return done.stdout if done.returncode == 0 else done.stderr.splitlines()[-1]
@@ -63,7 +67,7 @@ def failure(call):
 def watch(connection, name, **options):
     """A stream whose client has no more to say."""
     request = etcdrpc.WatchRequest(create_request=etcdrpc.WatchCreateRequest(key=name))
-    stream = etcdrpc.WatchStub(connection).Watch(iter([request]), timeout=TIMEOUT, **options)
+    stream = etcdrpc.WatchStub(connection).Watch(iter([request]), timeout=DEADLINE, **options)
     assert next(stream).created
     return stream
 
@@ -84,7 +88,7 @@ def test_etcdctl_prints_the_same_for_etcd_and_for_outrider():
 def test_credentials_protect_nothing_and_the_log_says_so_once():
     def session(server):
         with pytest.raises(grpc.RpcError) as raised:  # this library gives up, also with etcd
-            etcd3.client("127.0.0.1", server.ports[0], user="ann", password="sesame", timeout=TIMEOUT,
+            etcd3.client("127.0.0.1", server.ports[0], user="ann", password="sesame", timeout=DEADLINE,
                          grpc_options=[("grpc.enable_http_proxy", 0)])
         return [raised.value.code(), raised.value.details(),
                 *(etcdctl(server.endpoints, "--user", "ann:sesame", *line.split())
@@ -103,14 +107,14 @@ def many_watches(connection, count):
     call = connection.unary_stream("/etcdserverpb.Watch/Watch", etcdrpc.WatchRequest.SerializeToString,
                                    etcdrpc.WatchResponse.FromString)
     request = etcdrpc.WatchRequest(create_request=etcdrpc.WatchCreateRequest(key=b"many"))
-    streams = [call(request, timeout=4 * TIMEOUT) for _ in range(count)]
+    streams = [call(request, timeout=4 * DEADLINE) for _ in range(count)]
     return streams, [next(stream) for stream in streams]
 
 
 def test_one_connection_carries_more_watch_streams_than_a_proxy_allows(cluster):
     with channel(cluster.members[0]) as connection:
         streams, _ = many_watches(connection, 1100)
-        etcdrpc.KVStub(connection).Put(etcdrpc.PutRequest(key=b"many"), timeout=TIMEOUT)
+        etcdrpc.KVStub(connection).Put(etcdrpc.PutRequest(key=b"many"), timeout=DEADLINE)
         assert all(next(stream).events[0].kv.key == b"many" for stream in streams)
 
 
@@ -122,10 +126,10 @@ def test_watches_and_calls_above_their_bounds_are_refused():
             streams, responses = many_watches(one, 810)
             assert sorted(each.cancel_reason for each in responses) == [""] * 20 + [too_many] * 790
             streams += many_watches(other, 810)[0]
-            put = functools.partial(etcdrpc.KVStub(one).Put.future, etcdrpc.PutRequest(key=b"k"), TIMEOUT)
+            put = functools.partial(etcdrpc.KVStub(one).Put.future, etcdrpc.PutRequest(key=b"k"), DEADLINE)
             assert failure(put().result) == (Code.RESOURCE_EXHAUSTED, too_many)
             streams.pop().cancel()
-            wait_until(lambda: put().code() == Code.OK, TIMEOUT, "room for a call")
+            wait_until(lambda: put().code() == Code.OK, DEADLINE, "room for a call")
     finally:
         quorum.stop()
 
@@ -187,14 +191,14 @@ def test_a_watch_of_etcdctl_misses_nothing_in_a_rolling_restart(cluster):
 def test_npms_etcd3(cluster):
     script = os.path.join(os.path.dirname(__file__), "etcd3_client.js")
     assert subprocess.check_output(["node", script, "http://" + at(cluster.members[0])],
-                                   env=node_environment("etcd3"), timeout=60) == b"done\n"
+                                   env=node_environment("etcd3"), timeout=DEADLINE) == b"done\n"
 
 
 # The library's thread outlives its channel.
 @pytest.mark.filterwarnings("ignore:Exception in thread etcd3_watch")
 def test_python_etcd3_and_a_json_client_watch_the_same_key(cluster):
     member = cluster.members[0]
-    with etcd3.client("127.0.0.1", member.port, timeout=TIMEOUT,
+    with etcd3.client("127.0.0.1", member.port, timeout=DEADLINE,
                       grpc_options=[("grpc.enable_http_proxy", 0)]) as client, \
          cluster.watch(key("both"), member=member) as lines:
         assert lines.line()["created"]
@@ -202,7 +206,7 @@ def test_python_etcd3_and_a_json_client_watch_the_same_key(cluster):
         client.add_watch_callback("both", responses.put)
         lease = client.lease(100)
         client.put("both", b"\xff\0", lease)
-        assert responses.get(timeout=TIMEOUT).events[0].value == b"\xff\0"
+        assert responses.get(timeout=DEADLINE).events[0].value == b"\xff\0"
         assert lines.events(1)[0][2] == "\xff\0"
         assert lease.refresh()[0].TTL == 100
         assert client.replace("both", b"\xff\0", "new") and not client.replace("both", "other", "newer")
@@ -214,7 +218,7 @@ def test_other_services_and_malformed_messages_are_refused(cluster):
     with channel(cluster.members[0]) as connection:
         def code(path, *messages, **options):
             return failure(
-                lambda: list(connection.stream_stream(path)(iter(messages), timeout=TIMEOUT, **options)))[0]
+                lambda: list(connection.stream_stream(path)(iter(messages), timeout=DEADLINE, **options)))[0]
 
         for path in ("/etcdserverpb.Auth/UserAdd", "/etcdserverpb.Auth/AuthEnable", "/v3/kv/range"):
             assert code(path, b"") == Code.UNIMPLEMENTED
@@ -246,28 +250,28 @@ def test_calls_that_are_cancelled_at_any_time_do_no_harm(cluster):
     with concurrent.futures.ThreadPoolExecutor(3) as pool:
         list(pool.map(client, range(3)))
     for member in cluster.members:
-        wait_until(lambda: cluster.serves(member), TIMEOUT)
+        wait_until(lambda: cluster.serves(member), DEADLINE)
         wait_until(lambda: re.search(r"^outrider_control_watchers 0$",
-                                     cluster.ask("/metrics", "", member, "GET")[1], re.M), TIMEOUT)
+                                     cluster.ask("/metrics", "", member, "GET")[1], re.M), DEADLINE)
 
 
 def test_without_a_leader_only_calls_that_require_one_end(cluster):
     required = {"metadata": [("hasleader", "true")]}
     with channel(cluster.members[0]) as connection, contextlib.ExitStack() as later:
         health = connection.unary_unary("/grpc.health.v1.Health/Check")
-        assert health(b"", timeout=TIMEOUT) == b"\x08\x01"  # SERVING
+        assert health(b"", timeout=DEADLINE) == b"\x08\x01"  # SERVING
         strict, patient = watch(connection, b"k", **required), watch(connection, b"k")
         for member in cluster.members[1:]:
             member.signal(signal.SIGSTOP)
             later.callback(member.signal, signal.SIGCONT)
         assert failure(lambda: next(strict)) == (Code.UNAVAILABLE, "etcdserver: no leader")
         status = connection.unary_unary("/etcdserverpb.Maintenance/Status")
-        assert (failure(lambda: status(b"", timeout=TIMEOUT, **required))
+        assert (failure(lambda: status(b"", timeout=DEADLINE, **required))
                 == (Code.UNAVAILABLE, "etcdserver: no leader"))
         # It may begin, since a leader usually comes within moments.
         late = watch(connection, b"k", **required)
         assert failure(lambda: next(late)) == (Code.UNAVAILABLE, "etcdserver: no leader")
-        assert health(b"", timeout=TIMEOUT) == b"\x08\x02"  # NOT_SERVING
+        assert health(b"", timeout=DEADLINE) == b"\x08\x02"  # NOT_SERVING
         later.close()
-        wait_until(lambda: cluster.ask("/v3/kv/put", key("k"))[0] == 200, TIMEOUT)
+        wait_until(lambda: cluster.ask("/v3/kv/put", key("k"))[0] == 200, DEADLINE)
         assert next(patient).events[0].kv.key == b"k"

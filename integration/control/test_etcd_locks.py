@@ -6,8 +6,12 @@ import grpc
 import pytest
 from google.protobuf import descriptor_pb2, descriptor_pool, message_factory
 
-from harness.coordination import TIMEOUT, EtcdCluster, OutriderCluster, key, plain, under
+from harness.clock import DEADLINE
+from harness.coordination import EtcdCluster, OutriderCluster, key, plain, under
 from harness.sidecar import wait_until
+from harness.tiers import QUORUMS
+
+pytestmark = pytest.mark.realtime
 
 Code = grpc.StatusCode
 NO_LEASE = (Code.UNKNOWN, "etcdserver: requested lease not found")
@@ -51,7 +55,7 @@ class Client(contextlib.AbstractContextManager):
         service = "v3lockpb.Lock" if method in ("Lock", "Unlock") else "v3electionpb.Election"
         response = TYPES.get(method + "Response", TYPES["Header"])
         call = self.channel.unary_unary(f"/{service}/{method}", response_deserializer=response.FromString)
-        return call.future(TYPES[method](**fields).SerializeToString(), timeout=3 * TIMEOUT)
+        return call.future(TYPES[method](**fields).SerializeToString(), timeout=3 * DEADLINE)
 
     def call(self, method, **fields):
         return self.begin(method, **fields).result()
@@ -62,7 +66,7 @@ class Client(contextlib.AbstractContextManager):
     def observe(self, name, **options):
         call = self.channel.unary_stream("/v3electionpb.Election/Observe",
                                          response_deserializer=TYPES["LeaderResponse"].FromString)
-        return call(TYPES["Leader"](name=name).SerializeToString(), timeout=TIMEOUT, **options)
+        return call(TYPES["Leader"](name=name).SerializeToString(), timeout=DEADLINE, **options)
 
 
 def failure(call):
@@ -74,7 +78,7 @@ def await_line(cluster, name, *clients, member=None):
         status, response = cluster.ask("/v3/kv/range", under(name + "/", sort_target="CREATE"), member)
         return status == 200 and [plain(kv["key"]) for kv in response.get("kvs", [])]
 
-    wait_until(lambda: line() == [f"{name}/{client.lease:x}" for client in clients], TIMEOUT, "the line")
+    wait_until(lambda: line() == [f"{name}/{client.lease:x}" for client in clients], DEADLINE, "the line")
 
 
 @pytest.fixture(scope="module")
@@ -85,7 +89,7 @@ def ours():
             member.stop()
 
 
-@pytest.fixture(scope="module", params=["etcd", "outrider"])
+@pytest.fixture(scope="module", params=QUORUMS)
 def either(request):
     if request.param == "outrider":
         yield request.getfixturevalue("ours")
@@ -204,4 +208,4 @@ def test_an_observer_that_requires_a_leader_ends_without_one(ours, connect):
         with pytest.raises(grpc.RpcError):
             next(observer)
     assert failure(observer) == (Code.UNAVAILABLE, "etcdserver: no leader")
-    wait_until(lambda: ours.ask("/v3/kv/put", key("k"))[0] == 200, TIMEOUT)
+    wait_until(lambda: ours.ask("/v3/kv/put", key("k"))[0] == 200, DEADLINE)

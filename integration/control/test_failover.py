@@ -6,21 +6,23 @@ where it arrives.
 """
 import contextlib
 import json
-import os
 import signal
 import subprocess
 import threading
-import time
 
 import pytest
 
-from harness import accepts, free_port
+from harness import accepts, clock, free_port
+from harness.built import PROGRAM
+from harness.clock import DEADLINE
 from harness.exposition import scrape
 from harness.resilience import (GENEROUS_RETRY, cluster_of, endpoint_of, endpoints, heads, ports, status,
                                 wait_for_state, wait_until_idle)
 from harness.sidecar import Load, Sidecar, cluster, route, wait_until
 from harness.upstream import ScriptedUpstream
 from harness.wire import RawClient
+
+pytestmark = pytest.mark.realtime
 
 HEALTH = {"path": "/healthz", "interval": "100ms", "timeout": "100ms", "unhealthy_after": 2,
           "healthy_after": 2}
@@ -41,7 +43,7 @@ class Ledger:
         self.kill()
 
     def start(self):
-        self.child = subprocess.Popen(["setpriv", "--pdeathsig", "KILL", os.environ["OUTRIDER_BIN"],
+        self.child = subprocess.Popen(["setpriv", "--pdeathsig", "KILL", PROGRAM,
                                        "ledger", "--listen", f"127.0.0.1:{self.port}", "--quiet"],
                                       stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL,
                                       stderr=subprocess.DEVNULL, process_group=0)
@@ -50,7 +52,7 @@ class Ledger:
     def kill(self):
         if self.child.poll() is None:
             self.child.send_signal(signal.SIGKILL)
-        self.child.wait(10)
+        self.child.wait(DEADLINE)
 
     def control(self, **members):
         body = json.dumps(members).encode()
@@ -184,7 +186,7 @@ def test_a_total_outage_and_the_return():
     def script(exchange):
         exchange.read_body()
         if exchange.request.target != b"/healthz":
-            offered.append(time.monotonic())
+            offered.append(clock.now())
         exchange.reply(status=state["status"], body=b"x")
 
     with endpoints(script, script, script) as group:
@@ -206,7 +208,7 @@ def test_a_total_outage_and_the_return():
                 def client():
                     while not stopping.is_set():
                         code = sidecar.get("/x").status
-                        responses.append((time.monotonic(), code))
+                        responses.append((clock.now(), code))
 
                 threads = [threading.Thread(target=client) for _ in range(4)]
                 for thread in threads:
@@ -215,9 +217,9 @@ def test_a_total_outage_and_the_return():
                 outage = len(responses)
                 assert len(offered) <= 1.2 * (outage + 4), f"{len(offered)} for {outage}"
                 state["status"] = 200
-                returned = time.monotonic()
+                returned = clock.now()
                 wait_until(lambda: responses[-1][1] == 200, 20)
-                recovered = time.monotonic() - returned
+                recovered = clock.now() - returned
                 assert recovered <= 2 * interval + 0.15, recovered
                 wait_until(lambda: len(responses) >= outage + 200
                            and all(code == 200 for _, code in responses[-50:]), 10)

@@ -12,6 +12,8 @@ from harness.quorum import Refused
 from harness.quorum_torture import Node
 from harness.sidecar import wait_until
 
+pytestmark = pytest.mark.realtime
+
 ROOT = "/d"
 
 

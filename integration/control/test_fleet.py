@@ -1,18 +1,15 @@
-"""`outrider ctl fleet` with real sidecars, on outrider's quorum and on Debian's etcd-server.
-
-The scenes mostly wait, so they run at once, each with a quorum of its own.
-"""
-import concurrent.futures
+"""`outrider ctl fleet` with real sidecars, on outrider's quorum and on Debian's etcd-server."""
 import json
 import signal
-import time
 
 import pytest
 
-from harness import free_port, toml_table
+from harness import clock, free_port, toml_table
+from harness.clock import DEADLINE
 from harness.coordination import KINDS, b64, ctl, key
-from harness.service import POLL_INTERVAL, TIMEOUT, Service, says
+from harness.service import POLL_INTERVAL, says
 from harness.sidecar import cluster, route, wait_until
+from harness.tiers import QUORUMS
 
 HOSTILE = "\x1b[2J\x07\r\x7f\x9b\u202e\u2066"
 
@@ -28,23 +25,24 @@ def ledger(service):
 
 
 def until(service, condition, what):
-    return wait_until(lambda: condition(found := ledger(service)) and found, TIMEOUT, what, 0.5)
+    return wait_until(lambda: condition(found := ledger(service)) and found, DEADLINE, what, 0.5)
 
 
 def report_writes(service, name):
     return int(service.quorum.ok("/v3/kv/range", key(f"outrider/reports/ledger/{name}"))["kvs"][0]["version"])
 
 
-def a_killed_sidecar_vanishes_and_a_drained_one_does_not(service):
+@pytest.mark.parametrize("kind", QUORUMS)
+def test_a_killed_sidecar_vanishes_and_a_drained_one_does_not(service):
     killed, drained, slow = service.start()
     slow.end()
     slow.drain_keys.update(delay="60s", timeout="90s")
     slow.start()
     service.new("a-0", service="a").start()
-    wait_until(lambda: len(service.keys("seen")) == 3, TIMEOUT, "all keys", POLL_INTERVAL)
+    wait_until(lambda: len(service.keys("seen")) == 3, DEADLINE, "all keys", POLL_INTERVAL)
     drained.end()
     slow.signal(signal.SIGTERM)
-    wait_until(lambda: len(service.keys("seen")) == 1, TIMEOUT, "the drains", POLL_INTERVAL)
+    wait_until(lambda: len(service.keys("seen")) == 1, DEADLINE, "the drains", POLL_INTERVAL)
     slow.kill()
     killed.kill()
     found = until(service, lambda one: not one["sidecars"], "the end of the leases")
@@ -57,14 +55,14 @@ def a_killed_sidecar_vanishes_and_a_drained_one_does_not(service):
     assert service.keys("seen") == {}
 
 
-def reports_follow_the_application_and_the_leader(service):
+def test_reports_follow_the_application_and_the_leader(service):
     apps = [service.new(f"app-{number}", service="app").start() for number in range(2)]
     group = toml_table("[leadership.books]", {"secret": "s" * 32, "backend": "control"})
     sidecars = {f"ledger-{number}": service.new(
         f"ledger-{number}", group + route(cluster="app", leader_guard="books")
         + cluster("app", app.port, health={"interval": "1s", "timeout": "1s"})).start()
         for number, app in enumerate(apps)}
-    wait_until(lambda: service.keys("registry"), TIMEOUT, "a registration", POLL_INTERVAL)
+    wait_until(lambda: service.keys("registry"), DEADLINE, "a registration", POLL_INTERVAL)
 
     def leaders(found):
         return [one["name"] for one in found["sidecars"] if one["leads"] == ["books"]]
@@ -81,34 +79,34 @@ def reports_follow_the_application_and_the_leader(service):
     assert "no endpoint is usable" in text and "books" in text and "app-0" not in text, text
 
 
-def a_flapping_alert_is_written_seldom_and_stops_no_rollout(service):
+def test_a_flapping_alert_is_written_seldom_and_stops_no_rollout(service):
     one, = service.start(size=1)
-    began, before = time.monotonic(), report_writes(service, one.member)
-    while time.monotonic() - began < 12 or report_writes(service, one.member) < before + 2:
-        assert time.monotonic() - began < TIMEOUT
+    began, before = clock.now(), report_writes(service, one.member)
+    while clock.now() - began < 12 or report_writes(service, one.member) < before + 2:
+        assert clock.now() - began < DEADLINE
         # A file that differs from the configuration in use raises an alert.
         one.routes = says("other" if one.routes == says("own") else "own")
         one.write()
-        time.sleep(0.7)
-    assert report_writes(service, one.member) - before <= (time.monotonic() - began) / 5 + 1
+        clock.sleep(0.7)
+    assert report_writes(service, one.member) - before <= (clock.now() - began) / 5 + 1
     command = service.apply(says("one"), "--now")
     while command.alive():
         service.quorum.put("outrider/reports/ledger/busy", "{}")
     command.ends(0)
 
 
-def an_idle_sidecar_writes_nothing(service):
+def test_an_idle_sidecar_writes_nothing(service):
     one, = service.start(size=1)
     # A slow start leaves an alert in the report for 5 s.
     until(service, lambda found: service.keys("seen") and "alerts" not in service.keys("reports")[one.member],
           "its last write")
     before = service.quorum.revision()
-    time.sleep(12)
+    clock.sleep(12)
     # A starved sidecar loses its lease, and registers again.
     assert service.quorum.revision() == before or "the registration has ended" in one.log(None)
 
 
-def hostile_text_reaches_no_terminal(service):
+def test_hostile_text_reaches_no_terminal(service):
     text = HOSTILE + "x" * 5000
     alert = {"id": text, "what": text}
     values = {
@@ -131,36 +129,10 @@ def hostile_text_reaches_no_terminal(service):
                             "--json"))["text"] == HOSTILE
 
 
-PLAYS = [(scene, "outrider") for scene in (
-    a_killed_sidecar_vanishes_and_a_drained_one_does_not, reports_follow_the_application_and_the_leader,
-    a_flapping_alert_is_written_seldom_and_stops_no_rollout, an_idle_sidecar_writes_nothing,
-    hostile_text_reaches_no_terminal)] + [(a_killed_sidecar_vanishes_and_a_drained_one_does_not, "etcd")]
-
-
-@pytest.fixture(scope="module")
-def plays(request):
-    def play(scene, kind):
-        if missing := KINDS[kind].missing():
-            pytest.skip(missing)
-        with Service(KINDS[kind](1)) as service:
-            scene(service)
-
-    selected = [(item.callspec.params["scene"], item.callspec.params["kind"])
-                for item in request.session.items
-                if item.module is request.module and item.originalname == "test_scene"]
-    with concurrent.futures.ThreadPoolExecutor(3) as pool:
-        yield {one: pool.submit(play, *one) for one in selected}
-
-
-@pytest.mark.parametrize("scene, kind", PLAYS)
-def test_scene(plays, scene, kind):
-    plays[scene, kind].result()
-
-
 def test_a_dead_voter_is_named():
     with KINDS["outrider"](3) as quorum:
         quorum.kill(0)
-        wait_until(lambda: "voter m0 is down" in ctl(quorum, "fleet").stdout, TIMEOUT, "the voter", 0.5)
+        wait_until(lambda: "voter m0 is down" in ctl(quorum, "fleet").stdout, DEADLINE, "the voter", 0.5)
 
 
 def test_an_empty_fleet_and_wrong_usage():

@@ -1,17 +1,22 @@
 """The quorum's page in a real browser, and its figures with 3,000 sidecars."""
 import concurrent.futures
 import signal
-import time
 
 import pytest
 
+from harness import clock
 from harness.browser import MISSING, Browser
+from harness.clock import DEADLINE
 from harness.on_call import EVIL, register
-from harness.quorum import TIMEOUT, Quorum, text
+from harness.quorum import Quorum, text
 from harness.sidecar import wait_until
 
-pytestmark = pytest.mark.skipif(
-    bool(MISSING), reason=f"no {' and no '.join(MISSING)}: apt-get install chromium chromium-driver")
+pytestmark = [
+    pytest.mark.nightly,
+    pytest.mark.realtime,
+    pytest.mark.skipif(bool(MISSING),
+                       reason=f"no {' and no '.join(MISSING)}: apt-get install chromium chromium-driver"),
+]
 
 ALERT = "Route inbound/payments: 1234 of 5678 requests failed in the last minute"
 SERVICES = "return [...document.querySelectorAll('.card > * > summary')].map(s => s.firstChild.textContent)"
@@ -28,7 +33,7 @@ def node():
     quorum = Quorum(1)
     try:
         one, = quorum.start().nodes
-        wait_until(lambda: one.get("/ready")[0] == 200, TIMEOUT, "the node")
+        wait_until(lambda: one.get("/ready")[0] == 200, DEADLINE, "the node")
         one.url = f"http://localhost:{one.port}/"
         yield one
     finally:
@@ -36,7 +41,7 @@ def node():
 
 
 def says(browser, headline):
-    wait_until(lambda: browser.text("h1") == headline, TIMEOUT, headline, 0.1)
+    wait_until(lambda: browser.text("h1") == headline, DEADLINE, headline, 0.1)
 
 
 def test_the_page_follows_the_fleet_and_keeps_what_is_open(node, browser):
@@ -49,7 +54,7 @@ def test_the_page_follows_the_fleet_and_keeps_what_is_open(node, browser):
     register(node, "shop", ["shop-0"], alerts=[{"id": "a", "failing": True, "what": ALERT}])
     node.call("/kv/deleterange", {"key": text("outrider/registry/shop/shop-1")})
     says(browser, "1 service is failing")
-    wait_until(lambda: "without a drain: shop-1" in browser.text(), TIMEOUT, "who vanished", 0.1)
+    wait_until(lambda: "without a drain: shop-1" in browser.text(), DEADLINE, "who vanished", 0.1)
     assert browser.run(SERVICES) == ["shop", "books"] and ALERT in browser.text(".sidecars")
     assert "accounts" in browser.text() and browser.run("return document.activeElement.tagName") == "SUMMARY"
     assert browser.run("return document.title").startswith("1 service is failing")
@@ -75,7 +80,7 @@ def test_reports_run_no_script_and_do_not_widen_the_page(node):
         with Browser(width) as browser:
             browser.open(node.url)
             before = browser.text(".totals")
-            wait_until(lambda: browser.text(".totals") != before, TIMEOUT, "a refresh", 0.1)
+            wait_until(lambda: browser.text(".totals") != before, DEADLINE, "a refresh", 0.1)
             assert EVIL in browser.text() and browser.run("return document.images.length") == 0
             assert browser.run("return document.documentElement.scrollWidth") <= width
             assert browser.console_errors() == []
@@ -94,9 +99,9 @@ def test_a_rebound_name_gets_no_page(node, browser):
 
 
 def timed(call, *arguments):
-    began = time.monotonic()
+    began = clock.now()
     call(*arguments)
-    return time.monotonic() - began
+    return clock.now() - began
 
 
 @pytest.mark.parametrize("services, alerts", [(1, 0), (30, 10), (3000, 1)])
@@ -111,7 +116,7 @@ def test_3000_sidecars_load_in_a_second_and_delay_no_write(node, browser, servic
     refresh = browser.run("const t = performance.now(); return poll().then(() => performance.now() - t)")
     browser.open("about:blank")
     with concurrent.futures.ThreadPoolExecutor(4) as pool:
-        pages = [pool.submit(node.get, "/", TIMEOUT) for _ in range(40)]
+        pages = [pool.submit(node.get, "/", DEADLINE) for _ in range(40)]
         writes = []
         while not all(page.done() for page in pages):
             writes.append(timed(node.put, "key", "value"))

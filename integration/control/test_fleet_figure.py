@@ -1,26 +1,28 @@
 """How long `outrider ctl fleet` takes for 3,000 sidecars, and what idle sidecars cost the quorum."""
 import json
-import time
 
 import pytest
 
+from harness import clock
+from harness.clock import DEADLINE
 from harness.coordination import KINDS, ctl, put
-from harness.service import POLL_INTERVAL, TIMEOUT, Service
+from harness.service import POLL_INTERVAL, Service
 from harness.sidecar import wait_until
+from harness.tiers import QUORUMS
+
+pytestmark = [pytest.mark.nightly, pytest.mark.realtime]
 
 SIDECARS = 3000
 ALERT = "Route inbound/payments: 1234 of 5678 requests failed in the last minute"
 
 
 @pytest.mark.parametrize("alerts", [0, 10])
-@pytest.mark.parametrize("kind", sorted(KINDS))
+@pytest.mark.parametrize("kind", QUORUMS)
 def test_3000_sidecars_are_shown_in_a_second(kind, alerts, capsys):
     """The sidecars are copies of a real sidecar's keys."""
-    if missing := KINDS[kind].missing():
-        pytest.skip(missing)
     with Service(KINDS[kind](1)) as service:
         service.start(size=1)
-        wait_until(lambda: service.keys("seen"), TIMEOUT, "its key", POLL_INTERVAL)
+        wait_until(lambda: service.keys("seen"), DEADLINE, "its key", POLL_INTERVAL)
         values = {folder: service.keys(folder)["ledger-0"] for folder in ("registry", "reports", "seen")}
         values["reports"]["alerts"] = [{"id": f"failures {number}", "failing": True, "what": ALERT}
                                        for number in range(alerts)]
@@ -31,9 +33,9 @@ def test_3000_sidecars_are_shown_in_a_second(kind, alerts, capsys):
         for words in [], ["--json"]:
             times = []
             for _ in range(5):
-                began = time.monotonic()
+                began = clock.now()
                 done = ctl(service.quorum, "fleet", *words)
-                times.append(time.monotonic() - began)
+                times.append(clock.now() - began)
                 assert done.stdout.count("pod-") == SIDECARS, done.stderr
             median = sorted(times)[2]
             with capsys.disabled():
@@ -49,9 +51,9 @@ def test_an_idle_sidecar_calls_the_quorum_once_in_three_seconds(capsys):
         def calls():
             return sum(relay.requests for one in sidecars for relay in one.relays)
 
-        time.sleep(5)
+        clock.sleep(5)
         before, revision = calls(), service.quorum.revision()
-        time.sleep(seconds)
+        clock.sleep(seconds)
         each, writes = (calls() - before) / len(sidecars), service.quorum.revision() - revision
     with capsys.disabled():
         print(f"\nan idle sidecar in {seconds} s: {each:.1f} calls, {writes} writes")

@@ -9,9 +9,10 @@ import subprocess
 
 import pytest
 
+from harness.clock import DEADLINE
 from harness.on_call import EVIL, NodeWithAdmin, register
 from harness.pki import DOMAIN, ROOT, WEB, client_context, tls_section
-from harness.quorum import TIMEOUT, Quorum
+from harness.quorum import Quorum
 from harness.sidecar import Sidecar, cluster, namespace_or_skip, route, run, wait_until
 
 PATHS = ["/", "/fleet", "/fleet.json"]
@@ -40,7 +41,7 @@ def node():
 
 def get(port, path="/", host="127.0.0.1", fields=None, method="GET", **options):
     kind = http.client.HTTPSConnection if "context" in options else http.client.HTTPConnection
-    with contextlib.closing(kind(host, port, timeout=TIMEOUT, **options)) as connection:
+    with contextlib.closing(kind(host, port, timeout=DEADLINE, **options)) as connection:
         connection.request(method, path, headers=fields or {})
         response = connection.getresponse()
         response.text = response.read().decode()
@@ -100,7 +101,7 @@ def test_http2_follows_the_same_rules(node):
     def curl(*words):
         return subprocess.run(["curl", "-sS", "--noproxy", "*", "--http2-prior-knowledge", *words,
                                "-w", "%{http_version} %{http_code}", f"http://127.0.0.1:{node.port}/"],
-                              capture_output=True, text=True, timeout=TIMEOUT).stdout
+                              capture_output=True, text=True, timeout=DEADLINE).stdout
     assert "b-broken" in curl() and curl().endswith("2 200")
     assert curl("-H", "Host: evil.example").endswith("2 403") and curl("-H", "Via: 2 a").endswith("2 403")
 
@@ -109,7 +110,7 @@ def test_only_loopback_of_either_family_is_admitted():
     class OnAllAddresses(NodeWithAdmin):
         admin_host = "[::]"
 
-    namespace = namespace_or_skip(pytest, addresses=["10.1.2.3"])
+    namespace = namespace_or_skip(addresses=["10.1.2.3"])
     with contextlib.closing(namespace), namespace.entered():
         subprocess.run(["ip", "addr", "add", "fd00::3/128", "dev", "lo", "nodad"], check=True)
         with running(kind=OnAllAddresses) as quorum:
@@ -145,13 +146,13 @@ def test_a_dead_voter_and_a_lost_leader_are_not_well():
     with running(3) as quorum:
         leader, followers = quorum.leader(), quorum.followers()
         register(leader, "shop", ["shop-0"])
-        wait_until(lambda: headline(leader) == "All is well", TIMEOUT, "all being well", 0.1)
+        wait_until(lambda: headline(leader) == "All is well", DEADLINE, "all being well", 0.1)
         followers[0].kill()
         wait_until(lambda: f"voters of the quorum: {followers[0].node_name}" in get(leader.port).text,
-                   TIMEOUT, "the dead voter", 0.1)
+                   DEADLINE, "the dead voter", 0.1)
         assert headline(leader) != "All is well"
         followers[1].kill()
-        wait_until(lambda: headline(leader) == "The state of the fleet is unknown", TIMEOUT,
+        wait_until(lambda: headline(leader) == "The state of the fleet is unknown", DEADLINE,
                    "the headline", 0.1)
         assert "shop-0" in get(leader.port).text
 
@@ -162,12 +163,12 @@ def test_clients_that_crowd_or_leave_and_a_stop_during_a_build():
         register(one, "shop", [f"shop-{number}" for number in range(200)])
 
         def request():
-            client = socket.create_connection(("127.0.0.1", one.port), TIMEOUT)
+            client = socket.create_connection(("127.0.0.1", one.port), DEADLINE)
             client.sendall(b"GET / HTTP/1.1\r\nHost: localhost\r\n\r\n")
             return client
         with concurrent.futures.ThreadPoolExecutor(10) as pool:
             assert all("shop-199" in page.text for page in pool.map(get, [one.port] * 20))
         for _ in range(100):
             request().close()
-        wait_until(lambda: get(one.port).status == 200, TIMEOUT, "the page")
+        wait_until(lambda: get(one.port).status == 200, DEADLINE, "the page")
         request().close()

@@ -6,11 +6,11 @@ import signal
 import socket
 import subprocess
 import sys
-import time
 
 import pytest
 
-from harness import toml_table
+from harness import clock, toml_table
+from harness.clock import DEADLINE
 from harness.coordination import KINDS
 from harness.exposition import scrape
 from harness.gossip_group import KEY, Member, agree, running
@@ -66,7 +66,7 @@ def test_callers_follow_the_members_of_a_service(start):
 def test_a_short_pause_is_no_death_and_a_long_one_is_taken_back(start):
     a, b, c = members = group(start, "abc")
     c.signal(signal.SIGSTOP)
-    time.sleep(1.7)
+    clock.sleep(1.7)
     c.signal(signal.SIGCONT)
     agree(members)
     assert not any(": dead" in one.log() for one in members)
@@ -140,7 +140,7 @@ def test_forged_repeated_cut_and_oversize_packets_change_nothing(start, rng):
     to = ("127.0.0.1", a.gossip_port)
     with socket.socket(type=socket.SOCK_DGRAM) as spy, contextlib.ExitStack() as stack:
         spy.bind(("127.0.0.1", 0))
-        spy.settimeout(10)
+        spy.settimeout(DEADLINE)
         b = start(Member("b", [a, f"127.0.0.1:{spy.getsockname()[1]}"]))
         ping = spy.recv(2000)
         assert ping[0] == 1 and ping[1:17].hex() == b.json("/members")["members"][1]["process"]
@@ -159,11 +159,11 @@ def test_forged_repeated_cut_and_oversize_packets_change_nothing(start, rng):
             wait_until(lambda: dropped(a, reason) == before + len(datagrams), what=reason)
         for text in (b"GET / HTTP/1.1\r\n\r\n", b"\0\0", b"\0\x64" + rng.randbytes(100),
                      len(ping).to_bytes(2, "big") + ping):
-            with socket.create_connection(to, 5) as connection:
+            with socket.create_connection(to, DEADLINE) as connection:
                 connection.sendall(text)
                 assert connection.recv(1) == b""
         for _ in range(150):
-            stack.enter_context(socket.create_connection(to, 5)).sendall(b"\1")
+            stack.enter_context(socket.create_connection(to, DEADLINE)).sendall(b"\1")
         c = start(Member("c", [a]))
         agree([a, b, c])
         assert dropped(a, "busy") >= 22 and a.log(None).count("cannot decrypt") == 1
@@ -228,7 +228,7 @@ def test_a_check_result_counts_only_for_the_same_check(start):
                                                     body=b"")) as upstream:
         health = {"path": "/well", "interval": "200ms", "timeout": "200ms", "prober": "emergent-leader"}
         _, b = group(start, "ab", more=cluster("app", upstream.port, health=health))
-        time.sleep(0.5)  # check results arrive
+        clock.sleep(0.5)  # check results arrive
         assert b.reload(b.body.replace("/well", "/typo"))[0] == 200
         wait_until(lambda: set(b.endpoints("app").values()) == {"unhealthy"})
 
@@ -307,7 +307,7 @@ def test_a_random_mix_ends_in_agreement(start, rng):
             getattr(one, step)()
         elif step == "pause":
             one.signal(signal.SIGSTOP)
-            time.sleep(rng.expovariate(3))
+            clock.sleep(rng.expovariate(3))
             one.signal(signal.SIGCONT)
         elif step == "reload":
             assert one.reload(one.body.replace(checked, "")
@@ -336,6 +336,8 @@ def scenes():
         yield started
 
 
+@pytest.mark.needs("namespaces")
+@pytest.mark.realtime
 @pytest.mark.parametrize("name", mesh_scenes.SCENES)
 def test_on_machines_of_their_own(scenes, name):
     output, _ = scenes[name].communicate(timeout=400)

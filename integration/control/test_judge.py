@@ -1,26 +1,13 @@
-"""The judge of a trial with real sidecars. The unit tests in tests/control/rollout have its statistics.
-
-Each scene waits for a few reports, so all run at once, each with a quorum of its own.
-"""
-import concurrent.futures
-
-import pytest
-
+"""The judge of a trial with real sidecars. The unit tests in tests/control/rollout have its statistics."""
 from harness import free_port
-from harness.coordination import KINDS
-from harness.service import POLL_INTERVAL, TIMEOUT, Service, says
+from harness.clock import DEADLINE
+from harness.service import POLL_INTERVAL, says
 from harness.sidecar import cluster, route, wait_until
 
-SCENES = {}
 RARE = {"path": "/rare"}
 GROUP = '[leadership.g]\nbackend = "control"\nsecret = "%s"\n' % ("k" * 40)
 # One request in 30 is too few for the rules about whole sidecars, if it is rejected or redirected.
 PATHS = ["/"] * 29 + ["/rare"]
-
-
-def scene(function):
-    SCENES[function.__name__] = function
-    return function
 
 
 def unnamed(*routes):
@@ -31,79 +18,57 @@ def application(service, routes=says("app")):
     return service.new(f"app-{len(service.all_sidecars)}", routes, "app").start().port
 
 
-@scene
-def a_wrong_port_behind_a_guard_is_undone_at_a_follower(service):
+def test_a_wrong_port_behind_a_guard_is_undone_at_a_follower(service):
     def guarded(port):
         return (says("rare", name="open", match=RARE) + route(cluster="app", leader_guard="g")
                 + cluster("app", port, health={"path": "/"}))
     sidecars = service.start(guarded(application(service)) + GROUP, size=2)
-    wait_until(lambda: any(one.page("/leader/g")[0] == 200 for one in sidecars), TIMEOUT, "a leader",
+    wait_until(lambda: any(one.page("/leader/g")[0] == 200 for one in sidecars), DEADLINE, "a leader",
                POLL_INTERVAL)
     follower = next(one for one in sidecars if one.page("/leader/g")[0] != 200)
     # Only the follower gets requests, so it becomes the canary.
     with service.traffic([follower], paths=["/rare"]) as statuses:
-        wait_until(lambda: statuses[200] >= 20, TIMEOUT, "some requests", POLL_INTERVAL)
+        wait_until(lambda: statuses[200] >= 20, DEADLINE, "some requests", POLL_INTERVAL)
         service.apply(guarded(free_port())).ends(1, f"only the canaries have an alert ({follower.member}: ")
     service.all_say("app")
 
 
-@scene
-def a_rare_route_is_judged_although_its_number_shifts(service):
+def test_a_rare_route_is_judged_although_its_number_shifts(service):
     service.start(unnamed(says("rare", match=RARE), says("own")), size=2)
     with service.traffic(paths=PATHS):
         service.apply(unnamed(says("new", match={"path": "/new"}), route(match=RARE, respond={"status": 404}),
                               says("one"))).ends(1, "the route route-2 fails")
 
 
-@scene
-def a_rare_redirect_loop_is_undone(service):
+def test_a_rare_redirect_loop_is_undone(service):
     service.start(unnamed(says("rare", match=RARE), says("own")), size=2)
     with service.traffic(paths=PATHS):
         service.apply(route("moved", match=RARE, redirect={"path": "/rare"}) + says("one")).ends(
             1, "the route moved redirects")
 
 
-@scene
-def a_redirect_that_ends_is_committed(service):
+def test_a_redirect_that_ends_is_committed(service):
     service.start(unnamed(says("rare", match=RARE), says("own")), size=2)
     with service.traffic(paths=PATHS):
         service.apply(route("moved", match=RARE, redirect={"path": "/"}) + says("one"),
                       "--watch", "14s").ends(0)
 
 
-@scene
-def a_fix_reaches_a_service_without_a_ready_sidecar(service):
+def test_a_fix_reaches_a_service_without_a_ready_sidecar(service):
     def to(port):
         return route(cluster="app") + cluster("app", port, limits={"hold": "0s"})
     port = application(service, route("rare", match=RARE, respond={"status": 404}) + says("app"))
     service.sidecars = [service.new(f"ledger-{number}", to(free_port())).start() for number in range(2)]
-    wait_until(lambda: len(service.keys("registry")) == 2, TIMEOUT, "the registrations", POLL_INTERVAL)
+    wait_until(lambda: len(service.keys("registry")) == 2, DEADLINE, "the registrations", POLL_INTERVAL)
     assert [one.page("/ready")[0] for one in service.sidecars] == [503, 503]
     with service.traffic(paths=["/"] * 4 + ["/rare"]):
         service.apply(to(port), "--watch", "14s").ends(0, "elsewhere 100.0%")
     service.all_say("app")
 
 
-@scene
-def a_busy_sidecar_is_the_canary_and_an_idle_trial_ends(service):
+def test_a_busy_sidecar_is_the_canary_and_an_idle_trial_ends(service):
     sidecars = service.start(size=4)
     service.apply(says("one"), "--watch", "1s").ends(1, "too few requests")
     with service.traffic(sidecars[3:]) as statuses:
-        wait_until(lambda: statuses[200] >= 20, TIMEOUT, "some requests", POLL_INTERVAL)
+        wait_until(lambda: statuses[200] >= 20, DEADLINE, "some requests", POLL_INTERVAL)
         service.apply(says("two"), "--watch", "4s").ends(0, "ledger-3: version 2")
-
-
-@pytest.fixture(scope="module")
-def results(request):
-    chosen = [item.callspec.params["name"] for item in request.session.items if item.module is request.module]
-
-    def play(name):
-        with Service(KINDS["outrider"](1)) as service:
-            SCENES[name](service)
-    with concurrent.futures.ThreadPoolExecutor(len(SCENES)) as pool:
-        yield {name: pool.submit(play, name) for name in chosen}
-
-
-@pytest.mark.parametrize("name", SCENES)
-def test_scene(results, name):
-    results[name].result()

@@ -7,11 +7,10 @@ import itertools
 import json
 import os
 import re
-import time
 
 import pytest
 
-from harness import gossip_group, grpc_peers, toml_table
+from harness import clock, gossip_group, grpc_peers, toml_table
 from harness.coordination import OutriderCluster
 from harness.exposition import scrape
 from harness.pki import LEDGER, WEB, tls_section
@@ -34,7 +33,7 @@ def echo(exchange):
         exchange.send(b"HTTP/1.1 100 Continue\r\n\r\n")
     body = exchange.read_body()
     if exchange.request.target == b"/slow":
-        time.sleep(0.3)
+        clock.sleep(0.3)
     exchange.reply(body=body, fields=[(b"Content-Type", b"application/json")])
 
 
@@ -107,7 +106,7 @@ def streamed(body):
 
 
 def send(shop, request):
-    with RawClient(shop.port, timeout=30) as client:
+    with RawClient(shop.port) as client:
         client.send_in_background(request)
         return client.response()
 
@@ -147,7 +146,7 @@ def test_a_refused_request_goes_elsewhere_and_the_endpoint_stays_out(fleet, way)
 def test_a_client_that_expects_100_continue_gets_only_the_one_of_the_ledger(fleet):
     with fleet.shop() as shop:
         for _ in range(2):
-            with RawClient(shop.port, timeout=30) as client:
+            with RawClient(shop.port) as client:
                 client.send(post(LARGE, ("Expect", "100-continue"))[:-len(LARGE)])
                 assert client.wire.response_head().status == 100
                 client.send(LARGE)
@@ -214,7 +213,7 @@ def test_an_endpoint_returns_only_with_the_right_service(fleet, health):
         response = send(shop, post(b"x"))
         assert response.status == 503 and response.one("retry-after") and b"node.address" in response.body
         assert not response.all(FIELD)
-        time.sleep(1)
+        clock.sleep(1)
         assert send(shop, post(b"x")).status == 503 and refusals(shop) == 1
         assert REASON in shop.admin("/overview").body.decode()
         # The probes are no requests for either service.
@@ -300,7 +299,7 @@ def test_an_older_release_gets_a_large_body_and_passes_on_no_refusal(fleet):
         exchange.reply(421, exchange.read_body(), [*REFUSAL, (b"Via", b"1.1 ledger-0")])
 
     with app(script=older) as server, fleet.shop(server.port, limits={"hold": "5s"}) as shop, \
-            RawClient(shop.port, timeout=30) as client:
+            RawClient(shop.port) as client:
         for _ in range(2):
             response = ask(client, method="POST", body=LARGE)
             assert (response.status, response.body == LARGE, response.all(FIELD)) == (421, True, [])

@@ -1,24 +1,13 @@
 """What a sidecar serves after a restart (docs/recipes/rollouts.md, "What a sidecar serves").
 
-Two scenes wait 30 s, so all run at once. The unit tests of Participant cover the retry after a minute.
+The unit tests of Participant cover the retry after a minute.
 """
-import concurrent.futures
 import json
-import time
 
-import pytest
-
-from harness import toml_table
-from harness.coordination import KINDS
-from harness.service import POLL_INTERVAL, TIMEOUT, Service, says
+from harness import clock, toml_table
+from harness.clock import DEADLINE
+from harness.service import POLL_INTERVAL, says
 from harness.sidecar import cluster, route, run, wait_until
-
-SCENES = {}
-
-
-def scene(function):
-    SCENES[function.__name__] = function
-    return function
 
 
 def alerts(sidecar):
@@ -31,7 +20,7 @@ def is_suspended(sidecar):
 
 
 def gets_ready(sidecar):
-    wait_until(lambda: sidecar.page("/ready")[0] == 200, TIMEOUT, "readiness", POLL_INTERVAL)
+    wait_until(lambda: sidecar.page("/ready")[0] == 200, DEADLINE, "readiness", POLL_INTERVAL)
 
 
 def crash_three_times(sidecar, word):
@@ -41,8 +30,7 @@ def crash_three_times(sidecar, word):
         sidecar.start()
 
 
-@scene
-def without_the_quorum_and_a_stored_version_the_own_file_comes_after_30_s(service):
+def test_without_the_quorum_and_a_stored_version_the_own_file_comes_after_30_s(service):
     damaged, = service.start(size=1)
     service.apply(says("one"), "--now").ends(0)
     service.quorum.members[0].kill()
@@ -50,11 +38,11 @@ def without_the_quorum_and_a_stored_version_the_own_file_comes_after_30_s(servic
     for path in damaged.state.glob("version.*"):
         path.write_text(says("damaged"))
     damaged.start()
-    began = time.monotonic()
+    began = clock.now()
     fresh = service.new("fresh").start()
     assert "waiting for the service's version" in fresh.page("/ready")[1]
     assert run("live", "--admin", f"{fresh.host}:{fresh.admin_port}").returncode == 0
-    assert fresh.word() == "own" and time.monotonic() - began >= 30
+    assert fresh.word() == "own" and clock.now() - began >= 30
     gets_ready(fresh)
     assert "started without the quorum and serves its own file" in alerts(fresh)
     assert is_suspended(damaged)
@@ -64,8 +52,7 @@ def without_the_quorum_and_a_stored_version_the_own_file_comes_after_30_s(servic
     assert "without the quorum" not in alerts(fresh)
 
 
-@scene
-def a_damaged_current_key_is_not_taken_for_version_0(service):
+def test_a_damaged_current_key_is_not_taken_for_version_0(service):
     old, = service.start(size=1)
     service.apply(says("one"), "--now").ends(0)
     service.quorum.put("outrider/rollouts/ledger/current", "garbage")
@@ -78,22 +65,20 @@ def a_damaged_current_key_is_not_taken_for_version_0(service):
     gets_ready(fresh)
 
 
-@scene
-def a_yes_without_a_known_outcome_makes_a_start_wait(service):
+def test_a_yes_without_a_known_outcome_makes_a_start_wait(service):
     service.start(size=2)
     service.apply(says("one"), "--now").ends(0)
     command, canary = service.trial("two")
     service.quorum.members[0].kill()
     other = next(one for one in service.sidecars if one is not canary)
     other.kill()
-    began = time.monotonic()
-    assert other.start().word() == "one" and time.monotonic() - began >= 30
+    began = clock.now()
+    assert other.start().word() == "one" and clock.now() - began >= 30
     assert "version 2 may have replaced it" in alerts(other)
     command.kill()
 
 
-@scene
-def a_killed_sidecar_serves_the_current_version_also_without_the_quorum(service):
+def test_a_killed_sidecar_serves_the_current_version_also_without_the_quorum(service):
     service.start()
     service.apply(says("one"), "--now").ends(0)
     command, canary = service.trial("two")
@@ -111,8 +96,7 @@ def a_killed_sidecar_serves_the_current_version_also_without_the_quorum(service)
     assert not (canary.state / "trying").exists() and len(list(canary.state.glob("version.*"))) == 1
 
 
-@scene
-def three_crashes_suspend_a_sidecar_until_a_new_version(service):
+def test_three_crashes_suspend_a_sidecar_until_a_new_version(service):
     one, = service.start(size=1)
     service.apply(says("one"), "--now").ends(0)
     crash_three_times(one, "one")
@@ -131,8 +115,7 @@ def three_crashes_suspend_a_sidecar_until_a_new_version(service):
     service.all_say("own")
 
 
-@scene
-def an_undo_of_suspended_sidecars_needs_allow_too(service):
+def test_an_undo_of_suspended_sidecars_needs_allow_too(service):
     def pay(**keys):
         return route("pay", match={"path": "/pay"}, cluster="app", **keys) + cluster("app", app.port)
 
@@ -141,13 +124,12 @@ def an_undo_of_suspended_sidecars_needs_allow_too(service):
     service.apply(pay(idempotency={"store": "keys"}) + says("one"), "--now").ends(0)
     crash_three_times(one, "one")
     assert is_suspended(one)
-    wait_until(lambda: service.keys("reports").get(one.member, {}).get("why"), TIMEOUT, "its report",
+    wait_until(lambda: service.keys("reports").get(one.member, {}).get("why"), DEADLINE, "its report",
                POLL_INTERVAL)
     service.ctl("undo").ends(1, "--allow keys")
 
 
-@scene
-def a_suspended_sidecar_does_not_lead(service):
+def test_a_suspended_sidecar_does_not_lead(service):
     def leads():
         return one.page("/leader/ledger")[0] == 200
 
@@ -157,16 +139,15 @@ def a_suspended_sidecar_does_not_lead(service):
     group = toml_table("[leadership.ledger]", {"secret": "s" * 32, "backend": "control", "lease": "3s"})
     one, = service.start(guarded + says("own") + group, size=1)
     service.apply(guarded + says("one"), "--now").ends(0)
-    wait_until(leads, TIMEOUT, "the lead", POLL_INTERVAL)
+    wait_until(leads, DEADLINE, "the lead", POLL_INTERVAL)
     crash_three_times(one, "one")
-    time.sleep(8)  # the last leader's lease ends
+    clock.sleep(8)  # the last leader's lease ends
     assert is_suspended(one) and not leads()
     service.apply(guarded + says("two"), "--now").ends(0)
-    wait_until(leads, TIMEOUT, "the lead", POLL_INTERVAL)
+    wait_until(leads, DEADLINE, "the lead", POLL_INTERVAL)
 
 
-@scene
-def the_state_of_an_older_outrider_is_read(service):
+def test_the_state_of_an_older_outrider_is_read(service):
     one, = service.start(size=1)
     service.apply(says("one"), "--now").ends(0)
     one.end()
@@ -177,21 +158,3 @@ def the_state_of_an_older_outrider_is_read(service):
                                         f"crashed {version}\n")
     (one.state / "trying").write_text(f"trying {version}\n")
     assert one.start().word() == "one"
-
-
-def play(name):
-    with Service(KINDS["outrider"](1)) as service:
-        SCENES[name](service)
-
-
-@pytest.fixture(scope="module")
-def plays(request):
-    """Starts the selected scenes."""
-    chosen = [item.callspec.params["name"] for item in request.session.items if item.function is test_scene]
-    with concurrent.futures.ThreadPoolExecutor(len(SCENES)) as pool:
-        yield {name: pool.submit(play, name) for name in chosen}
-
-
-@pytest.mark.parametrize("name", SCENES)
-def test_scene(plays, name):
-    plays[name].result()

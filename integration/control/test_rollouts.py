@@ -1,7 +1,6 @@
 """Rollouts and the registry with real processes, on outrider's quorum and on Debian's etcd-server.
 
-Most scenes wait for a lease of 10 s. So several run at once, each with a quorum of its own. The full size
-runs them one by one:
+This runs them at full size:
 
     OUTRIDER_BIN=build/release/cli/outrider PYTHONPATH=integration python3 -m control.test_rollouts --sidecars
     30 --namespaces [pytest's arguments]
@@ -10,7 +9,6 @@ OUTRIDER_LONG=1 makes the random mix long, and the crowd 2,000.
 """
 import argparse
 import asyncio
-import concurrent.futures
 import hashlib
 import json
 import os
@@ -20,41 +18,39 @@ import re
 import signal
 import subprocess
 import sys
-import time
 
 import pytest
 
-from harness import SEED, free_port, links, not_applicable
+from harness import SEED, clock, free_port, links, not_applicable
+from harness.built import PROGRAM
+from harness.clock import DEADLINE
 from harness.coordination import KINDS
 from harness.crowd import Crowd
 from harness.dns_server import DnsServer
-from harness.service import POLL_INTERVAL, TIMEOUT, Service, says
-from harness.sidecar import PROGRAM, cluster, is_sanitized, namespace_or_skip, route, run, wait_until
+from harness.service import POLL_INTERVAL, Service, says
+from harness.sidecar import cluster, namespace_or_skip, route, run, wait_until
+from harness.tiers import QUORUMS
 
 LONG = "OUTRIDER_LONG" in os.environ
-SCENES = {}
-# A sanitizer learns nothing new from the second kind of quorum, and its processes need several times the CPU.
-QUORUMS, SCENES_AT_ONCE = (["outrider"], 4) if is_sanitized() else (sorted(KINDS), 8)
 STORE = '[store.keys]\nkind = "memory"\n'
 KEYED = route("pay", match={"path": "/pay"}, cluster="app", idempotency={"store": "keys"}) + cluster("app", 9)
 CALLER = route(cluster="ledger") + cluster("ledger", discover="registry:ledger", limits={"hold": "0s"})
 
 
-def scene(function):
-    SCENES[function.__name__] = function
-    return function
+@pytest.fixture(params=QUORUMS)
+def kind(request):
+    return request.param
 
 
 def endpoints(caller):
     return len(json.loads(caller.page("/clusters")[1])["clusters"][0]["endpoints"])
 
 
-@scene
-def a_killed_ctl_takes_its_check_or_trial_along(service):
+def test_a_killed_ctl_takes_its_check_or_trial_along(service):
     slow = service.start()[0]
     slow.signal(signal.SIGSTOP)
     command = service.apply(says("one"), "--now")
-    wait_until(lambda: service.keys("rollouts"), TIMEOUT, "the proposal", POLL_INTERVAL)
+    wait_until(lambda: service.keys("rollouts"), DEADLINE, "the proposal", POLL_INTERVAL)
     command.kill()
     slow.signal(signal.SIGCONT)
     service.ctl("undo").ends(0, "version 1 is undone")
@@ -65,13 +61,12 @@ def a_killed_ctl_takes_its_check_or_trial_along(service):
     assert service.ctl("history").ends(0).count("ended without a result") == 2
 
 
-@scene
-def a_canary_that_is_cut_off_goes_back_and_catches_up_later(service):
+def test_a_canary_that_is_cut_off_goes_back_and_catches_up_later(service):
     service.start()
     command, canary = service.trial("one")
     canary.cut()
     command.ends(1, "undone", canary.member)
-    wait_until(lambda: canary.log(None).count("serving version 0") == 2, TIMEOUT, "the way back",
+    wait_until(lambda: canary.log(None).count("serving version 0") == 2, DEADLINE, "the way back",
                POLL_INTERVAL)
     service.apply(says("two"), "--now").ends(0)
     service.heal()
@@ -79,25 +74,23 @@ def a_canary_that_is_cut_off_goes_back_and_catches_up_later(service):
     service.registered()
 
 
-@scene
-def a_silent_sidecar_stops_a_rollout_and_keeps_what_it_can_serve(service):
+def test_a_silent_sidecar_stops_a_rollout_and_keeps_what_it_can_serve(service):
     service.start(says("own") + STORE)
     away = service.new("away").start()
-    wait_until(lambda: "away" in service.keys("registry"), TIMEOUT, "its registration", POLL_INTERVAL)
+    wait_until(lambda: "away" in service.keys("registry"), DEADLINE, "its registration", POLL_INTERVAL)
     service.apply(says("one"), "--now").ends(0)
     away.signal(signal.SIGSTOP)
     service.apply(says("two"), "--now").ends(1, "away: silent", "--without away")
     service.apply(KEYED + says("three"), "--now", "--without", "away").ends(0)
     away.signal(signal.SIGCONT)
-    wait_until(lambda: service.keys("reports").get("away", {}).get("why"), TIMEOUT, "its refusal",
+    wait_until(lambda: service.keys("reports").get("away", {}).get("why"), DEADLINE, "its refusal",
                POLL_INTERVAL)
     assert (away.word(), away.page("/ready")[0]) == ("one", 200)
     assert "does not serve the current version 3" in away.page("/overview")[1]
     assert re.search(r"away .* refuses version 3: .*no store named 'keys'", service.ctl("status").ends(0))
 
 
-@scene
-def all_sidecars_go_on_without_the_quorum(service):
+def test_all_sidecars_go_on_without_the_quorum(service):
     service.start()
     service.apply(says("one"), "--now").ends(0)
     command, canary = service.trial("two")
@@ -114,8 +107,7 @@ def all_sidecars_go_on_without_the_quorum(service):
     assert canary.start().word() == "own"
 
 
-@scene
-def a_file_differs_only_where_the_version_leaves_it_in_force(service):
+def test_a_file_differs_only_where_the_version_leaves_it_in_force(service):
     one, *_ = service.start()
     service.apply(says("one"), "--now").ends(0)
     one.routes = says("one")
@@ -126,41 +118,38 @@ def a_file_differs_only_where_the_version_leaves_it_in_force(service):
     assert "differs from" in one.page("/overview")[1]
 
 
-@scene
-def a_caller_that_restarts_without_the_quorum_is_not_ready(service):
+def test_a_caller_that_restarts_without_the_quorum_is_not_ready(service):
     service.start()
     caller = service.new("shop-0", CALLER, "shop").start()
-    wait_until(lambda: endpoints(caller) == service.size, TIMEOUT, "all endpoints", POLL_INTERVAL)
-    wait_until(lambda: caller.page("/ready")[0] == 200, TIMEOUT, "its first readiness", POLL_INTERVAL)
+    wait_until(lambda: endpoints(caller) == service.size, DEADLINE, "all endpoints", POLL_INTERVAL)
+    wait_until(lambda: caller.page("/ready")[0] == 200, DEADLINE, "its first readiness", POLL_INTERVAL)
     caller.end()
     caller.cut()
     caller.start()
-    wait_until(lambda: "cluster ledger has no endpoints yet" in caller.page("/ready")[1], TIMEOUT,
+    wait_until(lambda: "cluster ledger has no endpoints yet" in caller.page("/ready")[1], DEADLINE,
                "the reason", POLL_INTERVAL)
     assert caller.page("/ready")[0] == 503
     assert "registry:ledger does not respond" in caller.page("/overview")[1]
     service.heal()
-    wait_until(lambda: caller.page("/ready")[0] == 200, TIMEOUT, "its readiness", POLL_INTERVAL)
+    wait_until(lambda: caller.page("/ready")[0] == 200, DEADLINE, "its readiness", POLL_INTERVAL)
 
 
-@scene
-def expired_registrations_never_empty_a_cluster(service):
+def test_expired_registrations_never_empty_a_cluster(service):
     sidecars = service.start(size=max(4, service.size))
     caller = service.new("shop-0", CALLER, "shop").start()
-    wait_until(lambda: endpoints(caller) == len(sidecars), TIMEOUT, "all endpoints", POLL_INTERVAL)
+    wait_until(lambda: endpoints(caller) == len(sidecars), DEADLINE, "all endpoints", POLL_INTERVAL)
     with service.traffic([caller]) as statuses:
         for sidecar in sidecars:
             sidecar.cut()
-        wait_until(lambda: not service.keys("registry"), TIMEOUT, "the end of all leases", POLL_INTERVAL)
+        wait_until(lambda: not service.keys("registry"), DEADLINE, "the end of all leases", POLL_INTERVAL)
         caller.logs("lost more than half")
         assert endpoints(caller) == (len(sidecars) + 1) // 2
         service.heal()
-        wait_until(lambda: endpoints(caller) == len(sidecars), TIMEOUT, "all endpoints again", POLL_INTERVAL)
+        wait_until(lambda: endpoints(caller) == len(sidecars), DEADLINE, "all endpoints again", POLL_INTERVAL)
     assert set(statuses) == {200}
 
 
-@scene
-def a_quorum_that_stood_still_ends_no_registration(service):
+def test_a_quorum_that_stood_still_ends_no_registration(service):
     if service.quorum.kind == "etcd":
         pytest.skip(not_applicable("etcd gives no time back"))
     service.start()
@@ -168,25 +157,24 @@ def a_quorum_that_stood_still_ends_no_registration(service):
     service.quorum.members[0].signal(signal.SIGSTOP)
     for sidecar in service.sidecars:
         sidecar.logs("the registration has ended")
-    time.sleep(3)  # all leases are overdue
+    clock.sleep(3)  # all leases are overdue
     service.quorum.members[0].signal(signal.SIGCONT)
     service.quorum.put("behind the expiries")
     assert service.quorum.get("idle") == "x" and len(service.keys("registry")) == service.size
     service.registered()
 
 
-@scene
-def a_node_that_stands_still_silences_no_sidecar(service):
+@pytest.mark.parametrize("nodes", [3])
+def test_a_node_that_stands_still_silences_no_sidecar(service):
     relays = service.start()[0].relays
     used = max(range(3), key=lambda index: relays[index].requests)
     service.quorum.members[used].signal(signal.SIGSTOP)
     other = service.quorum.members[used - 1]
-    wait_until(lambda: service.quorum.serves(other), TIMEOUT, "a leader", POLL_INTERVAL)
+    wait_until(lambda: service.quorum.serves(other), DEADLINE, "a leader", POLL_INTERVAL)
     service.apply(says("one"), "--now").ends(0, f"{service.size} of {service.size}")
 
 
-@scene
-def the_judge_undoes_a_version_that_fails_now_and_then(service):
+def test_the_judge_undoes_a_version_that_fails_now_and_then(service):
     service.start()
     with service.traffic():
         service.apply(says("one", fault={"percent": 15, "abort": 503})).ends(
@@ -194,28 +182,26 @@ def the_judge_undoes_a_version_that_fails_now_and_then(service):
     service.all_say("own")
 
 
-@scene
-def the_judge_undoes_a_broken_version_and_waits_for_requests(service):
+def test_the_judge_undoes_a_broken_version_and_waits_for_requests(service):
     service.start()
     with service.traffic():
         service.apply(says("one", match={"path": "/typo"})).ends(1, "404 by outrider: no route matched")
     service.all_say("own")
     command = service.apply(says("two"), "--watch", "8s")
-    wait_until(lambda: "waiting for more" in command.log(), TIMEOUT, "the wait", POLL_INTERVAL)
+    wait_until(lambda: "waiting for more" in command.log(), DEADLINE, "the wait", POLL_INTERVAL)
     with service.traffic() as statuses:
         command.ends(0, "0.0% of", f"{service.size} sidecars serve version 2")
     assert set(statuses) == {200} and set(service.words()) == {"two"}
 
 
-@scene
-def a_restored_quorum_takes_no_sidecar_back(service):
+def test_a_restored_quorum_takes_no_sidecar_back(service):
     first = service.start()[0]
     service.apply(says("one"), "--now").ends(0)
     service.back_up()
     service.apply(says("two"), "--now").ends(0)
     service.restore()
     wait_until(lambda: [one["serves"] for one in service.keys("reports").values()] == [2] * service.size,
-               TIMEOUT, "the reports", POLL_INTERVAL)
+               DEADLINE, "the reports", POLL_INTERVAL)
     first.end()
     first.start()
     service.registered()
@@ -225,8 +211,7 @@ def a_restored_quorum_takes_no_sidecar_back(service):
     assert set(service.words()) == {"three"}
 
 
-@scene
-def versions_come_and_go_without_a_lost_request(service):
+def test_versions_come_and_go_without_a_lost_request(service):
     first = service.start()[0]
     assert service.keys("registry")["ledger-0"]["address"] == f"{first.host}:{first.port}"
     service.ctl("undo").ends(1, "nothing to undo")
@@ -248,11 +233,10 @@ def versions_come_and_go_without_a_lost_request(service):
     first.logs("stay unused")
     assert first.word() == "one"
     service.ctl("undo", "--to", 0).ends(0)
-    wait_until(lambda: first.word() == "edited", TIMEOUT, "the own file", POLL_INTERVAL)
+    wait_until(lambda: first.word() == "edited", DEADLINE, "the own file", POLL_INTERVAL)
 
 
-@scene
-def bad_texts_change_nothing(service):
+def test_bad_texts_change_nothing(service):
     service.apply(says("one")).ends(1, "no sidecar is registered")
     first = service.start()[0]
     for text, reason in ((says("x") + "#" * 512 * 1024, "larger than 512 KiB"),
@@ -271,8 +255,7 @@ def bad_texts_change_nothing(service):
     service.ctl("undo", "--to", 0).ends(0)
 
 
-@scene
-def one_no_stops_all_also_that_of_a_newcomer(service):
+def test_one_no_stops_all_also_that_of_a_newcomer(service):
     service.start(says("own") + STORE)
     command = service.apply(KEYED + says("one"))
     service.canary("one")
@@ -284,21 +267,20 @@ def one_no_stops_all_also_that_of_a_newcomer(service):
     service.apply(KEYED + says("three"), "--now", "--without", "picky").ends(0, "picky: not on version 3")
     picky.end()
     assert picky.start().fetch("/", picky.port)[0] == 503
-    wait_until(lambda: "cannot serve version 3" in picky.page("/ready")[1], TIMEOUT, "the reason",
+    wait_until(lambda: "cannot serve version 3" in picky.page("/ready")[1], DEADLINE, "the reason",
                POLL_INTERVAL)
     picky.routes += STORE
     picky.write()
     picky.signal(signal.SIGHUP)
-    wait_until(lambda: picky.word() == "three" and picky.page("/ready?sidecar")[0] == 200, TIMEOUT,
+    wait_until(lambda: picky.word() == "three" and picky.page("/ready?sidecar")[0] == 200, DEADLINE,
                "the version", POLL_INTERVAL)
     service.apply(says("four")).ends(1, "--allow keys --now")
 
 
-@scene
-def a_trial_has_one_operator_and_ends_with_ctrl_c_or_undo(service):
+def test_a_trial_has_one_operator_and_ends_with_ctrl_c_or_undo(service):
     service.start()
     rivals = {name: service.apply(says(name), "--by", name) for name in ("ann", "bob")}
-    winner = wait_until(lambda: service.keys("rollouts").get("next"), TIMEOUT, "a proposal",
+    winner = wait_until(lambda: service.keys("rollouts").get("next"), DEADLINE, "a proposal",
                         POLL_INTERVAL)["by"]
     rivals["ann" if winner == "bob" else "bob"].ends(1, f"{winner} was first")
     canary = service.canary(winner)
@@ -315,8 +297,7 @@ def a_trial_has_one_operator_and_ends_with_ctrl_c_or_undo(service):
     service.all_say("own")
 
 
-@scene
-def undo_ends_a_bad_text_also_after_two_applies_and_beside_a_hung_sidecar(service):
+def test_undo_ends_a_bad_text_also_after_two_applies_and_beside_a_hung_sidecar(service):
     hung = service.start()[0]
     for text, code in ((says("good"), 0), (KEYED, 1), (says("bad"), 0), (says("bad"), 0)):
         service.apply(text, "--now").ends(code)
@@ -327,8 +308,7 @@ def undo_ends_a_bad_text_also_after_two_applies_and_beside_a_hung_sidecar(servic
     service.all_say("good")
 
 
-@scene
-def a_service_of_one_skips_the_trial_and_history_is_bounded(service):
+def test_a_service_of_one_skips_the_trial_and_history_is_bounded(service):
     service.start(size=1)
     service.apply(says("one")).ends(0, "try     skipped", "1 sidecar serves")
     for number in range(2, 30):
@@ -337,8 +317,7 @@ def a_service_of_one_skips_the_trial_and_history_is_bounded(service):
     assert sorted(map(int, service.keys("versions"))) == [1, *range(11, 31)]
 
 
-@scene
-def a_name_belongs_to_its_newest_registration(service):
+def test_a_name_belongs_to_its_newest_registration(service):
     older = service.start()[0]
     newer = service.new(older.member).start()
     older.logs(f"this one at {older.host}:{older.port} stays out of the registry while the newer one at "
@@ -350,49 +329,48 @@ def a_name_belongs_to_its_newest_registration(service):
     service.registered()
 
 
-@scene
-def callers_leave_a_sidecar_that_drains(service):
+def test_callers_leave_a_sidecar_that_drains(service):
     first = service.start()[0]
     banks = [service.new(f"bank-{number}", says("bank"), "bank").start() for number in range(3)]
     wait_until(lambda: all(bank.view()["registered"] and bank.page("/ready")[0] == 200 for bank in banks),
-               TIMEOUT, "the banks", POLL_INTERVAL)
+               DEADLINE, "the banks", POLL_INTERVAL)
     with service.traffic([first]) as statuses:
         service.apply(CALLER.replace("registry:ledger", "registry:bank"), "--now").ends(0)
-        wait_until(lambda: endpoints(first) == 3, TIMEOUT, "the endpoints", POLL_INTERVAL)
+        wait_until(lambda: endpoints(first) == 3, DEADLINE, "the endpoints", POLL_INTERVAL)
     assert set(statuses) == {200} and first.word() == "bank"
     for remaining in (2, 1):
         banks[remaining].end()
-        wait_until(lambda count=remaining: endpoints(first) == count, TIMEOUT, "one endpoint less",
+        wait_until(lambda count=remaining: endpoints(first) == count, DEADLINE, "one endpoint less",
                    POLL_INTERVAL)
 
 
-@scene
-def whatever_happens_no_sidecar_serves_a_refused_version(service):
+@pytest.mark.parametrize("nodes", [3])
+def test_whatever_happens_no_sidecar_serves_a_refused_version(service):
     """Kills `ctl` at any step, beside restarts, reloads and the loss of one of three nodes."""
     print(f"OUTRIDER_SEED={SEED}")
     rng = random.Random(SEED)
     sidecars = service.start(says("own") + STORE)
     service.new("picky").start()
-    wait_until(lambda: "picky" in service.keys("registry"), TIMEOUT, "its registration", POLL_INTERVAL)
+    wait_until(lambda: "picky" in service.keys("registry"), DEADLINE, "its registration", POLL_INTERVAL)
     refused = set()
     for turn in range(200 if LONG else 10):
         command = service.apply(rng.choice(("", "", KEYED)) + says(str(turn)), *rng.choice(((), ("--now",))))
-        time.sleep(rng.uniform(0, 0.3))  # any moment
+        clock.sleep(rng.uniform(0, 0.3))  # any moment
         victim, node = rng.choice(sidecars), rng.randrange(3)
         rng.choice((victim.kill, victim.end, lambda one=victim: one.signal(signal.SIGHUP),
                     service.quorum.members[node].kill))()
-        time.sleep(rng.uniform(0, 0.1))
+        clock.sleep(rng.uniform(0, 0.1))
         command.signal(rng.choice((signal.SIGKILL, signal.SIGINT)))
         if not victim.alive():
             victim.start()
         if not service.quorum.members[node].alive():
             service.quorum.restart(node)
-        assert command.wait(TIMEOUT) in (0, 1, -signal.SIGKILL,
-                                         -signal.SIGINT) and "Sanitizer" not in command.log(), command.log()
+        assert command.wait(DEADLINE) in (0, 1, -signal.SIGKILL,
+                                          -signal.SIGINT) and "Sanitizer" not in command.log(), command.log()
         if "next" in service.keys("rollouts"):
-            service.ctl("undo").wait(TIMEOUT)
+            service.ctl("undo").wait(DEADLINE)
         refused |= {number for number, record in service.keys("versions").items() if KEYED in record["text"]}
-    wait_until(lambda: "next" not in service.keys("rollouts"), TIMEOUT, "the end of the last proposal",
+    wait_until(lambda: "next" not in service.keys("rollouts"), DEADLINE, "the end of the last proposal",
                POLL_INTERVAL)
     # Three kills may have suspended a sidecar.
     service.registered(ready=False)
@@ -402,35 +380,7 @@ def whatever_happens_no_sidecar_serves_a_refused_version(service):
                           for number in re.findall(r"serving version (\d+)", one.log(None))}, SEED
 
 
-def play(name, kind):
-    if missing := KINDS[kind].missing():
-        pytest.skip(missing)
-    with Service(KINDS[kind](3 if name.startswith(("whatever", "a_node")) else 1)) as service:
-        SCENES[name](service)
-
-
-@pytest.fixture(scope="module")
-def plays(request):
-    """Starts the selected scenes."""
-    chosen = [item.callspec.params for item in request.session.items if item.function is test_scene]
-    with concurrent.futures.ThreadPoolExecutor(1 if Service.size > 3 or Service.network
-                                               else SCENES_AT_ONCE) as pool:
-        yield {(one["name"], one["kind"]): pool.submit(play, **one) for one in chosen}
-        pool.shutdown(cancel_futures=True)
-
-
-@pytest.mark.parametrize("kind", QUORUMS)
-@pytest.mark.parametrize("name", SCENES)
-def test_scene(plays, name, kind):
-    plays[name, kind].result()
-
-
-@pytest.mark.parametrize("kind", QUORUMS)
 def test_a_large_text_arrives_whole(kind):
-    """It is no scene, because under a sanitizer it needs the cores for itself: the text costs each process
-    seconds of CPU."""
-    if missing := KINDS[kind].missing():
-        pytest.skip(missing)
     large = says("large") + "\t" * 500_000  # JSON doubles each tab
     with Service(KINDS[kind](1)) as service:
         service.start()
@@ -446,7 +396,7 @@ def test_a_crowd_starts_at_once_and_takes_a_version():
 
     async def gather(service):
         crowd = Crowd(service.quorum.ports)
-        await asyncio.wait_for(crowd.start(count), TIMEOUT)
+        await asyncio.wait_for(crowd.start(count), DEADLINE)
         await asyncio.to_thread(service.apply(says("one"), "--now").ends, 0,
                                 f"{count:,} sidecars serve version 1")
         crowd.close()
@@ -457,7 +407,7 @@ def test_a_crowd_starts_at_once_and_takes_a_version():
 
 def test_new_names_are_looked_up_before_the_switch(tmp_path):
     (tmp_path / "resolv.conf").write_text("nameserver 127.0.0.1\n")
-    namespace = namespace_or_skip(pytest, files={"/etc/resolv.conf": tmp_path / "resolv.conf"})
+    namespace = namespace_or_skip(files={"/etc/resolv.conf": tmp_path / "resolv.conf"})
     with namespace.entered(), DnsServer({("app.test", "A"): (60, ["127.0.0.1"])}) as dns, \
          Service(KINDS["outrider"](1)) as service:
         service.network = None
@@ -471,7 +421,7 @@ def test_new_names_are_looked_up_before_the_switch(tmp_path):
         command = service.apply(route(cluster="app")
                                 + cluster("app", f"app.test:{app.port}", limits={"hold": "0s"})
                                 + cluster("typo", "typo.test:80"), "--now")
-        wait_until(lambda: sidecar.view()["checked"] == 1, TIMEOUT, "the vote", POLL_INTERVAL)
+        wait_until(lambda: sidecar.view()["checked"] == 1, DEADLINE, "the vote", POLL_INTERVAL)
         dns.failing = True
         slow.signal(signal.SIGCONT)
         command.ends(0, "typo.test:80: ")
@@ -503,7 +453,7 @@ def test_the_first_rollout_of_the_docs(tmp_path):
                           env={**os.environ, "PATH": f"{os.path.dirname(PROGRAM)}:{os.environ['PATH']}",
                                "no_proxy": "*"}) as shell:
         try:
-            output = shell.communicate(timeout=2 * TIMEOUT)[0]
+            output = shell.communicate(timeout=2 * DEADLINE)[0]
         except subprocess.TimeoutExpired:
             os.killpg(shell.pid, signal.SIGKILL)
             raise

@@ -4,13 +4,13 @@ tests/config/safeties_test.cc has the ways to lose a safety.
 """
 import json
 import signal
-import time
 
 import pytest
 
-from harness import not_applicable, toml_table
+from harness import clock, not_applicable, toml_table
+from harness.clock import DEADLINE
 from harness.coordination import KINDS, plain, under
-from harness.service import POLL_INTERVAL, TIMEOUT, Service, says
+from harness.service import POLL_INTERVAL, Service, says
 from harness.sidecar import cluster, is_sanitized, route, wait_until
 
 STORE = toml_table("[store.keys]", {"kind": "memory"})
@@ -54,7 +54,7 @@ def test_callers_go_only_with_allow_and_stricter_own_files_are_named(service):
     service.apply(says("still open"), "--now").ends(0, named)
     service.ctl("status").ends(0, named)
     first.logs("the own file is stricter in callers")
-    wait_until(lambda: "stricter in callers" in alerts(first), TIMEOUT, "the alert", POLL_INTERVAL)
+    wait_until(lambda: "stricter in callers" in alerts(first), DEADLINE, "the alert", POLL_INTERVAL)
 
     second.routes = says("open")
     second.write()
@@ -62,7 +62,7 @@ def test_callers_go_only_with_allow_and_stricter_own_files_are_named(service):
     second.logs("is in use")
     output = service.apply(CLOSED, "--now").ends(0, "ledger-1: the own file is weaker in callers")
     assert "ledger-0: the own file" not in output and statuses(service) == {403}
-    wait_until(lambda: "own file" not in alerts(first), TIMEOUT, "the alert's end", POLL_INTERVAL)
+    wait_until(lambda: "own file" not in alerts(first), DEADLINE, "the alert's end", POLL_INTERVAL)
 
 
 def test_keys_and_ranges_need_both_allow_and_now(service):
@@ -104,7 +104,7 @@ def test_no_secret_reaches_the_quorum_or_a_message(service):
     assert "hunter2" not in sidecar.log(None)
     said += service.apply(other + routes("127.0.0.1") + says("x"), "--now").ends(0, "route '${SECRET}'")
     assert sidecar.fetch("/", sidecar.port)[0] >= 500
-    wait_until(lambda: "${SECRET}" in str(service.keys("reports")["ledger-0"].get("alerts")), TIMEOUT,
+    wait_until(lambda: "${SECRET}" in str(service.keys("reports")["ledger-0"].get("alerts")), DEADLINE,
                "an alert about the route", POLL_INTERVAL)
     keys = service.quorum.ok("/v3/kv/range", under("outrider/"))["kvs"]
     stored = "".join(plain(kv["value"]) for kv in keys)
@@ -122,8 +122,8 @@ def test_a_check_of_1500_routes_takes_under_a_second(service):
                      idempotency={"store": "keys"}) for i in range(1500)]
     sidecar = start_without_application(service, "".join(tenants) + cluster("app", 9) + STORE)
     service.apply("".join(tenants) + cluster("app", 9), "--now").ends(0)
-    before, began = main_thread_seconds(), time.monotonic()
+    before, began = main_thread_seconds(), clock.now()
     service.apply("".join(tenants[-1:] + tenants[:-1]) + cluster("app", 9), "--dry-run").ends(0)
     seconds = main_thread_seconds() - before
-    print(f"the check took {seconds:.2f} s of CPU, and the command {time.monotonic() - began:.2f} s")
+    print(f"the check took {seconds:.2f} s of CPU, and the command {clock.now() - began:.2f} s")
     assert seconds < 1

@@ -2,7 +2,6 @@
 
 tests/control/rollout/undo_test.cc has the rules one by one, and tests/sim/sim_rollout.cc has the races.
 """
-import concurrent.futures
 import json
 import shlex
 import signal
@@ -10,35 +9,41 @@ import subprocess
 
 import pytest
 
-from harness.coordination import KINDS
-from harness.service import POLL_INTERVAL, TIMEOUT, Service, says
-from harness.sidecar import PROGRAM, cluster, is_sanitized, route, wait_until
+from harness.built import PROGRAM
+from harness.clock import DEADLINE
+from harness.service import POLL_INTERVAL, says
+from harness.sidecar import cluster, route, wait_until
+from harness.tiers import QUORUMS
 
 STORE = '[store.keys]\nkind = "memory"\n'
 KEYED = route("pay", match={"path": "/pay"}, cluster="app", idempotency={"store": "keys"}) + cluster("app", 9)
-QUORUMS = ["outrider"] if is_sanitized() else sorted(KINDS)
+
+
+@pytest.fixture(params=QUORUMS)
+def kind(request):
+    return request.param
 
 
 def run_printed(service, output):
     """Runs the command at the end of a refusal, and waits until the sidecars have reported the result."""
     words = shlex.split(output.splitlines()[-1].partition("run: outrider ")[2])
-    subprocess.run([PROGRAM, *words], check=True, timeout=TIMEOUT)
+    subprocess.run([PROGRAM, *words], check=True, timeout=DEADLINE)
     settled(service)
 
 
 def settled(service):
     current = service.keys("rollouts")["current"]["version"]
     wait_until(lambda: {report["serves"] for report in service.keys("reports").values()} == {current},
-               TIMEOUT, "the reports", POLL_INTERVAL)
+               DEADLINE, "the reports", POLL_INTERVAL)
 
 
-def nothing_stops_an_undo(service):
+def test_nothing_stops_an_undo(service):
     dead, alive = service.start(says("own") + STORE, size=2)
     service.apply(KEYED + says("good"), "--now").ends(0)
     service.apply(KEYED.replace(":9", ":8") + says("bad"), "--now").ends(0)
     dead.kill()
     picky = service.new("picky").start()
-    wait_until(lambda: "picky" in service.keys("registry"), TIMEOUT, "its registration", POLL_INTERVAL)
+    wait_until(lambda: "picky" in service.keys("registry"), DEADLINE, "its registration", POLL_INTERVAL)
     lease = service.quorum.ok("/v3/lease/grant", {"TTL": 600})["ID"]
     service.quorum.put("outrider/registry/ledger/liar", "{}", lease=lease)
     service.quorum.put("outrider/reports/ledger/liar",
@@ -52,7 +57,7 @@ def nothing_stops_an_undo(service):
     service.apply(KEYED + says("new"), "--now", "--without", f"liar,picky,{dead.member}").ends(0, "version 4")
 
 
-def a_false_number_in_the_sidecars_ends_no_rollout(service):
+def test_a_false_number_in_the_sidecars_ends_no_rollout(service):
     service.start(size=1)
     service.apply(says("one")).ends(0)
     huge = 2**53 - 1
@@ -64,7 +69,7 @@ def a_false_number_in_the_sidecars_ends_no_rollout(service):
     service.all_say("two")
 
 
-def an_undo_needs_the_same_allow_and_prints_its_command(service):
+def test_an_undo_needs_the_same_allow_and_prints_its_command(service):
     first = service.start(says("own") + STORE, size=2)[0]
     service.apply(says("plain"), "--now").ends(0)
     service.apply(KEYED + says("keyed"), "--now").ends(0)
@@ -80,12 +85,12 @@ def an_undo_needs_the_same_allow_and_prints_its_command(service):
     first.routes = KEYED + says("edited") + STORE
     first.write()
     first.signal(signal.SIGHUP)
-    wait_until(lambda: first.word() == "edited", TIMEOUT, "the reload", POLL_INTERVAL)
+    wait_until(lambda: first.word() == "edited", DEADLINE, "the reload", POLL_INTERVAL)
     run_printed(service, service.ctl("undo").ends(1, first.member, "undo --allow keys --to 3"))
     assert set(service.words()) == {"plain"}
 
 
-def abort_ends_a_trial_and_a_late_undo_changes_nothing(service):
+def test_abort_ends_a_trial_and_a_late_undo_changes_nothing(service):
     service.start(says("own") + STORE, size=2)
     service.apply(says("good"), "--now").ends(0)
     service.ctl("abort").ends(1, "nothing to abort")
@@ -100,7 +105,7 @@ def abort_ends_a_trial_and_a_late_undo_changes_nothing(service):
     assert set(service.words()) == {"own"}
 
 
-def a_dry_run_asks_all_and_changes_nothing(service):
+def test_a_dry_run_asks_all_and_changes_nothing(service):
     sidecars = service.start(says("own") + STORE, size=2)
     service.apply(KEYED + says("one"), "--now").ends(0)
 
@@ -118,30 +123,3 @@ def a_dry_run_asks_all_and_changes_nothing(service):
     # The yes to the dry run must not count for the same text without --allow.
     service.apply(says("two"), "--now").ends(1, "--allow keys")
     service.apply(says("two"), "--now", "--allow", "keys").ends(0, "serve version 3")
-
-
-SCENES = (nothing_stops_an_undo, a_false_number_in_the_sidecars_ends_no_rollout,
-          an_undo_needs_the_same_allow_and_prints_its_command,
-          abort_ends_a_trial_and_a_late_undo_changes_nothing, a_dry_run_asks_all_and_changes_nothing)
-
-
-def play(scene, kind):
-    if missing := KINDS[kind].missing():
-        pytest.skip(missing)
-    with Service(KINDS[kind](1)) as service:
-        scene(service)
-
-
-@pytest.fixture(scope="module")
-def plays(request):
-    """Starts the selected scenes, two at a time."""
-    chosen = [item.callspec.params for item in request.session.items if item.function is test_scene]
-    with concurrent.futures.ThreadPoolExecutor(2) as pool:
-        yield {(one["scene"], one["kind"]): pool.submit(play, **one) for one in chosen}
-        pool.shutdown(cancel_futures=True)
-
-
-@pytest.mark.parametrize("kind", QUORUMS)
-@pytest.mark.parametrize("scene", SCENES)
-def test_scene(plays, scene, kind):
-    plays[scene, kind].result()

@@ -7,10 +7,8 @@ No process gets its own session. Linux shares the CPU evenly among sessions (sch
 feature"), so thirty busy children would starve the one session that holds the tests' clients and
 applications.
 
-  OUTRIDER_BIN   the program (ctest sets it)
+  OUTRIDER_BIN   the program (build/release/cli/outrider)
   OUTRIDER_SEED  the seed of every random choice (1); .ci/nightly draws a new one for each run
-  OUTRIDER_AS    outrider (default), haproxy or nginx: the proxy under test. The other two check the
-                 harness and show differences; many expectations hold only for outrider.
 """
 import collections
 import json
@@ -22,15 +20,11 @@ import signal
 import socket
 import subprocess
 import tempfile
-import time
 
-from harness import children
+from harness import children, clock
+from harness.clock import DEADLINE
 from harness.wire import LISTENER_PORTS, RawClient
 
-# With another proxy, any form of refusal passes.
-AS_PEER = os.environ.get("OUTRIDER_AS", "outrider") != "outrider"
-START_TIMEOUT = 20.0
-STOP_TIMEOUT = 15.0
 SEED = int(os.environ.get("OUTRIDER_SEED") or 1)
 NOT_APPLICABLE = "not applicable: "
 # A failing test prints the logs of these processes.
@@ -129,16 +123,16 @@ class Process:
                                         cwd=self.directory, process_group=0, pass_fds=self.pass_fds)
         self.child.read_log = self.log
         RUNNING.append(self)
-        deadline = time.monotonic() + START_TIMEOUT
+        deadline = clock.now() + DEADLINE
         while not self.ready():
             if self.child.poll() is not None:
                 code = self.child.wait()
                 self._forget()
                 raise RuntimeError(f"{self.name} ended with {code} at its start:\n{self.log()}")
-            if time.monotonic() > deadline:
+            if clock.now() > deadline:
                 self.kill()
-                raise RuntimeError(f"{self.name} was not ready in {START_TIMEOUT} s:\n{self.log()}")
-            time.sleep(0.01)
+                raise RuntimeError(f"{self.name} was not ready in {DEADLINE} s:\n{self.log()}")
+            clock.sleep(0.01)
         return self
 
     def alive(self):
@@ -147,7 +141,7 @@ class Process:
     def signal(self, number):
         self.child.send_signal(number)
 
-    def wait(self, timeout=STOP_TIMEOUT):
+    def wait(self, timeout=DEADLINE):
         return self.child.wait(timeout)
 
     def kill(self):
@@ -161,7 +155,7 @@ class Process:
             RUNNING.remove(self)
 
     def stop(self):
-        """Sends SIGTERM and requires exit code 0 within STOP_TIMEOUT."""
+        """Sends SIGTERM and requires exit code 0 within DEADLINE."""
         try:
             if self.alive():
                 self.signal(signal.SIGTERM)
@@ -170,7 +164,7 @@ class Process:
             except subprocess.TimeoutExpired:
                 self.kill()
                 raise AssertionError(
-                    f"{self.name} did not end {STOP_TIMEOUT} s after SIGTERM:\n{self.log()}") from None
+                    f"{self.name} did not end {DEADLINE} s after SIGTERM:\n{self.log()}") from None
             assert code == 0, f"{self.name} ended with {code}:\n{self.log()}"
         finally:
             self._forget()

@@ -29,12 +29,12 @@ def behind(sidecar, app, requests, first, queued=True):
     and the others."""
     before = len(app.requests)
     with contextlib.ExitStack() as stack:
-        leader = stack.enter_context(RawClient(sidecar.port, timeout=20))
+        leader = stack.enter_context(RawClient(sidecar.port))
         leader.send(first)
         assert app.wait_for(lambda: len(app.requests) == before + 1)
         clients = []
         for number, data in enumerate(requests):
-            client = stack.enter_context(RawClient(sidecar.port, timeout=20))
+            client = stack.enter_context(RawClient(sidecar.port))
             client.send(data)
             clients.append(client)
             wait_until(lambda: waiting(sidecar) == number + 1 if queued else in_flight(sidecar) == number + 2,

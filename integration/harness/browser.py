@@ -11,6 +11,7 @@ import urllib.error
 import urllib.request
 
 from harness import free_port
+from harness.clock import DEADLINE
 from harness.sidecar import wait_until
 
 MISSING = [program for program in ("chromium", "chromedriver") if not shutil.which(program)]
@@ -62,7 +63,7 @@ class Browser:
                 self._call("DELETE", self.session)
         # The browser is in the driver's process group. Without a session it would outlive the driver.
         os.killpg(self.driver.pid, signal.SIGKILL)
-        self.driver.wait(10)
+        self.driver.wait(DEADLINE)
         self.home.cleanup()
 
     def _call(self, method, path, body=None):

@@ -1,9 +1,9 @@
 """A group whose applications have slow requests, large bodies and event streams, for tests of hand-overs."""
 import hashlib
 import threading
-import time
 
-from harness import toml_table
+from harness import clock, toml_table
+from harness.clock import DEADLINE
 from harness.ledger_group import Group, Ledger
 from harness.sidecar import request_bytes, route, wait_until
 from harness.wire import RawClient
@@ -29,7 +29,7 @@ class BusyLedger(Ledger):
     def serve(self, exchange):
         request = exchange.request
         if self.hangs:
-            self.gate.wait(60)
+            self.gate.wait(DEADLINE)
         if request.target == b"/early":
             exchange.send(b"HTTP/1.1 202 Accepted\r\nContent-Length: 0\r\n\r\n")
         body = exchange.read_body()
@@ -46,9 +46,9 @@ class BusyLedger(Ledger):
         if request.target == b"/echo":
             return exchange.reply(body=body)
         if request.target.startswith(b"/gated"):
-            self.gate.wait(60)
+            self.gate.wait(DEADLINE)
         if request.target.startswith(b"/sleep/"):
-            time.sleep(float(request.target[7:]))
+            clock.sleep(float(request.target[7:]))
         if request.target.endswith(b"/events"):
             return self.stream(exchange, b"data: %d\n\n" % token)
         return exchange.reply(body=digest(body), fields=self.fields)
@@ -96,7 +96,7 @@ class BusyGroup(Group):
 
 def begin(sidecar, target, method="POST", body=b"", fields=(), **options):
     """Sends a request in the background, and returns its client."""
-    client = RawClient(sidecar.port, timeout=40, **options)
+    client = RawClient(sidecar.port, timeout=DEADLINE, **options)
     client.send_in_background(request_bytes(target, fields=fields, method=method,
                                             body=None if method == "GET" else body))
     return client

@@ -16,9 +16,10 @@ import subprocess
 from email.utils import parsedate_to_datetime
 
 from harness import Process, free_port
-from harness.sidecar import PROGRAM, run, wait_until
+from harness.built import PROGRAM
+from harness.clock import DEADLINE
+from harness.sidecar import run, wait_until
 
-TIMEOUT = 30.0
 ALL = b"\0"
 
 
@@ -54,7 +55,7 @@ def compare(name, target, result, end=None, **union):
 class Stream:
     """A streaming response with one JSON message a line."""
 
-    def __init__(self, port, path, body, timeout=TIMEOUT):
+    def __init__(self, port, path, body, timeout=DEADLINE):
         text = body if isinstance(body, str) else json.dumps(body)
         self.connection = http.client.HTTPConnection("127.0.0.1", port, timeout=timeout)
         self.connection.connect()
@@ -88,7 +89,7 @@ class Stream:
         except TimeoutError:
             return True
         finally:
-            self.socket.settimeout(TIMEOUT)
+            self.socket.settimeout(DEADLINE)
 
     def close(self):
         self.response.close()
@@ -123,7 +124,7 @@ class WebSocket:
     """An API stream over WebSocket, with one JSON object a message. Debian's Python has no such client."""
 
     def __init__(self, port, path, fields=""):
-        self.socket = socket.create_connection(("127.0.0.1", port), TIMEOUT)
+        self.socket = socket.create_connection(("127.0.0.1", port), DEADLINE)
         self.file = self.socket.makefile("rb")
         self.socket.sendall(f"GET {path} HTTP/1.1\r\nHost: x\r\n"
                             "Upgrade: websocket\r\nConnection: Upgrade\r\nSec-WebSocket-Version: 13\r\n"
@@ -172,7 +173,7 @@ class Cluster:
         for member in self.members:
             member.start()
         for member in self.members:
-            wait_until(functools.partial(self.serves, member), TIMEOUT, f"{member.name} serving")
+            wait_until(functools.partial(self.serves, member), DEADLINE, f"{member.name} serving")
         return self
 
     def serves(self, member):
@@ -206,7 +207,7 @@ class Cluster:
         self.turn += 1
         return self.members[self.turn % len(self.members)]
 
-    def ask(self, path, body, member=None, method="POST", timeout=TIMEOUT):
+    def ask(self, path, body, member=None, method="POST", timeout=DEADLINE):
         """Returns the status and the body, parsed if it is JSON."""
         text = body if isinstance(body, str) else json.dumps(body)
         connection = http.client.HTTPConnection("127.0.0.1", (member or self.next_member()).port,
@@ -271,17 +272,17 @@ class Cluster:
             status = self.ok("/v3/maintenance/status", {}, member)
             return status.get("leader") == status["header"]["member_id"]
         return wait_until(lambda: [i for i, member in enumerate(self.members)
-                                   if member.alive() and leads(member)], TIMEOUT, "a leader")[0]
+                                   if member.alive() and leads(member)], DEADLINE, "a leader")[0]
 
     def kill(self, index):
         member = self.members[index]
         os.killpg(member.child.pid, signal.SIGKILL)
-        member.child.wait(TIMEOUT)
+        member.child.wait(DEADLINE)
 
     def restart(self, index):
         member = self.members[index]
         member.start()
-        wait_until(functools.partial(self.serves, member), TIMEOUT, f"{member.name} serving again")
+        wait_until(functools.partial(self.serves, member), DEADLINE, f"{member.name} serving again")
 
 
 class EtcdCluster(Cluster):
@@ -291,11 +292,6 @@ class EtcdCluster(Cluster):
     def api_version(self):
         text = subprocess.run(["etcd", "--version"], capture_output=True, text=True, check=True).stdout
         return tuple(int(part) for part in re.match(r"etcd Version: (\d+)\.(\d+)", text).groups())
-
-    @staticmethod
-    def missing():
-        """Returns why this kind of cluster is unavailable, or an empty string."""
-        return "" if shutil.which("etcd") else "Debian's etcd-server is not installed (scripts/setup test)"
 
     def member_command(self, member):
         client, peer = (f"http://127.0.0.1:{port}" for port in (member.port, member.peer_port))
@@ -308,12 +304,6 @@ class EtcdCluster(Cluster):
 
 class OutriderCluster(Cluster):
     kind = "outrider"
-
-    @staticmethod
-    def missing():
-        text = subprocess.run([PROGRAM, "--help"], capture_output=True, text=True, check=True,
-                              timeout=30).stdout
-        return "" if "\n  control " in text else "this outrider has no command `control`"
 
     def member_command(self, member):
         peers = ", ".join(f'{other.member_name} = "127.0.0.1:{other.peer_port}"' for other in self.members)

@@ -7,8 +7,8 @@ import asyncio
 import json
 import random
 import resource
-import time
 
+from harness import clock
 from harness.coordination import compare, key, plain, put, under
 
 ROLLOUTS = "outrider/rollouts/ledger/"
@@ -23,12 +23,12 @@ class Crowd:
 
     async def start(self, count):
         """Returns the seconds until all are registered as ready."""
-        began, wanted = time.monotonic(), self.ready + count
+        began, wanted = clock.now(), self.ready + count
         self.tasks += [asyncio.create_task(self._live(number)) for number in range(self.ready, wanted)]
         while self.ready < wanted:
             await asyncio.sleep(0.02)
             self.check()
-        return time.monotonic() - began
+        return clock.now() - began
 
     def check(self):
         """Raises the error of a stand-in that has ended."""

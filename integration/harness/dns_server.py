@@ -3,6 +3,8 @@ import socket
 import struct
 import threading
 
+from harness.clock import DEADLINE
+
 TYPES = {1: "A", 28: "AAAA", 33: "SRV"}
 
 
@@ -43,7 +45,7 @@ class DnsServer:
         self._closing = True
         with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as wake:
             wake.sendto(b"", self._sock.getsockname())
-        self._thread.join(5)
+        self._thread.join(DEADLINE)
         self._sock.close()
 
     def count(self, name):

@@ -3,7 +3,8 @@ import contextlib
 import queue
 import socket
 import threading
-import time
+
+from harness import clock
 
 
 def in_background(function, *arguments):
@@ -46,7 +47,7 @@ class FarLink:
             sent_at = 0
             with contextlib.suppress(OSError):
                 while piece := source.recv(1 << 20):
-                    sent_at = max(sent_at, time.monotonic()) + len(piece) / self.rate
+                    sent_at = max(sent_at, clock.now()) + len(piece) / self.rate
                     pieces.put((sent_at + self.delay, piece))
             pieces.put(None)
 
@@ -54,6 +55,6 @@ class FarLink:
         with contextlib.suppress(OSError):
             sink.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
             for due, piece in iter(pieces.get, None):
-                time.sleep(max(0, due - time.monotonic()))
+                clock.sleep(max(0, due - clock.now()))
                 sink.sendall(piece)
             sink.shutdown(socket.SHUT_WR)

@@ -3,15 +3,16 @@
 The wall clock can jump, and the monotonic clock can run fast or slow. Both can skip time together.
 """
 import mmap
-import os
 import pathlib
 import struct
+
+from harness.built import BUILD
 
 CONTROL = struct.Struct("<qqQq")
 
 
 def library():
-    return os.path.abspath(os.environ.get("OUTRIDER_FAULTY_CLOCK", "libfaulty_clock.so"))
+    return str(BUILD / "tests/faulty_clock/libfaulty_clock.so")
 
 
 class FaultyClock:

@@ -9,10 +9,11 @@ rebuilds the directory from the synced state and a random part of the rest:
 """
 import errno
 import mmap
-import os
 import pathlib
 import shutil
 import struct
+
+from harness.built import BUILD
 
 RECORD = struct.Struct("<B3xiQII")
 CONTROL = struct.Struct("<iiqQII")
@@ -21,7 +22,7 @@ PAGE = 4096
 
 
 def library():
-    return os.path.abspath(os.environ.get("OUTRIDER_FAULTY_DISK", "libfaulty_disk.so"))
+    return str(BUILD / "tests/faulty_disk/libfaulty_disk.so")
 
 
 class Inode:

@@ -6,6 +6,8 @@ import struct
 
 import hpack
 
+from harness.clock import DEADLINE
+
 PREFACE = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
 DATA, HEADERS, PRIORITY, RST_STREAM, SETTINGS, PUSH_PROMISE, PING, GOAWAY, WINDOW_UPDATE, CONTINUATION = (
     range(10))
@@ -125,7 +127,7 @@ class FrameClient:
         if receive_buffer:
             self.sock.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, receive_buffer)
         self.sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-        self.sock.settimeout(20)
+        self.sock.settimeout(DEADLINE)
         self.sock.connect(("127.0.0.1", port))
         if wrap:
             self.sock = wrap(self.sock)

@@ -17,15 +17,16 @@ import urllib.parse
 
 import pytest
 
-from harness import accepts, faulty_clock, free_port, postgres, toml_table
+from harness import accepts, clock, faulty_clock, free_port, postgres, toml_table
+from harness.clock import DEADLINE
 from harness.resilience import Subject
 from harness.sidecar import Sidecar, cluster, request_bytes, route, run, wait_until
 from harness.wire import RawClient
 
 SHARED = ("redis", "postgres")
 ALL_KINDS = ("log", "memory", *SHARED)
-# The long suites take PostgreSQL only at night, to save CI's time.
-KINDS = tuple(os.environ.get("OUTRIDER_STORES", "log memory redis").split())
+# test_store_rules.py takes ALL_KINDS. The longer suites take PostgreSQL only at night.
+KINDS = ("log", "memory", "redis", pytest.param("postgres", marks=pytest.mark.nightly))
 REDIS = shutil.which("redis-server", path=os.environ.get("PATH", "") + ":/usr/bin")
 URN = "urn:outrider:idempotency:"
 _numbers = itertools.count(1)
@@ -65,7 +66,7 @@ class Redis:
 
     def ask(self, *words):
         """Sends a command and returns the first line of the reply."""
-        with RawClient(self.port, timeout=5) as client:
+        with RawClient(self.port) as client:
             words = [word if isinstance(word, bytes) else word.encode() for word in words]
             client.send(b"*%d\r\n" % len(words) + b"".join(b"$%d\r\n%s\r\n" % (len(w), w) for w in words))
             return client.wire.line()
@@ -80,7 +81,7 @@ class Redis:
     def kill(self):
         if self.child.poll() is None:
             self.child.kill()
-        self.child.wait(10)
+        self.child.wait(DEADLINE)
 
     def signal(self, number):
         self.child.send_signal(number)
@@ -137,7 +138,8 @@ class StoreKind:
             self.postgres.start()
         if self.movable_clock and not self.shared:
             self.clock = faulty_clock.FaultyClock(tempfile.mkdtemp(prefix="clock-"))
-            self.environment = {"LD_PRELOAD": faulty_clock.library(), **self.clock.environment()}
+            self.environment = {"LD_PRELOAD": clock.preload(faulty_clock.library()),
+                                **self.clock.environment()}
         if self.kind == "redis":
             self.redis = Redis().start()
         if self.kind == "log":

@@ -19,7 +19,8 @@ import tempfile
 import pytest
 
 from harness import children, free_port, links
-from harness.sidecar import PROGRAM, wait_until
+from harness.built import PROGRAM
+from harness.sidecar import wait_until
 
 REPOSITORY = pathlib.Path(__file__).resolve().parents[2]
 TIMEOUT = 180.0

@@ -6,11 +6,11 @@ import itertools
 import pathlib
 import signal
 import threading
-import time
 import uuid
 
-from harness import free_port, toml_table
-from harness.sidecar import Sidecar, ask, cluster, route, wait_until
+from harness import clock, free_port, toml_table
+from harness.clock import DEADLINE
+from harness.sidecar import Sidecar, ask, cluster, route, run, wait_until
 from harness.upstream import ScriptedUpstream
 from harness.wire import ProtocolError, RawClient, Truncated
 
@@ -160,12 +160,12 @@ class Writers:
         number = 0
         while not self.stopping.is_set():
             try:
-                with RawClient(sidecar.port, timeout=30) as client:
+                with RawClient(sidecar.port) as client:
                     while not self.stopping.is_set():
                         number += 1
                         body = f"{sidecar.member} {writer} {number}".encode()
                         response = ask(client, "/append", method="POST", body=body)
-                        self.responses.append((time.monotonic(), response.status, body))
+                        self.responses.append((clock.now(), response.status, body))
                         self.stopping.wait(self.pause)
             except (OSError, ProtocolError, Truncated):  # the sidecar was down
                 self.stopping.wait(0.05)
@@ -187,5 +187,51 @@ class Writers:
         return [response for response in self.responses if response[1] != 200]
 
     def longest_gap(self):
-        times = sorted(time for time, status, _ in self.responses if status == 200)
+        times = sorted(at for at, status, _ in self.responses if status == 200)
         return max(later - earlier for earlier, later in zip(times, times[1:]))
+
+
+def ctl(sidecar, *words):
+    return run("ctl", "leadership", *words, "--admin", f"127.0.0.1:{sidecar.admin_port}")
+
+
+class SlowLedger(Ledger):
+    """Responds to a write only while `may_respond` is set."""
+
+    def __init__(self):
+        self.arrived, self.may_respond = threading.Event(), threading.Event()
+        self.may_respond.set()
+        super().__init__()
+
+    def serve(self, exchange):
+        if exchange.request.target != b"/healthz":
+            self.arrived.set()
+            self.may_respond.wait(DEADLINE)
+        super().serve(exchange)
+
+
+def may_lead(sidecar):
+    """Returns the names of the members that may lead, as this sidecar knows them."""
+    members = sidecar.json("/leader")["groups"][0]["members"]
+    return {member["name"] for member in members if member["may_lead"]}
+
+
+def settle(group):
+    """Waits until all members know each other and the leader. Returns the leader, and then the others."""
+    names = {sidecar.member for sidecar in group.sidecars}
+
+    def settled():
+        leader = group.leader()
+        return all(may_lead(sidecar) == names
+                   and sidecar.json("/leader")["groups"][0].get("leader") == leader.member
+                   for sidecar in group.sidecars) and leader
+    leader = wait_until(settled, 20, "a whole group")
+    return leader, *(sidecar for sidecar in group.sidecars if sidecar is not leader)
+
+
+def led_by(sidecar):
+    return {view["group"] for view in sidecar.json("/leader")["groups"] if view["leads"]}
+
+
+def shares(sidecars):
+    return sorted(len(led_by(sidecar)) for sidecar in sidecars)

@@ -3,7 +3,7 @@
 This command writes upgrade/data-0.1.tar.xz again. It is needed only after a change of write():
 
     cd integration
-    OUTRIDER_FAULTY_CLOCK=../build/release/tests/faulty_clock/libfaulty_clock.so python3 -m harness.old_data
+    python3 -m harness.old_data
 
 The sidecars write with a wall clock that is 150 years ahead. So the keys in the log never expire, and a
 fencing token rises only if the stored one was read. The times in Redis are stored relative to its clock.
@@ -15,14 +15,15 @@ import shutil
 import subprocess
 import tarfile
 import tempfile
-import time
 
-from harness import faulty_clock, toml_table
+from harness import clock, faulty_clock, toml_table
+from harness.built import PROGRAM
+from harness.clock import DEADLINE
 from harness.coordination import b64, plain, under
 from harness.keyed import StoreKind, post_bytes, problem_of
 from harness.ledger_group import post
-from harness.service import POLL_INTERVAL, TIMEOUT, says
-from harness.sidecar import PROGRAM, Sidecar, cluster, route, wait_until
+from harness.service import POLL_INTERVAL, says
+from harness.sidecar import Sidecar, cluster, route, wait_until
 from harness.versions import (SHAPES, Bank, MixedQuorum, MixedService, bank_routes, group_of, old_program,
                               pay, stop_keeping_data)
 from harness.wire import RawClient
@@ -58,10 +59,10 @@ SERVICES = {"ledger": ("", says("stored")), "outdated": (STORE, outdated_routes(
 @contextlib.contextmanager
 def clock_ahead():
     with tempfile.TemporaryDirectory() as directory:
-        clock = faulty_clock.FaultyClock(directory)
-        clock.set_wall(AHEAD)
-        yield {"LD_PRELOAD": faulty_clock.library(), **clock.environment()}
-        clock.close()
+        faulty = faulty_clock.FaultyClock(directory)
+        faulty.set_wall(AHEAD)
+        yield {"LD_PRELOAD": clock.preload(faulty_clock.library()), **faulty.environment()}
+        faulty.close()
 
 
 @contextlib.contextmanager
@@ -84,7 +85,7 @@ def redis_command(redis, *words):
 
 
 def dump_redis(redis):
-    now, out = int(time.time() * 1e6), {}
+    now, out = int(clock.wall() * 1e6), {}
     for name in redis_command(redis, "KEYS", "*").decode().split():
         if redis_command(redis, "TYPE", name) == b"string":
             out[name] = redis_command(redis, "GET", name).decode()
@@ -97,7 +98,7 @@ def dump_redis(redis):
 
 
 def load_redis(redis, dump):
-    now = int(time.time() * 1e6)
+    now = int(clock.wall() * 1e6)
     for name, content in dump.items():
         if isinstance(content, str):
             assert redis.ask("SET", name, content) == b"+OK"
@@ -110,7 +111,7 @@ def load_redis(redis, dump):
 def write_keys(data, kind, environment):
     with StoreKind(kind) as store, Bank() as bank:
         with running(bank_routes(bank) + store.table(), old_program(), environment=environment) as sidecar:
-            wait_until(lambda: pay(sidecar, "first").status == 201, TIMEOUT, "the store")
+            wait_until(lambda: pay(sidecar, "first").status == 201, DEADLINE, "the store")
             receipts = {shape: pay(sidecar, shape, shape).body.decode() for shape in SHAPES}
             assert pay(sidecar, "broken").status == 502
             with RawClient(sidecar.port) as client:
@@ -134,7 +135,7 @@ def check_keys(data, kind):
         # The second start reads the records of both versions.
         for _ in range(2):
             with running(bank_routes(bank) + store.table()) as sidecar:
-                wait_until(lambda: pay(sidecar, "new").status == 201, TIMEOUT, "the store")
+                wait_until(lambda: pay(sidecar, "new").status == 201, DEADLINE, "the store")
                 responses = {shape: pay(sidecar, shape, shape) for shape in SHAPES}
                 assert {shape: response.body.decode() for shape, response in responses.items()} == receipts
                 for response in responses.values():
@@ -149,7 +150,7 @@ def check_keys(data, kind):
 
 
 def token_of_first_write(group):
-    wait_until(lambda: post(group.sidecars[0], b"write").status == 200, TIMEOUT, "a leader", POLL_INTERVAL)
+    wait_until(lambda: post(group.sidecars[0], b"write").status == 200, DEADLINE, "a leader", POLL_INTERVAL)
     return group.written[0][0]
 
 
@@ -194,10 +195,10 @@ def write_quorum(data, environment):
         quorum.put("data/leased", "value", lease=lease)
         for service.name, (sections, routes) in SERVICES.items():
             sidecar = service.new("ledger-0", sections + says("own")).start()
-            wait_until(lambda: sidecar.view()["registered"], TIMEOUT, "the registration", POLL_INTERVAL)
+            wait_until(lambda: sidecar.view()["registered"], DEADLINE, "the registration", POLL_INTERVAL)
             # That version's `ctl` stores the whole file.
             service.apply(sections + routes, "--now").ends(0)
-            wait_until(lambda: sidecar.word() == "stored", TIMEOUT, "the version", POLL_INTERVAL)
+            wait_until(lambda: sidecar.word() == "stored", DEADLINE, "the version", POLL_INTERVAL)
             sidecar.end()
             shutil.copytree(sidecar.state, data / service.name)
         write_tokens(data, quorum, environment)
@@ -251,18 +252,18 @@ def check_version(data, source):
 
 def check_outdated_version(data, source):
     with sidecar_of(data, "outdated", source) as (service, sidecar):
-        wait_until(lambda: "cannot serve version 1" in sidecar.page("/ready")[1], TIMEOUT, "the refusal",
+        wait_until(lambda: "cannot serve version 1" in sidecar.page("/ready")[1], DEADLINE, "the refusal",
                    POLL_INTERVAL)
         status, reason = sidecar.page("/ready")
         assert (status, sidecar.fetch("/", sidecar.port)[0]) == (503, 503)
         assert "not_executed" in reason and "outrider ctl rollout apply" in reason, reason
         for key, successor in SUCCESSORS.items():
             wait_until(lambda: any(f".{key}: " in line and successor in line
-                                   for line in sidecar.view()["why"]), TIMEOUT, f"{key} in /rollout")
+                                   for line in sidecar.view()["why"]), DEADLINE, f"{key} in /rollout")
         service.heal()
-        wait_until(lambda: sidecar.view()["registered"], TIMEOUT, "the registration", POLL_INTERVAL)
+        wait_until(lambda: sidecar.view()["registered"], DEADLINE, "the registration", POLL_INTERVAL)
         service.apply(outdated_routes(removed=False), "--now").ends(0)
-        wait_until(lambda: sidecar.word() == "stored", TIMEOUT, "the mended version", POLL_INTERVAL)
+        wait_until(lambda: sidecar.word() == "stored", DEADLINE, "the mended version", POLL_INTERVAL)
 
 
 CHECKS = {

@@ -3,11 +3,12 @@ import contextlib
 import json
 
 from harness import free_port, toml_table
+from harness.clock import DEADLINE
 from harness.coordination import KINDS, put
 from harness.gossip_group import KEY
 from harness.pki import DOMAIN, ROOT, tls_section
 from harness.quorum import ControlNode
-from harness.service import TIMEOUT, Service, says
+from harness.service import Service, says
 from harness.sidecar import Sidecar, app, cluster, route, wait_until
 
 EVIL = "</script><img src=x onerror=alert(1)>"
@@ -62,7 +63,7 @@ def equipped_sidecar():
             overview = sidecar.json("/overview")
             books, partitioned = overview["leaders"]
             return overview["rollout"]["serves"] == 1 and books["leads"] and partitioned["leaderless"] == 0
-        wait_until(settled, TIMEOUT, "the version and the leads", 0.1)
+        wait_until(settled, DEADLINE, "the version and the leads", 0.1)
         yield sidecar
 
 

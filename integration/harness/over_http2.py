@@ -9,9 +9,8 @@ import http.client
 import select
 import socket
 import threading
-import time
 
-from harness import frames as f
+from harness import clock, frames as f
 
 NOT_SENT = {b"host", b"connection", b"keep-alive", b"proxy-connection", b"transfer-encoding", b"upgrade"}
 
@@ -123,10 +122,10 @@ class Http2Socket:
 
     def _wait(self, condition):
         timeout = self.sock.gettimeout()
-        deadline = time.monotonic() + (3600 if timeout is None else timeout)
+        deadline = clock.now() + (3600 if timeout is None else timeout)
         while not condition() and not self.ended:
             if not self._read():
-                if time.monotonic() >= deadline:
+                if clock.now() >= deadline:
                     raise TimeoutError()
                 has_input(self.sock, 20)  # another thread may read meanwhile
 

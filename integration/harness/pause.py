@@ -5,8 +5,10 @@ import signal
 import subprocess
 
 from harness import children
+from harness.built import PROGRAM
+from harness.clock import DEADLINE
 from harness.resilience import cluster_of
-from harness.sidecar import PROGRAM, wait_until
+from harness.sidecar import wait_until
 
 
 class Pause:
@@ -26,7 +28,7 @@ class Pause:
     def __exit__(self, *_):
         if self.child.poll() is None:
             os.killpg(self.child.pid, signal.SIGKILL)
-        self.child.wait(20)
+        self.child.wait(DEADLINE)
         for pipe in (self.child.stdin, self.child.stdout, self.child.stderr):
             pipe.close()
 
@@ -40,7 +42,7 @@ class Pause:
         self.child.stdin.flush()
 
     def exit_code(self):
-        code = self.child.wait(30)
+        code = self.child.wait(DEADLINE)
         self.errors = self.child.stderr.read()
         return code
 

@@ -17,8 +17,10 @@ import socket
 import struct
 import subprocess
 import sys
-import time
 from collections import deque
+
+from harness import clock
+from harness.clock import DEADLINE
 
 BUFFER_MAX = 1 << 20
 
@@ -98,7 +100,7 @@ class Relay:
 
     def _arrive(self):
         """Releases the delayed data that is due, and returns the seconds until the next is due."""
-        now = time.monotonic()
+        now = clock.now()
         for pair in list(self.pairs):
             due = [end for end in pair if end.late and end.late[0][0] <= now]
             for end in due:
@@ -197,7 +199,7 @@ class Relay:
             if mask & selectors.EVENT_READ and end.interest & selectors.EVENT_READ:
                 data = end.sock.recv(1 << 16)
                 if self.delay or end.late:
-                    end.late.append((time.monotonic() + self.delay, data))
+                    end.late.append((clock.now() + self.delay, data))
                 else:
                     end.data += data
                 end.ended = end.ended or not data
@@ -244,7 +246,7 @@ class PeerRelay:
 
     def close(self):
         self.child.stdin.close()
-        self.child.wait(10)
+        self.child.wait(DEADLINE)
         self.child.stdout.close()
 
 

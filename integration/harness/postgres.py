@@ -21,7 +21,7 @@ SCHEMA = pathlib.Path(__file__).resolve().parents[2] / "filters/idempotency/post
 PASSWORD = "secret"
 BIN = max(glob.glob("/usr/lib/postgresql/*/bin"), key=lambda path: float(path.split("/")[-2]), default=None)
 PGBOUNCER = shutil.which("pgbouncer", path=os.environ["PATH"] + ":/usr/sbin")
-MISSING = "" if BIN and PGBOUNCER else "postgresql and pgbouncer are not installed (scripts/setup test)"
+MISSING = "" if BIN else "postgresql is not installed (scripts/setup test)"
 
 
 def state_and_parent(pid):

@@ -3,12 +3,12 @@ import concurrent.futures
 import contextlib
 
 from harness import toml_table
+from harness.clock import DEADLINE
 from harness.keyed import assert_replay, fresh_key, keyed_body, post, problem_of, store_page
 from harness.postgres import PASSWORD
 from harness.resilience import echo, endpoints
 from harness.sidecar import Sidecar, wait_until
 
-TIMEOUT = 30
 SESSIONS = "FROM pg_stat_activity WHERE application_name = 'outrider'"
 
 
@@ -46,8 +46,8 @@ def assert_refuses(sidecar, words, key=None):
     response = post(sidecar, key or fresh_key())
     assert response.status == 503, response
     assert len(sidecar.app.heads) == sent
-    wait_until(lambda: words in store_problem(sidecar), TIMEOUT, f"the problem {words!r}", 0.05)
-    wait_until(lambda: words in sidecar.log(None), TIMEOUT, f"{words!r} in the log")
+    wait_until(lambda: words in store_problem(sidecar), DEADLINE, f"the problem {words!r}", 0.05)
+    wait_until(lambda: words in sidecar.log(None), DEADLINE, f"{words!r} in the log")
 
 
 def assert_works(sidecar, key=None):
@@ -60,7 +60,7 @@ def assert_works(sidecar, key=None):
             problem_of(response, 503, "store")
         return response.status != 503 and response
 
-    first = wait_until(executed, TIMEOUT, "a working store", 0.05)
+    first = wait_until(executed, DEADLINE, "a working store", 0.05)
     assert first.status == 200, first.body
     assert_replay(post(sidecar, key), first)
-    wait_until(lambda: not store_problem(sidecar), TIMEOUT, "the end of the problem", 0.05)
+    wait_until(lambda: not store_problem(sidecar), DEADLINE, "the end of the problem", 0.05)

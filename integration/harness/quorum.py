@@ -3,18 +3,16 @@ import base64
 import contextlib
 import http.client
 import json
-import os
 import pathlib
 import shutil
 import signal
 import socket
 import tempfile
-import time
 
-from harness import Process, free_port, toml_table
+from harness import Process, clock, free_port, toml_table
+from harness.built import PROGRAM
+from harness.clock import DEADLINE
 from harness.sidecar import wait_until
-
-TIMEOUT = 30.0
 
 
 def text(value):
@@ -67,7 +65,7 @@ class ControlNode(Process):
     def command(self):
         self.config.write_text(toml_table("[control]", self.settings)
                                + toml_table("[log]", {"level": "debug"}))
-        return [os.path.abspath(os.environ["OUTRIDER_BIN"]), "control", "-c", str(self.config)]
+        return [PROGRAM, "control", "-c", str(self.config)]
 
     def ready(self):
         try:
@@ -89,7 +87,7 @@ class ControlNode(Process):
         finally:
             connection.close()
 
-    def call(self, path, body=None, timeout=TIMEOUT, session=None):
+    def call(self, path, body=None, timeout=DEADLINE, session=None):
         """Makes an API call. `session` is the session's id and this command's sequence number."""
         headers = {"outrider-session": session[0], "outrider-sequence": str(session[1])} if session else {}
         connection = self.connect(timeout)
@@ -107,12 +105,12 @@ class ControlNode(Process):
 
     def put(self, key, value, **more):
         """Writes a key, and retries after a leader change, which a busy machine can cause at any time."""
-        deadline = time.monotonic() + TIMEOUT
+        deadline = clock.now() + DEADLINE
         while True:
             try:
                 return self.call("/kv/put", {"key": text(key), "value": text(value), **more})
             except Refused as refusal:
-                if b"leader changed" not in refusal.body or time.monotonic() > deadline:
+                if b"leader changed" not in refusal.body or clock.now() > deadline:
                     raise
 
     def range(self, key, **more):
@@ -149,7 +147,7 @@ class Stream:
     """A streaming call. It sends messages as chunks and reads one JSON object a line."""
 
     def __init__(self, port, path, first=None, host="127.0.0.1"):
-        self.socket = socket.create_connection((host, port), TIMEOUT)
+        self.socket = socket.create_connection((host, port), DEADLINE)
         self.socket.sendall(
             f"POST /v3{path} HTTP/1.1\r\nHost: x\r\nTransfer-Encoding: chunked\r\n\r\n".encode())
         self.file = None
@@ -241,7 +239,7 @@ class Quorum:
             leader = next(iter(observed))[0]
             return next((node for node in among or self.alive()
                          if node.status()["header"]["member_id"] == leader), None)
-        return wait_until(agreed, TIMEOUT, "one leader")
+        return wait_until(agreed, DEADLINE, "one leader")
 
     def followers(self):
         leader = self.leader()

@@ -4,8 +4,8 @@ import http.client
 import json
 import random
 import threading
-import time
 
+from harness import clock
 from harness.quorum import Refused, raw, text
 from harness.quorum_history import WRITES, Call
 
@@ -52,7 +52,7 @@ class History:
         self.calls = []
         self.unexpected = []
         self.acknowledged = 0
-        self.last_acknowledged = time.monotonic()
+        self.last_acknowledged = clock.now()
         self.longest = 0.0  # without an acknowledged write
         self.longest_until = self.last_acknowledged
         self.responses = collections.Counter()
@@ -138,7 +138,7 @@ class Client:
     def _ask(self, node, call, path, body):
         in_session = call.kind in WRITES and self.rng.random() < 0.5 and self._open(node)
         self.sequence += bool(in_session)
-        call.begun = time.monotonic()
+        call.begun = clock.now()
         status, response = self._try(node, call, path, body, in_session)
         # backoff.
         while in_session and self._open_ended(status,
@@ -149,7 +149,7 @@ class Client:
             status, response = self._try(self.rng.choice(self.nodes), call, path, body, in_session)
             if call.outcome == "refused":
                 call.outcome = "unknown"  # earlier attempts may have run
-        call.ended = time.monotonic()
+        call.ended = clock.now()
         if status == 200:
             self._read(call, path, json.loads(response))
         elif status is not None:
@@ -269,7 +269,7 @@ class Watcher:
                 line = response.readline()
                 if not line.endswith(b"\n"):
                     return
-                self.take(json.loads(line)["result"], time.monotonic())
+                self.take(json.loads(line)["result"], clock.now())
         finally:
             connection.close()
 
@@ -299,9 +299,9 @@ def history_of(node, begin, until):
     """Maps each revision from `begin` on to its changes, as this node reports them now."""
     watcher = Watcher(node, threading.Event(), begin)
     watcher.thread.start()
-    deadline = time.monotonic() + 60
-    while not watcher.reached(until) and watcher.error is None and time.monotonic() < deadline:
-        time.sleep(0.01)
+    deadline = clock.now() + 60
+    while not watcher.reached(until) and watcher.error is None and clock.now() < deadline:
+        clock.sleep(0.01)
     watcher.stop.set()
     watcher.thread.join(10)
     if watcher.error:

@@ -9,8 +9,8 @@ import http.client
 import json
 import random
 import threading
-import time
 
+from harness import clock
 from harness.quorum import text
 
 PREFIX = "q/lease."
@@ -57,11 +57,11 @@ class Holder:
             self._ask(lease, "/lease/keepalive", {"ID": granted["ID"]})
 
     def _ask(self, lease, path, body):
-        begun = time.monotonic()
+        begun = clock.now()
         response = self._call(path, body)
         if response is None or int(response.get("TTL", "0")) <= 0:
             return None
-        lease.renewals.append((begun, time.monotonic()))
+        lease.renewals.append((begun, clock.now()))
         return response
 
     def _call(self, path, body):

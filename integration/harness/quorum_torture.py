@@ -6,16 +6,15 @@ import contextlib
 import errno
 import random
 import shutil
-import time
 
-from harness import faulty_clock, faulty_disk, links
+from harness import clock, faulty_clock, faulty_disk, links
+from harness.clock import DEADLINE
 from harness.faulty_clock import FaultyClock
 from harness.faulty_disk import FaultyDisk
 from harness.peer_relay import PeerRelay
 from harness.quorum import ControlNode, Quorum
 from harness.sidecar import wait_until
 
-TIMEOUT = 60.0
 FAULTS = ("kill", "pause", "partition", "power", "disk", "slow", "clock", "link")
 ON_DISK = ("power", "disk", "slow")
 RATE_ERROR = 0.05  # drift of monotonic clocks
@@ -44,7 +43,7 @@ class Node(ControlNode):
     def command(self):
         libraries = [*([faulty_disk.library()] if self.disk else ()),
                      *([faulty_clock.library()] if self.clock else ())]
-        environment = {"LD_PRELOAD": ":".join(libraries)} if libraries else {}
+        environment = {"LD_PRELOAD": clock.preload(*libraries)} if libraries else {}
         for part in filter(None, (self.disk, self.clock)):
             environment.update(part.environment())
         return [*(self.link.prefix() if self.link else ()), "env",
@@ -156,24 +155,24 @@ class Killer:
         self.rng.shuffle(self.first)
 
     def run(self, deadline, strikes):
-        while sum(self.strikes.values()) < strikes and (self.first or time.monotonic() < deadline):
+        while sum(self.strikes.values()) < strikes and (self.first or clock.now() < deadline):
             self.world.check_alive()
             fault = self.first.pop() if self.first else self.rng.choice(list(self.strikes))
-            began = time.monotonic()
+            began = clock.now()
             what = getattr(self, fault)()
             self.strikes[fault] += 1
-            self.done.append((began, time.monotonic(), f"{fault} {what}"))
+            self.done.append((began, clock.now(), f"{fault} {what}"))
             if self.rng.random() < 0.75:
                 self.progress()
             self._pause(0.3)
 
     def _pause(self, most):
-        time.sleep(self.rng.uniform(0, most))  # pause between faults
+        clock.sleep(self.rng.uniform(0, most))  # pause between faults
 
     def progress(self):
         """Waits for a new write to be acknowledged. Each client may already have one in flight."""
         goal = self.history.acknowledged + self.clients + 1
-        wait_until(lambda: self.history.acknowledged >= goal, TIMEOUT, "another acknowledged write")
+        wait_until(lambda: self.history.acknowledged >= goal, DEADLINE, "another acknowledged write")
 
     def during(self, history):
         """Returns the fault during, or just before, the longest time without a write."""
@@ -249,7 +248,7 @@ class Killer:
         node.child.expect_exit()
         self._break_disk(node, full)
         reason = "No space left on device" if full else "Input/output error"
-        wait_until(lambda: not node.alive(), TIMEOUT, f"{node.node_name} to end: {reason}")
+        wait_until(lambda: not node.alive(), DEADLINE, f"{node.node_name} to end: {reason}")
         node._forget()
         said = node.log(1000)
         if node.child.returncode != 1 or "the node stops: " not in said or reason not in said:
@@ -297,7 +296,7 @@ class Killer:
             leader.start()
             killed = f", {leader.node_name} killed"
         self.progress()
-        wait_until(lambda: sum(node.disk.delayed() for node in victims) > before, TIMEOUT,
+        wait_until(lambda: sum(node.disk.delayed() for node in victims) > before, DEADLINE,
                    "a sync that is slow")
         self._pause(1)
         for node in victims:
@@ -311,7 +310,7 @@ class Killer:
             jump = self.rng.choice([-1, 1]) * 10 ** self.rng.uniform(0.5, 6)
             node.clock.set_wall(node.clock.wall() + jump)
             reads = node.clock.wall_reads()
-            wait_until(lambda n=node, r=reads: n.clock.wall_reads() > r + 1, TIMEOUT,
+            wait_until(lambda n=node, r=reads: n.clock.wall_reads() > r + 1, DEADLINE,
                        f"{node.node_name} to see the time")
             jumps.append(f"{node.node_name} {jump:+.0f} s")
         self._pause(1)

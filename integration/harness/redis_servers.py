@@ -6,9 +6,9 @@ import os
 import shutil
 import socket
 import threading
-import time
 
-from harness import Process, free_port, toml_table
+from harness import Process, clock, free_port, toml_table
+from harness.clock import DEADLINE
 from harness.sidecar import Sidecar, app, cluster, route, wait_until
 
 # scripts/setup puts Valkey into the last directory where Debian has no package.
@@ -80,7 +80,7 @@ class Server(Process):
     def ask(self, *words):
         """Sends one command on a new connection and returns the reply."""
         with contextlib.ExitStack() as stack:
-            sock = stack.enter_context(socket.create_connection(("127.0.0.1", self.port), 20))
+            sock = stack.enter_context(socket.create_connection(("127.0.0.1", self.port), DEADLINE))
             if self.tls:
                 from harness.pki import client_context  # the bench needs no certificates
                 sock = stack.enter_context(client_context().wrap_socket(sock))
@@ -219,7 +219,7 @@ class Payers(contextlib.ExitStack):
             key = f"{client}-{number}"
             self.first[key] = pay(self.sidecars[number % 3], key).status
             if self.first[key] == 200:
-                self.times.append(time.monotonic())
+                self.times.append(clock.now())
 
     def _stop(self):
         self.ending.set()
@@ -311,7 +311,7 @@ def cluster_failovers(rounds, wait_replicas=REPLICAS, program="redis-server", ki
                 assert tick < 600, "no replica became the master"
                 if not kill and tick % 70 == 0:
                     accepted(replicas[0], "CLUSTER", "FAILOVER")
-                time.sleep(0.1)
+                clock.sleep(0.1)
             if kill:
                 if wait_replicas < REPLICAS:
                     payers.wait_for_payments()

@@ -5,8 +5,9 @@ first attempt and serve the second, whatever the balancer picks.
 """
 import contextlib
 import threading
-import time
 
+from harness import clock
+from harness.clock import DEADLINE
 from harness.exposition import scrape
 from harness.sidecar import Sidecar, cluster, route, wait_until
 from harness.upstream import ScriptedUpstream
@@ -59,7 +60,7 @@ class Turns:
     def __call__(self, exchange):
         with self.lock:
             number = len(self.times)
-            self.times.append(time.monotonic())
+            self.times.append(clock.now())
         self.scripts[min(number, len(self.scripts) - 1)](exchange)
 
     def count(self):
@@ -94,7 +95,7 @@ class Gate:
     def __call__(self, exchange):
         exchange.read_body()
         self.waiting += 1
-        assert self.event.wait(20), "the test did not open the gate"
+        assert self.event.wait(DEADLINE), "the test did not open the gate"
         self.script(exchange)
 
 
@@ -174,7 +175,7 @@ def wait_until_idle(sidecar):
         raise AssertionError(f"not over: {left}") from None
 
 
-def line_of(sidecar, path, timeout=5):
+def line_of(sidecar, path, timeout=DEADLINE):
     """Returns the access log line of the only request for this path. Its flags are always a string."""
     def lines():
         return [line for line in sidecar.access_lines() if line["path"] == path]

@@ -9,9 +9,9 @@ import signal
 import subprocess
 import sys
 import threading
-import time
 
-from harness import accepts, free_port
+from harness import accepts, clock, free_port
+from harness.clock import DEADLINE
 from harness.sidecar import ask, is_closed, wait_until
 from harness.wire import OVER_HTTP2, ProtocolError, RawClient
 
@@ -61,11 +61,11 @@ class Application:
             stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
 
     def kill(self, number=signal.SIGKILL):
-        signalled = time.monotonic()
+        signalled = clock.now()
         if self.child.poll() is None:
             self.child.send_signal(number)
-        self.child.wait(10)
-        self.ends.append((signalled, time.monotonic()))
+        self.child.wait(DEADLINE)
+        self.ends.append((signalled, clock.now()))
 
     def was_executing(self, failure):
         """Returns whether the request was in flight when the application exited."""
@@ -100,14 +100,14 @@ class Requests:
 
     def one(self, number):
         method = "POST" if number % 2 else "GET"
-        began = time.monotonic()
+        began = clock.now()
         pooled = self.keep_alive and number % 4 < 2
         connection = (pooled and self.take_idle()) or http.client.HTTPConnection("127.0.0.1", self.port,
-                                                                                 timeout=30)
+                                                                                 timeout=DEADLINE)
         try:
             body = b"hello" if number % 2 else None
             if OVER_HTTP2:
-                with RawClient(self.port, timeout=30) as client:
+                with RawClient(self.port) as client:
                     response = ask(client, f"/{number}", method=method, body=body)
             else:
                 connection.request(method, f"/{number}", body)
@@ -122,7 +122,7 @@ class Requests:
             else:
                 connection.close()
             self.outcomes[outcome] += 1
-            ended = time.monotonic()
+            ended = clock.now()
             self.slowest = max(self.slowest, ended - began)
             if outcome != 200:
                 self.failed.append(Failure(number, method, outcome, began, ended))
@@ -131,12 +131,12 @@ class Requests:
         """Sends the requests. `events` lists (seconds after the start, function) in order."""
         threads = []
         events = collections.deque(events)
-        self.began = time.monotonic()
+        self.began = clock.now()
         for number in range(self.count):
             due = self.began + number / self.rate
             while events and events[0][0] <= number / self.rate:
                 events.popleft()[1]()
-            time.sleep(max(0.0, due - time.monotonic()))  # paces the load
+            clock.sleep(max(0.0, due - clock.now()))  # paces the load
             threads.append(threading.Thread(target=self.one, args=(number,)))
             threads[-1].start()
         for _, event in events:

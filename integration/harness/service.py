@@ -14,13 +14,13 @@ import socket
 import subprocess
 import tempfile
 import threading
-import time
 
-from harness import Process, links, toml_table
+from harness import Process, clock, links, toml_table
+from harness.built import PROGRAM
+from harness.clock import DEADLINE
 from harness.coordination import plain, under
-from harness.sidecar import PROGRAM, Sidecar, listener, route, wait_until
+from harness.sidecar import Sidecar, listener, route, wait_until
 
-TIMEOUT = 60.0
 # Many services run at once, so their tests poll seldom.
 POLL_INTERVAL = 0.1
 
@@ -87,7 +87,7 @@ class Instance(Sidecar):
         return super().text() + self.node + self.control + self.routes
 
     def fetch(self, path, port):
-        with contextlib.closing(http.client.HTTPConnection(self.host, port, timeout=TIMEOUT)) as connection:
+        with contextlib.closing(http.client.HTTPConnection(self.host, port, timeout=DEADLINE)) as connection:
             connection.request("GET", path)
             response = connection.getresponse()
             return response.status, response.read().decode()
@@ -108,13 +108,13 @@ class Instance(Sidecar):
         return json.loads(self.page("/rollout")[1])
 
     def logs(self, text):
-        wait_until(lambda: text in self.log(None), TIMEOUT, f"{text!r} in the log of {self.member}",
+        wait_until(lambda: text in self.log(None), DEADLINE, f"{text!r} in the log of {self.member}",
                    POLL_INTERVAL)
 
     def end(self):
         """Stops the sidecar gracefully and keeps its directory."""
         self.child.terminate()
-        assert self.wait(TIMEOUT) == 0, self.log()
+        assert self.wait(DEADLINE) == 0, self.log()
         self.kill()
 
     def cut(self):
@@ -141,7 +141,7 @@ class Command(Process):
         return True
 
     def ends(self, code, *texts):
-        ended, output = self.wait(2 * TIMEOUT), self.log(None)
+        ended, output = self.wait(2 * DEADLINE), self.log(None)
         self.kill()
         assert ended == code and all(text in output for text in texts), (ended, output)
         return output
@@ -195,7 +195,7 @@ class Service:
                 view = one.view()
                 return (view["registered"] and view["connected"]
                         and (not ready or self.keys("registry").get(one.member, {}).get("ready")))
-            wait_until(known, TIMEOUT, f"the registration of {sidecar.member}", POLL_INTERVAL)
+            wait_until(known, DEADLINE, f"the registration of {sidecar.member}", POLL_INTERVAL)
 
     def heal(self):
         if self.network:
@@ -221,7 +221,7 @@ class Service:
         return collections.Counter(sidecar.word() for sidecar in self.sidecars if sidecar.alive())
 
     def all_say(self, word):
-        wait_until(lambda: set(self.words()) == {word}, TIMEOUT, f"all saying {word}", POLL_INTERVAL)
+        wait_until(lambda: set(self.words()) == {word}, DEADLINE, f"all saying {word}", POLL_INTERVAL)
 
     def trial(self, word, *words):
         """Returns the command and its one canary. Without traffic the trial lasts three minutes."""
@@ -232,7 +232,7 @@ class Service:
             names = self.keys("rollouts").get("next", {}).get("canaries", [])
             return next((one for one in self.sidecars
                          if one.member in names and one.alive() and one.word() == word), None)
-        return wait_until(find, TIMEOUT, "a canary", POLL_INTERVAL)
+        return wait_until(find, DEADLINE, "a canary", POLL_INTERVAL)
 
     @contextlib.contextmanager
     def traffic(self, sidecars=None, paths=("/",)):
@@ -242,8 +242,8 @@ class Service:
         def send(sidecar):
             with contextlib.closing(http.client.HTTPConnection(sidecar.host, sidecar.port,
                                                                timeout=5)) as connection:
-                due, turns = time.monotonic(), itertools.cycle(paths)
-                while not over.wait((due := due + 0.05) - time.monotonic()):
+                due, turns = clock.now(), itertools.cycle(paths)
+                while not over.wait((due := due + 0.05) - clock.now()):
                     try:
                         connection.request("GET", next(turns))
                         response = connection.getresponse()
@@ -282,4 +282,4 @@ class Service:
     def _tool(self, verb, *words):
         tool = ["etcdctl"] if self.quorum.kind == "etcd" else [PROGRAM, "ctl"]
         subprocess.run([*tool, "snapshot", verb, self.directory / "backup", *words], check=True,
-                       stdout=subprocess.DEVNULL, timeout=TIMEOUT)
+                       stdout=subprocess.DEVNULL, timeout=DEADLINE)

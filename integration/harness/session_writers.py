@@ -8,6 +8,7 @@ import itertools
 import random
 import threading
 
+from harness.clock import DEADLINE
 from harness.quorum import Refused, text
 from harness.sidecar import wait_until
 
@@ -86,7 +87,7 @@ def writing(nodes, count, sessions=True):
     finally:
         stop.set()
         for writer in writers:
-            writer.thread.join(60)
+            writer.thread.join(DEADLINE)
     for writer in writers:
         assert not writer.thread.is_alive(), f"{writer.key} was never acknowledged"
         if writer.error:

@@ -14,11 +14,11 @@ import subprocess
 import threading
 import time
 
-from harness import Process, free_port, json_lines, toml_table
+from harness import Process, clock, free_port, json_lines, toml_table
+from harness.built import PROGRAM
+from harness.clock import DEADLINE
 from harness.upstream import ScriptedUpstream
 from harness.wire import LISTENER_PORTS, ProtocolError, RawClient, Truncated
-
-PROGRAM = os.path.abspath(os.environ.get("OUTRIDER_BIN", "outrider"))
 
 
 def is_sanitized():
@@ -27,16 +27,16 @@ def is_sanitized():
         return content.find(b"__asan_init") >= 0 or content.find(b"__tsan_init") >= 0
 
 
-def wait_until(condition, timeout=10.0, what="the condition", interval=0.01):
+def wait_until(condition, timeout=DEADLINE, what="the condition", interval=0.01):
     """Polls the condition and returns its first true value. Fails after `timeout` seconds."""
-    deadline = time.monotonic() + timeout
+    deadline = clock.now() + timeout
     while True:
-        value = condition()
-        if value:
+        late = clock.now() > deadline
+        if value := condition():
             return value
-        if time.monotonic() > deadline:
+        if late:
             raise AssertionError(f"timed out after {timeout} s waiting for: {what}")
-        time.sleep(interval)
+        time.sleep(interval)  # the clock may be stopped
 
 
 def listener(port, name="inbound", host="127.0.0.1", **keys):
@@ -122,7 +122,7 @@ class Sidecar(Process):
             return False
 
     def admin(self, path, method="GET", fields=(), port=None, body=b""):
-        with RawClient(port or self.admin_port, timeout=10) as client:
+        with RawClient(port or self.admin_port) as client:
             head = f"{method} {path} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n"
             head += "".join(f"{name}: {value}\r\n" for name, value in fields)
             if method not in ("GET", "HEAD"):
@@ -248,15 +248,12 @@ class Load:
 
     def stop(self):
         self.stopping.set()
-        self.join(20)
+        self.join(DEADLINE)
 
     def join(self, timeout):
-        deadline = time.monotonic() + timeout
-        for thread in self.threads:
-            thread.join(max(0, deadline - time.monotonic()))
-        assert not any(thread.is_alive() for thread in self.threads), "a client hangs"
+        wait_until(lambda: not any(thread.is_alive() for thread in self.threads), timeout, "the clients' end")
 
-    def wait_for_responses(self, more, timeout=20):
+    def wait_for_responses(self, more, timeout=DEADLINE):
         target = self.responses + more
         wait_until(lambda: self.responses >= target, timeout,
                    f"{more} more responses (lost: {self.lost[:3]})")
@@ -349,7 +346,7 @@ class Namespace:
 
     def close(self):
         self.child.stdin.close()
-        self.child.wait(10)
+        self.child.wait(DEADLINE)
         self.child.stdout.close()
         self.child.stderr.close()
 
@@ -368,8 +365,9 @@ class Namespace:
             raise OSError(ctypes.get_errno(), "setns")
 
 
-def namespace_or_skip(pytest, **options):
+def namespace_or_skip(**options):
     """Returns a Namespace, or skips the test with the reason."""
+    import pytest  # scripts use this module without pytest
     for tool in ("unshare", "nsenter", "ip"):
         if not shutil.which(tool):
             pytest.skip(f"no {tool} on this machine")
@@ -380,7 +378,7 @@ def namespace_or_skip(pytest, **options):
     return namespace
 
 
-def run(*arguments, timeout=20, **options):
+def run(*arguments, timeout=DEADLINE, **options):
     """Runs outrider with these arguments until it exits."""
     return subprocess.run([PROGRAM, *map(str, arguments)], capture_output=True, text=True, timeout=timeout,
                           stdin=None if "input" in options else subprocess.DEVNULL, **options)

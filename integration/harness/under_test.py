@@ -1,8 +1,6 @@
 """The proxy that the protocol tests run against, together with its scripted upstream."""
-import os
 import random
 
-from harness import Haproxy, Nginx
 from harness.sidecar import Sidecar, cluster, route
 from harness.upstream import ScriptedUpstream
 
@@ -14,19 +12,13 @@ def plain_sidecar(upstream_port, **tables):
     return Sidecar(body, inbound=tables.get("listener"), log={"level": "debug"}, drain={"timeout": "2s"})
 
 
-def subject(upstream_port, **options):
-    """Returns the proxy under test, which OUTRIDER_AS selects."""
-    kind = os.environ.get("OUTRIDER_AS", "outrider")
-    return {"outrider": plain_sidecar, "haproxy": Haproxy, "nginx": Nginx}[kind](upstream_port, **options)
-
-
 class Bench:
     """The proxy under test and its upstream. A module's tests share both, and a dead proxy is restarted."""
 
     def __init__(self, **options):
         self.options = options
         self.upstream = ScriptedUpstream()
-        self.proxy = subject(self.upstream.port, **options)
+        self.proxy = plain_sidecar(self.upstream.port, **options)
         try:
             self.proxy.start()
         except BaseException:
@@ -38,7 +30,7 @@ class Bench:
         self.upstream.clear()
         if not self.proxy.alive():
             self.proxy._forget()
-            self.proxy = subject(self.upstream.port, **self.options).start()
+            self.proxy = plain_sidecar(self.upstream.port, **self.options).start()
         return self
 
     def check(self):

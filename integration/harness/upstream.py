@@ -10,9 +10,10 @@ import socket
 import struct
 import termios
 import threading
-import time
 
-from harness.wire import TIMEOUT, ProtocolError, Truncated, Wire, chunked
+from harness import clock
+from harness.clock import DEADLINE
+from harness.wire import CLOSE_SECONDS_MAX, ProtocolError, Truncated, Wire, chunked
 
 
 class UpstreamConnection:
@@ -82,7 +83,7 @@ class UpstreamConnection:
     def half_close(self):
         self.sock.shutdown(socket.SHUT_WR)
 
-    def wait_closed(self, timeout=TIMEOUT):
+    def wait_closed(self, timeout=CLOSE_SECONDS_MAX):
         """Reads and records until the proxy closes. Returns False on a timeout."""
         self.wire.timeout = timeout
         try:
@@ -204,12 +205,12 @@ class ScriptedUpstream:
             self.connections = [c for c in self.connections
                                 if not c.closed_by_proxy.is_set() and not c.closed_here]
 
-    def wait_for(self, condition, timeout=TIMEOUT):
+    def wait_for(self, condition, timeout=DEADLINE):
         """Waits until condition() holds, and returns False on a timeout. Each new record wakes it."""
-        deadline = time.monotonic() + timeout
+        deadline = clock.now() + timeout
         with self._changed:
             while not condition():
-                left = deadline - time.monotonic()
+                left = deadline - clock.now()
                 if left <= 0:
                     return False
                 self._changed.wait(min(left, 0.05))

@@ -13,10 +13,12 @@ import threading
 
 import pytest
 
+from harness.built import PROGRAM
+from harness.clock import DEADLINE
 from harness.coordination import OutriderCluster
 from harness.ledger_group import Group
 from harness.service import Command, Service
-from harness.sidecar import PROGRAM, cluster, route
+from harness.sidecar import cluster, route
 from harness.upstream import ScriptedUpstream
 
 
@@ -36,7 +38,7 @@ def old_program():
 
 def stop_keeping_data(process):
     process.child.terminate()
-    assert process.wait(60) == 0, process.log()
+    assert process.wait(DEADLINE) == 0, process.log()
     process.kill()
 
 

@@ -13,7 +13,9 @@ import socket
 import struct
 import termios
 import threading
-import time
+
+from harness import clock
+from harness.clock import DEADLINE
 
 TOKEN = re.compile(rb"[!#$%&'*+\-.^_`|~0-9A-Za-z]+\Z")
 VALUE = re.compile(rb"[\t\x20-\x7e\x80-\xff]*\Z")
@@ -21,8 +23,8 @@ STATUS_LINE = re.compile(rb"(HTTP/1\.[01]) ([1-9][0-9][0-9]) ([\t\x20-\x7e\x80-\
 REQUEST_LINE = re.compile(rb"([!#$%&'*+\-.^_`|~0-9A-Za-z]+) ([\x21-\x7e\x80-\xff]+) (HTTP/1\.[01])\Z")
 CHUNK_SIZE = re.compile(rb"[0-9A-Fa-f]{1,15}\Z")
 LINE_MAX = 1 << 20
-# A read that waits this many seconds counts as a hang.
-TIMEOUT = 10.0
+# A close that takes longer may be the work of an idle timeout.
+CLOSE_SECONDS_MAX = 10.0
 OVER_HTTP2 = os.environ.get("OUTRIDER_CLIENT") == "http2"  # see over_http2.py
 LISTENER_PORTS = set()  # admin ports and applications keep HTTP/1.1
 
@@ -85,20 +87,30 @@ class Response(Message):
 class Wire:
     """A buffered reader over one socket. With `keep`, `received` holds every byte."""
 
-    def __init__(self, sock, timeout=TIMEOUT, keep=False):
+    def __init__(self, sock, timeout=DEADLINE, keep=False):
         self.sock = sock
         self.timeout = timeout
         self.buffer = bytearray()
         self.received = bytearray() if keep else None
         self.ended = None  # None | "eof" | "reset"
 
+    def _receive(self):
+        """The socket's timeout follows the machine's clock, which can be ahead of the test's."""
+        self.sock.settimeout(self.timeout)
+        began = clock.now()
+        while True:
+            try:
+                return self.sock.recv(1 << 17)
+            except TimeoutError:
+                if clock.now() - began >= 0.9 * self.timeout:
+                    raise
+
     def fill(self):
         """Reads once; False at the end of the stream."""
         if self.ended:
             return False
-        self.sock.settimeout(self.timeout)
         try:
-            data = self.sock.recv(1 << 17)
+            data = self._receive()
         except (TimeoutError, BlockingIOError):
             raise TimedOut(
                 f"no byte in {self.timeout} s; held so far: {bytes(self.buffer[:300])!r}") from None
@@ -278,7 +290,7 @@ def pieces(data, rng):
 class RawClient:
     """One TCP connection to the proxy."""
 
-    def __init__(self, port, timeout=TIMEOUT, rng=None, receive_buffer=None, source=None, http2=False):
+    def __init__(self, port, timeout=DEADLINE, rng=None, receive_buffer=None, source=None, http2=False):
         self.sock = socket.socket(socket.AF_INET, socket.SOCK_STREAM)
         if source:
             self.sock.bind((source, 0))
@@ -312,8 +324,8 @@ class RawClient:
                     self.sock.sendall(piece)
                     os.sched_yield()
                     if count < 200:  # let the first cuts really reach the other side as separate segments
-                        deadline = time.monotonic() + 1
-                        while unsent_bytes(self.sock) and time.monotonic() < deadline:
+                        deadline = clock.now() + 1
+                        while unsent_bytes(self.sock) and clock.now() < deadline:
                             os.sched_yield()
         except (OSError, ValueError) as error:  # ValueError: closed here meanwhile
             self.send_error = error
@@ -322,7 +334,7 @@ class RawClient:
         self._sender = threading.Thread(target=self.send, args=(data,), daemon=True)
         self._sender.start()
 
-    def sent(self, timeout=TIMEOUT):
+    def sent(self, timeout=DEADLINE):
         """Waits for the background send; True when it ended."""
         self._sender.join(timeout)
         return not self._sender.is_alive()
@@ -346,13 +358,14 @@ class RawClient:
 
     def assert_closed(self):
         """The proxy must end the connection, and send nothing more before it does."""
+        self.wire.timeout = min(self.wire.timeout, CLOSE_SECONDS_MAX)
         left = self.wire.rest()
         assert left == b"", f"bytes after the last response: {left[:500]!r}"
 
     def close(self):
         self.sock.close()
         if self._sender:
-            self._sender.join(TIMEOUT)
+            self._sender.join(DEADLINE)
 
 
 def chunked(body, rng=None, trailers=(), extension=b""):

@@ -5,11 +5,12 @@ import pathlib
 import shutil
 import signal
 import tempfile
-import time
 import uuid
 
-from harness import Process, free_port, toml_table
-from harness.sidecar import PROGRAM, Sidecar, cluster, route, wait_until
+from harness import Process, clock, free_port, toml_table
+from harness.built import PROGRAM
+from harness.clock import DEADLINE
+from harness.sidecar import Sidecar, cluster, route, wait_until
 from harness.wire import ProtocolError, Truncated
 
 SECRET = "a secret for tests, with more than 32 characters"
@@ -26,7 +27,7 @@ class Restartable(Process):
     def terminate(self):
         """Like `stop`, but the directory stays."""
         self.signal(signal.SIGTERM)
-        assert self.wait(60) == 0, self.log()
+        assert self.wait(DEADLINE) == 0, self.log()
         self.kill()
 
 
@@ -138,5 +139,5 @@ class ColdGroup:
     def transfer(self, leader):
         """Asks again while no other member may lead, as after a restart."""
         def accepted():
-            return leader.admin("/leader/app/transfer", "POST").status == 200 or time.sleep(0.2)
+            return leader.admin("/leader/app/transfer", "POST").status == 200 or clock.sleep(0.2)
         wait_until(accepted, 30, "a transfer")

@@ -11,12 +11,13 @@ import psycopg2
 import pytest
 
 from harness import Process, accepts, free_port, node_environment, toml_table
+from harness.built import PROGRAM
 from harness.exposition import scrape
 from harness.grpc_peers import GrpcServer, call, fails
 from harness.keyed import assert_replay, fresh_key, post, posted, problem_of
 from harness.postgres import MISSING, SCHEMA, Postgres, query
 from harness.resilience import Turns, closes, status
-from harness.sidecar import PROGRAM, Sidecar, cluster, request_bytes, route, wait_until
+from harness.sidecar import Sidecar, cluster, request_bytes, route, wait_until
 from harness.upstream import ScriptedUpstream
 
 pytestmark = pytest.mark.skipif(bool(MISSING), reason=MISSING)

@@ -2,18 +2,18 @@
 import pathlib
 import subprocess
 import sys
-import time
 
 import pytest
 
-from harness import toml_table
+from harness import clock, toml_table
+from harness.built import PROGRAM
 from harness.key_schema import assert_one_booking_each
 from harness.keyed import fresh_key, post
 from harness.ledger_group import Group, Ledger
 from harness.postgres import MISSING, PgBouncer, Postgres
-from harness.sidecar import PROGRAM, wait_until
+from harness.sidecar import wait_until
 
-pytestmark = pytest.mark.skipif(bool(MISSING), reason=MISSING)
+pytestmark = [pytest.mark.nightly, pytest.mark.realtime, pytest.mark.skipif(bool(MISSING), reason=MISSING)]
 BENCH = pathlib.Path(__file__).resolve().parents[2] / "bench/fence"
 
 
@@ -55,12 +55,12 @@ def test_unknown_keys_are_found_among_a_million(report):
                    CASE WHEN n % 2000 = 0 THEN 'unknown' ELSE 'done' END, 'aborted', id, id, id, 'payments',
                    ('key-' || n)::bytea, ''
             FROM generate_series(1, 1000000) n, sha256(int4send(n)) id""")
-        began = time.monotonic()
+        began = clock.now()
         assert len(postgres.sql("SELECT id FROM outrider.list('unknown', NULL, NULL, 1000)")) == 500
         assert len(postgres.sql("SELECT id FROM outrider.list(NULL, 'key-7', NULL, 1000)")) == 1
         assert len(postgres.sql("SELECT id FROM outrider.list('done', NULL, NULL, 1000)")) > 990
         assert postgres.sql("SELECT outrider.count_unknown(), outrider.delete_expired(200)") == [(500, 0)]
-        seconds = time.monotonic() - began
+        seconds = clock.now() - began
         report.append(f"three listings and a count among a million keys: {seconds:.2f} s")
         assert seconds < 2
 

@@ -18,6 +18,8 @@ from harness.sidecar import wait_until
 from harness.upstream import ScriptedUpstream
 from harness.wire import RawClient
 
+pytestmark = pytest.mark.over_http2
+
 
 @pytest.fixture(scope="module", params=KINDS)
 def process(request):

@@ -10,6 +10,7 @@ import subprocess
 import pytest
 
 from harness import accepts, toml_table
+from harness.clock import DEADLINE
 from harness.exposition import scrape
 from harness.keyed import (StoreKind, assert_replay, forget, fresh_key, key_path, keyed_body,
                            keyed_route, listed, post, post_bytes, posted, problem_of, sidecar_with, state_of,
@@ -17,6 +18,8 @@ from harness.keyed import (StoreKind, assert_replay, forget, fresh_key, key_path
 from harness.resilience import Gate, endpoints, heads
 from harness.sidecar import Sidecar, cluster, wait_until
 from harness.wire import RawClient
+
+pytestmark = pytest.mark.threads
 
 DURABLE = ("log", "redis")
 
@@ -116,7 +119,7 @@ def test_a_drain_waits_until_redis_has_the_responses():
         with pytest.raises(subprocess.TimeoutExpired):
             leaving.wait(0.3)
         store.redis.start()
-        assert leaving.wait(20) == 0
+        assert leaving.wait(DEADLINE) == 0
         assert_replay(post(wait_for_store(staying), key), first)
 
 
@@ -213,7 +216,7 @@ class SmallDisk:
                 pytest.skip(f"no {tool} on this machine")
         script = f'mount --make-rprivate / && mount -t tmpfs -o size=4m none {store.directory} && exec "$@"'
         self.prefix = ["unshare", "-m", "sh", "-c", script, "sh"]
-        trial = subprocess.run([*self.prefix, "true"], capture_output=True, text=True, timeout=20)
+        trial = subprocess.run([*self.prefix, "true"], capture_output=True, text=True, timeout=DEADLINE)
         if trial.returncode != 0:
             pytest.skip("no file system can be mounted here: " + trial.stderr.strip())
         self.sidecar = Sidecar(body + store.table(), prefix=self.prefix)

@@ -8,6 +8,8 @@ from harness.resilience import Gate, echo, endpoints, heads, wait_until_idle
 from harness.sidecar import wait_until
 from harness.wire import OVER_HTTP2, RawClient, Truncated, chunked, wire_name
 
+pytestmark = pytest.mark.over_http2
+
 
 @pytest.fixture(scope="module", params=KINDS)
 def process(request):

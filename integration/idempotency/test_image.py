@@ -7,9 +7,13 @@ import subprocess
 import pytest
 
 from harness import Process, accepts, free_port, pki
+from harness.built import PROGRAM
+from harness.clock import DEADLINE
 from harness.keyed import assert_replay, fresh_key, post_bytes
 from harness.postgres import SCHEMA, Postgres
 from harness.resilience import echo, endpoints
+
+pytestmark = [pytest.mark.nightly, pytest.mark.realtime]
 
 os.environ.setdefault("CONTAINERS_CONF", str(pathlib.Path(__file__).with_name("containers.conf")))
 # As in the manifests: no capabilities, and nothing to write to.
@@ -18,12 +22,12 @@ RUN = ["podman", "run", "--rm", "--network", "host", "--read-only", "--read-only
 
 
 def output_of(*command):
-    return subprocess.run(command, capture_output=True, text=True, timeout=60, check=False)
+    return subprocess.run(command, capture_output=True, text=True, timeout=DEADLINE, check=False)
 
 
 @pytest.fixture(scope="module")
 def image():
-    name = "localhost/outrider:" + output_of(os.environ["OUTRIDER_BIN"], "--version").stdout.strip()
+    name = "localhost/outrider:" + output_of(PROGRAM, "--version").stdout.strip()
     if not shutil.which("podman") or os.geteuid() != 0 or \
             output_of("podman", "image", "exists", name).returncode:
         pytest.skip(f"needs podman, root's rights, and the image {name}")

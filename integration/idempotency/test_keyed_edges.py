@@ -11,15 +11,17 @@ import socket
 import struct
 import subprocess
 import threading
-import time
 
 import pytest
 
-from harness import accepts, free_port, toml_table
+from harness import accepts, clock, free_port, toml_table
+from harness.clock import DEADLINE
 from harness.exposition import scrape
 from harness.resilience import closes, echo
 from harness.sidecar import Sidecar, app, cluster, request_bytes, route, wait_until
 from harness.wire import RawClient, chunked, unsent_bytes, wire_name
+
+pytestmark = pytest.mark.over_http2
 
 MIB = 1 << 20
 
@@ -75,7 +77,7 @@ def blocked(upstream):
     """Its send queue is full and does not move."""
     (connection,) = upstream.connections
     before = unsent_bytes(connection.sock)
-    time.sleep(0.2)  # of a look, not of a wait: a queue that moves is looked at again
+    clock.sleep(0.2)  # of a look, not of a wait: a queue that moves is looked at again
     return before > 0 and unsent_bytes(connection.sock) == before
 
 
@@ -144,7 +146,7 @@ def test_a_duplicate_waits_for_the_first_response_no_longer_than_its_caller():
 
     def script(exchange):
         exchange.read_body()
-        gate.wait(20)
+        gate.wait(DEADLINE)
         exchange.reply()
 
     with app(script=script) as upstream:
@@ -152,9 +154,9 @@ def test_a_duplicate_waits_for_the_first_response_no_longer_than_its_caller():
             with RawClient(sidecar.port) as first:
                 first.send(post_bytes("parked"))
                 wait_until(lambda: upstream.requests, 20, "the first request")
-                began = time.monotonic()
+                began = clock.now()
                 response = post(sidecar, "parked", fields=[("Outrider-Deadline-Ms", "300")])
-                assert response.status == 504 and time.monotonic() - began < 5, response
+                assert response.status == 504 and clock.now() - began < 5, response
                 gate.set()
                 assert first.response().status == 200
             assert post(sidecar, "late", fields=[("Outrider-Deadline-Ms", "0")]).status == 504
@@ -210,7 +212,7 @@ def test_what_is_sent_for_a_client_that_is_gone_still_names_it():
     def script(exchange):
         exchange.read_body()
         if exchange.request.target == b"/first":
-            gate.wait(20)
+            gate.wait(DEADLINE)
         exchange.reply()
 
     with app(script=script) as upstream:

@@ -9,6 +9,7 @@ import socket
 import pytest
 
 from harness import accepts, free_port
+from harness.clock import DEADLINE
 from harness.collector import Collector
 from harness.http2_upstream import REFUSED_STREAM, Http2Upstream
 from harness.keyed import (StoreKind, fresh_key, keyed_body, post, post_bytes, posted, problem_of,
@@ -122,7 +123,7 @@ def test_an_upstream_that_reads_late_gets_the_whole_request(serve):
     gate, body = Gate(), b"x" * (12 << 20)
 
     def reads_late(exchange):
-        assert gate.event.wait(20)
+        assert gate.event.wait(DEADLINE)
         exchange.reply(body=b"%d" % len(exchange.read_body()))
 
     with endpoints(reads_late) as (app,):
@@ -164,7 +165,7 @@ def halves(gate, size):
     def respond(exchange):
         exchange.read_body()
         exchange.send(b"HTTP/1.1 201 Created\r\nContent-Length: %d\r\n\r\n" % (2 * size) + b"a" * size)
-        assert gate.event.wait(20)
+        assert gate.event.wait(DEADLINE)
         exchange.send(b"b" * size)
 
     return respond

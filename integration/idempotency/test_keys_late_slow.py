@@ -1,11 +1,15 @@
 """Tests of late responses (test_keys_late.py) that wait for attempt_end or for a leader's lease."""
 import signal
-import time
 
+import pytest
+
+from harness import clock
 from harness.keyed import StoreKind, fresh_key, keyed_body, post, problem_of, sidecar_with, state_of
 from harness.ledger_group import Group, Ledger
 from harness.resilience import Gate, endpoints, heads, status, wait_until_idle
 from harness.sidecar import wait_until
+
+pytestmark = [pytest.mark.nightly, pytest.mark.realtime]
 
 
 def test_an_attempt_without_a_response_ends_and_its_key_becomes_unknown():
@@ -14,14 +18,14 @@ def test_an_attempt_without_a_response_ends_and_its_key_becomes_unknown():
     def hangs(exchange):
         exchange.read_body()
         exchange.connection.wait_closed(120)
-        closed.append(time.monotonic())
+        closed.append(clock.now())
 
     with StoreKind("redis") as store, endpoints(hangs) as (app,), \
             sidecar_with(store, keyed_body(app.port, timeout="2s")) as sidecar:
-        key, began = fresh_key(), time.monotonic()
+        key, began = fresh_key(), clock.now()
         assert post(sidecar, key).status == 504
         wait_until(lambda: state_of(sidecar, key) != "in_flight", 90, "attempt_end", interval=0.5)
-        assert time.monotonic() - began >= 61.9
+        assert clock.now() - began >= 61.9
         assert wait_until(lambda: closed)[0] - began >= 61.9
         problem_of(post(sidecar, key), 409, "unknown")
         assert heads(app) == 1

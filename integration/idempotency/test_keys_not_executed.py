@@ -3,6 +3,7 @@ import contextlib
 
 import pytest
 
+from harness.clock import DEADLINE
 from harness.keyed import (KINDS, KeyedSubject, StoreKind, assert_replay, fresh_key, post, posted, problem_of,
                            state_of, waiting)
 from harness.resilience import GENEROUS_RETRY, Gate, Turns, endpoints, heads, ports, resets, silent, status
@@ -55,7 +56,7 @@ def test_the_head_of_a_refusal_releases_the_key(subject, idempotency):
     def stalls_in_refusal(exchange):
         exchange.read_body()
         exchange.send(b"HTTP/1.1 401 No\r\nContent-Length: 4000\r\n\r\n" + b"a" * 2000)
-        assert gate.event.wait(20)
+        assert gate.event.wait(DEADLINE)
         exchange.send(b"b" * 2000)
 
     with endpoints(Turns(stalls_in_refusal, BOOKS)) as (app,):

@@ -120,7 +120,7 @@ def test_a_restarted_leader_does_not_make_a_follower_say_that_nothing_was_done()
         leader = group.leader()
         follower = next(one for one in group.sidecars if one is not leader)
         wait_until(lambda: follower.get().status == 200)
-        with RawClient(follower.port, timeout=20) as client:
+        with RawClient(follower.port) as client:
             client.send(request_bytes(method="DELETE"))
             wait_until(lambda: gate.waiting == 1)
             leader.kill()

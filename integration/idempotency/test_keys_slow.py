@@ -2,14 +2,17 @@
 import concurrent.futures
 import contextlib
 import json
-import time
 
-from harness import faulty_disk
+import pytest
+
+from harness import clock, faulty_disk
 from harness.keyed import (ALL_KINDS, StoreKind, forget, fresh_key, keyed_body, keys_command, listed, post,
                            post_bytes, posted, sidecar_with)
 from harness.resilience import Turns, closes, endpoints, status
 from harness.sidecar import wait_until
 from harness.wire import RawClient
+
+pytestmark = [pytest.mark.nightly, pytest.mark.realtime]
 
 KEYS = 2100
 
@@ -22,11 +25,11 @@ def fill(sidecar):
 
 
 def check(sidecar):
-    lost, began = fresh_key(), time.monotonic()
+    lost, began = fresh_key(), clock.now()
     assert post(sidecar, lost).status == 502
     assert keys_command(sidecar, "resolve", lost, "--not-executed").returncode == 1
     wait_until(lambda: forget(sidecar, lost).status == 200, 120, "attempt_end", interval=0.5)
-    assert time.monotonic() - began >= 65
+    assert clock.now() - began >= 65
     assert post(sidecar, lost).status == 201
 
     keys = fill(sidecar)
@@ -54,7 +57,7 @@ def test_a_log_whose_disk_hangs_is_reported_as_failing(tmp_path):
 
     with StoreKind("log") as store, endpoints(status(201)) as (app,):
         disk = faulty_disk.FaultyDisk(store.directory, tmp_path)
-        environment = {"LD_PRELOAD": faulty_disk.library(), **disk.environment()}
+        environment = {"LD_PRELOAD": clock.preload(faulty_disk.library()), **disk.environment()}
         with sidecar_with(store, keyed_body(app.port), environment=environment) as sidecar:
             wait_until(lambda: problems() == [""], 30, "the first status", 0.2)
             disk.delay_syncs(35)

@@ -6,10 +6,10 @@ import contextlib
 
 import pytest
 
+from harness.clock import DEADLINE
 from harness.keyed import fresh_key, post, posted, problem_of, store_page
 from harness.postgres import MISSING, PASSWORD, PgBouncer, Postgres, query
-from harness.postgres_store import (SESSIONS, TIMEOUT, assert_refuses, assert_works, post_all, rows_of,
-                                    sidecar_on)
+from harness.postgres_store import SESSIONS, assert_refuses, assert_works, post_all, rows_of, sidecar_on
 from harness.resilience import resets
 from harness.sidecar import wait_until
 
@@ -50,7 +50,7 @@ def in_one_batch(server, sidecar, keys):
             query(locker, "LOCK outrider.keys")
             stack.enter_context(posted(sidecar, fresh_key()))
             waiting = f"SELECT 1 {SESSIONS} AND wait_event = 'relation' AND query ~ 'claim'"
-            wait_until(lambda: server.sql(waiting), TIMEOUT, "the first batch")
+            wait_until(lambda: server.sql(waiting), DEADLINE, "the first batch")
             clients = [stack.enter_context(posted(sidecar, key, body=key.encode())) for key in keys]
             # The only worker has read all those requests before it responds to this one.
             assert sidecar.get("/plain").status == 200
@@ -172,7 +172,7 @@ def test_the_status_counts_unknown_keys_and_names_fsync(server):
         problem_of(post(sidecar, key), 409, "unknown")
         page = store_page(sidecar)
         assert (page["kind"], page["unknown"]) == ("postgres", 1)
-        wait_until(lambda: "fsync = off" in sidecar.log(None), TIMEOUT, "the warning")
+        wait_until(lambda: "fsync = off" in sidecar.log(None), DEADLINE, "the warning")
 
 
 def test_expired_rows_are_deleted_and_others_stay(server):
@@ -181,5 +181,5 @@ def test_expired_rows_are_deleted_and_others_stay(server):
                                         'reject', 1, 1, CASE WHEN n > 3 THEN 1 ELSE 86400000000 END)
                   FROM generate_series(1, 1700) n""")
     with sidecar_on(server.url()):
-        wait_until(lambda: server.sql("SELECT count(*) FROM outrider.keys") == [(3,)], TIMEOUT,
+        wait_until(lambda: server.sql("SELECT count(*) FROM outrider.keys") == [(3,)], DEADLINE,
                    "the deletion", 0.05)

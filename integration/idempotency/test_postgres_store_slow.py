@@ -10,13 +10,14 @@ import subprocess
 import pytest
 
 from harness import pki
+from harness.clock import DEADLINE
 from harness.keyed import assert_replay, fresh_key, post, posted, problem_of, store_page
 from harness.postgres import MISSING, PASSWORD, PgBouncer, Postgres, query, standby_of
-from harness.postgres_store import SESSIONS, TIMEOUT, assert_refuses, assert_works, rows_of, sidecar_on
+from harness.postgres_store import SESSIONS, assert_refuses, assert_works, rows_of, sidecar_on
 from harness.resilience import Gate
 from harness.sidecar import namespace_or_skip, wait_until
 
-pytestmark = pytest.mark.skipif(bool(MISSING), reason=MISSING)
+pytestmark = [pytest.mark.nightly, pytest.mark.realtime, pytest.mark.skipif(bool(MISSING), reason=MISSING)]
 
 
 @pytest.fixture
@@ -53,7 +54,7 @@ def test_a_frozen_process_cannot_commit_a_claim_after_its_release(server):
         # The release goes out on the next connection, before this key's claim.
         assert_works(sidecar)
         os.kill(pid, signal.SIGCONT)
-        wait_until(lambda: not server.sql(f"SELECT 1 {SESSIONS} AND pid = {pid}"), TIMEOUT, "its exit")
+        wait_until(lambda: not server.sql(f"SELECT 1 {SESSIONS} AND pid = {pid}"), DEADLINE, "its exit")
         assert rows_of(server, key) == []
 
 
@@ -64,7 +65,7 @@ def test_a_locked_table_does_not_pile_up_connections(server):
             query(locker, "LOCK outrider.keys")
             for _ in range(20):
                 problem_of(post(sidecar, fresh_key()), 503, "store")
-            wait_until(lambda: server.sql(f"SELECT count(*) {SESSIONS}") == [(2,)], TIMEOUT, "two sessions")
+            wait_until(lambda: server.sql(f"SELECT count(*) {SESSIONS}") == [(2,)], DEADLINE, "two sessions")
         assert_works(sidecar)
 
 
@@ -76,7 +77,8 @@ def test_an_absent_synchronous_standby_is_named_and_piles_up_no_processes(pooled
         way = stack.enter_context(PgBouncer(server)) if pooled else server
         sidecar = stack.enter_context(sidecar_on(way.url(), operation_timeout="1s"))
         hung = f"SELECT 1 {SESSIONS} AND wait_event = 'SyncRep'"
-        wait_until(lambda: post(sidecar, fresh_key()).status == 503 and server.sql(hung), TIMEOUT, "a commit")
+        wait_until(lambda: post(sidecar, fresh_key()).status == 503 and server.sql(hung), DEADLINE,
+                   "a commit")
         for _ in range(5):
             assert_refuses(sidecar, "waits for a synchronous standby")
         assert len(server.sql(hung)) == 1
@@ -91,14 +93,15 @@ def test_a_full_queue_is_named_and_loses_no_outcome(server):
     keys = [fresh_key() for _ in range(10)]
     with sidecar_on(server.url(), gate, {"max_response": "9MiB"}) as sidecar, contextlib.ExitStack() as stack:
         clients = [stack.enter_context(posted(sidecar, key)) for key in keys]
-        wait_until(lambda: gate.waiting == len(keys), TIMEOUT, "the requests")
+        wait_until(lambda: gate.waiting == len(keys), DEADLINE, "the requests")
         with contextlib.closing(server.connect(autocommit=False)) as locker:
             query(locker, "LOCK outrider.keys")
             gate.open()
-            wait_until(lambda: "too many statements wait" in sidecar.log(None), TIMEOUT, "a full queue", 0.05)
+            wait_until(lambda: "too many statements wait" in sidecar.log(None), DEADLINE, "a full queue",
+                       0.05)
         assert {client.response().status for client in clients} == {200}
         done = "SELECT count(*) FROM outrider.keys WHERE status = 200"
-        wait_until(lambda: server.sql(done) == [(len(keys),)], TIMEOUT, "the outcomes", 0.05)
+        wait_until(lambda: server.sql(done) == [(len(keys),)], DEADLINE, "the outcomes", 0.05)
 
 
 def test_a_response_from_during_a_crash_is_stored_after_the_restart(server):
@@ -106,7 +109,7 @@ def test_a_response_from_during_a_crash_is_stored_after_the_restart(server):
     with sidecar_on(server.url(), gate) as sidecar, concurrent.futures.ThreadPoolExecutor() as pool:
         key = fresh_key()
         pending = pool.submit(post, sidecar, key)
-        wait_until(lambda: gate.waiting, TIMEOUT, "the request")
+        wait_until(lambda: gate.waiting, DEADLINE, "the request")
         server.kill()
         assert_refuses(sidecar, "PostgreSQL")
         gate.open()
@@ -130,10 +133,10 @@ def test_with_several_hosts_the_store_follows_a_failover(server, fault):
             sidecar_on(url_of(other, server, standby), operation_timeout="1s") as sidecar:
         key = fresh_key()
         assert_works(sidecar, key)
-        wait_until(lambda: rows_of(standby, key) == [("done",)], TIMEOUT, "replication")
+        wait_until(lambda: rows_of(standby, key) == [("done",)], DEADLINE, "replication")
         getattr(server, fault)()
         standby.sql("SELECT pg_promote()")
-        wait_until(lambda: post(sidecar, key).one("idempotent-replayed"), TIMEOUT, "a replay", 0.1)
+        wait_until(lambda: post(sidecar, key).one("idempotent-replayed"), DEADLINE, "a replay", 0.1)
         assert len(sidecar.app.heads) == 1
         server.kill()
         assert_works(sidecar)
@@ -167,7 +170,7 @@ def test_tls_verifies_the_server_and_carries_large_responses():
 
 
 def test_a_full_disk_refuses_new_keys_and_still_replays():
-    with contextlib.closing(namespace_or_skip(pytest)) as namespace:
+    with contextlib.closing(namespace_or_skip()) as namespace:
         server = Postgres()
         enter = ["nsenter", "-t", str(namespace.child.pid), "-m"]
         disk = server.directory / "small"
@@ -186,10 +189,10 @@ def test_a_full_disk_refuses_new_keys_and_still_replays():
                 keys.append(fresh_key())
                 return post(sidecar, keys[-1]).status == 503
 
-            wait_until(refused, TIMEOUT, "a full disk")
+            wait_until(refused, DEADLINE, "a full disk")
             assert_replay(post(sidecar, "first"), first)
             assert "has a full disk" in store_page(sidecar)["problem"]
-            wait_until(lambda: "has a full disk" in sidecar.log(None), TIMEOUT, "the log line")
+            wait_until(lambda: "has a full disk" in sidecar.log(None), DEADLINE, "the log line")
             subprocess.run([*enter, "rm", f"{disk}/filler"], check=True)
             assert_works(sidecar, keys.pop())
             assert {post(sidecar, key).one("idempotent-replayed") for key in keys} == {b"true"}
@@ -198,7 +201,7 @@ def test_a_full_disk_refuses_new_keys_and_still_replays():
 
 def test_a_lookup_that_hangs_delays_neither_other_requests_nor_the_exit(tmp_path):
     (tmp_path / "resolv.conf").write_text("nameserver 127.0.0.1\noptions timeout:30 attempts:5\n")
-    namespace = namespace_or_skip(pytest, files={"/etc/resolv.conf": tmp_path / "resolv.conf"})
+    namespace = namespace_or_skip(files={"/etc/resolv.conf": tmp_path / "resolv.conf"})
     with contextlib.closing(namespace), namespace.entered(), socket.socket(type=socket.SOCK_DGRAM) as silent:
         silent.bind(("127.0.0.1", 53))
         with sidecar_on("postgres://db.test/shop", prefix=namespace.prefix) as sidecar:

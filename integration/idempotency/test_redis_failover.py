@@ -4,6 +4,8 @@ import pytest
 
 from harness.redis_servers import Cluster, Payers, cluster_failovers, installed, sentinel_failovers
 
+pytestmark = [pytest.mark.nightly, pytest.mark.realtime]
+
 
 @pytest.fixture
 def program():

@@ -5,6 +5,8 @@ from test_redis_rented import *  # noqa: F401,F403
 
 from harness.redis_servers import installed
 
+pytestmark = [pytest.mark.nightly, pytest.mark.realtime]
+
 
 @pytest.fixture
 def program():

@@ -13,7 +13,10 @@ import urllib.parse
 import pytest
 
 from harness import Process, accepts, free_port, node_environment
+from harness.clock import DEADLINE
 from harness.sidecar import Sidecar, wait_until
+
+pytestmark = [pytest.mark.nightly, pytest.mark.realtime]
 
 HERE = pathlib.Path(__file__).parent
 PAGE = (HERE.parents[1] / "docs/recipes/webhooks.md").read_text()
@@ -99,7 +102,8 @@ def assert_booked_once(sidecar, path, first, retry, signature):
 def test_each_event_is_booked_once(title, package, sender, path, signature):
     receiver = NodeReceiver(title, package)
     events = json.loads(subprocess.run(["node", HERE / "webhook_deliveries.js", sender, SECRET], check=True,
-                                       env=node_environment(package), capture_output=True, timeout=60).stdout)
+                                       env=node_environment(package), capture_output=True,
+                                       timeout=DEADLINE).stdout)
     with recipe(title, receiver) as sidecar:
         for first, retry in events.values():
             assert first != retry

@@ -6,7 +6,6 @@ import pathlib
 import re
 import shutil
 import threading
-import time
 import urllib.error
 import urllib.parse
 import urllib.request
@@ -14,10 +13,13 @@ import uuid
 
 import pytest
 
-from harness import Process, free_port, pki, toml_table
+from harness import Process, clock, free_port, pki, toml_table
+from harness.clock import DEADLINE
 from harness.coordination import OutriderCluster
-from harness.service import TIMEOUT, Service
+from harness.service import Service
 from harness.sidecar import app, cluster, listener, route, wait_until
+
+pytestmark = pytest.mark.realtime
 
 DASHBOARD = json.loads((pathlib.Path(__file__).parents[2] / "deploy/grafana/outrider.json").read_text())
 PANELS = {panel["title"]: panel for panel in DASHBOARD["panels"] if panel["type"] != "row"}
@@ -50,7 +52,7 @@ class Prometheus(Process):
 
     def get(self, path, **parameters):
         url = f"http://127.0.0.1:{self.port}{path}?{urllib.parse.urlencode(parameters)}"
-        return urllib.request.build_opener(urllib.request.ProxyHandler({})).open(url, timeout=TIMEOUT)
+        return urllib.request.build_opener(urllib.request.ProxyHandler({})).open(url, timeout=DEADLINE)
 
     def ready(self):
         with contextlib.suppress(OSError), self.get("/-/ready"):
@@ -72,7 +74,7 @@ class Prometheus(Process):
         return [value for _, value in self.series(PANELS[title]["targets"][0], **chosen)]
 
     def waits_to_show(self, title, *values):
-        wait_until(lambda: self.shown(title) == list(values), TIMEOUT, f"{values} in {title!r}", 0.2)
+        wait_until(lambda: self.shown(title) == list(values), DEADLINE, f"{values} in {title!r}", 0.2)
 
 
 def every_feature(application):
@@ -128,9 +130,9 @@ def scene():
         prometheus = stack.enter_context(Prometheus({"ledger": [one.admin_port for one in sidecars],
                                                      "quorum": service.quorum.ports}))
         with traffic(service, sidecars[0]):
-            deadline = time.monotonic() + TIMEOUT
-            while time.monotonic() < deadline and without_data(prometheus):
-                time.sleep(0.5)
+            deadline = clock.now() + DEADLINE
+            while clock.now() < deadline and without_data(prometheus):
+                clock.sleep(0.5)
         yield prometheus, sidecars, application
 
 
@@ -176,7 +178,7 @@ def test_the_first_row_shows_what_is_wrong(scene):
     for title in ("Sidecars down", "Not ready", "Endpoints out", "No leader", "Unknown keys",
                   "Quorum: no leader"):
         prometheus.waits_to_show(title, 0)
-    wait_until(lambda: 0 < prometheus.shown("Failed requests")[0] < 1, TIMEOUT, "the share of failures", 0.2)
+    wait_until(lambda: 0 < prometheus.shown("Failed requests")[0] < 1, DEADLINE, "the share of failures", 0.2)
     prometheus.waits_to_show("Missing peers", 0, 0, 0)
     sidecars[1].kill()
     prometheus.waits_to_show("Sidecars down", 1)

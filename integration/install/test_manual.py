@@ -8,7 +8,8 @@ import subprocess
 
 import pytest
 
-from harness.sidecar import PROGRAM, run
+from harness.built import PROGRAM
+from harness.sidecar import run
 
 ROOT = pathlib.Path(__file__).parents[2]
 

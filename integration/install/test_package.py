@@ -8,6 +8,8 @@ import pytest
 
 from harness.sidecar import run
 
+pytestmark = [pytest.mark.nightly, pytest.mark.realtime]
+
 ROOT = pathlib.Path(__file__).parents[2]
 FILES = ROOT / "build/package"
 os.environ.setdefault("CONTAINERS_CONF", str(ROOT / "integration/idempotency/containers.conf"))

@@ -1,4 +1,4 @@
-"""Fixtures with a real Kubernetes. Suites that use the whole cluster are listed in ../CMakeLists.txt."""
+"""Fixtures with a real Kubernetes."""
 import os
 
 import pytest

@@ -8,6 +8,8 @@ from harness.kubernetes import REPOSITORY, ApiServer, rule
 from harness.sidecar import Load, Sidecar, cluster, namespace_or_skip, route, run, wait_until
 from harness.upstream import ScriptedUpstream
 
+pytestmark = pytest.mark.needs("kube-apiserver")
+
 # The API server refuses loopback addresses in a slice.
 POD = "10.9.0.1"
 RULES = [rule("endpointslices", "list,watch")]
@@ -17,7 +19,7 @@ DELETED = {"ready": False, "serving": True, "terminating": True}
 
 @pytest.fixture(scope="module")
 def api_server():
-    network = namespace_or_skip(pytest, addresses=[POD])
+    network = namespace_or_skip(addresses=[POD])
     with contextlib.closing(network), network.entered(), ApiServer() as server:
         yield server
 

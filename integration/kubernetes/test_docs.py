@@ -13,8 +13,11 @@ import uuid
 import pytest
 import yaml
 
+from harness.built import PROGRAM
 from harness.kubernetes import POLL_INTERVAL, REPOSITORY, TIMEOUT, Cluster
-from harness.sidecar import PROGRAM, wait_until
+from harness.sidecar import wait_until
+
+pytestmark = [pytest.mark.nightly, pytest.mark.realtime, pytest.mark.whole_cluster]
 
 PAGE = (REPOSITORY / "docs/recipes/kubernetes.md").read_text()
 DEPLOYMENT = pathlib.Path(__file__).with_name("deployment.yaml")

@@ -16,9 +16,12 @@ import pytest
 import yaml
 
 from harness import json_lines, node_environment
+from harness.built import PROGRAM
 from harness.kubernetes import POLL_INTERVAL, REPOSITORY, TIMEOUT, Cluster
 from harness.kubernetes_load import Load
-from harness.sidecar import PROGRAM, run, wait_until
+from harness.sidecar import run, wait_until
+
+pytestmark = [pytest.mark.nightly, pytest.mark.realtime, pytest.mark.whole_cluster]
 
 EXAMPLE = REPOSITORY / "deploy/kubernetes/example"
 ORDERLY = ("start", "rolling restart", "scaling")

@@ -10,6 +10,8 @@ import yaml
 from harness.kubernetes_load import Load
 from harness.sidecar import run
 
+pytestmark = [pytest.mark.nightly, pytest.mark.realtime, pytest.mark.whole_cluster]
+
 DEPLOYMENT = pathlib.Path(__file__).with_name("deployment.yaml").read_text()
 PAUSE = "          lifecycle: { preStop: { sleep: { seconds: 10 } } }\n          ports:\n"
 

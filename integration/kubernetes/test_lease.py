@@ -9,13 +9,15 @@ import types
 import pytest
 
 from harness import toml_table
+from harness.clock import DEADLINE
 from harness.kubernetes import rule
 from harness.ledger_group import SECRET, Group, Ledger, Writers, post
 from harness.sidecar import cluster, route, run, wait_until
 from harness.wrapped import ColdGroup, Member
 
+pytestmark = pytest.mark.needs("kube-apiserver")
+
 VERBS = "get,watch,create,update"
-TIMEOUT = 60
 HEALTH = {"path": "/healthz", "interval": "500ms", "timeout": "500ms", "healthy_after": 1,
           "unhealthy_after": 20}
 
@@ -71,17 +73,17 @@ def replicas(namespace):
 
 
 def leads(sidecar):
-    wait_until(lambda: sidecar.admin("/leader/ledger").status == 200, TIMEOUT, "the lead", 0.02)
+    wait_until(lambda: sidecar.admin("/leader/ledger").status == 200, DEADLINE, "the lead", 0.02)
     return sidecar
 
 
 def ready(sidecar):
-    wait_until(lambda: sidecar.admin("/ready").status == 200, TIMEOUT, "a ready sidecar", 0.02)
+    wait_until(lambda: sidecar.admin("/ready").status == 200, DEADLINE, "a ready sidecar", 0.02)
     return sidecar
 
 
 def says(sidecar, page, text):
-    wait_until(lambda: text.encode() in sidecar.admin(page).body, TIMEOUT, f"'{text}' in {page}", 0.05)
+    wait_until(lambda: text.encode() in sidecar.admin(page).body, DEADLINE, f"'{text}' in {page}", 0.05)
 
 
 def token(sidecar):
@@ -90,13 +92,13 @@ def token(sidecar):
 
 def transfer(sidecar, *options):
     return run("ctl", "leadership", "transfer", "ledger", "--admin", f"127.0.0.1:{sidecar.admin_port}",
-               *options, timeout=TIMEOUT)
+               *options, timeout=DEADLINE)
 
 
 @contextlib.contextmanager
 def losing_no_write(replicas, *sidecars):
     with Writers(types.SimpleNamespace(sidecars=sidecars), pause=0.01) as writers:
-        wait_until(writers.acknowledged, TIMEOUT, "a write")
+        wait_until(writers.acknowledged, DEADLINE, "a write")
         yield
     assert not writers.refused()
     replicas.check(writers.acknowledged())
@@ -106,7 +108,7 @@ def test_two_replicas_hand_over_without_a_failed_request(replicas):
     first, second = replicas.pair()
     assert replicas.lease()["spec"]["leaseDurationSeconds"] == 15
     assert replicas.annotation("token") == str(token(first))
-    assert abs(token(first) / 1000 - time.time()) < 10 * TIMEOUT
+    assert abs(token(first) / 1000 - time.time()) < 10 * DEADLINE
     assert "run the command at ledger-0" in transfer(second).stderr
     assert "without --to" in transfer(first, "--to", "ledger-1").stderr
     with losing_no_write(replicas, first, second):
@@ -141,9 +143,9 @@ def test_a_draining_leader_hands_over_to_a_replacement_that_starts_late(replicas
     old = leads(replicas.add(delay="60s"))
     with losing_no_write(replicas, old):
         old.signal(signal.SIGTERM)
-        wait_until(lambda: replicas.annotation("successor"), TIMEOUT, "the leader's question")
+        wait_until(lambda: replicas.annotation("successor"), DEADLINE, "the leader's question")
         new = leads(replicas.add())
-        wait_until(lambda: new.ledger.writes, TIMEOUT, "a write through the old sidecar")
+        wait_until(lambda: new.ledger.writes, DEADLINE, "a write through the old sidecar")
 
 
 def test_a_restarted_sidecar_waits_for_the_lease_that_its_former_process_recorded(replicas):
@@ -181,10 +183,10 @@ def test_edits_of_the_lease_change_neither_the_leader_nor_the_secret(replicas):
 
     with losing_no_write(replicas, follower):
         api.patch(replicas.path, {"metadata": {"labels": {"team": "x"}}, "spec": {"holderIdentity": None}})
-        wait_until(restored, TIMEOUT)
+        wait_until(restored, DEADLINE)
         assert replicas.lease()["metadata"]["labels"] == {"team": "x"}
         api.delete(replicas.path)
-        wait_until(restored, TIMEOUT)
+        wait_until(restored, DEADLINE)
         assert post(follower, b"after the deletion").status == 200
     assert (token(leader), replicas.annotation("secret")) == (before, secret)
 
@@ -234,7 +236,7 @@ def test_a_missing_permission_is_named_until_it_is_granted(replicas):
     ready(leads(sidecar))
     says(sidecar, "/overview", "cannot watch the Lease")
     grant(VERBS)
-    wait_until(lambda: b"cannot" not in sidecar.admin("/overview").body, TIMEOUT, "the alert's end", 0.1)
+    wait_until(lambda: b"cannot" not in sidecar.admin("/overview").body, DEADLINE, "the alert's end", 0.1)
 
 
 def test_a_cold_standby_moves_and_survives_a_crash(namespace):
@@ -259,7 +261,7 @@ def test_the_lead_lapses_without_the_api_server_and_returns_with_a_higher_token(
     before = token(leader)
     replicas.api.kill()
     try:
-        wait_until(lambda: leader.admin("/leader/ledger").status == 503, TIMEOUT, "the end of the lease")
+        wait_until(lambda: leader.admin("/leader/ledger").status == 503, DEADLINE, "the end of the lease")
         says(follower, "/overview", "cannot read the Lease")
         assert follower.admin("/ready").status == 200
     finally:

@@ -10,8 +10,9 @@ import subprocess
 import pytest
 import yaml
 
+from harness.built import PROGRAM
 from harness.kubernetes import POLL_INTERVAL, REPOSITORY, TIMEOUT
-from harness.sidecar import PROGRAM, wait_until
+from harness.sidecar import wait_until
 
 MANIFESTS = REPOSITORY / "deploy/kubernetes"
 DEPLOYMENT = pathlib.Path(__file__).with_name("deployment.yaml")
@@ -102,11 +103,13 @@ def assert_accepted(namespace, objects):
 
 
 @pytest.mark.parametrize("source", SOURCES)
+@pytest.mark.needs("kube-apiserver")
 def test_a_restricted_namespace_accepts_the_manifest(restricted, source):
     assert_accepted(restricted, render(restricted.server, source))
 
 
 @pytest.mark.parametrize("flags", ["", "--config mine", "--keys-secret keys", "--leader", "--exec"])
+@pytest.mark.needs("kube-apiserver")
 def test_a_restricted_namespace_accepts_what_inject_prints(restricted, flags):
     objects = parse(outrider("inject", "-f", DEPLOYMENT, "--image", "outrider:test", *flags.split()))
     assert "outrider" in [container["name"] for container in spec_of(objects)["initContainers"]]
@@ -114,6 +117,7 @@ def test_a_restricted_namespace_accepts_what_inject_prints(restricted, flags):
 
 
 @pytest.mark.parametrize("form", ["yaml", "json"])
+@pytest.mark.needs("kube-apiserver")
 def test_inject_updates_objects_that_kubectl_apply_has_not_written(namespace, tmp_path, form):
     def inject_live(*flags):
         (tmp_path / "live").write_text(namespace.kubectl("get", "deployment,service", "-o", form).stdout)
@@ -129,6 +133,7 @@ def test_inject_updates_objects_that_kubectl_apply_has_not_written(namespace, tm
     assert inject_live()["spec"] == once["spec"]
 
 
+@pytest.mark.needs("kube-apiserver")
 def test_a_restricted_namespace_accepts_the_pod_that_restores_a_backup(restricted):
     block = re.search(r"```yaml\n(apiVersion: v1\nkind: Pod\n.*?)```",
                       (REPOSITORY / "docs/recipes/quorum-backup.md").read_text(), re.S)
@@ -136,6 +141,7 @@ def test_a_restricted_namespace_accepts_the_pod_that_restores_a_backup(restricte
 
 
 @pytest.mark.parametrize("address", ["10.0.0.7", "fd00::7"])
+@pytest.mark.needs("kube-apiserver")
 def test_every_configuration_is_valid_and_listens_on_both_families(api_server, tmp_path, address):
     files = [item["data"][name] for source in SOURCES for item in render(api_server, source)
              if item["kind"] == "ConfigMap" for name in item["data"]]
@@ -153,6 +159,7 @@ def test_no_manifest_has_a_secret_or_an_image_of_another_version():
     assert set(versions) == {outrider("--version").strip()}
 
 
+@pytest.mark.needs("kube-apiserver")
 def test_leader_yaml_has_the_sidecar_and_the_role_that_inject_adds(api_server):
     objects = render(api_server, "leader.yaml")
     assert spec_of(objects)["initContainers"] == SIDECAR["initContainers"]
@@ -174,6 +181,7 @@ def with_component(server, directory, labels, **container):
     return render(server, directory)
 
 
+@pytest.mark.needs("kube-apiserver")
 def test_the_component_adds_the_sidecar_and_the_pause(restricted, tmp_path):
     started = {"postStart": {"exec": {"command": ["warm"]}}}
     objects = with_component(restricted.server, tmp_path, {"outrider": "sidecar"}, lifecycle=started)
@@ -183,16 +191,19 @@ def test_the_component_adds_the_sidecar_and_the_pause(restricted, tmp_path):
     assert_accepted(restricted, objects)
 
 
+@pytest.mark.needs("kube-apiserver")
 def test_the_component_leaves_a_deployment_without_its_label_alone(api_server, tmp_path):
     assert spec_of(with_component(api_server, tmp_path, {})) == spec_of(parse(DEPLOYMENT.read_text()))
 
 
+@pytest.mark.needs("kube-apiserver")
 def test_the_component_keeps_a_hook_that_a_label_announces(api_server, tmp_path):
     labels = {"outrider": "sidecar", "outrider/pre-stop": "own"}
     spec = spec_of(with_component(api_server, tmp_path, labels, lifecycle=OWN_HOOK))
     assert spec["containers"][0]["lifecycle"] == OWN_HOOK and spec["initContainers"]
 
 
+@pytest.mark.needs("kube-apiserver")
 def test_the_component_never_drops_a_hook_silently(restricted, tmp_path):
     objects = with_component(restricted.server, tmp_path, {"outrider": "sidecar"}, lifecycle=OWN_HOOK)
     status, response = try_pod(restricted, pod_of(first(objects, "Deployment")))
@@ -225,6 +236,7 @@ def policed(api_server):
     return namespace
 
 
+@pytest.mark.needs("kube-apiserver")
 def test_the_policy_adds_what_sidecar_yaml_has(policed, restricted):
     by_hand = shop(lifecycle=PAUSE)
     by_hand["spec"].update(SIDECAR, terminationGracePeriodSeconds=40)
@@ -245,6 +257,7 @@ def test_the_policy_adds_what_sidecar_yaml_has(policed, restricted):
     ([8081, 8080, 8083], None, "localhost:8081", 8082),
     ([9090], "[::1]:8080", "[::1]:8080", 8081),
     ([], "unix:/run/outrider/app.sock", "unix:/run/outrider/app.sock", 8080)])
+@pytest.mark.needs("kube-apiserver")
 def test_the_policy_finds_the_application_and_a_free_port(policed, ports, annotation, upstream, port):
     pod = admit(policed, shop(ports, annotation))
     sidecar = pod["spec"]["initContainers"][0]
@@ -253,6 +266,7 @@ def test_the_policy_finds_the_application_and_a_free_port(policed, ports, annota
     assert {"name": "OUTRIDER_PORT", "value": str(port)} in sidecar["env"]
 
 
+@pytest.mark.needs("kube-apiserver")
 def test_the_policy_keeps_hooks_and_adds_the_pause_to_the_grace_period(policed):
     pod, started = shop(lifecycle=OWN_HOOK), {"postStart": {"exec": {"command": ["warm"]}}}
     pod["spec"]["terminationGracePeriodSeconds"] = 120
@@ -263,6 +277,7 @@ def test_the_policy_keeps_hooks_and_adds_the_pause_to_the_grace_period(policed):
     assert spec["terminationGracePeriodSeconds"] == 130
 
 
+@pytest.mark.needs("kube-apiserver")
 def test_the_policy_uses_the_pods_own_volume_for_sockets_and_starts_the_sidecar_first(policed):
     pod = shop()
     pod["spec"]["volumes"] = [{"name": "outrider-run", "emptyDir": {}}]
@@ -272,6 +287,7 @@ def test_the_policy_uses_the_pods_own_volume_for_sockets_and_starts_the_sidecar_
     assert [container["name"] for container in spec["initContainers"]] == ["outrider", "migrate"]
 
 
+@pytest.mark.needs("kube-apiserver")
 def test_the_policy_leaves_other_pods_alone(policed, restricted):
     excused = shop()
     excused["metadata"]["labels"]["outrider"] = "none"
@@ -281,6 +297,7 @@ def test_the_policy_leaves_other_pods_alone(policed, restricted):
         assert admit(policed, pod)["spec"] == admit(restricted, pod)["spec"]
 
 
+@pytest.mark.needs("kube-apiserver")
 def test_the_policy_warns_of_a_service_that_bypasses_the_sidecar(policed):
     def warnings(target):
         service = first(parse(DEPLOYMENT.read_text()), "Service")

@@ -8,6 +8,8 @@ from harness.kubernetes import TIMEOUT, ApiServer
 from harness.quorum import Quorum
 from harness.sidecar import wait_until
 
+pytestmark = pytest.mark.needs("kube-apiserver")
+
 STREAMING_LIST = "?watch=1&sendInitialEvents=true&allowWatchBookmarks=true&resourceVersionMatch=NotOlderThan"
 
 

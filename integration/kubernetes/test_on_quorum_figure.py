@@ -13,8 +13,12 @@ import re
 import subprocess
 import time
 
+import pytest
+
 from harness.coordination import EtcdCluster, OutriderCluster
 from harness.kubernetes import TIMEOUT, ApiServer
+
+pytestmark = [pytest.mark.nightly, pytest.mark.realtime]
 
 OBJECTS = 10_000
 WRITERS = 16

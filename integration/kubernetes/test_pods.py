@@ -2,8 +2,13 @@
 import json
 import time
 
+import pytest
+
+from harness.built import PROGRAM
 from harness.kubernetes import POLL_INTERVAL, TIMEOUT
-from harness.sidecar import PROGRAM, cluster, listener, route, run, wait_until
+from harness.sidecar import cluster, listener, route, run, wait_until
+
+pytestmark = [pytest.mark.nightly, pytest.mark.realtime, pytest.mark.whole_cluster]
 
 # The file has no status_listen and no health check.
 FILE = (listener(8080, host="0.0.0.0") + listener(7000, "out") + route(cluster="app")

@@ -8,7 +8,11 @@ import time
 
 import yaml
 
+import pytest
+
 from harness.coordination import b64, put, under
+
+pytestmark = [pytest.mark.nightly, pytest.mark.realtime, pytest.mark.whole_cluster]
 
 MANIFEST = pathlib.Path(__file__).parents[2] / "deploy/kubernetes/control.yaml"
 QUORUM = "statefulset/outrider-control"

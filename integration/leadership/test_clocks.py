@@ -4,11 +4,10 @@ import os
 import signal
 import subprocess
 import sys
-import time
 
 import pytest
 
-from harness import faulty_clock, free_port
+from harness import clock, faulty_clock, free_port
 from harness.faulty_clock import FaultyClock
 from harness.keyed import StoreKind, assert_replay, fresh_key, keyed_body, post, sidecar_with
 from harness.ledger_group import Group, Writers
@@ -17,27 +16,29 @@ from harness.quorum_torture import Node
 from harness.resilience import Turns, echo, endpoints, resets
 from harness.sidecar import wait_until
 
+pytestmark = pytest.mark.realtime
+
 DAY = 86_400
 
 
-def read_with(clock, code):
+def read_with(faulty, code):
     """What a program under this clock says."""
-    environment = {**os.environ, "LD_PRELOAD": faulty_clock.library(), **clock.environment()}
+    environment = {**os.environ, "LD_PRELOAD": clock.preload(faulty_clock.library()), **faulty.environment()}
     return float(subprocess.run([sys.executable, "-c", code], env=environment, capture_output=True, text=True,
                                 check=True).stdout)
 
 
 def test_the_library_is_a_clock_that_is_wrong(tmp_path):
-    clock = FaultyClock(tmp_path)
-    clock.set_wall(-DAY)
-    assert abs(read_with(clock, "import time; print(time.time())") - time.time() + DAY) < 60
+    faulty = FaultyClock(tmp_path)
+    faulty.set_wall(-DAY)
+    assert abs(read_with(faulty, "import time; print(time.time())") - clock.wall() + DAY) < 60
     took = (
         "import time; a, b = time.monotonic(), time.clock_gettime(time.CLOCK_MONOTONIC_RAW); "
         "time.sleep(0.2); print((time.monotonic() - a) / (time.clock_gettime(time.CLOCK_MONOTONIC_RAW) - b))")
     for rate in 1.0, -0.5:
-        clock.set_rate(rate)
-        assert abs(read_with(clock, took) - 1 - rate) < 0.1
-        assert read_with(clock, "import time; a = [time.monotonic_ns() for _ in range(100_000)]; "
+        faulty.set_rate(rate)
+        assert abs(read_with(faulty, took) - 1 - rate) < 0.1
+        assert read_with(faulty, "import time; a = [time.monotonic_ns() for _ in range(100_000)]; "
                          "print(float(a == sorted(a)))") == 1
 
 
@@ -67,7 +68,7 @@ def test_a_wall_clock_that_jumps_changes_nothing(quorum):
     term = leader.metric("outrider_control_term")
     long = one.call("/lease/grant", {"TTL": "1000"})["ID"]
     for number, (nodes, seconds) in enumerate([([leader, one], DAY), (quorum.nodes, -2 * DAY)]):
-        begun = time.monotonic()
+        begun = clock.now()
         short = other.call("/lease/grant", {"TTL": "1"})["ID"]
         one.put("guarded", "x", lease=short)
         jump(nodes, seconds)
@@ -75,7 +76,7 @@ def test_a_wall_clock_that_jumps_changes_nothing(quorum):
         assert other.range(f"k{number}") == {f"k{number}": "x"}
         assert ask_ttl(other, long) > 900
         wait_until(lambda: other.range("guarded") == {}, 1 + 10, "the lease to end")
-        assert time.monotonic() - begun >= 1
+        assert clock.now() - begun >= 1
     assert leader.metric("outrider_control_term") == term and leader.metric("outrider_control_leader") == 1
 
 
@@ -99,14 +100,14 @@ def test_a_wall_clock_that_is_hours_ahead_ends_no_session(quorum):
 def test_a_clock_that_is_set_right_lets_no_key_be_executed_twice(tmp_path):
     """It was two days behind when the store was opened; a record with its time would be over after a
     restart."""
-    clock = FaultyClock(tmp_path)
-    clock.set_wall(-2 * DAY)
-    environment = {"LD_PRELOAD": faulty_clock.library(), **clock.environment()}
+    faulty = FaultyClock(tmp_path)
+    faulty.set_wall(-2 * DAY)
+    environment = {"LD_PRELOAD": clock.preload(faulty_clock.library()), **faulty.environment()}
     with StoreKind("log") as store, endpoints(echo) as (app,), \
             sidecar_with(store, keyed_body(app.port), environment=environment) as sidecar:
         early, late = fresh_key(), fresh_key()
         firsts = {early: post(sidecar, early)}
-        clock.set_wall(0)
+        faulty.set_wall(0)
         firsts[late] = post(sidecar, late)
         sidecar.kill()
         sidecar.start()
@@ -116,15 +117,15 @@ def test_a_clock_that_is_set_right_lets_no_key_be_executed_twice(tmp_path):
 
 
 def test_at_attempt_end_a_cut_webhook_frees_its_key_and_an_accepted_one_keeps_it(tmp_path):
-    clock = FaultyClock(tmp_path)
-    environment = {"LD_PRELOAD": faulty_clock.library(), **clock.environment()}
+    faulty = FaultyClock(tmp_path)
+    environment = {"LD_PRELOAD": clock.preload(faulty_clock.library()), **faulty.environment()}
     with StoreKind("log") as store, endpoints(Turns(resets, echo)) as (app,), \
             sidecar_with(store, keyed_body(app.port, {"mode": "webhook"}, timeout="10m"),
                          environment=environment) as sidecar:
         assert [post(sidecar, key).status for key in ("cut", "accepted")] == [502, 200]
         for seconds, cut in (500, 503), (661, 200):
             sidecar.kill()
-            clock.set_wall(seconds)
+            faulty.set_wall(seconds)
             sidecar.start()
             assert post(sidecar, "cut").status == cut
             assert post(sidecar, "accepted").one("idempotent-replayed")
@@ -139,24 +140,24 @@ def test_a_lease_lasts_as_long_as_the_leader_counts():
     node.start()
     try:
         wait_until(lambda: node.metric("outrider_control_leader") == 1, 30, "a leader")
-        begun = time.monotonic()
+        begun = clock.now()
         node.call("/lease/grant", {"TTL": "3", "ID": "7"})
         node.call("/kv/put", {"key": text("a"), "value": "", "lease": "7"})
         wait_until(lambda: node.range("a") == {}, 30, "the lease to end")
-        assert 1 <= time.monotonic() - begun < 3
+        assert 1 <= clock.now() - begun < 3
     finally:
         node.kill()
 
 
 @pytest.mark.parametrize("error", [0.05, -0.05])
 def test_a_leader_whose_clock_runs_at_another_speed(tmp_path, error):
-    clock = FaultyClock(tmp_path)
-    clock.set_rate(error)
-    clock.set_wall(-DAY)
+    faulty = FaultyClock(tmp_path)
+    faulty.set_rate(error)
+    faulty.set_wall(-DAY)
     with Group() as group, Writers(group, each=2) as writers:
         wrong = group.sidecars[0]
         wrong.kill()
-        wrong.environment = {"LD_PRELOAD": faulty_clock.library(), **clock.environment()}
+        wrong.environment = {"LD_PRELOAD": clock.preload(faulty_clock.library()), **faulty.environment()}
         group.start(wrong)
         for _ in range(3):
             while group.leader() is not wrong:

@@ -4,13 +4,16 @@ import pathlib
 import re
 import signal
 import subprocess
-import time
 
 import pytest
 
-from harness import accepts, free_port
+from harness import accepts, clock, free_port
+from harness.built import PROGRAM
+from harness.clock import DEADLINE
 from harness.sidecar import wait_until
 from harness.wire import RawClient
+
+pytestmark = pytest.mark.realtime
 
 PAYMENT = b'{"from":1,"to":2,"amount":100}'
 
@@ -27,7 +30,7 @@ def pay(port):
 @pytest.mark.parametrize("signum", [signal.SIGINT, signal.SIGTERM])
 def test_an_early_end_leaves_nothing(tmp_path, line, signum):
     """At any moment: as soon as its folder is there, under load while the application is away, after that."""
-    command = [os.environ["OUTRIDER_BIN"], "demo", "--port", str(free_port()), "--admin-port",
+    command = [PROGRAM, "demo", "--port", str(free_port()), "--admin-port",
                str(free_port())]
     with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True,
                           process_group=0, env={**os.environ, "TMPDIR": str(tmp_path)}) as demo:
@@ -36,9 +39,9 @@ def test_an_early_end_leaves_nothing(tmp_path, line, signum):
             while line and not demo.stdout.readline().startswith(line):
                 assert demo.poll() is None
             if line.startswith("1."):
-                time.sleep(1.5)  # the application is killed after a second
+                clock.sleep(1.5)  # the application is killed after a second
             demo.send_signal(signum)
-            assert demo.wait(20) == 0
+            assert demo.wait(DEADLINE) == 0
             assert list(tmp_path.iterdir()) == []
         finally:
             if demo.poll() is None:
@@ -46,7 +49,7 @@ def test_an_early_end_leaves_nothing(tmp_path, line, signum):
 
 
 def test_a_payment_with_a_key_takes_effect_once():
-    command = [os.environ["OUTRIDER_BIN"], "demo", "--port", str(free_port()), "--admin-port",
+    command = [PROGRAM, "demo", "--port", str(free_port()), "--admin-port",
                str(free_port())]
     with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True,
                           process_group=0) as demo:
@@ -63,7 +66,7 @@ def test_a_payment_with_a_key_takes_effect_once():
             assert second.one("idempotent-replayed") == b"true"
             assert second.body == first.body
             demo.send_signal(signal.SIGINT)
-            assert demo.wait(20) == 0
+            assert demo.wait(DEADLINE) == 0
             assert not accepts(port)
         finally:
             if demo.poll() is None:
@@ -71,7 +74,7 @@ def test_a_payment_with_a_key_takes_effect_once():
 
 
 def leader_demo(tmp_path):
-    command = [os.environ["OUTRIDER_BIN"], "demo", "leader", "--lease", "2s", "--port", str(free_port()),
+    command = [PROGRAM, "demo", "leader", "--lease", "2s", "--port", str(free_port()),
                "--admin-port", str(free_port())]
     return subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True,
                             process_group=0, env={**os.environ, "TMPDIR": str(tmp_path)})
@@ -108,5 +111,5 @@ def test_control_c_ends_the_leader_demo(tmp_path):
             assert demo.poll() is None
         assert left_behind(tmp_path)
         demo.send_signal(signal.SIGINT)
-        assert demo.wait(20) == 0
+        assert demo.wait(DEADLINE) == 0
     assert not left_behind(tmp_path)

@@ -11,12 +11,13 @@ import signal
 import subprocess
 import sys
 import threading
-import time
 
 import pytest
 
-from harness import free_port
-from harness.sidecar import PROGRAM, run, wait_until
+from harness import clock, free_port
+from harness.built import PROGRAM
+from harness.clock import DEADLINE
+from harness.sidecar import run, wait_until
 from harness.upstream import ScriptedUpstream
 from harness.wrapped import Wrapper, is_alive
 
@@ -48,10 +49,10 @@ class FakeSidecar(ScriptedUpstream):
     def serve(self, exchange):
         report = json.loads(exchange.read_body())
         self.reports.append(report)
-        self.awake.wait(30)
+        self.awake.wait(DEADLINE)
         if self.refusal:
             return exchange.reply(409, body=json.dumps({"detail": self.refusal}).encode())
-        self.lease_ends = time.monotonic() + self.lease
+        self.lease_ends = clock.now() + self.lease
         action = "stop" if report["leaving"] and self.requests_finish else self.action
         order = {"action": action, "token": self.token, "lease_left_ms": int(self.lease * 1000)}
         exchange.reply(body=json.dumps(order).encode())
@@ -143,10 +144,10 @@ def test_the_server_behind_npm_start_has_time_to_save(sidecar):
 
 def test_sigkill_follows_the_stop_timeout(sidecar):
     with ending(shell(sidecar, STUBBORN_FAMILY, "--stop-timeout", "500ms")) as wrapper:
-        family, began = family_of(wrapper), time.monotonic()
+        family, began = family_of(wrapper), clock.now()
         wrapper.signal(signal.SIGTERM)
         assert wrapper.wait() == 137
-        assert time.monotonic() - began >= 0.5 and not any(map(is_alive, family))
+        assert clock.now() - began >= 0.5 and not any(map(is_alive, family))
 
 
 def test_a_program_that_daemonises_runs_until_its_daemon_is_stopped(sidecar):
@@ -176,7 +177,7 @@ def test_the_program_is_dead_before_its_lease_ends(sidecar, fault):
             with contextlib.suppress(ProcessLookupError):
                 os.kill(pid_of(wrapper, "supervisor"), signal.SIGSTOP)
         # The clock is read first, so a test that is slow to look does not fail.
-        wait_until(lambda: time.monotonic() > sidecar.lease_ends or not any(map(is_alive, family)))
+        wait_until(lambda: clock.now() > sidecar.lease_ends or not any(map(is_alive, family)))
         assert not any(map(is_alive, family))
         wrapper.signal(signal.SIGCONT)
         sidecar.awake.set()
@@ -199,7 +200,7 @@ def test_an_order_that_waited_for_a_stopped_wrapper_starts_nothing(sidecar):
     with shell(sidecar, "echo started >started") as wrapper:
         wrapper.signal(signal.SIGSTOP)
         sidecar.awake.set()
-        wait_until(lambda: 0 < sidecar.lease_ends < time.monotonic())
+        wait_until(lambda: 0 < sidecar.lease_ends < clock.now())
         sidecar.action, sidecar.token = "stop", 0
         wrapper.signal(signal.SIGCONT)
         sidecar.wait_for_more_reports()
@@ -287,7 +288,7 @@ def test_a_blocked_stderr_does_not_delay_the_wrapper(sidecar):
         sidecar.wait_for(running=True)
         sidecar.wait_for_more_reports()
         wrapper.terminate()
-        assert wrapper.wait(10) == 0
+        assert wrapper.wait(DEADLINE) == 0
 
 
 def test_with_pid_1_it_reaps_every_child_and_handles_sigterm(sidecar):
@@ -325,7 +326,7 @@ class Terminal:
     def type(self, keys, expected):
         os.write(self.master, keys)
         while expected not in self.text:
-            assert select.select([self.master], [], [], 10)[0], self.text
+            assert select.select([self.master], [], [], DEADLINE)[0], self.text
             self.text += os.read(self.master, 4096)
 
 
@@ -335,7 +336,7 @@ def test_ctrl_c_begins_a_hand_over_and_a_second_one_kills(sidecar):
     terminal.type(b"\x03", b"press Ctrl-C again")
     terminal.type(b"still runs\n", b"STILL RUNS")
     terminal.type(b"\x03", b"was killed")
-    assert terminal.wrapper.wait(10) == 137
+    assert terminal.wrapper.wait(DEADLINE) == 137
     os.close(terminal.master)
 
 
@@ -345,7 +346,7 @@ def test_a_terminal_that_closes_ends_the_wrapper(sidecar):
     os.close(terminal.master)
     sidecar.wait_for(leaving=True)
     sidecar.requests_finish = True
-    terminal.wrapper.wait(10)
+    terminal.wrapper.wait(DEADLINE)
 
 
 def test_the_program_of_a_background_job_does_not_read_the_terminal(sidecar, tmp_path):
@@ -353,7 +354,7 @@ def test_the_program_of_a_background_job_does_not_read_the_terminal(sidecar, tmp
     job = '"$@" & until [ -s input ]; do sleep 0.01; done; kill $!; wait $!'
     subprocess.run(["setsid", "--ctty", "bash", "-mc", job, "-", PROGRAM, "exec", "--group", "app", "--admin",
                     sidecar.admin, "--", "sh", "-c", "readlink /proc/self/fd/0 >input"],
-                   stdin=slave, stdout=slave, stderr=slave, cwd=tmp_path, timeout=20)
+                   stdin=slave, stdout=slave, stderr=slave, cwd=tmp_path, timeout=DEADLINE)
     os.close(slave)
     os.close(master)
     assert (tmp_path / "input").read_text() == "/dev/null\n"
@@ -361,7 +362,7 @@ def test_the_program_of_a_background_job_does_not_read_the_terminal(sidecar, tmp
 
 def test_without_a_sidecar_it_says_so_once_and_waits():
     with Wrapper(f"127.0.0.1:{free_port()}", ["true"]) as wrapper:
-        time.sleep(0.3)  # several reports fail
+        clock.sleep(0.3)  # several reports fail
         assert wrapper.log().count("waiting for the sidecar at 127.0.0.1:") == 1 and wrapper.alive()
 
 

@@ -11,14 +11,15 @@ import os
 import signal
 import statistics
 import threading
-import time
 
 import pytest
 
-from harness import node_environment
+from harness import clock, node_environment
 from harness.sidecar import ask, wait_until
 from harness.wire import ProtocolError, Truncated
 from harness.wrapped import ColdGroup
+
+pytestmark = [pytest.mark.nightly, pytest.mark.realtime]
 
 CHANGES = int(os.environ.get("OUTRIDER_CHANGES", 100))
 ORDERLY = ("transfer", "SIGTERM at the wrapper", "drain")
@@ -57,11 +58,11 @@ def node_red(port, shared):
 def write(member, results, done):
     """Appends (number, succeeded, seconds) for each request."""
     while not done.is_set():
-        number, began, status = next(NUMBERS), time.monotonic(), 0
+        number, began, status = next(NUMBERS), clock.now(), 0
         with contextlib.suppress(OSError, ProtocolError, Truncated), member.client(timeout=90) as client:
             status = ask(client, "/notes", fields=[("Content-Type", "application/json")], method="POST",
                          body=b'{"number": %d}' % number, last=True).status
-        results.append((number, status in (200, 201), time.monotonic() - began))
+        results.append((number, status in (200, 201), clock.now() - began))
         done.wait(0 if status else 0.05)
 
 

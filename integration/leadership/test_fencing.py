@@ -11,6 +11,7 @@ import signal
 import pytest
 
 from harness import postgres
+from harness.clock import DEADLINE
 from harness.coordination import OutriderCluster
 from harness.ledger_group import SECRET, Group, Writers, post
 from harness.sidecar import wait_until
@@ -41,10 +42,10 @@ def test_one_leaders_transactions_run_in_parallel_and_an_older_leader_is_refused
         takeover = blocked(newer, 8)
         first.commit()
         second.commit()
-        assert takeover.result(20)
+        assert takeover.result(DEADLINE)
         late = blocked(first, 7)
         newer.commit()
-        assert not late.result(20)
+        assert not late.result(DEADLINE)
         assert not leads(second, 7) and leads(newer, 8)
 
 

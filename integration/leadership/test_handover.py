@@ -2,16 +2,19 @@
 import contextlib
 import os
 import signal
-import time
 
 import pytest
 
+from harness import clock
 from harness.busy_group import BusyGroup, begin, digest
+from harness.clock import DEADLINE
 from harness.keyed import Redis, fresh_key
 from harness.ledger_group import post
 from harness.pki import LEDGER, TlsClient, tls_section
 from harness.sidecar import ask, request_bytes, route, wait_until
 from harness.wire import RawClient, Truncated
+
+pytestmark = pytest.mark.over_http2
 
 HOLD = 3
 
@@ -68,16 +71,16 @@ def test_a_planned_hand_over_waits_for_a_request_and_stops_the_hold_of_the_other
     slow = keep(begin(follower, "/gated", body=slow_body, fields=fields))
     wait_until(lambda: old.ledger.has("/gated"))
     start_transfer(keep, old)
-    began = time.monotonic()
+    began = clock.now()
     bodies = [os.urandom(16) for _ in range(20)]
     held = [keep(begin(sidecar, "/held", body=body)) for sidecar, body in zip([old, follower] * 10, bodies)]
-    time.sleep(HOLD + 1)  # what is tested: the hand-over takes longer than hold
+    clock.sleep(HOLD + 1)  # what is tested: the hand-over takes longer than hold
     assert old.json("/leader/ledger")["state"] == "releasing"
     old.ledger.gate.set()
     assert slow.response().body == digest(slow_body)
     assert [client.response().body for client in held] == [digest(body) for body in bodies]
     refusals = sum(line["path"] == "/held" and line["status"] == 421 for line in old.access_lines())
-    assert refusals < 40 * (time.monotonic() - began), "one request probes, and the other nine wait"
+    assert refusals < 40 * (clock.now() - began), "one request probes, and the other nine wait"
     retry = follower.get("/gated", method="POST", body=slow_body, fields=fields)
     assert (retry.status, retry.one("idempotent-replayed")) == (200, b"true")
 
@@ -92,7 +95,7 @@ def test_a_hand_over_also_waits_for_a_request_that_a_member_forwarded_to_itself(
     old.ledger.gate.set()
     wait_until(lambda: successor.ledger.has("/gated"))
     start_transfer(keep, group.roles()[0])
-    time.sleep(HOLD + 1.5)  # what is tested: the sidecar knows no leader for longer than hold
+    clock.sleep(HOLD + 1.5)  # what is tested: the sidecar knows no leader for longer than hold
     successor.ledger.gate.set()
     assert slow.response().status == 200
 
@@ -104,7 +107,7 @@ def test_large_bodies_wait_by_back_pressure(group, keep):
     start_transfer(keep, old)
     huge, keyed, chunked = os.urandom(48 << 20), os.urandom(1 << 20), os.urandom(300_000)
     clients = [keep(begin(follower, "/", body=huge)), keep(begin(other, "/", body=keyed, fields=key())),
-               keep(RawClient(other.port, timeout=40))]
+               keep(RawClient(other.port))]
     clients[2].send_in_background(b"POST / HTTP/1.1\r\nHost: test\r\nTransfer-Encoding: chunked\r\n\r\n"
                                   b"%x\r\n%s\r\n0\r\n\r\n" % (len(chunked), chunked))
     wait_for_pending(follower, 1)
@@ -133,9 +136,9 @@ def test_a_hand_over_does_not_wait_for_a_keyed_body_that_has_not_left(group, kee
     uploads = []
     for sidecar, size in (old, 100), (follower, 100), (follower, 900_000):
         body = os.urandom(size)
-        uploads.append((keep(RawClient(sidecar.port, timeout=20)), body))
+        uploads.append((keep(RawClient(sidecar.port)), body))
         uploads[-1][0].send(request_bytes(method="POST", body=body, fields=key())[:-10])
-    time.sleep(HOLD + 0.5)  # what is tested: hold does not count from the request's head
+    clock.sleep(HOLD + 0.5)  # what is tested: hold does not count from the request's head
     start_transfer(keep, old)
     group.leader(besides=(old,))
     for client, body in uploads:
@@ -153,7 +156,7 @@ def test_members_hand_over_by_tls_and_do_not_wait_for_half_a_body_of_a_batch(kee
         sidecar.inbound["tls"] = "mutual"
     with group:
         old, follower, _ = group.roles()
-        slow, large, *parts = [keep(TlsClient(sidecar.port, timeout=40))
+        slow, large, *parts = [keep(TlsClient(sidecar.port, timeout=DEADLINE))
                                for sidecar in (follower, follower, old, follower, follower)]
         items = [b'"%s"' % os.urandom(size).hex().encode() for size in (50, 50, 100_000)]
         for client, item in zip(parts, items):
@@ -246,11 +249,11 @@ def test_a_drain_ends_in_time_although_a_request_does_not(keep):
         endless = keep(begin(follower, "/gated", body=b"endless"))
         wait_until(lambda: old.ledger.has("/gated"))
         old.signal(signal.SIGTERM)
-        began = time.monotonic()
+        began = clock.now()
         wait_until(lambda: old.json("/leader/ledger")["state"] != "leading")
         held = keep(begin(old, "/", body=b"held"))
         assert endless.response().status == 502
-        assert time.monotonic() - began > 2.9
+        assert clock.now() - began > 2.9
         assert held.response().status == 200
         assert old.wait() == 0
         assert "listeners close in 500ms" in old.log(), "the delay has passed during the hand-over"

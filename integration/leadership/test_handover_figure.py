@@ -9,15 +9,18 @@ import itertools
 import os
 import signal
 import threading
-import time
 
 import pytest
 
+from harness import clock
 from harness.busy_group import BusyGroup, begin, digest
+from harness.clock import DEADLINE
 from harness.coordination import KINDS
 from harness.keyed import Redis, fresh_key
 from harness.ledger_group import Group
 from harness.sidecar import wait_until
+
+pytestmark = [pytest.mark.nightly, pytest.mark.realtime]
 
 CHANGES = int(os.environ.get("OUTRIDER_CHANGES", "20"))
 # Every so many changes are a restart of the leader, and the others are transfers.
@@ -69,7 +72,7 @@ def change_leader(group, clients, restart):
     if restart:
         clients.draining = old
         old.signal(signal.SIGTERM)
-        assert old.child.wait(40) == 0
+        assert old.child.wait(DEADLINE) == 0
         group.start(old)
         clients.draining = None
     else:
@@ -87,7 +90,7 @@ def test_orderly_changes_cost_no_request(backend):
                     {"target": "/", "size": 1_000_000, "keyed": True}, {"target": "/", "size": 1_000_000},
                     {"target": "/events", "method": "GET"}] * 2)
         running = [pool.submit(clients.run, **kind) for kind in kinds]
-        began = time.monotonic()
+        began = clock.now()
         try:
             leader = group.leader()
             for change in range(1, CHANGES + 1):
@@ -109,7 +112,7 @@ def test_orderly_changes_cost_no_request(backend):
             one.result()
         unknown = len(set(body for _, body in group.written) - set(clients.acknowledged))
         failed = sum(clients.outcomes.values()) - clients.outcomes[200]
-        print(f"\n{backend}: {CHANGES} changes in {time.monotonic() - began:.0f} s, "
+        print(f"\n{backend}: {CHANGES} changes in {clock.now() - began:.0f} s, "
               f"{len(clients.acknowledged)} writes, {len(clients.streams)} streams: "
               f"{failed} failed, {unknown} unknown")
         assert (failed, unknown) == (0, 0), clients.outcomes

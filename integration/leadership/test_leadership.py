@@ -5,14 +5,16 @@ import random
 import shutil
 import signal
 import subprocess
-import time
 
 import pytest
 
-from harness import SEED, accepts, free_port, toml_table
+from harness import SEED, accepts, clock, free_port, toml_table
+from harness.clock import DEADLINE
 from harness.ledger_group import LEASE, SECRET, Group, Writers, post
 from harness.sidecar import Sidecar, ask, cluster, namespace_or_skip, request_bytes, route, wait_until
 from harness.wire import RawClient
+
+pytestmark = pytest.mark.over_http2
 
 
 @pytest.fixture(scope="module")
@@ -77,10 +79,10 @@ def test_an_application_that_is_not_well_does_not_lead(group):
 def test_a_leader_that_drains_listens_until_the_others_have_heard_of_it():
     with Group() as group:
         old = group.leader()
-        began = time.monotonic()
+        began = clock.now()
         old.signal(signal.SIGTERM)
         wait_until(lambda: not accepts(old.port))
-        assert time.monotonic() - began > 0.49, "also with drain.delay = 0s"
+        assert clock.now() - began > 0.49, "also with drain.delay = 0s"
         old.wait()
         old.stop()
 
@@ -89,10 +91,10 @@ def test_a_dead_leader_is_replaced():
     with Group() as group:
         old = group.leader()
         old.kill()
-        began = time.monotonic()
+        began = clock.now()
         others = [sidecar for sidecar in group.sidecars if sidecar is not old]
         new = group.leader(besides=(old,))
-        assert time.monotonic() - began < LEASE + 1.5
+        assert clock.now() - began < LEASE + 1.5
         assert all(post(sidecar, b"after").status == 200 for sidecar in others)
         tokens = [token for token, _ in new.ledger.writes]
         assert tokens == sorted(tokens)
@@ -102,10 +104,10 @@ def test_when_the_application_dies_its_requests_find_the_next_leader():
     with Group(hold="20s") as group:
         old = group.leader()
         old.ledger.stop()
-        began = time.monotonic()
+        began = clock.now()
         for sidecar in group.sidecars:
             assert post(sidecar, sidecar.member.encode()).status == 200
-        assert time.monotonic() - began < 8, \
+        assert clock.now() - began < 8, \
                "requests that wait for the dead application go on at once"
         group.check()
 
@@ -135,7 +137,7 @@ def test_a_response_of_the_former_leader_is_read_to_its_end():
         old = group.leader()
         old.ledger.large = b"x" * size
         other = next(sidecar for sidecar in group.sidecars if sidecar is not old)
-        with RawClient(other.port, timeout=20, receive_buffer=16384) as client:
+        with RawClient(other.port, timeout=DEADLINE, receive_buffer=16384) as client:
             client.send(b"POST /large HTTP/1.1\r\nHost: test\r\nContent-Length: 0\r\n\r\n")
             wait_until(lambda: any(line["path"] == "/large" for line in old.access_lines()),
                        what="the leader's end of it")
@@ -166,7 +168,7 @@ def test_a_tunnel_to_a_leader_that_stands_still_is_cut():
     with Group() as group:
         old = group.leader()
         with RawClient(next(sidecar for sidecar in group.sidecars if sidecar is not old).port,
-                       timeout=15) as client:
+                       timeout=DEADLINE) as client:
             assert ask(client, fields=[("Upgrade", "echo"), ("Connection", "Upgrade")]).status == 101
             old.signal(signal.SIGSTOP)
             client.assert_closed()
@@ -175,7 +177,7 @@ def test_a_tunnel_to_a_leader_that_stands_still_is_cut():
 
 def test_a_leader_that_hears_no_peer_is_replaced():
     """The others hear it all the while."""
-    namespace = namespace_or_skip(pytest)
+    namespace = namespace_or_skip()
     with namespace.entered(), Group(prefix=namespace.prefix) as group:
         old = group.leader()
         with Writers(group, each=2) as writers:
@@ -190,7 +192,7 @@ def test_a_leader_that_hears_no_peer_is_replaced():
 
 
 def test_a_group_that_lost_its_state_learns_the_token_from_its_application():
-    ahead = int(time.time() + 86400) * 1000  # a token from a clock that was a day ahead
+    ahead = int(clock.wall() + 86400) * 1000  # a token from a clock that was a day ahead
 
     def heals(group):
         wait_until(lambda: post(group.leader(), b"").status == 200 and group.written[-1][0] > ahead, 30,
@@ -275,7 +277,7 @@ def test_whatever_happens_there_is_one_writer_at_a_time():
 
         def stop(sidecar):
             group.freeze(sidecar)
-            time.sleep(draw.uniform(0.1, 1.5 * LEASE))  # what is tested: a pause of this length
+            clock.sleep(draw.uniform(0.1, 1.5 * LEASE))  # what is tested: a pause of this length
             sidecar.signal(signal.SIGCONT)
 
         def restart(sidecar):
@@ -298,7 +300,7 @@ def test_whatever_happens_there_is_one_writer_at_a_time():
             index = (group.quorum.leader()
                      if draw.random() < 0.5 else draw.randrange(len(group.quorum.members)))
             group.quorum.kill(index)
-            time.sleep(draw.uniform(0, LEASE))  # what is tested: it is away for so long
+            clock.sleep(draw.uniform(0, LEASE))  # what is tested: it is away for so long
             group.quorum.restart(index)
 
         events = [kill, stop, restart, transfer, sicken, reload]

@@ -2,13 +2,14 @@
 once with outrider's."""
 import re
 import signal
-import time
 
 import pytest
 
+from harness import clock
 from harness.coordination import KINDS, key
 from harness.ledger_group import Group, freeze, post
 from harness.sidecar import wait_until
+from harness.tiers import QUORUMS
 from test_leadership import (  # noqa: F401 pytest runs them with the quorum below
     test_a_dead_leader_is_replaced,
     test_a_leader_that_was_stopped_wakes_to_a_closed_gate,
@@ -20,11 +21,9 @@ from test_leadership import (  # noqa: F401 pytest runs them with the quorum bel
 )
 
 
-@pytest.fixture(scope="module", autouse=True, params=sorted(KINDS))
+@pytest.fixture(scope="module", autouse=True, params=QUORUMS)
 def quorum(request):
     kind = KINDS[request.param]
-    if kind.missing():
-        pytest.skip(kind.missing())
     with kind() as cluster:
         Group.quorum = cluster
         yield cluster
@@ -48,13 +47,13 @@ def test_quick_changes_leave_a_former_leader_a_second_for_its_last_responses(quo
         next(third for third in group.sidecars if third not in (first, second)).kill()
         with first.client() as client:
             client.send(b"POST /append HTTP/1.1\r\nHost: test\r\nContent-Length: 0\r\n\r\n")
-            time.sleep(0.5)  # what is tested: the next change follows in less than a second
-            changed = time.monotonic()
+            clock.sleep(0.5)  # what is tested: the next change follows in less than a second
+            changed = clock.now()
             quorum.ok("/v3/kv/deleterange", key(f"{group.keys}leadership/ledger/leader"))
             wait_until(lambda: first.admin("/leader/ledger/transfer", "POST").status == 200,
                        what="the end of its own next lead")
             assert client.response(b"POST").status == 502
-            assert time.monotonic() - changed > 0.99
+            assert clock.now() - changed > 0.99
         second.signal(signal.SIGCONT)
 
 

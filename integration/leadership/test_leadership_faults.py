@@ -6,6 +6,8 @@ import socket
 import socketserver
 import threading
 
+import pytest
+
 from harness.ledger_group import Group, Writers
 from harness.sidecar import wait_until
 
@@ -14,6 +16,8 @@ from test_clocks import test_a_leader_whose_clock_runs_at_another_speed  # noqa:
 from test_leadership import test_when_the_application_dies_its_requests_find_the_next_leader  # noqa: F401
 from test_leadership_control import quorum  # noqa: F401
 from test_reads import test_whatever_happens_a_session_never_goes_back  # noqa: F401
+
+pytestmark = [pytest.mark.nightly, pytest.mark.realtime]
 
 
 @contextlib.contextmanager

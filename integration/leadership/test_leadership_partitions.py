@@ -2,37 +2,27 @@
 quorum."""
 import collections
 import signal
-import time
 
 import pytest
 
-from harness import free_port, toml_table
+from harness import clock, free_port, toml_table
 from harness.busy_group import BusyGroup, begin, digest
 from harness.coordination import KINDS
-from harness.ledger_group import SECRET, Group, Writers, post
+from harness.ledger_group import SECRET, Group, Writers, led_by, post, shares
 from harness.sidecar import Sidecar, cluster, request_bytes, route, wait_until
+from harness.tiers import QUORUMS
 from harness.wire import RawClient
 
 PARTITIONS = 16
 
 
-@pytest.fixture(scope="module", params=sorted(KINDS))
+@pytest.fixture(scope="module", params=QUORUMS)
 def quorum(request):
     kind = KINDS[request.param]
-    if kind.missing():
-        pytest.skip(kind.missing())
     with kind() as nodes:
         Group.quorum = nodes
         yield nodes
         Group.quorum = None
-
-
-def led_by(sidecar):
-    return {view["group"] for view in sidecar.json("/leader")["groups"] if view["leads"]}
-
-
-def shares(sidecars):
-    return sorted(len(led_by(sidecar)) for sidecar in sidecars)
 
 
 def test_partitions_spread_over_the_members_and_requests_find_them(quorum):  # pylint: disable=unused-argument
@@ -87,7 +77,7 @@ def test_requests_outlast_the_slow_hand_over_of_a_partition(quorum):  # pylint: 
             wait_until(lambda: len(led_by(old)) == 1, what="the hand-over of the other partitions")
             body = bytes(1_000_000)
             with begin(next(one for one in group.sidecars if one is not old), "/", body=body) as held:
-                time.sleep(3)  # what is tested: the hand-over takes longer than hold
+                clock.sleep(3)  # what is tested: the hand-over takes longer than hold
                 old.ledger.gate.set()
                 assert (slow.response().status, held.response().body) == (200, digest(body))
         assert old.wait() == 0

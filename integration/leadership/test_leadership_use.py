@@ -9,8 +9,8 @@ import sys
 import pytest
 
 from harness import accepts, free_port
-from harness.sidecar import run, wait_until
-from test_leadership import Group, post
+from harness.ledger_group import Group, ctl, post
+from harness.sidecar import wait_until
 
 PAGE = pathlib.Path(__file__).parents[2] / "docs/recipes/fencing.md"
 COMMANDS = {"python": [sys.executable], "js": [shutil.which("node")]}
@@ -21,10 +21,6 @@ def group():
     with Group() as one:
         one.leader()
         yield one
-
-
-def ctl(sidecar, *words):
-    return run("ctl", "leadership", *words, "--admin", f"127.0.0.1:{sidecar.admin_port}")
 
 
 def test_each_member_lists_the_leader(group):

@@ -5,21 +5,20 @@ import concurrent.futures
 import contextlib
 import http.client
 import json
-import os
 import pathlib
 import re
 import signal
 import socket
 import subprocess
 import tempfile
-import time
 
 import pytest
 
-from harness import not_applicable
+from harness import clock, not_applicable
+from harness.built import PROGRAM
+from harness.clock import DEADLINE
 from harness.sidecar import wait_until
 
-TIMEOUT = 15.0
 LINE = b"0123456789abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ-\n"
 
 
@@ -28,7 +27,7 @@ class Ledger:
 
     def __init__(self, *options):
         self.log_file = tempfile.TemporaryFile("w+b")
-        self.child = subprocess.Popen([os.environ["OUTRIDER_BIN"], "ledger", "--listen",
+        self.child = subprocess.Popen([PROGRAM, "ledger", "--listen",
                                        "127.0.0.1:0", *options], stdin=subprocess.DEVNULL,
                                       stdout=subprocess.PIPE, stderr=self.log_file, process_group=0)
         line = self.child.stdout.readline().decode()  # the end of the process ends the line too
@@ -41,10 +40,10 @@ class Ledger:
         return self.log_file.read().decode(errors="replace")
 
     def connect(self):
-        return contextlib.closing(http.client.HTTPConnection("127.0.0.1", self.port, timeout=TIMEOUT))
+        return contextlib.closing(http.client.HTTPConnection("127.0.0.1", self.port, timeout=DEADLINE))
 
     def raw(self):
-        return socket.create_connection(("127.0.0.1", self.port), timeout=TIMEOUT)
+        return socket.create_connection(("127.0.0.1", self.port), timeout=DEADLINE)
 
     def call(self, method, path, body=None, **headers):
         """(status, headers, JSON) on a connection of its own."""
@@ -70,7 +69,7 @@ class Ledger:
 
     def finish(self):
         try:
-            code = self.child.wait(TIMEOUT)
+            code = self.child.wait(DEADLINE)
         finally:
             if self.child.poll() is None:
                 self.child.kill()
@@ -324,7 +323,7 @@ def test_a_half_closed_client_gets_all_responses_of_a_mixed_pipeline(ledger, req
 
 
 def test_a_client_that_asks_without_reading_is_not_given_unbounded_memory(ledger):
-    if any(name in pathlib.Path(os.environ["OUTRIDER_BIN"]).read_bytes()
+    if any(name in pathlib.Path(PROGRAM).read_bytes()
            for name in (b"__asan_init", b"__tsan_init")):
         pytest.skip(not_applicable("resident memory says nothing under a sanitizer"))
     before = resident_kib(ledger)
@@ -361,7 +360,7 @@ def test_latency_is_between_effect_and_response_and_spares_management(ledger):
     ledger.control(latency_ms=60_000)
     with ledger.raw() as sock:
         sock.sendall(POST)
-        wait_until(lambda: ledger.last_transfer() == before + 1, TIMEOUT)
+        wait_until(lambda: ledger.last_transfer() == before + 1, DEADLINE)
         assert ledger.call("GET", "/healthz")[0] == 200
         sock.settimeout(0.2)
         with pytest.raises(TimeoutError):
@@ -408,7 +407,7 @@ def test_hanging_requests_are_served_when_it_ends(ledger):
         one.settimeout(0.2)
         with pytest.raises(TimeoutError):
             one.recv(1)
-        one.settimeout(TIMEOUT)
+        one.settimeout(DEADLINE)
         ledger.control(hang=False)
         assert one.recv(12) == b"HTTP/1.1 201"
         assert two.recv(12) == b"HTTP/1.1 200"
@@ -430,7 +429,7 @@ def test_a_signal_lets_requests_in_flight_finish(number):
         idle.sendall(HEALTH)
         assert idle.recv(1000).startswith(b"HTTP/1.1 200")
         busy.sendall(POST)
-        wait_until(lambda: ledger.last_transfer() == 1, TIMEOUT)
+        wait_until(lambda: ledger.last_transfer() == 1, DEADLINE)
         ledger.child.send_signal(number)
         received = read_to_end(busy)
         assert responses(received) == [201] and b"Connection: close" in received
@@ -449,10 +448,10 @@ def test_the_second_signal_and_the_drain_timeout_end_what_hangs():
             sock.settimeout(0.2)
             with pytest.raises(TimeoutError):
                 sock.recv(1)
-            sock.settimeout(TIMEOUT)
+            sock.settimeout(DEADLINE)
             for _ in range(signals):
                 ledger.child.send_signal(signal.SIGTERM)
-                time.sleep(0.1)  # two of the same signal at once are one
+                clock.sleep(0.1)  # two of the same signal at once are one
             assert read_to_end(sock) == b""
         assert ledger.finish() == ""  # quiet
 
@@ -460,15 +459,15 @@ def test_the_second_signal_and_the_drain_timeout_end_what_hangs():
 def test_options_that_make_no_sense_are_reported():
     for options, code in ((["--accounts", "0"], 2), (["--latency", "fast"], 2), (["--listen", "nowhere"], 2),
                           (["--what"], 2), (["--listen", "192.0.2.1:1"], 1), (["--help"], 0)):
-        done = subprocess.run([os.environ["OUTRIDER_BIN"], "ledger", *options], capture_output=True,
-                              timeout=TIMEOUT, text=True)
+        done = subprocess.run([PROGRAM, "ledger", *options], capture_output=True,
+                              timeout=DEADLINE, text=True)
         assert done.returncode == code, done
         assert done.stderr or code == 0
 
 
 def test_a_port_in_use_is_reported_with_exit_code_1(ledger):
-    done = subprocess.run([os.environ["OUTRIDER_BIN"], "ledger", "--listen", f"127.0.0.1:{ledger.port}"],
-                          capture_output=True, timeout=TIMEOUT, text=True)
+    done = subprocess.run([PROGRAM, "ledger", "--listen", f"127.0.0.1:{ledger.port}"],
+                          capture_output=True, timeout=DEADLINE, text=True)
     assert done.returncode == 1
     assert "in use" in done.stderr
 

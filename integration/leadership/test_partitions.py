@@ -1,9 +1,8 @@
 """Partitions between three real nodes, also in one direction, through relays (peer_relay.py). Under load:
 python3 -m soak.quorum_view --faults partition."""
-import time
-
 import pytest
 
+from harness import clock
 from harness.quorum import Refused
 from harness.quorum_torture import RelayedQuorum
 from harness.sidecar import wait_until
@@ -107,6 +106,6 @@ def test_a_follower_reads_though_every_response_takes_longer_than_an_election_ti
     follower = quorum.followers()[0]
     quorum.leader().put("far", "away")
     quorum.relay.delay(110)
-    before = time.monotonic()
+    before = clock.now()
     assert follower.range("far") == {"far": "away"}
-    assert time.monotonic() - before > 0.4
+    assert clock.now() - before > 0.4

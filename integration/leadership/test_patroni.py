@@ -13,6 +13,7 @@ import urllib.request
 import pytest
 
 from harness import Process, free_port
+from harness.clock import DEADLINE
 from harness.quorum import Quorum
 from harness.sidecar import wait_until
 
@@ -21,7 +22,7 @@ BIN = sorted(glob.glob("/usr/lib/postgresql/*/bin"))
 MISSING = ("" if shutil.which("patroni") and BIN
            else "Debian's patroni and postgresql are not installed (scripts/setup test)")
 
-pytestmark = pytest.mark.skipif(bool(MISSING), reason=MISSING)
+pytestmark = [pytest.mark.nightly, pytest.mark.realtime, pytest.mark.skipif(bool(MISSING), reason=MISSING)]
 
 
 class Member(Process):
@@ -67,7 +68,8 @@ class Member(Process):
     def ask(self, path):
         """Its response, whatever the status says; None when there is none."""
         try:
-            with urllib.request.urlopen(f"http://127.0.0.1:{self.api_port}{path}", timeout=5) as response:
+            with urllib.request.urlopen(f"http://127.0.0.1:{self.api_port}{path}",
+                                        timeout=DEADLINE) as response:
                 return json.load(response)
         except urllib.error.HTTPError as response:
             return json.load(response)

@@ -4,51 +4,15 @@ test_positions_control.py runs the same tests with a quorum.
 Reads stay at the leader, and regular health checks are rare. Neither may matter.
 """
 import signal
-import time
 
 import pytest
 
-from harness.ledger_group import Group, Ledger, Writers, post
+from harness import clock
+from harness.ledger_group import Writers, ctl, post, settle
+from harness.replicas import replicated, write_without
 from harness.sidecar import wait_until
-from test_leadership_use import ctl
-from test_transfer import settle
 
 STALENESS = 1.0  # seconds
-
-
-class Replica(Ledger):
-    """Has a copy of the log. It applies each write of the leader at once, unless it is `cut` off."""
-
-    def __init__(self):
-        self.log, self.cut, self.peers = [], False, []
-        super().__init__()
-
-    def append(self, token, body):
-        self.log = self.log + [(token, body)]
-        for peer in self.peers:
-            if not peer.cut:
-                peer.log = self.log
-
-    def position(self):
-        log = self.log
-        return f"{log[-1][0]}.{len(log)}" if log else None
-
-    def serve(self, exchange):
-        body = exchange.read_body()
-        if exchange.request.target != b"/healthz":
-            self.append(int(exchange.request.one("outrider-fencing-token")), body)
-        position = self.position()
-        exchange.reply(body=b"", fields=[(b"Outrider-Applied", position.encode())] if position else [])
-
-
-def replicated(**keys):
-    one = Group(kind=Replica, hold="20s", **keys)
-    for sidecar in one.sidecars:
-        sidecar.ledger.peers = one.ledgers
-        sidecar.ledger.log = [(1, b"first")]
-        sidecar.body = sidecar.body.replace('interval = "200ms"', 'interval = "60s"')
-        sidecar.body = sidecar.body.replace('timeout = "200ms"', 'timeout = "5s"')
-    return one
 
 
 @pytest.fixture
@@ -60,12 +24,6 @@ def group():
 def alert(sidecar, text):
     return wait_until(lambda: [one for one in sidecar.json("/overview")["alerts"] if text in one["what"]], 15,
                       f"the alert {text}")[0]
-
-
-def write_without(leader, *others):
-    for other in others:
-        other.ledger.cut = True
-    assert post(leader, b"").status == 200
 
 
 def test_an_orderly_change_needs_a_member_with_the_last_write(group):
@@ -110,7 +68,7 @@ def test_the_most_advanced_member_follows_a_leader_that_is_gone(how):
         write_without(leader, worse)
         write_without(leader, better)
         if how == signal.SIGKILL:
-            time.sleep(1.5)  # what is tested: the followers have polled the last position
+            clock.sleep(1.5)  # what is tested: the followers have polled the last position
         leader.signal(how)
         leader.wait()
         assert group.leader(besides=(leader,)) is better
@@ -123,7 +81,7 @@ def test_stale_members_lead_only_by_force(group):
     leader, worse, better = settle(group)
     write_without(leader, worse)
     write_without(leader, better)
-    time.sleep(2.5 * STALENESS)  # what is tested: the write is older than max_staleness
+    clock.sleep(2.5 * STALENESS)  # what is tested: the write is older than max_staleness
     leader.kill()
     command = f"transfer ledger --to {better.member} --force"
     assert command in alert(worse, "all are more than max_staleness behind")["action"]

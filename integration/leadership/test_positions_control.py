@@ -2,7 +2,7 @@
 import pytest
 
 from harness.coordination import OutriderCluster, key
-from harness.ledger_group import Group, Writers
+from harness.ledger_group import Group, Writers, settle
 from harness.sidecar import wait_until
 from test_positions import (  # noqa: F401 pytest runs them with the quorum below
     group,
@@ -10,7 +10,6 @@ from test_positions import (  # noqa: F401 pytest runs them with the quorum belo
     test_stale_members_lead_only_by_force,
     test_the_most_advanced_member_follows_a_leader_that_is_gone,
 )
-from test_transfer import settle
 
 
 @pytest.fixture(scope="module", autouse=True)

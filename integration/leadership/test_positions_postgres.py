@@ -10,13 +10,11 @@ import psycopg2
 import pytest
 
 from harness.coordination import OutriderCluster
-from harness.ledger_group import Group, Ledger, Writers, post
+from harness.ledger_group import Group, Ledger, Writers, ctl, post, settle
 from harness.postgres import MISSING, Postgres, standby_of
 from harness.sidecar import wait_until
-from test_leadership_use import ctl
-from test_transfer import settle
 
-pytestmark = pytest.mark.skipif(bool(MISSING), reason=MISSING)
+pytestmark = [pytest.mark.nightly, pytest.mark.realtime, pytest.mark.skipif(bool(MISSING), reason=MISSING)]
 TRANSFERS = int(os.environ.get("OUTRIDER_TRANSFERS", "20"))
 
 

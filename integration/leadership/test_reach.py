@@ -1,49 +1,15 @@
 """Members that cannot reach each other, listeners on other addresses, and processes with other `members`."""
 import contextlib
 import http.client
-import subprocess
-import time
 
 import pytest
 
-from harness import free_port
+from harness import clock, free_port
+from harness.clock import DEADLINE
 from harness.coordination import OutriderCluster
 from harness.ledger_group import Group, post
-from harness.sidecar import Sidecar, namespace_or_skip, wait_until
-
-LEASE = 1.5
-
-
-def rule(*words):
-    return subprocess.run(["ip", "rule", *map(str, words)], capture_output=True, text=True, check=False)
-
-
-@contextlib.contextmanager
-def blocked(*selectors):
-    """Drops the packets that match any of the selectors of `ip rule`, in the namespace of this thread."""
-    for selector in selectors:
-        assert rule("add", "pref", 1, *selector.split(), "prohibit").returncode == 0
-    try:
-        yield
-    finally:
-        for selector in selectors:
-            assert rule("del", "pref", 1, *selector.split(), "prohibit").returncode == 0
-
-
-def listener_of(sidecar):
-    return f"ipproto tcp dport {sidecar.port}"
-
-
-@pytest.fixture
-def network():
-    """Runs the test in a network namespace in which blocked() works."""
-    namespace = namespace_or_skip(pytest)
-    with contextlib.closing(namespace), namespace.entered():
-        # Rules must come before the table of local addresses.
-        if (added := rule("add", "pref", 100, "lookup", "local")).returncode != 0:
-            pytest.skip(f"this kernel has no routing rules: {added.stderr}")
-        assert rule("del", "pref", 0).returncode == 0
-        yield
+from harness.reach import LEASE, blocked, listener_of
+from harness.sidecar import Sidecar, wait_until
 
 
 @contextlib.contextmanager
@@ -75,7 +41,7 @@ def test_an_unreachable_leader_steps_down_only_for_a_member_that_is_reached(netw
                 for follower in (bad, good):
                     wait_until(lambda: unready_because(follower, f"{old.member} at {address}"), 20)
                 wait_until(lambda: f"reach this sidecar's guarded listener at {address}" in alerts(old))
-                time.sleep(LEASE)
+                clock.sleep(LEASE)
                 assert old.ready() and "stepping down" not in old.log()
                 assert "Check firewalls" in good.log()
             assert group.leader(besides=(old,)) is good
@@ -94,7 +60,7 @@ def test_an_unreachable_member_takes_no_partitions_until_it_is_reached(network):
         cut, *others = group.sidecars
         with blocked(listener_of(cut)):
             wait_until(lambda: sum(map(led_by, others)) == 6, 20, "the others to lead all partitions")
-            time.sleep(2 * LEASE)
+            clock.sleep(2 * LEASE)
             assert led_by(cut) == 0
             for key in range(20):
                 assert post(others[0], b"%d" % key, fields=[("X-A", str(key))]).status == 200
@@ -113,10 +79,10 @@ def test_a_member_that_does_not_hear_the_leader_is_unready_but_no_leader_is_no_r
         assert post(deaf, b"again").status == 200
         leader.kill()
         other.kill()
-        end = time.monotonic() + 3 * LEASE
-        while time.monotonic() < end:
+        end = clock.now() + 3 * LEASE
+        while clock.now() < end:
             assert deaf.ready()
-            time.sleep(0.05)
+            clock.sleep(0.05)
 
 
 @pytest.mark.parametrize("name", ["members", "control"])
@@ -127,7 +93,7 @@ def test_followers_forward_to_the_address_on_which_the_leader_listens(name):
             sidecar.inbound = {"host": f"127.0.0.{number + 2}"}
         with group:
             for sidecar in group.sidecars:
-                client = http.client.HTTPConnection(sidecar.inbound["host"], sidecar.port, timeout=20)
+                client = http.client.HTTPConnection(sidecar.inbound["host"], sidecar.port, timeout=DEADLINE)
                 with contextlib.closing(client):
                     client.request("POST", "/append", sidecar.member)
                     assert client.getresponse().status == 200
@@ -147,7 +113,7 @@ def test_processes_with_new_names_form_no_second_group():
                             .replace(str(kept.directory), str(sidecar.directory)))
             sidecar.ready = lambda sidecar=sidecar: "another member has" in sidecar.log()
             new.append(stack.enter_context(sidecar))
-        time.sleep(2 * LEASE)
+        clock.sleep(2 * LEASE)
         for sidecar in new:
             assert unready_because(sidecar, f"{replaced[0].member}=127.0.0.1:{replaced[0].peer_port}")
             assert sidecar.admin("/leader/ledger").status == 503

@@ -1,14 +1,13 @@
 """An unreachable leader in a group with positions, with cold standbys, and with TLS."""
 import pytest
 
-from harness.ledger_group import Group, post
+from harness.ledger_group import Group, post, settle
+from harness.notes import notes
 from harness.pki import LEDGER, WEB, get_as, tls_section
+from harness.reach import LEASE, blocked, listener_of
+from harness.replicas import replicated, write_without
 from harness.sidecar import wait_until
 from harness.wrapped import ColdGroup
-from test_exec_group import notes
-from test_positions import replicated, write_without
-from test_reach import LEASE, blocked, listener_of, network  # noqa: F401 a fixture
-from test_transfer import settle
 
 pytestmark = pytest.mark.usefixtures("network")
 

@@ -1,22 +1,22 @@
 """reads = "followers": three sidecars, and three of the demonstration's ledgers, which share a journal."""
 import contextlib
-import http.client
 import json
 import os
 import random
 import re
 import signal
-import subprocess
 import tempfile
 import threading
-import time
 
 import pytest
 
-from harness import SEED, free_port
+from harness import SEED, clock
 from harness.ledger_group import LEASE, Group
-from harness.sidecar import PROGRAM, wait_until
+from harness.shared_ledger import SharedLedger, by_itself, followers
+from harness.sidecar import wait_until
 from harness.wire import ProtocolError, Truncated
+
+pytestmark = pytest.mark.over_http2
 
 STALENESS = 1.0  # seconds
 
@@ -29,28 +29,6 @@ def reading_group(**keys):
                    max_staleness=f"{STALENESS:g}s", **keys) as group:
             group.leader()
             yield group
-
-
-class SharedLedger:
-    def __init__(self, journal):
-        self.journal, self.port = journal, free_port()
-        self.start()
-
-    def start(self):
-        command = ["setpriv", "--pdeathsig", "KILL", PROGRAM, "ledger", "--quiet", "--listen",
-                   f"127.0.0.1:{self.port}", "--initial", "1000000000", "--journal", self.journal, "--shared"]
-        self.child = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, text=True)
-        assert self.port == int(re.search(r":(\d+)$", self.child.stdout.readline())[1])
-
-    def control(self, **members):
-        with contextlib.closing(http.client.HTTPConnection("127.0.0.1", self.port, timeout=15)) as connection:
-            connection.request("POST", "/control", json.dumps(members), {"Content-Type": "application/json"})
-            assert connection.getresponse().status == 200
-
-    def stop(self):
-        self.child.kill()
-        self.child.wait()
-        self.child.stdout.close()
 
 
 def write(sidecar, session=None):
@@ -77,22 +55,10 @@ def read(sidecar, session=None):
     return (json.loads(response.body)["transfers"] if response.status == 200 else None), response
 
 
-def by_itself(sidecar):
-    """How many reads its own application has served while it did not lead."""
-    found = re.search(rb'guarded_requests_total\{group="ledger",outcome="follower"\} (\d+)',
-                      sidecar.admin("/metrics").body)
-    return int(found[1])
-
-
 def serves_itself(sidecar):
     before = by_itself(sidecar)
     read(sidecar)
     return by_itself(sidecar) > before
-
-
-def followers(group):
-    leader = group.leader()
-    return [sidecar for sidecar in group.sidecars if sidecar is not leader]
 
 
 @pytest.fixture(scope="module")
@@ -126,11 +92,11 @@ def test_a_client_that_sends_its_session_sees_its_writes_also_at_a_frozen_follow
     follower.ledger.control(frozen=True)
     try:
         number, session = write(other)
-        written = time.monotonic()
+        written = clock.now()
         assert read(follower, session)[0] == number
         old = 0
-        while time.monotonic() < written + STALENESS + 0.2:
-            began = time.monotonic()
+        while clock.now() < written + STALENESS + 0.2:
+            began = clock.now()
             seen = read(follower)[0]
             old += seen < number
             assert seen == number or began < written + STALENESS, "older than max_staleness"
@@ -159,9 +125,9 @@ def test_without_its_application_a_followers_reads_are_the_leaders(group):
     follower.ledger.control(healthy=False)
     try:
         wait_until(lambda: not serves_itself(follower))
-        began = time.monotonic()
+        began = clock.now()
         assert read(follower)[0] == number
-        assert time.monotonic() - began < 1, "nothing waits for the application"
+        assert clock.now() - began < 1, "nothing waits for the application"
     finally:
         follower.ledger.control(healthy=True)
 
@@ -171,10 +137,10 @@ def test_the_next_leader_first_has_the_former_ones_last_write(group):
         """How long no member takes writes, and the first write's number."""
         old = group.leader()
         number, _ = write(old)
-        began = time.monotonic()
+        began = clock.now()
         assert old.admin("/leader/ledger/transfer", "POST").status == 200
         assert write(old)[0] == number + 1
-        return time.monotonic() - began
+        return clock.now() - began
 
     assert min(change() for _ in range(3)) < 0.9
     followers_now = followers(group)
@@ -198,11 +164,11 @@ def test_without_a_leader_a_follower_is_read_for_max_staleness_only():
         wait_until(lambda: serves_itself(follower))
         for sidecar in (group.leader(), other):
             sidecar.kill()
-        killed = time.monotonic()
+        killed = clock.now()
         assert read(follower)[0] == number
         last = killed
-        while time.monotonic() < killed + STALENESS + 1:
-            began = time.monotonic()
+        while clock.now() < killed + STALENESS + 1:
+            began = clock.now()
             if read(follower)[0] is None:
                 break
             last = began
@@ -257,7 +223,7 @@ def test_whatever_happens_a_session_never_goes_back():
 
         def stop(sidecar):
             sidecar.signal(signal.SIGSTOP)
-            time.sleep(draw.uniform(0.1, 1.5 * LEASE))  # what is tested: a pause of this length
+            clock.sleep(draw.uniform(0.1, 1.5 * LEASE))  # what is tested: a pause of this length
             sidecar.signal(signal.SIGCONT)
 
         def transfer(sidecar):
@@ -265,12 +231,12 @@ def test_whatever_happens_a_session_never_goes_back():
 
         def kill_application(sidecar):
             sidecar.ledger.stop()
-            time.sleep(draw.uniform(0, 0.5))  # what is tested: it is away for so long
+            clock.sleep(draw.uniform(0, 0.5))  # what is tested: it is away for so long
             sidecar.ledger.start()
 
         def freeze(sidecar):
             sidecar.ledger.control(frozen=True)
-            time.sleep(draw.uniform(0.1, 1.5 * STALENESS))  # so, too
+            clock.sleep(draw.uniform(0.1, 1.5 * STALENESS))  # so, too
             sidecar.ledger.control(frozen=False)
 
         readers = [SessionReader(group, SEED * 100 + number) for number in range(6)]

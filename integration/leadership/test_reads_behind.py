@@ -2,11 +2,12 @@
 lag, but their reads must stay right."""
 import concurrent.futures
 import threading
-import time
 import types
 
 import pytest
 
+from harness import clock
+from harness.clock import DEADLINE
 from harness.coordination import OutriderCluster
 from harness.ledger_group import Group, Ledger, post
 from harness.sidecar import Sidecar, cluster, route, wait_until
@@ -27,7 +28,7 @@ class Lazy(Ledger):
         applied = self.applied
         if target == b"/slow" and exchange.request.all("outrider-fencing-token"):
             storage.slow.append(applied)
-            storage.go_on.wait(20)
+            storage.go_on.wait(DEADLINE)
         exchange.reply(body=applied, fields=[(b"Outrider-Applied", applied)])
 
 
@@ -74,6 +75,6 @@ def test_after_a_crash_followers_do_not_believe_a_leader_that_is_behind(group):
     written = post(old, b"").body
     old.kill()
     new = group.leader(besides=(old,))
-    time.sleep(2)  # what is tested: max_staleness passes without a request
+    clock.sleep(2)  # what is tested: max_staleness passes without a request
     follower, = set(group.sidecars) - {old, new}
     assert follower.get("/").body == written

@@ -1,35 +1,16 @@
 """Elections with the shortest lease, and with slow disks. tests/sim/progress.h checks the time bounds."""
-import contextlib
-
 import pytest
 
-from harness import faulty_disk
-from harness.coordination import KINDS
+from harness import clock, faulty_disk
 from harness.ledger_group import Group, post
+from harness.rounds import backend, token
 from harness.sidecar import wait_until
+from harness.tiers import QUORUMS
+
+pytestmark = pytest.mark.realtime
 
 
-@contextlib.contextmanager
-def backend(name):
-    """Runs a quorum of one node for the groups that are made meanwhile, unless the members vote."""
-    if name == "members":
-        yield None
-        return
-    if KINDS[name].missing():
-        pytest.skip(KINDS[name].missing())
-    with KINDS[name](size=1) as quorum:
-        Group.quorum = quorum
-        try:
-            yield quorum
-        finally:
-            Group.quorum = None
-
-
-def token(sidecar):
-    return int(sidecar.json("/leader/ledger").get("token", 0))
-
-
-@pytest.mark.parametrize("name", ["members", *sorted(KINDS)])
+@pytest.mark.parametrize("name", ["members", *QUORUMS])
 def test_with_a_lease_of_one_second_a_dead_leader_is_replaced(name):
     with backend(name), Group(lease=1, hold="20s") as group:
         old = group.leader()
@@ -43,7 +24,7 @@ def test_members_with_slow_disks_elect_a_leader():
     group = Group(lease=4, hold="20s")
     disks = [faulty_disk.FaultyDisk(one.directory / "state", one.directory) for one in group.sidecars]
     for sidecar, disk in zip(group.sidecars, disks):
-        variables = {"LD_PRELOAD": faulty_disk.library(), **disk.environment()}
+        variables = {"LD_PRELOAD": clock.preload(faulty_disk.library()), **disk.environment()}
         sidecar.prefix = ["env", *(f"{key}={value}" for key, value in variables.items())]
     with group:
         old = group.leader()

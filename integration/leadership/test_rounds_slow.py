@@ -7,14 +7,16 @@ import math
 import os
 import random
 import statistics
-import time
 
 import pytest
 
-from harness.coordination import KINDS
+from harness import clock
 from harness.ledger_group import Group, post
+from harness.rounds import backend, token
 from harness.sidecar import wait_until
-from test_rounds import backend, token
+from harness.tiers import QUORUMS
+
+pytestmark = [pytest.mark.nightly, pytest.mark.realtime]
 
 KILLS = int(os.environ.get("OUTRIDER_KILLS", "100"))
 
@@ -23,16 +25,16 @@ def first_write(sidecar, number):
     """Returns when this sidecar acknowledged a write. A failed write is followed by a new one."""
     attempts = (f"{sidecar.member} {number} {attempt}".encode() for attempt in range(10_000))
     wait_until(lambda: post(sidecar, next(attempts)).status == 200, 30, "a write")
-    return time.monotonic()
+    return clock.now()
 
 
 def kill_leader(group, number):
     """Returns the seconds from the kill until both other sidecars have acknowledged a write."""
     old = group.leader()
     wait_until(lambda: all(token(sidecar) == token(old) for sidecar in group.sidecars))
-    time.sleep(random.uniform(0, 1 / 3))  # any moment between two renewals
+    clock.sleep(random.uniform(0, 1 / 3))  # any moment between two renewals
     old = group.leader()
-    killed = time.monotonic()
+    killed = clock.now()
     old.kill()
     with concurrent.futures.ThreadPoolExecutor() as pool:
         took = max(pool.map(lambda one: first_write(one, number), set(group.sidecars) - {old})) - killed
@@ -51,16 +53,16 @@ def test_with_a_lease_of_one_second_writes_resume_within_1300_ms():
     assert p99 <= 1.3
 
 
-@pytest.mark.parametrize("name", sorted(KINDS))
+@pytest.mark.parametrize("name", QUORUMS)
 def test_a_quorum_that_is_back_does_not_wait_for_the_former_lease(name):
     """The restarted quorum gives that lease its 8 s again, so its owner has to revoke it."""
     with backend(name) as quorum, Group(lease=8, hold="20s") as group:
         old = group.leader()
         quorum.kill(0)
         wait_until(lambda: old.admin("/leader/ledger").status == 503, 15, "the end of the lease")
-        time.sleep(9)  # the first revocation times out
+        clock.sleep(9)  # the first revocation times out
         quorum.restart(0)
-        back = time.monotonic()
+        back = clock.now()
         took = max(first_write(sidecar, 0) for sidecar in group.sidecars) - back
         print(f"\n{name}: writes resumed {took:.3f} s after the quorum was back")
         assert took < 3

@@ -11,11 +11,10 @@ import json
 import re
 import signal
 import threading
-import time
 
 import pytest
 
-from harness import free_port, toml_table
+from harness import clock, free_port, toml_table
 from harness.coordination import KINDS
 from harness.gossip_group import KEY
 from harness.ledger_group import LEASE, Group
@@ -40,7 +39,7 @@ class ScriptedWrapper:
     def report(self):
         while not self.ended.wait(0.05):
             with contextlib.suppress(OSError, ProtocolError, Truncated):
-                asked = time.monotonic()
+                asked = clock.now()
                 report = json.dumps(self.state).encode()
                 order = json.loads(self.sidecar.admin("/leader/ledger/exec", "POST", body=report).body)
                 self.lease_end = max(self.lease_end, asked + order["lease_left_ms"] / 1000)
@@ -110,7 +109,7 @@ def backend(request):
 
 
 def patient_post(sidecar, body):
-    with RawClient(sidecar.port, timeout=30) as client:
+    with RawClient(sidecar.port) as client:
         return ask(client, "/append", method="POST", body=body)
 
 
@@ -142,7 +141,7 @@ def test_requests_wait_for_the_program_and_the_release_waits_for_its_end():
         wait_until(lambda: "is not healthy yet" in first.log())
         wait_until(lambda: "to become healthy (GET /healthz: status 503" in view(first)["detail"])
         assert view(first)["state"] == "starting"
-        time.sleep(LEASE + 2.3)  # what is tested: the default hold adds the start timeout
+        clock.sleep(LEASE + 2.3)  # what is tested: the default hold adds the start timeout
         assert first.admin("/leader/ledger").status == 503 and not group.written
         first.ledger.healthy = True
         assert [write.result().status for write in writes] == [200] * 3
@@ -161,8 +160,8 @@ def test_requests_wait_for_the_program_and_the_release_waits_for_its_end():
         first.signal(signal.SIGTERM)
         old.wait_for_stop()
         held = pool.submit(patient_post, third, b"during the stop")
-        time.sleep(LEASE * 1.25)  # what is tested: the lease is renewed meanwhile
-        assert first.alive() and old.lease_end > time.monotonic() and not new.state["running"]
+        clock.sleep(LEASE * 1.25)  # what is tested: the lease is renewed meanwhile
+        assert first.alive() and old.lease_end > clock.now() and not new.state["running"]
         old.state["running"] = False
         assert held.result().status == 200
         assert second.ledger.writes == [(new.state["token"], b"during the stop")]
@@ -273,7 +272,7 @@ def test_without_a_route_no_program_starts_before_the_lease_of_a_vanished_wrappe
         others = [group.wrap(sidecar) for sidecar in group.sidecars]
         old.vanish()
         (new,) = wait_until(lambda: [one for one in others if one.state["running"]], 15)
-        assert time.monotonic() > old.lease_end and new.state["token"] > old.state["token"]
+        assert clock.now() > old.lease_end and new.state["token"] > old.state["token"]
 
         # A restarted sidecar does not know the program, so it stops it.
         for other in set(others) - {new}:
@@ -295,7 +294,7 @@ def test_a_member_without_a_route_does_not_lead_members_that_have_one():
         sidecar.ledger.healthy = False
     with group:
         wait_until(lambda: view(voter)["state"] == "aside" and "has none" in view(voter).get("detail", ""))
-        time.sleep(LEASE / 2)  # what is tested: the vacancy does not tempt the voter
+        clock.sleep(LEASE / 2)  # what is tested: the vacancy does not tempt the voter
         assert not view(voter)["leads"]
         routed[0].ledger.healthy = True
         assert group.leader() is routed[0]
@@ -320,7 +319,7 @@ def test_a_member_without_a_route_hands_its_partitions_to_a_member_that_has_one(
 
 
 def test_another_machine_can_neither_be_a_wrapper_nor_keep_the_lead():
-    namespace = namespace_or_skip(pytest, addresses=["198.51.100.7"])
+    namespace = namespace_or_skip(addresses=["198.51.100.7"])
     with contextlib.closing(namespace), namespace.entered():
         group = Group(prefix=namespace.prefix, standby="cold")
         member = group.sidecars[0]
@@ -354,13 +353,13 @@ def test_the_time_that_a_job_was_granted_delays_a_drain():
         assert old.admin("/leader/ledger/exec", "POST", body=b"{").status == 400
 
         def granted():
-            asked = time.monotonic()
+            asked = clock.now()
             response = old.admin("/leader/ledger?for=1s")
             return response.status == 200 and json.loads(response.body)["lease_left_seconds"] == 1 and asked
         asked = wait_until(granted)
         assert old.admin("/drain", "POST").status < 300
         assert [old.admin(f"/leader/ledger{query}").status for query in ("", "?for=1s")] == [503, 503]
         group.leader(besides=(old,))
-        assert time.monotonic() - asked > 1
+        assert clock.now() - asked > 1
         old.wait()
         old.stop()

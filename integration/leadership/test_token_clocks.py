@@ -1,9 +1,8 @@
 """Fencing tokens under wrong wall clocks and after a loss of state (control/leadership/hybrid_clock.h)."""
 import re
 import shutil
-import time
 
-from harness import faulty_clock
+from harness import clock, faulty_clock
 from harness.coordination import OutriderCluster
 from harness.faulty_clock import FaultyClock
 from harness.ledger_group import Group, post
@@ -18,7 +17,7 @@ def group_with_clock(seconds, quorum=None):
     wrong = group.sidecars[0]
     wrong.clock = FaultyClock(wrong.directory)
     wrong.clock.set_wall(seconds)
-    variables = {"LD_PRELOAD": faulty_clock.library(), **wrong.clock.environment()}
+    variables = {"LD_PRELOAD": clock.preload(faulty_clock.library()), **wrong.clock.environment()}
     wrong.prefix = ["env", *(f"{name}={value}" for name, value in variables.items())]
     for ledger in group.ledgers[1:]:
         ledger.healthy = False
@@ -26,7 +25,7 @@ def group_with_clock(seconds, quorum=None):
 
 
 def token_of_write(group, sidecar):
-    wait_until(lambda: post(sidecar, str(time.monotonic()).encode()).status == 200, 30, "a write")
+    wait_until(lambda: post(sidecar, str(clock.now()).encode()).status == 200, 30, "a write")
     return group.written[-1][0]
 
 
@@ -49,7 +48,7 @@ def test_tokens_rise_after_a_fast_clock_has_led_and_all_state_is_lost():
     with group_with_clock(HOUR) as group:
         fast = group.sidecars[0]
         first = token_of_write(group, fast)
-        assert first < (time.time() + 60) * 1000
+        assert first < (clock.wall() + 60) * 1000
         wait_until(lambda: not alerts(fast))
         fast.clock.set_wall(0)
         replace_pods(group, group.sidecars)
@@ -70,7 +69,7 @@ def test_two_clocks_that_differ_elect_a_leader_and_raise_an_alert_until_the_thir
         fast, second, third = group.sidecars
         first = token_of_write(group, fast)
         replace_pods(group, [fast, second])
-        assert first < token_of_write(group, fast) < (time.time() + 60) * 1000
+        assert first < token_of_write(group, fast) < (clock.wall() + 60) * 1000
         (alert,) = wait_until(lambda: alerts(fast))
         (detail,) = alert["details"]
         assert abs(float(re.search(r"ledger-1 (\S+) s", detail)[1]) + HOUR) < 60
@@ -104,7 +103,7 @@ def test_with_a_quorum_tokens_fall_only_if_the_quorum_and_the_sidecars_both_forg
             quorum.restart(0)
 
         first = token_of_write(group, fast)
-        assert first > (time.time() + HOUR - 60) * 1000
+        assert first > (clock.wall() + HOUR - 60) * 1000
         assert token_of_write(group, second) >= first
         fast.kill()
         lose_quorum()

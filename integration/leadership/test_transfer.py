@@ -3,47 +3,12 @@ test_transfer_control.py runs the same tests with a quorum."""
 import concurrent.futures
 import json
 import signal
-import threading
 
 import pytest
 
-from harness.ledger_group import Group, Ledger, Writers, post
+from harness.clock import DEADLINE
+from harness.ledger_group import Group, SlowLedger, Writers, ctl, may_lead, post, settle
 from harness.sidecar import wait_until
-from test_leadership_use import ctl
-
-
-class SlowLedger(Ledger):
-    """Responds to a write only while `may_respond` is set."""
-
-    def __init__(self):
-        self.arrived, self.may_respond = threading.Event(), threading.Event()
-        self.may_respond.set()
-        super().__init__()
-
-    def serve(self, exchange):
-        if exchange.request.target != b"/healthz":
-            self.arrived.set()
-            self.may_respond.wait(30)
-        super().serve(exchange)
-
-
-def may_lead(sidecar):
-    """Returns the names of the members that may lead, as this sidecar knows them."""
-    members = sidecar.json("/leader")["groups"][0]["members"]
-    return {member["name"] for member in members if member["may_lead"]}
-
-
-def settle(group):
-    """Waits until all members know each other and the leader. Returns the leader, and then the others."""
-    names = {sidecar.member for sidecar in group.sidecars}
-
-    def settled():
-        leader = group.leader()
-        return all(may_lead(sidecar) == names
-                   and sidecar.json("/leader")["groups"][0].get("leader") == leader.member
-                   for sidecar in group.sidecars) and leader
-    leader = wait_until(settled, 20, "a whole group")
-    return leader, *(sidecar for sidecar in group.sidecars if sidecar is not leader)
 
 
 def term(sidecar):
@@ -142,7 +107,7 @@ def test_a_target_that_dies_during_the_hand_over_leaves_the_lead_to_the_others(g
     old.ledger.arrived.clear()
     with concurrent.futures.ThreadPoolExecutor(2) as thread:
         write = thread.submit(post, old, b"in flight")
-        assert old.ledger.arrived.wait(10)
+        assert old.ledger.arrived.wait(DEADLINE)
         command = thread.submit(asked.admin, f"/leader/ledger/transfer?wait&to={target.member}", "POST")
         wait_until(lambda: old.json("/leader")["groups"][0]["state"] == "releasing")
         target.kill()

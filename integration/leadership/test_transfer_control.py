@@ -1,17 +1,13 @@
 """The tests of test_transfer.py with Debian's etcd-server and with outrider's quorum, and what only a quorum
 has: the keys of the statuses, and partitions."""
-import time
-
 import pytest
 
+from harness import clock
 from harness.coordination import key
-from harness.ledger_group import Group, Writers
+from harness.ledger_group import Group, SlowLedger, Writers, led_by, settle, shares
 from harness.sidecar import wait_until
 from test_leadership_control import quorum  # noqa: F401 a fixture
-from test_leadership_partitions import led_by, shares
 from test_transfer import (  # noqa: F401 pytest runs them with the quorum above
-    SlowLedger,
-    settle,
     test_a_failed_member_leads_only_if_all_are_failed,
     test_a_target_that_dies_during_the_hand_over_leaves_the_lead_to_the_others,
     test_a_transfer_that_cannot_succeed_pauses_nothing,
@@ -32,7 +28,7 @@ def test_a_deleted_status_is_written_again_and_an_idle_one_is_not(quorum, group)
 
     def quiet():
         before = quorum.ok("/v3/kv/range", status)
-        time.sleep(1.2)  # what is tested: a renewal writes nothing
+        clock.sleep(1.2)  # what is tested: a renewal writes nothing
         after = quorum.ok("/v3/kv/range", status)
         return "kvs" in before and before["header"]["revision"] == after["header"]["revision"]
     wait_until(quiet, 15, "a status, and no further write")

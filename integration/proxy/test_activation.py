@@ -6,14 +6,16 @@ import signal
 import socket
 import subprocess
 import threading
-import time
 
 import pytest
 
-from harness import free_port, toml_table
+from harness import clock, free_port, toml_table
+from harness.clock import DEADLINE
 from harness.keyed import Redis
 from harness.sidecar import Load, Sidecar, app, cluster, listener, request_bytes, route, wait_until
 from harness.wire import RawClient, Wire
+
+pytestmark = pytest.mark.over_http2
 
 # A test times out if the drain waits for either.
 NEVER = {"delay": "10m", "timeout": "10m"}
@@ -51,7 +53,7 @@ class Activated(Sidecar):
         self.write()
         with self.passing():
             return subprocess.run(self.command(), pass_fds=self.pass_fds, capture_output=True, text=True,
-                                  timeout=20)
+                                  timeout=DEADLINE)
 
 
 def held_port():
@@ -69,7 +71,7 @@ def to(upstream):
 def test_restarts_under_load_refuse_no_connection_and_fail_no_request():
     def echo_slowly(exchange):
         body = exchange.read_body()
-        time.sleep(0.02)  # keeps requests in flight
+        clock.sleep(0.02)  # keeps requests in flight
         exchange.reply(body=body or exchange.request.target)
 
     with app(script=echo_slowly) as upstream, held_port() as held, \
@@ -96,7 +98,7 @@ def test_a_drain_ends_streams_finishes_requests_and_leaves_new_clients_to_the_ne
     def script(exchange):
         target = exchange.request.target
         if target in (b"/slow", b"/late-events"):
-            go_on.wait(60)
+            go_on.wait(DEADLINE)
         if target == b"/tunnel":
             exchange.send(b"HTTP/1.1 101 OK\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\r\n")
         elif target.endswith(b"events"):
@@ -109,7 +111,7 @@ def test_a_drain_ends_streams_finishes_requests_and_leaves_new_clients_to_the_ne
     with app(script=script) as upstream, held_port() as held, contextlib.ExitStack() as stack, \
             Activated(to(upstream), held, workers=2) as sidecar:
         def send(target, **keys):
-            client = stack.enter_context(RawClient(sidecar.port, timeout=30))
+            client = stack.enter_context(RawClient(sidecar.port))
             client.send(request_bytes(target, **keys))
             return client
 
@@ -117,10 +119,10 @@ def test_a_drain_ends_streams_finishes_requests_and_leaves_new_clients_to_the_ne
         tunnel = send("/tunnel", fields=[("Connection", "Upgrade"), ("Upgrade", "websocket")])
         assert tunnel.wire.response_head().status == 101
         wait_until(lambda: len(upstream.heads) == 4)
-        began = time.monotonic()
+        began = clock.now()
         sidecar.signal(signal.SIGTERM)
         assert events.response().body == b"data: 1\n\n"
-        assert time.monotonic() - began >= 0.9
+        assert clock.now() - began >= 0.9
         tunnel.assert_closed()
         queued = send("/queued", last=True)
         go_on.set()
@@ -138,7 +140,7 @@ def test_a_drain_ends_streams_finishes_requests_and_leaves_new_clients_to_the_ne
 
 def test_a_queued_request_with_a_key_waits_for_the_connection_to_redis():
     with Redis() as redis, app() as upstream, held_port() as held, \
-            RawClient(held.getsockname()[1], timeout=30) as client:
+            RawClient(held.getsockname()[1], timeout=DEADLINE) as client:
         redis.signal(signal.SIGSTOP)
         client.send(request_bytes(method="POST", body=b"1", fields=[("Idempotency-Key", "a")], last=True))
         store = {"kind": "redis", "url": redis.url, "connect_timeout": "20s", "operation_timeout": "10s"}
@@ -189,7 +191,7 @@ def test_sockets_are_matched_by_address_and_survive_reloads(tmp_path):
                                       "--admin", f"127.0.0.1:{sidecar.admin_port}"])
             sidecar.wait_for_exit()
             sidecar.start()
-            assert drain.wait(20) == 0  # although the next process responds
+            assert drain.wait(DEADLINE) == 0  # although the next process responds
             assert (sidecar.get().body, get_over_unix()) == (b"inbound", b"renamed")
         assert os.stat(path).st_ino == inode
 
@@ -213,7 +215,7 @@ def test_ready_and_stopping_are_reported_and_sockets_of_an_ancestor_are_ignored(
     name = f"@outrider-notify-{free_port()}" if abstract else str(tmp_path / "notify")
     with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as manager:
         manager.bind("\0" + name[1:] if abstract else name)
-        manager.settimeout(20)
+        manager.settimeout(DEADLINE)
         sidecar = Sidecar(route(respond={}),
                           environment={"NOTIFY_SOCKET": name, "LISTEN_PID": "1", "LISTEN_FDS": "1"})
         sidecar.ready = lambda: manager.recv(100) == b"READY=1"

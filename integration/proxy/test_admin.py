@@ -9,10 +9,13 @@ import tomllib
 import pytest
 
 from harness import accepts, free_port, toml_table
+from harness.clock import DEADLINE
 from harness.exposition import scrape
 from harness.sidecar import (Load, Sidecar, app, ask, cluster, listener, namespace_or_skip, request_bytes,
                              route, run, wait_until)
 from harness.wire import RawClient
+
+pytestmark = pytest.mark.threads
 
 GETS = ["/", "/overview", "/help",
         "/ready", "/live", "/metrics", "/config", "/config?format=toml", "/clusters", "/listeners", "/routes",
@@ -193,13 +196,13 @@ def test_live_figures(own):
 
     def hold(exchange):
         begun.set()
-        gate.wait(20)
+        gate.wait(DEADLINE)
         exchange.reply()
 
     own.upstream.script = hold
     with own.client() as client:
         client.send(request_bytes("/held"))
-        assert begun.wait(10)
+        assert begun.wait(DEADLINE)
         info = own.json("/server_info")
         assert (info["connections"], info["in_flight"], info["workers"]) == (1, 1, 2)
         assert sorted(info["connections_by_worker"]) == [0, 1]
@@ -301,7 +304,7 @@ def test_a_request_without_a_host_is_no_browser(named):
 
 def test_changes_from_another_machine_are_refused():
     """A second address on loopback's device: a peer that is not 127.x."""
-    namespace = namespace_or_skip(pytest, addresses=["198.51.100.7"])
+    namespace = namespace_or_skip(addresses=["198.51.100.7"])
     try:
         with namespace.entered():
             body = route("all", respond={"body": "hello"})
@@ -309,7 +312,7 @@ def test_changes_from_another_machine_are_refused():
             sidecar.admin_keys = {"listen": f"0.0.0.0:{sidecar.admin_port}"}
             with sidecar:
                 def from_outside(path, method):
-                    sock = socket.create_connection(("198.51.100.7", sidecar.admin_port), 5)
+                    sock = socket.create_connection(("198.51.100.7", sidecar.admin_port), DEADLINE)
                     with sock:
                         assert sock.getsockname()[0] == "198.51.100.7"
                         sock.sendall(f"{method} {path} HTTP/1.1\r\n"
@@ -499,7 +502,7 @@ def test_shutdown_by_post(own):
     with own.client() as client:
         assert ask(client).status == 200
         assert own.json("/shutdown", "POST") == {"shutdown": True}
-        assert own.wait(5) == 0
+        assert own.wait(DEADLINE) == 0
         client.assert_closed()
 
 
@@ -601,7 +604,7 @@ def test_garbage_is_refused_and_nothing_changes(sidecar, index):
 
 def test_many_admin_connections_are_bounded(own):
     """Idle connections to the admin port cannot use up the process's descriptors."""
-    with_sockets = [socket.create_connection(("127.0.0.1", own.admin_port), 5) for _ in range(300)]
+    with_sockets = [socket.create_connection(("127.0.0.1", own.admin_port), DEADLINE) for _ in range(300)]
     try:
         wait_until(lambda: scrape_open(own), 10, "a bound")
         assert own.get().status == 200
@@ -655,7 +658,7 @@ CROWD = 256  # what a port takes
 
 def crowd(port, message=LIVE):
     """More connections than a port takes, each with a request."""
-    sockets = [socket.create_connection(("127.0.0.1", port), 5) for _ in range(CROWD + 20)]
+    sockets = [socket.create_connection(("127.0.0.1", port), DEADLINE) for _ in range(CROWD + 20)]
     for sock in sockets:
         renewed(sock, port, message)
     return sockets
@@ -668,7 +671,7 @@ def renewed(sock, port, message=LIVE):
         return sock
     except OSError:
         sock.close()
-        again = socket.create_connection(("127.0.0.1", port), 5)
+        again = socket.create_connection(("127.0.0.1", port), DEADLINE)
         again.sendall(message)
         return again
 

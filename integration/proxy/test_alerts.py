@@ -4,11 +4,11 @@ Requests are sampled every 5 s, so each test provokes several faults before it w
 import itertools
 import json
 import socket
-import time
 
 import pytest
 
-from harness import free_port, toml_table
+from harness import clock, free_port, toml_table
+from harness.clock import DEADLINE
 from harness.exposition import scrape
 from harness.grpc_peers import GrpcServer, call, fails
 from harness.ledger_group import Group
@@ -18,15 +18,13 @@ from harness.sidecar import Sidecar, app, cluster, request_bytes, route, wait_un
 from harness.upstream import ScriptedUpstream
 from harness.wire import RawClient, Truncated
 
-TIMEOUT = 30
-
 
 def alerts(sidecar):
     return sidecar.json("/overview?brief")["alerts"]
 
 
 def alert(sidecar, text):
-    return wait_until(lambda: [one for one in alerts(sidecar) if text in one["what"]], TIMEOUT, text, 0.1)[0]
+    return wait_until(lambda: [one for one in alerts(sidecar) if text in one["what"]], DEADLINE, text, 0.1)[0]
 
 
 def under(name, **keys):
@@ -69,7 +67,7 @@ def test_each_kind_of_failure_is_an_alert_that_names_its_setting():
             assert json.loads(sidecar.get("/typo").body)["settings"] == "route.match"
             assert "route.rate_limit.rate" in json.loads(sidecar.get("/limited").body)["settings"]
             assert call(sidecar, method="/grpc/M").code == 13
-        time.sleep(0.3)  # what is tested: clients that wait
+        clock.sleep(0.3)  # what is tested: clients that wait
         for client in waiting:
             client.close()
 
@@ -104,7 +102,8 @@ def test_an_endpoint_shows_the_failures_that_retries_hide_and_a_reload_loses_no_
             assert (endpoint["requests"], endpoint["failures"]) == (75, 15)
             assert sidecar.reload(to("renamed"))[0] == 200
             sidecar.get("/")
-            wait_until(lambda: routes(sidecar)["all"]["minute"]["requests"] == 61, TIMEOUT, "the sample", 0.1)
+            wait_until(lambda: routes(sidecar)["all"]["minute"]["requests"] == 61, DEADLINE, "the sample",
+                       0.1)
             assert sidecar.json("/overview?brief")["minute"]["failures"] == 0
 
 
@@ -112,7 +111,7 @@ def test_failed_handshakes_and_a_certificate_near_its_end_are_alerts():
     old = ROOT.issue(DOMAIN + "/old", begins=-86400, lasts=3600)
     with TlsSidecar(route(respond={"status": 200}), old) as sidecar:
         for _ in range(3):
-            with socket.create_connection(("127.0.0.1", sidecar.port), TIMEOUT) as plain:
+            with socket.create_connection(("127.0.0.1", sidecar.port), DEADLINE) as plain:
                 plain.sendall(b"\x16\x03\x01\x00\x05wrong")
                 plain.recv(100)
         alert(sidecar, "A certificate of [tls] expires")
@@ -137,12 +136,12 @@ def test_a_dead_voter_is_an_alert_at_the_others():
     with Group() as group:
         leader = group.leader()
         dead, other = [one for one in group.sidecars if one is not leader]
-        wait_until(lambda: not alerts(leader), TIMEOUT, "no alert", 0.1)
+        wait_until(lambda: not alerts(leader), DEADLINE, "no alert", 0.1)
         dead.kill()
         for sidecar in leader, other:
             assert alert(sidecar, "1 of 3 voters does not respond")["details"][0].startswith(dead.member)
         group.start(dead)
-        wait_until(lambda: not alerts(leader), TIMEOUT, "the return", 0.1)
+        wait_until(lambda: not alerts(leader), DEADLINE, "the return", 0.1)
 
 
 def test_a_dead_node_of_the_quorum_is_an_alert_also_behind_one_address():
@@ -158,12 +157,12 @@ def test_a_dead_node_of_the_quorum_is_an_alert_also_behind_one_address():
         quorum.start()
         dead = quorum.followers()[0]
         with knows(quorum.nodes) as knows_all, knows([quorum.leader()]) as knows_one:
-            wait_until(lambda: not alerts(knows_all) and not alerts(knows_one), TIMEOUT, "no alert", 0.1)
+            wait_until(lambda: not alerts(knows_all) and not alerts(knows_one), DEADLINE, "no alert", 0.1)
             dead.kill()
             for sidecar, text in (knows_all, f":{dead.port} does not respond"), (knows_one, dead.node_name):
                 wait_until(lambda: text in str(alert(sidecar, "A node of the quorum is down")["details"]),
-                           TIMEOUT, text, 0.1)
+                           DEADLINE, text, 0.1)
             dead.start()
-            wait_until(lambda: not alerts(knows_all), TIMEOUT, "the return", 0.1)
+            wait_until(lambda: not alerts(knows_all), DEADLINE, "the return", 0.1)
     finally:
         quorum.stop(check=False)

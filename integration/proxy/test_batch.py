@@ -15,6 +15,8 @@ from harness.sidecar import request_bytes, wait_until
 from harness.upstream import ScriptedUpstream
 from harness.wire import RawClient
 
+pytestmark = pytest.mark.over_http2
+
 JSON = ("Content-Type", "application/json")
 
 
@@ -80,7 +82,7 @@ def test_a_lone_request_leaves_at_once_in_a_call_of_one(serve, subject):
 
 
 def ask_post(sidecar, body, **options):
-    with RawClient(sidecar.port, timeout=20) as client:
+    with RawClient(sidecar.port) as client:
         return client.request(post(body, **options), b"POST")
 
 
@@ -545,7 +547,7 @@ def test_a_queued_part_is_sent_although_its_client_has_left(serve):
 def test_a_part_that_waits_for_an_endpoint_is_dropped_with_its_client(serve, who):
     port = free_port()
     sidecar = serve(port, cluster_keys={"limits": {"hold": "1m"}})
-    with RawClient(sidecar.port, timeout=20) as first, RawClient(sidecar.port, timeout=20) as second:
+    with RawClient(sidecar.port) as first, RawClient(sidecar.port) as second:
         clients = [first, second]
         first.send(post(0))
         wait_until(lambda: cluster_of(sidecar)["pending"] == 1, 20, "the call's waiting")

@@ -7,6 +7,7 @@ import threading
 import pytest
 
 from harness.batches import STORE, behind, says, waiting
+from harness.clock import DEADLINE
 from harness.http2_upstream import Http2Upstream
 from harness.resilience import Gate, Subject, Turns, endpoints, flags_of, wait_until_idle
 from harness.sidecar import request_bytes, wait_until
@@ -41,7 +42,7 @@ def instances(*items, **rest):
 
 
 def ask(sidecar, data):
-    with RawClient(sidecar.port, timeout=20) as client:
+    with RawClient(sidecar.port) as client:
         return client.request(data, b"POST")
 
 
@@ -163,7 +164,7 @@ def test_a_body_for_a_call_of_several_gives_502_and_an_alert(serve, subject):
 def test_max_in_flight_says_how_many_calls_run_at_once(serve):
     with endpoints(gate := Gate(says(204, b""))) as (app,), contextlib.ExitStack() as stack:
         sidecar = serve(app, {**LINES, "max_in_flight": 3})
-        clients = [stack.enter_context(RawClient(sidecar.port, timeout=20)) for _ in range(6)]
+        clients = [stack.enter_context(RawClient(sidecar.port)) for _ in range(6)]
         for number, client in enumerate(clients, 1):
             client.send(post(b"%d" % number))
             expected = (min(number, 3), max(number - 3, 0))
@@ -224,7 +225,7 @@ def test_clients_of_both_protocols_share_a_call_to_an_upstream_of_either(serve, 
 
     def result_of(body):
         calls.append(body)
-        assert released.wait(20)
+        assert released.wait(DEADLINE)
         if batch is LINES:
             return b""
         return json.dumps({"predictions": [2 * item for item in json.loads(body)["instances"]]}).encode()
@@ -235,7 +236,7 @@ def test_clients_of_both_protocols_share_a_call_to_an_upstream_of_either(serve, 
         else:
             (app,) = stack.enter_context(endpoints(lambda one: one.reply(body=result_of(one.read_body()))))
         sidecar = serve(app, batch, cluster_keys={"protocol": protocol})
-        clients = [stack.enter_context(RawClient(sidecar.port, timeout=20, http2=number % 2 == 1))
+        clients = [stack.enter_context(RawClient(sidecar.port, timeout=DEADLINE, http2=number % 2 == 1))
                    for number in range(4)]
         for number, client in enumerate(clients):
             client.send(post(b"%d" % number) if batch is LINES else instances(number))

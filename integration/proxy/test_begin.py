@@ -7,9 +7,10 @@ import socket
 import pytest
 
 from harness import free_port
+from harness.built import PROGRAM
 from harness.pki import ROOT, TlsUpstream
 from harness.redis_servers import Server, installed
-from harness.sidecar import PROGRAM, Sidecar, app, route, run, wait_until
+from harness.sidecar import Sidecar, app, route, run, wait_until
 
 
 class WithoutFile(Sidecar):

@@ -11,9 +11,8 @@ from harness.exposition import scrape
 from harness.frames import FrameClient
 from harness.http2_upstream import Http2Upstream
 from harness.resilience import echo
+from harness.resources import MIB, memory_limit, open_files, peak_memory
 from harness.sidecar import Sidecar, app, cluster, is_closed, is_sanitized, request_bytes, route, wait_until
-from test_memory_limit import MIB, memory_limit, peak_memory
-from test_workers import open_files
 
 GRPC = [("content-type", "application/grpc")]
 

@@ -11,6 +11,7 @@ import grpc
 import pytest
 
 from harness import toml_table
+from harness.clock import DEADLINE
 from harness.exposition import scrape
 from harness.frames import FrameClient, data
 from harness.http2_upstream import CANCEL, Http2Upstream
@@ -18,9 +19,9 @@ from harness.keyed import problem_of
 from harness.ledger_group import SECRET, Group
 from harness.pki import (ADMIN, DOMAIN, LEDGER, ROOT, WEB, TlsClient, TlsSidecar, client_context, get_as,
                          tls_section)
+from harness.shared_ledger import SharedLedger, by_itself, followers
 from harness.sidecar import app, apps, ask, cluster, request_bytes, route, wait_until
 from harness.wire import Truncated
-from leadership.test_reads import SharedLedger, by_itself, followers
 
 PASSWORD = hmac.new(SECRET.encode(), b"outrider member ledger", "sha256").hexdigest()
 FORGED = [("Outrider-Caller", ADMIN.name), ("outrider_caller", ADMIN.name)]
@@ -97,7 +98,7 @@ def test_a_reload_ends_what_a_removed_caller_keeps_open_but_no_whole_request():
         target = exchange.request.target
         exchange.read_body()
         if target in (b"/late-events", b"/pay"):
-            reloaded.wait(20)
+            reloaded.wait(DEADLINE)
         if target == b"/pay":
             return exchange.reply(body=b"paid")
         exchange.send(b"HTTP/1.1 101 Switching Protocols\r\nUpgrade: echo\r\nConnection: Upgrade\r\n\r\n"
@@ -164,7 +165,7 @@ def test_each_caller_has_its_own_keys(scope):
 
 
 def test_callers_share_no_response():
-    both = threading.Barrier(2, timeout=5)
+    both = threading.Barrier(2, timeout=DEADLINE)
 
     def together(exchange):
         both.wait()

@@ -8,14 +8,15 @@ import signal
 import socket
 import subprocess
 import threading
-import time
 import tomllib
 
 import jsonschema
 import pytest
 
-from harness import free_port
-from harness.sidecar import PROGRAM, Sidecar, cluster, route, run, wait_until
+from harness import clock, free_port
+from harness.built import PROGRAM
+from harness.clock import DEADLINE
+from harness.sidecar import Sidecar, cluster, route, run, wait_until
 from harness.upstream import ScriptedUpstream
 
 COMMANDS = ["run", "validate", "live", "ready", "drain", "reload", "wait", "pause", "exec", "ctl"]
@@ -156,7 +157,7 @@ def test_validate_opens_no_socket(written):
     trace = written.directory / "trace"
     result = subprocess.run(["strace", "-f", "-e", "trace=socket,bind,listen,connect,openat",
                              "-o", trace, PROGRAM, "validate", "-c", written.config],
-                            capture_output=True, text=True, timeout=60,
+                            capture_output=True, text=True, timeout=DEADLINE,
                             # LeakSanitizer does not work under ptrace.
                             env={**os.environ, "ASAN_OPTIONS": "detect_leaks=0"})
     if "ptrace" in result.stderr and result.returncode != 0:
@@ -199,10 +200,10 @@ def test_ready_gives_up_in_time():
     with socket.socket() as mute:
         mute.bind(("127.0.0.1", 0))
         mute.listen()
-        began = time.monotonic()
+        began = clock.now()
         result = run("ready", "--admin", f"127.0.0.1:{mute.getsockname()[1]}", "--timeout", "500ms")
         assert result.returncode == 1 and result.stderr.strip()
-        assert 0.45 < time.monotonic() - began
+        assert 0.45 < clock.now() - began
 
 
 def test_ready_of_something_that_is_no_sidecar():
@@ -262,10 +263,10 @@ def test_ready_with_a_bad_configuration(written):
 
 def test_drain_and_wait_for_the_end():
     with Sidecar(BODY, drain={"delay": "500ms", "timeout": "5s"}) as sidecar:
-        began = time.monotonic()
+        began = clock.now()
         result = run("drain", "--admin", admin(sidecar), "--wait", "10s")
         assert result.returncode == 0, result
-        assert time.monotonic() - began > 0.45, "it returned only after the end"
+        assert clock.now() - began > 0.45, "it returned only after the end"
         assert sidecar.wait() == 0
 
 
@@ -300,7 +301,7 @@ def test_wait_becomes_the_command(sidecar):
     child = subprocess.Popen([PROGRAM, "wait", "--admin", admin(sidecar), "--", "sh", "-c", script, "sh",
                               "--admin", "a b", "-x", "[a,b]", "[]", "--", "[::1]"],
                              stdout=subprocess.PIPE, text=True)
-    out, _ = child.communicate(timeout=20)
+    out, _ = child.communicate(timeout=DEADLINE)
     assert out == f"{child.pid} --admin a b -x [a,b] [] -- [::1]\n"
     assert child.returncode == 7
 
@@ -325,7 +326,7 @@ def test_wait_waits(written):
             not_yet.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
             not_yet.bind(("127.0.0.1", written.admin_port))
             not_yet.listen()
-            not_yet.settimeout(10)
+            not_yet.settimeout(DEADLINE)
             while connections < 2:
                 peer, _ = not_yet.accept()
                 connections += 1
@@ -334,7 +335,7 @@ def test_wait_waits(written):
         assert child.poll() is None
         written.choose_ports = lambda: None
         with written:
-            out, _ = child.communicate(timeout=20)
+            out, _ = child.communicate(timeout=DEADLINE)
             assert (out, child.returncode) == ("now\n", 0)
     finally:
         child.kill()
@@ -344,11 +345,11 @@ def test_wait_waits(written):
 
 def test_wait_gives_up():
     port = free_port()
-    began = time.monotonic()
+    began = clock.now()
     result = run("wait", "--admin", f"127.0.0.1:{port}", "--timeout", "400ms", "--", "echo", "never")
     assert result.returncode == 1 and result.stdout == ""
     assert "not ready after 400ms" in result.stderr
-    assert 0.35 < time.monotonic() - began
+    assert 0.35 < clock.now() - began
 
 
 def test_wait_without_a_command(sidecar):
@@ -373,7 +374,7 @@ def test_run_writes_its_access_log_to_stdout_and_everything_else_to_stderr(writt
         wait_until(written.ready, 15, "the start")
         assert written.get("/seen").status == 200
         child.send_signal(signal.SIGTERM)
-        out, err = child.communicate(timeout=20)
+        out, err = child.communicate(timeout=DEADLINE)
         assert child.returncode == 0
         assert len(out.splitlines()) == 1 and '"path":"/seen"' in out
         assert "listener inbound on" in err and "serves with 1 worker," in err
@@ -392,7 +393,7 @@ def test_run_with_port_0_says_which_port_it_took(written):
         address = written.json("/listeners")["listeners"][0]["address"]
         assert written.get(port=int(address.rpartition(":")[2])).body == b"hello"
         child.send_signal(signal.SIGTERM)
-        assert child.wait(15) == 0
+        assert child.wait(DEADLINE) == 0
     finally:
         child.kill()
         child.wait()

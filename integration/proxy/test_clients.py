@@ -2,11 +2,11 @@
 it."""
 import contextlib
 import threading
-import time
 
 import pytest
 
-from harness import not_applicable
+from harness import clock, not_applicable
+from harness.clock import DEADLINE
 from harness.exposition import scrape
 from harness.resilience import Gate, cluster_of, line_of
 from harness.sidecar import (Sidecar, app, ask, cluster, is_closed, is_sanitized, request_bytes, route,
@@ -35,8 +35,8 @@ class SlowApplication:
     def __call__(self, exchange):
         exchange.read_body()
         with self.turn:
-            self.awake.wait(20)
-            time.sleep(0.04)  # the work
+            self.awake.wait(DEADLINE)
+            clock.sleep(0.04)  # the work
         exchange.reply()
 
 
@@ -46,7 +46,7 @@ def impatient(port, stopping, responded):
         try:
             with RawClient(port, timeout=1) as client:
                 while not stopping.is_set() and ask(client).status == 200:
-                    responded.append(time.monotonic())
+                    responded.append(clock.now())
         except (ProtocolError, OSError):
             pass
 
@@ -63,14 +63,14 @@ def test_an_application_recovers_from_a_pause_under_impatient_clients():
                 client.start()
             wait_until(lambda: len(responded) >= 10, 10, "answers before the pause")
             application.awake.clear()
-            time.sleep(3)  # the pause
+            clock.sleep(3)  # the pause
             application.awake.set()
-            began = time.monotonic()
-            time.sleep(5)  # the measured time
+            began = clock.now()
+            clock.sleep(5)  # the measured time
             late = [at for at in responded if at > began + 2]
             stopping.set()
             for client in clients:
-                client.join(10)
+                client.join(DEADLINE)
             assert len(late) >= 38, f"{len(late)} answers in 3 s"
             metrics = scrape(sidecar)
             labels = {"listener": "inbound", "route": "all", "cluster": "app"}
@@ -172,7 +172,7 @@ def test_pipelined_requests_of_clients_that_do_not_read_start_one_at_a_time():
             attackers.append(stack.enter_context(RawClient(sidecar.port, receive_buffer=4096)))
             attackers[-1].send(request_bytes("/big") * 16)
         wait_until(lambda: upstream_connections(sidecar) >= 200, 20, "the first request of each")
-        time.sleep(1)  # others would have started by now
+        clock.sleep(1)  # others would have started by now
         assert upstream_connections(sidecar) == 200
         for client in attackers:
             client.reset()
@@ -207,7 +207,7 @@ def test_the_connection_idle_longest_makes_room_for_a_new_one(workers):
         idle = [stack.enter_context(sidecar.client()) for _ in range(20)]
         for client in idle:
             assert ask(client).status == 200
-        time.sleep(0.2)  # who was served just now is not closed
+        clock.sleep(0.2)  # who was served just now is not closed
         for number in range(10):
             with sidecar.client() as client:
                 assert ask(client, f"/new/{number}").status == 200
@@ -245,11 +245,11 @@ def test_a_slow_upload_is_cut_only_while_connections_are_scarce(scarce):
     with app() as upstream:
         body = route(cluster="app") + cluster("app", upstream.port)
         with Sidecar(body, runtime={"max_connections": 1 if scarce else 1000}) as sidecar, \
-             sidecar.client(timeout=20) as client:
+             sidecar.client() as client:
             client.send(b"POST / HTTP/1.1\r\nHost: test\r\nContent-Length: 1200\r\n\r\n")
             for _ in range(12):
                 client.send(b"x" * 100)
-                time.sleep(1)  # a phone with a bad network: 100 bytes a second
+                clock.sleep(1)  # a phone with a bad network: 100 bytes a second
             assert client.response().status == (408 if scarce else 200)
 
 
@@ -260,7 +260,7 @@ def test_a_tunnel_ends_when_its_client_is_gone_though_the_server_keeps_its_half(
     def switch(exchange):
         exchange.send(b"HTTP/1.1 101 Switching Protocols\r\nUpgrade: echo\r\nConnection: Upgrade\r\n\r\n")
         exchange.connection.wait_closed(30)  # the client's half; this one stays open
-        time.sleep(5)  # longer than the test waits
+        clock.sleep(5)  # longer than the test waits
 
     with app(script=switch) as upstream:
         with Sidecar(route(cluster="app") + cluster("app", upstream.port)) as sidecar, \

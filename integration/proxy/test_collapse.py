@@ -4,9 +4,12 @@ import contextlib
 
 import pytest
 
+from harness.clock import DEADLINE
 from harness.resilience import Gate, Subject, Turns, echo, endpoints, resets, silent, status, wait_until_idle
 from harness.sidecar import ask, request_bytes, wait_until
 from harness.wire import ProtocolError, RawClient, Truncated, wire_name
+
+pytestmark = [pytest.mark.over_http2, pytest.mark.threads]
 
 MIB = 1 << 20
 
@@ -36,7 +39,7 @@ def sent(sidecar, count, target="/same", fields=(), method="GET"):
     """Clients that have each sent the same request, all of which the sidecar has begun."""
     before = in_flight(sidecar)
     with contextlib.ExitStack() as stack:
-        clients = [stack.enter_context(RawClient(sidecar.port, timeout=30)) for _ in range(count)]
+        clients = [stack.enter_context(RawClient(sidecar.port)) for _ in range(count)]
         for client in clients:
             client.send(request_bytes(target, fields=fields, method=method))
         wait_until(lambda: in_flight(sidecar) == before + count, 20, f"{count} requests in flight")
@@ -140,9 +143,9 @@ def test_who_comes_after_the_head_makes_a_call_of_its_own(serve, subject):
 
     def slowly(exchange):
         exchange.read_body()
-        assert head.event.wait(20)  # or the second client might come after it
+        assert head.event.wait(DEADLINE)  # or the second client might come after it
         exchange.send(b"HTTP/1.1 200 OK\r\nContent-Length: 10\r\n\r\nfirst")
-        assert gate.event.wait(20)
+        assert gate.event.wait(DEADLINE)
         exchange.send(b"-half")
         exchange.connection.replied = True
 
@@ -297,14 +300,14 @@ def test_all_clients_go(serve):
             for client in others:
                 assert not app.connections[0].closed_by_proxy.is_set()
                 client.reset()
-            assert app.connections[0].closed_by_proxy.wait(10), \
+            assert app.connections[0].closed_by_proxy.wait(DEADLINE), \
                    "nobody wants the answer: the call is given up"
         wait_until(lambda: in_flight(sidecar) == 0, 20, "the end")
 
 
 def narrow(sidecar, target="/same"):
     """A client that takes little of its response until it is read from."""
-    client = RawClient(sidecar.port, timeout=30, receive_buffer=4096)
+    client = RawClient(sidecar.port, timeout=DEADLINE, receive_buffer=4096)
     client.send(request_bytes(target))
     return client
 
@@ -320,7 +323,7 @@ def test_a_slow_reader_gets_a_bounded_response_whole_and_slows_no_other_client(s
             for number in range(3):
                 is_slow = number == (0 if slow == "leader" else 1)
                 client = stack.enter_context(narrow(sidecar)
-                                             if is_slow else RawClient(sidecar.port, timeout=30))
+                                             if is_slow else RawClient(sidecar.port))
                 if not is_slow:
                     client.send(request_bytes("/same"))
                 clients.append(client)
@@ -344,12 +347,12 @@ def test_a_slow_reader_of_an_endless_response_is_cut_and_slows_no_other_client(s
         sidecar = serve(app.port)
         with contextlib.ExitStack() as stack:
             first = stack.enter_context(narrow(sidecar)
-                                        if slow == "leader" else RawClient(sidecar.port, timeout=30))
+                                        if slow == "leader" else RawClient(sidecar.port))
             if slow != "leader":
                 first.send(request_bytes("/same"))
             wait_until(lambda: in_flight(sidecar) == 1, 20, "the leader")
             second = stack.enter_context(narrow(sidecar)
-                                         if slow != "leader" else RawClient(sidecar.port, timeout=30))
+                                         if slow != "leader" else RawClient(sidecar.port))
             if slow == "leader":
                 second.send(request_bytes("/same"))
             wait_until(lambda: in_flight(sidecar) == 2, 20, "the follower")

@@ -4,12 +4,12 @@ can be read, and without descriptors takes every one for broken.
 import contextlib
 import os
 import socket
-import time
 
+from harness import clock
 from harness.exposition import scrape
+from harness.resources import open_files
 from harness.sidecar import Sidecar, app, ask, cluster, request_bytes, route, wait_until
 from harness.wire import RawClient
-from test_workers import open_files
 from harness.wire import ProtocolError
 
 
@@ -93,7 +93,7 @@ def test_without_descriptors_the_workers_rest_and_no_endpoint_is_blamed():
                 responses.append(ask(client, "/good"))
         assert {response.status for response in responses} <= {200, 503}
         before = scrape(sidecar).value("process_cpu_seconds_total")
-        time.sleep(2)  # the measured time
+        clock.sleep(2)  # the measured time
         metrics = scrape(sidecar)
         assert metrics.value("process_cpu_seconds_total") - before < 0.5, "nobody spins"
         assert metrics.value("outrider_outlier_ejections_total", cluster="good") == 0

@@ -9,6 +9,7 @@ import time
 
 import pytest
 
+from harness.clock import DEADLINE
 from harness.under_test import Bench
 from harness.upstream import respond_ok
 from harness.wire import chunked
@@ -171,7 +172,7 @@ def test_sixteen_mebibytes_stream_both_ways(bench, rng, framing):
         exchange.request.complete = True
 
     bench.upstream.script = script
-    with bench.proxy.client(timeout=60) as client:
+    with bench.proxy.client() as client:
         client.send_in_background(request_bytes(rng, b"/large", body, framing))
         response = client.response()
         assert response.status == 200
@@ -210,7 +211,7 @@ def test_slow_reader_holds_the_upstream_back(bench):
     bench.upstream.script = script
     with bench.proxy.client(receive_buffer=65536) as client:
         client.send(b"GET /case HTTP/1.1\r\n" + HOST + b"\r\n")
-        assert done.wait(30)
+        assert done.wait(DEADLINE)
         assert sum(sent) < held_max, f"{sum(sent)} bytes were taken for a client that reads nothing"
     bench.fence()
 
@@ -220,7 +221,7 @@ def test_slow_upstream_holds_the_client_back(bench):
 
     def script(exchange):
         if exchange.request.target == b"/case":
-            go.wait(30)
+            go.wait(DEADLINE)
             exchange.connection.reset()
         else:
             respond_ok(exchange)
@@ -252,7 +253,7 @@ def test_stream_arrives_as_it_is_made(bench):
             b"HTTP/1.1 200 OK\r\nContent-Type: text/event-stream\r\nTransfer-Encoding: chunked\r\n\r\n")
         for number in range(5):
             exchange.send(b"9\r\ndata: %d\n\n\r\n" % number)
-            assert read[number].wait(10)
+            assert read[number].wait(DEADLINE)
         exchange.send(b"0\r\n\r\n")
 
     bench.upstream.script = script
@@ -375,7 +376,7 @@ def test_many_clients_at_once(bench, rng):
 
     def run(name, own):
         try:
-            with bench.proxy.client(timeout=30) as client:
+            with bench.proxy.client() as client:
                 for number in range(40):
                     body = own.randbytes(own.choice([0, 1, 1000, 20000]))
                     target = b"/%d/%d" % (name, number)
@@ -436,7 +437,7 @@ def test_early_hints_are_forwarded_before_the_response(bench):
     def script(exchange):
         exchange.read_body()
         exchange.send(b"HTTP/1.1 103 Early Hints\r\nLink: </a.css>; rel=preload\r\n\r\n")
-        assert seen.wait(10)
+        assert seen.wait(DEADLINE)
         exchange.send(b"HTTP/1.1 103 Early Hints\r\nLink: </b.css>; rel=preload\r\n\r\n")
         exchange.reply(body=b"done")
 

@@ -1,14 +1,13 @@
 """gRPC calls between grpcio's client and grpcio's server (docs/recipes/grpc.md)."""
 import concurrent.futures
 import os
-import queue
 import signal
-import threading
-import time
 
 import pytest
 
-from harness import free_port
+from harness import clock, free_port
+from harness.clock import DEADLINE
+from harness.grpc_calls import STORE, Hangs, Talk
 from harness.grpc_peers import GrpcServer, begin, call, channel, echo, fails, grpc, result
 from harness.http2_upstream import INTERNAL_ERROR, Http2Upstream
 from harness.keyed import KINDS, StoreKind, fresh_key
@@ -17,7 +16,6 @@ from harness.pki import ADMIN, LEDGER, ROOT, WEB, TlsSidecar, TlsUpstream
 from harness.resilience import GENEROUS_RETRY, Subject, endpoint_of, line_of, wait_for_state, wait_until_idle
 from harness.sidecar import Sidecar, cluster, route, wait_until
 
-STORE = '[store.keys]\nkind = "memory"\n'
 STRICT = {"outlier": {"consecutive_failures": 2, "max_ejected_percent": 100}}
 
 
@@ -35,19 +33,6 @@ def subject(running):
     wait_until_idle(running.sidecar)
 
 
-class Hangs:
-    """A script that sends `first`, and responds when `go` is set. `ended`: its call is over."""
-
-    def __init__(self, *first):
-        self.first, self.go, self.ended = first, threading.Event(), threading.Event()
-
-    def __call__(self, requests, context):
-        if context.add_callback(lambda: (self.ended.set(), self.go.set())):
-            yield from self.first
-            self.go.wait(30)
-            yield b"late"
-
-
 def fails_late(code):
     def script(requests, context):
         yield b"part"
@@ -59,22 +44,6 @@ def with_metadata(requests, context):
     context.send_initial_metadata([("first", "1")])
     context.set_trailing_metadata([("last-bin", b"\0\xff"), ("accepted-rows", "2"), ("x-request-id", "3")])
     yield from requests
-
-
-class Talk:
-    """A stream in both directions with a server that echoes."""
-
-    def __init__(self, through, timeout=30, method="/t.T/Talk"):
-        self.said = queue.Queue()
-        self.call = through.stream_stream(method)(iter(self.said.get, None), timeout=timeout)
-
-    def say(self, message):
-        self.said.put(message)
-        assert next(self.call) == message
-
-    def end(self):
-        self.said.put(None)
-        return result(self.call)
 
 
 def test_the_four_kinds_of_calls(subject):
@@ -130,14 +99,14 @@ def test_a_hedge_wins_and_the_loser_is_cancelled(subject):
     with GrpcServer(slow := Hangs(), echo) as server:
         assert call(subject.serve(server.port, safe=True, retry=GENEROUS_RETRY, hedge={"after": "200ms"}))[
             :2] == (0, [b"x"])
-        assert slow.ended.wait(10)
+        assert slow.ended.wait(DEADLINE)
 
 
 def test_a_cancel_reaches_the_server(subject):
     with GrpcServer(slow := Hangs(b"first")) as server, channel(subject.serve(server.port).port) as through:
         next(stream := begin(through))
         stream.cancel()
-        assert slow.ended.wait(10)
+        assert slow.ended.wait(DEADLINE)
         wait_until(lambda: subject.counted("outrider_grpc_requests_total", grpc_code="1") == 1)
 
 
@@ -187,7 +156,7 @@ def test_a_request_that_does_not_end_meets_the_body_idle_timeout_of_the_file(sub
 def test_per_try_timeout_ends_with_the_head_of_a_stream(subject):
     def script(requests, context):
         yield from requests
-        time.sleep(1.2)
+        clock.sleep(1.2)
 
     with GrpcServer(script) as server, \
          channel(subject.serve(server.port, safe=True, retry={"per_try_timeout": "1s"}).port) as through:
@@ -197,7 +166,7 @@ def test_per_try_timeout_ends_with_the_head_of_a_stream(subject):
 
 def test_failures_in_trailers_eject_an_endpoint_and_short_deadlines_do_not(subject):
     def at_the_deadline(stream):
-        time.sleep(0.0185)
+        clock.sleep(0.0185)
         stream.head(200, [("grpc-status", "4")], end=True)
 
     with Http2Upstream(at_the_deadline) as server, \

@@ -4,6 +4,7 @@ import threading
 import pytest
 
 from harness import frames as f
+from harness.clock import DEADLINE
 from harness.exposition import scrape
 from harness.frames import FrameClient
 from harness.grpc_peers import GrpcServer, begin, channel, echo, grpc, result
@@ -60,7 +61,7 @@ def test_calls_that_are_given_up_do_not_end_another_call(how):
     go_on = threading.Event()
 
     def slow(requests, context):
-        go_on.wait(60)
+        go_on.wait(DEADLINE)
         yield from requests
 
     with GrpcServer(slow, echo) as server, to(server) as sidecar, channel(sidecar.port) as through:

@@ -6,16 +6,17 @@ import pathlib
 import shutil
 import signal
 import subprocess
-import time
 
 import pytest
 
-from harness import Process, accepts, free_port
+from harness import Process, accepts, clock, free_port
 from harness.far_link import FarLink
+from harness.grpc_calls import Talk
 from harness.grpc_peers import begin, channel, result
 from harness.resilience import cluster_of, wait_for_state
 from harness.sidecar import Sidecar, cluster, route, wait_until
-from test_grpc import Talk
+
+pytestmark = [pytest.mark.nightly, pytest.mark.realtime]
 
 GOPATH = pathlib.Path("/usr/share/gocode")
 HEALTH = {"kind": "grpc", "interval": "1s", "timeout": "1s", "unhealthy_after": 1, "healthy_after": 1}
@@ -105,10 +106,10 @@ def test_two_sidecars_30_ms_apart_reach_half_of_the_direct_rate(server, method, 
     message = bytes(request_size) or b"4000000"
 
     def seconds(through):
-        began = time.monotonic()
+        began = clock.now()
         got = result(through.stream_stream(f"/t.T/{method}")(iter([message] * 8), timeout=60))
         assert (got.code, len(got.messages)) == (0, 8)
-        return time.monotonic() - began
+        return clock.now() - began
 
     with FarLink(server.port, **LINK) as link, sidecar_for(server.port) as far, \
          FarLink(far.port, **LINK) as between, sidecar_for(between.port) as near, \
@@ -133,10 +134,10 @@ def test_streams_end_when_an_unhealthy_or_removed_server_is_frozen(server):
         running = [watch(one), watch(other), begin(one, b"", "/t.T/Hang", timeout=None)]
         wait_until(lambda: cluster_of(checking)["endpoints"][0]["in_flight"] == 2)
         server.signal(signal.SIGSTOP)
-        began = time.monotonic()
+        began = clock.now()
         assert removing.reload(route(cluster="app") + cluster("app", free_port()))[0] == 200
         wait_until(lambda: any(call.done() for call in running), 60)
-        assert time.monotonic() - began >= 20
+        assert clock.now() - began >= 20
         wait_until(lambda: all(call.done() for call in running), 30)
         ends = [result(call) for call in running]
     assert [end.code for end in ends] == [UNAVAILABLE, UNAVAILABLE, INTERNAL]
@@ -152,6 +153,6 @@ def test_a_silent_stream_outlives_a_server_whose_health_keeps_changing(server):
             for status, state, lasts in ((b"NOT_SERVING", "unhealthy", 6), (b"SERVING", "healthy", 0)):
                 assert result(begin(direct, status, "/t.T/SetHealth")).code == 0
                 wait_for_state(sidecar, server.port, state)
-                time.sleep(lasts)
+                clock.sleep(lasts)
         talk.say(b"b")
         assert talk.end().code == 0

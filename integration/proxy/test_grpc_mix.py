@@ -11,9 +11,8 @@ import os
 import random
 import signal
 import threading
-import time
 
-from harness import SEED
+from harness import SEED, clock
 from harness.grpc_peers import begin, channel, result
 from harness.http2_upstream import INTERNAL_ERROR, MAX_CONCURRENT_STREAMS, REFUSED_STREAM, Http2Upstream
 from harness.keyed import StoreKind
@@ -59,7 +58,7 @@ class Mix:
                 calls = [begin(through, message, f"/{kind}/M", timeout, wait_for_ready=True, **keys)
                          for _ in range(rng.randint(1, 2) if keys else 1)]
                 if rng.random() < 0.2:
-                    time.sleep(rng.random() / 100)
+                    clock.sleep(rng.random() / 100)
                     calls[0].cancel()
                 for got in map(result, calls):
                     assert got.messages in ([], [name.encode()]) and (got.code != 4 or timeout < 1), got

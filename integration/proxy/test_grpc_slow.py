@@ -1,12 +1,15 @@
 """gRPC tests that take a minute or more."""
 import pathlib
 import subprocess
-import time
 
-from harness import free_port, node_environment
+import pytest
+
+from harness import clock, free_port, node_environment
+from harness.grpc_calls import STORE, Talk
 from harness.grpc_peers import GrpcServer, channel
 from harness.sidecar import Sidecar, cluster, route
-from test_grpc import STORE, Talk
+
+pytestmark = [pytest.mark.nightly, pytest.mark.realtime]
 
 
 def test_grpc_js_on_both_sides():
@@ -23,6 +26,6 @@ def test_a_stream_may_be_silent_for_longer_than_the_default_limits():
                                          inbound={"idle_timeout": "5s"}) as sidecar:
         with channel(sidecar.port) as through:
             (talk := Talk(through, timeout=None)).say(b"a")
-            time.sleep(62)  # twice body_idle_timeout's default
+            clock.sleep(62)  # twice body_idle_timeout's default
             talk.say(b"b")
             assert talk.end().code == 0

@@ -4,11 +4,11 @@ And what only looks odd: it passes, cleaned."""
 import json
 import socket
 import threading
-import time
 
 import pytest
 
-from harness import AS_PEER
+from harness import clock
+from harness.clock import DEADLINE
 from harness.corpus import CASES, CHUNKED, GET, POST, SMUGGLED, case_id
 from harness.under_test import Bench
 from harness.upstream import respond_ok
@@ -20,9 +20,6 @@ PROXY_OPTIONS = {"listener": {"half_close": True}, "cluster": {"reuse": "always"
 
 def assert_refusal(response, statuses):
     """A response outrider made itself, after which nothing else is served."""
-    if AS_PEER:
-        assert 400 <= response.status < 600, response.status
-        return
     assert response.status in statuses, f"{response.status} {response.body[:200]!r}, expected {statuses}"
     assert response.version == b"HTTP/1.1"
     assert response.closes, f"no Connection: close in {response.fields}"
@@ -130,9 +127,9 @@ def test_silent_connection_is_closed_without_a_response(limits, first):
     with limits.proxy.client() as client:
         if first:
             assert client.request(first).status == 200
-        started = time.monotonic()
+        started = clock.now()
         client.assert_closed()
-        assert time.monotonic() - started >= 0.3
+        assert clock.now() - started >= 0.3
 
 
 # --- odd but lawful -----------------------------------------------------------------------------------------
@@ -466,7 +463,7 @@ def test_client_that_half_closes_gets_its_response(bench, raw, body):
 
     def script(exchange):
         exchange.read_body()
-        go.wait(10)
+        go.wait(DEADLINE)
         exchange.reply(body=exchange.request.target * 1000)
 
     bench.upstream.script = script
@@ -539,5 +536,5 @@ def test_client_that_resets_while_its_response_is_on_the_way(bench):
 def test_port_is_shut_to_nothing_but_http(bench):
     """A connection that only opens and closes is not an error."""
     for _ in range(20):
-        socket.create_connection(("127.0.0.1", bench.proxy.port), 5).close()
+        socket.create_connection(("127.0.0.1", bench.proxy.port), DEADLINE).close()
     bench.fence()

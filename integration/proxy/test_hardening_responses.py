@@ -5,7 +5,8 @@ import threading
 
 import pytest
 
-from harness import AS_PEER, free_port
+from harness import free_port
+from harness.clock import DEADLINE
 from harness.under_test import Bench
 from harness.upstream import respond_ok
 from harness.wire import RawClient, Truncated
@@ -42,9 +43,6 @@ def sends(raw, then="hold", used=None):
 
 
 def assert_bad_gateway(response):
-    if AS_PEER:
-        assert response.status in (500, 502, 503, 504), response.status
-        return
     assert response.status == 502, f"{response.status} {response.body[:200]!r}"
     assert (response.one("content-type") or b"").split(b";")[0] == b"application/problem+json", \
            response.fields
@@ -262,7 +260,7 @@ def test_reset_in_the_middle_after_the_client_has_the_head(bench, head):
             return respond_ok(exchange)
         exchange.read_body()
         exchange.send(head + (b"5\r\nhello\r\n" if b"chunked" in head else b"hello"))
-        go.wait(10)
+        go.wait(DEADLINE)
         exchange.connection.reset()
 
     bench.upstream.script = script
@@ -350,7 +348,7 @@ def test_bytes_without_a_request_close_the_connection(bench, late):
             used.append(exchange.connection)
         respond_ok(exchange)
         if exchange.request.target == b"/case":
-            go.wait(10)
+            go.wait(DEADLINE)
             exchange.send(late)
             exchange.connection.wait_closed()
 
@@ -396,7 +394,7 @@ def test_response_before_the_request_is_not_used(bench):
 def test_interim_flood_is_bounded(bench, one):
     """50,000 interim responses: passed on or refused, but it ends and nothing else suffers."""
     bench.upstream.script = sends(one * 50000 + OK + b"Content-Length: 2\r\n\r\nok", then="close")
-    with bench.proxy.client(timeout=30) as client:
+    with bench.proxy.client() as client:
         client.send(GET)
         try:
             response = client.response()
@@ -519,7 +517,7 @@ def test_connection_the_upstream_closed_while_idle_is_not_used(bench):
     bench.upstream.script = script
     with bench.proxy.client() as client:
         assert client.request(GET).body == b"/case"
-        assert closed.wait(10), "an idle connection the upstream has closed was kept"
+        assert closed.wait(DEADLINE), "an idle connection the upstream has closed was kept"
         for number in range(5):
             response = client.request(
                 b"POST /after-%d HTTP/1.1\r\nHost: a.example\r\nContent-Length: 5\r\n\r\nhello" % number)
@@ -542,8 +540,9 @@ def test_connection_close_of_the_upstream_is_kept_from_the_client(bench):
 
 def test_connection_refused_is_502(bench):
     """Its own proxy, in front of a closed port."""
-    from harness.under_test import subject
-    with subject(free_port(), cluster={"limits": {"hold": "0s"}}) as proxy, RawClient(proxy.port) as client:
+    from harness.under_test import plain_sidecar
+    with plain_sidecar(free_port(),
+                       cluster={"limits": {"hold": "0s"}}) as proxy, RawClient(proxy.port) as client:
         response = client.request(POST)
         assert_bad_gateway(response)
         assert b"connection_refused" in response.one("proxy-status")

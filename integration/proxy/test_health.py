@@ -5,13 +5,15 @@ import time
 
 import pytest
 
-from harness import free_port
+from harness import clock, free_port
 from harness.exposition import scrape
 from harness.resilience import (Subject, cluster_of, echo, endpoint_of, endpoints, flags_of, heads, ports,
                                 resets, silent, status, wait_for_state, wait_until_idle)
 from harness.sidecar import Sidecar, ask, cluster, route, wait_until
 from harness.upstream import ScriptedUpstream
 from harness.wire import Truncated
+
+pytestmark = pytest.mark.over_http2
 
 QUICK = {"path": "/healthz", "interval": "50ms", "timeout": "50ms", "unhealthy_after": 2, "healthy_after": 2}
 
@@ -29,7 +31,7 @@ class HealthScript:
         if exchange.request.target != b"/healthz":
             echo(exchange)
             return
-        self.asked.append(time.monotonic())
+        self.asked.append(clock.now())
         self.hosts.append(exchange.request.one("host"))
         self.health(exchange)
 
@@ -71,7 +73,7 @@ def test_down_and_up_again(serve):
         sick.health = status(500)
         one = wait_for_state(sidecar, a.port, "unhealthy")
         assert one["reason"] == "status 500; expected 2xx"
-        assert abs(time.time() - time.mktime(time.strptime(one["since"], "%Y-%m-%dT%H:%M:%SZ"))
+        assert abs(clock.wall() - time.mktime(time.strptime(one["since"], "%Y-%m-%dT%H:%M:%SZ"))
                    + time.timezone) < 5
         assert healthy_metric(sidecar, a.port) == 0
         assert healthy_metric(sidecar, b.port) == 1
@@ -123,7 +125,7 @@ def stream_for_ever(exchange):
     try:
         while True:
             exchange.send(b"1\r\nx\r\n")
-            time.sleep(0.005)  # slower than the bound on bytes
+            clock.sleep(0.005)  # slower than the bound on bytes
     except OSError:
         exchange.connection.closed_here = True
         exchange.connection.sock.close()
@@ -133,7 +135,7 @@ def slow_head(exchange):
     try:
         for byte in b"HTTP/1.1 200 OK\r\nX-Long: " + b"x" * 10000:
             exchange.send(bytes([byte]))
-            time.sleep(0.005)  # never done within the check's time
+            clock.sleep(0.005)  # never done within the check's time
     except OSError:
         exchange.connection.closed_here = True
         exchange.connection.sock.close()
@@ -302,12 +304,12 @@ def test_no_endpoint_left(serve):
         wait_for_state(sidecar, a.port, "unhealthy")
         wait_for_state(sidecar, b.port, "unhealthy")
         with sidecar.client() as client:
-            began = time.monotonic()
+            began = clock.now()
             for number in range(20):
                 response = ask(client, f"/none/{number}")
                 assert response.status == 503 and int(response.one("retry-after")) >= 1
                 assert b"error=destination_unavailable" in response.one("proxy-status")
-            assert time.monotonic() - began < 5
+            assert clock.now() - began < 5
         assert flags_of(sidecar, "/none/0") == {"UH"}
         assert not [r for r in a.heads + b.heads if r.target != b"/healthz"]
 
@@ -518,11 +520,11 @@ def test_return_probation_and_doubling(subject):
         sidecar = ejecting(subject, bad.port, good.port, ejection="200ms")
         durations = []
         for round_number, expected in enumerate((3, 1, 1)):
-            began = time.monotonic()
+            began = clock.now()
             assert failures_seen(sidecar, 20) == expected, f"round {round_number}"
             assert endpoint_of(sidecar, bad.port)["ejections"] == round_number + 1
             wait_for_state(sidecar, bad.port, "healthy")
-            durations.append(time.monotonic() - began)
+            durations.append(clock.now() - began)
         assert durations[0] >= 0.2 and durations[1] >= 0.4 and durations[2] >= 0.8, durations
         script["now"] = echo
         assert failures_seen(sidecar, 6) == 0

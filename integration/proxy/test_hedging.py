@@ -1,14 +1,16 @@
 """Hedges: a second attempt beside a slow first one, for whom, when, and what becomes of the one that
 loses."""
 import socket
-import time
 
 import pytest
 
+from harness import clock
 from harness.resilience import (GENEROUS_RETRY, Gate, Subject, Turns, echo, endpoints, flags_of, heads,
                                 line_of, ports, resets, silent, status, wait_until_idle)
 from harness.sidecar import ask, request_bytes, wait_until
 from harness.wire import RawClient, wire_name
+
+pytestmark = pytest.mark.over_http2
 
 BUDGET = GENEROUS_RETRY["budget"]
 
@@ -50,7 +52,7 @@ def test_the_hedge_wins(serve, subject):
     turns = Turns(silent, echo)
     with endpoints(turns, turns) as group:
         sidecar = serve(*ports(group))
-        began = time.monotonic()
+        began = clock.now()
         response = sidecar.get("/hedge-wins")
         assert (response.status, response.body) == (200, b"/hedge-wins")
         assert 0.045 <= turns.times[1] - began
@@ -175,8 +177,8 @@ def test_not_while_the_request_is_incomplete(serve, subject):
             assert group[0].wait_for(lambda: turns.count() == 1)
             fences = sidecar.client()
             with fences:  # several times as long as the wait, measured by what the same worker does
-                deadline = time.monotonic() + 0.15
-                while time.monotonic() < deadline:
+                deadline = clock.now() + 0.15
+                while clock.now() < deadline:
                     assert ask(fences, "/fence").status == 200
             client.send(b"67890")
             assert client.response().body == b"1234567890"
@@ -334,9 +336,9 @@ def test_per_try_timeout_holds_for_each(serve, subject):
     with endpoints(turns, turns) as group:
         sidecar = serve(*ports(group), after="30ms",
                         retry={**GENEROUS_RETRY, "attempts": 2, "per_try_timeout": "120ms"})
-        began = time.monotonic()
+        began = clock.now()
         assert sidecar.get("/per-try").status == 504
-        assert 0.14 <= time.monotonic() - began
+        assert 0.14 <= clock.now() - began
         assert turns.count() == 2
         assert subject.counted("outrider_upstream_attempts_total", outcome="timeout") == 2
 
@@ -388,7 +390,7 @@ def test_a_percentile_falls_back_until_enough_is_known(serve, subject):
     turns = Turns(silent, echo)
     with endpoints(turns, turns) as group:
         sidecar = serve(*ports(group), after="p95", hedge={"fallback": "80ms"}, route_name="percentile")
-        began = time.monotonic()
+        began = clock.now()
         assert sidecar.get("/fallback").status == 200
         assert turns.times[1] - began >= 0.075
         assert hedges(subject) == (1, 1)

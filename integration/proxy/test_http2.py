@@ -8,14 +8,14 @@ import signal
 import socket
 import subprocess
 import threading
-import time
 from concurrent.futures import ThreadPoolExecutor
 
 import h2.connection
 import h2.events
 import pytest
 
-from harness import frames as f, free_port, pki
+from harness import clock, frames as f, free_port, pki
+from harness.clock import DEADLINE
 from harness.exposition import scrape
 from harness.frames import FrameClient
 from harness.resilience import Gate, echo, line_of, silent, wait_until_idle
@@ -83,7 +83,7 @@ def test_the_preface_may_come_byte_by_byte(sidecar):
     with FrameClient(sidecar.port, send_preface=False, acknowledge=False) as client:
         for byte in f.PREFACE + f.frame(f.SETTINGS) + f.headers(1, f.head("/slow")):
             client.send(bytes([byte]))
-            time.sleep(0.002)
+            clock.sleep(0.002)
         assert client.response(1).body == b"/slow"
 
 
@@ -162,7 +162,7 @@ def test_a_reset_or_a_wrong_length_cancels_the_attempt(sidecar, upstream, client
 def test_a_slow_upstream_stops_only_its_own_stream(upstream, client):
     go_on = threading.Event()
     upstream.script = lambda exchange: (exchange.request.target != b"/stuck"
-                                        or go_on.wait(30)) and echo(exchange)
+                                        or go_on.wait(DEADLINE)) and echo(exchange)
     stuck, sent = client.request("/stuck", "POST", end=False), 0
     while room := client.streams[stuck].window:
         client.upload(stuck, bytes(room), end=False)
@@ -351,7 +351,7 @@ def test_a_connection_is_drained_when_the_certificate_of_its_client_expires(upst
 
 
 def output_of(*command, **options):
-    return subprocess.run(command, capture_output=True, check=True, timeout=60, **options).stdout
+    return subprocess.run(command, capture_output=True, check=True, timeout=DEADLINE, **options).stdout
 
 
 def test_curl(sidecar):
@@ -378,7 +378,7 @@ def test_python_h2(sidecar, upstream):
     connection.initiate_connection()
     for stream in bodies:
         connection.send_headers(stream, f.head(), end_stream=True)
-    with socket.create_connection(("127.0.0.1", sidecar.port), 20) as sock:
+    with socket.create_connection(("127.0.0.1", sidecar.port), DEADLINE) as sock:
         while ended < len(bodies):
             sock.sendall(connection.data_to_send())
             received = sock.recv(1 << 16)
@@ -407,7 +407,7 @@ def mixed_upstream(exchange):
     if manner == "cut":
         exchange.send(b"HTTP/1.1 200 OK\r\nContent-Length: 99999999\r\n\r\n" + body_for(target))
         return exchange.connection.close()
-    time.sleep(0.02 * (manner == "late"))
+    clock.sleep(0.02 * (manner == "late"))
     exchange.reply(body=body_for(target), framing=manner if manner in ("chunked", "close") else "length")
 
 
@@ -451,11 +451,11 @@ def mixed_connection(port, rng):
 
 def test_a_random_mix_gives_each_stream_its_own_response(rng):
     """OUTRIDER_MIX_SECONDS makes it longer."""
-    end = time.monotonic() + float(os.environ.get("OUTRIDER_MIX_SECONDS", 3))
+    end = clock.now() + float(os.environ.get("OUTRIDER_MIX_SECONDS", 3))
 
     def run(own):
         whole = 0
-        while time.monotonic() < end or not whole:
+        while clock.now() < end or not whole:
             whole += mixed_connection(sidecar.port, own)
 
     with ScriptedUpstream(mixed_upstream) as upstream, contextlib.ExitStack() as last:
@@ -465,7 +465,7 @@ def test_a_random_mix_gives_each_stream_its_own_response(rng):
             while not all(one.done() for one in clients):
                 sidecar.inbound = {"max_headers": rng.randint(50, 100)}
                 assert sidecar.reload()[0] == 200
-                time.sleep(0.2)
+                clock.sleep(0.2)
                 assert not upstream.errors
                 upstream.clear(mixed_upstream)
             for one in clients:

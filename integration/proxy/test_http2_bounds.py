@@ -5,12 +5,11 @@ reported.
 """
 import contextlib
 import threading
-import time
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from harness import frames as f, not_applicable
+from harness import clock, frames as f, not_applicable
 from harness.exposition import scrape
 from harness.frames import ENHANCE_YOUR_CALM, FrameClient
 from harness.resilience import Gate, echo, wait_until_idle
@@ -62,9 +61,9 @@ def scene(pair, report, request):
     def probe():
         with FrameClient(one.sidecar.port) as client:
             while not done.wait(0.002) or not times:
-                began = time.monotonic()
+                began = clock.now()
                 assert client.get("/own").body == b"ok"
-                times.append(time.monotonic() - began)
+                times.append(clock.now() - began)
 
     with ThreadPoolExecutor() as pool, one.clients:
         probing = pool.submit(probe)
@@ -79,9 +78,9 @@ def scene(pair, report, request):
 
 def again_and_again(seconds=0.3):
     """An attacker whose connection is closed opens another."""
-    end = time.monotonic() + seconds
+    end = clock.now() + seconds
     yield
-    while time.monotonic() < end:
+    while clock.now() < end:
         yield
 
 

@@ -1,7 +1,12 @@
 """What takes longer than the default of body_idle_timeout."""
+import pytest
+
 from harness import frames as f
+from harness.clock import DEADLINE
 from harness.grpc_peers import GrpcServer, echo
 from harness.sidecar import Sidecar, cluster, route
+
+pytestmark = [pytest.mark.nightly, pytest.mark.realtime]
 
 
 def test_a_grpc_call_may_keep_its_window_closed():
@@ -10,7 +15,7 @@ def test_a_grpc_call_may_keep_its_window_closed():
         body = route("own", match={"path": "/own"},
                      respond={"body": "too long"}) + route(cluster="app") + cluster("app", app.port)
         with Sidecar(body) as sidecar, f.FrameClient(sidecar.port, stream_window=1) as client:
-            client.sock.settimeout(60)
+            client.sock.settimeout(DEADLINE)
             call = client.request("/test.Service/Echo", "POST", [("content-type", "application/grpc")],
                                   end=False)
             client.upload(call, message)

@@ -1,11 +1,10 @@
 """protocol = "http2": against nginx, and against a server that breaks rules."""
 import os
 import shutil
-import time
 
 import pytest
 
-from harness import Process, accepts, free_port
+from harness import Process, accepts, clock, free_port
 from harness.frames import FrameClient, reset
 from harness.http2_upstream import (CANCEL, INTERNAL_ERROR, MAX_CONCURRENT_STREAMS, NO_ERROR, REFUSED_STREAM,
                                     Http2Upstream, Stream, frames)
@@ -301,13 +300,13 @@ def test_a_client_that_does_not_read_stops_only_its_own_stream(serve):
         with sidecar.client(receive_buffer=65536) as client:
             client.send(request_bytes())
             client.wire.fill()
-            stream, sent, last = upstream.streams[0], 0, time.monotonic()
-            while time.monotonic() - last < 0.3:
+            stream, sent, last = upstream.streams[0], 0, clock.now()
+            while clock.now() - last < 0.3:
                 if sent + 16384 > 65535 + stream.granted:
-                    time.sleep(0.001)
+                    clock.sleep(0.001)
                     continue
                 stream.data(b"x" * 16384)
-                sent, last = sent + 16384, time.monotonic()
+                sent, last = sent + 16384, clock.now()
                 assert sent < 32 << 20, "the window opens although nobody reads"
             assert (sidecar.get().status, len(upstream.connections)) == (200, 1)
             stream.data(b"", end=True)

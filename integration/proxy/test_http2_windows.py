@@ -2,11 +2,9 @@
 
 A peer seems far when it acknowledges SETTINGS late. test_grpc_go.py measures the rate over a delayed link.
 """
-import time
-
 import pytest
 
-from harness import frames as f
+from harness import clock, frames as f
 from harness.http2_upstream import Http2Upstream
 from harness.resilience import Subject, wait_until_idle
 from harness.sidecar import request_bytes, wait_until
@@ -30,7 +28,7 @@ def serve(running):
 
 def far_client(sidecar):
     client = f.FrameClient(sidecar.port, acknowledge=False)
-    time.sleep(ROUND_TRIP)
+    clock.sleep(ROUND_TRIP)
     client.send(f.frame(f.SETTINGS, flags=f.ACK))
     return client
 
@@ -63,7 +61,7 @@ def test_a_download_gets_a_larger_window(serve):
         with serve(upstream.port).client() as client:
             client.send(request_bytes())
             wait_until(lambda: upstream.connections)
-            time.sleep(ROUND_TRIP)
+            clock.sleep(ROUND_TRIP)
             upstream.settings_allowed.set()
             (stream,) = wait_until(lambda: upstream.streams)
             stream.connection.send(f.data(stream.id, bytes(60_000)))

@@ -3,15 +3,18 @@ import collections
 import signal
 import socket
 import threading
-import time
 
 import pytest
 
+from harness import clock
+from harness.clock import DEADLINE
 from harness.exposition import scrape
 from harness.resilience import (Gate, Subject, Waiting, cluster_of, echo, endpoints, flags_of, heads, line_of,
                                 ports, silent, status, wait_for_state, wait_until_idle)
 from harness.sidecar import Sidecar, ask, cluster, request_bytes, route, wait_until
 from harness.wire import RawClient
+
+pytestmark = pytest.mark.over_http2
 
 # One late check makes the endpoint unhealthy, so the timeout must cover a busy machine.
 QUICK = {"path": "/healthz", "interval": "250ms", "timeout": "250ms", "unhealthy_after": 1,
@@ -281,9 +284,9 @@ def test_held_requests_go_on_in_order(serve, subject, ward):
 def test_hold_ends(serve, subject, ward):
     sidecar = hold(serve, ward.port, time="200ms")
     with sidecar.client() as client:
-        began = time.monotonic()
+        began = clock.now()
         response = ask(client, "/expires")
-        took = time.monotonic() - began
+        took = clock.now() - began
         refused(response, b"destination_unavailable")
         assert 0.19 <= took < DEFAULT_HOLD, "the configured hold ended it, not the default"
         ward.ward.healthy = True
@@ -412,7 +415,7 @@ def test_sigterm_while_requests_are_held(ward, returns):
         sidecar.signal(signal.SIGTERM)
         ward.ward.healthy = returns
         assert [waiting.response(client).status for client in clients] == [200 if returns else 503] * 6
-        assert sidecar.wait(5) == 0
+        assert sidecar.wait(DEADLINE) == 0
 
 
 def test_the_drains_end_comes_before_holds(ward):
@@ -519,16 +522,16 @@ def test_the_rate_under_load():
         passed = []
 
         def client():
-            while time.monotonic() - began < 0.8:
+            while clock.now() - began < 0.8:
                 passed.append(sidecar.get().status)
 
-        began = time.monotonic()
+        began = clock.now()
         threads = [threading.Thread(target=client) for _ in range(4)]
         for thread in threads:
             thread.start()
         for thread in threads:
             thread.join()
-        took = time.monotonic() - began
+        took = clock.now() - began
         count = collections.Counter(passed)
         assert 0.7 * (10 + 50 * 0.8) <= count[200] <= 10 + 50 * took + 1, count
 
@@ -550,10 +553,10 @@ def test_a_refused_request_with_a_body(subject):
 def test_delay(subject):
     with endpoints(echo) as (a,):
         sidecar = subject.serve(a.port, fault={"delay": "150ms"})
-        began = time.monotonic()
+        began = clock.now()
         with sidecar.client() as client:
             assert ask(client, "/delayed", method="PUT", body=b"x" * 500_000).body == b"x" * 500_000
-            assert 0.14 <= time.monotonic() - began
+            assert 0.14 <= clock.now() - began
         assert flags_of(sidecar, "/delayed") == {"DI"}
         assert subject.counted("outrider_faults_injected_total", kind="delay") == 1
         wait_until_idle(sidecar)
@@ -576,9 +579,9 @@ def test_abort(subject):
 def test_delay_then_abort(subject):
     with endpoints(echo) as (a,):
         sidecar = subject.serve(a.port, fault={"delay": "100ms", "abort": 503})
-        began = time.monotonic()
+        began = clock.now()
         assert sidecar.get("/both-faults").status == 503
-        assert 0.09 <= time.monotonic() - began
+        assert 0.09 <= clock.now() - began
         assert flags_of(sidecar, "/both-faults") == {"DI", "FI"}
         with sidecar.client() as client:  # a body that comes during the delay
             client.send_in_background(request_bytes("/", method="POST", body=b"x" * 3_000_000))
@@ -627,7 +630,7 @@ def test_drain_during_a_delay():
             sidecar.signal(signal.SIGTERM)
             assert client.response().status == 200
             client.close()
-            assert sidecar.wait(5) == 0
+            assert sidecar.wait(DEADLINE) == 0
 
 
 # ---- the adaptive limit ------------------------------------------------------------------------------------
@@ -640,11 +643,11 @@ def test_a_plain_concurrency_limit(subject):
         sidecar = subject.serve(a.port, route_name="plain", concurrency={"min": 3, "max": 3})
         clients = [waiting.send(f"/in/{number}") for number in range(3)]
         assert a.wait_for(lambda: gate.waiting == 3)
-        began = time.monotonic()
+        began = clock.now()
         with sidecar.client() as client:
             for number in range(20):
                 refused(ask(client, f"/shed/{number}"))
-        assert time.monotonic() - began < 5
+        assert clock.now() - began < 5
         assert flags_of(sidecar, "/shed/0") == {"UO"}
         assert subject.counted("outrider_shed_total", route="plain") == 20
         gate.open()

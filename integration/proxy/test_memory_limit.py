@@ -1,26 +1,11 @@
 """Default bounds follow the cgroup's memory limit. The limit is a file that the sidecar alone sees."""
-import pathlib
-import re
-import subprocess
-
 import pytest
 
 from harness import not_applicable, toml_table
+from harness.resources import MIB, memory_limit, peak_memory
 from harness.sidecar import Sidecar, app, ask, cluster, is_sanitized, route
 
-MIB = 1 << 20
 BODY = b"x" * 200_000
-
-
-def memory_limit(directory, limit):
-    """Returns a prefix that runs a program under a limit in MiB, or skips the test."""
-    (directory / "cgroup").mkdir(exist_ok=True)
-    (directory / "cgroup/memory.max").write_text(f"{limit * MIB}\n")
-    prefix = ["unshare", "-m", "sh", "-c", 'mount --bind "$0" /sys/fs/cgroup && exec "$@"',
-              str(directory / "cgroup")]
-    if subprocess.run([*prefix, "true"], capture_output=True, check=False).returncode != 0:
-        pytest.skip("this user cannot mount over /sys/fs/cgroup")
-    return prefix
 
 
 @pytest.fixture
@@ -46,11 +31,6 @@ def fill(sidecar):
             if pay(client, key).status != 200 or pay(client, key).status != 200:
                 return key
     raise AssertionError("the store is never full")
-
-
-def peak_memory(sidecar):
-    status = pathlib.Path(f"/proc/{sidecar.child.pid}/status").read_text()
-    return int(re.search(r"VmHWM:\s*(\d+) kB", status)[1]) * 1024
 
 
 def test_the_default_store_is_full_below_the_limit(limited):

@@ -5,6 +5,7 @@ import threading
 
 import pytest
 
+from harness.clock import DEADLINE
 from harness.sidecar import Sidecar, cluster, request_bytes, route
 from harness.wire import RawClient
 
@@ -32,7 +33,7 @@ class Upstream:
 
     def run(self, sock, heads):
         with sock:
-            sock.settimeout(20)
+            sock.settimeout(DEADLINE)
             try:
                 self.serve(sock, heads)
             except OSError:
@@ -74,7 +75,7 @@ def test_a_response_that_comes_with_the_connections_end_costs_no_post():
         for one in clients:
             one.start()
         for one in clients:
-            one.join(60)
+            one.join(DEADLINE)
         assert statuses == [200] * 400
 
 

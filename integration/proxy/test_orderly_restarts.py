@@ -6,6 +6,7 @@ import subprocess
 import pytest
 
 from harness import Process, accepts, free_port
+from harness.clock import DEADLINE
 from harness.http2_upstream import Http2Upstream
 from harness.pki import WEB, TlsSidecar, TlsUpstream
 from harness.resilience import (Turns, Waiting, closes, cluster_of, echo, endpoint_of, status, wait_for_state,
@@ -133,7 +134,7 @@ def test_a_shadow_that_refuses_loses_its_idle_connections():
             port.signal(signal.SIGTERM)
             port.wait()
             assert sidecar.get().status == 200
-            assert shadow.connections[0].closed_by_proxy.wait(20)
+            assert shadow.connections[0].closed_by_proxy.wait(DEADLINE)
 
 
 # ---- port forwarders ---------------------------------------------------------------------------------------
@@ -174,7 +175,7 @@ def test_an_application_that_keeps_the_probe_open_is_not_refusing():
         assert sidecar.get().status == 502
         assert len(upstream.requests) == 2, "only the implicit retry"
         probe = upstream.connections[1]
-        assert probe.closed_by_proxy.wait(10) and probe.received == b""
+        assert probe.closed_by_proxy.wait(DEADLINE) and probe.received == b""
         assert "unhealthy" not in sidecar.log()
 
 
@@ -238,7 +239,7 @@ def test_localhost_follows_restarts_between_the_families_and_prefers_ipv4():
 
 
 def test_localhost_on_a_machine_without_ipv6():
-    with contextlib.closing(namespace_or_skip(pytest)) as namespace, namespace.entered():
+    with contextlib.closing(namespace_or_skip()) as namespace, namespace.entered():
         subprocess.run(["ip", "-6", "address", "flush", "dev", "lo"], check=True)
         port = free_port()
         with sidecar_for(f"localhost:{port}") as sidecar, Waiting(sidecar.port) as waiting:
@@ -257,7 +258,7 @@ def test_an_idle_connection_closes_by_the_announced_timeout(protocol):
             sidecar_for(upstream.port, idle_timeout="1h", **PROTOCOLS[protocol][1]) as sidecar, \
             sidecar.client() as client:
         assert not ask(client).all("keep-alive")
-        assert upstream.connections[0].closed_by_proxy.wait(20)
+        assert upstream.connections[0].closed_by_proxy.wait(DEADLINE)
 
 
 def test_a_connection_carries_no_more_requests_than_announced():

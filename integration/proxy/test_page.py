@@ -2,17 +2,20 @@
 scripts."""
 import os
 import signal
-import time
 
 import pytest
 
-from harness import not_applicable
+from harness import clock, not_applicable
 from harness.browser import MISSING, Browser
 from harness.on_call import EVIL, eject, equipped_sidecar, evil_sidecar, half_healthy
 from harness.sidecar import wait_until
 
-pytestmark = pytest.mark.skipif(
-    bool(MISSING), reason=f"no {' and no '.join(MISSING)}: apt-get install chromium chromium-driver")
+pytestmark = [
+    pytest.mark.nightly,
+    pytest.mark.realtime,
+    pytest.mark.skipif(bool(MISSING),
+                       reason=f"no {' and no '.join(MISSING)}: apt-get install chromium chromium-driver"),
+]
 
 
 @pytest.fixture(scope="module")
@@ -31,9 +34,9 @@ def test_the_page_shows_an_ejected_endpoint_within_two_seconds(pair, browser):
     browser.open(f"http://127.0.0.1:{pair.admin_port}/")
     assert browser.text("h1") == "All is well"
     eject(pair)
-    began = time.monotonic()
+    began = clock.now()
     wait_until(lambda: "1 of 2 endpoints out" in browser.text(), 5, "the alert")
-    assert time.monotonic() - began < 2
+    assert clock.now() - began < 2
     assert "ejected" in browser.text("#clusters") and browser.text("h1") != "All is well"
     assert browser.console_errors() == []
 

@@ -4,6 +4,7 @@ import signal
 
 import pytest
 
+from harness.grpc_calls import Hangs, Talk
 from harness.grpc_peers import GrpcServer, begin, call, channel, result
 from harness.http2_upstream import CANCEL, Http2Upstream
 from harness.keyed import StoreKind
@@ -11,7 +12,6 @@ from harness.ledger_group import Group
 from harness.pki import LEDGER, WEB, TlsSidecar
 from harness.resilience import wait_until_idle
 from harness.sidecar import Sidecar, app, cluster, request_bytes, route, wait_until
-from test_grpc import Hangs, Talk
 
 
 def grpc_group(**keys):

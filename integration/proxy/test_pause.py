@@ -9,12 +9,15 @@ import threading
 import pytest
 
 from harness import free_port, grpc_peers, toml_table
+from harness.clock import DEADLINE
 from harness.keyed import keyed_route, post, posted, state_of
 from harness.pause import Pause, wait_for_log, wait_until_held
 from harness.resilience import endpoint_of, wait_until_idle
 from harness.sidecar import Sidecar, cluster, request_bytes, route, run, wait_until
 from harness.upstream import ScriptedUpstream, respond_ok
 from harness.wire import Truncated
+
+pytestmark = pytest.mark.threads
 
 STORE = toml_table("[store.keys]", {"kind": "memory"})
 EVENTS = (b"HTTP/1.1 200 OK\r\nContent-Type: Text/Event-Stream; charset=utf-8\r\n"
@@ -36,7 +39,7 @@ class Application(ScriptedUpstream):
             exchange.connection.wait_closed(60)
             return
         if target == b"/slow":
-            self.go.wait(60)
+            self.go.wait(DEADLINE)
         exchange.reply(body=body or target)
 
     def targets(self):
@@ -66,7 +69,7 @@ def app(keep):
 def send(keep):
     """Sends a request on a new connection, and returns the client."""
     def send(sidecar, *arguments, **options):
-        client = keep(sidecar.client(timeout=20))
+        client = keep(sidecar.client())
         client.send(request_bytes(*arguments, **options))
         return client
     return send
@@ -155,7 +158,7 @@ def test_a_grpc_stream_ends_and_a_new_call_waits(keep):
         ended = threading.Event()
         context.add_callback(ended.set)
         yield b"first"
-        ended.wait(60)
+        ended.wait(DEADLINE)
 
     server = keep(grpc_peers.GrpcServer(watch, grpc_peers.echo))
     sidecar = keep(Sidecar(route(cluster="app", safe=True) + cluster("app", server.port)))
@@ -224,7 +227,7 @@ def test_a_port_that_only_listens_is_no_response(keep, management_port):
 
 def test_a_probe_that_is_never_closed_is_repeated(keep, send):
     listener = keep(socket.create_server(("127.0.0.1", 0)))
-    listener.settimeout(20)
+    listener.settimeout(DEADLINE)
     port = listener.getsockname()[1]
     sidecar = keep(Sidecar(plain(port)))
     pause = paused(keep, sidecar)
@@ -232,7 +235,7 @@ def test_a_probe_that_is_never_closed_is_repeated(keep, send):
     wait_until_held(sidecar, 1)
     pause.end_command()
     probe = keep(listener.accept()[0])
-    probe.settimeout(20)
+    probe.settimeout(DEADLINE)
     assert probe.recv(1) == b""
     listener.close()
     keep(Application(port))
@@ -314,8 +317,8 @@ def test_held_requests_keep_their_own_limits(keep, app, send):
 
 
 def test_a_key_with_little_time_left_is_not_sent(keep, app):
-    clock = route("clock", match={"path": "/clock"}, cluster="app", timeout="1100ms")
-    sidecar = keep(Sidecar(clock + keyed(app.port, {"timeout": "2s"})))
+    timed = route("clock", match={"path": "/clock"}, cluster="app", timeout="1100ms")
+    sidecar = keep(Sidecar(timed + keyed(app.port, {"timeout": "2s"})))
     pause = paused(keep, sidecar)
     held = keep(posted(sidecar, "k", "/slow"))
     wait_until_held(sidecar, 1)

@@ -3,14 +3,16 @@ import concurrent.futures
 import signal
 import socket
 import sys
-import time
 
 import pytest
 
-from harness import Process, accepts, free_port, ledger_group, toml_table
+from harness import Process, accepts, clock, free_port, ledger_group, toml_table
+from harness.clock import DEADLINE
 from harness.keyed import keyed_body, post, store_page
 from harness.pause import Pause, wait_for_log, wait_until_held
 from harness.sidecar import Sidecar, app, cluster, request_bytes, route, wait_until
+
+pytestmark = [pytest.mark.nightly, pytest.mark.realtime]
 
 WSGI = """
 import time
@@ -48,7 +50,7 @@ def test_gunicorn_restarts_and_none_of_1000_payments_fails(tmp_path):
     with (Gunicorn() as gunicorn, Sidecar(keyed_body(gunicorn.port) + store, workers=2) as sidecar,
           concurrent.futures.ThreadPoolExecutor(500) as clients):
         def pay(number):
-            with sidecar.client(timeout=60) as client:
+            with sidecar.client() as client:
                 return client.request(request_bytes("/pay", fields=[("Idempotency-Key", f"k{number}")],
                                                     method="POST", body=b"%d" % number, last=True)).status
 
@@ -56,7 +58,7 @@ def test_gunicorn_restarts_and_none_of_1000_payments_fails(tmp_path):
             sent = []
             for number in range(1000):
                 sent.append(clients.submit(pay, number))
-                time.sleep(0.008)
+                clock.sleep(0.008)
             return [one.result() for one in sent]
 
         statuses = clients.submit(load)
@@ -78,7 +80,7 @@ def test_gunicorn_restarts_and_none_of_1000_payments_fails(tmp_path):
 def test_a_port_forwarder_is_no_response():
     """It accepts and closes while its application is away."""
     with socket.create_server(("127.0.0.1", 0)) as forwarder:
-        forwarder.settimeout(20)
+        forwarder.settimeout(DEADLINE)
         with Sidecar(route(cluster="app") + cluster("app", forwarder.getsockname()[1])) as sidecar:
             with Pause(sidecar) as pause, sidecar.client() as held:
                 assert pause.command_started()
@@ -93,7 +95,7 @@ def test_a_port_forwarder_is_no_response():
 
 def test_the_sidecar_resumes_when_the_command_line_is_killed():
     with app() as upstream, Sidecar(route(cluster="app") + cluster("app", upstream.port)) as sidecar:
-        with Pause(sidecar) as pause, sidecar.client(timeout=30) as held:
+        with Pause(sidecar) as pause, sidecar.client() as held:
             assert pause.command_started()
             held.send(request_bytes())
             wait_until_held(sidecar, 1)
@@ -107,12 +109,12 @@ def test_a_leader_stays_the_leader_and_holds_forwarded_writes():
         leader = group.leader()
         follower = next(one for one in group.sidecars if one is not leader)
         assert ledger_group.post(follower, b"before").status == 200
-        with Pause(leader) as pause, follower.client(timeout=30) as held:
+        with Pause(leader) as pause, follower.client() as held:
             assert pause.command_started()
             leader.ledger.healthy = False
             held.send(request_bytes("/append", method="POST", body=b"held"))
             wait_until_held(leader, 1)
-            time.sleep(6)  # outlasts the lease and `hold`
+            clock.sleep(6)  # outlasts the lease and `hold`
             leader.ledger.healthy = True
             pause.finish()
             assert held.response().status == 200

@@ -9,14 +9,12 @@ alone:
   waits     neither within the timeout (the peers end it with a timeout of their own)
 """
 import concurrent.futures
-import os
-import shutil
 
 import pytest
 
-from harness import Haproxy, Nginx, not_applicable
+from harness import Haproxy, Nginx
 from harness.corpus import CASES, GET, SMUGGLED
-from harness.under_test import subject
+from harness.under_test import plain_sidecar
 from harness.upstream import ScriptedUpstream
 from harness.wire import ProtocolError, RawClient, TimedOut
 
@@ -43,7 +41,7 @@ def outcome(port, upstream, raw):
         except ProtocolError:
             pass
     # A request of our own shows that everything before it has passed.
-    with RawClient(port, timeout=10) as fence:
+    with RawClient(port) as fence:
         fence.request(b"GET /fence HTTP/1.1\r\nHost: fence.example\r\nConnection: close\r\n\r\n")
     targets = [request.target for request in list(upstream.requests)]
     if b"/smuggled" in targets:
@@ -68,15 +66,11 @@ def outcomes(make, cases):
 
 @pytest.fixture(scope="module")
 def table():
-    path = os.environ["PATH"] + ":/usr/sbin"
     peers = {"haproxy": lambda port: Haproxy(port, timeout="1s"),
              "nginx": lambda port: Nginx(port, timeout="1s")}
-    for name in peers:
-        if not shutil.which(name, path=path):
-            pytest.skip(f"{name} is not installed")
     with concurrent.futures.ThreadPoolExecutor(3) as pool:
         jobs = {name: pool.submit(outcomes, make, CANDIDATES)
-                for name, make in {"subject": subject, **peers}.items()}
+                for name, make in {"outrider": plain_sidecar, **peers}.items()}
         return {name: job.result() for name, job in jobs.items()}
 
 
@@ -84,7 +78,7 @@ def test_nothing_is_accepted_that_both_peers_refuse(table, report):
     differing = []
     worse = []
     for case in CANDIDATES:
-        ours, haproxy, nginx = (table[name][case] for name in ("subject", "haproxy", "nginx"))
+        ours, haproxy, nginx = (table[name][case] for name in ("outrider", "haproxy", "nginx"))
         if len({ours[0], haproxy[0], nginx[0]}) > 1:
             differing.append((case, ours, haproxy, nginx))
         if ours[0] in ("accepted", "served") and haproxy[0] == nginx[0] == "refused":
@@ -95,7 +89,6 @@ def test_nothing_is_accepted_that_both_peers_refuse(table, report):
             counts[name][word] = counts[name].get(word, 0) + 1
     report.append(f"{len(CANDIDATES)} malformed requests")
     for name, count in counts.items():
-        name = os.environ.get("OUTRIDER_AS", "outrider") if name == "subject" else name
         report.append(f"  {name:<10}"
                       + "  ".join(f"{word} {number}" for word, number in sorted(count.items())))
     report.append(f"{'where they differ':<44}{'outrider':<16}{'haproxy':<16}{'nginx':<16}")
@@ -105,9 +98,7 @@ def test_nothing_is_accepted_that_both_peers_refuse(table, report):
 
 
 def test_outrider_refuses_the_whole_corpus(table):
-    if os.environ.get("OUTRIDER_AS", "outrider") != "outrider":
-        pytest.skip(not_applicable("the peers are not held to this"))
-    loose = {str(case): word for case, (word, _) in table["subject"].items() if word != "refused"}
+    loose = {str(case): word for case, (word, _) in table["outrider"].items() if word != "refused"}
     assert not loose, loose
 
 

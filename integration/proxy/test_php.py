@@ -6,6 +6,7 @@ import subprocess
 import pytest
 
 from harness import Process, accepts, frames as f, free_port
+from harness.clock import DEADLINE
 from harness.sidecar import Sidecar, cluster, route, wait_until
 
 MODULES = "/usr/lib/apache2/modules"
@@ -85,7 +86,7 @@ def test_output_after_a_response_does_not_reach_another_client():
 
 def test_jobs_of_a_client_that_does_not_wait_all_run():
     with Apache() as app, in_front_of(app) as sidecar:
-        subprocess.run(["php", "-r", CLIENT, str(sidecar.port)], check=True, timeout=20)
+        subprocess.run(["php", "-r", CLIENT, str(sidecar.port)], check=True, timeout=DEADLINE)
         jobs = app.data / "jobs"
         wait_until(lambda: jobs.exists() and len(jobs.read_text().split()) == 40, 20, "40 jobs")
 

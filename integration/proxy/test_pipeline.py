@@ -12,6 +12,7 @@ import threading
 
 import pytest
 
+from harness.clock import DEADLINE
 from harness.pki import LEDGER, WEB, TlsSidecar, server_context
 from harness.resilience import Waiting
 from harness.sidecar import Sidecar, ask, cluster, request_bytes, route, wait_until
@@ -42,7 +43,7 @@ class PipeliningUpstream:
         async def start():
             self.server = await asyncio.start_server(self.serve, "127.0.0.1", 0, ssl=self.tls)
 
-        asyncio.run_coroutine_threadsafe(start(), self.loop).result(5)
+        asyncio.run_coroutine_threadsafe(start(), self.loop).result(DEADLINE)
         self.port = self.server.sockets[0].getsockname()[1]
         return self
 
@@ -53,9 +54,9 @@ class PipeliningUpstream:
                 if task is not asyncio.current_task():
                     task.cancel()
 
-        asyncio.run_coroutine_threadsafe(stop(), self.loop).result(5)
+        asyncio.run_coroutine_threadsafe(stop(), self.loop).result(DEADLINE)
         self.loop.call_soon_threadsafe(self.loop.stop)
-        self.thread.join(5)
+        self.thread.join(DEADLINE)
 
     async def serve(self, reader, writer):
         seen = []
@@ -146,7 +147,7 @@ class Clients:
     def __exit__(self, *_):
         self.stopping.set()
         for thread in self.threads:
-            thread.join(20)
+            thread.join(DEADLINE)
         assert not self.wrong, self.wrong[:5]
 
 

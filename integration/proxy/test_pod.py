@@ -10,11 +10,11 @@ import tempfile
 import pytest
 
 from harness import accepts, free_port
+from harness.clock import DEADLINE
 from harness.sidecar import (Sidecar, app, apps, ask, changed_environment, cluster, listener,
                              namespace_or_skip, route, run, run_unprivileged, wait_until)
 from harness.wire import RawClient
 
-TIMEOUT = 30
 OK = route(respond={"status": 200})
 
 
@@ -29,14 +29,14 @@ def admin_socket():
 @pytest.fixture
 def network():
     """Keeps listeners on all addresses away from the machine's own network."""
-    namespace = namespace_or_skip(pytest)
+    namespace = namespace_or_skip()
     with namespace.entered():
         yield namespace
     namespace.close()
 
 
 def get(host, port, target="/"):
-    with socket.create_connection((host, port), TIMEOUT) as connection:
+    with socket.create_connection((host, port), DEADLINE) as connection:
         connection.sendall(f"GET {target} HTTP/1.1\r\nHost: a\r\nConnection: close\r\n\r\n".encode())
         return int(connection.makefile("rb").readline().split()[1])
 
@@ -152,7 +152,7 @@ def test_an_inbound_drain_serves_outgoing_calls_until_sigterm(network):
             assert run("drain", "--inbound", "-c", sidecar.config).returncode == 0
             assert b"draining" in sidecar.admin("/ready").body
             inbound.assert_closed()
-            wait_until(lambda: not accepts(8080), TIMEOUT, "the end of the inbound listener")
+            wait_until(lambda: not accepts(8080), DEADLINE, "the end of the inbound listener")
             assert run("live", "-c", sidecar.config).returncode == 0
             response = ask(outgoing)
             assert response.status == 200 and not response.closes and get("127.0.0.1", 8081) == 200

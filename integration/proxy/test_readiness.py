@@ -2,16 +2,14 @@
 import contextlib
 import signal
 import socket
-import time
 
 import pytest
 
-from harness import free_port, toml_table
+from harness import clock, free_port, toml_table
+from harness.clock import DEADLINE
 from harness.sidecar import Sidecar, app, cluster, route, run, wait_until
 from harness.upstream import ScriptedUpstream
 from harness.wrapped import SECRET, Wrapper
-
-TIMEOUT = 30
 
 
 def reason(sidecar):
@@ -21,11 +19,11 @@ def reason(sidecar):
 
 
 def becomes_ready(sidecar):
-    wait_until(lambda: not reason(sidecar), TIMEOUT, "readiness", 0.05)
+    wait_until(lambda: not reason(sidecar), DEADLINE, "readiness", 0.05)
 
 
 def becomes_unready(sidecar, text):
-    wait_until(lambda: text in reason(sidecar), TIMEOUT, f"the reason '{text}'", 0.05)
+    wait_until(lambda: text in reason(sidecar), DEADLINE, f"the reason '{text}'", 0.05)
 
 
 def member(name, members, body="", **keys):
@@ -94,7 +92,7 @@ def test_probes_begin_with_the_first_question_and_rest_beside_open_connections()
         with sidecar.client() as client:
             assert client.request(b"GET / HTTP/1.1\r\nHost: a\r\n\r\n").status == 200
             before = len(upstream.connections)
-            time.sleep(3.2)  # what is tested: three rounds
+            clock.sleep(3.2)  # what is tested: three rounds
             assert reason(sidecar) == "" and len(upstream.connections) <= before + 1
 
 
@@ -105,7 +103,7 @@ def test_a_restart_within_hold_keeps_the_sidecar_ready():
         first.stop()
         with sidecar.client() as client:
             client.send(b"GET / HTTP/1.1\r\nHost: a\r\n\r\n")
-            wait_until(lambda: "is unhealthy" in sidecar.log(), TIMEOUT, "the refusal")
+            wait_until(lambda: "is unhealthy" in sidecar.log(), DEADLINE, "the refusal")
             assert reason(sidecar) == ""
             with ScriptedUpstream(port=first.port):
                 assert client.response().status == 200 and reason(sidecar) == ""
@@ -124,7 +122,7 @@ def test_other_clusters_and_added_ones_do_not_count():
             assert reason(sidecar) == ""
             assert sidecar.reload(body + cluster("added", free_port(), health={},
                                                  limits={"hold": "0s"}))[0] == 200
-            wait_until(lambda: "cluster added: " in sidecar.log(), TIMEOUT, "the failed check")
+            wait_until(lambda: "cluster added: " in sidecar.log(), DEADLINE, "the failed check")
             assert reason(sidecar) == ""
 
 
@@ -161,9 +159,9 @@ def test_a_cold_program_calls_out_while_an_inbound_drain_stops_it():
         script = (f"trap 'sleep 1; curl -s 127.0.0.1:{sidecar.port}/last; exit 0' TERM; echo up >started; "
                   "while :; do sleep 0.1; done")
         with Wrapper(f"127.0.0.1:{sidecar.admin_port}", ["sh", "-c", script]) as wrapper:
-            wait_until(lambda: wrapper.words("started"), TIMEOUT, "the program")
+            wait_until(lambda: wrapper.words("started"), DEADLINE, "the program")
             assert run("drain", "--inbound", "-c", sidecar.config).returncode == 0
-            wait_until(lambda: "until SIGTERM" in sidecar.log(), TIMEOUT, "the end of the hand-over")
+            wait_until(lambda: "until SIGTERM" in sidecar.log(), DEADLINE, "the end of the hand-over")
             assert [request.target for request in other.requests] == [b"/last"]
             assert sidecar.get().status == 200
             sidecar.signal(signal.SIGTERM)

@@ -75,7 +75,7 @@ def test_a_good_management_port_does_not_bring_back_an_endpoint_that_refuses(sid
         use(sidecar, to(port, health={**CHECK, "port": management.port}, limits={"hold": "60s"}))
         assert first_verdict(sidecar, port) == "healthy"
         before = failed_checks()
-        with sidecar.client(timeout=30) as client:
+        with sidecar.client() as client:
             client.send(b"GET /held HTTP/1.1\r\nHost: test\r\n\r\n")
             wait_until(lambda: failed_checks() >= before + 3, what="probes of the endpoint's own port")
             assert len(management.heads) == 1

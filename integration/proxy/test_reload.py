@@ -1,16 +1,17 @@
 """What a request keeps when the configuration changes under it: everything that it began with, until its
 end."""
 import contextlib
-import time
 
 import pytest
 
-from harness import accepts, toml_table
+from harness import accepts, clock, toml_table
 from harness.exposition import scrape
 from harness.resilience import (GENEROUS_RETRY, Gate, Subject, Waiting, cluster_of, echo, endpoints, status,
                                 wait_for_state, wait_until_idle)
 from harness.sidecar import Sidecar, cluster, listener, request_bytes, route, wait_until
 from harness.wire import RawClient
+
+pytestmark = pytest.mark.over_http2
 
 
 @pytest.fixture(scope="module")
@@ -36,7 +37,7 @@ def is_left_alone(app):
     """Closed connections alone do not show that the checks have ended: there is none between two checks,
     either."""
     asked = len(app.heads)
-    time.sleep(1)  # four intervals
+    clock.sleep(1)  # four intervals
     return app.settled() and len(app.heads) == asked and all(c.closed_by_proxy.is_set()
                                                              for c in app.connections)
 

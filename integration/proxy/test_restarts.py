@@ -5,15 +5,17 @@ import signal
 import socket
 import struct
 import threading
-import time
 
 import pytest
 
-from harness import free_port, not_applicable
+from harness import clock, free_port, not_applicable
+from harness.clock import DEADLINE
 from harness.resilience import cluster_of, endpoint_of, wait_until_idle
 from harness.restarts import Application, Requests, kill_and_start, lost
 from harness.sidecar import Sidecar, cluster, route, wait_until
 from harness.upstream import ScriptedUpstream
+
+pytestmark = pytest.mark.over_http2
 
 
 @pytest.mark.parametrize("keep_alive", [True, False], ids=["keep-alive", "close"])
@@ -40,7 +42,7 @@ def test_a_process_that_dies_closes_its_listener_last():
         connection.recv(4096)
         connection.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
         connection.close()
-        time.sleep(0.003)
+        clock.sleep(0.003)
         dying.close()
 
     with Sidecar(route(cluster="app") + cluster("app", port)) as sidecar:
@@ -48,10 +50,10 @@ def test_a_process_that_dies_closes_its_listener_last():
         process.start()
         with concurrent.futures.ThreadPoolExecutor() as pool:
             response = pool.submit(sidecar.get)
-            process.join(20)
+            process.join(DEADLINE)
             wait_until(lambda: cluster_of(sidecar)["pending"] == 1)
             with ScriptedUpstream(port=port) as born_again:
-                assert response.result(20).status == 200
+                assert response.result(DEADLINE).status == 200
                 assert len(born_again.requests) == 1
 
 

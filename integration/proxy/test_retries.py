@@ -1,15 +1,17 @@
 """Retries: what is sent again, how often, where to and when; and what never is."""
 import threading
-import time
 
 import pytest
 
-from harness import free_port
+from harness import clock, free_port
+from harness.clock import DEADLINE
 from harness.exposition import scrape
 from harness.resilience import (GENEROUS_RETRY, Gate, PerTarget, Subject, Turns, closes, echo, endpoints,
                                 flags_of, heads, line_of, ports, resets, silent, status, wait_until_idle)
 from harness.sidecar import Sidecar, ask, cluster, request_bytes, route, wait_until
 from harness.wire import RawClient, Truncated, chunked, wire_name
+
+pytestmark = pytest.mark.over_http2
 
 
 @pytest.fixture(scope="module")
@@ -331,11 +333,11 @@ def test_the_floor_of_the_budget(serve):
     one."""
     with endpoints(Turns(status(503))) as (a,):
         sidecar = serve(a.port, retry={"budget": {"ratio": 0.0, "min_per_second": 3}}, route_name="floor")
-        began = time.monotonic()
+        began = clock.now()
         with sidecar.client() as client:
             for _ in range(50):
                 ask(client)
-        took = time.monotonic() - began
+        took = clock.now() - began
         assert 3 <= heads(a) - 50 <= 3 + 3 * took + 1
 
 
@@ -361,7 +363,7 @@ def test_retry_after_is_respected(serve):
     turns = Turns(status(503, fields=[(b"Retry-After", b"1")]), echo)
     with endpoints(turns) as (a,):
         sidecar = serve(a.port, retry={"backoff": {"base": "1ms", "max": "2s"}})
-        began = time.monotonic()
+        began = clock.now()
         assert sidecar.get().status == 200
         assert 0.99 <= turns.times[1] - began
 
@@ -394,9 +396,9 @@ def test_the_route_timeout_bounds_all_attempts(serve):
     turns = Turns(silent)
     with endpoints(turns) as (a,):
         sidecar = serve(a.port, timeout="250ms", retry={"attempts": 10, "per_try_timeout": "60ms"})
-        began = time.monotonic()
+        began = clock.now()
         response = sidecar.get("/route-timeout")
-        took = time.monotonic() - began
+        took = clock.now() - began
         assert response.status == 504 and 0.2 <= took
         assert "UT" in flags_of(sidecar, "/route-timeout")
         assert 2 <= turns.count() <= 5
@@ -514,7 +516,7 @@ def test_a_response_that_breaks_off_cuts_the_client(serve, subject, head, how):
     def breaks(exchange):
         exchange.read_body()
         exchange.send(head)
-        gate.wait(10)
+        gate.wait(DEADLINE)
         getattr(exchange.connection, how)()
 
     gate = threading.Event()
@@ -671,9 +673,9 @@ def test_a_deadline_that_ends(trusting):
     turns = Turns(silent)
     with endpoints(turns) as group:
         sidecar = trusting.serve(*ports(group), retry=GENEROUS_RETRY)
-        began = time.monotonic()
+        began = clock.now()
         response = sidecar.get("/deadline-ends", fields=[("Outrider-Deadline-Ms", "150")])
-        assert response.status == 504 and 0.14 <= time.monotonic() - began
+        assert response.status == 504 and 0.14 <= clock.now() - began
         assert b"error=http_response_timeout" in response.one("proxy-status")
         assert flags_of(sidecar, "/deadline-ends") == {"UT"}
         wait_until_idle(sidecar)

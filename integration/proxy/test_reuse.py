@@ -6,6 +6,7 @@ import socket
 
 import pytest
 
+from harness.clock import DEADLINE
 from harness.frames import FrameClient
 from harness.http2_upstream import Http2Upstream
 from harness.ledger_group import Group, Ledger
@@ -84,7 +85,7 @@ def test_clients_share_connections_where_the_cluster_says_so(serve, mode):
 
 
 def test_clients_share_connections_to_other_hosts():
-    namespace = namespace_or_skip(pytest, addresses=["192.0.2.1"])
+    namespace = namespace_or_skip(addresses=["192.0.2.1"])
     with contextlib.closing(namespace), namespace.entered():
         with ScriptedUpstream(numbered, host="192.0.2.1") as app:
             with Sidecar(route(cluster="app") + cluster("app", f"192.0.2.1:{app.port}")) as sidecar:
@@ -93,12 +94,12 @@ def test_clients_share_connections_to_other_hosts():
 
 def test_a_connection_to_a_unix_socket_serves_one_client_connection(serve, tmp_path):
     with socket.create_server(str(tmp_path / "app"), family=socket.AF_UNIX) as listening:
-        listening.settimeout(20)
+        listening.settimeout(DEADLINE)
         sidecar = serve(f"unix:{tmp_path}/app")
         with sidecar.client() as client:
             client.send(request_bytes())
             upstream = listening.accept()[0]
-            upstream.settimeout(20)
+            upstream.settimeout(DEADLINE)
             upstream.recv(4096)
             upstream.sendall(b"HTTP/1.1 204 No Content\r\n\r\n")
             assert client.response().status == 204
@@ -216,7 +217,7 @@ def test_a_login_serves_its_own_client_and_no_stranger(serve, mode, field, schem
             for _ in range(10):
                 assert (sidecar.get().status, ask(alice).body) == (401, b"alice")
         (tied,) = [one for app in apps for one in app.connections if hasattr(one, "user")]
-        assert tied.closed_by_proxy.wait(20)
+        assert tied.closed_by_proxy.wait(DEADLINE)
 
 
 def test_a_login_stays_with_one_of_several_weighted_clusters():
@@ -281,7 +282,7 @@ def test_a_tie_passes_through_two_sidecars(serve, protocol):
                 for _ in range(3):
                     assert (outer.get().status, ask(alice).body) == (401, b"alice")
             (tied,) = [one for one in app.connections if hasattr(one, "user")]
-            assert tied.closed_by_proxy.wait(20)
+            assert tied.closed_by_proxy.wait(DEADLINE)
 
 
 @pytest.mark.parametrize("method, body", [("POST", b"1"), ("GET", None)])

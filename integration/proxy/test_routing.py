@@ -3,11 +3,11 @@ balancers, DNS."""
 import collections
 import socket
 import threading
-import time
 
 import pytest
 
-from harness import free_port
+from harness import clock, free_port
+from harness.clock import DEADLINE
 from harness.dns_server import DnsServer
 from harness.exposition import scrape
 from harness.sidecar import Load, Sidecar, app, apps, ask, cluster, namespace_or_skip, route, wait_until
@@ -353,7 +353,7 @@ def test_a_copy_that_falls_behind_is_counted():
     gate = threading.Event()
 
     def late(exchange):
-        assert gate.wait(20)
+        assert gate.wait(DEADLINE)
         exchange.read_body()
         exchange.reply()
 
@@ -414,17 +414,17 @@ def test_a_bad_shadow_does_not_delay_the_client(script):
     with app() as upstream, app(script=script) as shadow, Sidecar(mirrored(upstream, shadow.port)) as sidecar:
         body = b"m" * 3_000_000
         with sidecar.client() as client:
-            began = time.monotonic()
+            began = clock.now()
             for number in range(10):
                 assert ask(client, f"/{number}").status == 200
             assert ask(client, "/up", method="POST", body=body).body == body
-            assert time.monotonic() - began < 5
+            assert clock.now() - began < 5
         assert len(upstream.requests) == 11
         # And it does not hold up the end.
-        began = time.monotonic()
+        began = clock.now()
         sidecar.signal(15)
         assert sidecar.wait() == 0
-        assert time.monotonic() - began < 4
+        assert clock.now() - began < 4
 
 
 @pytest.mark.parametrize("how", ["refused", "blackhole", "no endpoint"])
@@ -440,10 +440,10 @@ def test_a_dead_shadow_does_not_delay_the_client(how):
         if how == "no endpoint":
             body = body.replace(f'"127.0.0.1:{port}"', '"name.invalid:80"')
         with Sidecar(body, drain={"delay": "0s", "timeout": "1s"}) as sidecar, sidecar.client() as client:
-            began = time.monotonic()
+            began = clock.now()
             for number in range(20):
                 assert ask(client, f"/{number}", method="POST", body=b"x" * 100000).status == 200
-            assert time.monotonic() - began < 5
+            assert clock.now() - began < 5
 
 
 def test_a_hung_shadow_is_bounded():
@@ -489,7 +489,7 @@ def test_least_request_avoids_a_slow_endpoint():
 
     def slow(exchange):
         exchange.read_body()
-        gate.wait(20)
+        gate.wait(DEADLINE)
         exchange.reply(fields=[(b"X-App", b"slow")], body=b"")
 
     with apps("b", "c") as (b, c), app(script=slow) as one:
@@ -604,7 +604,7 @@ class Somewhere(ScriptedUpstream):
 
         super().__init__(respond)
         self._listener.shutdown(socket.SHUT_RDWR)
-        self._acceptor.join(5)
+        self._acceptor.join(DEADLINE)
         self._listener.close()
         self._listener = socket.socket(socket.AF_INET, socket.SOCK_STREAM)
         self._listener.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
@@ -619,7 +619,7 @@ class Somewhere(ScriptedUpstream):
 def namespace(tmp_path_factory):
     resolv = tmp_path_factory.mktemp("dns") / "resolv.conf"
     resolv.write_text("nameserver 127.0.0.1\noptions timeout:1 attempts:1\n")
-    one = namespace_or_skip(pytest, files={"/etc/resolv.conf": resolv})
+    one = namespace_or_skip(files={"/etc/resolv.conf": resolv})
     with one.entered():
         yield one
     one.close()
@@ -685,10 +685,10 @@ def test_early_lookups_are_bounded_and_go_on_while_the_name_is_gone(namespace):
     with DnsServer({("a.ledger", "A"): (300, ["127.0.0.1"])}) as dns, \
             Sidecar(body, prefix=namespace.prefix) as sidecar:
         del dns.zone["a.ledger", "A"]
-        began = time.monotonic()
+        began = clock.now()
         # Each lookup asks for A and for AAAA.
         wait_until(lambda: sidecar.get().status >= 500 and dns.count("a.ledger") >= 2 * 5, 20, "five lookups")
-        assert time.monotonic() - began > 0.7
+        assert clock.now() - began > 0.7
         dns.zone["a.ledger", "A"] = (300, ["127.0.0.2"])
         wait_until(lambda: endpoints_of(sidecar) == ["127.0.0.2:18080"], 20, "the new address")
 

@@ -6,14 +6,17 @@ import signal
 import socket
 import subprocess
 import threading
-import time
 
 import pytest
 
-from harness import accepts, free_port
-from harness.sidecar import (PROGRAM, Load, Sidecar, app, apps, ask, cluster, listener, request_bytes, route,
-                             run, run_unprivileged, wait_until)
+from harness import accepts, clock, free_port
+from harness.built import PROGRAM
+from harness.clock import DEADLINE
+from harness.sidecar import (Load, Sidecar, app, apps, ask, cluster, listener, request_bytes, route, run,
+                             run_unprivileged, wait_until)
 from harness.wire import ProtocolError, RawClient
+
+pytestmark = [pytest.mark.over_http2, pytest.mark.threads]
 
 WORKERS = 3
 
@@ -42,7 +45,7 @@ class Gate:
     def __call__(self, exchange):
         exchange.read_body()
         self.reached.release()
-        self.open.wait(30)
+        self.open.wait(DEADLINE)
         exchange.reply(body=b"late")
 
 
@@ -54,7 +57,7 @@ def test_sigterm_under_load_loses_no_request(upstream):
         with Load(sidecar.port, clients=12, until_refused=True) as load:
             load.wait_for_responses(300)
             sidecar.signal(signal.SIGTERM)
-            load.join(20)  # every client goes on until its connection is refused
+            load.join(DEADLINE)  # every client goes on until its connection is refused
         load.assert_no_failures()
         assert load.closes >= 12, "connections that were in use were told to close"
         ended_cleanly(sidecar)
@@ -70,24 +73,24 @@ def test_sigterm_without_delay_loses_no_request(upstream):
             with Load(sidecar.port, clients=8, until_refused=True, requests_per_connection=3) as load:
                 load.wait_for_responses(100)
                 sidecar.signal(signal.SIGTERM)
-                load.join(20)
+                load.join(DEADLINE)
             load.assert_no_failures()
             ended_cleanly(sidecar)
 
 
 def test_ready_fails_at_once_and_listeners_close_after_the_delay(upstream):
     with Sidecar(plain(upstream), workers=WORKERS, drain={"delay": "2s", "timeout": "5s"}) as sidecar:
-        began = time.monotonic()
+        began = clock.now()
         sidecar.signal(signal.SIGTERM)
         response = wait_until(lambda: not_ready(sidecar), 1.5, "the 503 of /ready")
         assert b"draining" in response.body
         assert sidecar.admin("/live").status == 200
         assert sidecar.get("/still").status == 200, "requests are accepted until the delay is over"
-        assert time.monotonic() - began < 2.0, "the machine is too slow for this test to say anything"
+        assert clock.now() - began < 2.0, "the machine is too slow for this test to say anything"
         wait_until(lambda: not accepts(sidecar.port), 20, "the listeners' end")
-        assert time.monotonic() - began >= 1.95
+        assert clock.now() - began >= 1.95
         ended_cleanly(sidecar)
-        assert time.monotonic() - began < 15
+        assert clock.now() - began < 15
 
 
 def not_ready(sidecar):
@@ -105,7 +108,7 @@ def test_responses_of_a_draining_sidecar_close_their_connections(upstream):
             assert ask(idle, "/one").status == 200
             upstream.script = gate
             busy.send(request_bytes("/two"))
-            assert gate.reached.acquire(timeout=10)
+            assert gate.reached.acquire(timeout=DEADLINE)
             sidecar.signal(signal.SIGTERM)
             wait_until(lambda: not accepts(sidecar.port), 20, "the listener's end")
             gate.open.set()
@@ -126,7 +129,7 @@ def test_a_pipeline_in_flight_is_served_whole(upstream):
         upstream.script = gate
         client.send(b"".join(request_bytes(f"/{number}") for number in range(4)))
         for _ in range(4):
-            assert gate.reached.acquire(timeout=10)
+            assert gate.reached.acquire(timeout=DEADLINE)
         sidecar.signal(signal.SIGTERM)
         wait_until(lambda: not accepts(sidecar.port), 20, "the listener's end")
         gate.open.set()
@@ -150,7 +153,7 @@ def test_a_body_that_streams_is_finished(upstream):
     with Sidecar(plain(upstream), drain={"delay": "0s", "timeout": "10s"}) as sidecar, \
          sidecar.client() as client:
         client.send(b"POST /up HTTP/1.1\r\nHost: test\r\nContent-Length: 10\r\n\r\n12345")
-        assert received.wait(10)
+        assert received.wait(DEADLINE)
         sidecar.signal(signal.SIGTERM)
         wait_until(lambda: not accepts(sidecar.port), 20, "the listener's end")
         client.send(b"67890")
@@ -164,11 +167,11 @@ def test_drain_timeout_cuts_a_hung_exchange(upstream):
     with Sidecar(plain(upstream), drain={"delay": "0s", "timeout": "1s"}) as sidecar, \
          sidecar.client() as client:
         client.send(request_bytes("/hangs"))
-        assert gate.reached.acquire(timeout=10)
-        began = time.monotonic()
+        assert gate.reached.acquire(timeout=DEADLINE)
+        began = clock.now()
         sidecar.signal(signal.SIGTERM)
         ended_cleanly(sidecar)
-        took = time.monotonic() - began
+        took = clock.now() - began
         assert 0.95 <= took, took
         assert "1 exchanges were aborted" in sidecar.log()
         assert client.wire.rest() == b""
@@ -182,7 +185,7 @@ def test_a_second_signal_ends_it_at_once(upstream, second):
     with Sidecar(plain(upstream), workers=WORKERS, drain={"delay": "1h", "timeout": "1h"}) as sidecar:
         with sidecar.client() as client:
             client.send(request_bytes("/hangs"))
-            assert gate.reached.acquire(timeout=10)
+            assert gate.reached.acquire(timeout=DEADLINE)
             sidecar.signal(signal.SIGTERM)
             wait_until(lambda: not_ready(sidecar), 20, "the drain")
             sidecar.signal(second)
@@ -376,7 +379,7 @@ def test_a_log_reader_that_goes_away_does_not_end_it(upstream):
                                  5, "the dropped lines' count")
             assert metrics
             child.send_signal(signal.SIGTERM)
-            assert child.wait(10) == 0
+            assert child.wait(DEADLINE) == 0
         finally:
             child.kill()
             child.wait()
@@ -493,7 +496,7 @@ def test_it_starts_and_stops_again_and_again(upstream):
             with RawClient(sidecar.port) as client:
                 assert ask(client).status == 200
             child.send_signal(signal.SIGTERM)
-            assert child.wait(10) == 0, child.stderr.read()
+            assert child.wait(DEADLINE) == 0, child.stderr.read()
         except (ProtocolError, OSError, AssertionError):
             child.kill()
             raise

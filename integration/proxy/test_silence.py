@@ -4,11 +4,10 @@ The sidecar's clock runs 100 times too fast, so its five minutes take 3 s. Its s
 timer fires only when traffic wakes the worker.
 """
 import concurrent.futures
-import time
 
 import pytest
 
-from harness import faulty_clock
+from harness import clock, faulty_clock
 from harness.frames import FrameClient
 from harness.http2_upstream import Http2Upstream
 from harness.resilience import echo, silent
@@ -24,7 +23,7 @@ PATIENT = {"header_timeout": "24h", "idle_timeout": "24h", "body_idle_timeout": 
 def slowly():
     for _ in range(PIECES):
         yield b"x"
-        time.sleep(5 / SPEED)
+        clock.sleep(5 / SPEED)
 
 
 def application(exchange):
@@ -42,7 +41,7 @@ def application(exchange):
             exchange.connection.wire.exactly(SIP)
         exchange.reply(body=b"x" * PIECES, framing="close")
     elif kind == b"poll":
-        time.sleep(90 / SPEED)
+        clock.sleep(90 / SPEED)
         exchange.reply(body=b"x" * PIECES)
     else:
         (silent if kind == b"silent" else echo)(exchange)
@@ -65,8 +64,8 @@ def sidecar(upstream, tmp_path_factory):
     def on(name, to="app", **keys):
         return route(name, match={"path_prefix": "/" + name}, cluster=to, **keys)
 
-    clock = faulty_clock.FaultyClock(tmp_path_factory.mktemp("clock"))
-    clock.set_rate(SPEED - 1)
+    faulty = faulty_clock.FaultyClock(tmp_path_factory.mktemp("clock"))
+    faulty.set_rate(SPEED - 1)
     with Http2Upstream(accepts_over_http2, early=True) as http2, Sidecar(
             on("plain") + on("total", timeout="5m") + on("keyed", idempotency={"store": "keys"})
             + on("collapsed", collapse={}) + on("buffered", buffer_body="32MiB")
@@ -76,9 +75,9 @@ def sidecar(upstream, tmp_path_factory):
             + cluster("narrow", upstream.port, connect_timeout="24h", read_timeout="0s",
                       limits={"max_connections": 1}) + '[store.keys]\nkind = "memory"\n',
             inbound=PATIENT, drain={"timeout": "1h"},
-            environment={"LD_PRELOAD": faulty_clock.library(), **clock.environment()}) as one:
+            environment={"LD_PRELOAD": clock.preload(faulty_clock.library()), **faulty.environment()}) as one:
         yield one
-    clock.close()
+    faulty.close()
 
 
 def at_once(sidecar, jobs):

@@ -4,17 +4,21 @@ What it does is seen in what it costs: the CPU time of a process whose responses
 with the same work side by side, one spinning, so that a busy machine changes both.
 """
 import os
-import time
 
+import pytest
+
+from harness import clock
 from harness.sidecar import Sidecar, ask, cluster, route, wait_until
 from harness.upstream import ScriptedUpstream
 from harness.wire import RawClient
+
+pytestmark = pytest.mark.realtime
 
 LATENCY = 0.02
 
 
 def late(exchange):
-    time.sleep(LATENCY)  # the upstream's work
+    clock.sleep(LATENCY)  # the upstream's work
     exchange.reply(body=exchange.request.target)
 
 
@@ -64,8 +68,8 @@ def test_responses_come_alike_and_only_waiting_for_them_costs():
             # Connections that stand and wait for nothing cost what they cost without. Bounded by the time
             # that passes here.
             idle = Cost(spinning)
-            began = time.monotonic()
-            wait_until(lambda: time.monotonic() - began > 0.3, 10)
+            began = clock.now()
+            wait_until(lambda: clock.now() - began > 0.3, 10)
             assert idle.now() < 0.15, "it polls with nothing outstanding"
 
 

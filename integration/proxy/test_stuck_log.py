@@ -4,10 +4,11 @@ import fcntl
 import os
 import signal
 import threading
-import time
 
 import pytest
 
+from harness import clock
+from harness.clock import DEADLINE
 from harness.exposition import scrape
 from harness.sidecar import Sidecar, app, ask, cluster, route, wait_until
 
@@ -28,7 +29,7 @@ class Unread:
     def _read(self):
         while self.sidecar.alive():
             self.take()
-            time.sleep(0.01)  # the pause of a poll, bounded by the process's life
+            clock.sleep(0.01)  # the pause of a poll, bounded by the process's life
         self.take()
 
     def take(self):
@@ -45,7 +46,7 @@ class Unread:
     def __exit__(self, *_):
         if self.sidecar.alive():
             self.sidecar.child.kill()
-            self.sidecar.child.wait(10)
+            self.sidecar.child.wait(DEADLINE)
         self.sidecar._forget()
         os.close(self.reader)
 
@@ -92,10 +93,10 @@ def test_nothing_blocks_on_a_full_pipe(upstream):
         sidecar.write("".join(f"unknown_key_{number} = 1\n" for number in range(50)))  # 50 errors a reload
         wait_until(lambda: [sidecar.admin("/reload", "POST").status for _ in range(50)]
                    and scrape(sidecar).value("outrider_log_dropped_total") > 0, 30, "lines that are dropped")
-        began = time.monotonic()
+        began = clock.now()
         sidecar.signal(signal.SIGTERM)
-        assert sidecar.wait(10) == 0
-        assert time.monotonic() - began < 8
+        assert sidecar.wait(DEADLINE) == 0
+        assert clock.now() - began < 8
 
 
 def test_the_last_lines_are_written_when_the_reader_resumes(upstream):
@@ -103,8 +104,8 @@ def test_the_last_lines_are_written_when_the_reader_resumes(upstream):
         fill(unread)
         unread.sidecar.signal(signal.SIGTERM)
         unread.reading.start()
-        assert unread.sidecar.wait(10) == 0
-        unread.reading.join(10)
+        assert unread.sidecar.wait(DEADLINE) == 0
+        unread.reading.join(DEADLINE)
         own = [line for line in unread.text.decode().splitlines() if not line.startswith("{")]
         assert any("is ejected" in line or "is unhealthy" in line for line in own), own
         assert own[-1].endswith("drained"), own[-3:]

@@ -8,11 +8,16 @@ import tomllib
 import pytest
 
 from harness import accepts
-from harness.sidecar import PROGRAM, Sidecar, route
+from harness.built import PROGRAM
+from harness.clock import DEADLINE
+from harness.sidecar import Sidecar, route
 
 ROOT = pathlib.Path(__file__).parents[2]
-pytestmark = pytest.mark.skipif(not shutil.which("systemd-analyze"),
-                                reason="no systemd (scripts/setup nightly)")
+pytestmark = [
+    pytest.mark.nightly,
+    pytest.mark.realtime,
+    pytest.mark.skipif(not shutil.which("systemd-analyze"), reason="no systemd (scripts/setup nightly)"),
+]
 
 
 def test_the_units_are_valid_and_fit_the_packaged_file(tmp_path):
@@ -21,7 +26,7 @@ def test_the_units_are_valid_and_fit_the_packaged_file(tmp_path):
         text = (ROOT / "deploy" / name).read_text()
         (tmp_path / name).write_text(text.replace("/usr/local/bin/outrider", PROGRAM))
     result = subprocess.run(["systemd-analyze", "verify", *(tmp_path / name for name in names)],
-                            capture_output=True, text=True, timeout=60)
+                            capture_output=True, text=True, timeout=DEADLINE)
     assert result.returncode == 0 and "outrider" not in result.stderr, result.stderr
     packaged = tomllib.loads((ROOT / "examples/smallest.toml").read_text())
     assert re.findall(r"^ListenStream=(.*)", (tmp_path / "outrider.socket").read_text(), re.M) == [

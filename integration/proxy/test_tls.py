@@ -10,7 +10,8 @@ import time
 import pytest
 from cryptography import x509
 
-from harness import toml_table
+from harness import clock, toml_table
+from harness.clock import DEADLINE
 from harness.exposition import scrape
 from harness.pki import (DOMAIN, LEDGER, ROOT, STRANGER, WEB, TlsClient, TlsSidecar, TlsUpstream,
                          client_context, echo, get_as, tls_section)
@@ -88,7 +89,7 @@ def test_a_wrong_certificate_gets_an_alert_and_reaches_nothing(server, kind, ver
 def test_no_session_is_resumed(server, version):
     context, session = client_context(WEB, version), None
     for _ in range(2):
-        with context.wrap_socket(socket.create_connection(("127.0.0.1", server.port), 10),
+        with context.wrap_socket(socket.create_connection(("127.0.0.1", server.port), DEADLINE),
                                  session=session) as sock:
             sock.sendall(request_bytes())
             assert sock.recv(12) == b"HTTP/1.1 200"
@@ -101,7 +102,8 @@ def test_curl(server, option, version):
     done = subprocess.run(["curl", "-sS", "--noproxy", "*", option, "--cacert", ROOT.ca,
                            "--cert", WEB.certificate, "--key", WEB.key, "-H", "Outrider-Caller: forged",
                            "-H", "Outrider_Caller: forged", "-w", " %{http_version}",
-                           f"https://127.0.0.1:{server.port}/x"], capture_output=True, text=True, timeout=20)
+                           f"https://127.0.0.1:{server.port}/x"], capture_output=True, text=True,
+                          timeout=DEADLINE)
     assert done.stdout == f"/x {version}", done.stderr
     assert ([value for name, value in server.upstream.requests[0].fields if b"caller" in name.lower()]
             == [WEB.name.encode()])
@@ -384,8 +386,8 @@ def test_when_a_peer_expires_its_connections_finish_and_take_nothing_new(server)
 def test_a_mix_of_renewals_expiries_reloads_and_vanishing_clients_loses_nothing(server, rng, protocol):
     """OUTRIDER_TLS_SECONDS makes it longer."""
     def client(chance):
-        while time.monotonic() < end:
-            with TlsClient(outer.port, version=chance.choice(VERSIONS), timeout=30) as connection:
+        while clock.now() < end:
+            with TlsClient(outer.port, version=chance.choice(VERSIONS), timeout=DEADLINE) as connection:
                 for _ in range(chance.randrange(6)):
                     body = chance.randbytes(chance.choice([1, 300, 16384, 70_000, 500_000]))
                     sent = request_bytes(method="POST", body=body)
@@ -395,7 +397,7 @@ def test_a_mix_of_renewals_expiries_reloads_and_vanishing_clients_loses_nothing(
                         break
                     response = connection.request(sent)
                     assert (response.status, response.body == body) == (200, True), response.body[:300]
-                    time.sleep(chance.random() / 50)  # spares the machine
+                    clock.sleep(chance.random() / 50)  # spares the machine
 
     def settings(name):
         return to(inner.port, tls="mutual", protocol=protocol, server_name=name, connect_timeout="10s")
@@ -408,7 +410,7 @@ def test_a_mix_of_renewals_expiries_reloads_and_vanishing_clients_loses_nothing(
                 sidecar.mount(ROOT.issue(LEDGER.name, "ledger.internal", lasts=rng.choice([5, 6])))
                 assert sidecar.reload()[0] == 200
         renew()
-        end = time.monotonic() + float(os.environ.get("OUTRIDER_TLS_SECONDS", 6))
+        end = clock.now() + float(os.environ.get("OUTRIDER_TLS_SECONDS", 6))
         clients = [pool.submit(client, random.Random(rng.random())) for _ in range(3)]
         while concurrent.futures.wait(clients, 0.5).not_done:
             if rng.random() < 0.1:

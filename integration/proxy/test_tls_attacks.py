@@ -9,10 +9,10 @@ import ssl
 import struct
 import subprocess
 import threading
-import time
 
 import pytest
 
+from harness import clock
 from harness.pki import WEB, TlsClient, TlsSidecar, client_context, get_as
 from harness.sidecar import ask, is_closed, request_bytes, route, wait_until
 from harness.wire import RawClient, Wire
@@ -33,9 +33,9 @@ def sidecar(served, report, request):
 
     def probe():
         while not stopping.wait(0.005) or not times:
-            began = time.monotonic()
+            began = clock.now()
             assert ask(client).status == 200
-            times.append(time.monotonic() - began)
+            times.append(clock.now() - began)
 
     with TlsClient(served.port) as client:
         thread = threading.Thread(target=probe)

@@ -10,9 +10,10 @@ import termios
 
 import pytest
 
-from harness.sidecar import PROGRAM, Sidecar, route, wait_until
+from harness.built import PROGRAM
+from harness.clock import DEADLINE
+from harness.sidecar import Sidecar, route, wait_until
 
-TIMEOUT = 30
 ENTER, LEAVE = "\x1b[?1049h", "\x1b[?25h\x1b[?1049l"
 
 
@@ -51,7 +52,7 @@ class Top:
         return re.sub(r"\x1b\[[0-9;?]*[a-zA-Z]|\r", "", frames[-1]).split("\n") if frames else []
 
     def shows(self, text):
-        wait_until(lambda: text in "\n".join(self.screen()), TIMEOUT, f"{text!r} on the screen")
+        wait_until(lambda: text in "\n".join(self.screen()), DEADLINE, f"{text!r} on the screen")
 
     def type(self, keys):
         os.write(self.master, keys)
@@ -60,8 +61,8 @@ class Top:
         return self.output().endswith(LEAVE) and termios.tcgetattr(self.slave) == self.settings
 
     def ends(self):
-        wait_until(self.restored, TIMEOUT, "the terminal as it was")
-        return self.child.wait(TIMEOUT)
+        wait_until(self.restored, DEADLINE, "the terminal as it was")
+        return self.child.wait(DEADLINE)
 
 
 @pytest.fixture(scope="module")
@@ -103,10 +104,10 @@ def test_a_suspended_top_leaves_the_terminal_to_the_shell(sidecar):
     with Top(sidecar, preexec_fn=lambda: signal.signal(signal.SIGTSTP, signal.SIG_DFL)) as top:
         top.shows("All is well")
         top.child.send_signal(signal.SIGTSTP)
-        wait_until(lambda: os.waitid(os.P_PID, top.child.pid, os.WSTOPPED | os.WNOHANG), TIMEOUT, "the stop")
-        wait_until(top.restored, TIMEOUT, "the terminal as it was")
+        wait_until(lambda: os.waitid(os.P_PID, top.child.pid, os.WSTOPPED | os.WNOHANG), DEADLINE, "the stop")
+        wait_until(top.restored, DEADLINE, "the terminal as it was")
         top.child.send_signal(signal.SIGCONT)
-        wait_until(lambda: top.output().count(ENTER) == 2, TIMEOUT, "its screen")
+        wait_until(lambda: top.output().count(ENTER) == 2, DEADLINE, "its screen")
         top.type(b"q")
         assert top.ends() == 0
 
@@ -116,7 +117,7 @@ def test_it_ends_when_its_terminal_is_gone(sidecar):
         top.shows("All is well")
         os.close(top.master)
         top.master = None
-        assert top.child.wait(TIMEOUT) == 0
+        assert top.child.wait(DEADLINE) == 0
 
 
 def test_the_chart_takes_the_width_also_after_a_resize(sidecar):
@@ -129,7 +130,7 @@ def test_the_chart_takes_the_width_also_after_a_resize(sidecar):
                 lines = top.screen()
                 return (any(re.match("requests .*[▁-█]$", line) and len(line) == columns for line in lines)
                         and max(map(len, lines)) == columns)
-            wait_until(fills, TIMEOUT, f"a chart of {columns} columns", 0.1)
+            wait_until(fills, DEADLINE, f"a chart of {columns} columns", 0.1)
 
 
 def test_what_does_not_fit_can_be_scrolled_to(sidecar):
@@ -145,5 +146,5 @@ def test_what_does_not_fit_can_be_scrolled_to(sidecar):
 
 def test_once_leaves_the_terminal_alone(sidecar):
     with Top(sidecar, "--once") as top:
-        wait_until(lambda: "route-19" in top.output(), TIMEOUT, "its output")
-        assert top.child.wait(TIMEOUT) == 0 and "\x1b" not in top.output()
+        wait_until(lambda: "route-19" in top.output(), DEADLINE, "its output")
+        assert top.child.wait(DEADLINE) == 0 and "\x1b" not in top.output()

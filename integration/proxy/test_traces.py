@@ -1,10 +1,9 @@
 """Traces: what a collector learns of requests and their attempts, and that no request waits for it."""
 import signal
-import time
 
 import pytest
 
-from harness import free_port, toml_table
+from harness import clock, free_port, toml_table
 from harness.collector import Collector
 from harness.dns_server import DnsServer
 from harness.resilience import (GENEROUS_RETRY, Subject, Turns, closes, echo, endpoints, ports, silent,
@@ -65,7 +64,7 @@ def test_a_request_and_its_attempt(serve, collector):
         assert request["client.address"] == "127.0.0.1"
         assert request["outrider.attempts"] == 1
         assert request["outrider.request_id"].encode() == upstream.heads[0].one("x-request-id")
-        assert abs(request.end / 1e9 - time.time()) < 30
+        assert abs(request.end / 1e9 - clock.wall()) < 30
         assert (attempt.name, attempt.failed, attempt["outrider.outcome"]) == ("GET", False, "success")
         assert (attempt["server.address"], attempt["server.port"]) == ("127.0.0.1", upstream.port)
         assert sent(upstream) == [(request.trace, attempt.id, "01")], \
@@ -179,14 +178,14 @@ def test_requests_do_not_wait_for_it(subject, response):
     with Collector(response) as bad, endpoints(echo) as (upstream,):
         sidecar = subject.serve(upstream.port, more=trace_table(bad.port))
         with sidecar.client() as client:
-            began = time.monotonic()
+            began = clock.now()
             count = 0
             # More than the buffers hold: what does not fit is dropped.
             while subject.counted("outrider_trace_spans_dropped_total") == 0:
                 for _ in range(500):
                     assert ask(client, "/quick").status == 200
                 count += 500
-                assert time.monotonic() - began < 60
+                assert clock.now() - began < 60
         assert bad.wait_for(lambda: bad.spans)
         assert subject.counted("outrider_trace_spans_sent_total") == 0
         assert ("cannot export spans"
@@ -231,7 +230,7 @@ def test_a_reload_changes_and_removes_it(subject, collector):
 def test_it_has_a_name(tmp_path):
     resolv = tmp_path / "resolv.conf"
     resolv.write_text("nameserver 127.0.0.1\noptions timeout:1 attempts:1\n")
-    namespace = namespace_or_skip(pytest, files={"/etc/resolv.conf": resolv})
+    namespace = namespace_or_skip(files={"/etc/resolv.conf": resolv})
     with namespace.entered(), DnsServer({}) as dns, Collector() as collector:
         body = route(respond={"body": "x"}) + trace_table(collector.port, host="collector.default")
         with Sidecar(body, prefix=namespace.prefix) as sidecar:
@@ -259,8 +258,8 @@ def test_a_slow_collector_does_not_hold_up_the_end():
         with Sidecar(route(cluster="app") + cluster("app", upstream.port)
                      + trace_table(collector.port)) as sidecar:
             assert sidecar.get("/last").status == 200
-            began = time.monotonic()
+            began = clock.now()
             sidecar.signal(signal.SIGTERM)
             assert sidecar.wait() == 0
-            assert time.monotonic() - began < 4.5, "two seconds, and what a loaded machine takes"
+            assert clock.now() - began < 4.5, "two seconds, and what a loaded machine takes"
             assert collector.wait_for(lambda: collector.spans)

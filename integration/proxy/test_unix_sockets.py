@@ -12,7 +12,9 @@ import threading
 import pytest
 
 from harness import free_port, toml_table
-from harness.sidecar import PROGRAM, Sidecar, cluster, route, wait_until
+from harness.built import PROGRAM
+from harness.clock import DEADLINE
+from harness.sidecar import Sidecar, cluster, route, wait_until
 from harness.wire import RawClient
 
 
@@ -98,7 +100,7 @@ def test_many_at_once_lose_nothing(tmp_path):
         for client in clients:
             client.start()
         for client in clients:
-            client.join(30)
+            client.join(DEADLINE)
         assert responses == [200] * 60
 
 
@@ -112,7 +114,7 @@ def test_a_request_waits_while_the_application_is_away(tmp_path):
             client.start()
             wait_until(lambda: sidecar.json("/clusters")["clusters"][0]["pending"] == 1)
             with Application(application, keeps=False):
-                client.join(20)
+                client.join(DEADLINE)
         assert responses == [200, 200]
 
 
@@ -148,7 +150,7 @@ def test_the_complete_example(tmp_path):
             with subprocess.Popen([PROGRAM, "run", "-c", str(config)], stdout=subprocess.DEVNULL,
                                   stderr=subprocess.DEVNULL) as sidecar:
                 try:
-                    subprocess.run([PROGRAM, "wait", "-c", str(config)], check=True, timeout=20)
+                    subprocess.run([PROGRAM, "wait", "-c", str(config)], check=True, timeout=DEADLINE)
                     with RawClient(port) as client:
                         assert client.request(b"GET /accounts/1 HTTP/1.1\r\nHost: test\r\n\r\n").status == 200
                     assert ask(tmp_path / "outbound.sock", "/accounts/1")[0] == 200
@@ -193,8 +195,8 @@ def test_the_admin_interface(tmp_path):
             wait_until(lambda: ask(admin, "/ready?sidecar")[0] == 200)
             assert ask(admin, "/reload", "POST")[0] == 200
             for where in (["-c", str(config)], ["--admin", f"unix:{admin}"]):
-                subprocess.run([PROGRAM, "drain", *where], check=True, timeout=20)
-            assert sidecar.wait(20) == 0
+                subprocess.run([PROGRAM, "drain", *where], check=True, timeout=DEADLINE)
+            assert sidecar.wait(DEADLINE) == 0
         finally:
             if sidecar.poll() is None:
                 os.kill(sidecar.pid, signal.SIGKILL)

@@ -5,20 +5,19 @@ import contextlib
 import socket
 import subprocess
 import threading
-import time
 
 import pytest
 
-from harness import frames as f
+from harness import clock, frames as f
+from harness.clock import DEADLINE
 from harness.exposition import scrape
 from harness.frames import FrameClient
 from harness.http2_upstream import NO_ERROR, Http2Upstream
-from harness.pki import TlsClient, TlsSidecar
+from harness.pki import TlsClient
 from harness.resilience import Subject, Turns, echo, endpoints, line_of, silent, status
 from harness.sidecar import Sidecar, cluster, request_bytes, route, wait_until
+from harness.uploads import MIB, head_of, refusing_sidecar
 from harness.wire import RawClient, chunked, unsent_bytes
-
-MIB = 1 << 20
 
 
 @pytest.fixture(scope="module")
@@ -28,25 +27,7 @@ def subject():
         yield one
 
 
-def head_of(length, target="/", fields=(), method="POST"):
-    return request_bytes(target, method=method, fields=[("Content-Length", str(length)), *fields])
-
-
 # ---- early responses ---------------------------------------------------------------------------------------
-
-
-def refuses(exchange):
-    """Responds at once, and then discards the body, as Kestrel and Node do."""
-    exchange.reply(403, b"refused")
-    exchange.connection.wait_closed(60)
-
-
-@contextlib.contextmanager
-def refusing_sidecar(tls="optional"):
-    with endpoints(refuses) as (app,), \
-         TlsSidecar(route(cluster="app") + cluster("app", app.port), tls=tls,
-                    inbound={"max_body_bytes": "4MiB"}) as sidecar:
-        yield app, sidecar
 
 
 def status_after_upload(client, size, pieces=30):
@@ -55,7 +36,7 @@ def status_after_upload(client, size, pieces=30):
         client.send(head_of(size * pieces))
         for _ in range(pieces):
             client.send(bytes(size))
-            time.sleep(0.1)
+            clock.sleep(0.1)
         return client.send_error or client.response().status
 
 
@@ -68,7 +49,7 @@ def status_after_http2_upload(port, size, pieces=30):
             one.window -= 10000
             connection.window -= 10000
             client.send(f.data(stream, bytes(10000), end=left == 0))
-            time.sleep(1000 / size)
+            clock.sleep(1000 / size)
         client.fence()
         return one.status if one.reset is None else f"reset {one.reset}"
 
@@ -164,7 +145,7 @@ def acknowledges(code=202, framing="length", gate=None, **keys):
     """Responds first and reads afterwards, like Node's `res.end(); req.pipe(file)`."""
     def script(exchange):
         exchange.reply(code, b"" if code == 204 else b"ok", framing=framing, **keys)
-        assert gate is None or gate.wait(60)
+        assert gate is None or gate.wait(DEADLINE)
         exchange.read_body()
 
     return script
@@ -265,8 +246,8 @@ def test_an_upload_ends_when_the_upstream_takes_no_more(subject, then):
 
     def script(exchange):
         exchange.reply(202)
-        responded.wait(60)
-        over.wait(60) if then == "stall" else getattr(exchange.connection, then)()
+        responded.wait(DEADLINE)
+        over.wait(DEADLINE) if then == "stall" else getattr(exchange.connection, then)()
 
     keys = {"read_timeout": "1s"} if then == "stall" else {}
     with endpoints(script) as (app,), subject.serve(app.port, cluster_keys=keys).client() as client:
@@ -352,7 +333,7 @@ def test_a_buffered_body_counts_in_the_budget_until_the_application_has_read_it(
     may_read = threading.Event()
 
     def reads_late(exchange):
-        may_read.wait(60)
+        may_read.wait(DEADLINE)
         silent(exchange)
 
     def counted():

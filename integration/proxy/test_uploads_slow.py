@@ -4,16 +4,17 @@ import contextlib
 import shutil
 import subprocess
 import sys
-import time
 
 import pytest
 
-from harness import Process, accepts, frames as f, free_port
+from harness import Process, accepts, clock, frames as f, free_port
 from harness.ledger_group import Group
 from harness.pki import ROOT
 from harness.resilience import endpoints
 from harness.sidecar import Sidecar, cluster, request_bytes, route, run
-from test_uploads import MIB, head_of, refusing_sidecar
+from harness.uploads import MIB, head_of, refusing_sidecar
+
+pytestmark = [pytest.mark.nightly, pytest.mark.realtime]
 
 NODE = """
 const session = require('http2').connect(process.argv[1]);
@@ -63,10 +64,10 @@ def test_java_gets_an_early_refusal_over_http2(tmp_path):
 
 def test_a_refused_upload_is_read_for_30_seconds():
     def seconds_until(stops):
-        began = time.monotonic()
-        while not stops() and time.monotonic() - began < 60:
-            time.sleep(0.2)
-        return time.monotonic() - began
+        began = clock.now()
+        while not stops() and clock.now() - began < 60:
+            clock.sleep(0.2)
+        return clock.now() - began
 
     with refusing_sidecar() as (_, sidecar), sidecar.client() as old, f.FrameClient(sidecar.port) as new, \
          concurrent.futures.ThreadPoolExecutor(2) as pool:

@@ -5,17 +5,20 @@ import os
 import re
 import socket
 import threading
-import time
 
 import pytest
 
-from harness import accepts, free_port
+from harness import accepts, clock, free_port
+from harness.clock import DEADLINE
 from harness.exposition import scrape
 from harness.resilience import Gate
+from harness.resources import open_files
 from harness.sidecar import (Load, Sidecar, app, apps, ask, cluster, is_closed, listener, request_bytes,
                              route, wait_until)
 from harness.upstream import respond_ok
 from harness.wire import RawClient
+
+pytestmark = pytest.mark.threads
 
 WORKERS = 4
 
@@ -119,11 +122,6 @@ def test_above_max_connections_503_and_close(upstream):
                    == ["OM"] * 3, 5, "the refusals' lines")
 
 
-def open_files(limit):
-    """A prefix: the program under this limit of open files."""
-    return ["sh", "-c", f'ulimit -n {limit} && exec "$@"', "sh"]
-
-
 def test_max_connections_beyond_the_open_files_is_clamped_with_a_warning(upstream):
     with Sidecar(plain(upstream), workers=2, runtime={"max_connections": 5000},
                  prefix=open_files(300)) as sidecar:
@@ -137,7 +135,7 @@ def test_max_connections_beyond_the_open_files_is_clamped_with_a_warning(upstrea
             kept = [stack.enter_context(sidecar.client()) for _ in range(fits)]
             for client in kept:
                 assert ask(client).status == 200
-            time.sleep(0.2)  # who was served just now is not closed
+            clock.sleep(0.2)  # who was served just now is not closed
             assert ask(stack.enter_context(sidecar.client())).status == 200
             wait_until(lambda: sum(is_closed(client.sock) for client in kept) == 1, 5,
                        "the end of one for it")
@@ -163,7 +161,7 @@ def test_connections_and_exchanges_live_through_a_reload():
         exchange.read_body()
         if exchange.request.target == b"/held":
             begun.release()
-            gate.wait(20)
+            gate.wait(DEADLINE)
         exchange.reply(fields=[(b"X-App", b"old")])
 
     with app(script=hold) as old, app(b"new") as new, Sidecar(plain(old), workers=WORKERS) as sidecar:
@@ -171,7 +169,7 @@ def test_connections_and_exchanges_live_through_a_reload():
         for client in clients[:4]:
             client.send(request_bytes("/held"))
         for _ in range(4):
-            assert begun.acquire(timeout=10)
+            assert begun.acquire(timeout=DEADLINE)
         body = route("other",
                      cluster="renamed") + cluster("unused", free_port()) + cluster("renamed", new.port)
         assert sidecar.reload(body)[0] == 200

@@ -26,7 +26,6 @@ import argparse
 import collections
 import contextlib
 import json
-import os
 import pathlib
 import random
 import shutil
@@ -37,7 +36,8 @@ import tempfile
 import threading
 import time
 
-from harness import accepts, free_port, keyed
+from harness import accepts, clock, free_port, keyed
+from harness.built import PROGRAM
 from harness.keyed import StoreKind, own_fields, post_bytes
 from harness.sidecar import Sidecar, cluster, route, wait_until
 from harness.wire import ProtocolError, RawClient
@@ -57,7 +57,7 @@ class JournalledLedger:
         self.child = None
 
     def start(self):
-        command = [os.environ["OUTRIDER_BIN"], "ledger", "--listen", f"127.0.0.1:{self.port}", "--quiet",
+        command = [PROGRAM, "ledger", "--listen", f"127.0.0.1:{self.port}", "--quiet",
                    "--accounts", str(ACCOUNTS), "--initial",
                    "1000000000", "--latency", "3ms", "--journal", str(self.journal)]
         self.child = subprocess.Popen(["setpriv", "--pdeathsig", "KILL", *command], stdin=subprocess.DEVNULL,
@@ -95,7 +95,7 @@ class Transfer:
 
     def note(self, began, where, what):
         with self.lock:
-            self.history.append((began, time.monotonic(), where, what))
+            self.history.append((began, clock.now(), where, what))
 
     def took(self, response):
         with self.lock:
@@ -195,23 +195,23 @@ class Killer:
         """Injects faults until the clients finish. Call it on the main thread (setpriv --pdeathsig)."""
         # The first round of faults runs even if the clients finish early.
         while self.next or any(client.thread.is_alive() for client in clients):
-            time.sleep(self.rng.uniform(0.05, 0.4))  # pause between faults
+            clock.sleep(self.rng.uniform(0.05, 0.4))  # pause between faults
             self._strike(*(self.next.pop() if self.next else self.rng.choice(self.all)))
 
     def _strike(self, name, what):
         process, _ = self.world.victims()[name]
-        began = time.monotonic()
+        began = clock.now()
         if what == "kill":
             process.kill()
-            time.sleep(self.rng.uniform(0, 0.1))
+            clock.sleep(self.rng.uniform(0, 0.1))
             process.start()
             self.kills += 1
         else:
             process.signal(signal.SIGSTOP)
-            time.sleep(self.rng.uniform(0.02, 0.5))
+            clock.sleep(self.rng.uniform(0.02, 0.5))
             process.signal(signal.SIGCONT)
             self.pauses += 1
-        self.done.append((began, time.monotonic(), f"{what} {name}"))
+        self.done.append((began, clock.now(), f"{what} {name}"))
 
 
 class Client:
@@ -261,7 +261,7 @@ class Client:
                 self._send(transfer, TIMEOUT)
             if transfer.settled:
                 return
-            time.sleep(self.rng.uniform(0, 0.05))  # backoff
+            clock.sleep(self.rng.uniform(0, 0.05))  # backoff
 
     def _send(self, transfer, timeout):
         """Sends the transfer, on a persistent connection if one exists."""
@@ -287,20 +287,20 @@ class Run:
         self.name = f"t{options.seed}"
         self.transfers = []
         self.numbers = iter(range(options.transfers))
-        self.deadline = time.monotonic() + options.seconds if options.seconds else None
+        self.deadline = clock.now() + options.seconds if options.seconds else None
         self.lock = threading.Lock()
         self.responses = collections.Counter()
         self.unexpected = []
 
     def take(self):
         with self.lock:
-            if self.deadline and time.monotonic() > self.deadline:
+            if self.deadline and clock.now() > self.deadline:
                 return None
             return next(self.numbers, None)
 
     def send(self, transfer, number, timeout, client=None, leave="close"):
         """Sends one request and records the outcome. Returns the connection if it is reusable."""
-        began = time.monotonic()
+        began = clock.now()
         sidecar = self.world.sidecars[number]
         with transfer.lock:
             transfer.sent += 1
@@ -381,9 +381,9 @@ class Run:
                 client = self.send(transfer, number, TIMEOUT, kept.pop(number, None))
                 # A kept connection may have ended, and a sidecar may notice only now that its Redis did.
                 # Nothing fails any more.
-                until = time.monotonic() + TIMEOUT
+                until = clock.now() + TIMEOUT
                 while (client is None
-                       or transfer.history[-1][3].startswith("503")) and time.monotonic() < until:
+                       or transfer.history[-1][3].startswith("503")) and clock.now() < until:
                     if client:
                         client.close()
                     client = self.send(transfer, number, TIMEOUT)
@@ -405,7 +405,7 @@ def check(options):
     """Runs the test. Returns a summary, and the violations with the history of their keys."""
     with World(options) as world:
         run = Run(world, options)
-        began = time.monotonic()
+        began = clock.now()
         killer = Killer(world, options.seed)
         clients = [Client(run, number) for number in range(options.clients)]
         for client in clients:
@@ -432,7 +432,7 @@ def check(options):
             found.setdefault(transfer, []).append(sentence)
         return {
             "store": options.store,
-            "sidecars": options.sidecars, "seed": options.seed, "seconds": round(time.monotonic() - began, 1),
+            "sidecars": options.sidecars, "seed": options.seed, "seconds": round(clock.now() - began, 1),
             "transfers": len(run.transfers), "succeeded": sum(bool(t.successes) for t in run.transfers),
             "unknown": sum(t.unknown and not t.successes for t in run.transfers),
             "open": sum(not t.settled for t in run.transfers), "requests": sum(t.sent for t in run.transfers),

@@ -11,22 +11,21 @@ import argparse
 import statistics
 import sys
 import threading
-import time
 
+from harness import clock
+from harness.clock import DEADLINE
 from harness.quorum import Quorum, Refused
 from harness.sidecar import wait_until
-
-TIMEOUT = 30.0
 
 
 def first_write(node, begun, durations):
     """Retries a write at this node until it is acknowledged, and records the time taken."""
-    while time.monotonic() - begun < TIMEOUT:
+    while clock.now() - begun < DEADLINE:
         try:
-            node.call("/kv/put", {"key": "bGVhZGVy", "value": "eA=="}, timeout=TIMEOUT)
+            node.call("/kv/put", {"key": "bGVhZGVy", "value": "eA=="}, timeout=DEADLINE)
         except (OSError, Refused):
             continue
-        durations.append(time.monotonic() - begun)
+        durations.append(clock.now() - begun)
         return
 
 
@@ -38,7 +37,7 @@ def kill_once(quorum):
                "all to be connected")
     durations = []
     leader.child.kill()
-    begun = time.monotonic()
+    begun = clock.now()
     threads = [threading.Thread(target=first_write, args=(node, begun, durations)) for node in others]
     for thread in threads:
         thread.start()

@@ -8,9 +8,8 @@ import socketserver
 import subprocess
 import sys
 import threading
-import time
 
-from harness import RUNNING, links, toml_table
+from harness import RUNNING, clock, links, toml_table
 from harness.gossip_group import KEY, Member, OnMachine, agree, cut, running
 from harness.sidecar import cluster, listener, route, wait_until
 
@@ -138,11 +137,11 @@ def two_processes_of_one_name_never_both_lead(network, start):
         rounds = [{(one, token) for one in (*voters, duplicate) if (token := one.token())} for _ in range(2)]
         steady = rounds[0] & rounds[1]
         assert len(steady) <= 1, "two processes lead"
-        time.sleep(0.05)
+        clock.sleep(0.05)
         return steady.pop()[0] if steady else None
 
-    end = time.monotonic() + 7
-    wait_until(lambda: leader() in others and time.monotonic() > end, 40, "the lead of another member")
+    end = clock.now() + 7
+    wait_until(lambda: leader() in others and clock.now() > end, 40, "the lead of another member")
     for one in others:
         line, = (line
                  for line in one.log().splitlines() if f"two processes run as member {first.member}" in line)

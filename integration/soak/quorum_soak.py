@@ -9,9 +9,8 @@ import argparse
 import collections
 import random
 import sys
-import time
 
-from harness import links
+from harness import clock, links
 from soak import quorum_view
 
 TOTALS = ("nodes killed", "disks cut off", "calls", "acknowledged", "unknown", "streams")
@@ -32,7 +31,7 @@ def main(arguments):
         except links.Unavailable as error:
             parser.error(str(error))
     seed = random.SystemRandom().randrange(1 << 31) if options.seed is None else options.seed
-    totals, done, began = collections.Counter(), 0, time.monotonic()
+    totals, done, began = collections.Counter(), 0, clock.now()
     longest = (0.0, "calm")
     while done < options.cycles:
         strikes = min(options.round, options.cycles - done)
@@ -49,7 +48,7 @@ def main(arguments):
         longest = max(longest, (summary["longest without a write"], summary["in"]))
         print(f"{done:6} cycles of {options.faults}: "
               + ", ".join(f"{name} {totals[name]}" for name in TOTALS)
-              + f", longest without a write {longest[0]} s ({longest[1]}), {time.monotonic() - began:.0f} s",
+              + f", longest without a write {longest[0]} s ({longest[1]}), {clock.now() - began:.0f} s",
               flush=True)
     return 0
 

@@ -36,8 +36,7 @@ After the last fault:
 
 The seed reproduces the choices of the clients and of the fault injector, but not their interleaving.
 
-OUTRIDER_BIN names the program. OUTRIDER_FAULTY_DISK names the library of tests/faulty_disk (for power, disk
-and slow), and OUTRIDER_FAULTY_CLOCK that of tests/faulty_clock.
+OUTRIDER_BIN names the program.
 Exit code: 0 no violation, 1 violations, 2 usage, 3 network namespaces are unavailable.
 """
 import argparse
@@ -45,14 +44,14 @@ import itertools
 import random
 import sys
 import threading
-import time
 
-from harness import links
+from harness import clock, links
+from harness.clock import DEADLINE
 from harness.quorum import Refused
 from harness.quorum_clients import CALM, RANGE, Client, Compactor, History, Watcher, history_of, order_of
 from harness.quorum_history import FIRST_REVISION, Call, violations
 from harness.quorum_leases import PREFIX, Holder, check_leases
-from harness.quorum_torture import FAULTS, RATE_ERROR, TIMEOUT, Killer, World
+from harness.quorum_torture import FAULTS, RATE_ERROR, Killer, World
 from harness.sidecar import wait_until
 
 
@@ -63,10 +62,10 @@ def settle(world, history):
 
     def same():
         world.check_alive()
-        call = Call(-1, world.nodes[0].node_name, "write", time.monotonic(), {CALM: f"calm.{next(numbers)}"})
+        call = Call(-1, world.nodes[0].node_name, "write", clock.now(), {CALM: f"calm.{next(numbers)}"})
         try:
             call.revision = int(world.nodes[0].put(CALM, call.changes[CALM])["header"]["revision"])
-            call.outcome, call.ended = "ok", time.monotonic()
+            call.outcome, call.ended = "ok", clock.now()
             hashes = [node.call("/maintenance/hash") for node in world.nodes if node.range(CALM)]
             seen["hashes"] = [(one["header"]["revision"], one["hash"]) for one in hashes]
         except (OSError, Refused) as error:
@@ -78,7 +77,7 @@ def settle(world, history):
                 else None)
 
     try:
-        return wait_until(same, TIMEOUT, "three nodes of the same revision and hash")
+        return wait_until(same, DEADLINE, "three nodes of the same revision and hash")
     except AssertionError as failure:
         logs = "\n".join(f"{node.node_name}: {node.log(None)[-2000:]}" for node in world.nodes)
         raise AssertionError(f"{failure}; last seen {seen}\n{logs}") from None
@@ -91,10 +90,10 @@ def judge(world, history, watchers, holders, compacted, options):
             return world.nodes[1].range(PREFIX, range_end=RANGE["range_end"], limit="1")
         except (OSError, Refused):
             return True
-    wait_until(lambda: not left(), TIMEOUT, "the expiry of abandoned leases")
+    wait_until(lambda: not left(), DEADLINE, "the expiry of abandoned leases")
     last = settle(world, history)
     for watcher in watchers:
-        wait_until(lambda w=watcher: w.error or w.reached(last), TIMEOUT,
+        wait_until(lambda w=watcher: w.error or w.reached(last), DEADLINE,
                    f"the watch at {watcher.node.node_name} to catch up")
         if watcher.error:
             raise watcher.error
@@ -134,7 +133,7 @@ def torture(world, history, killer, options):
             for node in world.nodes:
                 node.disk.lie()
             killer.progress()
-        killer.run(time.monotonic() + options.seconds, options.strikes)
+        killer.run(clock.now() + options.seconds, options.strikes)
         killer.progress()
     except (AssertionError, RuntimeError) as error:
         logs = "\n".join(f"--- {node.node_name}\n{node.log(2000)}" for node in world.nodes)
@@ -145,7 +144,7 @@ def torture(world, history, killer, options):
 def check(options):
     """Runs the test. Returns a summary, and the violations as sentences."""
     with World(options.faults, options.seed) as world:
-        began = time.monotonic()
+        began = clock.now()
         stop, over = threading.Event(), threading.Event()
         history = History()
         broken = {how: options.broken == how for how in ("stale", "careless")}
@@ -160,16 +159,16 @@ def check(options):
         found = torture(world, history, killer, options)
         longest, during = history.longest, killer.during(history)  # while clients write
         stop.set()
-        compactor.thread.join(TIMEOUT)
+        compactor.thread.join(DEADLINE)
         for client in clients + holders:
-            client.thread.join(TIMEOUT)
+            client.thread.join(DEADLINE)
             if client.error:
                 raise client.error
         found = found or judge(world, history, watchers, holders, compactor.asked, options)
         over.set()
         return {
             "seed": options.seed,
-            "seconds": round(time.monotonic() - began, 1), **killer.strikes, "nodes killed": killer.kills,
+            "seconds": round(clock.now() - began, 1), **killer.strikes, "nodes killed": killer.kills,
             "disks cut off": killer.losses, "calls": len(history.calls), "acknowledged": history.acknowledged,
             "unknown": sum(call.outcome == "unknown" for call in history.calls), "repeats": history.repeats,
             "leases": sum(len(holder.leases) for holder in holders), "compactions": compactor.count,

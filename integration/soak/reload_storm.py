@@ -16,8 +16,6 @@ OUTRIDER_BIN names the program. The default is the one in build/asan or build/re
 import argparse
 import collections
 import json
-import os
-import pathlib
 import random
 import shutil
 import signal
@@ -26,21 +24,14 @@ import struct
 import sys
 import tempfile
 import threading
-import time
 import zlib
 
-if "OUTRIDER_BIN" not in os.environ:
-    builds = pathlib.Path(__file__).resolve().parents[2] / "build"
-    found = [program
-             for kind in ("asan", "release") if (program := builds / kind / "cli" / "outrider").exists()]
-    if found:
-        os.environ["OUTRIDER_BIN"] = str(found[0])
-
-from harness import free_port, toml_table  # noqa: E402
-from harness.exposition import scrape  # noqa: E402
-from harness.sidecar import Sidecar, cluster, listener, request_bytes, wait_until  # noqa: E402
-from harness.upstream import ScriptedUpstream  # noqa: E402
-from harness.wire import ProtocolError, RawClient, TimedOut, Truncated  # noqa: E402
+from harness import clock, free_port, toml_table
+from harness.built import PROGRAM
+from harness.exposition import scrape
+from harness.sidecar import Sidecar, cluster, listener, request_bytes, wait_until
+from harness.upstream import ScriptedUpstream
+from harness.wire import ProtocolError, RawClient, TimedOut, Truncated
 
 CONFIGURATIONS = 30
 CLUSTERS = ("one", "two", "three")
@@ -150,7 +141,7 @@ class Application:
             exchange.reply(status=503, body=b"early", fields=[(b"X-Of", target)])
         body = exchange.read_body()
         if 30 <= roll < 200:
-            time.sleep(roll / 1000)
+            clock.sleep(roll / 1000)
         fields = [(b"X-Of", target)]
         if 200 <= roll < 210:
             exchange.connection.close()
@@ -335,9 +326,9 @@ def storm(seconds, seed, clients=8, workers=2):
         bodies = [configuration(rng, sidecar, ports, stores) for _ in range(CONFIGURATIONS)]
         load = Clients(sidecar, seed, clients)
         reloads = 0
-        until = time.monotonic() + seconds
+        until = clock.now() + seconds
         try:
-            while time.monotonic() < until and sidecar.alive() and not findings and not load.wrong:
+            while clock.now() < until and sidecar.alive() and not findings and not load.wrong:
                 status, response = sidecar.reload(rng.choice(bodies))
                 if status != 200:
                     refused = [message for message in response["messages"] if "warning: " not in message]
@@ -350,7 +341,7 @@ def storm(seconds, seed, clients=8, workers=2):
                 if reloads % 50 == 0:
                     for upstream, application in zip(upstreams, applications):
                         upstream.clear(application)
-                time.sleep(rng.choice([0, 0.02, 0.1, 0.3]))
+                clock.sleep(rng.choice([0, 0.02, 0.1, 0.3]))
             load.stop()
             if sidecar.alive():
                 sidecar.reload(listener(sidecar.port) + calm)
@@ -386,7 +377,7 @@ def main(arguments):
     parser.add_argument("--workers", type=int, default=2)
     options = parser.parse_args(arguments)
     seed = random.SystemRandom().randrange(1 << 31) if options.seed is None else options.seed
-    print(f"seed {seed}, {os.environ.get('OUTRIDER_BIN')}", flush=True)
+    print(f"seed {seed}, {PROGRAM}", flush=True)
     summary, findings = storm(options.seconds, seed, options.clients, options.workers)
     print(", ".join(f"{name}: {value}" for name, value in summary.items()))
     for finding in findings:

@@ -15,7 +15,10 @@ import signal
 import threading
 import time
 
-from harness import free_port, toml_table
+import pytest
+
+from harness import clock, free_port, toml_table
+from harness.clock import DEADLINE
 from harness.exposition import scrape
 from harness.http2_upstream import INTERNAL_ERROR, Http2Upstream
 from harness.pause import Pause
@@ -23,8 +26,9 @@ from harness.sidecar import Sidecar, cluster, request_bytes, route, wait_until
 from harness.upstream import ScriptedUpstream
 from harness.wire import RawClient, Truncated, chunked
 
+pytestmark = [pytest.mark.nightly, pytest.mark.realtime]
+
 SECONDS = float(os.environ.get("OUTRIDER_EVERYTHING_SECONDS", 0))
-TIMEOUT = 60
 GAUGES = ("batch_waiting", "upstream_in_flight", "upstream_pending", "http2_streams", "budget_bytes",
           "budget_sockets")
 FORMATS = {"lines": {}, "influx": {}, "json-field": {"items": "/in", "results": "/out", "renumber": "index"}}
@@ -84,7 +88,7 @@ class World(contextlib.ExitStack):
         if (any(f",by={caller},db={database}," not in row for row in rows)
                 or (name == "influx" and len(names) > 1 and not all(row.endswith(" 1") for row in rows))):
             self.wrong_calls.append((target, caller, body))
-        time.sleep(rng.choice([0.02, 0.08] * 25 + [0.4, 0.6]))
+        clock.sleep(rng.choice([0.02, 0.08] * 25 + [0.4, 0.6]))
         cookie, bad = "of=" + ".".join(names), [row for row in rows if "v=bad" in row]
         if rng.random() < 0.04:
             return rng.choice([None, (503, f"no room for {names}".encode(), cookie)])
@@ -123,15 +127,15 @@ class World(contextlib.ExitStack):
         target = f"/{write.format}/{write.kind}" + f"?db={write.database}" * (not is_json)
         head = request_bytes(target, "test", [*fields, ("Transfer-Encoding", "chunked")], "POST")
         data = rng.choice([request_bytes(target, "test", fields, "POST", body), head + chunked(body, rng)])
-        began, cut = time.monotonic(), rng.choice([len(data)] * 4 + [len(data) - 8])
+        began, cut = clock.now(), rng.choice([len(data)] * 4 + [len(data) - 8])
         try:
-            with RawClient(self.node.port, TIMEOUT, http2=rng.random() < 0.5) as client:
+            with RawClient(self.node.port, DEADLINE, http2=rng.random() < 0.5) as client:
                 for piece in filter(None, (data[:cut], data[cut:])):
                     client.send(piece)
                     if rng.random() < 0.07:
-                        time.sleep(rng.choice([0, 0.005, 0.03, 0.1]))
+                        clock.sleep(rng.choice([0, 0.005, 0.03, 0.1]))
                         return rng.choice([client.close, client.reset])()
-                    time.sleep(rng.choice([0.005, 0.05, 0.2]) * (piece != data))
+                    clock.sleep(rng.choice([0.005, 0.05, 0.2]) * (piece != data))
                 return client.response(b"POST")
         except (ConnectionError, Truncated) as error:
             if began > self.down_until and not hasattr(error, "response"):  # a timeout may cut a body
@@ -168,14 +172,14 @@ class World(contextlib.ExitStack):
 
     def restart_servers(self):
         self.servers.close()
-        time.sleep(self.rng.choice([0, 0.2]))
+        clock.sleep(self.rng.choice([0, 0.2]))
         self.servers.enter_context(ScriptedUpstream(self.serve_http1, self.ports["http1"]))
         self.servers.enter_context(Http2Upstream(
             lambda stream: threading.Timer(0, self.serve_http2, [stream]).start(), port=self.ports["http2"]))
 
     def pause(self):
         with Pause(self.node, "--cluster", self.rng.choice(list(self.ports)), "--timeout", "5s") as pause:
-            if pause.command_started(TIMEOUT):
+            if pause.command_started(DEADLINE):
                 self.rng.choice([self.restart_servers, self.reload])()
                 with contextlib.suppress(BrokenPipeError):
                     os.write(pause.child.stdin.fileno(), b"0\n")
@@ -185,23 +189,23 @@ class World(contextlib.ExitStack):
         for _ in range(3):
             status, response = self.node.reload()
             assert status == 200 or "still waits" in str(response), response
-            time.sleep(0.05)
+            clock.sleep(0.05)
 
     def crowd(self):
         """Only a listener with more than 256 connections uses its second worker."""
         self.idlers.close()
         for _ in range(300):
-            self.idlers.enter_context(RawClient(self.node.port, TIMEOUT))
+            self.idlers.enter_context(RawClient(self.node.port, DEADLINE))
 
     def drain(self, how=signal.SIGTERM):
         self.node.check_invariants()
         self.down_until = float("inf")
         self.idlers.close()
         self.node.signal(how)
-        assert self.node.wait(TIMEOUT) == (0 if how == signal.SIGTERM else -how), self.node.log()
+        assert self.node.wait(DEADLINE) == (0 if how == signal.SIGTERM else -how), self.node.log()
         self.node.kill()
         self.node.start()
-        self.down_until = time.monotonic()
+        self.down_until = clock.now()
 
     def kill(self):
         self.drain(signal.SIGKILL)
@@ -212,13 +216,13 @@ class World(contextlib.ExitStack):
                 client.result()
             assert self.node.alive(), self.node.log()
             return len(self.acknowledged) > rows + 30 and self.shared[calls:].count(self.busy_route) > 3
-        wait_until(progress, TIMEOUT, f"progress, and calls of several on {self.busy_route}", 0.05)
+        wait_until(progress, DEADLINE, f"progress, and calls of several on {self.busy_route}", 0.05)
 
     def check(self):
         self.idlers.close()
         with self.gate:
             wait_until(lambda: not any(map(scrape(self.node).sum, (f"outrider_{name}" for name in GAUGES))),
-                       TIMEOUT, "the calm of the sidecar", 0.1)
+                       DEADLINE, "the calm of the sidecar", 0.1)
         self.node.check_invariants()
         assert not self.wrong_calls
         assert not set(self.acknowledged) - set(self.stored)
@@ -229,13 +233,13 @@ class World(contextlib.ExitStack):
 def test_batch_under_faults(rng):
     with World() as world, concurrent.futures.ThreadPoolExecutor(20) as threads:
         world.build(rng)
-        script, until = random.Random(rng.random()), time.monotonic() + SECONDS
+        script, until = random.Random(rng.random()), clock.now() + SECONDS
         clients = [threads.submit(world.client, random.Random(rng.random())) for _ in range(20)]
         events = script.sample([world.restart_servers, world.pause, world.reload, world.crowd, world.drain,
                                 world.kill, world.check], 7)
         try:
             for number, world.busy_route in enumerate(itertools.cycle(ROUTES)):
-                if number >= len(ROUTES) and time.monotonic() > until:
+                if number >= len(ROUTES) and clock.now() > until:
                     break
                 event = events[number] if number < len(events) else script.choice(events)
                 world.goes_on(clients)

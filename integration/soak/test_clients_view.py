@@ -5,6 +5,8 @@ import pytest
 from harness import keyed
 from soak import clients_view
 
+pytestmark = pytest.mark.realtime
+
 
 def run(rng, *arguments, seconds=5):
     """The summary and the violations of a run of about so long."""

@@ -17,7 +17,11 @@ import socketserver
 import threading
 import time
 
-from harness import free_port, toml_table
+import pytest
+
+from harness import clock, free_port, toml_table
+from harness.built import PROGRAM
+from harness.clock import DEADLINE
 from harness.coordination import KINDS
 from harness.exposition import scrape
 from harness.gossip_group import KEY
@@ -29,10 +33,12 @@ from harness.over_http2 import Http2Socket
 from harness.pause import Pause
 from harness.pki import ADMIN, LEDGER, ROOT, WEB, TlsSidecar
 from harness.resilience import GENEROUS_RETRY
-from harness.service import POLL_INTERVAL, TIMEOUT, Command
-from harness.sidecar import PROGRAM, cluster, listener, request_bytes, route, wait_until
+from harness.service import POLL_INTERVAL, Command
+from harness.sidecar import cluster, listener, request_bytes, route, wait_until
 from harness.upstream import ScriptedUpstream
 from harness.wire import RawClient, Truncated
+
+pytestmark = [pytest.mark.realtime, pytest.mark.threads]
 
 SECONDS = float(os.environ.get("OUTRIDER_EVERYTHING_SECONDS", 0))
 HEALTH = {"kind": "tcp", "interval": "2s", "timeout": "2s"}
@@ -111,7 +117,7 @@ class Member(Node):
 
     def restart_applications(self, downtime=0):
         self.applications.close()
-        time.sleep(downtime)
+        clock.sleep(downtime)
         self.applications.enter_context(ScriptedUpstream(self.serve_http1, self.ports["HTTP1"]))
         self.applications.enter_context(Http2Upstream(self.serve_http2, port=self.ports["HTTP2"]))
         self.applications.enter_context(Http2Upstream(self.serve_early, early=True, port=self.ports["EARLY"]))
@@ -153,7 +159,7 @@ class Member(Node):
                 self.execute(path, b"another body", field)
             return
         name, delay = self.execute(path, exchange.read_body(), field)
-        time.sleep(delay)
+        clock.sleep(delay)
         exchange.reply(body=name)
 
     @staticmethod
@@ -162,7 +168,7 @@ class Member(Node):
                        framing="none")
         for _ in range(EVENTS):
             exchange.send(b"%x\r\n%s\r\n" % (len(event), event))
-            time.sleep(0.03)
+            clock.sleep(0.03)
         exchange.send(b"0\r\n\r\n")
 
     def serve_early(self, stream):
@@ -191,16 +197,16 @@ class World(contextlib.ExitStack):
         self.members = [self.enter_context(Member(self, name)) for name in NAMES]
         self.caller = self.enter_context(Caller(self))
         self.nodes = [*self.members, self.caller]
-        wait_until(lambda: all(node.admin("/ready").status == 200 for node in self.nodes), TIMEOUT,
+        wait_until(lambda: all(node.admin("/ready").status == 200 for node in self.nodes), DEADLINE,
                    "the readiness of all", POLL_INTERVAL)
 
     # ---- clients: each way returns the body of a success, or None ----
 
     def by_grpc(self, through, rng, name, body, key):
-        running = begin(through, body, name, TIMEOUT, wait_for_ready=True, x_by="grpc",
+        running = begin(through, body, name, DEADLINE, wait_for_ready=True, x_by="grpc",
                         **({"idempotency_key": key} if key else {}))
         if rng.random() < 0.1:
-            time.sleep(rng.random() / 50)
+            clock.sleep(rng.random() / 50)
             running.cancel()
         got = result(running)
         assert got.messages in ([], [name.encode()]), got
@@ -212,12 +218,12 @@ class World(contextlib.ExitStack):
         data = (request_bytes(name) if "safe" in name
                 else request_bytes(name, "test", [("Idempotency-Key", key)] * bool(key), "POST", body))
         port = rng.choice([self.caller.port, self.caller.side_port]) if is_unusual else self.caller.port
-        with contextlib.suppress(ConnectionError, Truncated), RawClient(port, TIMEOUT) as client:
+        with contextlib.suppress(ConnectionError, Truncated), RawClient(port, DEADLINE) as client:
             if rng.random() < 0.5:
                 client.sock = client.wire.sock = Http2Socket(client.sock)
             for piece in (data[:-3], data[-3:]):
                 client.send(piece)
-                time.sleep(rng.choice([0] * 8 + [0.01, 0.3]))
+                clock.sleep(rng.choice([0] * 8 + [0.01, 0.3]))
                 if rng.random() < 0.05:
                     return None
             response = client.response()
@@ -237,14 +243,14 @@ class World(contextlib.ExitStack):
             kind, number = rng.choice(kinds), str(rng.getrandbits(64))
             name = f"/{kind}/n{number}" + rng.choice(["", "", "/@a%2fb", "//b", ";id=1"])
             body = name.encode().rjust(rng.choice([0] * 6 * (kind in USUAL) + [20_000, 90_000]))
-            first = time.monotonic()
+            first = clock.now()
             for key in [number] * 2 if kind == "keyed" else [None]:
-                began = time.monotonic()
+                began = clock.now()
                 response = way(through, rng, name, body, key)
-                assert time.monotonic() - began < 0.9 * TIMEOUT, f"{name} hung"
+                assert clock.now() - began < 0.9 * DEADLINE, f"{name} hung"
                 assert response in (None, name.encode())
                 if response:
-                    self.succeeded.append(Success(response, first, time.monotonic()))
+                    self.succeeded.append(Success(response, first, clock.now()))
 
     def operator(self, rng):
         """Restarts applications beside the events, which may stop or end the sidecar during a pause."""
@@ -252,7 +258,7 @@ class World(contextlib.ExitStack):
             member = rng.choice(self.members)
             name = rng.choice(["http1", "http2", "early", "events"])
             with Pause(member, "--cluster", name, "--timeout", "2s") as pause:
-                if started := pause.command_started(TIMEOUT):
+                if started := pause.command_started(DEADLINE):
                     if rng.random() < 0.25:
                         pause.child.kill()
                     member.restart_applications(rng.choice([0, 0.2]))
@@ -266,7 +272,7 @@ class World(contextlib.ExitStack):
 
     def leader(self):
         return wait_until(lambda: next((one for one in self.members if one.admin("/leader/ledger").status
-                                        == 200), None), TIMEOUT, "a leader", POLL_INTERVAL)
+                                        == 200), None), DEADLINE, "a leader", POLL_INTERVAL)
 
     def roll_out(self, node, how=("--now",)):
         """Goes on in the background, so later events may refuse or undo it."""
@@ -297,7 +303,7 @@ class World(contextlib.ExitStack):
     def drain(self, node):
         node.check_invariants()
         node.signal(signal.SIGTERM)
-        assert node.wait(TIMEOUT) == 0, node.log()
+        assert node.wait(DEADLINE) == 0, node.log()
         node.kill()
         node.start()
 
@@ -311,7 +317,7 @@ class World(contextlib.ExitStack):
     def pause(self, node):
         process = self.rng.choice([node, node, node, self.quorum.members[0], self.store.redis])
         process.signal(signal.SIGSTOP)
-        time.sleep(self.rng.choice([0.3, 2.5]))
+        clock.sleep(self.rng.choice([0.3, 2.5]))
         process.signal(signal.SIGCONT)
 
     # ---- checks ----
@@ -323,16 +329,16 @@ class World(contextlib.ExitStack):
             for node in self.nodes:
                 assert node.alive(), node.log()
             return len(self.succeeded) > enough
-        wait_until(progress, TIMEOUT, "progress", POLL_INTERVAL)
+        wait_until(progress, DEADLINE, "progress", POLL_INTERVAL)
 
     def check(self):
         for command in self.commands:
             command.signal(signal.SIGINT)
-            assert command.wait(TIMEOUT) in (0, 1, -signal.SIGINT)
+            assert command.wait(DEADLINE) in (0, 1, -signal.SIGINT)
             print(*command.ends(command.child.returncode).splitlines()[-1:])
         for node in self.nodes:
             wait_until(lambda: not any(map(scrape(node).sum, (f"outrider_{name}" for name in GAUGES))),
-                       TIMEOUT, f"the calm of {node.member}", POLL_INTERVAL)
+                       DEADLINE, f"the calm of {node.member}", POLL_INTERVAL)
             node.check_invariants()
         print(len(self.succeeded), "successes;", dict(sorted(collections.Counter(self.outcomes).items())))
         assert b"misdelivered" not in {one.name for one in self.executed}
@@ -364,7 +370,7 @@ def test_everything_at_once(rng):
             try:
                 for node in (world.caller, world.members[0]):
                     world.roll_out(node).ends(0)
-                until = time.monotonic() + SECONDS
+                until = clock.now() + SECONDS
                 while not world.stopping.is_set():
                     for event in rng.sample(events, len(events)):
                         node = rng.choice([*world.nodes, world.leader()])
@@ -372,7 +378,7 @@ def test_everything_at_once(rng):
                               f"after {len(world.succeeded)} successes")
                         event(node)
                         world.goes_on(clients)
-                    if time.monotonic() > until:
+                    if clock.now() > until:
                         world.stopping.set()
             finally:
                 world.stopping.set()

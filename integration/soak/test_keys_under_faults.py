@@ -19,7 +19,8 @@ import time
 import psycopg2
 import pytest
 
-from harness import toml_table
+from harness import clock, toml_table
+from harness.clock import DEADLINE
 from harness.exposition import scrape
 from harness.http2_upstream import INTERNAL_ERROR, Http2Upstream
 from harness.keyed import keys_command
@@ -32,9 +33,8 @@ from harness.sidecar import Sidecar, cluster, request_bytes, route, wait_until
 from harness.upstream import ScriptedUpstream
 from harness.wire import RawClient, Truncated
 
-pytestmark = pytest.mark.skipif(bool(MISSING), reason=MISSING)
+pytestmark = [pytest.mark.nightly, pytest.mark.realtime, pytest.mark.skipif(bool(MISSING), reason=MISSING)]
 SECONDS = float(os.environ.get("OUTRIDER_EVERYTHING_SECONDS", 0))
-TIMEOUT = 60
 GRACE = 60  # from the timeout to attempt_end
 GAUGES = ("upstream_in_flight", "upstream_pending", "http2_streams", "budget_bytes")
 MODES = {"reject": {"max_response": "4KiB"}, "fence": {"on_unknown": "fence", "max_response": "4KiB"},
@@ -96,7 +96,7 @@ class World(contextlib.ExitStack):
         request, caller = json.loads(body), field("authorization")
         key, mode, rng = request["id"], request["mode"], random.Random(self.rng.random())
         if rng.random() < 0.1:
-            time.sleep(rng.choice([0.1, 0.45, 0.5, 0.7, 2.2]))
+            clock.sleep(rng.choice([0.1, 0.45, 0.5, 0.7, 2.2]))
         if mode == "webhook" and caller == STRANGER:
             return 400, b"forged"
         if rng.random() < 0.1:
@@ -108,9 +108,9 @@ class World(contextlib.ExitStack):
             except psycopg2.Error:
                 return 500, b"failed"
         else:
-            self.booked[key].append(time.monotonic())
+            self.booked[key].append(clock.now())
         if rng.random() < 0.1:
-            time.sleep(rng.choice([0.1, 0.5, 2.2]))
+            clock.sleep(rng.choice([0.1, 0.5, 2.2]))
         if rng.random() < 0.05:
             return None
         return 201, f"{key} {caller}".encode().ljust(rng.choice([0, 0, 0, 8000]))
@@ -140,12 +140,12 @@ class World(contextlib.ExitStack):
         body = json.dumps({"mode": mode, "padding": " " * padding, "id": key}).encode()
         fields = [("Authorization", caller)] + [("Idempotency-Key", key)] * (mode != "webhook")
         data = request_bytes(f"/{store}/{mode}", "test", fields, "POST", body)
-        with contextlib.suppress(ConnectionError, Truncated), RawClient(node.port, TIMEOUT) as client:
+        with contextlib.suppress(ConnectionError, Truncated), RawClient(node.port, DEADLINE) as client:
             if rng.random() < 0.5:
                 client.sock = client.wire.sock = Http2Socket(client.sock)
             if vanishes:
                 client.send(rng.choice([data, data, data[:-3]]))
-                return time.sleep(rng.choice([0, 0.002, 0.02, 0.5]))
+                return clock.sleep(rng.choice([0, 0.002, 0.02, 0.5]))
             return self.judge(operation, caller, client.request(data, b"POST"))
 
     def judge(self, operation, caller, response):
@@ -162,7 +162,7 @@ class World(contextlib.ExitStack):
             assert response.body.decode().strip() == expected, (operation, caller, response)
             self.successes += 1
             if is_replay:
-                self.replayed.setdefault(key, time.monotonic())
+                self.replayed.setdefault(key, clock.now())
         else:
             own = {"reject": [409], "fence": [409, 500], "webhook": [400] * (caller == STRANGER)}[mode]
             assert response.status in (429, 502, 503, 504, *own) and not is_replay, (operation, response)
@@ -233,7 +233,7 @@ class World(contextlib.ExitStack):
     def drain(self, node):
         node.check_invariants()
         node.signal(signal.SIGTERM)
-        assert node.wait(TIMEOUT) == 0, node.log()
+        assert node.wait(DEADLINE) == 0, node.log()
         node.kill()
         node.start()
 
@@ -244,7 +244,7 @@ class World(contextlib.ExitStack):
 
     def pause(self, node):
         node.signal(signal.SIGSTOP)
-        time.sleep(self.rng.choice([0.3, 1.5]))
+        clock.sleep(self.rng.choice([0.3, 1.5]))
         node.signal(signal.SIGCONT)
 
     # ---- checks ----
@@ -256,11 +256,11 @@ class World(contextlib.ExitStack):
             for node in self.nodes:
                 assert node.alive(), node.log()
             return self.successes > enough
-        wait_until(progress, TIMEOUT, "progress", 0.05)
+        wait_until(progress, DEADLINE, "progress", 0.05)
 
     def settle(self, operation):
         rng = random.Random(operation.key)
-        wait_until(lambda: self.send(rng, operation, OWNER) in ("201", "done", "other-credentials"), TIMEOUT,
+        wait_until(lambda: self.send(rng, operation, OWNER) in ("201", "done", "other-credentials"), DEADLINE,
                    f"a final response to {operation}", 0.3)
 
     def check(self, threads):
@@ -268,7 +268,7 @@ class World(contextlib.ExitStack):
         list(threads.map(self.settle, [one for one in fenced if one.key not in self.confirmed]))
         for node in self.nodes:
             wait_until(lambda: not any(map(scrape(node).sum, (f"outrider_{name}" for name in GAUGES))),
-                       TIMEOUT, "the calm of a sidecar", 0.1)
+                       DEADLINE, "the calm of a sidecar", 0.1)
             node.check_invariants()
         print(len(self.operations), "keys;", dict(sorted(collections.Counter(self.outcomes).items())))
         payments = collections.Counter(key for key, in self.postgres.sql("SELECT key FROM payments"))
@@ -287,16 +287,16 @@ def test_keys_under_faults(rng):
         clients = [threads.submit(work, random.Random(rng.random()))
                    for work in [world.client] * 12 + [world.operator]]
         faults = list(itertools.product([world.cut, world.freeze, world.restart], world.servers))
-        until = time.monotonic() + SECONDS
+        until = clock.now() + SECONDS
         try:
             for number, (fault, store) in enumerate(itertools.cycle(rng.sample(faults, len(faults)))):
-                if number >= len(faults) and time.monotonic() > until:
+                if number >= len(faults) and clock.now() > until:
                     break
                 world.goes_on(clients)
                 event = rng.choice([world.reload, world.drain, world.drain, world.kill, world.pause])
                 print(time.strftime("%T"), event.__name__, "during", fault.__name__, "of", store)
                 with fault(world.servers[store]):
-                    time.sleep(rng.choice([0, 0.3, 1.2]))
+                    clock.sleep(rng.choice([0, 0.3, 1.2]))
                     event(rng.choice(world.nodes))
         finally:
             world.stopping.set()

@@ -20,7 +20,8 @@ import time
 
 import pytest
 
-from harness import accepts
+from harness import accepts, clock
+from harness.clock import DEADLINE
 from harness.coordination import KINDS
 from harness.kubernetes import ApiServer, rule
 from harness.over_http2 import Http2Socket
@@ -28,8 +29,9 @@ from harness.sidecar import request_bytes, wait_until
 from harness.wire import RawClient, Truncated
 from harness.wrapped import ColdGroup, Restartable
 
+pytestmark = [pytest.mark.nightly, pytest.mark.realtime]
+
 SECONDS = float(os.environ.get("OUTRIDER_EVERYTHING_SECONDS", 0)) / 6  # for each of the six groups
-TIMEOUT = 60
 LEASE = 2
 GONE = (ConnectionError, Truncated)
 
@@ -124,7 +126,7 @@ class World(ColdGroup):
 
     @contextlib.contextmanager
     def connect(self, rng, member):
-        with RawClient(member.port, TIMEOUT) as client:
+        with RawClient(member.port, DEADLINE) as client:
             if rng.random() < 0.5:
                 client.sock = client.wire.sock = Http2Socket(client.sock)
             yield client
@@ -136,7 +138,7 @@ class World(ColdGroup):
         data = request_bytes(f"/{name}/{rng.choice([0] * 8 + [0.2, 1.2])}", method="POST", body=body)
         cut = len(data) - rng.choice([0, 1, len(body) // 2, len(body)])
         client.send(data[:cut])
-        time.sleep(pause)
+        clock.sleep(pause)
         if vanishes:
             return rng.choice([client.close, client.reset])()
         client.send(data[cut:])
@@ -166,23 +168,23 @@ class World(ColdGroup):
 
     def admin(self, rng, member, target, method="POST"):
         """Returns the response, or None if this client left early."""
-        with RawClient(member.admin_port, TIMEOUT) as client:
+        with RawClient(member.admin_port, DEADLINE) as client:
             client.send(request_bytes(target, "localhost", (), method, b"" if method == "POST" else None))
             if rng.random() < 0.3:
-                time.sleep(rng.choice([0, 0.002, 0.05, 0.4]))
+                clock.sleep(rng.choice([0, 0.002, 0.05, 0.4]))
                 return rng.choice([client.close, client.reset])()
             response = client.response()
         self.outcomes.append(f"{target.partition('?')[0]} {response.status}")
         return response
 
     def job(self, rng):
-        asked, milliseconds = time.monotonic(), rng.choice([50, 300, LEASE * 500])
+        asked, milliseconds = clock.now(), rng.choice([50, 300, LEASE * 500])
         response = self.admin(rng, rng.choice(self.members), f"/leader/app?for={milliseconds}ms", "GET")
         assert not response or response.status in (200, 503), response
         if response and response.status == 200:
             token = json.loads(response.body)["token"]
             self.grants.append((token, asked + milliseconds / 1000))
-            self.sightings.append((token, time.monotonic()))
+            self.sightings.append((token, clock.now()))
 
     # ---- operators ----
 
@@ -223,7 +225,7 @@ class World(ColdGroup):
     # ---- faults: each is over when it returns ----
 
     def a_while(self):
-        time.sleep(self.rng.choice([0, 0.2, 0.6, 1.5]) * LEASE)
+        clock.sleep(self.rng.choice([0, 0.2, 0.6, 1.5]) * LEASE)
 
     def restart(self, member, process):
         self.a_while()
@@ -281,7 +283,7 @@ class World(ColdGroup):
         cut = self.shared / f"cut-{self.rng.choice(self.members).application_port}"
         with self.locked_log():
             cut.write_text(str((self.shared / "log").stat().st_size))
-        time.sleep(1.5 * LEASE)
+        clock.sleep(1.5 * LEASE)
         with self.locked_log():
             cut.unlink(missing_ok=True)
         self.serves()
@@ -303,12 +305,12 @@ class World(ColdGroup):
         def acknowledges(member):
             assert member.alive() and member.wrapper.alive(), member.log()
             name = f"{self.rng.getrandbits(64):016x}"
-            with RawClient(member.port, TIMEOUT) as client:
+            with RawClient(member.port, DEADLINE) as client:
                 response = client.request(request_bytes(f"/{name}/0", method="POST", body=name.encode()))
             return response.status == 201 and member.admin("/ready").status == 200
 
         for member in self.members:
-            wait_until(lambda: acknowledges(member), TIMEOUT, f"a write through {member.member}", 0.1)
+            wait_until(lambda: acknowledges(member), DEADLINE, f"a write through {member.member}", 0.1)
 
     def check(self):
         executed = [line.split() for line in (self.shared / "executed").read_text().splitlines()]
@@ -370,10 +372,10 @@ def test_leaders_under_faults(rng, standby, backend, namespace):
         faults += meddle(world, namespace) if namespace else [] if world.is_cold else [world.cut_replica] * 2
         clients = [threads.submit(world.repeat, work, random.Random(rng.random()))
                    for work in [world.writer] * 4 + [world.reader, world.job] + [world.operator] * 2]
-        until = time.monotonic() + SECONDS
+        until = clock.now() + SECONDS
         try:
             for number, fault in enumerate(itertools.cycle(rng.sample(faults, len(faults)))):
-                is_over = number >= len(faults) and time.monotonic() > until
+                is_over = number >= len(faults) and clock.now() > until
                 if is_over or any(client.done() for client in clients):
                     break
                 member = world.victim()

@@ -9,6 +9,8 @@ from harness.quorum_history import Call, violations
 from harness.quorum_leases import TTL, Lease, check_leases
 from soak import quorum_view
 
+pytestmark = pytest.mark.realtime
+
 
 def run(rng, *arguments, seconds=5):
     """The summary and the violations of a run of about so long."""

@@ -3,6 +3,8 @@ import pytest
 
 from soak.reload_storm import storm
 
+pytestmark = [pytest.mark.realtime, pytest.mark.threads]
+
 
 @pytest.mark.parametrize("seed", [1, 2])
 def test_reloads_under_load(seed):

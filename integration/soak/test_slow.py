@@ -15,12 +15,14 @@ import shutil
 import socket
 import subprocess
 import threading
-import time
 
 import pytest
 
+from harness import clock
 from harness.sidecar import Sidecar, app, ask, cluster, route, wait_until
 from harness.wire import ProtocolError, RawClient
+
+pytestmark = [pytest.mark.nightly, pytest.mark.realtime]
 
 CONNECTIONS = int(os.environ.get("OUTRIDER_SLOW_CONNECTIONS", "600"))
 MAX_CONNECTIONS = CONNECTIONS + 100
@@ -78,13 +80,13 @@ class Probe:
 
     def _run(self):
         while not self.stopping.is_set():
-            began = time.monotonic()
+            began = clock.now()
             try:
                 with RawClient(self.sidecar.port, timeout=5) as client:
                     status = ask(client, "/probe", last=True).status
             except (ProtocolError, OSError) as error:
                 status = repr(error)
-            took = time.monotonic() - began
+            took = clock.now() - began
             self.took.append(took)
             if status != 200 or took > PROBE_MAX:
                 self.bad.append((status, round(took, 3)))
@@ -124,7 +126,7 @@ class Attackers:
             sock.sendall(first)
             sock.setblocking(False)
             self.sockets[sock.fileno()] = sock
-        self.began = time.monotonic()
+        self.began = clock.now()
 
     def run(self, timeout):
         """Until every one has been closed by the sidecar; False when some are left after `timeout`."""
@@ -132,11 +134,11 @@ class Attackers:
         events = select.POLLIN | select.POLLRDHUP if self.reads else 0
         for number in self.sockets:
             poller.register(number, events)
-        next_drip = time.monotonic() + 1
-        while self.sockets and not self.stopping and time.monotonic() - self.began < timeout:
+        next_drip = clock.now() + 1
+        while self.sockets and not self.stopping and clock.now() - self.began < timeout:
             for number, event in poller.poll(100):
                 self._event(poller, number, event)
-            if self.drip and time.monotonic() >= next_drip:
+            if self.drip and clock.now() >= next_drip:
                 next_drip += 1
                 for number in list(self.sockets):
                     try:
@@ -167,7 +169,7 @@ class Attackers:
     def _end(self, poller, number):
         poller.unregister(number)
         self.sockets.pop(number).close()
-        self.gone.append(time.monotonic() - self.began)
+        self.gone.append(clock.now() - self.began)
 
     def close(self):
         for sock in self.sockets.values():
@@ -196,10 +198,10 @@ def watch_until_gone(sidecar, attackers, left):
     runner.start()
     deadline = attackers.began + GONE + 10
     while (count := open_connections(sidecar)) > left:
-        if time.monotonic() > deadline:
+        if clock.now() > deadline:
             raise AssertionError(f"{count} connections are left {GONE + 10} s after the attack began")
-        time.sleep(0.1)  # the pause of a poll, bounded by the deadline
-    attackers.last = time.monotonic() - attackers.began
+        clock.sleep(0.1)  # the pause of a poll, bounded by the deadline
+    attackers.last = clock.now() - attackers.began
     if attackers.reads and left == 2:
         runner.join(10)
     attackers.stopping = True
@@ -257,21 +259,21 @@ def test_slowhttptest(sidecar, report, kind, tmp_path):
         seen = threading.Thread(
             target=lambda: setattr(child, "text", child.stdout.read().decode(errors="replace")), daemon=True)
         seen.start()
-        began = time.monotonic()
+        began = clock.now()
         peak, peak_at = 0, 0.0
         gone = None
         try:
-            while time.monotonic() - began < GONE + 12:
+            while clock.now() - began < GONE + 12:
                 count = open_connections(sidecar)
                 if count > peak:
-                    peak, peak_at = count, time.monotonic() - began
+                    peak, peak_at = count, clock.now() - began
                 if peak > max(left, CONNECTIONS * 0.5) and count <= left:
-                    gone = time.monotonic() - began
+                    gone = clock.now() - began
                     break
                 if child.poll() is not None and count <= left:
-                    gone = time.monotonic() - began
+                    gone = clock.now() - began
                     break
-                time.sleep(0.1)  # the pause of a poll, bounded by the loop's condition
+                clock.sleep(0.1)  # the pause of a poll, bounded by the loop's condition
         finally:
             child.expect_exit()  # it ends by itself when its connections are gone
             child.kill()

@@ -12,13 +12,17 @@ import threading
 import pytest
 
 from harness import free_port, old_data, toml_table
+from harness.built import PROGRAM
+from harness.clock import DEADLINE
 from harness.coordination import key, plain, put, under
 from harness.keyed import StoreKind
-from harness.service import POLL_INTERVAL, TIMEOUT, says
-from harness.sidecar import PROGRAM, app, cluster, route, wait_until
+from harness.service import POLL_INTERVAL, says
+from harness.sidecar import app, cluster, route, wait_until
 from harness.versions import (SHAPES, Bank, MixedQuorum, MixedService, bank_routes, group_of, old_program,
                               pay, stop_keeping_data)
 from harness.wire import ProtocolError, Truncated
+
+pytestmark = [pytest.mark.nightly, pytest.mark.realtime]
 
 DOWN = (OSError, ProtocolError, Truncated, http.client.HTTPException)
 LARGE = 1 << 20
@@ -47,7 +51,7 @@ def repeatedly(*steps):
 
 def wait_for_more(items, count):
     target = len(items) + count
-    wait_until(lambda: len(items) >= target, TIMEOUT, f"{count} more successes")
+    wait_until(lambda: len(items) >= target, DEADLINE, f"{count} more successes")
 
 
 def replace(process, program, killed=False):
@@ -161,7 +165,7 @@ def assert_one_leader(group):
 def make_leader(group, chosen):
     for sidecar in group.sidecars:
         sidecar.ledger.healthy = sidecar is chosen
-    wait_until(lambda: chosen.member in leaders_now(group), TIMEOUT, f"{chosen.member} as the leader", 0.05)
+    wait_until(lambda: chosen.member in leaders_now(group), DEADLINE, f"{chosen.member} as the leader", 0.05)
     for ledger in group.ledgers:
         ledger.healthy = True
 
@@ -172,13 +176,13 @@ def check_large_bodies(group, numbers):
         def upload():
             body = b"%d " % next(numbers) + bytes(LARGE)
             # Python's client takes a 102 for the final response.
-            client = http.client.HTTPConnection("127.0.0.1", sidecar.port, timeout=20)
+            client = http.client.HTTPConnection("127.0.0.1", sidecar.port, timeout=DEADLINE)
             with contextlib.closing(client):
                 client.request("POST", "/append?key=large", body)
                 response = client.getresponse()
                 assert response.status in (200, 502, 503)
                 return response.read() == body
-        wait_until(upload, TIMEOUT, f"a large upload through {sidecar.member}", POLL_INTERVAL)
+        wait_until(upload, DEADLINE, f"a large upload through {sidecar.member}", POLL_INTERVAL)
 
 
 def check_tokens(group, acknowledged):
@@ -223,7 +227,8 @@ def test_there_are_never_two_leaders(backend, report):
                     wait_for_more(acknowledged, 100)
                     check_large_bodies(group, numbers)
                 for one in group.sidecars:
-                    wait_until(lambda: one.admin("/ready").status == 200, TIMEOUT, f"{one.member} ready", 0.1)
+                    wait_until(lambda: one.admin("/ready").status == 200, DEADLINE, f"{one.member} ready",
+                               0.1)
             assert not any("token may be too low" in one.log(None) for one in group.sidecars)
         terms = check_tokens(group, acknowledged)
         report.append(f"{backend}: {len(acknowledged)} writes in {terms} terms, each executed once")
@@ -325,4 +330,4 @@ def test_callers_of_each_version_find_and_reach_both(source):
                 if response.status == 200 and response.body == bytes(LARGE):
                     reached.add(response.one("x-app"))
                 return len(reached) == 2
-            wait_until(reaches_both, TIMEOUT, "both sidecars", POLL_INTERVAL)
+            wait_until(reaches_both, DEADLINE, "both sidecars", POLL_INTERVAL)

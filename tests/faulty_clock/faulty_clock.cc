@@ -23,6 +23,7 @@
 #include <dlfcn.h>
 #include <fcntl.h>
 #include <sys/mman.h>
+#include <sys/syscall.h>
 #include <unistd.h>
 
 namespace {
@@ -40,10 +41,10 @@ struct Control {
 
 using Reader = int(clockid_t, timespec*);
 
-Reader* real() {
-    static auto* const found = reinterpret_cast<Reader*>(::dlsym(RTLD_NEXT, "clock_gettime"));
-    return found;
-}
+// A sanitizer's allocator reads the clock before any constructor has run, and must not reach dlsym.
+Reader* real = [](clockid_t id, timespec* at) {
+    return static_cast<int>(::syscall(SYS_clock_gettime, id, at));
+};
 
 std::int64_t nanos_of(const timespec& at) {
     return at.tv_sec * kNanos + at.tv_nsec;
@@ -59,6 +60,7 @@ struct Clock {
     std::int64_t begun = 0;  // on the monotonic clock
 
     Clock() {
+        real = reinterpret_cast<Reader*>(::dlsym(RTLD_NEXT, "clock_gettime"));
         const char* path = std::getenv("FAULTY_CLOCK_CONTROL");
         if (path == nullptr) return;
         const int fd = ::open(path, O_RDWR | O_CLOEXEC);
@@ -71,28 +73,29 @@ struct Clock {
         control = static_cast<Control*>(mapped);
         rate_ppm = control->rate_ppm;
         timespec now = {};
-        real()(CLOCK_MONOTONIC, &now);
+        real(CLOCK_MONOTONIC, &now);
         begun = nanos_of(now);
     }
 };
+
+Clock faults;
 
 }  // namespace
 
 // NOLINTBEGIN: the C library's own signature
 extern "C" __attribute__((visibility("default"))) int clock_gettime(clockid_t id, timespec* at) noexcept {
-    static const Clock clock;
-    const int result = real()(id, at);
-    if (result != 0 || clock.control == nullptr) return result;
+    const int result = real(id, at);
+    if (result != 0 || faults.control == nullptr) return result;
     if (id == CLOCK_REALTIME || id == CLOCK_REALTIME_COARSE) {
-        ++clock.control->wall_reads;
-        *at = timespec_of(nanos_of(*at) + clock.control->wall_offset_nanos + clock.control->skipped_nanos);
+        ++faults.control->wall_reads;
+        *at = timespec_of(nanos_of(*at) + faults.control->wall_offset_nanos + faults.control->skipped_nanos);
     } else if (id == CLOCK_MONOTONIC || id == CLOCK_MONOTONIC_COARSE || id == CLOCK_BOOTTIME) {
         timespec monotonic = *at;
-        if (id == CLOCK_BOOTTIME) real()(CLOCK_MONOTONIC, &monotonic);
+        if (id == CLOCK_BOOTTIME) real(CLOCK_MONOTONIC, &monotonic);
         // A coarse clock may still be before the beginning.
-        const std::int64_t passed = nanos_of(monotonic) - clock.begun;
-        *at = timespec_of(nanos_of(*at) + clock.control->skipped_nanos + passed / kMillion * clock.rate_ppm +
-                          passed % kMillion * clock.rate_ppm / kMillion);
+        const std::int64_t passed = nanos_of(monotonic) - faults.begun;
+        *at = timespec_of(nanos_of(*at) + faults.control->skipped_nanos + passed / kMillion * faults.rate_ppm +
+                          passed % kMillion * faults.rate_ppm / kMillion);
     }
     return result;
 }

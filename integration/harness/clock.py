@@ -1,0 +1,100 @@
+"""The clock that a test shares with its sidecars, quorum nodes and stores.
+
+Under pytest it is virtual, and does not count the time that a busy machine takes from the test
+(tests/virtual_clock/clock.h). In `realtime` and `nightly` tests, and in scripts, it is the machine's.
+All times are in seconds.
+"""
+import contextlib
+import mmap
+import os
+import pathlib
+import shutil
+import subprocess
+import tempfile
+import time
+import unittest.mock
+
+from harness.built import BUILD
+
+# A wait that takes this long is a hang. No test relies on this time passing.
+DEADLINE = 60
+SLICE = 0.02
+LIMIT, LOST, IDLE_SLICES, SKIPPED, STOPPED = range(5)  # the members of Clock
+_shared = None
+
+
+@contextlib.contextmanager
+def virtual():
+    """Gives this process, and the children that it starts meanwhile, a new virtual clock."""
+    global _shared
+    with tempfile.TemporaryDirectory(prefix="clock-") as folder:
+        # Some children run as another user, and LD_PRELOAD cannot name a path with spaces.
+        library = shutil.copy(BUILD / "tests/virtual_clock/libvirtual_clock.so", folder)
+        path = pathlib.Path(folder, "clock")
+        path.write_bytes(bytes(5 * 8))
+        for each in folder, library, path:
+            os.chmod(each, 0o755)
+        with open(path, "r+b") as file:
+            _shared = memoryview(mmap.mmap(file.fileno(), 0)).cast("q")
+        _shared[LIMIT] = time.monotonic_ns()
+        timekeeper = subprocess.Popen([BUILD / "tests/virtual_clock/timekeeper", path], process_group=0)
+        try:
+            with unittest.mock.patch.dict(os.environ, LD_PRELOAD=library, VIRTUAL_CLOCK=str(path)):
+                yield
+        finally:
+            _shared = None
+            timekeeper.kill()
+            timekeeper.wait()
+
+
+def is_virtual():
+    return _shared is not None
+
+
+def preload(*libraries):
+    """Returns a value of LD_PRELOAD that adds libraries and keeps the clock."""
+    return ":".join(filter(None, [*libraries, os.environ.get("LD_PRELOAD")]))
+
+
+def now():
+    if (shared := _shared) is None:
+        return time.monotonic()
+    limit, lost = shared[LIMIT], shared[LOST]
+    return (min(time.monotonic_ns() - lost, limit) + shared[SKIPPED]) / 1e9
+
+
+def wall():
+    """Returns the Unix time as the children see it."""
+    return now() + time.time() - time.monotonic()
+
+
+def sleep(seconds):
+    """Waits until the clock has moved this far. For more than a second, prefer `advance`."""
+    end = now() + seconds
+    while (left := end - now()) > 0:
+        time.sleep(min(max(left, 0.001), SLICE))
+
+
+def settle():
+    """Waits until all processes have seen the present time, and have nothing left to do."""
+    goal = _shared[IDLE_SLICES] + 3
+    while _shared[IDLE_SLICES] < goal:
+        time.sleep(SLICE / 2)
+
+
+def advance(seconds):
+    """Moves the clock forward at once, and lets the timers that are due run."""
+    settle()
+    _shared[SKIPPED] += round(seconds * 1e9)
+    settle()
+
+
+@contextlib.contextmanager
+def stopped():
+    """Lets only `advance` move the clock, so that a test can look just before and just after a timeout."""
+    _shared[STOPPED] = 1
+    try:
+        settle()
+        yield
+    finally:
+        _shared[STOPPED] = 0

@@ -1,0 +1,43 @@
+"""Ledgers that replicate their writes, and report their positions."""
+from harness.ledger_group import Group, Ledger, post
+
+
+class Replica(Ledger):
+    """Has a copy of the log. It applies each write of the leader at once, unless it is `cut` off."""
+
+    def __init__(self):
+        self.log, self.cut, self.peers = [], False, []
+        super().__init__()
+
+    def append(self, token, body):
+        self.log = self.log + [(token, body)]
+        for peer in self.peers:
+            if not peer.cut:
+                peer.log = self.log
+
+    def position(self):
+        log = self.log
+        return f"{log[-1][0]}.{len(log)}" if log else None
+
+    def serve(self, exchange):
+        body = exchange.read_body()
+        if exchange.request.target != b"/healthz":
+            self.append(int(exchange.request.one("outrider-fencing-token")), body)
+        position = self.position()
+        exchange.reply(body=b"", fields=[(b"Outrider-Applied", position.encode())] if position else [])
+
+
+def replicated(**keys):
+    one = Group(kind=Replica, hold="20s", **keys)
+    for sidecar in one.sidecars:
+        sidecar.ledger.peers = one.ledgers
+        sidecar.ledger.log = [(1, b"first")]
+        sidecar.body = sidecar.body.replace('interval = "200ms"', 'interval = "60s"')
+        sidecar.body = sidecar.body.replace('timeout = "200ms"', 'timeout = "5s"')
+    return one
+
+
+def write_without(leader, *others):
+    for other in others:
+        other.ledger.cut = True
+    assert post(leader, b"").status == 200

@@ -1,0 +1,19 @@
+"""Fixtures that several files share."""
+import contextlib
+
+import pytest
+
+from harness.reach import rule
+from harness.sidecar import namespace_or_skip
+
+
+@pytest.fixture
+def network():
+    """Runs the test in a network namespace in which blocked() works."""
+    namespace = namespace_or_skip()
+    with contextlib.closing(namespace), namespace.entered():
+        # Rules must come before the table of local addresses.
+        if (added := rule("add", "pref", 100, "lookup", "local")).returncode != 0:
+            pytest.skip(f"this kernel has no routing rules: {added.stderr}")
+        assert rule("del", "pref", 0).returncode == 0
+        yield
