@@ -15,6 +15,8 @@ pytest_plugins = ["harness.tiers"]
 
 # Some tests start a module of harness/ or soak/ as a process.
 os.environ["PYTHONPATH"] = os.path.dirname(os.path.abspath(__file__))
+# All traffic stays on this machine.
+os.environ["no_proxy"] = "*,localhost,127.0.0.1"
 
 
 @pytest.fixture(autouse=True)
@@ -69,6 +71,11 @@ def http2_was_spoken():
 def pytest_configure(config):
     if not os.path.exists(PROGRAM):
         raise pytest.UsageError(f"{PROGRAM} does not exist: run scripts/build, or set OUTRIDER_BIN")
+
+
+def pytest_xdist_auto_num_workers():
+    """Most tests wait, so a core has several workers. More than 16 would only wait for the longest file."""
+    return min(16, 4 * int(os.environ.get("OUTRIDER_TEST_JOBS") or len(os.sched_getaffinity(0))))
 
 
 def pytest_runtest_setup(item):

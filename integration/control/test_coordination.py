@@ -621,7 +621,7 @@ def test_refusals_of_locks_and_elections_have_no_code(cluster, path, body, text)
 
 def test_the_client_of_python3_etcd3gw_works(cluster, at):
     etcd3gw = pytest.importorskip("etcd3gw.client",
-                                  reason="python3-etcd3gw is not installed (scripts/setup test)")
+                                  reason="python3-etcd3gw is not installed (scripts/setup ci)")
     clients = [etcd3gw.Etcd3Client(host="127.0.0.1", port=port, api_path="/v3/") for port in cluster.ports]
     one, other = clients[:2]
     assert one.status()["version"] and len(one.members()) == 3

@@ -42,6 +42,7 @@ def test_without_the_quorum_and_a_stored_version_the_own_file_comes_after_30_s(s
     fresh = service.new("fresh").start()
     assert "waiting for the service's version" in fresh.page("/ready")[1]
     assert run("live", "--admin", f"{fresh.host}:{fresh.admin_port}").returncode == 0
+    clock.advance(27)
     assert fresh.word() == "own" and clock.now() - began >= 30
     gets_ready(fresh)
     assert "started without the quorum and serves its own file" in alerts(fresh)
@@ -73,7 +74,9 @@ def test_a_yes_without_a_known_outcome_makes_a_start_wait(service):
     other = next(one for one in service.sidecars if one is not canary)
     other.kill()
     began = clock.now()
-    assert other.start().word() == "one" and clock.now() - began >= 30
+    other.start()
+    clock.advance(27)
+    assert other.word() == "one" and clock.now() - began >= 30
     assert "version 2 may have replaced it" in alerts(other)
     command.kill()
 

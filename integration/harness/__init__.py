@@ -58,7 +58,7 @@ def free_port():
         return port
 
 
-def node_environment(package, profile="test"):
+def node_environment(package, profile="ci"):
     """The environment in which `node` finds an npm package of scripts/setup. Skips the test without that
     package."""
     import pytest  # scripts use this module without pytest

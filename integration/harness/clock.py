@@ -18,7 +18,7 @@ from harness.built import BUILD
 
 # A wait that takes this long is a hang. No test relies on this time passing.
 DEADLINE = 60
-SLICE = 0.02
+SLICE, SLEEP_MAX = 0.02, 0.2  # as in clock.h
 LIMIT, LOST, IDLE_SLICES, SKIPPED, STOPPED = range(5)  # the members of Clock
 _shared = None
 
@@ -71,21 +71,23 @@ def wall():
 def sleep(seconds):
     """Waits until the clock has moved this far. For more than a second, prefer `advance`."""
     end = now() + seconds
+    time.sleep(min(seconds, SLEEP_MAX))
     while (left := end - now()) > 0:
-        time.sleep(min(max(left, 0.001), SLICE))
+        time.sleep(min(max(left, SLICE / 4), SLEEP_MAX))
 
 
 def settle():
-    """Waits until all processes have seen the present time, and have nothing left to do."""
-    goal = _shared[IDLE_SLICES] + 3
+    """Waits until all processes have nothing left to do."""
+    goal = _shared[IDLE_SLICES] + 2
     while _shared[IDLE_SLICES] < goal:
-        time.sleep(SLICE / 2)
+        time.sleep(1.3 * SLICE)  # out of step with the timekeeper
 
 
 def advance(seconds):
     """Moves the clock forward at once, and lets the timers that are due run."""
     settle()
     _shared[SKIPPED] += round(seconds * 1e9)
+    time.sleep(SLEEP_MAX)
     settle()
 
 

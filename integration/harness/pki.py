@@ -5,13 +5,12 @@ import itertools
 import pathlib
 import ssl
 import tempfile
-import time
 
 from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 
-from harness import toml_table
+from harness import clock, toml_table
 from harness.exposition import scrape
 from harness.sidecar import Sidecar, ask
 from harness.upstream import ScriptedUpstream
@@ -39,10 +38,10 @@ class Certificate:
         self.name = names[0] if names else None
         self.private = ec.generate_private_key(ec.SECP256R1())
         self.subject = x509.Name([x509.NameAttribute(x509.NameOID.COMMON_NAME, f"number-{self.serial}")])
-        self.expires = int(time.time() + lasts)
+        self.expires = int(clock.wall() + lasts)
         signer, signs = issuer or self, signs or not issuer
         moments = [datetime.datetime.fromtimestamp(at, datetime.timezone.utc)
-                   for at in (time.time() + begins, self.expires)]
+                   for at in (clock.wall() + begins, self.expires)]
         builder = (x509.CertificateBuilder().subject_name(self.subject).issuer_name(signer.subject)
                    .serial_number(self.serial).public_key(self.private.public_key())
                    .not_valid_before(moments[0]).not_valid_after(moments[1])

@@ -29,14 +29,15 @@ def is_sanitized():
 
 def wait_until(condition, timeout=DEADLINE, what="the condition", interval=0.01):
     """Polls the condition and returns its first true value. Fails after `timeout` seconds."""
-    deadline = clock.now() + timeout
+    began = clock.now()
     while True:
-        late = clock.now() > deadline
+        waited = clock.now() - began
         if value := condition():
             return value
-        if late:
+        if waited > timeout:
             raise AssertionError(f"timed out after {timeout} s waiting for: {what}")
-        time.sleep(interval)  # the clock may be stopped
+        # A long wait polls less often. The test's clock may be stopped, so this sleep is the machine's.
+        time.sleep(max(interval, min(waited / 20, 0.05)))
 
 
 def listener(port, name="inbound", host="127.0.0.1", **keys):

@@ -13,7 +13,7 @@ from harness.keyed import assert_replay, fresh_key, post_bytes
 from harness.postgres import SCHEMA, Postgres
 from harness.resilience import echo, endpoints
 
-pytestmark = [pytest.mark.nightly, pytest.mark.realtime]
+pytestmark = [pytest.mark.image, pytest.mark.nightly, pytest.mark.realtime]
 
 os.environ.setdefault("CONTAINERS_CONF", str(pathlib.Path(__file__).with_name("containers.conf")))
 # As in the manifests: no capabilities, and nothing to write to.

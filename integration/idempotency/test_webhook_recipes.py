@@ -59,7 +59,7 @@ class NodeReceiver(Receiver):
 class DebianWebhook(Receiver):
     def __init__(self, hooks):
         if shutil.which("webhook") is None:
-            pytest.skip("Debian's webhook is not installed (scripts/setup test)")
+            pytest.skip("Debian's webhook is not installed (scripts/setup ci)")
         super().__init__()
         (self.directory / "hooks.json").write_text(hooks)
         (self.directory / "runs").touch()

@@ -118,7 +118,7 @@ def traffic(service, sidecar):
 @pytest.fixture(scope="module")
 def scene():
     if not shutil.which("prometheus"):
-        pytest.skip("prometheus is not installed (scripts/setup test)")
+        pytest.skip("prometheus is not installed (scripts/setup ci)")
     with contextlib.ExitStack() as stack:
         application = app()
         stack.callback(application.stop)

@@ -49,7 +49,7 @@ def completions(line):
 
 def test_the_manual_page_is_valid_and_has_each_command_with_its_options():
     if not shutil.which("mandoc"):
-        pytest.skip("mandoc is not installed (scripts/setup test)")
+        pytest.skip("mandoc is not installed (scripts/setup ci)")
     page = output_of(ROOT / "scripts/lib/manual-page", PROGRAM)
     assert output_of("mandoc", "-Tlint", "-Wwarning", input=page) == ""
     text = re.sub(".\b", "", output_of("mandoc", "-Tutf8", "-Owidth=1000", input=page))

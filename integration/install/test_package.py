@@ -8,7 +8,7 @@ import pytest
 
 from harness.sidecar import run
 
-pytestmark = [pytest.mark.nightly, pytest.mark.realtime]
+pytestmark = [pytest.mark.image, pytest.mark.nightly, pytest.mark.realtime]
 
 ROOT = pathlib.Path(__file__).parents[2]
 FILES = ROOT / "build/package"

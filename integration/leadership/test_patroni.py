@@ -20,7 +20,7 @@ from harness.sidecar import wait_until
 FAILOVER = 60.0  # Patroni's lease lasts for 20 s: less is not allowed
 BIN = sorted(glob.glob("/usr/lib/postgresql/*/bin"))
 MISSING = ("" if shutil.which("patroni") and BIN
-           else "Debian's patroni and postgresql are not installed (scripts/setup test)")
+           else "Debian's patroni and postgresql are not installed (scripts/setup ci)")
 
 pytestmark = [pytest.mark.nightly, pytest.mark.realtime, pytest.mark.skipif(bool(MISSING), reason=MISSING)]
 

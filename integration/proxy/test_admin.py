@@ -8,7 +8,7 @@ import tomllib
 
 import pytest
 
-from harness import accepts, free_port, toml_table
+from harness import accepts, clock, free_port, toml_table
 from harness.clock import DEADLINE
 from harness.exposition import scrape
 from harness.sidecar import (Load, Sidecar, app, ask, cluster, listener, namespace_or_skip, request_bytes,
@@ -715,5 +715,6 @@ def test_idle_status_connections_end_soon(own):
     with RawClient(own.status_port) as client, RawClient(own.admin_port) as patient:
         assert ask(client, "/live").status == 200
         assert ask(patient, "/live", host="localhost").status == 200
+        clock.advance(5)
         client.assert_closed()
         assert ask(patient, "/live", host="localhost").status == 200, "an operator's stays"

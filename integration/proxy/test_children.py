@@ -9,6 +9,8 @@ import sys
 
 import pytest
 
+pytestmark = pytest.mark.realtime
+
 INTEGRATION = pathlib.Path(__file__).parents[1]
 PREAMBLE = """\
 import os, signal, subprocess, pytest
@@ -25,8 +27,9 @@ def test_case():
 """
 
 
-def outcome(folder, body, **environment):
-    (folder / "test_case.py").write_text(PREAMBLE + "".join(f"    {line}\n" for line in body))
+def outcome(folder, body, marks="", **environment):
+    lines = "".join(f"    {line}\n" for line in body)
+    (folder / "test_case.py").write_text(f"{PREAMBLE}{lines}pytestmark = [{marks}]\n")
     return subprocess.run([sys.executable,
                            "-B", "-m", "pytest", "-q", "-p", "no:cacheprovider", "-p", "conftest"],
                           cwd=folder, env={**os.environ, "PYTHONPATH": str(INTEGRATION), **environment},
@@ -65,8 +68,9 @@ def test_an_announced_kill_passes(tmp_path):
     assert done.returncode == 0, done.stdout
 
 
-@pytest.mark.parametrize("reason, ci, code", [("'no tool'", "true", 1), ("'no tool'", "", 0),
-                                              ("not_applicable('by design')", "true", 0)])
-def test_ci_accepts_no_skip_for_a_missing_tool(tmp_path, reason, ci, code):
-    done = outcome(tmp_path, [f"pytest.skip({reason})"], CI=ci)
+@pytest.mark.parametrize("reason, marks, ci, code", [
+    ("'no tool'", "pytest.mark.slow", "true", 1), ("'no tool'", "pytest.mark.slow", "", 0),
+    ("'no tool'", "", "", 1), ("not_applicable('by design')", "", "true", 0)])
+def test_ci_and_the_first_tier_accept_no_skip_for_a_missing_tool(tmp_path, reason, marks, ci, code):
+    done = outcome(tmp_path, [f"pytest.skip({reason})"], marks, CI=ci)
     assert done.returncode == code, done.stdout

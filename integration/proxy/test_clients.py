@@ -193,7 +193,8 @@ def test_a_burst_leaves_few_idle_upstream_connections():
             for client in clients:
                 assert client.response().status == 200
             assert upstream_connections(sidecar) > 64
-            wait_until(lambda: upstream_connections(sidecar) == 64, 10, "the end of the others")
+            clock.advance(5)
+            wait_until(lambda: upstream_connections(sidecar) == 64, 5, "the end of the others")
 
 
 # ---- clients that say nothing ------------------------------------------------------------------------------
@@ -247,9 +248,10 @@ def test_a_slow_upload_is_cut_only_while_connections_are_scarce(scarce):
         with Sidecar(body, runtime={"max_connections": 1 if scarce else 1000}) as sidecar, \
              sidecar.client() as client:
             client.send(b"POST / HTTP/1.1\r\nHost: test\r\nContent-Length: 1200\r\n\r\n")
-            for _ in range(12):
-                client.send(b"x" * 100)
-                clock.sleep(1)  # a phone with a bad network: 100 bytes a second
+            with clock.stopped():
+                for _ in range(12):
+                    client.send(b"x" * 100)
+                    clock.advance(1)  # a phone with a bad network: 100 bytes a second
             assert client.response().status == (408 if scarce else 200)
 
 

@@ -1,4 +1,4 @@
-"""gRPC tests that take a minute or more."""
+"""gRPC tests with long timers, or with a heavy peer."""
 import pathlib
 import subprocess
 
@@ -9,9 +9,9 @@ from harness.grpc_calls import STORE, Talk
 from harness.grpc_peers import GrpcServer, channel
 from harness.sidecar import Sidecar, cluster, route
 
-pytestmark = [pytest.mark.nightly, pytest.mark.realtime]
 
-
+@pytest.mark.nightly
+@pytest.mark.realtime
 def test_grpc_js_on_both_sides():
     environment = node_environment("@grpc/grpc-js")
     port = free_port()
@@ -26,6 +26,6 @@ def test_a_stream_may_be_silent_for_longer_than_the_default_limits():
                                          inbound={"idle_timeout": "5s"}) as sidecar:
         with channel(sidecar.port) as through:
             (talk := Talk(through, timeout=None)).say(b"a")
-            clock.sleep(62)  # twice body_idle_timeout's default
+            clock.advance(62)  # twice body_idle_timeout's default
             talk.say(b"b")
             assert talk.end().code == 0

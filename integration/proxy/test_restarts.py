@@ -12,7 +12,7 @@ from harness import clock, free_port, not_applicable
 from harness.clock import DEADLINE
 from harness.resilience import cluster_of, endpoint_of, wait_until_idle
 from harness.restarts import Application, Requests, kill_and_start, lost
-from harness.sidecar import Sidecar, cluster, route, wait_until
+from harness.sidecar import Sidecar, cluster, request_bytes, route, wait_until
 from harness.upstream import ScriptedUpstream
 
 pytestmark = pytest.mark.over_http2
@@ -134,6 +134,17 @@ def test_the_last_endpoint_is_never_ejected():
             good.stop()
             assert [sidecar.get("/good").status for _ in range(5)] == [200] * 5
             assert endpoint_of(sidecar, doubtful.port)["state"] == "healthy"
+
+
+def test_a_request_is_held_for_five_seconds_by_default():
+    with Sidecar(route(cluster="app") + cluster("app", free_port())) as sidecar, sidecar.client() as client, \
+         clock.stopped():
+        client.send(request_bytes())
+        clock.advance(4.9)
+        assert cluster_of(sidecar)["pending"] == 1
+        clock.advance(0.2)
+        assert cluster_of(sidecar)["pending"] == 0
+        assert client.response().status == 502
 
 
 def test_without_hold_the_refusal_is_sent_at_once():

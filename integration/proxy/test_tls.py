@@ -344,6 +344,7 @@ def test_new_files_are_used_together_or_not_at_all(server):
         assert 900 < scrape(sidecar).value("outrider_tls_certificate_expiry_seconds") <= 1000
 
 
+@pytest.mark.realtime
 def test_when_a_peer_expires_its_connections_finish_and_take_nothing_new(server):
     def respond(exchange):
         if exchange.request.target == b"/across":  # its head promises to keep the connection
@@ -382,6 +383,7 @@ def test_when_a_peer_expires_its_connections_finish_and_take_nothing_new(server)
         assert b"/expired" not in [request.target for request in server.upstream.heads]
 
 
+@pytest.mark.realtime
 @pytest.mark.parametrize("protocol", ["http1", "http2"])
 def test_a_mix_of_renewals_expiries_reloads_and_vanishing_clients_loses_nothing(server, rng, protocol):
     """OUTRIDER_TLS_SECONDS makes it longer."""

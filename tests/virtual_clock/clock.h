@@ -1,8 +1,8 @@
 // The virtual clock that an integration test shares with its sidecars, quorum nodes and stores.
 //
-// It shows the time that would have passed on a machine of the test's own. It does not count the time in
-// which the test's processes wait for a core or a disk, or are all stopped. So a busy machine makes a test
-// slower, but lets no timer expire early. A test can also stop the clock, and move it forward.
+// It stands while the test's processes are all stopped, or one waits for a disk. It slows down to a quarter
+// while they wait for a core. So a busy machine makes a test slower, instead of letting its timers expire.
+// A test can also stop the clock, and move it forward.
 //
 //   timekeeper.cc                 grants time in short slices
 //   preload.cc                    makes an unchanged program read this clock
@@ -25,6 +25,8 @@ constexpr std::int64_t kMillisecond = 1'000'000;
 constexpr std::int64_t kSecond = 1000 * kMillisecond;
 // A stall adds at most one slice to the clock.
 constexpr std::int64_t kSlice = 20 * kMillisecond;
+// A sleeping thread notices within this time that the test has moved the clock.
+constexpr std::int64_t kSleepMax = 10 * kSlice;
 
 inline std::int64_t nanos_of(const timespec& time) {
     return time.tv_sec * kSecond + time.tv_nsec;

@@ -50,6 +50,12 @@ std::int64_t now() {
     return std::min(machine() - lost, limit) + shared->skipped;
 }
 
+// Returns how long to sleep before the next look at the clock. Frequent looks would keep the process busy.
+std::int64_t sleep_for(std::int64_t left) {
+    const bool standing = machine() - shared->lost > shared->limit + kMillisecond;
+    return std::clamp(left, standing ? kSlice / 2 : 0, kSleepMax);
+}
+
 template <typename Function>
 void find_next(Function& function, const char* name) {
     function = reinterpret_cast<Function>(::dlsym(RTLD_NEXT, name));
@@ -95,12 +101,19 @@ int gettimeofday(timeval* time, void* zone) noexcept {
     return 0;
 }
 
+time_t time(time_t* seconds) noexcept {
+    timeval wall{};
+    gettimeofday(&wall, nullptr);
+    if (seconds != nullptr) *seconds = wall.tv_sec;
+    return wall.tv_sec;
+}
+
 // The wait ends only for an event or at its virtual deadline, so a lost wake-up still shows as a hang.
 int epoll_pwait(int epoll, epoll_event* events, int count, int millis, const sigset_t* mask) {
     if (shared == nullptr || millis <= 0) return next_epoll_pwait(epoll, events, count, millis, mask);
     const std::int64_t deadline = now() + millis * kMillisecond;
     for (std::int64_t left = millis * kMillisecond; left > 0; left = deadline - now()) {
-        const auto step = static_cast<int>((std::min(left, kSlice) + kMillisecond - 1) / kMillisecond);
+        const auto step = static_cast<int>((sleep_for(left) + kMillisecond - 1) / kMillisecond);
         if (const int ready = next_epoll_pwait(epoll, events, count, step, mask)) return ready;
     }
     return 0;
@@ -110,14 +123,14 @@ int epoll_wait(int epoll, epoll_event* events, int count, int millis) {
     return epoll_pwait(epoll, events, count, millis, nullptr);
 }
 
-// A condition variable may wake early, so this waits for one slice at most.
+// A condition variable may wake early, so this sleeps only once.
 int pthread_cond_clockwait(pthread_cond_t* condition, pthread_mutex_t* mutex, clockid_t id,
                            const timespec* deadline) {
     if (shared == nullptr) return next_clockwait(condition, mutex, id, deadline);
     timespec time{};
     clock_gettime(id, &time);
     const std::int64_t left = nanos_of(*deadline) - nanos_of(time);
-    time = timespec_of(machine() + std::clamp(left, kMillisecond / 10, kSlice));
+    time = timespec_of(machine() + sleep_for(left));
     next_clockwait(condition, mutex, CLOCK_MONOTONIC, &time);
     return left <= 0 ? ETIMEDOUT : 0;
 }

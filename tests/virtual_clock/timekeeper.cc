@@ -2,11 +2,13 @@
 //
 // After each slice it looks at their threads. If all sleep, they wait for time to pass, and get a whole
 // slice. Otherwise they get as much time as they have spent on a core since the last look.
+// They get at least a quarter, because on a crowded machine some thread always waits for a core.
 #include <cstdio>
 #include <cstdlib>
 #include <cstring>
 #include <map>
 #include <string>
+#include <utility>
 #include <vector>
 
 #include <dirent.h>
@@ -54,47 +56,51 @@ Status status_of(pid_t process, pid_t thread) {
     return status;
 }
 
+enum class Activity { kIdle, kRunnable, kDisk };
+
 class ProcessTree {
   public:
-    // Finds new processes, and returns the CPU time that the tree has used since the last call.
-    std::int64_t update() {
-        std::map<pid_t, Process> current;
+    void find_processes() {
+        std::map<pid_t, bool> living;
+        for (const pid_t id : ids_in("/proc"))
+            if ((living[id] = contains(id))) cpu_times_.try_emplace(id, 0);
+        std::erase_if(cpu_times_, [&](const auto& entry) { return !living.contains(entry.first); });
+        in_tree_ = std::move(living);
+    }
+
+    // Returns the CPU time that the tree has used since the last call.
+    std::int64_t cpu_used() {
         std::int64_t used = 0;
-        for (const pid_t id : ids_in("/proc")) {
-            Process process{.in_tree = contains(id)};
-            if (clockid_t cpu{}; process.in_tree && ::clock_getcpuclockid(id, &cpu) == 0) {
-                process.cpu = read_clock(cpu);
-                used += std::max<std::int64_t>(0, process.cpu - known_[id].cpu);
+        for (auto& [id, time] : cpu_times_) {
+            if (clockid_t cpu{}; ::clock_getcpuclockid(id, &cpu) == 0) {
+                const std::int64_t before = std::exchange(time, read_clock(cpu));
+                used += std::max<std::int64_t>(0, time - before);
             }
-            current[id] = process;
         }
-        known_ = std::move(current);
         return used;
     }
 
-    // Returns false if a thread runs, or waits for a core or a disk.
-    bool idle() const {
-        for (const auto& [id, process] : known_) {
-            if (!process.in_tree) continue;
-            for (const pid_t thread : ids_in(folder_of(id) + "/task"))
-                if (std::strchr("RD", status_of(id, thread).state) != nullptr) return false;
+    // Returns the state of the first thread that is not asleep.
+    Activity activity() const {
+        for (const auto& [id, time] : cpu_times_) {
+            for (const pid_t thread : ids_in(folder_of(id) + "/task")) {
+                const char state = status_of(id, thread).state;
+                if (state == 'R') return Activity::kRunnable;
+                if (state == 'D') return Activity::kDisk;
+            }
         }
-        return true;
+        return Activity::kIdle;
     }
 
   private:
-    struct Process {
-        bool in_tree = false;
-        std::int64_t cpu = 0;
-    };
-
     bool contains(pid_t id) {
         if (id == 0) return false;
-        if (!known_.contains(id)) known_[id].in_tree = contains(status_of(id, id).parent);
-        return known_[id].in_tree;
+        if (!in_tree_.contains(id)) in_tree_[id] = contains(status_of(id, id).parent);
+        return in_tree_[id];
     }
 
-    std::map<pid_t, Process> known_ = {{::getppid(), {.in_tree = true}}, {::getpid(), {.in_tree = false}}};
+    std::map<pid_t, bool> in_tree_ = {{::getppid(), true}, {::getpid(), false}};
+    std::map<pid_t, std::int64_t> cpu_times_;
 };
 
 }  // namespace
@@ -103,12 +109,17 @@ int main(int count, char** arguments) {
     Clock* const clock = count == 2 ? map_clock(arguments[1], true) : nullptr;
     if (clock == nullptr) return 2;
     ProcessTree tree;
-    for (const pid_t parent = ::getppid(); ::getppid() == parent;) {
-        const std::int64_t used = tree.update();
-        const bool idle = tree.idle();
+    const pid_t parent = ::getppid();
+    for (unsigned look = 0; ::getppid() == parent; ++look) {
+        // Listing /proc costs more than all the rest.
+        if (look % 5 == 0) tree.find_processes();
+        const std::int64_t used = tree.cpu_used();
+        const Activity activity = tree.activity();
+        const bool idle = activity == Activity::kIdle;
+        const std::int64_t least = activity == Activity::kDisk ? 0 : kSlice / 4;
         if (!clock->stopped) {
             clock->lost = std::max<std::int64_t>(clock->lost, read_clock(CLOCK_MONOTONIC) - clock->limit);
-            clock->limit += idle ? kSlice : std::min(used, kSlice);
+            clock->limit += idle ? kSlice : std::clamp(used, least, kSlice);
         }
         if (idle) ++clock->idle_slices;
         const timespec slice = timespec_of(kSlice);

@@ -1,0 +1,33 @@
+# Runs the tests of a built preset. scripts/test and .ci/ source this file in the top folder.
+# shellcheck shell=sh
+cores=${OUTRIDER_TEST_JOBS:-$(nproc)}
+launcher=
+
+run_ctest() { # PRESET ARGUMENT…
+    $launcher ctest -j "$cores" --no-tests=error --preset "$@" -E '^integration$'
+}
+
+run_pytest() { # PRESET ARGUMENT…
+    program=$PWD/build/$1/cli/outrider
+    shift
+    OUTRIDER_BIN=$program $launcher scripts/lib/pytest "$@"
+}
+
+first_tier() {
+    run_ctest release
+    run_pytest release integration -n auto -m first
+}
+
+# Tests on the machine's clock can starve, so fewer of them run at once.
+second_tier() {
+    run_ctest release -C all -L second
+    run_pytest release integration -n auto -m 'second and not realtime'
+    run_pytest release integration -n $((2 * cores)) -m 'second and realtime'
+}
+
+# Figures need a quiet machine, so one test runs at a time.
+nightly_tier() {
+    run_ctest release -C all -L nightly
+    run_pytest release integration --timeout 1800 -m 'nightly and not image and not whole_cluster'
+    (export OUTRIDER_CLIENT=http2 && run_pytest release integration -n "$cores" -m over_http2)
+}
