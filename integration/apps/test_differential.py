@@ -8,6 +8,8 @@ import pytest
 from apps import cases, differential
 from harness import SEED
 
+pytestmark = pytest.mark.needs("apache2", "gunicorn", "node", "uvicorn")
+
 SERVERS = ["node", "gunicorn", "uvicorn", "apache", "nginx"]
 
 

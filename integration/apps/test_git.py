@@ -2,6 +2,8 @@
 import os
 import subprocess
 
+import pytest
+
 from apps.real_servers import Server, in_front_of
 
 BACKEND = """
@@ -35,6 +37,7 @@ def git_server(*repositories):
     return server
 
 
+@pytest.mark.needs("apache2", "git")
 def test_push_and_clone(tmp_path, rng):
     work = tmp_path / "work"
     git("init", "--initial-branch=main", work)

@@ -2,11 +2,14 @@
 import contextlib
 import re
 
+import pytest
+
 from apps.real_servers import DOCS
 from apps.recipes import Terminal
 from harness.sidecar import namespace_or_skip
 
 
+@pytest.mark.needs("namespaces")
 def test_each_block_prints_what_the_tutorial_shows():
     page = (DOCS / "tutorial/README.md").read_text()
     steps = re.findall(r"^```sh\n(.*?)^```\n\n```text\n(.*?)^```$", page, re.M | re.S)

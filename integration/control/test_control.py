@@ -301,6 +301,7 @@ def test_malformed_requests_are_refused(quorum, path, body, status):
         assert int(connection.makefile("rb").readline().split()[1]) == status
 
 
+@pytest.mark.slow
 def test_strangers_on_the_peer_port_do_no_harm(quorum):
     node = quorum.nodes[0]
     for data in (b"GET / HTTP/1.1\r\n\r\n", b"\0" * 100, os.urandom(5000), struct.pack("<II", 1 << 30, 0),
@@ -352,6 +353,7 @@ def test_pages(quorum):
 
 # ---- failures ----------------------------------------------------------------------------------------------
 
+@pytest.mark.slow
 def test_a_killed_leader_is_replaced_and_comes_back(quorum):
     leader = quorum.leader()
     others = quorum.followers()
@@ -369,6 +371,7 @@ def test_a_killed_leader_is_replaced_and_comes_back(quorum):
         assert leader.range(f"meanwhile/{node.node_name}") == {f"meanwhile/{node.node_name}": "x"}
 
 
+@pytest.mark.slow
 def test_a_paused_leader_tells_nothing_old_when_it_goes_on(quorum):
     leader = quorum.leader()
     others = quorum.followers()
@@ -396,6 +399,7 @@ def test_a_paused_leader_tells_nothing_old_when_it_goes_on(quorum):
         stream.close()
 
 
+@pytest.mark.slow
 def test_without_a_majority_nothing_is_promised(quorum):
     leader = quorum.leader()
     leader.put("before", "x")
@@ -419,6 +423,7 @@ def test_without_a_majority_nothing_is_promised(quorum):
     assert len(quorum.nodes[1].call("/cluster/member/list", {"linearizable": True})["members"]) == 3
 
 
+@pytest.mark.slow
 def test_all_killed_at_once_lose_nothing_that_was_acknowledged():
     quorum = Quorum(snapshot_entries=200).start()
     try:
@@ -436,6 +441,7 @@ def test_all_killed_at_once_lose_nothing_that_was_acknowledged():
         quorum.stop()
 
 
+@pytest.mark.slow
 def test_a_node_that_missed_a_snapshot_is_sent_it():
     quorum = Quorum(snapshot_entries=100).start()
     try:
@@ -469,6 +475,7 @@ def refusal(node):
     return done.stderr
 
 
+@pytest.mark.slow
 def test_directories_that_are_not_its_own_are_refused():
     quorum = Quorum().start()
     stranger = Quorum(1)
@@ -592,6 +599,7 @@ def test_a_full_store_says_its_limit_and_is_emptied_as_it_says():
         node.stop()
 
 
+@pytest.mark.slow
 def test_history_does_not_fill_the_store():
     """Five times max_store into one key: the oldest revisions go, the newest can still be read and
     watched."""
@@ -612,6 +620,7 @@ def test_history_does_not_fill_the_store():
         quorum.stop()
 
 
+@pytest.mark.slow
 def test_history_is_kept_for_its_time_and_no_longer():
     quorum = Quorum(history="2s").start()
     try:

@@ -9,6 +9,8 @@ from harness import free_port
 from harness.quorum import ControlNode, Quorum
 from harness.sidecar import run, wait_until
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.fixture
 def quorum():

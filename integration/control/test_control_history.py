@@ -8,6 +8,8 @@ from harness.clock import DEADLINE
 from harness.quorum import Quorum, raw, text
 from harness.sidecar import run, wait_until
 
+pytestmark = pytest.mark.slow
+
 KEYS = 1000
 AT_ONCE = 100  # puts of a transaction: etcd's bound is 128
 VALUE = "v" * 500

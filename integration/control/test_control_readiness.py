@@ -9,6 +9,8 @@ from harness.quorum import ControlNode, text
 from harness.quorum_torture import RelayedQuorum
 from harness.sidecar import wait_until
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.fixture
 def quorum():

@@ -212,6 +212,7 @@ def test_a_restored_cluster_knows_no_session_of_the_old_one(tmp_path):
         new.stop()
 
 
+@pytest.mark.slow
 def test_a_session_is_opened_while_a_member_that_was_met_before_is_away():
     quorum = Quorum().start()
     try:
@@ -253,6 +254,7 @@ def test_each_write_takes_effect_once_while_leaders_are_killed():
         quorum.stop()
 
 
+@pytest.mark.slow
 def test_ctl_says_of_each_write_that_it_was_done_while_leaders_are_killed():
     quorum = Quorum(election_timeout="300ms").start()
     endpoints = ",".join(f"127.0.0.1:{node.port}" for node in quorum.nodes)

@@ -72,6 +72,7 @@ def test_ctl(node, tmp_path):
     assert node.metric("outrider_tls_certificate_expiry_seconds") > 0
 
 
+@pytest.mark.needs("etcdctl")
 def test_etcdctl(node):
     def etcdctl(own, *arguments):
         return subprocess.run(["etcdctl", "--endpoints", f"https://localhost:{node.port}",
@@ -208,6 +209,7 @@ def whole(quorum):
                for node in quorum.nodes)
 
 
+@pytest.mark.slow
 def test_two_rolling_restarts_move_a_quorum():
     with running(Quorum(3, TlsNode, tls="off")) as quorum:
         for mode in ("optional", "mutual"):
@@ -228,6 +230,7 @@ def test_two_rolling_restarts_move_a_quorum():
         wait_until(lambda: whole(quorum), 30, "the new member")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name, accepted", [("core-0.shop.test", False), ("*.shop.test", True)])
 def test_a_wildcard_names_a_peer_only_if_this_node_has_it_too(name, accepted):
     peers = {f"core-{i}.shop.test": f"127.0.0.1:{free_port()}" for i in range(2)}
@@ -240,6 +243,7 @@ def test_a_wildcard_names_a_peer_only_if_this_node_has_it_too(name, accepted):
         wait_until(lambda: all(word in first.log(None) for word in words), 30, "the verdict")
 
 
+@pytest.mark.slow
 def test_a_service_cannot_be_a_peer():
     quorum = Quorum(3, TlsNode, tls="mutual")
     for one in quorum.nodes:

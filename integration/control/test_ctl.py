@@ -225,6 +225,7 @@ def test_leases(cluster, at):
     failed(ctl(cluster, "lease", "revoke", lease), "etcdserver: requested lease not found")
 
 
+@pytest.mark.slow
 def test_a_lease_is_kept_until_interrupted(cluster):
     """Longer than it lasts by itself."""
     lease = cluster.ok("/v3/lease/grant", {"TTL": 4})["ID"]
@@ -289,6 +290,7 @@ def test_endpoints_may_be_written_as_urls(cluster, at):
     done(ctl(cluster, "kv", "get", at, endpoints=urls.replace(",", "/,") + "/"))
 
 
+@pytest.mark.slow
 def test_another_endpoint_is_asked_when_one_refuses_or_stops(cluster, at):
     done(ctl(cluster, "kv", "put", at, "1", endpoints=f"127.0.0.1:{closed_port()},{cluster.endpoints}"))
     stopped = cluster.members[0]
@@ -304,6 +306,7 @@ def test_another_endpoint_is_asked_when_one_refuses_or_stops(cluster, at):
     wait_until(lambda: cluster.serves(stopped), 30, "the member that was stopped")
 
 
+@pytest.mark.slow
 def test_without_a_majority_it_tells_that_nothing_happened(cluster, at):
     """The two that are gone cannot be reached, which says less than the third one's response."""
     if cluster.kind == "etcd":

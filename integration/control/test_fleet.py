@@ -32,6 +32,7 @@ def report_writes(service, name):
     return int(service.quorum.ok("/v3/kv/range", key(f"outrider/reports/ledger/{name}"))["kvs"][0]["version"])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", QUORUMS)
 def test_a_killed_sidecar_vanishes_and_a_drained_one_does_not(service):
     killed, drained, slow = service.start()
@@ -55,6 +56,7 @@ def test_a_killed_sidecar_vanishes_and_a_drained_one_does_not(service):
     assert service.keys("seen") == {}
 
 
+@pytest.mark.slow
 def test_reports_follow_the_application_and_the_leader(service):
     apps = [service.new(f"app-{number}", service="app").start() for number in range(2)]
     group = toml_table("[leadership.books]", {"secret": "s" * 32, "backend": "control"})
@@ -79,6 +81,7 @@ def test_reports_follow_the_application_and_the_leader(service):
     assert "no endpoint is usable" in text and "books" in text and "app-0" not in text, text
 
 
+@pytest.mark.slow
 def test_a_flapping_alert_is_written_seldom_and_stops_no_rollout(service):
     one, = service.start(size=1)
     began, before = clock.now(), report_writes(service, one.member)
@@ -95,6 +98,7 @@ def test_a_flapping_alert_is_written_seldom_and_stops_no_rollout(service):
     command.ends(0)
 
 
+@pytest.mark.slow
 def test_an_idle_sidecar_writes_nothing(service):
     one, = service.start(size=1)
     # A slow start leaves an alert in the report for 5 s.

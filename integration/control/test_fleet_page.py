@@ -97,6 +97,7 @@ def test_a_request_through_a_local_sidecar_is_refused(node):
         assert sidecar.get("/", host="localhost").status == 403
 
 
+@pytest.mark.needs("curl")
 def test_http2_follows_the_same_rules(node):
     def curl(*words):
         return subprocess.run(["curl", "-sS", "--noproxy", "*", "--http2-prior-knowledge", *words,
@@ -106,6 +107,7 @@ def test_http2_follows_the_same_rules(node):
     assert curl("-H", "Host: evil.example").endswith("2 403") and curl("-H", "Via: 2 a").endswith("2 403")
 
 
+@pytest.mark.needs("namespaces")
 def test_only_loopback_of_either_family_is_admitted():
     class OnAllAddresses(NodeWithAdmin):
         admin_host = "[::]"
@@ -142,6 +144,7 @@ def test_mutual_tls_still_guards_the_api_port():
             get(one.port, context=client_context())
 
 
+@pytest.mark.slow
 def test_a_dead_voter_and_a_lost_leader_are_not_well():
     with running(3) as quorum:
         leader, followers = quorum.leader(), quorum.followers()

@@ -63,6 +63,7 @@ def test_callers_follow_the_members_of_a_service(start):
     wait_until(lambda: caller.members("left") == ["b", "c"] and list(caller.endpoints()) == [a.endpoint])
 
 
+@pytest.mark.slow
 def test_a_short_pause_is_no_death_and_a_long_one_is_taken_back(start):
     a, b, c = members = group(start, "abc")
     c.signal(signal.SIGSTOP)
@@ -80,6 +81,7 @@ def test_a_short_pause_is_no_death_and_a_long_one_is_taken_back(start):
     assert ": dead" not in c.log()
 
 
+@pytest.mark.slow
 def test_three_rolling_restarts_change_the_key(start):
     new, other = (run("ctl", "gossip", "keygen").stdout.strip() for _ in range(2))
     assert len(new) == 44 and new != other
@@ -292,6 +294,7 @@ def test_gossip_begins_with_a_start_and_needs_its_port(start):
         assert done.returncode == 1 and "gossip: " in done.stderr and "in use" in done.stderr
 
 
+@pytest.mark.slow
 def test_a_random_mix_ends_in_agreement(start, rng):
     """OUTRIDER_GOSSIP_STEPS=2000 makes it long."""
     health = {"kind": "tcp", "interval": "100ms", "timeout": "100ms", "prober": "emergent-leader"}

@@ -1,8 +1,12 @@
 """The judge of a trial with real sidecars. The unit tests in tests/control/rollout have its statistics."""
+import pytest
+
 from harness import free_port
 from harness.clock import DEADLINE
 from harness.service import POLL_INTERVAL, says
 from harness.sidecar import cluster, route, wait_until
+
+pytestmark = pytest.mark.slow
 
 RARE = {"path": "/rare"}
 GROUP = '[leadership.g]\nbackend = "control"\nsecret = "%s"\n' % ("k" * 40)

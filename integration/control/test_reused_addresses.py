@@ -238,6 +238,7 @@ def test_a_mirrored_copy_names_the_service(fleet):
         wait_until(lambda: endpoints(shop)[fleet.mail.port].get("reason") == REASON, what="the refusal")
 
 
+@pytest.mark.slow
 def test_gossip_names_the_service():
     with gossip_group.running() as start:
         ledger = start(gossip_group.Member("ledger-0"))

@@ -4,6 +4,8 @@ The unit tests of Participant cover the retry after a minute.
 """
 import json
 
+import pytest
+
 from harness import clock, toml_table
 from harness.clock import DEADLINE
 from harness.service import POLL_INTERVAL, says
@@ -132,6 +134,7 @@ def test_an_undo_of_suspended_sidecars_needs_allow_too(service):
     service.ctl("undo").ends(1, "--allow keys")
 
 
+@pytest.mark.slow
 def test_a_suspended_sidecar_does_not_lead(service):
     def leads():
         return one.page("/leader/ledger")[0] == 200

@@ -46,6 +46,7 @@ def endpoints(caller):
     return len(json.loads(caller.page("/clusters")[1])["clusters"][0]["endpoints"])
 
 
+@pytest.mark.slow
 def test_a_killed_ctl_takes_its_check_or_trial_along(service):
     slow = service.start()[0]
     slow.signal(signal.SIGSTOP)
@@ -61,6 +62,7 @@ def test_a_killed_ctl_takes_its_check_or_trial_along(service):
     assert service.ctl("history").ends(0).count("ended without a result") == 2
 
 
+@pytest.mark.slow
 def test_a_canary_that_is_cut_off_goes_back_and_catches_up_later(service):
     service.start()
     command, canary = service.trial("one")
@@ -74,6 +76,7 @@ def test_a_canary_that_is_cut_off_goes_back_and_catches_up_later(service):
     service.registered()
 
 
+@pytest.mark.slow
 def test_a_silent_sidecar_stops_a_rollout_and_keeps_what_it_can_serve(service):
     service.start(says("own") + STORE)
     away = service.new("away").start()
@@ -90,6 +93,7 @@ def test_a_silent_sidecar_stops_a_rollout_and_keeps_what_it_can_serve(service):
     assert re.search(r"away .* refuses version 3: .*no store named 'keys'", service.ctl("status").ends(0))
 
 
+@pytest.mark.slow
 def test_all_sidecars_go_on_without_the_quorum(service):
     service.start()
     service.apply(says("one"), "--now").ends(0)
@@ -134,6 +138,7 @@ def test_a_caller_that_restarts_without_the_quorum_is_not_ready(service):
     wait_until(lambda: caller.page("/ready")[0] == 200, DEADLINE, "its readiness", POLL_INTERVAL)
 
 
+@pytest.mark.slow
 def test_expired_registrations_never_empty_a_cluster(service):
     sidecars = service.start(size=max(4, service.size))
     caller = service.new("shop-0", CALLER, "shop").start()
@@ -149,6 +154,7 @@ def test_expired_registrations_never_empty_a_cluster(service):
     assert set(statuses) == {200}
 
 
+@pytest.mark.slow
 def test_a_quorum_that_stood_still_ends_no_registration(service):
     if service.quorum.kind == "etcd":
         pytest.skip(not_applicable("etcd gives no time back"))
@@ -164,6 +170,7 @@ def test_a_quorum_that_stood_still_ends_no_registration(service):
     service.registered()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("nodes", [3])
 def test_a_node_that_stands_still_silences_no_sidecar(service):
     relays = service.start()[0].relays
@@ -174,6 +181,7 @@ def test_a_node_that_stands_still_silences_no_sidecar(service):
     service.apply(says("one"), "--now").ends(0, f"{service.size} of {service.size}")
 
 
+@pytest.mark.slow
 def test_the_judge_undoes_a_version_that_fails_now_and_then(service):
     service.start()
     with service.traffic():
@@ -182,6 +190,7 @@ def test_the_judge_undoes_a_version_that_fails_now_and_then(service):
     service.all_say("own")
 
 
+@pytest.mark.slow
 def test_the_judge_undoes_a_broken_version_and_waits_for_requests(service):
     service.start()
     with service.traffic():
@@ -297,6 +306,7 @@ def test_a_trial_has_one_operator_and_ends_with_ctrl_c_or_undo(service):
     service.all_say("own")
 
 
+@pytest.mark.slow
 def test_undo_ends_a_bad_text_also_after_two_applies_and_beside_a_hung_sidecar(service):
     hung = service.start()[0]
     for text, code in ((says("good"), 0), (KEYED, 1), (says("bad"), 0), (says("bad"), 0)):
@@ -317,6 +327,7 @@ def test_a_service_of_one_skips_the_trial_and_history_is_bounded(service):
     assert sorted(map(int, service.keys("versions"))) == [1, *range(11, 31)]
 
 
+@pytest.mark.slow
 def test_a_name_belongs_to_its_newest_registration(service):
     older = service.start()[0]
     newer = service.new(older.member).start()
@@ -344,6 +355,7 @@ def test_callers_leave_a_sidecar_that_drains(service):
                    POLL_INTERVAL)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("nodes", [3])
 def test_whatever_happens_no_sidecar_serves_a_refused_version(service):
     """Kills `ctl` at any step, beside restarts, reloads and the loss of one of three nodes."""
@@ -405,6 +417,7 @@ def test_a_crowd_starts_at_once_and_takes_a_version():
         asyncio.run(gather(service))
 
 
+@pytest.mark.needs("namespaces")
 def test_new_names_are_looked_up_before_the_switch(tmp_path):
     (tmp_path / "resolv.conf").write_text("nameserver 127.0.0.1\n")
     namespace = namespace_or_skip(files={"/etc/resolv.conf": tmp_path / "resolv.conf"})
@@ -440,6 +453,7 @@ def test_wrong_usage_ends_with_2():
         assert run("ctl", "rollout", *words).returncode == 2, words
 
 
+@pytest.mark.needs("curl", "node")
 def test_the_first_rollout_of_the_docs(tmp_path):
     """Runs the shell blocks on free ports. Each line of the output blocks must appear, apart from its
     numbers."""

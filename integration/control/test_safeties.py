@@ -92,6 +92,7 @@ def test_diff_shows_the_changes_and_writes_nothing(service):
     assert service.apply(says("open"), "--now").ends(1).startswith(shown)
 
 
+@pytest.mark.slow
 def test_no_secret_reaches_the_quorum_or_a_message(service):
     def routes(host, **keys):
         return route("${SECRET}", cluster="app", **keys) + cluster("app", host + ":9")
@@ -111,6 +112,7 @@ def test_no_secret_reaches_the_quorum_or_a_message(service):
     assert not [secret for secret in ("hunter2", "sesame") if secret in said + stored]
 
 
+@pytest.mark.slow
 @pytest.mark.skipif(is_sanitized(), reason=not_applicable("it measures CPU time"))
 def test_a_check_of_1500_routes_takes_under_a_second(service):
     def main_thread_seconds():

@@ -37,6 +37,7 @@ def settled(service):
                DEADLINE, "the reports", POLL_INTERVAL)
 
 
+@pytest.mark.slow
 def test_nothing_stops_an_undo(service):
     dead, alive = service.start(says("own") + STORE, size=2)
     service.apply(KEYED + says("good"), "--now").ends(0)

@@ -107,6 +107,7 @@ def test_the_command_prints_the_schema():
                           check=True).stdout == SCHEMA.read_bytes()
 
 
+@pytest.mark.needs("node")
 @pytest.mark.parametrize("language", ["python", "js"])
 def test_the_example_books_once_although_it_is_killed_after_its_mark(postgres, serve, language):
     key = fresh_key()
@@ -171,6 +172,7 @@ def test_a_success_without_a_mark_raises_an_alert_and_is_not_executed_again(serv
     wait_until(lambda: alert in sidecar.admin("/overview").body, 30, "the alert", interval=0.2)
 
 
+@pytest.mark.needs("curl")
 @pytest.mark.parametrize("idempotency", [None, {"store": "db"}, FENCE], ids=["plain", "reject", "fence"])
 def test_no_upstream_gets_a_clients_claim_and_a_mirror_gets_none(postgres, serve, idempotency):
     fenced = idempotency is FENCE

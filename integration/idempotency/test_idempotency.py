@@ -348,6 +348,7 @@ def test_a_duplicate_whose_client_has_left_ends_with_the_first_request(subject):
 # ---- it never left -----------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 def test_a_refused_connection_releases_the_key(subject):
     port = free_port()
     sidecar = subject.serve(port)

@@ -90,6 +90,7 @@ def test_redis_is_killed_and_comes_back():
         wait_until(lambda: store_page(sidecars[0])["ok"])
 
 
+@pytest.mark.slow
 def test_redis_hangs():
     with StoreKind("redis") as store, endpoints(numbered()) as (app,):
         store.keys["operation_timeout"] = "100ms"
@@ -151,6 +152,7 @@ def post_until_store_fails(sidecar, most=20_000):
     raise AssertionError(f"it took {most} keys")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("policy", ["reject", "forward"])
 def test_a_store_in_memory_that_is_full(policy):
     with StoreKind("memory", max_memory="1MiB") as store, endpoints(numbered()) as (app,), \
@@ -247,6 +249,7 @@ class SmallDisk:
         os.unlink(f"{self.inside}/filler")
 
 
+@pytest.mark.needs("namespaces")
 def test_a_disk_that_fills_up_raises_an_alert():
     with StoreKind("log") as store, SmallDisk(store, keyed_body(1)) as disk:
         sidecar = disk.sidecar
@@ -262,6 +265,7 @@ def test_a_disk_that_fills_up_raises_an_alert():
                        / metrics.sum("outrider_idempotency_store_volume_max_bytes")) < 0.9
 
 
+@pytest.mark.needs("namespaces")
 @pytest.mark.parametrize("policy", ["reject", "forward"])
 def test_a_full_disk(policy):
     with StoreKind("log") as store, endpoints(numbered()) as (app,), \
@@ -299,6 +303,7 @@ def test_a_full_disk(policy):
         assert "can be written again" in sidecar.log(limit=None)
 
 
+@pytest.mark.needs("namespaces")
 def test_a_response_that_cannot_be_recorded_is_given_all_the_same():
     """The disk fills while the application is at it. The client has its response; what duplicates get is
     never a second execution."""

@@ -166,6 +166,7 @@ def test_a_duplicate_waits_for_the_first_response_no_longer_than_its_caller():
 # ---- a response that is all head ---------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("size", ["0B", "1KiB"])
 def test_a_response_without_a_body_waits_for_its_record_also_when_it_is_too_large_for_one(tmp_path, size):
     program = shutil.which("redis-server")

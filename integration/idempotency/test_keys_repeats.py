@@ -108,6 +108,7 @@ def test_the_refusal_of_the_next_sidecar_does_not_hide_the_first_attempt(subject
         assert sidecar.get(method="DELETE").status == code, "the next sidecar has refused every attempt"
 
 
+@pytest.mark.slow
 def test_a_restarted_leader_does_not_make_a_follower_say_that_nothing_was_done():
     gate = Gate(lambda exchange: None)
 

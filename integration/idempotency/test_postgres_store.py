@@ -57,6 +57,7 @@ def in_one_batch(server, sidecar, keys):
         yield clients
 
 
+@pytest.mark.needs("pgbouncer")
 @pytest.mark.parametrize("pooled", [False, True], ids=["direct", "pgbouncer"])
 def test_each_of_many_requests_gets_its_own_response(server, pooled):
     with contextlib.ExitStack() as stack:

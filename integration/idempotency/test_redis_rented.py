@@ -77,6 +77,7 @@ def test_tls_verifies_the_chain_and_the_name(program, upstream):
             assert "sesame" not in sidecar.log(None)
 
 
+@pytest.mark.slow
 def test_a_url_with_the_wrong_scheme_gets_a_hint(program, upstream):
     with Server(program=program, tls=BY_ADDRESS) as secure, Server(program=program) as plain:
         stores = {"secure": {"url": f"redis://{secure.address}"},
@@ -182,6 +183,7 @@ def test_a_cluster_is_followed_through_a_migration_that_never_doubles(program, u
             assert {entry["key"] for entry in listed(sidecar)} == set("abcdef")
 
 
+@pytest.mark.slow
 def test_a_request_leaves_only_when_the_replica_has_its_key(program, upstream):
     with Server(program=program) as master, \
             Server(f"replicaof 127.0.0.1 {master.port}", program=program) as replica:
@@ -206,6 +208,7 @@ def test_a_request_leaves_only_when_the_replica_has_its_key(program, upstream):
             assert not paid(sidecar, "refused", "hasty").one("idempotent-replayed"), "its claim was released"
 
 
+@pytest.mark.slow
 def test_a_resolution_waits_for_the_replica_and_its_return_needs_no_request(program, upstream):
     with Server(program=program) as master, \
             Server(f"replicaof 127.0.0.1 {master.port}", program=program) as replica:

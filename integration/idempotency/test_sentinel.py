@@ -7,6 +7,7 @@ from harness.sidecar import app, wait_until
 pytestmark = pytest.mark.skipif(not installed("redis-server"), reason="redis-server is not installed")
 
 
+@pytest.mark.slow
 def test_keys_from_before_and_after_a_planned_failover_are_replayed():
     with Server() as master, Server(f"replicaof 127.0.0.1 {master.port}") as replica:
         # Sentinel looks for replicas at its start, and then only every ten seconds. After the first sync the

@@ -332,6 +332,7 @@ def assert_reported(sidecar, keys, count):
     assert all(key in "".join(alert["details"]) for key in keys)
 
 
+@pytest.mark.slow
 def test_a_flood_of_unknown_keys_and_a_store_that_fills_up():
     with StoreKind("memory", movable_clock=True, max_memory="1MiB") as store, \
          endpoints(Turns(*[closes] * 50, status(200, b"x" * 30_000))) as (app,), \
@@ -412,6 +413,7 @@ def test_kill_9_while_the_application_is_at_work(subject):
         assert heads(app) == 2
 
 
+@pytest.mark.slow
 @shared
 def test_sidecars_share_their_keys_and_report_those_of_a_killed_one(subject):
     gate, never = Gate(BOOKS), Gate(closes)

@@ -10,6 +10,8 @@ import subprocess
 import threading
 import urllib.parse
 
+import pytest
+
 from harness import node_environment, toml_table
 from harness.keyed import URN, Redis, keyed_body, wait_for_store, warm_up_body
 from harness.sidecar import Sidecar
@@ -42,6 +44,7 @@ class Payments:
         exchange.reply(status, json.dumps(body).encode(), fields)
 
 
+@pytest.mark.needs("node")
 def test_no_payment_is_doubled_or_lost():
     environment = node_environment("stripe")
     payments = Payments()

@@ -11,6 +11,8 @@ import pytest
 from harness.built import PROGRAM
 from harness.sidecar import run
 
+pytestmark = pytest.mark.slow
+
 ROOT = pathlib.Path(__file__).parents[2]
 
 
@@ -47,6 +49,7 @@ def completions(line):
     return set(output_of("bash", "-c", script).split())
 
 
+@pytest.mark.needs("mandoc")
 def test_the_manual_page_is_valid_and_has_each_command_with_its_options():
     if not shutil.which("mandoc"):
         pytest.skip("mandoc is not installed (scripts/setup ci)")

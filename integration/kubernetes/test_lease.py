@@ -15,7 +15,7 @@ from harness.ledger_group import SECRET, Group, Ledger, Writers, post
 from harness.sidecar import cluster, route, run, wait_until
 from harness.wrapped import ColdGroup, Member
 
-pytestmark = pytest.mark.needs("kube-apiserver")
+pytestmark = [pytest.mark.realtime, pytest.mark.needs("kube-apiserver")]
 
 VERBS = "get,watch,create,update"
 HEALTH = {"path": "/healthz", "interval": "500ms", "timeout": "500ms", "healthy_after": 1,

@@ -118,6 +118,7 @@ def test_one_program_starts_for_each_token_and_its_exit_does_not_end_the_wrapper
         assert "sh ended with exit code 3" in wrapper.log()
 
 
+@pytest.mark.slow
 def test_sigterm_reaches_every_descendant(sidecar):
     with shell(sidecar, FAMILY, "--stop-timeout", "1h") as wrapper:
         family = family_of(wrapper)
@@ -160,6 +161,7 @@ def test_a_program_that_daemonises_runs_until_its_daemon_is_stopped(sidecar):
         sidecar.wait_for(running=False)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("fault", ["sidecar hangs", "sidecar refuses", "wrapper is stopped",
                                    "supervisor is stopped"])
 def test_the_program_is_dead_before_its_lease_ends(sidecar, fault):
@@ -194,6 +196,7 @@ def test_a_short_stall_costs_nothing(sidecar):
         assert all(map(is_alive, family))
 
 
+@pytest.mark.slow
 def test_an_order_that_waited_for_a_stopped_wrapper_starts_nothing(sidecar):
     sidecar.lease = 0.3
     sidecar.awake.clear()
@@ -234,6 +237,7 @@ def test_a_killed_supervisor_ends_the_program_but_not_a_child_that_the_wrapper_i
         os.kill(pid_of(wrapper, "inherited"), signal.SIGKILL)
 
 
+@pytest.mark.slow
 def test_the_kernel_kills_the_process_group_when_wrapper_and_supervisor_die_together(sidecar):
     with ending(shell(sidecar, STUBBORN_FAMILY)) as wrapper:
         *group, daemon = family_of(wrapper)
@@ -291,6 +295,7 @@ def test_a_blocked_stderr_does_not_delay_the_wrapper(sidecar):
         assert wrapper.wait(DEADLINE) == 0
 
 
+@pytest.mark.needs("namespaces")
 def test_with_pid_1_it_reaps_every_child_and_handles_sigterm(sidecar):
     unshare = ["unshare", "--user", "--map-root-user", "--pid", "--mount-proc", "--kill-child"]
     if subprocess.run([*unshare, "true"]).returncode != 0:

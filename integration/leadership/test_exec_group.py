@@ -10,6 +10,8 @@ from harness.notes import notes
 from harness.sidecar import run, wait_until
 from harness.wrapped import ColdGroup, Wrapper
 
+pytestmark = pytest.mark.slow
+
 
 def stubborn(*_):
     return ["sh", "-c", "trap '' TERM; setsid sleep 600 & wait"]

@@ -16,6 +16,8 @@ from harness.coordination import OutriderCluster
 from harness.ledger_group import SECRET, Group, Writers, post
 from harness.sidecar import wait_until
 
+pytestmark = pytest.mark.slow
+
 PAGE = pathlib.Path(__file__).parents[2] / "docs/recipes/fencing.md"
 
 

@@ -14,7 +14,7 @@ from harness.pki import LEDGER, TlsClient, tls_section
 from harness.sidecar import ask, request_bytes, route, wait_until
 from harness.wire import RawClient, Truncated
 
-pytestmark = pytest.mark.over_http2
+pytestmark = [pytest.mark.slow, pytest.mark.over_http2]
 
 HOLD = 3
 

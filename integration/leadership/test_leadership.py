@@ -130,6 +130,7 @@ def test_a_member_with_another_value_is_not_ready(line, other, said):
         assert group.leader().admin("/ready").status == 200
 
 
+@pytest.mark.slow
 def test_a_response_of_the_former_leader_is_read_to_its_end():
     """Its client is slow: the leader is done with it, and hands over, while most of it is on the way."""
     size = 600_000  # fits into the buffers between the two sidecars
@@ -147,6 +148,7 @@ def test_a_response_of_the_former_leader_is_read_to_its_end():
             assert len(client.response(b"POST").body) == size
 
 
+@pytest.mark.slow
 def test_a_leader_that_was_stopped_wakes_to_a_closed_gate():
     with Group() as group:
         old = group.leader()
@@ -163,6 +165,7 @@ def test_a_leader_that_was_stopped_wakes_to_a_closed_gate():
         assert {status for _, status, _ in writers.refused()} <= {502, 503}
 
 
+@pytest.mark.slow
 @pytest.mark.http1_only("HTTP/2 has no Upgrade")
 def test_a_tunnel_to_a_leader_that_stands_still_is_cut():
     with Group() as group:
@@ -175,6 +178,7 @@ def test_a_tunnel_to_a_leader_that_stands_still_is_cut():
         old.signal(signal.SIGCONT)
 
 
+@pytest.mark.needs("namespaces")
 def test_a_leader_that_hears_no_peer_is_replaced():
     """The others hear it all the while."""
     namespace = namespace_or_skip()
@@ -191,6 +195,7 @@ def test_a_leader_that_hears_no_peer_is_replaced():
     namespace.close()
 
 
+@pytest.mark.slow
 def test_a_group_that_lost_its_state_learns_the_token_from_its_application():
     ahead = int(clock.wall() + 86400) * 1000  # a token from a clock that was a day ahead
 
@@ -210,6 +215,7 @@ def test_a_group_that_lost_its_state_learns_the_token_from_its_application():
         heals(group)
 
 
+@pytest.mark.slow
 def test_without_a_majority_there_is_no_leader():
     with Group(hold="1s") as group:
         leader = group.leader()
@@ -266,6 +272,7 @@ def test_the_debug_log_names_the_route_and_the_lead_of_a_request(group):
 STEPS = int(os.environ.get("OUTRIDER_LEADER_STEPS", "12"))
 
 
+@pytest.mark.slow
 def test_whatever_happens_there_is_one_writer_at_a_time():
     draw = random.Random(SEED)
     with Group(hold="4s") as group:

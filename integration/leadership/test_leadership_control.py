@@ -20,6 +20,8 @@ from test_leadership import (  # noqa: F401 pytest runs them with the quorum bel
     test_whatever_happens_there_is_one_writer_at_a_time,
 )
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.fixture(scope="module", autouse=True, params=QUORUMS)
 def quorum(request):

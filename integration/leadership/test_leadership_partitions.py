@@ -13,6 +13,8 @@ from harness.sidecar import Sidecar, cluster, request_bytes, route, wait_until
 from harness.tiers import QUORUMS
 from harness.wire import RawClient
 
+pytestmark = pytest.mark.slow
+
 PARTITIONS = 16
 
 

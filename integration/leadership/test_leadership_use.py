@@ -43,6 +43,7 @@ def test_the_leader_hands_over(group):
             unknown.stderr) == (1, "outrider ctl: this sidecar is in no group named other; it is in ledger\n")
 
 
+@pytest.mark.needs("node")
 @pytest.mark.parametrize("language", COMMANDS)
 def test_the_applications_of_the_page_refuse_an_outdated_token(language, tmp_path):
     if not COMMANDS[language][0]:

@@ -7,6 +7,8 @@ from harness.quorum import Refused
 from harness.quorum_torture import RelayedQuorum
 from harness.sidecar import wait_until
 
+pytestmark = pytest.mark.realtime
+
 
 @pytest.fixture(scope="module")
 def cluster():

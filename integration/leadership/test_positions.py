@@ -12,6 +12,8 @@ from harness.ledger_group import Writers, ctl, post, settle
 from harness.replicas import replicated, write_without
 from harness.sidecar import wait_until
 
+pytestmark = pytest.mark.slow
+
 STALENESS = 1.0  # seconds
 
 

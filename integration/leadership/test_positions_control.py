@@ -11,6 +11,8 @@ from test_positions import (  # noqa: F401 pytest runs them with the quorum belo
     test_the_most_advanced_member_follows_a_leader_that_is_gone,
 )
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.fixture(scope="module", autouse=True)
 def quorum():

@@ -11,6 +11,8 @@ from harness.ledger_group import Group, post
 from harness.reach import LEASE, blocked, listener_of
 from harness.sidecar import Sidecar, wait_until
 
+pytestmark = pytest.mark.slow
+
 
 @contextlib.contextmanager
 def backend(name):
@@ -30,6 +32,7 @@ def alerts(sidecar):
     return " ".join(alert["what"] for alert in sidecar.json("/overview")["alerts"])
 
 
+@pytest.mark.needs("namespaces")
 @pytest.mark.parametrize("name", ["members", "control"])
 def test_an_unreachable_leader_steps_down_only_for_a_member_that_is_reached(network, name):
     with backend(name), Group(lease=LEASE, hold="10s") as group:
@@ -54,6 +57,7 @@ def led_by(sidecar):
     return sum(view["leads"] for view in sidecar.json("/leader")["groups"])
 
 
+@pytest.mark.needs("namespaces")
 def test_an_unreachable_member_takes_no_partitions_until_it_is_reached(network):
     with backend("control"), Group(lease=LEASE, hold="10s", partitions=6, partition_by="header:X-A") as group:
         wait_until(lambda: all(led_by(sidecar) == 2 for sidecar in group.sidecars), 20, "even shares")
@@ -68,6 +72,7 @@ def test_an_unreachable_member_takes_no_partitions_until_it_is_reached(network):
         wait_until(lambda: led_by(cut) == 2, 20, "its share")
 
 
+@pytest.mark.needs("namespaces")
 def test_a_member_that_does_not_hear_the_leader_is_unready_but_no_leader_is_no_reason(network):
     with Group(lease=LEASE) as group:
         leader = group.leader()

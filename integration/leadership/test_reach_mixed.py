@@ -9,7 +9,7 @@ from harness.replicas import replicated, write_without
 from harness.sidecar import wait_until
 from harness.wrapped import ColdGroup
 
-pytestmark = pytest.mark.usefixtures("network")
+pytestmark = [pytest.mark.needs("namespaces"), pytest.mark.usefixtures("network")]
 
 
 def terms(sidecar):

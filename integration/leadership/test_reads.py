@@ -157,6 +157,7 @@ def test_the_next_leader_first_has_the_former_ones_last_write(group):
             follower.ledger.control(frozen=False)
 
 
+@pytest.mark.slow
 def test_without_a_leader_a_follower_is_read_for_max_staleness_only():
     with reading_group(hold="1s") as group:
         follower, other = followers(group)
@@ -214,6 +215,7 @@ class SessionReader:
 STEPS = int(os.environ.get("OUTRIDER_LEADER_STEPS", "12"))
 
 
+@pytest.mark.slow
 def test_whatever_happens_a_session_never_goes_back():
     draw = random.Random(SEED)
     with reading_group(hold="4s") as group:

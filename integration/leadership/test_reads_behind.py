@@ -12,6 +12,8 @@ from harness.coordination import OutriderCluster
 from harness.ledger_group import Group, Ledger, post
 from harness.sidecar import Sidecar, cluster, route, wait_until
 
+pytestmark = pytest.mark.slow
+
 
 class Lazy(Ledger):
     """Each response's body is the application's position."""

@@ -21,6 +21,8 @@ from harness.ledger_group import LEASE, Group
 from harness.sidecar import ask, namespace_or_skip, run, wait_until
 from harness.wire import ProtocolError, RawClient, Truncated
 
+pytestmark = pytest.mark.slow
+
 WRAPPER_IDS = itertools.count(1)
 
 
@@ -318,6 +320,7 @@ def test_a_member_without_a_route_hands_its_partitions_to_a_member_that_has_one(
                 wait_until(lambda: leads_all(routed), 30)
 
 
+@pytest.mark.needs("namespaces")
 def test_another_machine_can_neither_be_a_wrapper_nor_keep_the_lead():
     namespace = namespace_or_skip(addresses=["198.51.100.7"])
     with contextlib.closing(namespace), namespace.entered():

@@ -2,11 +2,15 @@
 import re
 import shutil
 
+import pytest
+
 from harness import clock, faulty_clock
 from harness.coordination import OutriderCluster
 from harness.faulty_clock import FaultyClock
 from harness.ledger_group import Group, post
 from harness.sidecar import Sidecar, wait_until
+
+pytestmark = pytest.mark.slow
 
 HOUR = 3600
 

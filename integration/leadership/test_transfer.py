@@ -47,6 +47,7 @@ def test_a_follower_asks_for_any_other_leader(group):
     group.leader(besides=(old,))
 
 
+@pytest.mark.slow
 def test_a_transfer_that_cannot_succeed_pauses_nothing(group):
     leader, asked, other = settle(group)
     before = term(leader)
@@ -100,6 +101,7 @@ def test_a_failed_member_leads_only_if_all_are_failed(group):
     group.check(writers.acknowledged())
 
 
+@pytest.mark.slow
 def test_a_target_that_dies_during_the_hand_over_leaves_the_lead_to_the_others(group):
     old, asked, target = settle(group)
     # A write in flight delays the release, so the target dies after it has confirmed.

@@ -14,6 +14,8 @@ from test_transfer import (  # noqa: F401 pytest runs them with the quorum above
     test_the_named_member_wins_whoever_is_asked,
 )
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.fixture(scope="module")
 def group(quorum):  # noqa: F811 pylint: disable=unused-argument

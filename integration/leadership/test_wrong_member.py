@@ -28,6 +28,7 @@ def services():
             yield orders, users, written
 
 
+@pytest.mark.slow
 def test_a_write_of_another_service_is_refused_and_both_sides_say_why(services):
     orders, users, written = services
     for _ in range(3):

@@ -138,6 +138,7 @@ def test_a_drain_ends_streams_finishes_requests_and_leaves_new_clients_to_the_ne
         queued.close()
 
 
+@pytest.mark.slow
 def test_a_queued_request_with_a_key_waits_for_the_connection_to_redis():
     with Redis() as redis, app() as upstream, held_port() as held, \
             RawClient(held.getsockname()[1], timeout=DEADLINE) as client:

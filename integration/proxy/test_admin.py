@@ -302,6 +302,7 @@ def test_a_request_without_a_host_is_no_browser(named):
         assert client.request(b"GET /ready HTTP/1.0\r\n\r\n").status == 200
 
 
+@pytest.mark.needs("namespaces")
 def test_changes_from_another_machine_are_refused():
     """A second address on loopback's device: a peer that is not 127.x."""
     namespace = namespace_or_skip(addresses=["198.51.100.7"])

@@ -88,6 +88,7 @@ def test_each_kind_of_failure_is_an_alert_that_names_its_setting():
         assert "route.match" in call(sidecar, method="/typo/M").details
 
 
+@pytest.mark.slow
 def test_an_endpoint_shows_the_failures_that_retries_hide_and_a_reload_loses_no_count():
     turns = itertools.cycle([503, 200, 200, 200, 200])
     with app(script=lambda exchange: exchange.reply(next(turns))) as upstream:
@@ -107,6 +108,7 @@ def test_an_endpoint_shows_the_failures_that_retries_hide_and_a_reload_loses_no_
             assert sidecar.json("/overview?brief")["minute"]["failures"] == 0
 
 
+@pytest.mark.slow
 def test_failed_handshakes_and_a_certificate_near_its_end_are_alerts():
     old = ROOT.issue(DOMAIN + "/old", begins=-86400, lasts=3600)
     with TlsSidecar(route(respond={"status": 200}), old) as sidecar:
@@ -132,6 +134,7 @@ def test_a_dead_application_shows_although_nothing_asks_for_readiness():
             assert not alerts(sidecar) and scrape(sidecar).value("outrider_ready") == 1
 
 
+@pytest.mark.slow
 def test_a_dead_voter_is_an_alert_at_the_others():
     with Group() as group:
         leader = group.leader()
@@ -144,6 +147,7 @@ def test_a_dead_voter_is_an_alert_at_the_others():
         wait_until(lambda: not alerts(leader), DEADLINE, "the return", 0.1)
 
 
+@pytest.mark.slow
 def test_a_dead_node_of_the_quorum_is_an_alert_also_behind_one_address():
     def knows(nodes):
         endpoints = [f"127.0.0.1:{node.port}" for node in nodes]

@@ -386,6 +386,7 @@ def test_without_atomic_every_client_gets_the_status_and_no_key_stores_the_body(
         assert len(app.requests) == 2
 
 
+@pytest.mark.slow
 def test_no_endpoint(serve, subject):
     with endpoints(each()) as (app,):
         port = app.port

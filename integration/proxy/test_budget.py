@@ -61,6 +61,7 @@ def test_without_a_limit_each_worker_adds_128_mib(start, workers):
     assert metric(start(workers=workers), "budget_max_bytes") == workers * 128 * MIB
 
 
+@pytest.mark.needs("namespaces")
 def test_retry_copies_of_unfinished_uploads_stay_within_the_budget(start, stack, tmp_path):
     sidecar = start(prefix=memory_limit(tmp_path, 32))
     before, clients = peak_memory(sidecar), [stack.enter_context(FrameClient(sidecar.port)) for _ in range(4)]
@@ -74,6 +75,7 @@ def test_retry_copies_of_unfinished_uploads_stay_within_the_budget(start, stack,
     assert_all_is_released(sidecar, clients)
 
 
+@pytest.mark.needs("namespaces")
 def test_streams_that_wait_for_their_upstream_stay_and_new_ones_are_refused(start, stack, tmp_path):
     sidecar = start(prefix=memory_limit(tmp_path, 16))
     greedy, single = (stack.enter_context(FrameClient(sidecar.port)) for _ in range(2))
@@ -86,6 +88,7 @@ def test_streams_that_wait_for_their_upstream_stay_and_new_ones_are_refused(star
     assert_all_is_released(sidecar, [greedy, single])
 
 
+@pytest.mark.needs("namespaces")
 def test_stalled_calls_end_when_memory_is_short_and_a_steady_upload_stays(start, stack, tmp_path):
     sidecar = start(prefix=memory_limit(tmp_path, 16), workers=2, inbound={"min_body_rate": "0"})
     steady, *others = (stack.enter_context(FrameClient(sidecar.port)) for _ in range(3))

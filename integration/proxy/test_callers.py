@@ -281,6 +281,7 @@ def test_the_caller_survives_forwarding_and_cannot_be_forged():
         assert b"tls_certificate_error" in get_as(WEB, other, **post()).one("proxy-status")
 
 
+@pytest.mark.slow
 def test_followers_ask_the_leader_by_tls_and_an_expired_leader_steps_down():
     with tempfile.NamedTemporaryFile(prefix="journal-") as journal, \
          with_tls(Group(kind=lambda: SharedLedger(journal.name), reads="followers", max_staleness="2s"),

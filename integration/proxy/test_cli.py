@@ -142,6 +142,7 @@ def test_validate_of_what_cannot_be_read(written):
         assert (result.stdout + result.stderr).strip()
 
 
+@pytest.mark.needs("strace")
 def test_validate_opens_no_socket(written):
     """Of a file that needs them all: listeners, admin, access log, DNS."""
     written.body += cluster("named",

@@ -51,6 +51,7 @@ def impatient(port, stopping, responded):
             pass
 
 
+@pytest.mark.slow
 def test_an_application_recovers_from_a_pause_under_impatient_clients():
     application = SlowApplication()
     with app(script=application) as upstream:
@@ -80,6 +81,7 @@ def test_an_application_recovers_from_a_pause_under_impatient_clients():
             assert metrics.value("outrider_http_requests_total", code="0", **labels) > 0
 
 
+@pytest.mark.slow
 def test_an_endpoint_that_hangs_does_not_take_every_place_from_one_that_is_well():
     with app(script=lambda exchange: exchange.connection.wait_closed(60)) as hangs, app() as well:
         body = route(cluster="app") + cluster("app", hangs.port, well.port, balance="round-robin",

@@ -5,12 +5,16 @@ import contextlib
 import os
 import socket
 
+import pytest
+
 from harness import clock
 from harness.exposition import scrape
 from harness.resources import open_files
 from harness.sidecar import Sidecar, app, ask, cluster, request_bytes, route, wait_until
 from harness.wire import RawClient
 from harness.wire import ProtocolError
+
+pytestmark = pytest.mark.slow
 
 
 def test_busy_clients_use_up_the_descriptors_and_admin_still_responds():

@@ -170,6 +170,7 @@ def test_a_request_with_a_key_follows_the_lead_without_its_client():
         wait_until(lambda: info(old, "in_flight") == 0)
 
 
+@pytest.mark.slow
 def test_a_request_with_a_key_waits_for_a_leader_without_its_client():
     with StoreKind("redis") as store:
         group = keyed_group(store)

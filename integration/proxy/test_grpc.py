@@ -390,6 +390,7 @@ def test_a_call_passes_two_sidecars_and_reaches_its_server_by_mutual_tls():
                 assert got.code == 14 and "error=tls_" in got.trailers["proxy-status"]
 
 
+@pytest.mark.slow
 def test_calls_reach_the_leader_through_every_member():
     group = Group(kind=GrpcServer, hold="15s")
     for sidecar in group.sidecars:

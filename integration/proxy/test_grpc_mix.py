@@ -12,12 +12,16 @@ import random
 import signal
 import threading
 
+import pytest
+
 from harness import SEED, clock
 from harness.grpc_peers import begin, channel, result
 from harness.http2_upstream import INTERNAL_ERROR, MAX_CONCURRENT_STREAMS, REFUSED_STREAM, Http2Upstream
 from harness.keyed import StoreKind
 from harness.resilience import GENEROUS_RETRY, wait_until_idle
 from harness.sidecar import Sidecar, cluster, route, wait_until
+
+pytestmark = pytest.mark.slow
 
 ROUNDS = int(os.environ.get("OUTRIDER_MIX_ROUNDS", 12))
 

@@ -337,6 +337,7 @@ def test_panic(serve):
 # ---- reloads -----------------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 def test_reloads_add_and_remove_checks(serve, subject):
     health_script = HealthScript(status(500))
     with endpoints(health_script) as (a,):

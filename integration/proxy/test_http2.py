@@ -354,18 +354,21 @@ def output_of(*command, **options):
     return subprocess.run(command, capture_output=True, check=True, timeout=DEADLINE, **options).stdout
 
 
+@pytest.mark.needs("curl")
 def test_curl(sidecar):
     curl = ("curl", "-sS", "--noproxy", "*", "-w", "%{http_version}", f"http://127.0.0.1:{sidecar.port}/")
     assert output_of(*curl, "--http2-prior-knowledge", "--data-binary", "@-", input=LARGE) == LARGE + b"2"
     assert output_of(*curl, "--http2") == b"/1.1", "Upgrade: h2c is ignored"
 
 
+@pytest.mark.needs("nghttp")
 def test_nghttp_with_small_windows_and_padding(sidecar):
     body = LARGE[:300_000]
     assert output_of("nghttp", "-w", "10", "-b", "200", "--continuation", "-d", "-",
                      f"http://127.0.0.1:{sidecar.port}/", input=body) == body
 
 
+@pytest.mark.needs("h2load")
 def test_h2load(sidecar):
     assert b"status codes: 1000 2xx" in output_of("h2load", "-n", "1000", "-c", "1", "-m", "100",
                                                   f"http://127.0.0.1:{sidecar.port}/")
@@ -449,6 +452,7 @@ def mixed_connection(port, rng):
         return len(wanted)
 
 
+@pytest.mark.slow
 def test_a_random_mix_gives_each_stream_its_own_response(rng):
     """OUTRIDER_MIX_SECONDS makes it longer."""
     end = clock.now() + float(os.environ.get("OUTRIDER_MIX_SECONDS", 3))

@@ -16,6 +16,8 @@ from harness.resilience import Gate, echo, wait_until_idle
 from harness.sidecar import Sidecar, cluster, is_sanitized, route, wait_until
 from harness.upstream import ScriptedUpstream
 
+pytestmark = pytest.mark.slow
+
 PROBE_P99_MAX = 1.0  # seconds; wide enough for a sanitizer on a busy machine
 PING = f.frame(f.PING, 0, bytes(8))
 

@@ -364,6 +364,7 @@ class Nginx(Process):
         return accepts(self.old_port)
 
 
+@pytest.mark.needs("nginx")
 def test_nginx_ends_connections_under_load_and_no_request_is_lost(serve):
     with Nginx() as nginx:
         sidecar = serve(nginx)
@@ -373,6 +374,7 @@ def test_nginx_ends_connections_under_load_and_no_request_is_lost(serve):
         assert sidecar.get("/four", method="HEAD").one("content-length") == b"5"
 
 
+@pytest.mark.needs("nginx")
 def test_a_cookie_for_which_nginx_ends_the_connection_spoils_no_key_of_another_client(serve):
     with ScriptedUpstream(gate := Gate()) as behind, \
          Nginx(f"proxy_pass http://127.0.0.1:{behind.port}") as nginx:
@@ -385,6 +387,7 @@ def test_a_cookie_for_which_nginx_ends_the_connection_spoils_no_key_of_another_c
             assert client.response().body == b"pay"
 
 
+@pytest.mark.needs("nginx")
 def test_a_client_cannot_eject_an_endpoint_with_a_protocol_that_it_does_not_speak(subject):
     grpc, upgrade = ([("Content-Type", "application/grpc")],
                      [("Connection", "Upgrade"), ("Upgrade", "websocket")])

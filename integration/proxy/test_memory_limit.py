@@ -5,6 +5,8 @@ from harness import not_applicable, toml_table
 from harness.resources import MIB, memory_limit, peak_memory
 from harness.sidecar import Sidecar, app, ask, cluster, is_sanitized, route
 
+pytestmark = pytest.mark.needs("namespaces")
+
 BODY = b"x" * 200_000
 
 

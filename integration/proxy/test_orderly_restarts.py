@@ -83,6 +83,7 @@ class Forwarder(Process):
 # ---- an endpoint that refuses loses its connections --------------------------------------------------------
 
 
+@pytest.mark.needs("node")
 @pytest.mark.parametrize("noticed_by", ["request", "check"])
 def test_node_exits_after_server_close(noticed_by):
     """Node keeps the connections that were busy at server.close(), and exits only when they have closed."""
@@ -111,6 +112,7 @@ def test_node_exits_after_server_close(noticed_by):
             assert (old.log().count("POST"), new.log().count("POST")) == (8, 8 + len(held))
 
 
+@pytest.mark.needs("socat")
 @pytest.mark.parametrize("protocol", ["pipelined", "http2"])
 def test_shared_connections_close_after_a_refusal_too(protocol):
     make, keys = PROTOCOLS[protocol]
@@ -124,6 +126,7 @@ def test_shared_connections_close_after_a_refusal_too(protocol):
         wait_until(lambda: endpoint_of(sidecar, port_of_app.port)["connections"] == 0)
 
 
+@pytest.mark.needs("socat")
 def test_a_shadow_that_refuses_loses_its_idle_connections():
     with ScriptedUpstream() as app, ScriptedUpstream() as shadow, Forwarder(shadow.port) as port:
         body = route(cluster="app", mirror={"cluster": "shadow"}) + cluster("app", app.port)
@@ -140,6 +143,7 @@ def test_a_shadow_that_refuses_loses_its_idle_connections():
 # ---- port forwarders ---------------------------------------------------------------------------------------
 
 
+@pytest.mark.needs("socat")
 @pytest.mark.parametrize("protocol", PROTOCOLS)
 def test_requests_wait_behind_a_forwarder(protocol):
     make, keys = PROTOCOLS[protocol]
@@ -158,6 +162,7 @@ def test_requests_wait_behind_a_forwarder(protocol):
         wait_until_idle(sidecar)
 
 
+@pytest.mark.needs("socat")
 def test_a_post_is_not_repeated_but_its_probe_protects_later_requests():
     def dies(exchange):
         exchange.read_body()
@@ -194,6 +199,7 @@ def test_a_request_that_ends_its_application_is_repeated_at_most_twice(method, s
         assert len(upstream.requests) == sent
 
 
+@pytest.mark.needs("socat")
 def test_the_hold_bounds_the_wait_behind_a_forwarder():
     with Forwarder(free_port()) as forwarder, \
             sidecar_for(forwarder.port, limits={"hold": "200ms"}) as sidecar:
@@ -204,6 +210,7 @@ def test_the_hold_bounds_the_wait_behind_a_forwarder():
 # ---- localhost ---------------------------------------------------------------------------------------------
 
 
+@pytest.mark.needs("socat")
 @pytest.mark.parametrize("protocol", ["http1", "pipelined", "http2"])
 def test_localhost_reaches_an_application_on_ipv6(protocol):
     make, keys = PROTOCOLS[protocol]
@@ -214,6 +221,7 @@ def test_localhost_reaches_an_application_on_ipv6(protocol):
         assert [one["state"] for one in cluster_of(sidecar)["endpoints"]] == ["healthy"]
 
 
+@pytest.mark.needs("socat")
 @pytest.mark.parametrize("ipv6", [False, True])
 def test_a_mirror_on_localhost_gets_what_was_written_before_it_connected(ipv6):
     with ScriptedUpstream() as app, ScriptedUpstream() as shadow, Forwarder(shadow.port, ipv6=ipv6) as port:
@@ -223,6 +231,7 @@ def test_a_mirror_on_localhost_gets_what_was_written_before_it_connected(ipv6):
             assert shadow.wait_for(lambda: shadow.requests) and shadow.requests[0].body == b"x" * 5000
 
 
+@pytest.mark.needs("socat")
 def test_localhost_follows_restarts_between_the_families_and_prefers_ipv4():
     port = free_port()
     with ScriptedUpstream(status(200, b"4")) as four, ScriptedUpstream(status(200, b"6")) as six, \
@@ -238,6 +247,7 @@ def test_localhost_follows_restarts_between_the_families_and_prefers_ipv4():
                 assert sidecar.get().body == b"4"
 
 
+@pytest.mark.needs("namespaces")
 def test_localhost_on_a_machine_without_ipv6():
     with contextlib.closing(namespace_or_skip()) as namespace, namespace.entered():
         subprocess.run(["ip", "-6", "address", "flush", "dev", "lo"], check=True)

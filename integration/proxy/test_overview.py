@@ -39,6 +39,7 @@ def test_an_ejected_endpoint_is_an_alert_with_its_time_and_reason(pair):
     assert alert["since"] and alert["action"] and not alert["failing"]
 
 
+@pytest.mark.slow
 def test_a_route_that_fails_is_an_alert_with_its_figures(pair):
     eject(pair)
     alert = wait_until(lambda: [a for a in overview(pair)["alerts"] if a["failing"]], 15, "the alert")[0]

@@ -22,6 +22,7 @@ def grpc_group(**keys):
     return group
 
 
+@pytest.mark.slow
 def test_a_forwarded_stream_ends_when_its_frozen_leader_is_replaced():
     with grpc_group(hold="15s") as group:
         leader = group.leader()
@@ -34,6 +35,7 @@ def test_a_forwarded_stream_ends_when_its_frozen_leader_is_replaced():
         assert got.code == 14
 
 
+@pytest.mark.slow
 def test_a_follower_lets_a_client_repeat_a_call_with_a_key_after_the_leaders_death():
     with StoreKind("redis") as store:
         group = grpc_group(hold="15s")
@@ -55,6 +57,7 @@ def test_a_follower_lets_a_client_repeat_a_call_with_a_key_after_the_leaders_dea
             assert (codes, sum(len(ledger.calls) for ledger in group.ledgers)) == ([14, 13], 3)
 
 
+@pytest.mark.slow
 def test_the_end_of_a_lease_drops_a_body_that_waits_for_its_window():
     group = Group()
     with Http2Upstream() as upstream:
@@ -70,6 +73,7 @@ def test_the_end_of_a_lease_drops_a_body_that_waits_for_its_window():
             assert wait_until(lambda: stream.reset_with) == CANCEL and len(stream.body) < 70_000
 
 
+@pytest.mark.slow
 def test_a_transfer_ends_streams():
     with grpc_group() as group:
         leader = group.leader()

@@ -18,6 +18,8 @@ from harness.under_test import plain_sidecar
 from harness.upstream import ScriptedUpstream
 from harness.wire import ProtocolError, RawClient, TimedOut
 
+pytestmark = pytest.mark.needs("haproxy", "nginx")
+
 TIMEOUT = 1.5
 # When it is served, the connection ends.
 HIDDEN = SMUGGLED.replace(b"\r\n\r\n", b"\r\nConnection: close\r\n\r\n")

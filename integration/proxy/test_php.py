@@ -9,6 +9,8 @@ from harness import Process, accepts, frames as f, free_port
 from harness.clock import DEADLINE
 from harness.sidecar import Sidecar, cluster, route, wait_until
 
+pytestmark = pytest.mark.needs("apache2", "php")
+
 MODULES = "/usr/lib/apache2/modules"
 PAGES = {
     "field.php": "echo $_SERVER[$_GET['name']] ?? 'nothing';",

@@ -74,6 +74,7 @@ def test_the_socket_is_as_open_as_the_admin_interface(admin_socket, name, open_t
 # ---- ports and families ----
 
 
+@pytest.mark.needs("namespaces")
 def test_a_sidecar_that_services_would_miss_is_not_ready(network):
     sidecar = Sidecar(OK, listeners=listener(8080, host="0.0.0.0"), environment={"OUTRIDER_PORT": "8081"})
     sidecar.ready = lambda: "serves with" in sidecar.log()
@@ -83,6 +84,7 @@ def test_a_sidecar_that_services_would_miss_is_not_ready(network):
             assert sidecar.reload()[0] == 200 and sidecar.admin("/ready").status == 200
 
 
+@pytest.mark.needs("namespaces")
 def test_a_reload_cannot_move_the_listener_away_from_services(network):
     with Sidecar(OK, listeners=listener(8080, host="[::]"), environment={"OUTRIDER_PORT": "8080"}) as sidecar:
         sidecar.listeners = listener(8081, host="[::]")
@@ -90,6 +92,7 @@ def test_a_reload_cannot_move_the_listener_away_from_services(network):
         assert get("127.0.0.1", 8080) == 200 and sidecar.admin("/ready").status == 200
 
 
+@pytest.mark.needs("namespaces")
 def test_the_ipv6_wildcard_serves_both_families(network):
     pathlib.Path("/proc/sys/net/ipv6/bindv6only").write_text("1")
     with app() as upstream, Sidecar(route(cluster="app") + cluster("app", upstream.port), workers=2,
@@ -103,6 +106,7 @@ def test_the_ipv6_wildcard_serves_both_families(network):
             assert get(host, 9902, "/live") == 200
 
 
+@pytest.mark.needs("namespaces")
 @pytest.mark.parametrize("step", [1, -1])
 def test_an_ipv4_listener_keeps_its_clients_beside_the_ipv6_wildcard(network, step):
     both = [listener(8080, host="0.0.0.0"), listener(8080, "six", "[::]")][::step]
@@ -111,6 +115,7 @@ def test_an_ipv4_listener_keeps_its_clients_beside_the_ipv6_wildcard(network, st
         assert {(get("127.0.0.1", 8080), get("::1", 8080)) for _ in range(20)} == {(200, 202)}
 
 
+@pytest.mark.needs("namespaces")
 def test_the_ipv6_wildcard_works_without_ipv6(network):
     pathlib.Path("/proc/sys/net/ipv6/conf/all/disable_ipv6").write_text("1")
     sidecar = Sidecar(OK, listeners=listener(8080, host="[::]"), admin={"listen": "[::]:9901"})
@@ -120,12 +125,14 @@ def test_the_ipv6_wildcard_works_without_ipv6(network):
         assert run("ready", "-c", sidecar.config).returncode == 0
 
 
+@pytest.mark.needs("namespaces")
 def test_services_reach_the_ipv4_wildcard_of_an_ipv6_pod(network):
     with Sidecar(OK, listeners=listener(8080, host="0.0.0.0"),
                  environment={"OUTRIDER_PORT": "8080", "POD_IP": "fd00::5"}):
         assert (get("127.0.0.1", 8080), get("::1", 8080)) == (200, 200)
 
 
+@pytest.mark.needs("namespaces")
 @pytest.mark.parametrize("variable, reason", [("OUTRIDER_GUARD", b'leader_guard = "shop"'),
                                               ("KEYS_URL", b"no route has a shared store")])
 def test_a_file_without_what_inject_asked_for_is_not_ready(network, variable, reason):
@@ -140,6 +147,7 @@ def test_a_file_without_what_inject_asked_for_is_not_ready(network, variable, re
 # ---- drain --inbound ----
 
 
+@pytest.mark.needs("namespaces")
 def test_an_inbound_drain_serves_outgoing_calls_until_sigterm(network):
     with apps("app", "other") as (application, other):
         body = (route(cluster="app") + route("out", listener="out", cluster="other")
@@ -163,6 +171,7 @@ def test_an_inbound_drain_serves_outgoing_calls_until_sigterm(network):
             assert sidecar.wait() == 0 and sidecar.log().count("listeners close in") == 1
 
 
+@pytest.mark.needs("namespaces")
 @pytest.mark.parametrize("host, delays", [("[::]", True), ("127.0.0.1", False)])
 def test_sigterm_keeps_the_rest_of_the_delay_only_for_inbound_listeners(network, host, delays):
     sidecar = Sidecar(OK, listeners=listener(8080, host=host), drain={"delay": "1h"}).start()

@@ -126,6 +126,7 @@ def test_other_clusters_and_added_ones_do_not_count():
             assert reason(sidecar) == ""
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("in_pod", [False, True])
 def test_a_member_must_have_heard_another_one_once(monkeypatch, in_pod):
     for name in ("KUBERNETES_SERVICE_HOST", "POD_NAME"):
@@ -154,6 +155,7 @@ def test_a_cold_standby_needs_its_wrapper_and_not_its_program():
         becomes_unready(sidecar, "no wrapper is connected")
 
 
+@pytest.mark.slow
 def test_a_cold_program_calls_out_while_an_inbound_drain_stops_it():
     with app() as other, cold_member(route(cluster="other") + cluster("other", other.port)) as sidecar:
         script = (f"trap 'sleep 1; curl -s 127.0.0.1:{sidecar.port}/last; exit 0' TERM; echo up >started; "

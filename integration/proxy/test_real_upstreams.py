@@ -125,6 +125,7 @@ def test_a_public_server_gets_its_own_name(sidecar):
         assert sidecar.get(host="127.0.0.1").body == b"localhost:%d" % api.port
 
 
+@pytest.mark.slow
 def test_ca_replaces_the_roots_of_the_system_and_is_renewed(sidecar, tmp_path):
     ca = tmp_path / "ca.crt"
     ca.write_bytes(ROOT.root)

@@ -86,6 +86,7 @@ def test_a_reload_names_an_application_before_it_listens():
         assert not load.failed, load.failed
 
 
+@pytest.mark.slow
 def test_three_restarted_in_turn():
     with Application() as a, Application() as b, Application() as c:
         with Sidecar(route(cluster="app") + cluster("app", a.port, b.port, c.port), workers=2) as sidecar:

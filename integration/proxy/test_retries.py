@@ -286,6 +286,7 @@ def test_all_refused(serve, subject):
     assert subject.counted("outrider_upstream_attempts_total", outcome="connect_failed") == 2
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("workers", [1, 2])
 @pytest.mark.parametrize("script", [status(503), resets], ids=["503", "reset"])
 def test_the_budget_bounds_the_load_of_an_outage(script, workers):

@@ -84,6 +84,7 @@ def test_clients_share_connections_where_the_cluster_says_so(serve, mode):
         assert [sidecar.get(method="POST", body=b"x").body for _ in range(3)] == [b"0"] * 3
 
 
+@pytest.mark.needs("namespaces")
 def test_clients_share_connections_to_other_hosts():
     namespace = namespace_or_skip(addresses=["192.0.2.1"])
     with contextlib.closing(namespace), namespace.entered():

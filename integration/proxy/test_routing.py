@@ -278,6 +278,7 @@ def test_via_can_be_left_out(serve, upstream):
     assert [len(request.all("via")) for request in upstream.requests] == [1, 0]
 
 
+@pytest.mark.slow
 def test_response_rules_hold_for_its_own_responses_too(serve):
     sidecar = serve(route("dead", cluster="dead", headers={"response": {"set": {"X-From": "sidecar"}}}),
                     clusters=cluster("dead", free_port()))
@@ -633,6 +634,7 @@ def failure_of(sidecar):
     return sidecar.json("/clusters")["clusters"][0].get("discovery_failure")
 
 
+@pytest.mark.needs("namespaces")
 def test_a_records_change_the_endpoints_after_their_ttl(namespace):
     name = "ledger.default"
     with DnsServer({(name, "A"): (1, ["127.0.0.1"])}) as dns, Somewhere("127.0.0.1", 18080, "one") as one, \
@@ -668,6 +670,7 @@ def test_a_records_change_the_endpoints_after_their_ttl(namespace):
             assert failure_of(sidecar) is None
 
 
+@pytest.mark.needs("namespaces")
 @pytest.mark.parametrize("source", [{"discover": "dns:a.ledger:18080"}, {"endpoints": ["a.ledger:18080"]},
                                     {"discover": "dns-srv:_http._tcp.ledger"}], ids=["dns", "listed", "srv"])
 def test_a_name_is_resolved_again_when_all_its_endpoints_refuse(namespace, source):
@@ -680,6 +683,7 @@ def test_a_name_is_resolved_again_when_all_its_endpoints_refuse(namespace, sourc
         assert spread(sidecar, 1) == {"two": 1}
 
 
+@pytest.mark.needs("namespaces")
 def test_early_lookups_are_bounded_and_go_on_while_the_name_is_gone(namespace):
     body = route(cluster="app") + cluster("app", discover="dns:a.ledger:18080", limits={"hold": "0s"})
     with DnsServer({("a.ledger", "A"): (300, ["127.0.0.1"])}) as dns, \
@@ -693,6 +697,7 @@ def test_early_lookups_are_bounded_and_go_on_while_the_name_is_gone(namespace):
         wait_until(lambda: endpoints_of(sidecar) == ["127.0.0.2:18080"], 20, "the new address")
 
 
+@pytest.mark.needs("namespaces")
 def test_srv_records_bring_ports_and_weights(namespace):
     zone = {("_http._tcp.ledger", "SRV"): (1, [(10, 1, 18081, "a.ledger"), (10, 3, 18082, "b.ledger")]),
             ("a.ledger", "A"): (1, ["127.0.0.1"]), ("b.ledger", "A"): (1, ["127.0.0.2"])}
@@ -709,6 +714,7 @@ def test_srv_records_bring_ports_and_weights(namespace):
             assert spread(sidecar, 4) == {"spare": 4}
 
 
+@pytest.mark.needs("namespaces")
 def test_srv_records_of_a_lower_priority_take_over(namespace):
     zone = {("_http._tcp.ledger", "SRV"): (1, [(10, 1, 18081, "a.ledger"), (20, 1, 18083, "a.ledger")]),
             ("a.ledger", "A"): (1, ["127.0.0.1"])}
@@ -725,6 +731,7 @@ def test_srv_records_of_a_lower_priority_take_over(namespace):
         assert dns
 
 
+@pytest.mark.needs("namespaces")
 def test_a_name_that_never_resolves(namespace):
     with DnsServer({}) as dns:
         body = route(cluster="app") + cluster("app", discover="dns:absent.default:80")
@@ -741,6 +748,7 @@ def test_a_name_that_never_resolves(namespace):
             wait_until(lambda: endpoints_of(sidecar) == ["127.0.0.1:80"], 20, "the first address")
 
 
+@pytest.mark.needs("namespaces")
 def test_not_ready_before_the_first_dns_response(namespace):
     with DnsServer({("late.default", "A"): (60, ["127.0.0.1"])}) as dns:
         dns.silent = True
@@ -762,6 +770,7 @@ def live(sidecar):
         return False
 
 
+@pytest.mark.needs("namespaces")
 def test_a_reload_to_a_name_goes_on_with_what_it_had(namespace):
     """From literal endpoints to a name whose server is slow: no gap."""
     with DnsServer({("slow.default", "A"): (60, ["127.0.0.2"])}) as dns, \

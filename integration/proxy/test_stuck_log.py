@@ -82,6 +82,7 @@ def fill(unread):
         assert ask(client, "/good/after").status == 200
 
 
+@pytest.mark.slow
 def test_nothing_blocks_on_a_full_pipe(upstream):
     with Unread(body_of(upstream), workers=2) as unread:
         sidecar = unread.sidecar
@@ -99,6 +100,7 @@ def test_nothing_blocks_on_a_full_pipe(upstream):
         assert clock.now() - began < 8
 
 
+@pytest.mark.slow
 def test_the_last_lines_are_written_when_the_reader_resumes(upstream):
     with Unread(body_of(upstream), workers=2) as unread:
         fill(unread)

@@ -97,6 +97,7 @@ def test_no_session_is_resumed(server, version):
             assert not sock.session_reused and not session.has_ticket
 
 
+@pytest.mark.needs("curl")
 @pytest.mark.parametrize("option, version", [("--http1.1", "1.1"), ("--http2", "2")])
 def test_curl(server, option, version):
     done = subprocess.run(["curl", "-sS", "--noproxy", "*", option, "--cacert", ROOT.ca,
@@ -282,6 +283,7 @@ def test_a_mirror_writes_before_its_handshake_has_ended(server, rng):
 # ---- renewal and expiry ------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 def test_without_files_a_sidecar_waits_and_finds_them_by_itself(server):
     class Waiting(TlsSidecar):
         def ready(self):

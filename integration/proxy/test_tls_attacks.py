@@ -17,6 +17,8 @@ from harness.pki import WEB, TlsClient, TlsSidecar, client_context, get_as
 from harness.sidecar import ask, is_closed, request_bytes, route, wait_until
 from harness.wire import RawClient, Wire
 
+pytestmark = pytest.mark.slow
+
 RESPONSES = route(respond={"body": "ok"})
 
 
@@ -223,6 +225,7 @@ def test_renegotiation_closes(sidecar):
         wait_until(lambda: sidecar.handshakes("renegotiation") == 1)
 
 
+@pytest.mark.needs("sslscan")
 def test_sslscan_finds_only_modern_ciphers(sidecar):
     found = subprocess.run(["sslscan", "--no-colour", f"127.0.0.1:{sidecar.port}"], capture_output=True,
                            text=True, timeout=120).stdout

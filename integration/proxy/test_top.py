@@ -80,6 +80,7 @@ def test_q_ends_it_without_enter(sidecar):
         assert top.ends() == 0
 
 
+@pytest.mark.slow
 def test_q_ends_it_while_the_sidecar_hangs(sidecar):
     sidecar.signal(signal.SIGSTOP)
     try:

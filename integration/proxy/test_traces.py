@@ -227,6 +227,7 @@ def test_a_reload_changes_and_removes_it(subject, collector):
             [b"01"], [b"01"], [], [b"01"]]
 
 
+@pytest.mark.needs("namespaces")
 def test_it_has_a_name(tmp_path):
     resolv = tmp_path / "resolv.conf"
     resolv.write_text("nameserver 127.0.0.1\noptions timeout:1 attempts:1\n")

@@ -185,6 +185,7 @@ def test_another_file_is_left_alone(tmp_path):
     assert door.read_text() == "important"
 
 
+@pytest.mark.slow
 def test_the_admin_interface(tmp_path):
     config, admin = tmp_path / "sidecar.toml", tmp_path / "admin.sock"
     config.write_text(toml_table("[admin]", {"listen": f"unix:{admin}"}) + inbound(tmp_path / "door.sock")

@@ -54,6 +54,7 @@ def status_after_http2_upload(port, size, pieces=30):
         return one.status if one.reset is None else f"reset {one.reset}"
 
 
+@pytest.mark.slow
 def test_an_early_refusal_reaches_a_client_that_is_still_sending():
     with refusing_sidecar() as (app, sidecar), concurrent.futures.ThreadPoolExecutor(6) as pool:
         results = {"direct": pool.submit(status_after_upload, RawClient(app.port), 50000),
@@ -66,6 +67,7 @@ def test_an_early_refusal_reaches_a_client_that_is_still_sending():
             "direct": 403, "plain": 403, "TLS": 403, "HTTP/2": 403, "own": 413, "own, HTTP/2": 413}
 
 
+@pytest.mark.needs("curl")
 @pytest.mark.parametrize("size, expected", [(MIB // 2, "403"), (5 * MIB, "413")])
 def test_curl_shows_an_early_refusal_over_http2(size, expected):
     with refusing_sidecar("public") as (_, sidecar):
@@ -202,6 +204,7 @@ def test_an_http2_upload_goes_on_after_its_response(subject, rng, upstream, wait
         assert_succeeded(subject, path)
 
 
+@pytest.mark.needs("curl")
 @pytest.mark.parametrize("version", ["--http1.1", "--http2-prior-knowledge"])
 @pytest.mark.parametrize("upstream", ["length", "chunked", "none"])
 def test_curl_completes_an_acknowledged_upload(subject, version, upstream):
