@@ -5,13 +5,13 @@ from apps import recipes
 from apps.real_servers import COMMANDS, DOCS
 
 
-@pytest.mark.needs("namespaces")
+@pytest.mark.needs("namespaces", "apache2", "gunicorn", "node")
 @pytest.mark.parametrize("name", ["node", "gunicorn", "apache"])
 def test_the_server_learns_the_address_and_restarts_without_a_failure(name):
     recipes.follow(name)
 
 
-@pytest.mark.needs("namespaces")
+@pytest.mark.needs("namespaces", "nginx")
 def test_nginx_also_compresses_and_redirects_to_the_sidecar():
     def more(_):
         assert recipes.request(fields=[("Accept-Encoding", "gzip")])[1].one("content-encoding") == b"gzip"

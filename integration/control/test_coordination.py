@@ -619,6 +619,7 @@ def test_refusals_of_locks_and_elections_have_no_code(cluster, path, body, text)
 # ---- a client that others wrote ----------------------------------------------------------------------------
 
 
+@pytest.mark.needs("etcd")
 def test_the_client_of_python3_etcd3gw_works(cluster, at):
     etcd3gw = pytest.importorskip("etcd3gw.client",
                                   reason="python3-etcd3gw is not installed (scripts/setup ci)")

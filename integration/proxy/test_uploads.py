@@ -379,3 +379,22 @@ def test_grpc_calls_and_upgrades_are_not_buffered(subject):
     with endpoints(echo) as (app,), subject.serve(app.port, buffer_body="1MiB").client() as client:
         client.send(head_of(10, fields=[("Connection", "Upgrade"), ("Upgrade", "other")]))
         wait_until(lambda: app.heads)
+
+
+@pytest.mark.slow
+def test_bodies_stream_when_memory_is_full():
+    """The bound is below the sum of these bodies, and no client may be refused for that."""
+    piece = bytes(MIB)
+    with endpoints(lambda exchange: exchange.reply(body=b"%d" % len(exchange.read_body()))) as (app,):
+        with Sidecar(route(cluster="app", buffer_body="64MiB") + cluster("app", app.port)) as sidecar, \
+             contextlib.ExitStack() as stack:
+            clients = [stack.enter_context(sidecar.client()) for _ in range(5)]
+            for client in clients:
+                client.send(request_bytes(method="POST", fields=[("Transfer-Encoding", "chunked")]))
+            sent = 0
+            while not app.heads:
+                assert (sent := sent + 1) < 64, "memory is not bounded"
+                for client in clients:
+                    client.send(b"%x\r\n%s\r\n" % (MIB, piece))
+            for client in clients:
+                assert client.request(b"0\r\n\r\n", b"POST").body == b"%d" % (sent * MIB)

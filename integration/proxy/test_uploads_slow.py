@@ -1,6 +1,5 @@
-"""Uploads with real clients and servers, with long timers, or with much memory."""
+"""Uploads with real clients and servers, or with long timers."""
 import concurrent.futures
-import contextlib
 import shutil
 import subprocess
 import sys
@@ -10,8 +9,7 @@ import pytest
 from harness import Process, accepts, clock, frames as f, free_port
 from harness.ledger_group import Group
 from harness.pki import ROOT
-from harness.resilience import endpoints
-from harness.sidecar import Sidecar, cluster, request_bytes, route, run
+from harness.sidecar import Sidecar, cluster, route, run
 from harness.uploads import MIB, head_of, refusing_sidecar
 
 pytestmark = [pytest.mark.nightly, pytest.mark.realtime]
@@ -122,21 +120,3 @@ def test_a_buffered_upload_delays_no_handover():
         new = group.leader(besides=[old])
         assert slow.request(b"ab", b"POST").status == 200
         assert [body for _, body in new.ledger.writes] == [b"ab"]
-
-
-def test_bodies_stream_when_memory_is_full():
-    """The bound is below the sum of these bodies, and no client may be refused for that."""
-    piece = bytes(MIB)
-    with endpoints(lambda exchange: exchange.reply(body=b"%d" % len(exchange.read_body()))) as (app,):
-        with Sidecar(route(cluster="app", buffer_body="64MiB") + cluster("app", app.port)) as sidecar, \
-             contextlib.ExitStack() as stack:
-            clients = [stack.enter_context(sidecar.client()) for _ in range(5)]
-            for client in clients:
-                client.send(request_bytes(method="POST", fields=[("Transfer-Encoding", "chunked")]))
-            sent = 0
-            while not app.heads:
-                assert (sent := sent + 1) < 64, "memory is not bounded"
-                for client in clients:
-                    client.send(b"%x\r\n%s\r\n" % (MIB, piece))
-            for client in clients:
-                assert client.request(b"0\r\n\r\n", b"POST").body == b"%d" % (sent * MIB)

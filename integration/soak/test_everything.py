@@ -38,7 +38,7 @@ from harness.sidecar import cluster, listener, request_bytes, route, wait_until
 from harness.upstream import ScriptedUpstream
 from harness.wire import RawClient, Truncated
 
-pytestmark = [pytest.mark.realtime, pytest.mark.threads]
+pytestmark = [pytest.mark.sanitized, pytest.mark.realtime, pytest.mark.threads]
 
 SECONDS = float(os.environ.get("OUTRIDER_EVERYTHING_SECONDS", 0))
 HEALTH = {"kind": "tcp", "interval": "2s", "timeout": "2s"}

@@ -3,7 +3,7 @@ import pytest
 
 from soak.reload_storm import storm
 
-pytestmark = [pytest.mark.realtime, pytest.mark.threads]
+pytestmark = [pytest.mark.sanitized, pytest.mark.realtime, pytest.mark.threads]
 
 
 @pytest.mark.parametrize("seed", [1, 2])
