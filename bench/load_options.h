@@ -31,9 +31,6 @@ struct LoadOptions {
     std::string path = "/0";
     unsigned connections = 1;
     unsigned depth = 1;  // requests outstanding on one connection
-    // An open loop opens up to this many connections when a request is due and all are busy.
-    unsigned connections_max = 0;
-    std::string record;  // file for RequestRecord; empty: none
     double seconds = 2;
     double warmup = 0.4;
     double rate = 0;             // total requests per second

@@ -11,7 +11,6 @@
 #include "bench/cpu_use.h"
 #include "bench/histogram.h"
 #include "bench/load_connection.h"
-#include "bench/load_record.h"
 #include "bench/net.h"
 
 namespace outrider::bench {
@@ -93,14 +92,12 @@ class LoadRun {
           key_of_process_(options.keys == Keys::kUnique ? now_ns() : 0),
           request_(options, options.path),
           slow_request_(options, options.slow_path),
-          connections_(std::max(options.connections, options.connections_max)),
-          in_free_list_(connections_.size(), false),
-          begun_(options.connections),
-          record_(options.record) {}
+          connections_(options.connections),
+          in_free_list_(connections_.size(), false) {}
 
     int run() {
-        for (std::size_t i = 0; i < begun_; ++i)
-            open(connections_[i]);
+        for (LoadConnection& connection : connections_)
+            open(connection);
         if (open_connections() == 0) die("cannot connect to 127.0.0.1:" + std::to_string(options_.port));
         start_ns_ = now_ns();
         if (!counted()) {
@@ -118,7 +115,6 @@ class LoadRun {
         const Reading end = read_counters();
         if (open_loop()) record_unfinished(end.at_ns);
         if (!measuring_) die("lost every connection before the measured window");
-        record_.close();
         print(end);
         return 0;
     }
@@ -194,13 +190,8 @@ class LoadRun {
     // due.
     void send_due() {
         const std::uint64_t now = now_ns();
-        for (std::uint64_t due = next_scheduled_ns(); due <= now && may_send_more();
+        for (std::uint64_t due = next_scheduled_ns(); due <= now && !free_.empty();
              due = next_scheduled_ns()) {
-            if (free_.empty() && !open_another()) {
-                ++sent_;
-                record_.add(due, now_ns(), RequestRecord::kLost);
-                continue;
-            }
             const std::size_t index = free_.front();
             free_.pop_front();
             in_free_list_[index] = false;
@@ -208,21 +199,11 @@ class LoadRun {
         }
     }
 
-    bool may_send_more() const { return !free_.empty() || begun_ < connections_.size(); }
-
-    // Puts a fresh connection on the empty free list. False: refused.
-    bool open_another() {
-        LoadConnection& connection = connections_[begun_++];
-        open(connection);
-        ready_to_send(connection);
-        return connection.is_open();
-    }
-
     std::uint64_t time_to_wait() const {
         const std::uint64_t now = now_ns();
         std::uint64_t until = measuring_ ? end_ns_ : measure_from_ns_;
         if (counted()) until = now + 100'000'000;
-        if (open_loop() && may_send_more()) until = std::min(until, next_scheduled_ns());
+        if (open_loop() && !free_.empty()) until = std::min(until, next_scheduled_ns());
         return until > now ? until - now : 0;
     }
 
@@ -242,8 +223,6 @@ class LoadRun {
 
     void reopen(LoadConnection& connection) {
         errors_ += connection.outstanding();
-        for (const Sent& request : connection.waiting())
-            record_.add(request.scheduled_ns, now_ns(), RequestRecord::kLost);
         ++reconnects_;
         connection.close();
         open(connection);
@@ -254,7 +233,6 @@ class LoadRun {
         if (response.status != 200) ++non_200_;
         if (response.replayed) ++replayed_;
         const Sent& request = response.request;
-        record_.add(request.scheduled_ns, response.completed_ns, response.status);
         if (!measuring_) return;
         const std::uint64_t latency = response.completed_ns - request.scheduled_ns;
         if (request.slow) {
@@ -271,7 +249,6 @@ class LoadRun {
         const auto usual = static_cast<std::uint64_t>(from_schedule_.quantile(0.5));
         const auto add = [&](std::uint64_t scheduled) {
             ++unfinished_;
-            record_.add(scheduled, now, RequestRecord::kUnfinished);
             if (now > scheduled && now - scheduled > usual) from_schedule_.record(now - scheduled);
         };
         for (const LoadConnection& connection : connections_) {
@@ -322,8 +299,6 @@ class LoadRun {
     std::vector<LoadConnection> connections_;
     std::deque<std::size_t> free_;  // open loop: idle, oldest first
     std::vector<bool> in_free_list_;
-    std::size_t begun_;  // later connections are unopened
-    RequestRecord record_;
     std::vector<Completed> completed_;
 
     std::uint64_t start_ns_ = 0;

@@ -12,8 +12,7 @@ import time
 import urllib.request
 from dataclasses import dataclass
 
-from harness.contestants import fill
-from harness.peers import Peer
+from harness.peers import Peer, fill
 from harness.processes import Child, free_port, wait_for_port
 
 PLAIN = "without"

@@ -12,7 +12,7 @@ from harness.processes import Child, free_port, wait_for_port
 BENCH = os.path.dirname(os.path.dirname(os.path.abspath(__file__)))
 TIERS = ("core", "features", "large", "lone", "named")
 INSTALL = {"haproxy": "apt-get install haproxy", "nginx": "apt-get install nginx",
-           "outrider": "build it: cmake --preset release && cmake --build --preset release"}
+           "outrider": "scripts/build release bench"}
 
 
 class ConfigError(Exception):
@@ -63,6 +63,19 @@ class Peer:
         return None
 
 
+def substitute(text, values):
+    for key, value in values.items():
+        text = text.replace("{" + key + "}", str(value))
+    return text
+
+
+def fill(template, values):
+    """Returns a file of peers/ with its values. A peer named *-default gets no line marked "# tuned"."""
+    default = values.get("NAME", "").endswith("-default")
+    with open(os.path.join(BENCH, "peers", template)) as lines:
+        return substitute("".join(line for line in lines if not (default and "# tuned" in line)), values)
+
+
 def load_peers(run, build, backend_port, taken):
     """All peers of peers.conf in its order; their configurations are written to `run`."""
     peers = []
@@ -84,21 +97,15 @@ def make_peer(columns, run, build, backend_port, taken):
     values = {"PORT": port, "BACKEND": backend_port, "ADMIN": free_port(taken), "RUN": run,
               "BUILD": build, "NAME": name}
 
-    def fill(text):
-        for key, value in values.items():
-            text = text.replace("{" + key + "}", str(value))
-        return text
-
     def config(match):
-        source = os.path.join(BENCH, "peers", match[1])
         target = os.path.join(run, f"{name}.{match[1]}")
         try:
-            with open(source) as template, open(target, "w") as filled:
-                filled.write(fill(template.read()))
+            with open(target, "w") as filled:
+                filled.write(fill(match[1], values))
         except FileNotFoundError:
             raise ConfigError(f"peers.conf: {name}: there is no peers/{match[1]}") from None
         return target
 
     command = re.sub(r"\{CONFIG:([^}]+)\}", config, command)
-    return Peer(name, port, tier, shlex.split(fill(command)), os.path.join(run, f"{name}.log"),
+    return Peer(name, port, tier, shlex.split(substitute(command, values)), os.path.join(run, f"{name}.log"),
                 values["ADMIN"])

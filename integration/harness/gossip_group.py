@@ -1,4 +1,4 @@
-"""Gossip members for tests and benchmarks, on loopback or each in a namespace of links.py."""
+"""Gossip members for tests, on loopback or each in a namespace of links.py."""
 import contextlib
 import json
 

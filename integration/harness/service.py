@@ -1,4 +1,4 @@
-"""A service of real sidecars around a quorum, for the tests and the bench of rollouts.
+"""A service of real sidecars around a quorum, for the tests of rollouts.
 
 Each sidecar reaches the quorum through relays of its own, which a test can stop. With a links.Network each
 sidecar lives in a network namespace, and a cut drops its packets instead.

@@ -1,5 +1,4 @@
-"""No payment is executed twice while the master of a Redis store changes. bench/redis-failover repeats these
-runs and prints their figures."""
+"""No payment is executed twice while the master of a Redis store changes."""
 import pytest
 
 from harness.redis_servers import Cluster, Payers, cluster_failovers, installed, sentinel_failovers
