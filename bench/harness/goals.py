@@ -1,8 +1,8 @@
-"""outrider's performance goals relative to haproxy, both with a sidecar's usual features enabled."""
+"""outrider's performance goals relative to haproxy's best settings, with a sidecar's usual features."""
 
 import statistics
 
-from harness.report import middle_half, number, print_goals, ratios
+from harness.report import median, middle_half, number, print_goals, ratios, table, unique
 
 REFERENCE, FLOOR = "haproxy-features", "copier"
 POOLED, PIPELINED, SPINNING = "outrider-features", "outrider-pipelined-features", "outrider-spin"
@@ -35,13 +35,26 @@ def print_checks(records):
         return [row
                 for row in records if (row["part"], row["workload"], row["peer"]) == (part, workload, peer)]
 
+    def best(program, part, workload, *figure):
+        variants = [rows_of(part, workload, f"{program}-{variant}") for variant in ("default", "features")]
+        return min(filter(None, variants), key=lambda rows: median(rows, *figure), default=[])
+
+    costs = []
+    for part, workload in unique((row["part"], row["workload"]) for row in records if "cpu_us" in row):
+        for program in ("haproxy", "nginx"):
+            rival = best(program, part, workload, "cpu_us")
+            if found := ratios(rows_of(part, workload, POOLED), rival, "cpu_us"):
+                costs.append([workload, rival[0]["peer"], middle_half(found)])
+    if costs:
+        table(f"CPU a request of {POOLED}, of each peer's best", ["", "the best", "ratio"], costs)
     checks = []
     for peer, part, workload, figure, most in RATIOS:
-        found = ratios(rows_of(part, workload, peer), rows_of(part, workload, REFERENCE), *figure)
-        floor = ratios(rows_of(part, workload, FLOOR), rows_of(part, workload, REFERENCE), *figure)
+        rival = best("haproxy", part, workload, *figure)
+        found = ratios(rows_of(part, workload, peer), rival, *figure)
+        floor = ratios(rows_of(part, workload, FLOOR), rival, *figure)
         beside = f" ({FLOOR}: {statistics.median(floor):.2f})" if floor and figure == ("cpu_us",) else ""
         if found:
-            checks.append((f"{workload}: {peer}: {NAMES[figure[-1]].split(' us')[0]}, of {REFERENCE}'s",
+            checks.append((f"{workload}: {peer}: {NAMES[figure[-1]].split(' us')[0]}, of haproxy's best",
                            f"at most {most:.2f}{beside if peer == POOLED else ''}", middle_half(found),
                            statistics.median(found) <= most))
     for peer, part, workload, figure, most in LIMITS:

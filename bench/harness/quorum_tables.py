@@ -54,16 +54,23 @@ def rows_of(records, part, workload):
     return rows
 
 
+def best_etcd(rows, *figure):
+    """Returns the runs of the variant of etcd that does best in this figure."""
+    pick = max if figure == ("rps",) else min
+    return pick((runs for peer, runs in rows.items() if peer != OURS),
+                key=lambda runs: median(runs, *figure), default=[])
+
+
 def against(rows, peer, *figure):
-    """Returns the ratio to etcd, computed round by round."""
-    return "-" if peer == THEIRS else described(ratios(rows[peer], rows.get(THEIRS, []), *figure))
+    """Returns the ratio to etcd's best, computed round by round."""
+    return described(ratios(rows[peer], best_etcd(rows, *figure), *figure)) if peer == OURS else "-"
 
 
 def print_load(workload, rows):
     kind, clients, *shared = workload.split("/")
     names = {"put": "puts", "read": "linearizable reads", "serializable": "serializable reads"}
     who = "1 client" if clients == "1" else f"{clients} clients" + (" on one connection" if shared else "")
-    table(f"{names[kind]}, {who} (ratios to {THEIRS}: "
+    table(f"{names[kind]}, {who} (ratios to {THEIRS}'s best: "
           "median of the rounds, min–max)", ["", "n", "CPU us/op", "min–max", "ratio", "op/s", "ratio",
                                              "p50 us", "ratio", "p99 us", "ratio", "foreign", "failed"],
           [[peer, str(len(runs)), number(median(runs, "cpu_us"), 1), spread(runs, "cpu_us"),
@@ -114,10 +121,10 @@ def checks(records):
     rows = []
     for part, workload, figure, what, sense, bound in RATIOS:
         of_peer = rows_of(records, part, workload)
-        found = ratios(of_peer.get(OURS, []), of_peer.get(THEIRS, []), *figure)
+        found = ratios(of_peer.get(OURS, []), best_etcd(of_peer, *figure), *figure)
         if found:
             middle = statistics.median(found)
-            rows.append((f"{what}, of {THEIRS}'s", f"{sense} {bound:.2f}", described(found),
+            rows.append((f"{what}, of {THEIRS}'s best", f"{sense} {bound:.2f}", described(found),
                          middle <= bound if sense == "at most" else middle >= bound))
     for workload in workloads(records, "kill"):
         seconds = {peer: [run["seconds"] for run in runs]
@@ -129,7 +136,8 @@ def checks(records):
             rows.append((f"s without a writer, defaults, each of {len(seconds[OURS])} kills",
                          f"at most {KILL_DEFAULTS_MAX:.2f}", number(worst, 2), worst <= KILL_DEFAULTS_MAX))
         elif THEIRS in seconds:
-            ours, theirs = statistics.median(seconds[OURS]), statistics.median(seconds[THEIRS])
+            ours = statistics.median(seconds.pop(OURS))
+            theirs = min(map(statistics.median, seconds.values()))
             rows.append((f"s without a writer, {workload}, median", f"at most {theirs:.2f} ({THEIRS}'s)",
                          number(ours, 2), ours <= theirs))
     return rows

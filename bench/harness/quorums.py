@@ -182,7 +182,17 @@ class Etcd(Cluster):
         return argv
 
 
-KINDS = {kind.kind: kind for kind in (Outrider, Etcd)}
+class TunedEtcd(Etcd):
+    """Collects garbage and commits its database less often. Its log is still synced before each response."""
+
+    kind = "etcd-tuned"
+
+    def argv(self, node):
+        return ["env", "GOGC=800", *super().argv(node), "--backend-batch-interval", "1s",
+                "--backend-batch-limit", "100000", "--snapshot-count", "1000000"]
+
+
+KINDS = {kind.kind: kind for kind in (Etcd, Outrider, TunedEtcd)}
 
 
 def memory_kib(pid):
