@@ -83,6 +83,8 @@ bool fits_format(const http::RequestHead& request, const config::BatchSettings& 
 
 bool is_batchable(const Context& c) {
     if (c.tie != 0 || c.grpc) return false;  // a tie authenticates its connection
+    // The slash route's keys may have a fence, which no batch can carry.
+    if (c.slash_route != nullptr) return false;
     const http::RequestHead& request = *c.request;
     if (request.method != http::Method::kPost || request.upgrade) return false;
     if (request.framing == http::Framing::kNone || !fits_format(request, *c.route->batch)) return false;

@@ -45,7 +45,9 @@ std::optional<Duration> time_allowed(const Context& c) {
             if (parsed) incoming = std::min(*parsed, incoming.value_or(*parsed));
         }
     }
-    return timeout_is_total(c) ? policy::exchange_time(c.route->timeout, incoming) : incoming;
+    // The length of a claim follows from the timeout of the key's route.
+    const Duration timeout = c.key != nullptr ? c.key_route().timeout : c.route->timeout;
+    return timeout_is_total(c) ? policy::exchange_time(timeout, incoming) : incoming;
 }
 
 class Deadline final : public Filter {

@@ -44,6 +44,10 @@ struct Context {
     // Fixed before the first filter runs.
     const config::ListenerSettings* listener = nullptr;
     const config::RouteSettings* route = nullptr;
+    // The request uses the keys of this route, which names its path with or without a last slash.
+    const config::RouteSettings* slash_route = nullptr;
+    const config::RouteSettings& key_route() const { return slash_route != nullptr ? *slash_route : *route; }
+    const std::optional<config::IdempotencySettings>& keys() const { return key_route().idempotency; }
     const config::NodeSettings* node = nullptr;
     const config::TraceSettings* tracing = nullptr;  // null without [trace]
     std::string_view peer_ip;

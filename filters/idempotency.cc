@@ -37,8 +37,8 @@ IdempotencyKey key_of(const Context& c, const config::IdempotencySettings& setti
     }
     // The identity's range key and partition key enter the digests that the idempotency layer computes.
     const RequestIdentity identity = identity_of(c);
-    return {idempotency::key_names({identity.host, identity.caller, own, former}, c.route->name, key),
-            idempotency::key_digest(shared, c.route->name, key), c.arena->copy(key)};
+    return {idempotency::key_names({identity.host, identity.caller, own, former}, c.key_route().name, key),
+            idempotency::key_digest(shared, c.key_route().name, key), c.arena->copy(key)};
 }
 
 // All that chooses the application's handler belongs to a delivery's key. Otherwise a forgery could take the
@@ -56,7 +56,7 @@ IdempotencyKey delivery_key_of(const Context& c, const config::IdempotencySettin
             scope.push_back({c.arena->copy(config::to_string(entry)), select_verbatim(entry, c)});
     }
     const idempotency::Digest digest =
-        idempotency::key_names({identity.host, {}, scope}, c.route->name, key).key;
+        idempotency::key_names({identity.host, {}, scope}, c.key_route().name, key).key;
     return {{digest}, digest, c.arena->copy(key)};
 }
 
@@ -175,8 +175,8 @@ class Idempotency final : public Filter {
         return route.idempotency.has_value();
     }
     FilterStatus on_request(Context& c) const override {
-        if (!c.route->idempotency) return Continue{};
-        const config::IdempotencySettings& settings = *c.route->idempotency;
+        if (!c.keys()) return Continue{};
+        const config::IdempotencySettings& settings = *c.keys();
         const std::string_view method = c.request->method_text();
         if (std::find(settings.methods.begin(), settings.methods.end(), method) == settings.methods.end())
             return Continue{};

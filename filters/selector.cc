@@ -99,8 +99,9 @@ std::optional<std::string_view> credentials(const Context& c, bool with_session 
         // A retry may carry a newer session.
         if (!with_session && iequals(name, http::kSessionField)) continue;
         // A member that forwards the request drops these fields, and a retry may pass through a member.
-        if (!c.route->leader_guard.empty() && !c.trusted() && http::is_forwarding_field(name)) continue;
-        if (c.route->idempotency->key_in_field(name) || iequals(name, "Idempotency-Key")) continue;
+        const bool guarded = !c.route->leader_guard.empty() || !c.key_route().leader_guard.empty();
+        if (guarded && !c.trusted() && http::is_forwarding_field(name)) continue;
+        if (c.keys()->key_in_field(name) || iequals(name, "Idempotency-Key")) continue;
         lines.push_back(to_lower(name).append(": ").append(c.request->value(f)));
     }
     if (c.tie != 0) lines.push_back("connection: " + std::to_string(c.tie));

@@ -177,7 +177,8 @@ struct ListenerEntry {
     PathHandling paths = PathHandling::kNormalized;
     // If a route matches "/c%2B%2B", even a plain path such as "/c++" has a second reading.
     bool matches_escapes = false;
-    bool batches = false;  // a route has [route.batch]
+    bool has_slash_routes = false;  // see request/routing.h
+    bool batches = false;           // a route has [route.batch]
     // It is kept over reloads that do not change trust_forwarded.
     std::shared_ptr<DroppedForwarding> dropped_forwarding;
     std::shared_ptr<const http::ServerLimits> limits;

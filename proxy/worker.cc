@@ -306,13 +306,14 @@ void Worker::apply(const std::shared_ptr<const Snapshot>& snapshot,
 WorkerRoute Worker::make_route(const RouteEntry& route, const WorkerRoute& had) {
     WorkerRoute out;
     out.policies = make_policies(route, had.policies);
-    out.stack = make_stack(route);
+    if (route.idempotency) out.store = store_client(route.settings->idempotency->store, *route.idempotency);
+    out.stack = make_stack(route, out.store);
     return out;
 }
 
 // Stacks the layers of a route from the inside out, so the last one handles a request first. Shared calls
 // belong to one configuration: no request gets a response that another configuration routed.
-Ref<Layer> Worker::make_stack(const RouteEntry& route) {
+Ref<Layer> Worker::make_stack(const RouteEntry& route, idempotency::StoreClient* store) {
     const config::RouteSettings& settings = *route.settings;
     Ref<Layer> layer(new CallLayer(*this));
     if (route.forwards) layer = Ref<Layer>(new ForwardLayer(*this, std::move(layer)));
@@ -324,13 +325,10 @@ Ref<Layer> Worker::make_stack(const RouteEntry& route) {
         layer = Ref<Layer>(
             new CollapseLayer(*this, settings.collapse->vary, *route.collapsed[index_], std::move(layer)));
     }
-    if (route.idempotency) {
-        idempotency::StoreClient* const store = store_client(settings.idempotency->store, *route.idempotency);
-        layer = Ref<Layer>(new IdempotencyLayer(*this, *store, std::move(layer)));
-    }
+    layer = Ref<Layer>(new IdempotencyLayer(*this, store, std::move(layer)));
     layer = Ref<Layer>(new FilterLayer(*this, std::move(layer)));
     if (route.to_leader == nullptr) return layer;
-    layer = Ref<Layer>(new LeaderLayer(*this, std::move(layer), make_stack(*route.to_leader)));
+    layer = Ref<Layer>(new LeaderLayer(*this, std::move(layer), make_stack(*route.to_leader, nullptr)));
     // A slow upload is collected before it takes a LeaseGuard, which would delay a handover.
     return buffers ? Ref<Layer>(new BufferLayer(std::move(layer))) : layer;
 }

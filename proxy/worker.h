@@ -46,7 +46,8 @@ class Worker;
 // A route as one worker serves it.
 struct WorkerRoute {
     filters::RoutePolicies policies;
-    Ref<Layer> stack;  // the outermost layer
+    Ref<Layer> stack;                           // the outermost layer
+    idempotency::StoreClient* store = nullptr;  // null without keys
 };
 
 // A snapshot as one worker uses it. Its reference count needs no atomics, and its names are resolved to this
@@ -166,7 +167,7 @@ class Worker {
     void apply(const std::shared_ptr<const Snapshot>& snapshot,
                std::unordered_map<std::string, EndpointSet> endpoints);
     WorkerRoute make_route(const RouteEntry& route, const WorkerRoute& had);
-    Ref<Layer> make_stack(const RouteEntry& route);
+    Ref<Layer> make_stack(const RouteEntry& route, idempotency::StoreClient* store);
     filters::RoutePolicies make_policies(const RouteEntry& route, const filters::RoutePolicies& had);
     idempotency::StoreClient* store_client(const std::string& name, const RouteIdempotency& route);
     void close_stores();

@@ -228,6 +228,7 @@ struct RouteSettings {
     Duration timeout = 5min;
     bool timeout_given = false;  // then always total
     Bytes buffer_body{0};
+    bool upgrade_with_body = false;
     bool safe = false;
     bool upstream_deduplicates = false;
     RewriteSettings rewrite;
@@ -294,6 +295,11 @@ inline void describe(FieldVisitor& v, RouteSettings& s) {
                     "uploads](../explanations/http.md#slow-uploads) occupy no worker of the application. "
                     "gRPC calls and "
                     "upgrades leave at once. Needs a cluster."});
+    v.field("upgrade_with_body", s.upgrade_with_body,
+            {.shown = s.upgrade_with_body,
+             .doc = "Passes on an [upgrade](../explanations/http.md#upgrades-and-pipelining) that has a "
+                    "body, as `docker exec` needs. Some servers read that body as a second request. Needs a "
+                    "cluster."});
     v.field("safe", s.safe,
             {.doc = "The route's requests only read, whatever their method. So they may be retried and "
                     "hedged like a GET. Set it for gRPC methods and POST queries without an effect."});

@@ -122,15 +122,18 @@ Destination destination_of(std::string_view reading, unsigned decodings, const R
     return out;
 }
 
-bool is_unambiguous(std::string_view path, const RouteOfReading& route_of, bool matches_escapes) {
+bool is_unambiguous(std::string_view path, const RouteOfReading& route_of, bool matches_escapes,
+                    const RouteOfReading& slash_route_of) {
     const unsigned decodings_max = matches_escapes || has_escape(path) ? kDecodingsMax : 0;
     std::set<std::string> readings{std::string(path)};
     const Destination expected = destination_of(path, 0, route_of);
+    const PathRoute* const slash_route = slash_route_of ? slash_route_of(path, 0) : nullptr;
     for (unsigned decodings = 0;; ++decodings) {
         if (!add_derived_readings(readings, readings_max(path))) return false;
         for (const std::string& reading : readings) {
             if (leads_elsewhere(reading) || destination_of(reading, decodings, route_of) != expected)
                 return false;
+            if (slash_route_of && slash_route_of(reading, decodings) != slash_route) return false;
         }
         if (decodings == decodings_max) return true;
         std::set<std::string> decoded;
@@ -159,10 +162,12 @@ bool reading_matches(const PathRoute& route, std::string_view reading, unsigned 
                         reading);
 }
 
-Result<std::string> choose_path(std::string_view path, const RouteOfReading& route_of, bool matches_escapes) {
-    if (is_unambiguous(path, route_of, matches_escapes)) return std::string(path);
+Result<std::string> choose_path(std::string_view path, const RouteOfReading& route_of, bool matches_escapes,
+                                const RouteOfReading& slash_route_of) {
+    if (is_unambiguous(path, route_of, matches_escapes, slash_route_of)) return std::string(path);
     Result<std::string> normal = normal_path(path);
-    if (!normal || (*normal != path && is_unambiguous(*normal, route_of, matches_escapes))) return normal;
+    if (!normal || (*normal != path && is_unambiguous(*normal, route_of, matches_escapes, slash_route_of)))
+        return normal;
     return Error{"The path is ambiguous: an application could read it as a path of another route or shard."};
 }
 

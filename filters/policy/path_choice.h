@@ -47,6 +47,12 @@ inline bool path_matches(std::string_view exact, std::string_view prefix, std::s
            (prefix.back() == '/' || path.size() == prefix.size() || path[prefix.size()] == '/');
 }
 
+// Returns true if the paths differ only in a last slash, which many applications ignore.
+inline bool differ_in_last_slash(std::string_view a, std::string_view b) {
+    if (a.size() < b.size()) a.swap(b);
+    return !b.empty() && a.size() == b.size() + 1 && a.back() == '/' && a.starts_with(b);
+}
+
 inline constexpr unsigned kDecodingsMax = 2;
 
 // Returns a route's `path` or `path_prefix` as it applies to a reading that was decoded `decodings` times.
@@ -61,7 +67,9 @@ using RouteOfReading = std::function<const PathRoute*(std::string_view reading, 
 
 // Returns `path` if it is unambiguous, or else its normal form (base/url_path.h) if that is unambiguous.
 // `path` begins with '/' and has no query. `matches_escapes` must be true if a route's pattern has a '%'.
+// All readings must also agree on the result of `slash_route_of`, if it is given.
 // An error is a full sentence.
-Result<std::string> choose_path(std::string_view path, const RouteOfReading& route_of, bool matches_escapes);
+Result<std::string> choose_path(std::string_view path, const RouteOfReading& route_of, bool matches_escapes,
+                                const RouteOfReading& slash_route_of = {});
 
 }  // namespace outrider::policy

@@ -493,29 +493,6 @@ def test_upgrade_becomes_a_tunnel(bench, rng, fragments):
     bench.fence()
 
 
-def test_an_upgrade_whose_request_has_a_body(bench):
-    """`docker exec` does so."""
-    body = b'{"Detach":false,"Tty":true}'
-
-    def script(exchange):
-        if exchange.request.target != b"/exec/1/start":
-            return respond_ok(exchange)
-        assert exchange.read_body() == body and exchange.request.one("upgrade") == b"tcp"
-        exchange.send(b"HTTP/1.1 101 UPGRADED\r\nConnection: Upgrade\r\nUpgrade: tcp\r\n\r\n$ ")
-        assert exchange.connection.wire.exactly(5) == b"exit\n"
-        exchange.connection.close()
-
-    bench.upstream.script = script
-    with bench.proxy.client() as client:
-        client.send(b"POST /exec/1/start HTTP/1.1\r\n" + HOST + b"Connection: Upgrade\r\nUpgrade: tcp\r\n"
-                    b"Content-Type: application/json\r\nContent-Length: %d\r\n\r\n" % len(body) + body)
-        assert client.response().status == 101
-        assert client.wire.exactly(2) == b"$ "
-        client.send(b"exit\n")
-        client.assert_closed()
-    bench.fence()
-
-
 def test_a_switch_before_the_request_has_ended_is_refused(bench):
     bench.upstream.script = lambda exchange: exchange.send(
         SWITCH) if exchange.request.target == b"/chat" else respond_ok(exchange)

@@ -392,6 +392,7 @@ def test_grpc_calls_and_upgrades_are_not_buffered(subject):
         with FrameClient(sidecar.port) as client:
             client.request("/a.B/C", "POST", [("content-type", "application/grpc")], end=False)
             wait_until(lambda: app.streams)
-    with endpoints(echo) as (app,), subject.serve(app.port, buffer_body="1MiB").client() as client:
+    with endpoints(echo) as (app,), \
+         subject.serve(app.port, buffer_body="1MiB", upgrade_with_body=True).client() as client:
         client.send(head_of(10, fields=[("Connection", "Upgrade"), ("Upgrade", "other")]))
         wait_until(lambda: app.heads)

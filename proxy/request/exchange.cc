@@ -156,7 +156,13 @@ void Exchange::route_request() {
     if (debug_log_enabled())
         log_debug("request {}: route {} matches", context().request_id, route->settings->name);
     request_->set_route(*route);
-    if (!allows_caller(*route, context().caller)) return fail({Failure::kCallerNotAllowed});
+    http::RequestHead& head = request_->head();
+    // Servers that decline an upgrade may read its body as the next request.
+    if (head.framing != http::Framing::kNone && !route->settings->upgrade_with_body) head.upgrade = false;
+    const RouteEntry* const slash_route = find_slash_route(*request_->listener, head, *route);
+    if (!allows_caller(route, context().caller) || !allows_caller(slash_route, context().caller))
+        return fail({Failure::kCallerNotAllowed});
+    if (slash_route != nullptr) request_->use_keys_of(*slash_route);
     response_ = request_->configuration->routes[route->index].stack->handle(request_, *this);
     response_->start();
 }
@@ -288,7 +294,7 @@ void Exchange::respond_with_problem(const Problem& problem, const Failed& failed
     std::string link;
     filters::Additions& fields = context().response_fields;
     if (!problem.type.empty()) {  // link the idempotency policy
-        const std::string& url = request_->route->settings->idempotency->policy_url;
+        const std::string& url = context().keys()->policy_url;
         document.policy = url.empty() ? std::string_view("urn:outrider:docs:idempotency") : url;
         link = "<" + std::string(document.policy) + ">; rel=\"describedby\"; type=\"text/html\"";
         fields.add("Link", link);

@@ -42,7 +42,7 @@ bool passes_key_on(const filters::Context& context) {
             return !f.dropped && iequals(head.name(f), name) && !head.value(f).empty();
         });
     };
-    const auto& keys = context.route->idempotency;
+    const auto& keys = context.keys();
     if (context.key != nullptr) {
         return std::all_of(keys->key.begin(), keys->key.end(), [&](const config::Selector& part) {
             return part.kind != config::Selector::Kind::kHeader || passes(part.name);
@@ -91,12 +91,12 @@ class FilterLayer::BufferingRequest final : public Relay, private WholeBody::Own
         // The exchange arms its own timer only after the filters.
         const Duration spent = layer_.worker_.loop().now() - request_->began;
         layer_.worker_.loop().schedule(*this,
-                                       std::max(request_->context.route->timeout - spent, Duration(0)));
+                                       std::max(request_->context.key_route().timeout - spent, Duration(0)));
         body_.start();
     }
 
   private:
-    Bytes size_max() const { return request_->context.route->idempotency->max_request; }
+    Bytes size_max() const { return request_->context.keys()->max_request; }
 
     void on_whole_body() override {
         stop_waiting();

@@ -27,7 +27,7 @@ constexpr Duration kFullRetryAfterMax = std::chrono::minutes(1);
 
 idempotency::Fingerprints fingerprints_of(const filters::Context& context, std::string_view range_key,
                                           std::string_view body) {
-    if (context.route->idempotency->webhook()) return {idempotency::delivery_fingerprint()};
+    if (context.keys()->webhook()) return {idempotency::delivery_fingerprint()};
     const http::RequestHead& head = *context.request;
     std::optional<std::string_view> content_type;
     // A field that a filter has removed counts too: the fingerprint covers what the client sent.
@@ -35,6 +35,10 @@ idempotency::Fingerprints fingerprints_of(const filters::Context& context, std::
         if (f.id == http::FieldId::kContentType && !content_type) content_type = head.value(f);
     }
     std::string_view target = head.path_and_query();
+    // A retry may use either form of the path.
+    if (const config::RouteSettings* const slash_route = context.slash_route)
+        target = context.arena->join(
+            {slash_route->match.path, slash_route->match.path_prefix, target.substr(head.path().size())});
     // No target has a line break.
     if (!range_key.empty()) target = context.arena->join({target, "\n", range_key});
     return idempotency::request_fingerprints(head.method_text(), target, content_type, body);
@@ -80,6 +84,17 @@ bool in_flight_upstream(const Request& request, const http::ResponseHead& head) 
            (head.status == 504 && head.find("Proxy-Status") != nullptr);
 }
 
+// True if the application asks for the same request at the path's other form, where the key must be free. A
+// 302 or 303 does not count, because forms get those after their effect.
+bool redirects_to_other_form(const Request& request, const http::ResponseHead& head) {
+    if (head.status != 301 && head.status != 307 && head.status != 308) return false;
+    std::string_view path = head.value_of("Location");
+    path = path.substr(0, path.find_first_of("?#"));
+    if (const std::size_t host = path.find("//"); host != std::string_view::npos && host == path.find('/'))
+        path.remove_prefix(std::min(path.find('/', host + 2), path.size()));
+    return policy::differ_in_last_slash(path, request.head().path());
+}
+
 // A response that says "not executed" says nothing about another attempt, and a replay would hide that
 // attempt.
 idempotency::Report report_of_refusal(const Request& request) {
@@ -88,13 +103,13 @@ idempotency::Report report_of_refusal(const Request& request) {
 }
 
 void count_unmarked(const Request& request, Worker& worker) {
-    request.route->idempotency->unmarked[worker.index()]->add();
+    request.key_route().idempotency->unmarked[worker.index()]->add();
     static LogThrottle throttle;
     if (!throttle.allows(worker.loop().now())) return;
     log_warning(
         "route {}: request {} succeeded without a committed outrider.mark(). With on_unknown = \"fence\", "
         "a handler that omits the mark or ignores its error may book twice (docs/recipes/exactly-once.md)",
-        request.route->settings->name, request.context.request_id);
+        request.key_route().settings->name, request.context.request_id);
 }
 
 }  // namespace
@@ -132,7 +147,14 @@ class IdempotencyLayer::IdempotentRequest final : public RefCounted,
         kReport,    // the store records the report
         kDone,      // finished with the store
     };
-    const config::IdempotencySettings& settings() const { return *request_->route->settings->idempotency; }
+    const config::IdempotencySettings& settings() const {
+        return *request_->key_route().settings->idempotency;
+    }
+    idempotency::StoreClient& store() const {
+        const RouteEntry* const slash_route = request_->slash_route;
+        return *(slash_route != nullptr ? request_->configuration->routes[slash_route->index].store
+                                        : layer_->store_);
+    }
     Instant now() const { return layer_->worker_.loop().now(); }
 
     // The claim.
@@ -223,16 +245,16 @@ void IdempotencyLayer::IdempotentRequest::on_whole_body() {
     const auto operation_of = [&](const idempotency::Digest& fingerprint) {
         return idempotency::operation_digest(key.shared, fingerprint, identity.partition_key);
     };
-    idempotency::KeyedRequest keyed{
-        key.names.key,
-        prints.present,
-        operation_of(prints.present),
-        key.names.former_key,
-        key.shared,
-        {request_->route->settings->name, std::string(key.text), std::string(request_->context.request_id)}};
+    idempotency::KeyedRequest keyed{key.names.key,
+                                    prints.present,
+                                    operation_of(prints.present),
+                                    key.names.former_key,
+                                    key.shared,
+                                    {request_->key_route().settings->name, std::string(key.text),
+                                     std::string(request_->context.request_id)}};
     if (prints.former) keyed.former_operation = operation_of(*prints.former);
     keyed.former_fingerprint = prints.former;
-    layer_->store_.arrive(*this, keyed, request_->route->idempotency->policy, now());
+    store().arrive(*this, keyed, request_->key_route().idempotency->policy, now());
 }
 
 void IdempotencyLayer::IdempotentRequest::on_body_refused(bool too_large) {
@@ -365,7 +387,8 @@ void IdempotencyLayer::IdempotentRequest::on_head(http::ResponseHead& head) {
     // A body that stalls, breaks off or is not read must not hold a key that will not store it.
     if (in_flight_upstream(*request_, head)) {
         report_response(idempotency::Released{});
-    } else if (request_->not_executed(status_, head.find("Retry-After") != nullptr, code_)) {
+    } else if (request_->not_executed(status_, head.find("Retry-After") != nullptr, code_) ||
+               redirects_to_other_form(*request_, head)) {
         report_response(report_of_refusal(*request_));
     }
 
@@ -482,14 +505,14 @@ idempotency::Report IdempotencyLayer::IdempotentRequest::report_at_end() const {
 }
 
 void IdempotencyLayer::IdempotentRequest::report_response(idempotency::Report result) {
-    if (request_->late) request_->route->idempotency->late_responses[layer_->worker_.index()]->add();
+    if (request_->late) request_->key_route().idempotency->late_responses[layer_->worker_.index()]->add();
     report(std::move(result));
 }
 
 void IdempotencyLayer::IdempotentRequest::report(idempotency::Report result) {
     stage_ = Stage::kReport;
     held_by_store_ = Ref<IdempotentRequest>(this);
-    layer_->store_.settle(*this, request_->context.key->names.key, owner_, std::move(result));
+    store().settle(*this, request_->context.key->names.key, owner_, std::move(result));
 }
 
 void IdempotencyLayer::IdempotentRequest::on_settled(idempotency::Settled settled, bool durable) {
@@ -527,7 +550,7 @@ void IdempotencyLayer::IdempotentRequest::expire() {
     if (request_->late || ended_) return;
     if (inner_) return inner_->expire();
     if (sink_ == nullptr) return;
-    if (stage_ == Stage::kClaiming) layer_->store_.leave(*this);
+    if (stage_ == Stage::kClaiming) store().leave(*this);
     fail_sink({Failure::kRouteTimeout, {}, {}, false});
 }
 
@@ -554,7 +577,7 @@ void IdempotencyLayer::IdempotentRequest::leave() {
     // The operation continues without its client.
     if (stage_ == Stage::kOwner) return continue_without_client();
     detach(std::nullopt);
-    if (stage_ == Stage::kClaiming && !was_finished) layer_->store_.leave(*this);
+    if (stage_ == Stage::kClaiming && !was_finished) store().leave(*this);
 }
 
 // Sets the timer for the request's timeout, or for attempt_end if the request is late.

@@ -24,14 +24,16 @@ class Worker;
 
 class IdempotencyLayer final : public Layer {
   public:
-    IdempotencyLayer(Worker& worker, idempotency::StoreClient& store, Ref<Layer> next)
+    // `store` is null on a route without keys, whose requests may still use those of a slash route
+    // (routing.h).
+    IdempotencyLayer(Worker& worker, idempotency::StoreClient* store, Ref<Layer> next)
         : worker_(worker), store_(store), next_(std::move(next)) {}
     ResponseHandle handle(const Ref<Request>& request, ResponseSink& sink) override;
 
   private:
     class IdempotentRequest;
     Worker& worker_;
-    idempotency::StoreClient& store_;
+    idempotency::StoreClient* const store_;
     const Ref<Layer> next_;
 };
 

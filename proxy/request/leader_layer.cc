@@ -100,7 +100,7 @@ std::optional<leadership::Position> follower_read_position(const Request& reques
     // A batch's response has no position for each of its requests.
     if (route.batch) return {};
     // A response that a store records or replays cannot send its request to the leader after all.
-    if (const auto& keys = route.idempotency) {
+    if (const auto& keys = request.context.keys()) {
         const auto is_read = [](const std::string& method) { return method == "GET" || method == "HEAD"; };
         if (std::any_of(keys->methods.begin(), keys->methods.end(), is_read)) return {};
     }
@@ -112,7 +112,7 @@ std::optional<leadership::Position> follower_read_position(const Request& reques
 // True if the leader may claim an idempotency key for this request, in the store that the group shares. Only
 // the leader reads a key from the body.
 bool has_key(const Request& request) {
-    const auto& keys = request.route->settings->idempotency;
+    const auto& keys = request.context.keys();
     const auto may_be_present = [&](const config::Selector& part) {
         if (part.kind == config::Selector::Kind::kHeader) return request.head().find(part.name) != nullptr;
         return part.kind == config::Selector::Kind::kJson ||
@@ -126,7 +126,7 @@ bool has_key(const Request& request) {
 std::size_t collected_body_max(const Request& request) {
     const config::RouteSettings& route = *request.route->settings;
     std::size_t bytes = RequestBody::kBeforeGoAhead;
-    if (request.forwards_key) bytes = std::max<std::size_t>(bytes, route.idempotency->max_request.value);
+    if (request.forwards_key) bytes = std::max<std::size_t>(bytes, request.context.keys()->max_request.value);
     if (route.batch) bytes = std::max<std::size_t>(bytes, route.batch->max_bytes.value);
     return bytes;
 }

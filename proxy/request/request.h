@@ -184,8 +184,9 @@ class Request final : public RefCounted {
 
     Ref<WorkerSnapshot> configuration;
     const ListenerEntry* listener = nullptr;
-    const RouteEntry* route = nullptr;  // null: none matched
-    Ref<Downstream> downstream;         // null for a batch
+    const RouteEntry* route = nullptr;        // null: none matched
+    const RouteEntry* slash_route = nullptr;  // see use_keys_of()
+    Ref<Downstream> downstream;               // null for a batch
     filters::Context context;
     Ending ending;  // complete once `client` is set
     Arena arena;
@@ -237,6 +238,10 @@ class Request final : public RefCounted {
     http::RequestHead& head() { return *context.request; }
     const http::RequestHead& head() const { return *context.request; }
     void set_route(const RouteEntry& entry);
+    // Prefers the keys of the route's slash route (routing.h), if they cover the request. Call set_route()
+    // first.
+    void use_keys_of(const RouteEntry& entry);
+    const RouteEntry& key_route() const { return slash_route != nullptr ? *slash_route : *route; }
     // Returns to an earlier context, and forgets all calls since. None of them may have had an effect.
     void restart_from(const filters::Context& earlier);
     const config::ClusterSettings& cluster() const;

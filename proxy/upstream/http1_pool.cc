@@ -18,11 +18,15 @@ http::ClientStream& Http1Pool::begin(const Ref<Endpoint>& endpoint, http::Client
     Downstream* const owner = owner_for(*endpoint, options);
     PooledConnection* const idle = take_idle(*endpoint, owner, options);
     PooledConnection& connection = idle != nullptr ? *idle : open(endpoint, owner, options.connect_timeout);
-    connection.bind(handler,
-                    {.head = head.method == http::Method::kHead,
-                     .upgrade_asked = head.upgrade,
-                     .last = http::has_unexpected_body(head) || (owner != nullptr && options.last_of_client),
-                     .read_timeout = options.read_timeout});
+    // After a declined upgrade, the upstream may no longer read the connection as we do. Only a login by NTLM
+    // or Negotiate needs the connection again, and no other client ever gets that one.
+    const bool logs_in = owner != nullptr && owner->tie() != 0 && head.framing == http::Framing::kNone;
+    const bool last = http::has_unexpected_body(head) || (head.upgrade && !logs_in) ||
+                      (owner != nullptr && options.last_of_client);
+    connection.bind(handler, {.head = head.method == http::Method::kHead,
+                              .upgrade_asked = head.upgrade,
+                              .last = last,
+                              .read_timeout = options.read_timeout});
     return connection;
 }
 

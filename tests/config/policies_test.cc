@@ -314,6 +314,7 @@ TEST(ConfigPolicies, WhatAClusterIsNeededForIsRefusedWithoutOne) {
           {{"retry = {}", "route[1].retry: repeats requests to a cluster; this route has no cluster"},
            {"hedge = { after = \"p95\" }", "route[1].hedge: repeats requests to a cluster"},
            {"concurrency = {}", "route[1].concurrency: limits requests to a cluster"},
+           {"upgrade_with_body = true", "route[1].upgrade_with_body: passes upgrades on to a cluster"},
            {"buffer_body = \"1MiB\"", "route[1].buffer_body: collects request bodies for a cluster"},
            {"rate_limit = { rate = 5 }", ""},
            {"fault = { abort = 503 }", "warning: route[1].fault: injects"}});

@@ -389,7 +389,7 @@ TEST_F(Layers, KeysAroundBatches) {
     const auto new_stack = [&] {
         const Ref<Layer> batches(
             new BatchLayer(worker_, *settings_.batch, batch_metrics_, Ref<Layer>(upstream_.get())));
-        return new IdempotencyLayer(worker_, store_, batches);
+        return new IdempotencyLayer(worker_, &store_, batches);
     };
     run(new_stack, "POST", "{\"a\":1}");
     EXPECT_EQ(waiting_.value(), 0);
@@ -403,7 +403,7 @@ TEST_F(Layers, KeysAroundAtomicBatchesOfLines) {
     const auto new_stack = [&] {
         const Ref<Layer> batches(
             new BatchLayer(worker_, *settings_.batch, batch_metrics_, Ref<Layer>(upstream_.get())));
-        return new IdempotencyLayer(worker_, store_, batches);
+        return new IdempotencyLayer(worker_, &store_, batches);
     };
     run(new_stack, "POST", "a line");
     EXPECT_EQ(waiting_.value(), 0);

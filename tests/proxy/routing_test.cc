@@ -110,5 +110,68 @@ TEST(Routing, TheIndexAgreesWithASearchOfAllRoutes) {
     EXPECT_LT(matched, 13500);
 }
 
+// Returns the slash route's pattern for a GET of `path`. Each route has `callers`, and a last route matches
+// everything.
+std::string slash_route_of(const std::string& path, std::initializer_list<config::MatchSettings> matches) {
+    std::vector<config::RouteSettings> routes;
+    for (const config::MatchSettings& match : matches)
+        routes.emplace_back().match = match;
+    routes.emplace_back();
+    ListenerEntry listener;
+    listener.paths = PathHandling::kUnambiguous;
+    for (config::RouteSettings& route : routes) {
+        route.callers = {&route == &routes.back() ? "web" : "ops"};
+        listener.routes.emplace_back().settings = &route;
+    }
+    index_routes(listener);
+    const std::string text = "GET " + path + " HTTP/1.1\r\nHost: x\r\n\r\n";
+    const http::ParserLimits limits;
+    http::ParserScratch scratch;
+    http::Http1Parser parser(http::Http1Parser::Side::kRequest, limits, scratch);
+    EXPECT_EQ(parser.step(text).kind, http::Step::Kind::kHead);
+    http::RequestHead head = parser.request();
+    Arena arena;
+    if (!settle_path(listener, head, arena)) return "refused";
+    const RouteEntry* const slash_route = find_slash_route(listener, head, *find_route(listener, head));
+    if (slash_route == nullptr) return "none";
+    EXPECT_TRUE(refuses_caller(listener, head, "web")) << path;
+    return slash_route->settings->match.path + slash_route->settings->match.path_prefix;
+}
+
+config::MatchSettings exact(const char* path, std::vector<std::string> methods = {}) {
+    return {"", path, "", std::move(methods), {}};
+}
+
+config::MatchSettings prefix(const char* path) {
+    return {"", "", path, {}, {}};
+}
+
+TEST(Routing, TheSlashRouteNamesTheOtherFormOfThePath) {
+    EXPECT_EQ(slash_route_of("/a/?q", {exact("/a")}), "/a");
+    EXPECT_EQ(slash_route_of("/a", {exact("/a/")}), "/a/");
+    EXPECT_EQ(slash_route_of("/a", {prefix("/a/")}), "/a/");
+    EXPECT_EQ(slash_route_of("/a/", {exact("/a"), prefix("/a")}), "/a");
+    EXPECT_EQ(slash_route_of("/a/b", {exact("/a")}), "none");
+}
+
+TEST(Routing, ARouteThatWouldNotGetTheOtherFormIsNoSlashRoute) {
+    EXPECT_EQ(slash_route_of("/a/", {exact("/a", {"POST"})}), "none");
+    EXPECT_EQ(slash_route_of("/a/", {prefix("/"), exact("/a")}), "none");
+}
+
+TEST(Routing, APathThatARouteNamesHasNoSlashRoute) {
+    EXPECT_EQ(slash_route_of("/a/", {exact("/a"), exact("/a/")}), "none");
+    EXPECT_EQ(slash_route_of("/a/", {exact("/a"), prefix("/a/")}), "none");
+    EXPECT_EQ(slash_route_of("/a/", {exact("/a"), exact("/a/", {"POST"})}), "/a");
+}
+
+TEST(Routing, NoReadingOfAPathHidesItsSlashRoute) {
+    for (const char* path : {"/a//", "/%61/", "/a/.", "/a/b/../"})
+        EXPECT_EQ(slash_route_of(path, {exact("/a")}), "/a") << path;
+    for (const char* path : {"/a%2F", "/a%252f", "/a/;v", "/a;v/", "/a\\"})
+        EXPECT_EQ(slash_route_of(path, {exact("/a")}), "refused") << path;
+    EXPECT_EQ(slash_route_of("/c+/", {exact("/c%2B")}), "refused");
+}
+
 }  // namespace
 }  // namespace outrider::proxy::routing_test
