@@ -61,14 +61,22 @@ config::HostPort reachable_address(config::HostPort address) {
 Result<HttpResponse> admin_call(const config::HostPort& address, const std::string& method,
                                 const std::string& path, Duration timeout) {
     return http_call(reachable_address(address),
-                     {.method = method, .path = path, .timeout = timeout, .body_bytes_max = kBodyMax},
+                     {.method = method,
+                      .path = path,
+                      .fields = kAdminField,
+                      .timeout = timeout,
+                      .body_bytes_max = kBodyMax},
                      {.server = "outrider"});
 }
 
 http::Fetch start_admin_call(uv::Loop& loop, const config::HostPort& address, const std::string& method,
                              const std::string& path, Duration timeout, const HttpCallDone& done) {
     return start_http_call(loop, reachable_address(address),
-                           {.method = method, .path = path, .timeout = timeout, .body_bytes_max = kBodyMax},
+                           {.method = method,
+                            .path = path,
+                            .fields = kAdminField,
+                            .timeout = timeout,
+                            .body_bytes_max = kBodyMax},
                            {.server = "outrider"}, done);
 }
 

@@ -15,6 +15,9 @@ class App;
 
 namespace outrider::cli {
 
+// The sidecar refuses a change over TCP without this line.
+inline constexpr const char* kAdminField = "Outrider-Admin: 1\r\n";
+
 // Adds --admin and --config.
 void add_admin_options(CLI::App& command, AdminTarget& target);
 Result<config::HostPort> admin_address(const AdminTarget& target);

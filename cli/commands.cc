@@ -16,6 +16,7 @@
 #include "base/process_limits.h"
 #include "base/uv/identity_files.h"
 #include "base/uv/loop.h"
+#include "base/uv/rotation_signal.h"
 #include "cli/admin_client.h"
 #include "cli/inject/inject.h"
 #include "cli/postgres_schema.h"
@@ -251,6 +252,7 @@ int wait_and_exec(const AdminTarget& target, Duration timeout, const std::vector
     for (const std::string& word : command)
         argv.push_back(const_cast<char*>(word.c_str()));
     argv.push_back(nullptr);
+    uv::release_rotation_signal();
     ::execvp(argv[0], argv.data());
     return failed("cannot start " + command[0] + ": " + uv::error_text(-errno));
 }

@@ -7,6 +7,7 @@
 
 #include "base/expect.h"
 #include "base/units.h"
+#include "base/uv/rotation_signal.h"
 #include "cli/admin_client.h"
 #include "cli/commands.h"
 #include "cli/ctl/ctl.h"
@@ -26,6 +27,9 @@ namespace {
 
 using outrider::Duration;
 namespace cli = outrider::cli;
+
+// The loader calls this before it initialises the libraries, which takes milliseconds.
+[[gnu::used, gnu::section(".preinit_array")]] void (*const kAtStart)() = outrider::uv::block_rotation_signal;
 
 // Checks a duration for CLI11.
 std::string check_duration(const std::string& text) {
@@ -102,6 +106,7 @@ std::vector<std::string> unknown_options(const CLI::App& app, std::span<const st
 }  // namespace
 
 int main(int argc, char** argv) {
+    outrider::uv::block_rotation_signal();  // musl has no .preinit_array
     outrider::set_expect_aborts(outrider::is_sanitized_build());
     CLI::App app{"A proxy beside your service: a payment sent twice is booked once."};
     app.set_version_flag("--version", OUTRIDER_VERSION);

@@ -47,6 +47,7 @@ class BlockedSignals {
             if (action.sa_handler != SIG_IGN) sigaddset(&blocked_, number);  // as under nohup
         }
         ::pthread_sigmask(SIG_BLOCK, &blocked_, &before_);
+        sigdelset(&before_, SIGUSR1);  // blocked only for outrider
     }
 
     // Waits for at most `time`, which is below a second. The end of a child cuts the wait short. Returns any

@@ -105,8 +105,9 @@ std::vector<std::string> Server::start() {
         worker->start();
     activate(make_snapshot(loaded));
     // The handlers come first, because an unhandled SIGTERM would lose the accepted requests.
-    signals_ = std::make_unique<uv::Signals>(
-        loop_, std::initializer_list<int>{SIGTERM, SIGINT, SIGHUP, SIGUSR1}, [this](int s) { on_signal(s); });
+    signals_ = std::make_unique<uv::Signals>(loop_, std::initializer_list<int>{SIGTERM, SIGINT, SIGHUP},
+                                             [this](int s) { on_signal(s); });
+    rotation_.emplace(loop_, [this] { on_signal(SIGUSR1); });
     // Until the service's version is known, connections wait in the kernel: the routes of the own file may be
     // stale.
     if (!rollouts_) begin_accepting();
@@ -433,6 +434,7 @@ void Server::trim_memory() {
 int Server::run() {
     loop_.run();
     signals_.reset();
+    rotation_.reset();
     admin_.reset();
     rollouts_.reset();
     discovery_.reset();

@@ -14,6 +14,7 @@
 #include "base/uv/acceptor.h"
 #include "base/uv/identity_files.h"
 #include "base/uv/loop.h"
+#include "base/uv/rotation_signal.h"
 #include "base/uv/service_manager.h"
 #include "config/load.h"
 #include "filters/policy/readiness.h"
@@ -190,6 +191,7 @@ class Server {
     std::unique_ptr<Admin> admin_;
     std::unique_ptr<Rollouts> rollouts_;
     std::unique_ptr<uv::Signals> signals_;
+    std::optional<uv::RotationSignal> rotation_;
     Drain drain_;
     std::shared_ptr<const Snapshot> snapshot_;
     std::vector<std::weak_ptr<const Snapshot>> old_snapshots_;  // alive while their requests are

@@ -14,14 +14,24 @@
 
 namespace outrider::http2 {
 
+// A port that serves only pages, such as probes, has these bounds.
+inline constexpr std::size_t kPageConnectionsMax = 256;
+http::ServerLimits page_limits(Duration idle_timeout = std::chrono::seconds(5));
+
+// Says what a full port does, so that slow and idle clients lock no probe out. It closes the connection
+// without a request whose last request began first; or else a stalled one
+// (http::RequestHandler::stalled_since).
+struct Capacity {
+    std::size_t connections_max = std::numeric_limits<std::size_t>::max();
+    // If all connections are busy, true closes the oldest, and false responds to the new one with 503.
+    bool evicts_busy = true;
+    uv::OpenFiles files{};  // for Descriptors::kReserved
+};
+
 class Server : public ServerHandler {
   public:
-    // Connections above `connections_max` get 503.
-    Server(uv::Loop& loop, const http::ServerLimits& limits,
-           std::size_t connections_max = std::numeric_limits<std::size_t>::max())
-        : loop_(loop),
-          limits_(std::make_shared<http::ServerLimits>(limits)),
-          connections_max_(connections_max) {}
+    Server(uv::Loop& loop, const http::ServerLimits& limits, const Capacity& capacity = {})
+        : loop_(loop), limits_(std::make_shared<http::ServerLimits>(limits)), capacity_(capacity) {}
     ~Server() override { stop_listening(); }
 
     Result<void> listen(const uv::SocketAddress& address, uv::Descriptors from = uv::Descriptors::kShared);
@@ -36,8 +46,8 @@ class Server : public ServerHandler {
     void kill();
 
   protected:
-    // Runs before the connection with this descriptor is served.
-    virtual void make_room(int) {}
+    // Call this for each request.
+    void mark_used(http::AcceptedConnection& connection) { connections_.push_back(connection); }
 
     uv::Loop& loop_;
     List<http::AcceptedConnection> connections_;  // oldest first
@@ -49,11 +59,13 @@ class Server : public ServerHandler {
         connections_.push_back(connection);
     }
     void serve(int fd);
+    bool make_room(int fd);
+    bool evict(std::uint64_t fd_min);
     void stop_listening();
     void notify_if_empty();
 
     const std::shared_ptr<const http::ServerLimits> limits_;
-    const std::size_t connections_max_;
+    const Capacity capacity_;
     uv::Acceptor* acceptor_ = nullptr;
     std::size_t connection_count_ = 0;
     bool draining_ = false;

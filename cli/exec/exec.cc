@@ -72,7 +72,7 @@ int take_signals() {
     std::signal(SIGTERM, SIG_DFL);
     sigset_t signals;
     sigemptyset(&signals);
-    for (const int number : {SIGCHLD, SIGTERM, SIGINT, SIGHUP, SIGQUIT, SIGUSR1, SIGUSR2, SIGWINCH}) {
+    for (const int number : {SIGCHLD, SIGTERM, SIGINT, SIGHUP, SIGQUIT, SIGUSR2, SIGWINCH}) {
         struct sigaction action{};
         ::sigaction(number, nullptr, &action);
         if (action.sa_handler != SIG_IGN) sigaddset(&signals, number);  // as under nohup
@@ -204,6 +204,7 @@ class WrapperShell final : uv::Poll::Handler, Timer {
             .fields = "Content-Type: application/json\r\nUser-Agent: outrider-cli\r\nConnection: close\r\n",
             .body = encode(report),
             .timeout = Wrapper::kReportTimeout};
+        request.fields += kAdminField;
         report_ =
             http::fetch(loop_, {host_}, std::move(request), {.on_done = [this](http::FetchResult& result) {
                             on_response(result);

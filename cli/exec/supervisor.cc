@@ -13,6 +13,7 @@
 #include <unistd.h>
 
 #include "base/uv/loop.h"
+#include "base/uv/rotation_signal.h"
 #include "cli/exec/descendants.h"
 
 namespace outrider::cli {
@@ -44,6 +45,7 @@ void leave_input_to_foreground() {
 void reset_signals() {
     for (int number = 1; number < NSIG; ++number)
         std::signal(number, SIG_DFL);
+    uv::release_rotation_signal();
     sigset_t none;
     sigemptyset(&none);
     ::sigprocmask(SIG_SETMASK, &none, nullptr);

@@ -259,12 +259,13 @@ def test_sigterm_waits_for_the_hand_over_and_the_sidecar_is_told(sidecar, at_sig
 
 
 def test_other_signals_go_to_the_first_process_only(sidecar):
-    names = ["HUP", "USR1", "USR2", "QUIT", "WINCH"]
+    names = ["HUP", "USR2", "QUIT", "WINCH"]
     traps = "".join(f"trap 'echo {name} >>signals' {name}; " for name in names)
     with shell(sidecar, traps + "sleep 600 & echo $! >child; while :; do wait; done",
                prefix=["env", "--default-signal"]) as wrapper:
         child = pid_of(wrapper, "child")
         for count, name in enumerate(names, 1):
+            wrapper.signal(signal.SIGUSR1)  # would end the shell
             wrapper.signal(signal.Signals["SIG" + name])
             wait_until(lambda: wrapper.words("signals") == names[:count], what=name)
         assert is_alive(child)

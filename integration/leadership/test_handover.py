@@ -53,7 +53,8 @@ def key():
 def start_transfer(keep, leader, query=""):
     """The response may come only when the hand-over is over, so this does not wait for it."""
     client = keep(RawClient(leader.admin_port))
-    client.send(request_bytes("/leader/ledger/transfer" + query, "localhost", method="POST", body=b""))
+    client.send(request_bytes("/leader/ledger/transfer" + query, "localhost", [("Outrider-Admin", "1")],
+                              "POST", b""))
     wait_until(lambda: leader.json("/leader/ledger")["state"] != "leading", what="the hand-over")
 
 

@@ -330,7 +330,7 @@ def test_another_machine_can_neither_be_a_wrapper_nor_keep_the_lead():
 
         def status(host, method, path, body=None):
             with contextlib.closing(http.client.HTTPConnection(host, member.admin_port, 10)) as connection:
-                connection.request(method, path, body)
+                connection.request(method, path, body, {"Outrider-Admin": "1"})
                 return connection.getresponse().status
         with group:
             assert status("198.51.100.7", "POST", "/leader/ledger/exec", report) == 403
@@ -347,6 +347,7 @@ def test_the_time_that_a_job_was_granted_delays_a_drain():
         assert follower.admin("/leader/ledger?for=1s").status == 503
         for time_text in "1001ms", "0s", "", "soon", "-1s":
             assert old.admin(f"/leader/ledger?for={time_text}").status == 400
+        assert old.get("/leader/ledger?for=1s", "localhost", port=old.admin_port).status == 403
         assert old.admin("/leader/ledger?fro=1s").status == 400
         for field in ("Via", "1.1 proxy"), ("Origin", "http://example.com"):
             assert old.admin("/leader/ledger?for=1s", fields=[field]).status == 403

@@ -246,7 +246,7 @@ def test_the_sidecar_itself_is_no_loopback_peer():
     sidecar.body = route("all", cluster="own") + cluster("own", sidecar.admin_port)
     with sidecar:
         for path in POSTS:
-            for fields in ((), [("Connection", "Via")]):
+            for fields in ([("Outrider-Admin", "1")], [("Outrider-Admin", "1"), ("Connection", "Via")]):
                 response = sidecar.get(path, "localhost", fields, method="POST", body=b"")
                 assert response.status == 403, (path, fields)
         assert sidecar.get("/ready", "localhost").status == 200
@@ -274,7 +274,7 @@ def test_own_names_are_served(named, host):
     with RawClient(named.admin_port) as client:
         for path in GETS:
             assert ask(client, path, host=host).status == 200, path
-        assert ask(client, "/reload?dry_run", host=host, method="POST", body=b"").status == 200
+        assert ask(client, "/reload?dry_run", host, [("Outrider-Admin", "1")], "POST", b"").status == 200
 
 
 @pytest.mark.parametrize("host", FOREIGN_NAMES)
@@ -313,7 +313,7 @@ def test_changes_from_another_machine_are_refused():
                     with sock:
                         assert sock.getsockname()[0] == "198.51.100.7"
                         sock.sendall(f"{method} {path} HTTP/1.1\r\n"
-                                     "Host: 198.51.100.7\r\nX-Forwarded-For: 127.0.0.1\r\n"
+                                     "Host: 198.51.100.7\r\nOutrider-Admin: 1\r\n"
                                      "Content-Length: 0\r\nConnection: close\r\n\r\n".encode())
                         return sock.makefile("rb").read()
 
@@ -628,7 +628,8 @@ def test_a_slow_request_does_not_stop_the_others(own):
 def test_a_body_that_waits_for_leave_gets_it(own, path, status):
     """Expect: 100-continue (RFC 9110 section 10.1.1): without the 100 a client waits, a second in curl's
     case."""
-    head = f"POST {path} HTTP/1.1\r\nHost: localhost\r\nExpect: 100-continue\r\nContent-Length: "
+    head = (f"POST {path} HTTP/1.1\r\nHost: localhost\r\nOutrider-Admin: 1\r\n"
+            "Expect: 100-continue\r\nContent-Length: ")
     with RawClient(own.admin_port) as client:
         for _ in range(2):
             client.send(head.encode() + b"5\r\n\r\n")

@@ -90,7 +90,7 @@ def test_q_ends_it_while_the_sidecar_hangs(sidecar):
         sidecar.signal(signal.SIGCONT)
 
 
-@pytest.mark.parametrize("name", ["SIGINT", "SIGTERM", "SIGHUP", "SIGUSR1", "SIGALRM"])
+@pytest.mark.parametrize("name", ["SIGINT", "SIGTERM", "SIGHUP", "SIGUSR2", "SIGALRM"])
 def test_a_signal_restores_the_terminal_and_keeps_its_effect(sidecar, name):
     # A signal that the test's own parent ignores would be ignored by the child, too.
     with Top(sidecar, preexec_fn=lambda: signal.signal(signal.Signals[name], signal.SIG_DFL)) as top:

@@ -167,7 +167,8 @@ class World(ColdGroup):
     def admin(self, rng, member, target, method="POST"):
         """Returns the response, or None if this client left early."""
         with RawClient(member.admin_port, TIMEOUT) as client:
-            client.send(request_bytes(target, "localhost", (), method, b"" if method == "POST" else None))
+            client.send(request_bytes(target, "localhost", [("Outrider-Admin", "1")], method,
+                                      b"" if method == "POST" else None))
             if rng.random() < 0.3:
                 time.sleep(rng.choice([0, 0.002, 0.05, 0.4]))
                 return rng.choice([client.close, client.reset])()

@@ -9,6 +9,7 @@
 #include <sys/stat.h>
 
 #include "base/bytes.h"
+#include "base/cgi_name.h"
 #include "base/log.h"
 #include "proxy/admin/admin_reply.h"
 #include "proxy/admin/overview.h"
@@ -19,25 +20,8 @@ namespace outrider::proxy {
 namespace {
 using namespace std::chrono_literals;
 
-constexpr std::size_t kConnectionsMax = 256;  // for each port
 constexpr Duration kAdminIdleTimeout = 60s;
-constexpr Duration kStatusIdleTimeout = 5s;  // `status_listen` faces more peers
 constexpr std::uint64_t kBodyMax = 64 * 1024;
-
-// A client of a Unix socket is local, too, and the file's permissions have admitted it.
-bool is_local(std::string_view ip) {
-    return ip.substr(0, 4) == "127." || ip == "::1" || ip == "unix:";
-}
-
-http::ServerLimits port_limits(bool status_only) {
-    http::ServerLimits limits;
-    limits.header_timeout = 10s;
-    limits.idle_timeout = status_only ? kStatusIdleTimeout : kAdminIdleTimeout;
-    limits.body_idle_timeout = 10s;
-    // With HTTP/1 only, the connection limit also bounds how many pages are built at once.
-    limits.http2 = false;
-    return limits;
-}
 
 }  // namespace
 
@@ -88,6 +72,18 @@ class Admin::AdminExchange final : public http::RequestHandler {
         }
         return false;
     }
+    bool from_operator() const {
+        if (has_field("Origin") || has_field("Via")) return false;
+        const std::string_view ip = client_.peer_ip();
+        // No URL leads to a Unix socket, and the file's permissions have admitted its client.
+        if (ip == "unix:") return true;
+        const http::RequestHead& head = client_.request();
+        const auto forwards = [&](const http::FieldRef& field) {
+            return http::is_forwarding_field(cgi_name(head.name(field)));
+        };
+        return (ip.starts_with("127.") || ip == "::1") && head.value_of("Outrider-Admin") == "1" &&
+               std::ranges::none_of(head.all(), forwards);
+    }
     bool has_own_host() const {
         if (status_only_) return true;
         for (const http::FieldRef& field : client_.request().all()) {
@@ -105,14 +101,13 @@ class Admin::AdminExchange final : public http::RequestHandler {
                 "other name could be a web page's"));
             return;
         }
-        const bool local = is_local(client_.peer_ip()) && !has_field("Origin") && !has_field("Via");
         const AdminRequest admin_request{std::string(client_.request().method_text()),
                                          std::string(client_.request().path()),
                                          std::string(client_.request().query()),
                                          std::string(client_.request().value_of(http::FieldId::kAccept)),
                                          {},
                                          std::move(body_),
-                                         local};
+                                         from_operator()};
         admin_.handle(admin_request, status_only_, [this, alive = alive_](const AdminReply& reply) {
             if (*alive) send(reply);
         });
@@ -145,39 +140,17 @@ class Admin::AdminExchange final : public http::RequestHandler {
 class Admin::Port final : public http2::Server {
   public:
     Port(Admin& admin, bool status_only)
-        : http2::Server(admin.server_.loop(), port_limits(status_only)),
+        : http2::Server(admin.server_.loop(),
+                        status_only ? http2::page_limits() : http2::page_limits(kAdminIdleTimeout),
+                        {.connections_max = http2::kPageConnectionsMax, .files = admin.server_.open_files()}),
           admin_(admin),
           status_only_(status_only) {}
     ~Port() override { kill(); }
 
   private:
-    void make_room(int fd) override {
-        // The reserved descriptors are shared out: a third for each of the two ports, and the rest keeps
-        // accept() working. Only a reserved descriptor is worth closing a connection for; any listener could
-        // take a lower one.
-        const uv::OpenFiles& files = admin_.server_.open_files();
-        std::uint64_t scarce = 0;
-        for (const http::AcceptedConnection& c : connections_)
-            scarce += std::cmp_greater_equal(c.transport().fd(), files.shared) ? 1 : 0;
-        if (std::cmp_greater_equal(fd, files.shared) && scarce >= (files.all - files.shared) / 3)
-            close_one(files.shared);
-        if (connections() >= kConnectionsMax) close_one(0);
-    }
-
-    // Closes the longest-idle connection whose descriptor is `from` or above. If none is idle, peers are
-    // hogging them all, so the connection whose last request began first is closed.
-    void close_one(std::uint64_t from) {
-        http::AcceptedConnection* victim = nullptr;
-        for (http::AcceptedConnection& c : connections_) {
-            if (c.transport().closing() || std::cmp_less(c.transport().fd(), from)) continue;
-            if (victim == nullptr || (c.in_flight() == 0 && victim->in_flight() != 0)) victim = &c;
-        }
-        if (victim != nullptr) victim->kill(http::AbortReason::kShutdown);
-    }
-
     http::RequestHandler& new_handler(http::AcceptedConnection& connection,
                                       http::ServerStream& stream) override {
-        connections_.push_back(connection);  // ordered by last request start
+        mark_used(connection);
         return *new AdminExchange(admin_, stream, status_only_);
     }
 
@@ -387,10 +360,7 @@ void Admin::handle(AdminRequest request, bool status_only, const Done& done) {
         reply.allow = wanted == "GET" ? "GET, HEAD" : "POST";
         return done(std::move(reply));
     }
-    if (wanted == "POST" && !request.local) {
-        return done(admin_problem(
-            403, "changes are taken from loopback only, and neither from web pages nor through a proxy"));
-    }
+    if (wanted == "POST" && !request.from_operator) return done(admin_problem(403, kOperatorsOnly));
     request.parameters = *match_path(route->path, request.path);
     const Done respond = [request, done, html = (route->options & kHtml) != 0](AdminReply reply) {
         done(html ? as_html(request, std::move(reply)) : std::move(reply));

@@ -11,6 +11,8 @@
 //   * a change with an Origin field
 //   * on `listen`, any request whose Host is not one of this node's names (DNS rebinding)
 //   * a change with a Via field: its loopback peer is a proxy, and may be this very process
+//   * over TCP, a change with a forwarding field or without `Outrider-Admin: 1`: the application may be
+//     calling a URL that a stranger chose
 //
 // A port at its connection limit closes the longest-idle connection to admit a new one.
 #pragma once
@@ -46,9 +48,13 @@ struct AdminRequest {
     // Holds the segments of the path that stand for the {names} of its row in Admin::routes().
     std::vector<std::string> parameters{};
     std::string body{};
-    // True if the request came from loopback or the Unix socket, and neither from a web page nor a proxy.
-    bool local = false;
+    // True if the request may change something.
+    bool from_operator = false;
 };
+
+inline constexpr const char* kOperatorsOnly =
+    "a change needs the Unix socket, or loopback and the field Outrider-Admin: 1; it is taken neither from "
+    "web pages nor through a proxy";
 
 class Admin {
   public:

@@ -134,9 +134,7 @@ AdminReply Admin::leader(const AdminRequest& request) {
     // A hand-over may end the lease at any moment, so a job is told only the time that was granted.
     out["lease_left_seconds"] = seconds_of(group->granted);
     if (!has_parameter(request.query, "for")) return json_reply(out, group->admits ? 200 : 503);
-    if (!request.local)
-        return admin_problem(
-            403, "?for= is taken from loopback only, and neither from web pages nor through a proxy");
+    if (!request.from_operator) return admin_problem(403, kOperatorsOnly);
     const Result<Duration> time = parse_duration(query_parameter(request.query, "for"));
     // The lease is renewed when a third of it has passed, so half of it is always left.
     const Duration time_max = group->lease / 2;

@@ -152,7 +152,6 @@ int serve(const Options& options) {
     init_log();
     // A write to a disconnected client must fail only that connection.
     std::signal(SIGPIPE, SIG_IGN);
-    uv::raise_open_files();
     Ledger ledger(options.accounts, {options.initial});
     Journal journal;
     if (!options.journal.empty() && !journal.open(options.journal)) {

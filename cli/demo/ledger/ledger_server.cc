@@ -20,7 +20,10 @@ http::ServerLimits limits_of(const ServerOptions& options) {
 
 LedgerServer::LedgerServer(uv::Loop& loop, LedgerApi& api, const ServerOptions& options,
                            std::uint64_t random_seed)
-    : http2::Server(loop, limits_of(options)), api_(api), options_(options), random_(random_seed) {}
+    : http2::Server(loop, limits_of(options), {.connections_max = uv::raise_open_files().shared * 3 / 4}),
+      api_(api),
+      options_(options),
+      random_(random_seed) {}
 
 LedgerServer::~LedgerServer() {
     require(connections() == 0, "a ledger server must be drained before it is destroyed");

@@ -92,6 +92,11 @@ class ApiCall : public http::RequestHandler, public Request {
     void on_bad_request(int status, const char* reason) final;
     void on_aborted(http::AbortReason) final { deactivate(); }
     void on_closed() final;
+    // A call that has neither its whole request nor any response may be ended by a full port.
+    std::optional<Instant> stalled_since() const final {
+        const bool waits = !client_.request_complete() && !client_.response_started();
+        return waits ? std::optional(client_.began()) : std::nullopt;
+    }
     void check_leader();
 
     const std::shared_ptr<bool> active_ = std::make_shared<bool>(true);

@@ -6,10 +6,12 @@
 #include <optional>
 #include <string>
 #include <utility>
+#include <vector>
 
 #include "base/bytes.h"
 #include "base/exposition.h"
 #include "control/node/api/handlers.h"
+#include "control/page/foreign_page.h"
 
 namespace outrider::node {
 namespace {
@@ -92,18 +94,37 @@ std::optional<api::Call> find_websocket_call(const http::RequestHead& head) {
 }
 
 std::optional<api::HttpResponse> websocket_refusal(const http::RequestHead& head) {
-    // A browser lets any page open a WebSocket to any host. A page of another origin must not read the keys.
-    if (const std::string_view origin = head.value_of("Origin"); !origin.empty()) {
-        const std::size_t scheme = origin.find("://");
-        if (scheme == std::string_view::npos || !iequals(origin.substr(scheme + 3), head.authority()))
-            return api::refuse(api::Code::kPermissionDenied,
-                               "a web page of another origin may not open a watch");
-    }
     if (head.value_of("Sec-WebSocket-Key").empty() || head.value_of("Sec-WebSocket-Version") != "13") {
         return api::refuse(api::Code::kInvalidArgument,
                            "a WebSocket of version 13 needs Sec-WebSocket-Key and Sec-WebSocket-Version");
     }
     return std::nullopt;
+}
+
+bool is_own_name(const config::ControlSettings& settings, std::string_view authority) {
+    if (authority.starts_with('[')) return true;  // an IPv6 address
+    const std::string_view host = authority.substr(0, authority.find(':'));
+    return host.find_first_not_of("0123456789.") == std::string_view::npos || iequals(host, "localhost") ||
+           iequals(host, settings.name) ||
+           (settings.api_address && iequals(host, settings.api_address->host)) ||
+           std::ranges::any_of(settings.peers,
+                               [&](const auto& peer) { return iequals(host, peer.second.host); });
+}
+
+bool is_for_foreign_page(const config::ControlSettings& settings, const http::ServerStream& client) {
+    const http::RequestHead& head = client.request();
+    std::vector<page::NamedField> fields;
+    fields.reserve(head.all().size());
+    for (const http::FieldRef& field : head.all())
+        fields.emplace_back(head.name(field), head.value(field));
+    const Page wanted = find_page(head);
+    return page::is_for_foreign_page(
+        {.authority = head.authority(),
+         .fields = fields,
+         .own_name = client.transport().secured() || is_own_name(settings, head.authority()),
+         .from_loopback = client.peer_ip().starts_with("127.") || client.peer_ip() == "::1",
+         .websocket = head.upgrade && head.method == http::Method::kGet,
+         .probe = wanted == health_page || wanted == ready_page || wanted == live_page});
 }
 
 ApiCall* new_call(CallSetup setup) {
@@ -140,8 +161,17 @@ ApiCall* route_request(ApiServer& server, http::ServerStream& client, bool pages
     const auto over = [&](auto make_transport, api::Call call = {}) {
         return CallSetup{server, client, make_transport(server.loop(), client), call};
     };
-    if (const Page page = find_page(head)) return new ImmediateCall(over(json_transport), page);
+    // The fleet has a stricter check of its own.
     if (is_fleet_request(head)) return new_fleet_call(over(json_transport));
+    const bool is_grpc = grpc::is_content_type(head.value_of("content-type"));
+    const auto transport = is_grpc ? grpc_transport : json_transport;
+    if (is_for_foreign_page(server.settings(), client)) {
+        return new ImmediateCall(over(transport),
+                                 api::refuse(api::Code::kPermissionDenied,
+                                             "the quorum refuses web pages of another origin; in a browser, "
+                                             "use its IP address or localhost"));
+    }
+    if (const Page page = find_page(head)) return new ImmediateCall(over(json_transport), page);
     if (pages_only) {
         return new ImmediateCall(
             over(json_transport),
@@ -151,8 +181,6 @@ ApiCall* route_request(ApiServer& server, http::ServerStream& client, bool pages
         if (auto refusal = websocket_refusal(head)) return new ImmediateCall(over(json_transport), *refusal);
         return new_call(over(websocket_transport, *call));
     }
-    const bool is_grpc = grpc::is_content_type(head.value_of("content-type"));
-    const auto transport = is_grpc ? grpc_transport : json_transport;
     const auto found = (is_grpc ? api::find_grpc_call : api::find_call)(head.method_text(), head.path());
     if (const auto* refusal = std::get_if<api::HttpResponse>(&found))
         return new ImmediateCall(over(transport), *refusal);

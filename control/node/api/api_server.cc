@@ -24,29 +24,43 @@ constexpr std::string_view kEtcdVersion = "3.5.13";
 constexpr Duration kStepsRound = 5ms;
 constexpr Duration kStepsPause = 1ms;
 
-constexpr std::size_t kPagesConnectionsMax = 256;
+// Only the port for pages may use these descriptors.
+constexpr std::uint64_t kDescriptorsReserved = 64;
+// The API's clients leave this many descriptors for the disk, the peers and the pages.
+constexpr std::uint64_t kDescriptorsSpared = 512;
 
 // Beside the watches, a node serves this many calls for each of its max_connections.
 constexpr std::size_t kCallsPerConnection = 100;
 
 http::ServerLimits port_limits(bool pages_only, const tls::Options& api_tls, std::size_t watchers_max) {
+    if (pages_only) return http2::page_limits();
     http::ServerLimits limits;
-    if (!pages_only) {
-        limits.tls = api_tls;
-        // etcd's clients use one connection, often with a stream for each watch. At the limit on streams all
-        // their calls would hang, so the limit on watches must come first.
-        limits.streams_max += static_cast<std::uint32_t>(watchers_max);
-        // etcd's clients send the endpoint as the user wrote it, such as a whole URL.
-        limits.any_grpc_authority = true;
-    }
+    limits.tls = api_tls;
+    // etcd's clients use one connection, often with a stream for each watch. At the limit on streams all
+    // their calls would hang, so the limit on watches must come first.
+    limits.streams_max += static_cast<std::uint32_t>(watchers_max);
+    // etcd's clients send the endpoint as the user wrote it, such as a whole URL.
+    limits.any_grpc_authority = true;
     limits.header_timeout = 10s;
-    limits.idle_timeout = pages_only ? 60s : 300s;
+    limits.idle_timeout = 300s;
     limits.body_idle_timeout = kSlowReader;
     // A watch may be idle. Only output that is stalled for kSlowReader closes the connection.
     limits.read_rate_min = 0;
     limits.pipelined_max = limits.pipelined_first = 64;
     limits.parser.body_bytes_max = 0;  // calls enforce their own limits
     return limits;
+}
+
+http2::Capacity port_capacity(bool pages_only, std::uint64_t clients_max, const uv::OpenFiles& files) {
+    const std::uint64_t spared = std::min(kDescriptorsSpared, files.shared / 2);
+    if (pages_only)
+        return {.connections_max = std::min<std::uint64_t>(http2::kPageConnectionsMax, spared / 2),
+                .files = files};
+    const std::uint64_t fits = files.shared - spared;
+    if (fits < clients_max)
+        log_info("the limit of {} open files allows {} client connections", files.all, fits);
+    // A watch or a lock is worth more than a new client.
+    return {.connections_max = std::min(clients_max, fits), .evicts_busy = false};
 }
 
 }  // namespace
@@ -59,7 +73,7 @@ class ApiServer::Port final : public http2::Server {
               port_limits(pages_only,
                           {server.settings_.tls, server.certificates_.identity(), tls::Offer::kBoth},
                           server.settings_.max_watchers),
-              pages_only ? kPagesConnectionsMax : server.settings_.max_connections),
+              port_capacity(pages_only, server.settings_.max_connections, server.open_files_)),
           server_(server),
           pages_only_(pages_only) {
         if (pages_only || server.settings_.tls == tls::Mode::kOff) return;
@@ -70,7 +84,9 @@ class ApiServer::Port final : public http2::Server {
     }
 
   private:
-    http::RequestHandler& new_handler(http::AcceptedConnection&, http::ServerStream& stream) override {
+    http::RequestHandler& new_handler(http::AcceptedConnection& connection,
+                                      http::ServerStream& stream) override {
+        mark_used(connection);
         if (plain_requests_ != nullptr && !stream.transport().secured()) plain_requests_->add();
         return *route_request(server_, stream, pages_only_);
     }
@@ -95,6 +111,7 @@ ApiServer::ApiServer(uv::Loop& loop, Node& node, Registry& metrics, const config
       responses_(metrics.status_counters("control_requests_total", "Responses to API clients").at({}, 0)),
       settings_(settings),
       certificates_(certificates),
+      open_files_(uv::raise_open_files(kDescriptorsReserved)),
       readiness_(loop, node, settings) {
     node_.set_watch_sink(this);
 }
@@ -107,7 +124,8 @@ Result<void> ApiServer::listen(const config::HostPort& address, const char* key,
     const auto at = uv::SocketAddress::to_listen(address.host, address.port);
     if (!at) return Error{std::string(key) + ": " + at.error()};
     ports_.push_back(std::make_unique<Port>(*this, pages_only));
-    if (auto ok = ports_.back()->listen(*at); !ok) return Error{std::string(key) + ": " + ok.error()};
+    const auto from = pages_only ? uv::Descriptors::kReserved : uv::Descriptors::kShared;
+    if (auto ok = ports_.back()->listen(*at, from); !ok) return Error{std::string(key) + ": " + ok.error()};
     return {};
 }
 

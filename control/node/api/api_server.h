@@ -5,7 +5,7 @@
 // lease keepalive) are ordinary requests with an open-ended response: one JSON object per line, or gRPC
 // messages.
 //
-// Connections (503 above the limit), calls (429), bodies (control/api/requests.h), waiting requests
+// Connections (http2::Capacity), calls (429), bodies (control/api/requests.h), waiting requests
 // (RequestTable) and watchers (WatchHub) are bounded. A watch whose client does not read costs one batch and
 // its position in history. Its connection is closed after kSlowReader without progress. A hang-up during a
 // write is an ordinary disconnect.
@@ -121,6 +121,7 @@ class ApiServer final : private WatchSink {
     StatusCounters& responses_;
     const config::ControlSettings& settings_;
     const uv::IdentityFiles& certificates_;
+    const uv::OpenFiles open_files_;
     ReadinessCheck readiness_;
     FleetBuilder fleet_{*this};
     std::vector<std::unique_ptr<Port>> ports_;

@@ -1,0 +1,57 @@
+#include "base/uv/rotation_signal.h"
+
+#include <csignal>
+#include <utility>
+
+#include <sys/signalfd.h>
+#include <unistd.h>
+
+#include "base/log.h"
+
+namespace outrider::uv {
+namespace {
+
+sigset_t rotation_set() {
+    sigset_t set;
+    sigemptyset(&set);
+    sigaddset(&set, SIGUSR1);
+    return set;
+}
+
+}  // namespace
+
+void block_rotation_signal() {
+    const sigset_t set = rotation_set();
+    ::pthread_sigmask(SIG_BLOCK, &set, nullptr);
+}
+
+void release_rotation_signal() {
+    // Unlike SIG_IGN, a handler ends with the exec.
+    if (std::signal(SIGUSR1, [](int) {}) == SIG_IGN) std::signal(SIGUSR1, SIG_IGN);
+    const sigset_t set = rotation_set();
+    ::pthread_sigmask(SIG_UNBLOCK, &set, nullptr);
+}
+
+RotationSignal::RotationSignal(Loop& loop, std::function<void()> f) : f_(std::move(f)) {
+    const sigset_t set = rotation_set();
+    fd_ = ::signalfd(-1, &set, SFD_NONBLOCK | SFD_CLOEXEC);
+    auto poll = fd_ >= 0 ? Poll::open(loop, fd_, *this) : Error{"no descriptor is left"};
+    if (!poll) {
+        log_warning("SIGUSR1 will not reopen the access log: {}", poll.error());
+        return;
+    }
+    poll_ = std::move(*poll);
+    poll_->watch(true, false);
+}
+
+RotationSignal::~RotationSignal() {
+    poll_.reset();
+    if (fd_ >= 0) ::close(fd_);
+}
+
+void RotationSignal::on_readable() {
+    signalfd_siginfo info{};
+    if (::read(fd_, &info, sizeof info) > 0) f_();
+}
+
+}  // namespace outrider::uv

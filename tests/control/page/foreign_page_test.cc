@@ -1,0 +1,41 @@
+#include "control/page/foreign_page.h"
+
+#include <vector>
+
+#include <gtest/gtest.h>
+
+namespace outrider::page::foreign_page_test {
+namespace {
+
+constexpr NamedField kBrowser{"User-Agent", "Mozilla/5.0"};
+constexpr NamedField kSameOrigin{"origin", "http://a.example:2379"};
+
+bool refused(const std::vector<NamedField>& fields, Visit visit = {}) {
+    visit.authority = "a.example:2379";
+    visit.fields = fields;
+    return is_for_foreign_page(visit);
+}
+
+TEST(ForeignPage, AnotherOriginIsRefusedUnderAnyName) {
+    for (const char* origin : {"http://b.example:2379", "http://a.example:80", "null", ""})
+        EXPECT_TRUE(refused({kSameOrigin, {"Origin", origin}}, {.own_name = true})) << origin;
+    EXPECT_TRUE(refused({{"Sec-Fetch-Site", "cross-site"}}, {.own_name = true}));
+    EXPECT_FALSE(refused({kSameOrigin, kBrowser}, {.own_name = true}));
+}
+
+TEST(ForeignPage, ABrowserIsRefusedUnderAnUnknownName) {
+    EXPECT_TRUE(refused({kSameOrigin}));
+    EXPECT_TRUE(refused({kBrowser}));
+    EXPECT_TRUE(refused({kSameOrigin, kBrowser}, {.websocket = true}));
+    EXPECT_TRUE(refused({kSameOrigin}, {.from_loopback = true, .websocket = true}));
+}
+
+TEST(ForeignPage, OtherClientsMayUseAnyName) {
+    EXPECT_FALSE(refused({{"sec-fetch-mode", "cors"}, {"user-agent", "node"}}));
+    EXPECT_FALSE(refused({{"User-Agent", "Mozilla/5.0 (Linux) PowerShell/7.4"}}));
+    EXPECT_FALSE(refused({kSameOrigin}, {.websocket = true}));
+    EXPECT_FALSE(refused({kBrowser}, {.probe = true}));
+}
+
+}  // namespace
+}  // namespace outrider::page::foreign_page_test
