@@ -1,0 +1,78 @@
+"""The quorum's ports refuse foreign web pages, and serve probes in spite of slow and idle clients."""
+import contextlib
+import signal
+import socket
+
+import pytest
+
+from harness.on_call import NodeWithAdmin
+from harness.quorum import Quorum, text
+from harness.sidecar import ask, request_bytes
+from harness.wire import RawClient
+
+PUT = b'{"key":"YQ==","value":"Yg=="}'
+WEBSOCKET = [("Connection", "Upgrade"), ("Upgrade", "websocket"), ("Sec-WebSocket-Version", "13"),
+             ("Sec-WebSocket-Key", "dGhlIHNhbXBsZSBub25jZQ==")]
+CROWDS = {"silent": b"", "idle": request_bytes("/live"), "slow head": b"GET /live HTTP/1.1\r\nHo",
+          "slow body": request_bytes("/v3/kv/put", method="POST", body=PUT)[:-1],
+          "http2": b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\4\0\0\0\0\0"}
+
+
+class NodeWithFewFiles(NodeWithAdmin):
+    def command(self):
+        return ["sh", "-c", 'ulimit -n 200 && exec "$@"', "sh", *super().command()]
+
+
+@pytest.fixture(scope="module", params=[(NodeWithAdmin, 32), (NodeWithFewFiles, 10000)],
+                ids=["few connections", "few files"])
+def node(request):
+    quorum = Quorum(1, kind=request.param[0], max_connections=request.param[1])
+    try:
+        yield quorum.start().nodes[0]
+    finally:
+        quorum.stop()
+
+
+def send(port, *arguments):
+    with RawClient(port) as client:
+        return ask(client, *arguments)
+
+
+@pytest.mark.parametrize("host,origin", [("127.0.0.1", "http://evil.example"), ("localhost", "null"),
+                                         ("localhost:2379", "http://localhost:3000"),
+                                         ("evil.example", "http://evil.example")])
+def test_a_foreign_page_is_refused(node, host, origin):
+    page = [("Origin", origin), ("Connection", "Origin")]
+    assert send(node.port, "/v3/kv/put", host, page, "POST", PUT).status == 403
+    assert send(node.port, "/v3/watch", host, page + WEBSOCKET).status == 403
+    grpc = [*page, ("Content-Type", "application/grpc")]
+    assert send(node.port, "/etcdserverpb.KV/Put", host, grpc, "POST", bytes(5)).one("grpc-status") == b"7"
+    assert send(node.admin_port, "/metrics", host, page).status == 403
+
+
+def test_clients_use_any_name(node):
+    for fields in [], [("Sec-Fetch-Mode", "cors"), ("User-Agent", "node")]:
+        assert send(node.port, "/v3/kv/put", "etcd.example", fields, "POST", PUT).status == 200
+    for host in "127.0.0.1:2379", "[::1]:2379", "etcd:2379":
+        assert send(node.port, "/v3/watch", host, [("Origin", f"http://{host}"), *WEBSOCKET]).status == 101
+
+
+@pytest.mark.parametrize("crowd", CROWDS)
+@pytest.mark.parametrize("which", ["port", "admin_port"])
+def test_a_crowd_locks_no_probe_out_and_ends_no_watch(node, which, crowd):
+    with contextlib.ExitStack() as stack:
+        watch = node.stream("/watch", {"create_request": {"key": text("watched")}})
+        stack.callback(watch.close)
+        watch.next()
+        for _ in range(300):
+            sock = stack.enter_context(socket.create_connection(("127.0.0.1", getattr(node, which))))
+            with contextlib.suppress(ConnectionError):
+                sock.sendall(CROWDS[crowd])
+        assert send(node.port, "/live").status == 200 == send(node.admin_port, "/live").status
+        node.put("watched", crowd)
+        assert watch.events(1)
+
+
+def test_the_signal_of_log_rotation_ends_no_node(node):
+    node.signal(signal.SIGUSR1)
+    assert node.get("/live")[0] == 200

@@ -1,0 +1,62 @@
+"""Log rotation reopens the access log, and harms no outrider process and no program that outrider starts."""
+import pathlib
+import re
+import signal
+import subprocess
+
+import pytest
+
+from harness.sidecar import PROGRAM, Sidecar, app, cluster, route, run, wait_until
+
+PAGE = pathlib.Path(__file__).parents[2] / "docs/reference/access-log.md"
+OK = route(respond={"body": "ok"})
+
+
+def test_a_sidecar_survives_until_its_exit():
+    with Sidecar(OK) as sidecar:
+        sidecar.signal(signal.SIGINT)
+        wait_until(lambda: sidecar.child.send_signal(signal.SIGUSR1) or not sidecar.alive(), interval=0)
+        assert sidecar.wait() == 0
+
+
+@pytest.mark.parametrize("command", ["ready", "drain", "wait"])
+def test_a_command_survives_and_passes_nothing_on(command):
+    started = []
+
+    def script(exchange):
+        wait_until(lambda: started)[0].send_signal(signal.SIGUSR1)
+        exchange.read_body()
+        exchange.reply(fields=[(b"Server", b"outrider")])
+
+    rest = ["--", "true"] if command == "wait" else ["--timeout", "60s"]
+    with app(script=script) as admin:
+        started.append(subprocess.Popen([PROGRAM, command, "--admin", f"127.0.0.1:{admin.port}", *rest]))
+        assert started[0].wait() == 0
+
+
+@pytest.mark.parametrize("command", ["wait", pytest.param("pause", marks=pytest.mark.realtime)])
+def test_a_started_program_gets_the_usual_signal(command):
+    with app() as upstream, Sidecar(route(cluster="app") + cluster("app", upstream.port)) as sidecar:
+        status = run(command, "--admin", f"127.0.0.1:{sidecar.admin_port}", "--", "cat", "/proc/self/status")
+        masks = re.findall(r"Sig(?:Blk|Ign):\s*(\w+)", status.stdout)
+        assert [int(mask, 16) >> (signal.SIGUSR1 - 1) & 1 for mask in masks] == [0, 0]
+
+
+@pytest.mark.needs("logrotate", "pkill", "unshare")
+def test_the_recipe_rotates_the_log(tmp_path):
+    # The recipe signals by name, so it must see no process of another test.
+    alone = ["unshare", "--user", "--map-root-user", "--pid", "--fork", "--kill-child", "--mount-proc"]
+    if subprocess.run([*alone, "true"]).returncode != 0:
+        pytest.skip("no pid namespace can be made")
+    recipe = re.search(r"^/var/log/outrider/.*?^}\n", PAGE.read_text(), re.S | re.M)[0]
+    (tmp_path / "recipe").write_text(recipe.replace("/var/log/outrider", str(tmp_path)))
+    (tmp_path / "recipe").chmod(0o644)
+    sidecar = Sidecar(OK, log={"access": str(tmp_path / "access.log")})
+    (tmp_path / "sidecar.toml").write_text(sidecar.text())
+    script = """"$0" run -c sidecar.toml &
+        "$0" wait -c sidecar.toml -- logrotate --force --state state recipe
+        until [ -e access.log ]; do sleep 0.05; done
+        "$0" drain -c sidecar.toml --timeout 60s
+        wait $!"""
+    subprocess.run([*alone, "sh", "-ec", script, PROGRAM], cwd=tmp_path, check=True, timeout=60)
+    assert (tmp_path / "access.log.1").exists()
