@@ -1,6 +1,7 @@
 """Shared fixtures, and the check that every test gets: no child crashed."""
 import os
 import random
+import resource
 
 import pytest
 
@@ -71,6 +72,9 @@ def http2_was_spoken():
 def pytest_configure(config):
     if not os.path.exists(PROGRAM):
         raise pytest.UsageError(f"{PROGRAM} does not exist: run scripts/build, or set OUTRIDER_BIN")
+    # Some tests open a thousand connections, and a user's shell often allows only 1,024 files.
+    hard = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
+    resource.setrlimit(resource.RLIMIT_NOFILE, (min(hard, 65536), hard))
 
 
 def pytest_xdist_auto_num_workers():

@@ -182,6 +182,7 @@ def line_of(sidecar, path, timeout=DEADLINE):
 
     wait_until(lines, timeout, f"the log's line of {path}")
     (line,) = lines()
+    sidecar.unique_paths.add(path)
     return {**line, "flags": line["flags"] or ""}
 
 

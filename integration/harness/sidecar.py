@@ -71,6 +71,7 @@ class Sidecar(Process):
         self.program = PROGRAM
         self.body = body
         self.access_log = self.directory / "access.log"
+        self.unique_paths = set()  # see stop()
         self.runtime = {"workers": workers, **(runtime or {})}
         self.admin_keys = admin or {}
         self.log_keys = {"level": "info", "access": str(self.access_log), "access_format": "json",
@@ -114,6 +115,12 @@ class Sidecar(Process):
                     if attempt == 2 or "in use" not in str(error).lower():
                         raise
             self.choose_ports()
+
+    def stop(self):
+        """A test that finds its log line by the path would depend on the order, if another used that path."""
+        paths = [line["path"] for line in self.access_lines()] if self.unique_paths else []
+        super().stop()
+        assert not [path for path in self.unique_paths if paths.count(path) > 1], "tests share these paths"
 
     def ready(self):
         """Leaves out the application and other members, which a test may start later or never."""

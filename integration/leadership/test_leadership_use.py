@@ -9,7 +9,7 @@ import sys
 import pytest
 
 from harness import accepts, free_port
-from harness.ledger_group import Group, ctl, post
+from harness.ledger_group import Group, ctl, post, settle
 from harness.sidecar import wait_until
 
 PAGE = pathlib.Path(__file__).parents[2] / "docs/recipes/fencing.md"
@@ -24,7 +24,7 @@ def group():
 
 
 def test_each_member_lists_the_leader(group):
-    leader = group.leader()
+    leader = settle(group)[0]
     for sidecar in group.sidecars:
         heading, row = wait_until(lambda at=sidecar: "ledger-" in (out := ctl(at, "list").stdout)
                                   and out).splitlines()

@@ -9,8 +9,8 @@ import pytest
 
 from harness import batches, free_port
 from harness.batches import STORE, in_flight, says, waiting
-from harness.resilience import (GENEROUS_RETRY, Gate, Subject, Turns, cluster_of, endpoints, flags_of, resets,
-                                silent, wait_until_idle)
+from harness.resilience import (GENEROUS_RETRY, Gate, Subject, Turns, cluster_of, endpoints, resets, silent,
+                                wait_until_idle)
 from harness.sidecar import request_bytes, wait_until
 from harness.upstream import ScriptedUpstream
 from harness.wire import RawClient
@@ -77,7 +77,9 @@ def test_a_lone_request_leaves_at_once_in_a_call_of_one(serve, subject):
         (call,) = app.requests
         assert (call.method, call.target, call.body) == (b"POST", b"/orders/bulk", b'[{"n": 1}]')
         assert call.one("content-type") == b"application/json"
-        assert flags_of(sidecar, "/orders") == {"BT"}
+        lone = response.one("x-request-id").decode()
+        assert wait_until(lambda: [line["flags"] for line in sidecar.access_lines()
+                                   if line["request_id"] == lone]) == ["BT"]
         assert subject.counted("outrider_batch_size_bucket", le="1.0") == 1
 
 

@@ -200,10 +200,10 @@ def test_the_route_timeout_holds_while_waiting(serve, subject):
         sidecar = serve(a.port, limits={"max_connections": 1}, timeout="150ms")
         first = waiting.send("/first")
         assert a.wait_for(lambda: gate.waiting == 1)
-        assert sidecar.get("/second").status == 504
+        assert sidecar.get("/timed-out").status == 504
         assert first.response().status == 504
         gate.open()
-    assert "UT" in flags_of(sidecar, "/second")
+    assert "UT" in flags_of(sidecar, "/timed-out")
 
 
 def test_a_request_that_waits_for_a_connection_when_the_endpoints_go(serve, subject):

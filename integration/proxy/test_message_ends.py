@@ -43,6 +43,8 @@ class Upstream:
         return self
 
     def __exit__(self, *_):
+        # Otherwise the thread could go on accepting at the next socket with this descriptor.
+        self.listener.shutdown(socket.SHUT_RDWR)
         self.listener.close()
 
 
