@@ -5,6 +5,8 @@ exec </dev/null
 
 # A test that lacks its tool fails instead of being skipped.
 export CI=true
+export PYTEST_ADDOPTS=--durations=20
+. scripts/lib/tiers.sh
 
 export ASAN_OPTIONS=${ASAN_OPTIONS:-detect_stack_use_after_return=1:strict_string_checks=1:check_initialization_order=1}
 export UBSAN_OPTIONS=${UBSAN_OPTIONS:-print_stacktrace=1:halt_on_error=1}
@@ -18,6 +20,12 @@ fixed_addresses() {
     else
         "$@"
     fi
+}
+
+# build_sanitized PRESET TARGET: the stage's tests then run with fixed addresses too.
+build_sanitized() {
+    launcher=fixed_addresses
+    fixed_addresses scripts/build "$@"
 }
 
 # run_stages stop|continue STAGE…: the first argument says what happens after a failed stage.

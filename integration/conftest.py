@@ -1,4 +1,5 @@
 """Shared fixtures, and the check that every test gets: no child crashed."""
+import gc
 import os
 import random
 import resource
@@ -27,9 +28,16 @@ def children_of_test():
 
 
 @pytest.fixture(scope="session", autouse=True)
-def children_of_session():
-    """The processes of module fixtures end after the last test, and LeakSanitizer reports only then."""
+def end_of_file():
+    """Runs after the fixtures of each file (harness/tiers.py). LeakSanitizer reports only then."""
     yield
+    # This process runs more files, and select() takes only descriptors below 1,024.
+    harness.TAKEN.clear()
+    for process in list(harness.RUNNING):
+        if process.alive():
+            process.kill()
+    harness.RUNNING.clear()
+    gc.collect()
     children.check(last=True)
 
 
@@ -80,6 +88,11 @@ def pytest_configure(config):
 def pytest_xdist_auto_num_workers():
     """Most tests wait, so a core has several workers. More than 16 would only wait for the longest file."""
     return min(16, 4 * int(os.environ.get("OUTRIDER_TEST_JOBS") or len(os.sched_getaffinity(0))))
+
+
+def pytest_collection_finish():
+    """The garbage collector would walk the thousands of collected tests in the middle of a timed one."""
+    gc.freeze()
 
 
 def pytest_runtest_setup(item):

@@ -6,6 +6,8 @@ import pytest
 
 from apps.real_servers import Server, in_front_of
 
+pytestmark = pytest.mark.unsanitized
+
 BACKEND = """
 LoadModule alias_module /usr/lib/apache2/modules/mod_alias.so
 LoadModule cgi_module /usr/lib/apache2/modules/mod_cgi.so

@@ -4,6 +4,8 @@ import pytest
 from apps import recipes
 from apps.real_servers import COMMANDS, DOCS
 
+pytestmark = pytest.mark.unsanitized
+
 
 @pytest.mark.needs("namespaces", "apache2", "gunicorn", "node")
 @pytest.mark.parametrize("name", ["node", "gunicorn", "apache"])

@@ -8,6 +8,8 @@ from apps.real_servers import DOCS
 from apps.recipes import Terminal
 from harness.sidecar import namespace_or_skip
 
+pytestmark = pytest.mark.unsanitized
+
 
 @pytest.mark.needs("namespaces")
 def test_each_block_prints_what_the_tutorial_shows():

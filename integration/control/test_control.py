@@ -19,6 +19,8 @@ from harness.clock import DEADLINE
 from harness.quorum import ControlNode, Quorum, Refused, copied_data, raw, refused, text
 from harness.sidecar import run, run_unprivileged, wait_until
 
+pytestmark = pytest.mark.unsanitized
+
 
 @pytest.fixture(scope="module")
 def quorum_of_module():

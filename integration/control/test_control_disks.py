@@ -9,7 +9,7 @@ from harness import free_port
 from harness.quorum import ControlNode, Quorum
 from harness.sidecar import run, wait_until
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.unsanitized, pytest.mark.slow]
 
 
 @pytest.fixture

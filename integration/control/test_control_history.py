@@ -8,7 +8,7 @@ from harness.clock import DEADLINE
 from harness.quorum import Quorum, raw, text
 from harness.sidecar import run, wait_until
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.unsanitized, pytest.mark.slow]
 
 KEYS = 1000
 AT_ONCE = 100  # puts of a transaction: etcd's bound is 128

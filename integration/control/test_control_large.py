@@ -16,7 +16,7 @@ from harness.clock import DEADLINE
 from harness.quorum import Quorum, Refused, raw, text
 from harness.sidecar import wait_until
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.unsanitized, pytest.mark.slow]
 
 COUNT = 100
 SIZE = 1_000_000

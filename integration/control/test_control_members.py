@@ -15,7 +15,7 @@ from harness.clock import DEADLINE
 from harness.quorum import ControlNode, Quorum, Refused, raw, refused, text
 from harness.sidecar import wait_until
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.unsanitized, pytest.mark.slow]
 
 BUMP = 1_000_000_000  # revisions that a restore leaves out
 

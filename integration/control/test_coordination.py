@@ -17,6 +17,8 @@ from harness.coordination import ALL, KINDS, Stream, WebSocket, b64, compare, ke
 from harness.sidecar import wait_until
 from harness.tiers import QUORUMS
 
+pytestmark = pytest.mark.unsanitized
+
 COMPACTED = "etcdserver: mvcc: required revision has been compacted"
 FUTURE = "etcdserver: mvcc: required revision is a future revision"
 NO_KEY = "etcdserver: key is not provided"

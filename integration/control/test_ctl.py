@@ -18,6 +18,8 @@ from harness.coordination import KINDS, b64, closed_port, ctl, plain
 from harness.sidecar import run, wait_until
 from harness.tiers import QUORUMS
 
+pytestmark = pytest.mark.unsanitized
+
 GROUPS = {"kv": ["get", "put", "create", "cas", "del", "compact"],
           "lease": ["grant", "revoke", "keepalive", "ttl", "list"],
           "member": ["list", "add", "remove", "promote", "update"], "leadership": ["list", "transfer"]}

@@ -22,7 +22,7 @@ from harness.sidecar import Load, Sidecar, cluster, route, wait_until
 from harness.upstream import ScriptedUpstream
 from harness.wire import RawClient
 
-pytestmark = pytest.mark.realtime
+pytestmark = [pytest.mark.unsanitized, pytest.mark.realtime]
 
 HEALTH = {"path": "/healthz", "interval": "100ms", "timeout": "100ms", "unhealthy_after": 2,
           "healthy_after": 2}

@@ -37,8 +37,8 @@ TAKEN = collections.deque(maxlen=500)
 def free_port():
     """Reserves an unused port below the kernel's ephemeral range.
 
-    Other test processes run concurrently, so the port stays reserved until this process exits or reserves 500
-    more.
+    Other test processes run concurrently, so the port stays reserved until the file's tests end, or until
+    they reserve 500 more.
     """
     while True:
         port = random.SystemRandom().randrange(10240, 32000)
@@ -117,7 +117,7 @@ class Process:
 
     def start(self):
         with open(self.log_path, "ab") as log:
-            # The child dies with the test, also when ctest kills the test on a timeout.
+            # The child dies with the test, also when that test is killed.
             command = ["setpriv", "--pdeathsig", "KILL", *self.command()]
             self.child = children.Child(command, stdin=subprocess.DEVNULL, stdout=log, stderr=log,
                                         cwd=self.directory, process_group=0, pass_fds=self.pass_fds)

@@ -7,7 +7,7 @@ import pytest
 from harness.key_schema import ATTEMPT, LEASE, SECOND, WINDOW, Key, View, assert_one_booking_each
 from harness.postgres import MISSING, SCHEMA, Postgres, query
 
-pytestmark = pytest.mark.skipif(bool(MISSING), reason=MISSING)
+pytestmark = [pytest.mark.unsanitized, pytest.mark.skipif(bool(MISSING), reason=MISSING)]
 
 
 @pytest.fixture(scope="module")

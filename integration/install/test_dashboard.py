@@ -19,7 +19,7 @@ from harness.coordination import OutriderCluster
 from harness.service import Service
 from harness.sidecar import app, cluster, listener, route, wait_until
 
-pytestmark = pytest.mark.realtime
+pytestmark = [pytest.mark.unsanitized, pytest.mark.realtime]
 
 DASHBOARD = json.loads((pathlib.Path(__file__).parents[2] / "deploy/grafana/outrider.json").read_text())
 PANELS = {panel["title"]: panel for panel in DASHBOARD["panels"] if panel["type"] != "row"}

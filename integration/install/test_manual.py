@@ -11,7 +11,7 @@ import pytest
 from harness.built import PROGRAM
 from harness.sidecar import run
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.unsanitized, pytest.mark.slow]
 
 ROOT = pathlib.Path(__file__).parents[2]
 

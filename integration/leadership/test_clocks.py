@@ -16,7 +16,7 @@ from harness.quorum_torture import Node
 from harness.resilience import Turns, echo, endpoints, resets
 from harness.sidecar import wait_until
 
-pytestmark = pytest.mark.realtime
+pytestmark = [pytest.mark.unsanitized, pytest.mark.realtime]
 
 DAY = 86_400
 

@@ -13,7 +13,7 @@ from harness.clock import DEADLINE
 from harness.sidecar import wait_until
 from harness.wire import RawClient
 
-pytestmark = pytest.mark.realtime
+pytestmark = [pytest.mark.unsanitized, pytest.mark.realtime]
 
 PAYMENT = b'{"from":1,"to":2,"amount":100}'
 

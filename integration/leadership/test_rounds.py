@@ -7,7 +7,7 @@ from harness.rounds import backend, token
 from harness.sidecar import wait_until
 from harness.tiers import QUORUMS
 
-pytestmark = pytest.mark.realtime
+pytestmark = [pytest.mark.unsanitized, pytest.mark.realtime]
 
 
 @pytest.mark.parametrize("name", ["members", *QUORUMS])

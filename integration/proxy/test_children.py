@@ -9,7 +9,7 @@ import sys
 
 import pytest
 
-pytestmark = pytest.mark.realtime
+pytestmark = [pytest.mark.unsanitized, pytest.mark.realtime]
 
 INTEGRATION = pathlib.Path(__file__).parents[1]
 PREAMBLE = """\

@@ -19,6 +19,8 @@ from harness.clock import DEADLINE
 from harness.sidecar import Sidecar, cluster, route, run, wait_until
 from harness.upstream import ScriptedUpstream
 
+pytestmark = pytest.mark.unsanitized
+
 COMMANDS = ["run", "validate", "live", "ready", "drain", "reload", "wait", "pause", "exec", "ctl"]
 BODY = route("all", respond={"body": "hello"})
 

@@ -14,7 +14,7 @@ from harness.sidecar import Sidecar, app, ask, cluster, request_bytes, route, wa
 from harness.wire import RawClient
 from harness.wire import ProtocolError
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.unsanitized, pytest.mark.slow]
 
 
 def test_busy_clients_use_up_the_descriptors_and_admin_still_responds():

@@ -10,6 +10,8 @@ from harness.on_call import eject, equipped_sidecar, evil_sidecar, half_healthy
 from harness.sidecar import Sidecar, app, cluster, request_bytes, route, run, wait_until
 from harness.wire import RawClient
 
+pytestmark = pytest.mark.unsanitized
+
 HTML = [("Accept", "text/html,*/*;q=0.8")]
 
 

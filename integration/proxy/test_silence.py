@@ -14,7 +14,7 @@ from harness.resilience import echo, silent
 from harness.sidecar import Sidecar, cluster, request_bytes, route, wait_until
 from harness.upstream import ScriptedUpstream
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.unsanitized, pytest.mark.slow]
 
 SPEED = 100
 PIECES = 80  # 400 s on the sidecar's clock

@@ -5,7 +5,7 @@ import pytest
 from harness import keyed
 from soak import clients_view
 
-pytestmark = pytest.mark.realtime
+pytestmark = [pytest.mark.unsanitized, pytest.mark.realtime]
 
 
 def run(rng, *arguments, seconds=5):

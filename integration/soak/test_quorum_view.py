@@ -9,7 +9,7 @@ from harness.quorum_history import Call, violations
 from harness.quorum_leases import TTL, Lease, check_leases
 from soak import quorum_view
 
-pytestmark = pytest.mark.realtime
+pytestmark = [pytest.mark.unsanitized, pytest.mark.realtime]
 
 
 def run(rng, *arguments, seconds=5):
