@@ -456,7 +456,7 @@ def test_a_node_that_missed_a_snapshot_is_sent_it():
         wait_until(lambda: behind.metric("outrider_control_applied_index") == others[0].metric(
                      "outrider_control_applied_index"), DEADLINE, "the node to catch up")
         assert behind.range("many", serializable=True)["many"].endswith("399")
-        assert "installed the leader's snapshot of entry" in behind.log(None)
+        behind.wait_for_log("installed the leader's snapshot of entry")
         names = os.listdir(behind.data)
         assert any(name.startswith("snapshot-") and name.endswith(".snap") for name in names), names
         behind.kill()
@@ -665,7 +665,7 @@ def test_a_graceful_stop_hands_the_leadership_over(quorum):
     begun = clock.now()
     assert leader.wait() == 0
     leader._forget()
-    assert "handing the leadership to" in leader.log(None)
+    leader.wait_for_log("handing the leadership to")
     assert clock.now() - begun < 30
     quorum.nodes[0].start() if leader is quorum.nodes[0] else leader.start()
     quorum.leader()

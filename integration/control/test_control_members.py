@@ -145,7 +145,7 @@ def test_a_learner_is_added_promoted_and_removed(quorum):
     through.call("/cluster/member/remove", {"ID": identity})
     wait_until(lambda: not node.alive(), DEADLINE, "the removed node to end")
     assert node.wait() == 3
-    assert "was removed from the cluster" in node.log(None)
+    node.wait_for_log("was removed from the cluster")
     assert "core-9" not in members(through)
     quorum.nodes.remove(node)
     with pytest.raises(Refused) as unknown:
@@ -225,7 +225,7 @@ def test_a_node_that_joined_starts_again_though_another_has_moved(quorum):
     node.stop_keeping_data()
     node.start()  # with the list it had
     caught_up(node, quorum.leader())
-    assert f"control.peers: {moved.node_name} is at" in node.log(None)
+    node.wait_for_log(f"control.peers: {moved.node_name} is at")
 
 
 def test_a_rolling_restart_loses_no_write_and_little_time(quorum):

@@ -153,7 +153,8 @@ def test_a_node_does_not_acknowledge_what_the_disk_did_not_take(node, how):
     assert node.wait() == 1
     node._forget()
     reason = "Input/output error" if how == "error" else "No space left on device"
-    assert "the node stops: " in node.log(1000) and reason in node.log(1000)
+    node.wait_for_log("the node stops: ")
+    node.wait_for_log(reason)
     assert node.disk.failures() >= 1
     with pytest.raises(RuntimeError, match=reason):
         node.start()

@@ -177,6 +177,13 @@ class Process:
             return ""
         return text if limit is None else text[-limit:]
 
+    def wait_for_log(self, text):
+        """A thread of its own writes the log, so a line can appear after the response that caused it."""
+        deadline = clock.now() + DEADLINE
+        while text not in self.log(None):
+            assert clock.now() < deadline, f"{text!r} is not in the log:\n{self.log()}"
+            clock.sleep(0.01)
+
     def client(self, **options):
         return RawClient(self.port, **options)
 

@@ -300,7 +300,7 @@ def test_a_full_disk(policy):
         assert_replay(post(sidecar, late), again)
         assert_replay(post(sidecar, key), first)
         assert scrape(sidecar).sum("outrider_idempotency_store_errors_total") >= 1
-        assert "can be written again" in sidecar.log(limit=None)
+        sidecar.wait_for_log("can be written again")
 
 
 @pytest.mark.needs("namespaces")
@@ -416,7 +416,7 @@ def test_a_torn_end_is_cut_off():
         data = segment.read_bytes().rstrip(b"\0")
         segment.write_bytes(data[:-500])
         with sidecar_with(store, keyed_body(app.port)) as sidecar:
-            assert "an incomplete record" in sidecar.log(limit=None)
+            sidecar.wait_for_log("an incomplete record")
             for key in keys[:-1]:
                 assert state_of(sidecar, key) == "done"
             assert state_of(sidecar, keys[-1]) == "unknown", "its claim is there, its answer is not"

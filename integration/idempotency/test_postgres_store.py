@@ -134,7 +134,7 @@ def test_a_missing_schema_or_grant_and_another_version_are_named_and_mended_with
             assert rows_of(server, key) == []
             server.sql(SET_VERSION, 1)
             assert_works(sidecar, key)
-        assert "PostgreSQL works again" in sidecar.log(None)
+        sidecar.wait_for_log("PostgreSQL works again")
 
 
 def test_a_wrong_password_is_named_and_not_shown(server):
@@ -162,7 +162,7 @@ def test_notices_stay_out_of_the_log(server):
     with sidecar_on(server.url("noisy")) as sidecar:
         assert_works(sidecar)
         assert "chatter" not in sidecar.log(None)
-    assert "chatter" in server.log(None)
+    server.wait_for_log("chatter")
     server.log_path.write_text("")
 
 

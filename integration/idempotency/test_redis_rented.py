@@ -68,7 +68,7 @@ def test_tls_verifies_the_chain_and_the_name(program, upstream):
             assert_works(sidecar, "named")
             assert_refused(sidecar, "stranger", "TLS failed: self.signed certificate")
             assert_refused(sidecar, "address", "TLS failed: the certificate is not valid for the server's")
-            assert "check server_name (in `outrider ctl`" in sidecar.log(None)
+            sidecar.wait_for_log("check server_name (in `outrider ctl`")
             wait_until(lambda: "localhost" in spy.names, what="the name in SNI")
             large = b"x" * 60_000
             first, again = (sidecar.get("/system", method="POST", body=large,
@@ -196,7 +196,7 @@ def test_a_request_leaves_only_when_the_replica_has_its_key(program, upstream):
             paid(sidecar, "warm")
             replica.signal(signal.SIGSTOP)
             problem_of(pay(sidecar, "refused", "hasty"), 503, "store")
-            assert "fewer than wait_replicas" in sidecar.log(None)
+            sidecar.wait_for_log("fewer than wait_replicas")
             assert_replay(paid(sidecar, "before", "hasty"), first)
 
             waits = master.calls("wait")
@@ -221,7 +221,8 @@ def test_a_resolution_waits_for_the_replica_and_its_return_needs_no_request(prog
             master.ask("HSET", "outrider:" + entry["id"], "phase", "unknown")
             replica.signal(signal.SIGSTOP)
             done = keys_command(sidecar, "resolve", entry["id"], "--executed")
-            assert done.returncode != 0 and "fewer than wait_replicas" in sidecar.log(None), done
+            assert done.returncode != 0
+            sidecar.wait_for_log("fewer than wait_replicas")
             problem_of(pay(sidecar, "refused"), 503, "store")
             replica.signal(signal.SIGCONT)
             wait_until(lambda: store_page(sidecar)["ok"], 20, "the end of the problem")

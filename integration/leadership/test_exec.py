@@ -115,7 +115,7 @@ def test_one_program_starts_for_each_token_and_its_exit_does_not_end_the_wrapper
             sidecar.wait_for(token=sidecar.token, running=False)
             sidecar.wait_for_more_reports()
         assert wrapper.words("tokens") == ["7", "9"]
-        assert "sh ended with exit code 3" in wrapper.log()
+        wrapper.wait_for_log("sh ended with exit code 3")
 
 
 @pytest.mark.slow
@@ -232,7 +232,8 @@ def test_a_killed_supervisor_ends_the_program_but_not_a_child_that_the_wrapper_i
         family = family_of(wrapper)
         os.kill(pid_of(wrapper, "supervisor"), signal.SIGKILL)
         sidecar.wait_for(token=7, running=False)
-        assert not any(map(is_alive, family)) and "its supervisor process died" in wrapper.log()
+        assert not any(map(is_alive, family))
+        wrapper.wait_for_log("its supervisor process died")
         assert is_alive(pid_of(wrapper, "inherited"))
         os.kill(pid_of(wrapper, "inherited"), signal.SIGKILL)
 
@@ -378,7 +379,7 @@ def test_a_program_that_cannot_start_when_its_turn_comes_is_reported_as_gone(sid
     script.chmod(0o755)
     with Wrapper(sidecar.admin, [script]) as wrapper:
         sidecar.wait_for(token=7, running=False)
-        assert "could not start: no such file or directory" in wrapper.log()
+        wrapper.wait_for_log("could not start: no such file or directory")
 
 
 @pytest.mark.parametrize("arguments, code, message", [

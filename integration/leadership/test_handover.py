@@ -257,7 +257,7 @@ def test_a_drain_ends_in_time_although_a_request_does_not(keep):
         assert clock.now() - began > 2.9
         assert held.response().status == 200
         assert old.wait() == 0
-        assert "listeners close in 500ms" in old.log(), "the delay has passed during the hand-over"
+        old.wait_for_log("listeners close in 500ms")
         old.stop()
 
 

@@ -144,7 +144,7 @@ def test_no_acknowledged_row_is_lost_when_both_leaders_are_killed():
             member.start()
         wait_until(lambda: sorted(roles(members).values()) == ["leader", "replica", "sync_standby"], FAILOVER,
                    "a primary and two replicas, one of them synchronous")
-        assert "Etcd authentication is not enabled" in members[0].log(None)
+        members[0].wait_for_log("Etcd authentication is not enabled")
         writer = Writer(members)
         with writer.connect().cursor() as cursor:
             cursor.execute("CREATE TABLE rows (number integer PRIMARY KEY)")

@@ -46,7 +46,7 @@ def test_an_unreachable_leader_steps_down_only_for_a_member_that_is_reached(netw
                 wait_until(lambda: f"reach this sidecar's guarded listener at {address}" in alerts(old))
                 clock.sleep(LEASE)
                 assert old.ready() and "stepping down" not in old.log()
-                assert "Check firewalls" in good.log()
+                good.wait_for_log("Check firewalls")
             assert group.leader(besides=(old,)) is good
             assert post(good, b"after").status == 200
             wait_until(lambda: all(sidecar.ready() for sidecar in group.sidecars), 20)

@@ -269,7 +269,7 @@ def test_without_a_route_no_program_starts_before_the_lease_of_a_vanished_wrappe
         assert group.leader() is member
         for sidecar in group.sidecars:
             wait_until(lambda: view(sidecar).get("leader") == member.member and not alerts(sidecar))
-            assert "leads, with token" in sidecar.log(None)
+            sidecar.wait_for_log("leads, with token")
             assert "warn" not in sidecar.log(None).lower() and "error" not in sidecar.log(None).lower()
         others = [group.wrap(sidecar) for sidecar in group.sidecars]
         old.vanish()

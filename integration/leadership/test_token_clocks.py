@@ -78,7 +78,7 @@ def test_two_clocks_that_differ_elect_a_leader_and_raise_an_alert_until_the_thir
         (detail,) = alert["details"]
         assert abs(float(re.search(r"ledger-1 (\S+) s", detail)[1]) + HOUR) < 60
         assert "ledger-2 did not reply" in detail
-        assert detail in fast.log(10_000)
+        fast.wait_for_log(detail)
         group.start(third)
         wait_until(lambda: not alerts(fast))
 

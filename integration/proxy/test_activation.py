@@ -183,7 +183,7 @@ def test_sockets_are_matched_by_address_and_survive_reloads(tmp_path):
             assert get_over_unix() == b"local" and "unserved" not in sidecar.log()
             sidecar.listeners = listeners("renamed")
             assert sidecar.reload()[0] == 200
-            assert f"inherited socket [::]:{sidecar.port}, so its clients wait" in sidecar.log()
+            sidecar.wait_for_log(f"inherited socket [::]:{sidecar.port}, so its clients wait")
             wait_until(lambda: get_over_unix() == b"renamed")
             sidecar.listeners = listeners("renamed", "inbound")
             assert sidecar.reload()[0] == 200

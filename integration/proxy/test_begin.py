@@ -68,7 +68,7 @@ def test_https_is_served_although_the_admin_port_is_taken():
                          environment={"SSL_CERT_FILE": str(ROOT.ca)}) as sidecar:
             assert sidecar.get("/a", host="127.0.0.1:8080").body == b"/a"
             assert api.heads[0].one("host") == b"localhost:%d" % api.port
-            assert f"only with --admin 127.0.0.1:{sidecar.admin_port}" in sidecar.log()
+            sidecar.wait_for_log(f"only with --admin 127.0.0.1:{sidecar.admin_port}")
 
 
 @pytest.mark.skipif(not installed("redis-server"), reason="no redis-server on this machine")
@@ -115,7 +115,7 @@ def test_errors_speak_of_the_command_line(arguments, words):
 
 def test_the_start_log_names_the_application():
     with WithoutFile("--to", "127.0.0.1:1") as sidecar:
-        assert "forwarding to the application at 127.0.0.1:1" in sidecar.log(None)
+        sidecar.wait_for_log("forwarding to the application at 127.0.0.1:1")
 
 
 def test_reload_prints_every_mistake_and_exits_with_1():

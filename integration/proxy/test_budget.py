@@ -102,7 +102,8 @@ def test_stalled_calls_end_when_memory_is_short_and_a_steady_upload_stays(start,
     codes = [stream.heads[0][b"grpc-status"] for stream in stalled[0] + stalled[1] if stream.heads]
     assert set(codes) == {b"14"} and len(codes) < 100, "only as many end as must"
     steady.upload(upload, b"!")
-    assert steady.response(upload).status == 200 and "bodies have stalled" in sidecar.log()
+    assert steady.response(upload).status == 200
+    sidecar.wait_for_log("bodies have stalled")
 
 
 def test_streams_cannot_take_all_files(start, stack):

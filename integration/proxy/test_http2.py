@@ -254,7 +254,8 @@ def test_drain_sends_two_goaways_and_loses_no_request(upstream, acknowledges_pin
             client.end()
             assert [client.streams[n].body
                     for n in (1, 3, 5)] == [b"/before", b"/on-its-way", b""] and len(upstream.heads) == 2
-        assert sidecar.wait() == 0 and "drained" in sidecar.log()
+        assert sidecar.wait() == 0
+        sidecar.wait_for_log("drained")
 
 
 def test_an_open_connection_follows_a_reload(upstream):

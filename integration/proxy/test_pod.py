@@ -88,7 +88,8 @@ def test_a_sidecar_that_services_would_miss_is_not_ready(network):
 def test_a_reload_cannot_move_the_listener_away_from_services(network):
     with Sidecar(OK, listeners=listener(8080, host="[::]"), environment={"OUTRIDER_PORT": "8080"}) as sidecar:
         sidecar.listeners = listener(8081, host="[::]")
-        assert sidecar.reload()[0] != 200 and "reload refused: Services reach" in sidecar.log()
+        assert sidecar.reload()[0] != 200
+        sidecar.wait_for_log("reload refused: Services reach")
         assert get("127.0.0.1", 8080) == 200 and sidecar.admin("/ready").status == 200
 
 
@@ -121,7 +122,8 @@ def test_the_ipv6_wildcard_works_without_ipv6(network):
     sidecar = Sidecar(OK, listeners=listener(8080, host="[::]"), admin={"listen": "[::]:9901"})
     sidecar.admin_port = 9901
     with sidecar:
-        assert get("127.0.0.1", 8080) == 200 and "listener inbound on 0.0.0.0:8080" in sidecar.log()
+        assert get("127.0.0.1", 8080) == 200
+        sidecar.wait_for_log("listener inbound on 0.0.0.0:8080")
         assert run("ready", "-c", sidecar.config).returncode == 0
 
 

@@ -741,7 +741,7 @@ def test_a_name_that_never_resolves(namespace):
             assert (b"error=destination_unavailable" in response.one("proxy-status")
                     and response.one("retry-after"))
             assert "absent.default" in failure_of(sidecar)
-            assert "absent.default" in sidecar.log()
+            sidecar.wait_for_log("absent.default")
             wait_until(lambda: [line["flags"] for line in sidecar.access_lines()] == ["UH"], 20,
                        "the log's line")
             dns.zone["absent.default", "A"] = (1, ["127.0.0.1"])

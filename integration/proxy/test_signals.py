@@ -173,7 +173,7 @@ def test_drain_timeout_cuts_a_hung_exchange(upstream):
         ended_cleanly(sidecar)
         took = clock.now() - began
         assert 0.95 <= took, took
-        assert "1 exchanges were aborted" in sidecar.log()
+        sidecar.wait_for_log("1 exchanges were aborted")
         assert client.wire.rest() == b""
         gate.open.set()
 

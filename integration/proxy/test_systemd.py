@@ -39,4 +39,4 @@ def test_the_first_client_starts_the_sidecar():
     sidecar.ready = lambda: accepts(sidecar.port)
     with sidecar:
         assert sidecar.get().body == b"hello"
-        assert f"inherited a socket on 127.0.0.1:{sidecar.port}" in sidecar.log()
+        sidecar.wait_for_log(f"inherited a socket on 127.0.0.1:{sidecar.port}")
