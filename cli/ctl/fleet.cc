@@ -2,6 +2,7 @@
 #include "control/rollout/fleet.h"
 
 #include <fmt/format.h>
+#include <fmt/ranges.h>
 
 #include "cli/ctl/run.h"
 #include "config/settings.h"

@@ -44,7 +44,7 @@ bool interruptible_sleep(Duration length) {
     return interrupted == 0;
 }
 
-void say(const std::string& event, const std::string& measured = {}) {
+void narrate(const std::string& event, const std::string& measured = {}) {
     const std::time_t now = uv::read_wall_clock().unix_seconds();
     std::tm local{};
     ::localtime_r(&now, &local);
@@ -246,15 +246,15 @@ std::string LeaderDemo::pause_and_losses(Instant since) const {
 bool LeaderDemo::kill_leader(Member& leader) {
     const Instant killed = uv::read_clock();
     stop(leader.sidecar, SIGKILL);
-    say("killed " + leader.name + "'s sidecar");
+    narrate("killed " + leader.name + "'s sidecar");
     const Member* const next = wait_for_leader(&leader);
     if (next == nullptr || !interruptible_sleep(500ms)) return false;
-    say(next->name + " leads", pause_and_losses(killed));
+    narrate(next->name + " leads", pause_and_losses(killed));
     // Two of three have to vote for the next change.
     if (!start_sidecar(leader)) return false;
     if (!becomes_ready(leader.admin, leader.sidecar, 2 * lease_))
         return demo_failed(leader.name + "'s sidecar did not become ready") == 0;
-    say("started " + leader.name + "'s sidecar again");
+    narrate("started " + leader.name + "'s sidecar again");
     return true;
 }
 
@@ -273,10 +273,10 @@ bool LeaderDemo::stop_leader(Member& leader) {
     }
     if (!interruptible_sleep(100ms)) return false;
     ::kill(leader.sidecar.pid, SIGSTOP);
-    say("stopped " + leader.name + " and its sidecar");
+    narrate("stopped " + leader.name + " and its sidecar");
     const Member* const next = wait_for_leader(&leader);
     if (next == nullptr || !interruptible_sleep(500ms)) return false;
-    say(next->name + " leads", pause_and_losses(stopped));
+    narrate(next->name + " leads", pause_and_losses(stopped));
     if (!interruptible_sleep(stopped + 2 * lease_ - uv::read_clock())) return false;
     ::kill(leader.ledger.pid, SIGCONT);
     ::kill(leader.sidecar.pid, SIGCONT);
@@ -284,10 +284,10 @@ bool LeaderDemo::stop_leader(Member& leader) {
     const auto seen =
         nlohmann::json::parse(send_request(leader.ledger_port, "GET", "/control").body, nullptr, false);
     if (!seen.contains("observed")) return demo_failed(leader.name + " does not respond") == 0;
-    say(leader.name + " woke up; " + next->name + " leads",
-        std::to_string(seen["observed"]["outdated_writes"].get<std::uint64_t>()) +
-            " old writes were waiting in " + leader.name + "; " +
-            std::to_string(JournalSummary(journal_).outdated) + " took effect");
+    narrate(leader.name + " woke up; " + next->name + " leads",
+            std::to_string(seen["observed"]["outdated_writes"].get<std::uint64_t>()) +
+                " old writes were waiting in " + leader.name + "; " +
+                std::to_string(JournalSummary(journal_).outdated) + " took effect");
     return true;
 }
 
@@ -302,7 +302,7 @@ bool LeaderDemo::show() {
     for (const auto& fail : {&LeaderDemo::kill_leader, &LeaderDemo::stop_leader}) {
         Member* const leader = wait_for_leader(nullptr);
         if (leader == nullptr || !interruptible_sleep(1500ms)) return false;
-        say(leader->name + " leads", writes_per_second());
+        narrate(leader->name + " leads", writes_per_second());
         if (!interruptible_sleep(2 * lease_) || !(this->*fail)(*leader)) return false;
     }
     return interruptible_sleep(2s);

@@ -5,6 +5,7 @@
 #include <ctime>
 
 #include <fmt/format.h>
+#include <fmt/ranges.h>
 #include <nlohmann/json.hpp>
 
 #include "base/printable.h"
@@ -27,7 +28,7 @@ bool begins_character(char c) {
     return (static_cast<unsigned char>(c) & 0xC0) != 0x80;
 }
 
-std::size_t width_of(std::string_view text) {
+std::size_t columns_of(std::string_view text) {
     return static_cast<std::size_t>(std::count_if(text.begin(), text.end(), begins_character));
 }
 
@@ -109,14 +110,14 @@ void add_table(Screen& out, std::string_view alignments, const std::vector<Table
     std::vector<std::size_t> widths(alignments.size());
     for (const TableRow& row : rows) {
         for (std::size_t i = 0; i < row.cells.size(); ++i)
-            widths[i] = std::max(widths[i], std::min(width_of(row.cells[i]), columns / 2));
+            widths[i] = std::max(widths[i], std::min(columns_of(row.cells[i]), columns / 2));
     }
     out.push_back({});
     for (const TableRow& row : rows) {
         std::string line;
         for (std::size_t i = 0; i < row.cells.size(); ++i) {
             const std::string& cell = row.cells[i];
-            const std::string space(widths[i] - std::min(widths[i], width_of(cell)), ' ');
+            const std::string space(widths[i] - std::min(widths[i], columns_of(cell)), ' ');
             line += (alignments[i] == '>' ? space + cell : cell + space) + (columns < 80 ? "  " : "   ");
         }
         out.push_back({line, &row == &rows.front() ? Tone::kHeading : row.tone});

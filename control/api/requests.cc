@@ -5,7 +5,11 @@
 #include <utility>
 
 #include <google/protobuf/io/coded_stream.h>
+#include <google/protobuf/stubs/common.h>
 #include <google/protobuf/util/json_util.h>
+#if GOOGLE_PROTOBUF_VERSION >= 4022000
+#include <absl/log/globals.h>
+#endif
 
 #include "control/api/convert.h"
 #include "control/proto/election.pb.h"
@@ -109,13 +113,17 @@ Result<void> read_grpc(std::string_view bytes, google::protobuf::Message& messag
     if (!size) return Error{size.error()};
     if (*size == 0 || *size != bytes.size()) return Error{"this call takes exactly one message"};
     bytes.remove_prefix(grpc::kPrefixSize);
+#if GOOGLE_PROTOBUF_VERSION < 4022000
     // Otherwise protobuf logs every client string that is not UTF-8.
     const google::protobuf::LogSilencer silence;
+#else
+    absl::SetMinLogLevel(absl::LogSeverityAtLeast::kFatal);
+#endif
     google::protobuf::io::CodedInputStream in(reinterpret_cast<const std::uint8_t*>(bytes.data()),
                                               static_cast<int>(bytes.size()));
     in.SetRecursionLimit(kJsonDepthMax);
     if (!message.ParseFromCodedStream(&in) || !in.ConsumedEntireMessage())
-        return Error{"the message is not a valid " + message.GetDescriptor()->name()};
+        return Error{"the message is not a valid " + std::string(message.GetDescriptor()->name())};
     return {};
 }
 
@@ -138,16 +146,19 @@ Result<std::string> first_object(std::string_view body) {
     return std::move(**object);
 }
 
-std::string_view view(google::protobuf::StringPiece text) {
-    return {text.data(), text.size()};
+// Protobuf 22 changed the words of this error, and varies the number of spaces between them.
+bool is_about_unknown_field(std::string error) {
+    std::erase(error, ' ');
+    return error.find("Cannotfindfield") != std::string::npos ||
+           error.find("nosuchfield") != std::string::npos;
 }
 
 // Parses strictly first. Protobuf's option to ignore unknown fields also ignores unknown enum names, and a
 // misspelt comparison must not turn into a different one.
-google::protobuf::util::Status read_json(const std::string& object, google::protobuf::Message& message) {
+auto read_json(const std::string& object, google::protobuf::Message& message) {
     google::protobuf::util::JsonParseOptions options;
     auto status = google::protobuf::util::JsonStringToMessage(object, &message, options);
-    if (!status.ok() && view(status.message()).find("Cannot find field") != std::string_view::npos) {
+    if (!status.ok() && is_about_unknown_field(std::string(status.message()))) {
         options.ignore_unknown_fields = true;
         message.Clear();
         status = google::protobuf::util::JsonStringToMessage(object, &message, options);
@@ -189,7 +200,7 @@ Result<Message> parse(Encoded body) {
         if (const std::string joined = without_line_breaks(*object); joined.size() < object->size())
             status = read_json(joined, message);
     }
-    if (!status.ok()) return Error{std::string(view(status.message()).substr(0, 200))};
+    if (!status.ok()) return Error{std::string(status.message()).substr(0, 200)};
     return message;
 }
 

@@ -4,6 +4,7 @@
 #include <set>
 
 #include <fmt/format.h>
+#include <fmt/ranges.h>
 
 #include "control/rollout/bugs.h"
 #include "control/rollout/judge.h"

@@ -1,6 +1,7 @@
 #include "control/rollout/own_files.h"
 
 #include <fmt/format.h>
+#include <fmt/ranges.h>
 
 #include "control/rollout/command.h"
 
