@@ -11,6 +11,7 @@
 
 #include "config/source.h"
 #include "config_helpers.h"
+#include "tests/base/cpu_time.h"
 
 namespace outrider::config::load_test {
 namespace {
@@ -282,9 +283,9 @@ TEST(ConfigLoadAtScale, ThousandsOfMisspeltNamesTakeNoTime) {
         text += "[[route]]\nlistener=\"in\"\ncluster=\"" + name + "a\"\n";
         text += "[[cluster]]\nname=\"" + name + "b\"\nendpoints=[\"h:1\"]\n";
     }
-    const auto begin = std::chrono::steady_clock::now();
+    const auto begin = cpu_time();
     const LoadResult result = parse_text(text);
-    const std::chrono::duration<double> took = std::chrono::steady_clock::now() - begin;
+    const std::chrono::duration<double> took = cpu_time() - begin;
     EXPECT_THAT(result.diagnostics, SizeIs(1001));
     EXPECT_THAT(result.diagnostics.front().reason, HasSubstr("did you mean '10000"));
     EXPECT_LT(took.count(), 20) << "it took minutes; a fraction of a second is usual";

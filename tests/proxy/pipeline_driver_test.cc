@@ -7,6 +7,8 @@
 namespace outrider::proxy::test::pipeline_driver_test {
 namespace {
 
+using PipelineDriverRealTime = PipelineDriverTest;
+
 TEST_F(PipelineDriverTest, OneTurnsRequestsLeaveInOneWriteInTheirOrder) {
     open();
     run_.in_event([&] {
@@ -213,7 +215,7 @@ TEST_F(PipelineDriverTest, ARequestAbandonedBeforeTheWriteKeepsItsPosition) {
     expect_nothing_astray();
 }
 
-TEST_F(PipelineDriverTest, ASilentUpstreamTimesTheFrontOutAndFreesTheOthers) {
+TEST_F(PipelineDriverRealTime, ASilentUpstreamTimesTheFrontOutAndFreesTheOthers) {
     open({.read = 50ms});
     send_requests(3);
     ASSERT_TRUE(run_.until([&] { return gone_ && all_over(); }));
@@ -222,7 +224,7 @@ TEST_F(PipelineDriverTest, ASilentUpstreamTimesTheFrontOutAndFreesTheOthers) {
     EXPECT_EQ(request(2).heard, "returned;");
 }
 
-TEST_F(PipelineDriverTest, AnIdleOneIsClosedInTime) {
+TEST_F(PipelineDriverRealTime, AnIdleOneIsClosedInTime) {
     open({.read = 10s, .idle = 50ms});
     send_requests(1);
     server_->send(response("r0"));
@@ -231,7 +233,7 @@ TEST_F(PipelineDriverTest, AnIdleOneIsClosedInTime) {
     EXPECT_EQ(end_, policy::PipelineEnd::kCanceled);
 }
 
-TEST_F(PipelineDriverTest, ASlowClientIsBoundedAndThoseBehindGoElsewhere) {
+TEST_F(PipelineDriverRealTime, ASlowClientIsBoundedAndThoseBehindGoElsewhere) {
     open({.read = 10s, .stall = 50ms});
     send_requests(3);
     request(0).at_head = [&] { request(0).stream->pause_response(); };
@@ -330,7 +332,7 @@ TEST_F(PipelineDriverTest, RequestsWaitForTheConnectionAndForTheResponseToOneTha
     expect_nothing_astray();
 }
 
-TEST_F(PipelineDriverTest, AStalledResponseKeepsTheConnectionAndThoseBehindAreReturned) {
+TEST_F(PipelineDriverRealTime, AStalledResponseKeepsTheConnectionAndThoseBehindAreReturned) {
     open({.stall = 50ms});
     send_requests(3);
     ASSERT_TRUE(run_.until([&] { return request(1).over() && request(2).over(); }));
@@ -344,7 +346,7 @@ TEST_F(PipelineDriverTest, AStalledResponseKeepsTheConnectionAndThoseBehindAreRe
     expect_nothing_astray();
 }
 
-TEST_F(PipelineDriverTest, AStalledResponseWhoseClientHasLeftClosesIt) {
+TEST_F(PipelineDriverRealTime, AStalledResponseWhoseClientHasLeftClosesIt) {
     open({.stall = 50ms});
     run_.in_event([&] {
         send_request("r0").stream->abandon();

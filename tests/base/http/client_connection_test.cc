@@ -190,6 +190,8 @@ void forward(ClientStream& stream, std::string_view request, std::span<const std
     stream.finish(trailers);
 }
 
+using ClientConnectionRealTime = ClientConnectionTest;
+
 TEST_F(ClientConnectionTest, WritesChunksWhenTheLengthIsUnknownAlsoBeforeItIsConnected) {
     start(uv::local_address(listening_), {.read_timeout = 10s});
     const std::vector<std::string_view> body = {"hel", "lo"};
@@ -299,7 +301,7 @@ TEST_F(ClientConnectionTest, AResponseBeforeTheRequestsEndIsDeliveredButNotReuse
     EXPECT_EQ(idle_, 0);
 }
 
-TEST_F(ClientConnectionTest, AnIdleConnectionClosesAfterItsTimeout) {
+TEST_F(ClientConnectionRealTime, AnIdleConnectionClosesAfterItsTimeout) {
     idle_timeout_ = 30ms;
     open();
     EXPECT_EQ(respond_with(kHi), "connected;head 200;end;");
@@ -427,7 +429,7 @@ TEST_F(ClientConnectionTest, A101WithoutAnUpgradeIsAProtocolError) {
 
 const std::string kSwitch = "HTTP/1.1 101 Switching Protocols\r\nConnection: upgrade\r\nUpgrade: x\r\n\r\n";
 
-TEST_F(ClientConnectionTest, ATunnelCarriesBytesBothWays) {
+TEST_F(ClientConnectionRealTime, ATunnelCarriesBytesBothWays) {
     open({.upgrade_asked = true, .read_timeout = 100ms});
     send("GET / HTTP/1.1\r\n\r\n");
     server().take();
@@ -503,7 +505,7 @@ TEST_F(ClientConnectionTest, AnAddressThatCannotBeConnectedToIsRefusedFromTheLoo
     EXPECT_EQ(caller_.heard, "refused;");
 }
 
-TEST_F(ClientConnectionTest, AConnectionThatIsNotAcceptedTimesOut) {
+TEST_F(ClientConnectionRealTime, AConnectionThatIsNotAcceptedTimesOut) {
     // A listener whose queue is full lets further connections wait.
     const int full = ::socket(AF_INET, SOCK_STREAM | SOCK_CLOEXEC, 0);
     const uv::SocketAddress any = *uv::SocketAddress::parse("127.0.0.1", 0);
@@ -534,14 +536,14 @@ TEST_F(ClientConnectionTest, AnAbandonedConnectIsQuiet) {
 
 // ---- time and back-pressure -------------------------------------------------------------------------------
 
-TEST_F(ClientConnectionTest, ASilentUpstreamTimesOut) {
+TEST_F(ClientConnectionRealTime, ASilentUpstreamTimesOut) {
     open({.read_timeout = 50ms});
     send("GET / HTTP/1.1\r\n\r\n");
     EXPECT_TRUE(until([&] { return closed(); }));
     EXPECT_EQ(caller_.heard, "connected;read timeout;");
 }
 
-TEST_F(ClientConnectionTest, AnUpstreamThatFallsSilentWithinItsBodyTimesOut) {
+TEST_F(ClientConnectionRealTime, AnUpstreamThatFallsSilentWithinItsBodyTimesOut) {
     open({.read_timeout = 50ms});
     send("GET / HTTP/1.1\r\n\r\n");
     server().send("HTTP/1.1 200 OK\r\nContent-Length: 5\r\n\r\nhi");
@@ -549,7 +551,7 @@ TEST_F(ClientConnectionTest, AnUpstreamThatFallsSilentWithinItsBodyTimesOut) {
     EXPECT_EQ(caller_.heard, "connected;head 200;read timeout;");
 }
 
-TEST_F(ClientConnectionTest, TheReadTimeoutDoesNotCountWhileTheRequestIsBeingSent) {
+TEST_F(ClientConnectionRealTime, TheReadTimeoutDoesNotCountWhileTheRequestIsBeingSent) {
     open({.read_timeout = 30ms});
     send("PUT / HTTP/1.1\r\nExpect: 100-continue\r\n\r\n", false);
     server().send("HTTP/1.1 100 Continue\r\n\r\n");
@@ -562,7 +564,7 @@ TEST_F(ClientConnectionTest, TheReadTimeoutDoesNotCountWhileTheRequestIsBeingSen
     EXPECT_EQ(caller_.heard, "connected;head 100;read timeout;");
 }
 
-TEST_F(ClientConnectionTest, AnUpstreamThatTakesNoMoreOfARequestTimesOut) {
+TEST_F(ClientConnectionRealTime, AnUpstreamThatTakesNoMoreOfARequestTimesOut) {
     open({.read_timeout = 50ms}, 16 * 1024);
     server().stop_reading();
     run_.in_event([&] {
@@ -574,7 +576,7 @@ TEST_F(ClientConnectionTest, AnUpstreamThatTakesNoMoreOfARequestTimesOut) {
     EXPECT_EQ(caller_.blocked, 1);
 }
 
-TEST_F(ClientConnectionTest, TheReadTimeoutDoesNotCountWhilePaused) {
+TEST_F(ClientConnectionRealTime, TheReadTimeoutDoesNotCountWhilePaused) {
     open({.read_timeout = 30ms});
     send("PUT / HTTP/1.1\r\n\r\n", false);
     caller_.at_head = [&] { connection_->pause_response(); };
@@ -616,7 +618,7 @@ TEST_F(ClientConnectionTest, AConnectionPausedAtItsEndStillHearsOfTheUpstreamsCl
     EXPECT_TRUE(until([&] { return closed(); }));
 }
 
-TEST_F(ClientConnectionTest, ABlockedRequestIsToldAndDrains) {
+TEST_F(ClientConnectionRealTime, ABlockedRequestIsToldAndDrains) {
     open({}, 16 * 1024);
     server().stop_reading();
     const std::string big(8 * 1024 * 1024, 'x');

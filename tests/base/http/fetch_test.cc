@@ -70,6 +70,8 @@ class FetchTest : public testing::Test {
     std::optional<FetchFailure> failure_;
 };
 
+using FetchRealTime = FetchTest;
+
 TEST_F(FetchTest, SendsTheRequestAndCollectsTheFinalResponse) {
     connect({.method = "POST", .fields = "A: b\r\n", .body = "hi", .body_bytes_max = 3});
     respond_and_await_close(
@@ -90,7 +92,7 @@ TEST_F(FetchTest, FailsAtOneByteAboveTheBound) {
     EXPECT_LE(body_.size(), 3u);
 }
 
-TEST_F(FetchTest, TheDeadlineEndsASilentServersConnection) {
+TEST_F(FetchRealTime, TheDeadlineEndsASilentServersConnection) {
     start({uv::local_address(listening_)}, {.timeout = 10ms});
     EXPECT_TRUE(fails_with(Kind::kDeadline));
 }

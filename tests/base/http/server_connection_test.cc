@@ -21,6 +21,8 @@ class ServerConnectionTest : public ServerFixture {};
 
 // ---- sequences --------------------------------------------------------------------------------------------
 
+using ServerConnectionRealTime = ServerConnectionTest;
+
 TEST_F(ServerConnectionTest, KeepsAliveOverManyRequests) {
     connect();
     for (int i = 0; i < 20; ++i) {
@@ -508,7 +510,7 @@ TEST_F(ServerConnectionTest, WithoutHalfCloseAResponseWithinTheGraceIsDelivered)
     EXPECT_EQ(client().received(), ok("a"));
 }
 
-TEST_F(ServerConnectionTest, AResponseThatBeganWithinTheGraceMayOutlastIt) {
+TEST_F(ServerConnectionRealTime, AResponseThatBeganWithinTheGraceMayOutlastIt) {
     limits_.half_close = false;
     limits_.fin_grace = 1ms;
     scripts_["/slow"].request = kWait;
@@ -528,7 +530,7 @@ TEST_F(ServerConnectionTest, AResponseThatBeganWithinTheGraceMayOutlastIt) {
     EXPECT_EQ(client().received(), ok("a"));
 }
 
-TEST_F(ServerConnectionTest, WithoutHalfCloseAResponseThatIsSilentAfterTheFinIsAborted) {
+TEST_F(ServerConnectionRealTime, WithoutHalfCloseAResponseThatIsSilentAfterTheFinIsAborted) {
     limits_.half_close = false;
     limits_.fin_grace = 1ms;
     scripts_["/events"].request = [](ScriptedExchange& e) { e.begin(200, Framing::kChunked); };
@@ -540,7 +542,7 @@ TEST_F(ServerConnectionTest, WithoutHalfCloseAResponseThatIsSilentAfterTheFinIsA
     EXPECT_EQ(story("/events").abort_reason, AbortReason::kClientGone);
 }
 
-TEST_F(ServerConnectionTest, WithoutHalfCloseAClientIsGoneWhenTheGraceEnds) {
+TEST_F(ServerConnectionRealTime, WithoutHalfCloseAClientIsGoneWhenTheGraceEnds) {
     limits_.half_close = false;
     limits_.fin_grace = 1ms;
     scripts_["/slow"].request = kWait;
@@ -641,7 +643,7 @@ TEST_F(ServerConnectionTest, AResetOfATunnelAbortsOnce) {
     EXPECT_EQ(story("/t").aborts, 1);
 }
 
-TEST_F(ServerConnectionTest, AResetWhileLingeringIsQuiet) {
+TEST_F(ServerConnectionRealTime, AResetWhileLingeringIsQuiet) {
     connect();
     EXPECT_EQ(all_until_close(get("/a", "Connection: close\r\n")), closing("GET /a"));
     client().reset();
@@ -863,7 +865,7 @@ TEST_F(ServerConnectionTest, OurEndOfATunnelLeavesTheirsOpen) {
     EXPECT_EQ(story("/t").ends, 1);
 }
 
-TEST_F(ServerConnectionTest, ATunnelWhoseClientNeverEndsItIsDisconnected) {
+TEST_F(ServerConnectionRealTime, ATunnelWhoseClientNeverEndsItIsDisconnected) {
     limits_.idle_timeout = 100ms;
     scripts_["/t"].request = [](ScriptedExchange& e) {
         e.begin(101, Framing::kNone);
@@ -877,7 +879,7 @@ TEST_F(ServerConnectionTest, ATunnelWhoseClientNeverEndsItIsDisconnected) {
 
 // ---- draining ---------------------------------------------------------------------------------------------
 
-TEST_F(ServerConnectionTest, ADrainingIdleConnectionClosesAfterItsSecond) {
+TEST_F(ServerConnectionRealTime, ADrainingIdleConnectionClosesAfterItsSecond) {
     connect();
     EXPECT_EQ(exchange(get("/a"), ok("GET /a").size()), ok("GET /a"));
     const Instant began = uv::read_clock();
@@ -886,7 +888,7 @@ TEST_F(ServerConnectionTest, ADrainingIdleConnectionClosesAfterItsSecond) {
     EXPECT_LT(uv::read_clock() - began, 3s);
 }
 
-TEST_F(ServerConnectionTest, ADrainingBusyConnectionClosesWithItsResponse) {
+TEST_F(ServerConnectionRealTime, ADrainingBusyConnectionClosesWithItsResponse) {
     scripts_["/slow"].request = kWait;
     connect();
     client().send(get("/slow"));
@@ -898,7 +900,7 @@ TEST_F(ServerConnectionTest, ADrainingBusyConnectionClosesWithItsResponse) {
     expect_closes();
 }
 
-TEST_F(ServerConnectionTest, ARequestWithinTheDrainsSecondIsStillServed) {
+TEST_F(ServerConnectionRealTime, ARequestWithinTheDrainsSecondIsStillServed) {
     connect();
     EXPECT_EQ(exchange(get("/a"), ok("GET /a").size()), ok("GET /a"));
     run_.in_event([&] { connection().drain(); });
@@ -908,14 +910,14 @@ TEST_F(ServerConnectionTest, ARequestWithinTheDrainsSecondIsStillServed) {
 
 // ---- deadlines --------------------------------------------------------------------------------------------
 
-TEST_F(ServerConnectionTest, ASilentNewConnectionIsClosedAfterTheHeaderTimeout) {
+TEST_F(ServerConnectionRealTime, ASilentNewConnectionIsClosedAfterTheHeaderTimeout) {
     limits_.header_timeout = 50ms;
     connect();
     EXPECT_TRUE(until([&] { return client().eof() && closed(); }));
     EXPECT_EQ(client().received(), "");
 }
 
-TEST_F(ServerConnectionTest, ASlowHeadGets408) {
+TEST_F(ServerConnectionRealTime, ASlowHeadGets408) {
     limits_.header_timeout = 50ms;
     connect();
     EXPECT_EQ(all_until_close("GET /a HTTP/1.1\r\nHost"),
@@ -923,7 +925,7 @@ TEST_F(ServerConnectionTest, ASlowHeadGets408) {
     expect_closes();
 }
 
-TEST_F(ServerConnectionTest, ASlowSecondHeadGets408BehindTheFirstResponse) {
+TEST_F(ServerConnectionRealTime, ASlowSecondHeadGets408BehindTheFirstResponse) {
     limits_.header_timeout = 50ms;
     scripts_["/slow"].request = kWait;
     connect();
@@ -936,7 +938,7 @@ TEST_F(ServerConnectionTest, ASlowSecondHeadGets408BehindTheFirstResponse) {
     expect_closes();
 }
 
-TEST_F(ServerConnectionTest, AnIdleConnectionIsClosedAfterTheIdleTimeout) {
+TEST_F(ServerConnectionRealTime, AnIdleConnectionIsClosedAfterTheIdleTimeout) {
     limits_.idle_timeout = 50ms;
     connect();
     EXPECT_EQ(exchange(get("/a"), ok("GET /a").size()), ok("GET /a"));
@@ -944,7 +946,7 @@ TEST_F(ServerConnectionTest, AnIdleConnectionIsClosedAfterTheIdleTimeout) {
     EXPECT_EQ(client().received(), "");
 }
 
-TEST_F(ServerConnectionTest, TheIdleTimeoutDoesNotCountWhileAResponseIsAwaited) {
+TEST_F(ServerConnectionRealTime, TheIdleTimeoutDoesNotCountWhileAResponseIsAwaited) {
     limits_.idle_timeout = 30ms;
     limits_.header_timeout = 30ms;
     scripts_["/slow"].request = kWait;
@@ -959,7 +961,7 @@ TEST_F(ServerConnectionTest, TheIdleTimeoutDoesNotCountWhileAResponseIsAwaited) 
     ASSERT_TRUE(until([&] { return client().received() == ok("a"); }));
 }
 
-TEST_F(ServerConnectionTest, ASlowBodyGets408) {
+TEST_F(ServerConnectionRealTime, ASlowBodyGets408) {
     limits_.rate_window = 50ms;
     limits_.body_rate_min = 1000;
     scripts_["/p"].request = kWait;
@@ -972,7 +974,7 @@ TEST_F(ServerConnectionTest, ASlowBodyGets408) {
     EXPECT_EQ(story("/p").aborts, 0);
 }
 
-TEST_F(ServerConnectionTest, ASlowBodyWhoseResponseBeganIsAborted) {
+TEST_F(ServerConnectionRealTime, ASlowBodyWhoseResponseBeganIsAborted) {
     limits_.rate_window = 50ms;
     scripts_["/p"].request = [](ScriptedExchange& e) { e.begin(200, Framing::kChunked); };
     scripts_["/p"].end = kWait;
@@ -983,7 +985,7 @@ TEST_F(ServerConnectionTest, ASlowBodyWhoseResponseBeganIsAborted) {
     EXPECT_EQ(story("/p").abort_reason, AbortReason::kBodyTimeout);
 }
 
-TEST_F(ServerConnectionTest, ABodyThatStopsIsTimedOutEvenWithoutALeastRate) {
+TEST_F(ServerConnectionRealTime, ABodyThatStopsIsTimedOutEvenWithoutALeastRate) {
     limits_.rate_window = 20ms;
     limits_.body_rate_min = 0;
     limits_.body_idle_timeout = 100ms;
@@ -994,7 +996,7 @@ TEST_F(ServerConnectionTest, ABodyThatStopsIsTimedOutEvenWithoutALeastRate) {
     expect_closes();
 }
 
-TEST_F(ServerConnectionTest, ABodyThatWePausedIsNotSlow) {
+TEST_F(ServerConnectionRealTime, ABodyThatWePausedIsNotSlow) {
     limits_.rate_window = 20ms;
     limits_.body_idle_timeout = 50ms;
     scripts_["/p"].request = [](ScriptedExchange& e) { e.client.pause_request(); };
@@ -1011,7 +1013,7 @@ TEST_F(ServerConnectionTest, ABodyThatWePausedIsNotSlow) {
     ASSERT_TRUE(until([&] { return story("/p").ends == 1; }));
 }
 
-TEST_F(ServerConnectionTest, ABodyThatWaitsBehindAResponseIsNotSlow) {
+TEST_F(ServerConnectionRealTime, ABodyThatWaitsBehindAResponseIsNotSlow) {
     limits_.rate_window = 20ms;
     limits_.body_idle_timeout = 50ms;
     scripts_["/slow"].request = kWait;
@@ -1028,7 +1030,7 @@ TEST_F(ServerConnectionTest, ABodyThatWaitsBehindAResponseIsNotSlow) {
     EXPECT_EQ(client().take(), expected);
 }
 
-TEST_F(ServerConnectionTest, ASlowReaderIsCutOff) {
+TEST_F(ServerConnectionRealTime, ASlowReaderIsCutOff) {
     limits_.rate_window = 50ms;
     scripts_["/big"].request = [](ScriptedExchange& e) { e.stream(Framing::kChunked, 50'000'000); };
     connect(16 * 1024);
@@ -1039,7 +1041,7 @@ TEST_F(ServerConnectionTest, ASlowReaderIsCutOff) {
     EXPECT_EQ(story("/big").abort_reason, AbortReason::kReadTimeout);
 }
 
-TEST_F(ServerConnectionTest, AReaderThatIgnoresAFinishedResponseIsCutOff) {
+TEST_F(ServerConnectionRealTime, AReaderThatIgnoresAFinishedResponseIsCutOff) {
     limits_.rate_window = 50ms;
     const std::string big(60'000, 'b');
     scripts_["/big"].request = [&](ScriptedExchange& e) { e.respond(200, big); };
@@ -1050,7 +1052,7 @@ TEST_F(ServerConnectionTest, AReaderThatIgnoresAFinishedResponseIsCutOff) {
     EXPECT_EQ(story("/big").aborts, 0) << "finished long ago";
 }
 
-TEST_F(ServerConnectionTest, ASteadyReaderIsNotCutOff) {
+TEST_F(ServerConnectionRealTime, ASteadyReaderIsNotCutOff) {
     limits_.rate_window = 20ms;
     scripts_["/big"].request = [](ScriptedExchange& e) { e.stream(Framing::kLength, 3'000'000); };
     connect(16 * 1024);

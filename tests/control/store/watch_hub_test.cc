@@ -5,6 +5,7 @@
 #include <gmock/gmock.h>
 #include <gtest/gtest.h>
 
+#include "tests/base/cpu_time.h"
 #include "tests/control/store/commands.h"
 
 namespace outrider::store::test::watch_hub_test {
@@ -277,10 +278,10 @@ TEST(WatchHubAtScale, ManyOfOneKeyLeaveAtNoCostToEachOther) {
         std::vector<WatchId> ids;
         for (int i = 0; i < 400'000; ++i)
             ids.push_back(w.watch(request));
-        const auto begun = std::chrono::steady_clock::now();
+        const auto begun = cpu_time();
         for (auto id = ids.rbegin(); id != ids.rend(); ++id)
             w.hub.remove(*id);
-        EXPECT_LT(std::chrono::steady_clock::now() - begun, std::chrono::seconds(5));
+        EXPECT_LT(cpu_time() - begun, std::chrono::seconds(5));
         EXPECT_EQ(w.hub.size(), 0U);
     }
 }

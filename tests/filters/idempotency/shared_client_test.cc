@@ -87,7 +87,9 @@ class SharedClientTest : public ::testing::Test {
     std::unique_ptr<SharedClient> client;
 };
 
-TEST_F(SharedClientTest, RenewsALeaseThroughFailuresUntilTheReport) {
+using SharedClientRealTime = SharedClientTest;
+
+TEST_F(SharedClientRealTime, RenewsALeaseThroughFailuresUntilTheReport) {
     open();
     TestCall call;
     arrive(call, Claimed{{7}, false, "fence"}, {.lease = 15ms});
@@ -104,7 +106,7 @@ TEST_F(SharedClientTest, RenewsALeaseThroughFailuresUntilTheReport) {
     EXPECT_TRUE(backend->renewals.empty());
 }
 
-TEST_F(SharedClientTest, AReleaseSaysWhetherARenewalMayStillArrive) {
+TEST_F(SharedClientRealTime, AReleaseSaysWhetherARenewalMayStillArrive) {
     open();
     for (const bool in_doubt : {false, true}) {
         TestCall call;
@@ -118,7 +120,7 @@ TEST_F(SharedClientTest, AReleaseSaysWhetherARenewalMayStillArrive) {
     }
 }
 
-TEST_F(SharedClientTest, StopsRenewingALeaseThatIsLostOrCoversTheAttempt) {
+TEST_F(SharedClientRealTime, StopsRenewingALeaseThatIsLostOrCoversTheAttempt) {
     open();
     TestCall lost, covered;
     arrive(lost, Claimed{{1}}, {.lease = 15ms});
@@ -142,7 +144,7 @@ TEST_F(SharedClientTest, SendsAReportAgainWhileItsKeyIsBusy) {
     EXPECT_TRUE(call.durable);
 }
 
-TEST_F(SharedClientTest, KeepsAReportInTheBacklogUntilTheServerHasIt) {
+TEST_F(SharedClientRealTime, KeepsAReportInTheBacklogUntilTheServerHasIt) {
     open(5ms);
     TestCall call;
     arrive(call, Claimed{{1}});
@@ -160,7 +162,7 @@ TEST_F(SharedClientTest, KeepsAReportInTheBacklogUntilTheServerHasIt) {
     EXPECT_EQ(call.settles, 1);
 }
 
-TEST_F(SharedClientTest, AFullBacklogKeepsTheStatusOfAFurtherResponse) {
+TEST_F(SharedClientRealTime, AFullBacklogKeepsTheStatusOfAFurtherResponse) {
     open(1ms);
     const LogText log;
     std::array<TestCall, 2> calls;

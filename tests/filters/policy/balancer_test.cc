@@ -8,6 +8,8 @@
 
 #include <gtest/gtest.h>
 
+#include "tests/base/cpu_time.h"
+
 namespace outrider::policy::balancer_test {
 namespace {
 using namespace std::chrono_literals;
@@ -178,9 +180,9 @@ TEST(Balancer, SameSeedSameChoices) {
 
 TEST(Balancer, BuildsAThousandEndpointsQuickly) {
     for (const BalancerKind kind : kAllKinds) {
-        const auto before = std::chrono::steady_clock::now();
+        const auto before = cpu_time();
         const auto balancer = make_balancer(kind, make_endpoints(std::vector<std::uint32_t>(1000, 100)));
-        const auto took = std::chrono::steady_clock::now() - before;
+        const auto took = cpu_time() - before;
         // Some tens of ms for the ring; the bound only catches what grows faster than n log n.
         EXPECT_LT(took, 3s) << static_cast<int>(kind);
         const std::vector<int> counts = count_picks(*balancer, 1000, 100000);

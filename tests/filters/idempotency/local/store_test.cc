@@ -112,6 +112,8 @@ class LocalStoreTest : public testing::Test {
     std::error_code ignored_;
 };
 
+using LocalStoreRealTime = LocalStoreTest;
+
 TEST_F(LocalStoreTest, AKeyIsForwardedRecordedAndReplayedAlsoAfterARestart) {
     options_.metrics = {.seconds = nullptr, .wal_sync = &sync_, .errors = &errors_};
     ASSERT_EQ(open(), "");
@@ -160,7 +162,7 @@ TEST_F(LocalStoreTest, ADuplicateOfAnotherClientWaitsAndParkedTimeIsNotTheStores
     other->close();
 }
 
-TEST_F(LocalStoreTest, WaitersThatLeaveOrTimeOutGetAReply) {
+TEST_F(LocalStoreRealTime, WaitersThatLeaveOrTimeOutGetAReply) {
     settings_.kind = config::StoreKind::kMemory;
     policy_.wait_timeout = 30ms;
     ASSERT_EQ(open(), "");
@@ -265,7 +267,7 @@ TEST_F(LocalStoreTest, AnOperatorLooksListsAndResolves) {
     EXPECT_EQ(status().unknown, 0u);
 }
 
-TEST_F(LocalStoreTest, ASecondStoreOnTheDirectoryIsRefusedUntilTheFirstIsGone) {
+TEST_F(LocalStoreRealTime, ASecondStoreOnTheDirectoryIsRefusedUntilTheFirstIsGone) {
     ASSERT_EQ(open(), "");
     auto second = LocalStore::open(settings_, run_.loop(), {.lock_timeout = 40ms});
     ASSERT_FALSE(second.ok());
