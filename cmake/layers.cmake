@@ -1,6 +1,43 @@
+# Most compile time goes into headers and their templates, again in each translation unit. So the units are few and
+# large, library headers are precompiled, and only the code that serves traffic is fully optimised.
+
+# The C library checks buffer sizes. This needs optimisation, and would hide faults from the sanitizers.
+set(fortify -U_FORTIFY_SOURCE -D_FORTIFY_SOURCE=2)
+set(OUTRIDER_OPTIONS_hot -O2 ${fortify})
+set(OUTRIDER_OPTIONS_cold -Og ${fortify})
+set(OUTRIDER_OPTIONS_test -O0 -g0)
+set(OUTRIDER_HEADERS <algorithm> <array> <atomic> <charconv> <chrono> <cmath> <deque> <filesystem> <functional> <map>
+                     <memory> <mutex> <optional> <set> <span> <sstream> <string> <thread> <unordered_map> <variant>
+                     <vector> <fmt/format.h>)
+set(OUTRIDER_HEADERS_cold <nlohmann/json.hpp>)
+set(OUTRIDER_HEADERS_test <gmock/gmock.h>)
+
+# outrider_compile_as(NAME hot|cold|test): chooses a target's options and precompiled header in a release build.
+function(outrider_compile_as name kind)
+  if(NOT CMAKE_BUILD_TYPE STREQUAL "RelWithDebInfo")
+    return()
+  endif()
+  target_compile_options(${name} PRIVATE ${OUTRIDER_OPTIONS_${kind}})
+  # The precompiled headers of clang contain the clone's path. A build without unity must find missing includes.
+  if(NOT CMAKE_CXX_COMPILER_ID STREQUAL "GNU" OR NOT CMAKE_UNITY_BUILD)
+    return()
+  endif()
+  if(NOT TARGET ${kind}_headers)
+    file(CONFIGURE OUTPUT empty.cc CONTENT "")
+    add_library(${kind}_headers OBJECT EXCLUDE_FROM_ALL ${CMAKE_CURRENT_BINARY_DIR}/empty.cc)
+    target_compile_options(${kind}_headers PRIVATE ${OUTRIDER_OPTIONS_${kind}})
+    target_link_libraries(${kind}_headers PRIVATE ${OUTRIDER_SPDLOG} $<$<STREQUAL:${kind},test>:GTest::gmock>
+                                                  $<$<STREQUAL:${kind},cold>:nlohmann_json::nlohmann_json>)
+    target_precompile_headers(${kind}_headers PRIVATE ${OUTRIDER_HEADERS} ${OUTRIDER_HEADERS_${kind}})
+  endif()
+  target_precompile_headers(${name} REUSE_FROM ${kind}_headers)
+  # A library's flags may differ from the header's. The compiler then reads the header's text, which is only slower.
+  target_compile_options(${name} PRIVATE -Wno-error=invalid-pch)
+endfunction()
+
 # outrider_optimised(NAME): code that loops over bytes or simulates is optimised in a sanitizer's build too.
 function(outrider_optimised name)
-  target_compile_options(${name} PRIVATE $<IF:$<CONFIG:Debug>,-O1,-O2>)
+  target_compile_options(${name} PRIVATE $<$<CONFIG:Debug>:-O1>)
 endfunction()
 
 # outrider_subfolders(): adds each subfolder that has a CMakeLists.txt.
@@ -12,40 +49,53 @@ function(outrider_subfolders)
   endforeach()
 endfunction()
 
-# outrider_layer(NAME LINKS…): a static library of every .cc in this folder and in those below it that are not layers themselves
-# (without a CMakeLists.txt); main.cc is left out. A new file needs no edit here.
+# outrider_layer(NAME LINKS… [COLD [PATH…]] [HOT PATH…]): a static library of every .cc in this folder, and in its
+# subfolders that have no CMakeLists.txt. A new file needs no edit.
+#
+# Cold code does not run for each request, and is only lightly optimised. COLD names the beginnings of its paths, or
+# means the whole layer. HOT names exceptions. The hot files are one translation unit, and the cold files another.
 function(outrider_layer name)
-  file(GLOB sources CONFIGURE_DEPENDS ${CMAKE_CURRENT_SOURCE_DIR}/*.cc)
-  file(GLOB rooms CONFIGURE_DEPENDS ${CMAKE_CURRENT_SOURCE_DIR}/*/*.cc)
-  foreach(source ${rooms})
-    get_filename_component(room ${source} DIRECTORY)
-    if(NOT EXISTS ${room}/CMakeLists.txt)
-      list(APPEND sources ${source})
+  cmake_parse_arguments(PARSE_ARGV 1 LAYER "" "" "COLD;HOT")
+  list(JOIN LAYER_COLD "|" cold_paths)
+  list(JOIN LAYER_HOT "|" hot_paths)
+  file(GLOB sources CONFIGURE_DEPENDS RELATIVE ${CMAKE_CURRENT_SOURCE_DIR} *.cc */*.cc)
+  set(hot)
+  set(cold)
+  foreach(source IN LISTS sources)
+    get_filename_component(folder ${source} DIRECTORY)
+    if(folder AND EXISTS ${CMAKE_CURRENT_SOURCE_DIR}/${folder}/CMakeLists.txt)
+      continue()
+    endif()
+    set(kind hot)
+    if("COLD" IN_LIST ARGN AND source MATCHES "^(${cold_paths})." AND NOT (hot_paths AND source MATCHES "^(${hot_paths})"))
+      set(kind cold)
+    endif()
+    list(APPEND ${kind} ${source})
+    set_source_files_properties(${source} PROPERTIES UNITY_GROUP ${kind})
+  endforeach()
+
+  add_library(${name} STATIC)
+  target_link_libraries(${name} PUBLIC ${LAYER_UNPARSED_ARGUMENTS})
+  set_target_properties(${name} PROPERTIES UNITY_BUILD_MODE GROUP)
+  if(NOT CMAKE_BUILD_TYPE STREQUAL "RelWithDebInfo")
+    target_sources(${name} PRIVATE ${hot} ${cold})
+    return()
+  endif()
+  foreach(kind hot cold)
+    if(${kind})
+      add_library(${name}_${kind} OBJECT ${${kind}})
+      target_link_libraries(${name}_${kind} PRIVATE ${LAYER_UNPARSED_ARGUMENTS})
+      set_target_properties(${name}_${kind} PROPERTIES UNITY_BUILD_MODE GROUP)
+      outrider_compile_as(${name}_${kind} ${kind})
+      target_sources(${name} PRIVATE $<TARGET_OBJECTS:${name}_${kind}>)
+      set_property(GLOBAL APPEND PROPERTY OUTRIDER_OBJECTS_${kind} $<TARGET_OBJECTS:${name}_${kind}>)
     endif()
   endforeach()
-  list(FILTER sources EXCLUDE REGEX "/main\\.cc$")
-  if(sources)
-    add_library(${name} STATIC ${sources})
-    target_link_libraries(${name} PUBLIC ${ARGN})
-    # The C library checks buffer sizes. This needs optimisation, and would hide faults from the sanitizers.
-    target_compile_options(${name} PRIVATE "$<$<CONFIG:RelWithDebInfo>:-U_FORTIFY_SOURCE;-D_FORTIFY_SOURCE=2>")
-    # A unity build makes one object of each folder, so a change compiles only its own folder again.
-    set_target_properties(${name} PROPERTIES UNITY_BUILD_MODE GROUP)
-    foreach(source ${sources})
-      get_filename_component(folder ${source} DIRECTORY)
-      get_filename_component(folder ${folder} NAME)
-      set_source_files_properties(${source} PROPERTIES UNITY_GROUP ${folder})
-    endforeach()
-  else()
-    add_library(${name} INTERFACE)
-    target_link_libraries(${name} INTERFACE ${ARGN})
-  endif()
 endfunction()
 
 # outrider_schemas(NAME): a static library of protoc's output for every .proto directly in this folder. The generated sources
 # must not raise warnings, so they get their own target, whose headers are system headers.
 function(outrider_schemas name)
-  find_package(Protobuf 3.21 REQUIRED)
   file(RELATIVE_PATH folder ${CMAKE_SOURCE_DIR} ${CMAKE_CURRENT_SOURCE_DIR})
   file(GLOB schemas CONFIGURE_DEPENDS ${CMAKE_CURRENT_SOURCE_DIR}/*.proto)
   set(generated ${CMAKE_BINARY_DIR}/generated)
@@ -64,38 +114,32 @@ function(outrider_schemas name)
   add_library(${name} STATIC ${sources})
   target_include_directories(${name} SYSTEM PUBLIC ${generated})
   target_compile_options(${name} PRIVATE -w)
-  set_target_properties(${name} PROPERTIES UNITY_BUILD OFF)  # their names collide
+  # Each generated file defines the same two static names, so macros make them unique. Newer versions define others.
+  if(Protobuf_VERSION MATCHES "^3\\.21\\.")
+    set_target_properties(${name} PROPERTIES UNITY_BUILD_UNIQUE_ID SCHEMA_ID UNITY_BUILD_CODE_BEFORE_INCLUDE [[
+#include <google/protobuf/generated_message_reflection.h>
+#define SCHEMA_PASTE(a, b) a##b
+#define SCHEMA_NAME(a, b) SCHEMA_PASTE(a, b)
+#define schemas SCHEMA_NAME(schemas_, SCHEMA_ID)
+#define file_default_instances SCHEMA_NAME(instances_, SCHEMA_ID)]])
+  else()
+    set_target_properties(${name} PROPERTIES UNITY_BUILD OFF)
+  endif()
+  set_property(GLOBAL APPEND PROPERTY OUTRIDER_OBJECTS_hot $<TARGET_OBJECTS:${name}>)
   target_link_libraries(${name} PUBLIC protobuf::libprotobuf)
 endfunction()
 
-# outrider_test(NAME [THREADS] LINKS…): one GoogleTest program of every *_test.cc directly in this folder, each test
-# a ctest of its own. THREADS: its code runs on more than one thread, so CI runs it under ThreadSanitizer too
-# (target `threaded`, ctest label `threads`). Tests run in the top folder, and name their input files relative to it.
-function(outrider_test name)
-  cmake_parse_arguments(PARSE_ARGV 1 TEST "THREADS" "" "")
-  file(GLOB sources CONFIGURE_DEPENDS ${CMAKE_CURRENT_SOURCE_DIR}/*_test.cc)
-  add_executable(${name} ${sources})
-  # The code under test is optimised, but the tests are not. That nearly halves their compile time.
-  target_compile_options(${name} PRIVATE -O0)
-  target_link_libraries(${name} PRIVATE ${TEST_UNPARSED_ARGUMENTS} GTest::gtest GTest::gtest_main GTest::gmock)
-  set(labels)
-  if(TEST_THREADS)
-    set(labels LABELS threads)
-    add_dependencies(threaded ${name})
-  endif()
-  gtest_discover_tests(${name} DISCOVERY_TIMEOUT 60 WORKING_DIRECTORY ${CMAKE_SOURCE_DIR}
-                       PROPERTIES TIMEOUT 120 ${labels})
-endfunction()
-
-# Makes a text file a part of the binary. `header` declares `symbol` as `extern const char* const`.
-function(outrider_embed target path header symbol)
+# Makes a text file a part of the binary. A header declares `symbol` as `extern const char* const`.
+function(outrider_embed target path symbol)
+  string(REGEX MATCH "(.*)::(.*)" symbol ${symbol})
   get_filename_component(path ${path} ABSOLUTE)
   get_filename_component(name ${path} NAME)
   set_property(DIRECTORY APPEND PROPERTY CMAKE_CONFIGURE_DEPENDS ${path})
   file(READ ${path} text)
   file(CONFIGURE OUTPUT ${name}.cc @ONLY CONTENT [[
-#include "@header@"
-const char* const @symbol@ = R"embedded(@text@)embedded";
+namespace @CMAKE_MATCH_1@ {
+extern const char* const @CMAKE_MATCH_2@ = R"embedded(@text@)embedded";
+}
 ]])
   target_sources(${target} PRIVATE ${CMAKE_CURRENT_BINARY_DIR}/${name}.cc)
 endfunction()

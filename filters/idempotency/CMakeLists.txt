@@ -1,5 +1,7 @@
 add_subdirectory(rules)
 pkg_check_modules(HIREDIS REQUIRED IMPORTED_TARGET hiredis)
+# hiredis adds _FILE_OFFSET_BITS, which its interface does not need, and which would disable the precompiled headers.
+set_property(TARGET PkgConfig::HIREDIS PROPERTY INTERFACE_COMPILE_OPTIONS)
 if(OUTRIDER_STATIC)
   # The static binary has no libpq, so these files are not compiled.
   file(GLOB postgres_sources CONFIGURE_DEPENDS postgres/*.cc)

@@ -73,7 +73,7 @@ def check_promises(root: str) -> Iterator[Violation]:
         if not tests:
             yield Violation(PROMISES, line, "promise", "this promise names no test")
         for name, file in tests:
-            defined = rf"^def {name}\(|^add_test\(NAME {name} "
+            defined = rf"^def {name}\(|add_test\((NAME )?{name} "
             if not (os.path.isfile(os.path.join(root, file)) and re.search(defined, read(root, file), re.M)):
                 yield Violation(PROMISES, line, "promise", f"{file} has no test {name}")
 

@@ -1,1 +1,1 @@
-outrider_test(proxy_test THREADS outrider_proxy)
+outrider_test(proxy_test THREADS outrider_proxy SECOND *RealTime.* AccessLogWriterTest.* LONG *AtScale.*)

@@ -1,1 +1,1 @@
-outrider_test(http_test outrider_http2)
+outrider_test(http_test outrider_http2 SECOND *RealTime.* LONG *AtScale.*)

@@ -1,1 +1,1 @@
-outrider_test(ledger_test outrider_ledger)
+outrider_test(ledger_test outrider_ledger LONG *AtScale.*)

@@ -1,1 +1,1 @@
-outrider_test(rules_test outrider_rules)
+outrider_test(rules_test outrider_rules LONG IdempotencyModel.*)

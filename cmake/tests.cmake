@@ -1,0 +1,62 @@
+# The three tiers of tests:
+#
+#   tier      built by             run by
+#   first     the default target   ctest
+#   second    all_tests            ctest -C all -L second
+#   nightly   all_tests            ctest -C all -L nightly
+#
+# A test of the first tier needs no privilege and no etcd, and passes although the machine stalls for a second.
+# The label `release` keeps a test from the sanitizers. ThreadSanitizer runs the label `threads` (target `threaded`).
+find_package(GTest REQUIRED)
+add_custom_target(all_tests)
+add_custom_target(threaded)
+add_dependencies(all_tests outrider faulty_clock faulty_disk)
+
+# outrider_add_test(NAME [LABEL…] COMMAND …): a test with neither the label `second` nor `nightly` is in the first tier.
+# Tests run in the top folder, and name their input files relative to it. The time limit only detects a hang.
+function(outrider_add_test name)
+  cmake_parse_arguments(PARSE_ARGV 1 ENTRY "" "" "COMMAND")
+  set(labels ${ENTRY_UNPARSED_ARGUMENTS})
+  set(only)
+  set(seconds 600)
+  if("second" IN_LIST labels OR "nightly" IN_LIST labels)
+    set(only CONFIGURATIONS all)
+    set(seconds 1800)
+  endif()
+  add_test(NAME ${name} ${only} COMMAND ${ENTRY_COMMAND} WORKING_DIRECTORY ${CMAKE_SOURCE_DIR})
+  set_tests_properties(${name} PROPERTIES LABELS "${labels}" TIMEOUT ${seconds})
+endfunction()
+
+# outrider_test(NAME [THREADS] LINKS… [SECOND PATTERN…] [LONG PATTERN…]): one GoogleTest program of every *_test.cc
+# directly in this folder. The patterns are those of --gtest_filter.
+#
+#   THREADS   The code runs on more than one thread.
+#   SECOND    These tests race a real timer, or start etcd. They are NAME.second, in the second tier.
+#   LONG      These tests compute for long. They are NAME.long, which is nightly under a sanitizer.
+function(outrider_test name)
+  cmake_parse_arguments(PARSE_ARGV 1 TEST "THREADS" "" "SECOND;LONG")
+  file(GLOB sources CONFIGURE_DEPENDS ${CMAKE_CURRENT_SOURCE_DIR}/*_test.cc)
+  add_executable(${name} ${sources})
+  add_dependencies(all_tests ${name})
+  # The code under test is optimised, but the tests are not. That nearly halves their compile time.
+  target_compile_options(${name} PRIVATE -O0)
+  outrider_compile_as(${name} test)
+  target_link_libraries(${name} PRIVATE ${TEST_UNPARSED_ARGUMENTS} GTest::gtest GTest::gtest_main GTest::gmock)
+  set(labels)
+  if(TEST_THREADS)
+    set(labels threads)
+    add_dependencies(threaded ${name})
+  endif()
+  list(JOIN TEST_SECOND : second)
+  list(JOIN TEST_LONG : long)
+  outrider_add_test(${name} ${labels} COMMAND ${name} --gtest_filter=-${second}:${long})
+  if(second)
+    outrider_add_test(${name}.second second ${labels} COMMAND ${name} --gtest_filter=${second})
+  endif()
+  if(long)
+    if(OUTRIDER_SANITIZE)
+      list(APPEND labels nightly)
+    endif()
+    outrider_add_test(${name}.long ${labels} COMMAND ${name} --gtest_filter=${long}-${second})
+  endif()
+endfunction()
