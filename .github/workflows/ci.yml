@@ -18,7 +18,7 @@ jobs:
       fail-fast: false
       matrix:
         debian: [12, 13]
-        stages: [release, asan tidy fuzz, tsan]
+        stages: [lint test second, asan tidy fuzz, tsan]
     container:
       image: debian:${{ matrix.debian }}
       # Some tests make network namespaces, and the sanitizers need to turn address randomisation off.
@@ -29,7 +29,7 @@ jobs:
     steps:
       - name: Install git, so that the checkout is a repository
         run: |
-          apt-get update && apt-get install -y --no-install-recommends ca-certificates git
+          apt-get update && apt-get install -y --no-install-recommends bzip2 ca-certificates git
           git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - uses: actions/checkout@v4
         with:
@@ -40,4 +40,9 @@ jobs:
           path: /var/cache/ccache
           key: ccache-${{ matrix.debian }}-${{ matrix.stages }}-${{ github.sha }}
           restore-keys: ccache-${{ matrix.debian }}-${{ matrix.stages }}-
-      - run: .ci/run lint ${{ matrix.stages }}
+      - name: Install micromamba, with which scripts/setup fetches Kubernetes
+        uses: mamba-org/setup-micromamba@v2
+        with:
+          micromamba-binary-path: /usr/local/bin/micromamba
+          init-shell: none
+      - run: .ci/run ${{ matrix.stages }}
