@@ -8,7 +8,7 @@ FROM docker.io/library/debian:13-slim AS source
 WORKDIR /src
 # Setup has its own layers, so it runs again only when its script changes.
 COPY scripts/setup scripts/setup
-RUN scripts/setup build && apt-get update -q && apt-get install -y --no-install-recommends ca-certificates socat tini
+RUN scripts/setup build && apt-get update -q && apt-get install -y --no-install-recommends ca-certificates dpkg-dev file socat tini
 ARG SETUP_PROFILE=build
 RUN scripts/setup "$SETUP_PROFILE"
 COPY . .

@@ -42,7 +42,7 @@ expect "neither root nor sudo" 1 "neither root nor sudo" env PATH="$dir/bin" /bi
 # Everything from Debian and npm is installed, and only Kubernetes is missing.
 rm "$dir/bin/grep"
 printf '#!/bin/sh\nexit 0\n' >"$dir/bin/grep"
-printf '#!/bin/sh\nshift 3\ncase $* in libllhttp-dev) set -- 9.2 ;; esac\nprintf "installed %%s\\n" "$@"\n' \
+printf '#!/bin/sh\nshift 3\nprintf "installed %%s\\n" "$@"\n' \
     >"$dir/bin/dpkg-query"
 printf '#!/bin/sh\necho 0\n' >"$dir/bin/id"
 chmod +x "$dir/bin/grep"
@@ -50,11 +50,11 @@ ln -s "$(command -v tail)" "$(command -v install)" "$dir/bin"
 printf 'ID=debian\nVERSION_ID="13"\n' >"$dir/trixie"
 run_setup() { env PATH="$dir/bin" OUTRIDER_TEST_TOOLS="$dir/tools" OUTRIDER_OS_RELEASE="$dir/trixie" /bin/sh "$setup" "$1"; }
 
-expect "tests go on without micromamba" 0 "no micromamba, so its tests will be skipped" run_setup test
+expect "tests go on without micromamba" 0 "no micromamba, so its tests will be skipped" run_setup ci
 expect "nightly needs micromamba" 1 "install micromamba, or put these into PATH: .* kubelet" run_setup nightly
 printf '#!/bin/sh\nexit 1\n' >"$dir/bin/micromamba"
 chmod +x "$dir/bin/micromamba"
-expect "tests go on when micromamba fails" 0 "micromamba failed.*skipped" run_setup test
+expect "tests go on when micromamba fails" 0 "micromamba failed.*skipped" run_setup ci
 expect "nightly stops when micromamba fails" 1 "micromamba failed" run_setup nightly
 expect "a build needs no Kubernetes" 0 "everything for 'build' is here" run_setup build
 
@@ -67,6 +67,10 @@ expect "the bench stops when MLflow's installation fails" 1 "micromamba failed" 
 rm "$dir/bin/micromamba"
 expect "the bench goes on without MLflow" 0 "bench/batch will leave it out" run_setup bench
 expect "nightly needs the model servers" 1 "MLflow and llama.cpp come from conda-forge" run_setup nightly
-expect "tests need no model server" 0 "everything for 'test' is here" run_setup test
+expect "tests need no model server" 0 "everything for 'ci' is here" run_setup ci
+
+printf '#!/bin/sh\necho 1000\n' >"$dir/bin/id"
+printf '#!/bin/sh\nexit 1\n' >"$dir/bin/grep"
+expect "the first tier needs no root, npm or conda-forge" 0 "everything for 'test' is here" run_setup test
 
 exit $failed
