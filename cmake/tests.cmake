@@ -8,9 +8,9 @@
 # A test of the first tier needs no privilege and no etcd, and passes although the machine stalls for a second.
 # The label `release` keeps a test from the sanitizers. ThreadSanitizer runs the label `threads` (target `threaded`).
 find_package(GTest REQUIRED)
+include(GoogleTest)
 add_custom_target(all_tests)
 add_custom_target(threaded)
-add_dependencies(all_tests outrider faulty_clock faulty_disk)
 
 # outrider_add_test(NAME [LABEL…] COMMAND …): a test with neither the label `second` nor `nightly` is in the first tier.
 # Tests run in the top folder, and name their input files relative to it. The time limit only detects a hang.
@@ -32,7 +32,7 @@ endfunction()
 #
 #   THREADS   The code runs on more than one thread.
 #   SECOND    These tests race a real timer, or start etcd. They are NAME.second, in the second tier.
-#   LONG      These tests compute for long. They are NAME.long, which is nightly under a sanitizer.
+#   LONG      These tests compute for long. Under a sanitizer they are NAME.long, which is nightly.
 function(outrider_test name)
   cmake_parse_arguments(PARSE_ARGV 1 TEST "THREADS" "" "SECOND;LONG")
   file(GLOB sources CONFIGURE_DEPENDS ${CMAKE_CURRENT_SOURCE_DIR}/*_test.cc)
@@ -49,14 +49,17 @@ function(outrider_test name)
   endif()
   list(JOIN TEST_SECOND : second)
   list(JOIN TEST_LONG : long)
-  outrider_add_test(${name} ${labels} COMMAND ${name} --gtest_filter=-${second}:${long})
   if(second)
     outrider_add_test(${name}.second second ${labels} COMMAND ${name} --gtest_filter=${second})
   endif()
+  if(NOT OUTRIDER_SANITIZE)
+    gtest_discover_tests(${name} TEST_FILTER "-${second}" DISCOVERY_TIMEOUT 60 WORKING_DIRECTORY ${CMAKE_SOURCE_DIR}
+                         PROPERTIES TIMEOUT 600)
+    return()
+  endif()
+  # A sanitizer starts slowly, so one process runs all tests.
+  outrider_add_test(${name} ${labels} COMMAND ${name} --gtest_filter=-${second}:${long})
   if(long)
-    if(OUTRIDER_SANITIZE)
-      list(APPEND labels nightly)
-    endif()
-    outrider_add_test(${name}.long ${labels} COMMAND ${name} --gtest_filter=${long}-${second})
+    outrider_add_test(${name}.long nightly ${labels} COMMAND ${name} --gtest_filter=${long}-${second})
   endif()
 endfunction()

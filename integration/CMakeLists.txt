@@ -1,6 +1,7 @@
 # Tests with real processes on loopback. pytest selects and schedules them (pytest.ini); ctest gets the first tier.
 add_custom_target(integration_programs)
 add_dependencies(integration_programs outrider faulty_clock faulty_disk timekeeper virtual_clock)
+add_dependencies(all_tests integration_programs)
 add_dependencies(threaded integration_programs)
 
 add_test(NAME integration COMMAND ${CMAKE_SOURCE_DIR}/scripts/lib/pytest integration -n auto -m first

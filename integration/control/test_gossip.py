@@ -168,6 +168,7 @@ def test_forged_repeated_cut_and_oversize_packets_change_nothing(start, rng):
             stack.enter_context(socket.create_connection(to, DEADLINE)).sendall(b"\1")
         c = start(Member("c", [a]))
         agree([a, b, c])
+        a.wait_for_log("cannot decrypt")
         assert dropped(a, "busy") >= 22 and a.log(None).count("cannot decrypt") == 1
         spy.sendto(ack[0], ("127.0.0.1", c.gossip_port))
         wait_until(lambda: dropped(c, "other_receiver") == 1)

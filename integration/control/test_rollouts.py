@@ -147,7 +147,7 @@ def test_expired_registrations_never_empty_a_cluster(service):
         for sidecar in sidecars:
             sidecar.cut()
         wait_until(lambda: not service.keys("registry"), DEADLINE, "the end of all leases", POLL_INTERVAL)
-        caller.logs("lost more than half")
+        caller.wait_for_log("lost more than half")
         assert endpoints(caller) == (len(sidecars) + 1) // 2
         service.heal()
         wait_until(lambda: endpoints(caller) == len(sidecars), DEADLINE, "all endpoints again", POLL_INTERVAL)
@@ -162,7 +162,7 @@ def test_a_quorum_that_stood_still_ends_no_registration(service):
     service.quorum.put("idle", "x", lease=service.quorum.ok("/v3/lease/grant", {"TTL": 9})["ID"])
     service.quorum.members[0].signal(signal.SIGSTOP)
     for sidecar in service.sidecars:
-        sidecar.logs("the registration has ended")
+        sidecar.wait_for_log("the registration has ended")
     clock.sleep(3)  # all leases are overdue
     service.quorum.members[0].signal(signal.SIGCONT)
     service.quorum.put("behind the expiries")
@@ -239,7 +239,7 @@ def test_versions_come_and_go_without_a_lost_request(service):
     first.routes = says("edited")
     first.write()
     first.signal(signal.SIGHUP)
-    first.logs("stay unused")
+    first.wait_for_log("stay unused")
     assert first.word() == "one"
     service.ctl("undo", "--to", 0).ends(0)
     wait_until(lambda: first.word() == "edited", DEADLINE, "the own file", POLL_INTERVAL)
@@ -259,7 +259,7 @@ def test_bad_texts_change_nothing(service):
     for junk in ("\xff[", '{"version":-1,"canaries":7}', '{"version":1,"sha256":"../../x"}'):
         for name in ("next", "current"):
             service.quorum.put(f"outrider/rollouts/ledger/{name}", junk)
-    first.logs("SHA-256")
+    first.wait_for_log("SHA-256")
     assert set(service.words()) == {"own"}
     service.ctl("undo", "--to", 0).ends(0)
 
@@ -294,7 +294,7 @@ def test_a_trial_has_one_operator_and_ends_with_ctrl_c_or_undo(service):
     rivals["ann" if winner == "bob" else "bob"].ends(1, f"{winner} was first")
     canary = service.canary(winner)
     canary.signal(signal.SIGHUP)
-    canary.logs("reload refused: a rollout is in progress")
+    canary.wait_for_log("reload refused: a rollout is in progress")
     rivals[winner].signal(signal.SIGINT)
     rivals[winner].ends(1, "interrupted")
     service.all_say("own")
@@ -331,7 +331,7 @@ def test_a_service_of_one_skips_the_trial_and_history_is_bounded(service):
 def test_a_name_belongs_to_its_newest_registration(service):
     older = service.start()[0]
     newer = service.new(older.member).start()
-    older.logs(f"this one at {older.host}:{older.port} stays out of the registry while the newer one at "
+    older.wait_for_log(f"this one at {older.host}:{older.port} stays out of the registry while the newer one at "
                f"{newer.host}:{newer.port}")
     service.apply(says("one"), "--now").ends(0)
     service.all_say("one")

@@ -107,10 +107,6 @@ class Instance(Sidecar):
     def view(self):
         return json.loads(self.page("/rollout")[1])
 
-    def logs(self, text):
-        wait_until(lambda: text in self.log(None), DEADLINE, f"{text!r} in the log of {self.member}",
-                   POLL_INTERVAL)
-
     def end(self):
         """Stops the sidecar gracefully and keeps its directory."""
         self.child.terminate()

@@ -56,9 +56,6 @@ class Wrapper(Restartable):
         path = self.directory / file
         return path.read_text().split() if path.exists() else []
 
-    def wait_for_log(self, text):
-        wait_until(lambda: text in self.log(None), what=f"'{text}' in the wrapper's log")
-
 
 class Member(Sidecar, Restartable):
     def ready(self):

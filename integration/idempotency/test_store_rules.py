@@ -303,6 +303,7 @@ def test_unknown_keys_are_reported_although_nobody_retries(subject):
         subject.store.pass_time(5)
         wait_until(lambda: unknown_gauge(sidecar) == 0, 30, "the gauge's return to 0", interval=0.2)
         assert not [one for one in sidecar.json("/overview")["alerts"] if "unknown" in one["what"]]
+        sidecar.wait_for_log(f'outcome of key "{keys[0]}"')
         assert sidecar.log(limit=None).count(f'outcome of key "{keys[0]}"') == 1
 
 

@@ -370,6 +370,7 @@ def test_the_program_of_a_background_job_does_not_read_the_terminal(sidecar, tmp
 def test_without_a_sidecar_it_says_so_once_and_waits():
     with Wrapper(f"127.0.0.1:{free_port()}", ["true"]) as wrapper:
         clock.sleep(0.3)  # several reports fail
+        wrapper.wait_for_log("waiting for the sidecar at 127.0.0.1:")
         assert wrapper.log().count("waiting for the sidecar at 127.0.0.1:") == 1 and wrapper.alive()
 
 

@@ -38,6 +38,7 @@ def test_a_write_of_another_service_is_refused_and_both_sides_say_why(services):
     assert not written
     wait_until(lambda: REFUSED in orders.log(), what="the receiver's warning")
     wait_until(lambda: f"leader at 127.0.0.1:{orders.port} refused" in users.log(), what="the sender's error")
+    orders.wait_for_log(REFUSED)
     assert orders.log().count(REFUSED) == 1
     wait_until(lambda: b"its own group name" in users.admin("/ready").body, 30, "the sender to be unready")
     assert orders.admin("/leader/main").status == 200

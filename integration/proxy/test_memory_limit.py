@@ -58,4 +58,5 @@ def test_a_log_that_no_longer_fits_names_the_limit_and_loses_no_key(limited):
     for limit in 60, 64:
         with limited(limit, "log") as sidecar, sidecar.client() as client:
             assert all(pay(client, key).one("idempotent-replayed") == b"true" for key in range(stored))
+            sidecar.wait_for_log("serves with")
             assert ("max_memory is 30MiB" in sidecar.log()) == (limit == 60)

@@ -326,6 +326,7 @@ def test_an_upstream_that_closes_after_each_response_gets_pooled_connections():
         assert "closes" in endpoint["pooled_because"]
         before = clients.responses
         wait_until(lambda: clients.responses > before + 50, 20, "more answers")
+        sidecar.wait_for_log("takes pooled connections")
         assert sidecar.log(limit=None).count("takes pooled connections") == 1
     assert set(clients.statuses) == {200}, clients.statuses
 

@@ -228,4 +228,5 @@ def test_a_pod_warns_of_a_store_that_other_replicas_do_not_see(variables, store,
     body = (route("pay", cluster="app", idempotency={"store": "keys"}) + cluster("app", free_port())
             + f"[store.keys]\n{store}\n")
     with Sidecar(body, prefix=["env", "-u", "KUBERNETES_SERVICE_HOST", "-u", "POD_NAME", *variables]) as one:
+        one.wait_for_log("serves with")
         assert ("another pod is executed twice (route pay)" in one.log()) == warns

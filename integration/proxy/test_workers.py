@@ -140,9 +140,11 @@ def test_max_connections_beyond_the_open_files_is_clamped_with_a_warning(upstrea
             wait_until(lambda: sum(is_closed(client.sock) for client in kept) == 1, 5,
                        "the end of one for it")
         assert sidecar.reload()[0] == 200
+        sidecar.wait_for_log("needs")
         assert sidecar.log().count("needs") == 1, "said once"
         sidecar.runtime["max_connections"] = 20
         assert sidecar.reload()[0] == 200
+        sidecar.wait_for_log("needs")
         assert sidecar.log().count("needs") == 1, "that many fit"
 
 
