@@ -42,7 +42,7 @@ def test_a_started_program_gets_the_usual_signal(command):
         assert [int(mask, 16) >> (signal.SIGUSR1 - 1) & 1 for mask in masks] == [0, 0]
 
 
-@pytest.mark.needs("logrotate", "pkill", "unshare")
+@pytest.mark.needs("logrotate", "pkill", "namespaces")
 def test_the_recipe_rotates_the_log(tmp_path):
     # The recipe signals by name, so it must see no process of another test.
     alone = ["unshare", "--user", "--map-root-user", "--pid", "--fork", "--kill-child", "--mount-proc"]
