@@ -1,4 +1,5 @@
 # Tests with real processes on loopback. pytest selects and schedules them (pytest.ini); ctest gets the first tier.
+add_subdirectory(virtual_clock)
 add_custom_target(integration_programs)
 add_dependencies(integration_programs outrider faulty_clock faulty_disk timekeeper virtual_clock)
 add_dependencies(all_tests integration_programs)

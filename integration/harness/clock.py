@@ -1,7 +1,7 @@
 """The clock that a test shares with its sidecars, quorum nodes and stores.
 
 Under pytest it is virtual, and does not count the time that a busy machine takes from the test
-(tests/virtual_clock/clock.h). In `realtime` and `nightly` tests, and in scripts, it is the machine's.
+(integration/virtual_clock/clock.h). In `realtime` and `nightly` tests, and in scripts, it is the machine's.
 All times are in seconds.
 """
 import contextlib
@@ -20,6 +20,7 @@ from harness.built import BUILD
 DEADLINE = 60
 SLICE, SLEEP_MAX = 0.02, 0.2  # as in clock.h
 LIMIT, LOST, IDLE_SLICES, SKIPPED, STOPPED = range(5)  # the members of Clock
+PROGRAMS = BUILD / "integration/virtual_clock"
 _shared = None
 
 
@@ -29,7 +30,7 @@ def virtual():
     global _shared
     with tempfile.TemporaryDirectory(prefix="clock-") as folder:
         # Some children run as another user, and LD_PRELOAD cannot name a path with spaces.
-        library = shutil.copy(BUILD / "tests/virtual_clock/libvirtual_clock.so", folder)
+        library = shutil.copy(PROGRAMS / "libvirtual_clock.so", folder)
         path = pathlib.Path(folder, "clock")
         path.write_bytes(bytes(5 * 8))
         for each in folder, library, path:
@@ -37,7 +38,7 @@ def virtual():
         with open(path, "r+b") as file:
             _shared = memoryview(mmap.mmap(file.fileno(), 0)).cast("q")
         _shared[LIMIT] = time.monotonic_ns()
-        timekeeper = subprocess.Popen([BUILD / "tests/virtual_clock/timekeeper", path], process_group=0)
+        timekeeper = subprocess.Popen([PROGRAMS / "timekeeper", path], process_group=0)
         try:
             with unittest.mock.patch.dict(os.environ, LD_PRELOAD=library, VIRTUAL_CLOCK=str(path)):
                 yield

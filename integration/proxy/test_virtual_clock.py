@@ -1,4 +1,4 @@
-"""The clock that all tests of the first tier rely on (tests/virtual_clock/clock.h)."""
+"""The clock that all tests of the first tier rely on (integration/virtual_clock/clock.h)."""
 import os
 import subprocess
 

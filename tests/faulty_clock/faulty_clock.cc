@@ -94,8 +94,9 @@ extern "C" __attribute__((visibility("default"))) int clock_gettime(clockid_t id
         if (id == CLOCK_BOOTTIME) real(CLOCK_MONOTONIC, &monotonic);
         // A coarse clock may still be before the beginning.
         const std::int64_t passed = nanos_of(monotonic) - faults.begun;
-        *at = timespec_of(nanos_of(*at) + faults.control->skipped_nanos + passed / kMillion * faults.rate_ppm +
-                          passed % kMillion * faults.rate_ppm / kMillion);
+        *at =
+            timespec_of(nanos_of(*at) + faults.control->skipped_nanos + passed / kMillion * faults.rate_ppm +
+                        passed % kMillion * faults.rate_ppm / kMillion);
     }
     return result;
 }

@@ -13,7 +13,7 @@
 
 #include <dirent.h>
 
-#include "tests/virtual_clock/clock.h"
+#include "integration/virtual_clock/clock.h"
 
 using namespace outrider::virtual_clock;
 

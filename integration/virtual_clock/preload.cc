@@ -12,7 +12,7 @@
 #include <sys/syscall.h>
 #include <sys/time.h>
 
-#include "tests/virtual_clock/clock.h"
+#include "integration/virtual_clock/clock.h"
 
 using namespace outrider::virtual_clock;
 
@@ -51,7 +51,7 @@ std::int64_t now() {
 }
 
 // Returns how long to sleep before the next look at the clock. Frequent looks would keep the process busy.
-std::int64_t sleep_for(std::int64_t left) {
+std::int64_t step_of(std::int64_t left) {
     const bool standing = machine() - shared->lost > shared->limit + kMillisecond;
     return std::clamp(left, standing ? kSlice / 2 : 0, kSleepMax);
 }
@@ -113,7 +113,7 @@ int epoll_pwait(int epoll, epoll_event* events, int count, int millis, const sig
     if (shared == nullptr || millis <= 0) return next_epoll_pwait(epoll, events, count, millis, mask);
     const std::int64_t deadline = now() + millis * kMillisecond;
     for (std::int64_t left = millis * kMillisecond; left > 0; left = deadline - now()) {
-        const auto step = static_cast<int>((sleep_for(left) + kMillisecond - 1) / kMillisecond);
+        const auto step = static_cast<int>((step_of(left) + kMillisecond - 1) / kMillisecond);
         if (const int ready = next_epoll_pwait(epoll, events, count, step, mask)) return ready;
     }
     return 0;
@@ -130,7 +130,7 @@ int pthread_cond_clockwait(pthread_cond_t* condition, pthread_mutex_t* mutex, cl
     timespec time{};
     clock_gettime(id, &time);
     const std::int64_t left = nanos_of(*deadline) - nanos_of(time);
-    time = timespec_of(machine() + sleep_for(left));
+    time = timespec_of(machine() + step_of(left));
     next_clockwait(condition, mutex, CLOCK_MONOTONIC, &time);
     return left <= 0 ? ETIMEDOUT : 0;
 }
