@@ -331,8 +331,8 @@ def test_a_service_of_one_skips_the_trial_and_history_is_bounded(service):
 def test_a_name_belongs_to_its_newest_registration(service):
     older = service.start()[0]
     newer = service.new(older.member).start()
-    older.wait_for_log(f"this one at {older.host}:{older.port} stays out of the registry while the newer one at "
-               f"{newer.host}:{newer.port}")
+    older.wait_for_log(f"this one at {older.host}:{older.port} stays out of the registry while the "
+                       f"newer one at {newer.host}:{newer.port}")
     service.apply(says("one"), "--now").ends(0)
     service.all_say("one")
     assert service.keys("registry")[older.member]["address"].endswith(f":{newer.port}")

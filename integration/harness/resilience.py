@@ -166,7 +166,10 @@ def wait_until_idle(sidecar):
 
     def over():
         nonlocal left
-        left = levels()
+        if not (left := levels()):
+            # No gauge counts a request whose client has gone, during the 10 ms before its resend.
+            clock.sleep(0.015)
+            left = levels()
         return not left
 
     try:

@@ -302,7 +302,8 @@ def test_who_waited_too_long(subject):
             response = post(sidecar, key, target)
             problem_of(response, 409, "in-flight")
             assert int(response.one("retry-after")) >= 1
-            line = line_of(sidecar, target)  # the first one's is not written yet
+            # The first request has no line yet.
+            (line,) = wait_until(lambda: [one for one in sidecar.access_lines() if one["path"] == target])
             assert (line["idempotency"], line["flags"]) == ("conflict", "IC")
             gate.open()
             first = client.response()

@@ -214,7 +214,8 @@ def test_the_attempt_of_a_client_that_left_outlasts_the_timeout(serve):
         with posted(sidecar, key, "/left") as client:
             wait_until(lambda: gate.waiting == 1)
             client.reset()
-        line_of(sidecar, "/left", 20)  # written at the timeout
+        # The line is written at the timeout.
+        wait_until(lambda: any(line["path"] == "/left" for line in sidecar.access_lines()), 20)
         gate.open()
         assert_stored(sidecar, key, target="/left")
 

@@ -29,8 +29,9 @@ def each_store(request):
     yield from subject_with(request.param)
 
 
-@pytest.fixture(scope="module")
+@pytest.fixture
 def subject():
+    """An alert would outlive its test, so each test gets a sidecar."""
     yield from subject_with("memory")
 
 
