@@ -5,6 +5,7 @@ Under pytest it is virtual, and does not count the time that a busy machine take
 All times are in seconds.
 """
 import contextlib
+import itertools
 import mmap
 import os
 import pathlib
@@ -22,6 +23,7 @@ SLICE, SLEEP_MAX = 0.02, 0.2  # as in clock.h
 LIMIT, LOST, IDLE_SLICES, SKIPPED, STOPPED = range(5)  # the members of Clock
 PROGRAMS = BUILD / "integration/virtual_clock"
 _shared = None
+_calls = itertools.count(step=10)  # nanoseconds
 
 
 @contextlib.contextmanager
@@ -58,10 +60,11 @@ def preload(*libraries):
 
 
 def now():
+    """Tests order events by this time, so it grows with each call, also while the clock stands."""
     if (shared := _shared) is None:
         return time.monotonic()
     limit, lost = shared[LIMIT], shared[LOST]
-    return (min(time.monotonic_ns() - lost, limit) + shared[SKIPPED]) / 1e9
+    return (min(time.monotonic_ns() - lost, limit) + shared[SKIPPED] + next(_calls)) / 1e9
 
 
 def wall():

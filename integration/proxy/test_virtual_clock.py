@@ -30,7 +30,7 @@ def test_a_stopped_clock_moves_only_when_the_test_says_so(waiting):
         before = clock.now()
         clock.advance(1.5)
         assert waiting[0].response().status == 504
-        assert clock.now() - before == pytest.approx(1.5)
+        assert clock.now() - before == pytest.approx(1.5, abs=0.001)
 
 
 @pytest.mark.needs("pgrep")

@@ -21,7 +21,7 @@ first_tier() {
 # Tests on the machine's clock can starve, so fewer of them run at once.
 second_tier() {
     run_ctest release -C all -L second
-    run_pytest release integration -n auto -m 'second and not realtime'
+    run_pytest release integration -n $((5 * cores)) -m 'second and not realtime'
     run_pytest release integration -n $((2 * cores)) -m 'second and realtime'
 }
 
