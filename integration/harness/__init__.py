@@ -20,6 +20,7 @@ import signal
 import socket
 import subprocess
 import tempfile
+import time
 
 from harness import children, clock
 from harness.clock import DEADLINE
@@ -132,7 +133,7 @@ class Process:
             if clock.now() > deadline:
                 self.kill()
                 raise RuntimeError(f"{self.name} was not ready in {DEADLINE} s:\n{self.log()}")
-            clock.sleep(0.01)
+            time.sleep(0.01)  # the clock may be stopped
         return self
 
     def alive(self):

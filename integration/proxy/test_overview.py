@@ -1,11 +1,12 @@
 """The JSON behind the page for people on call, the page as it is sent, and `outrider top`. test_page.py opens
 it in a browser."""
+import contextlib
 import json
 import re
 
 import pytest
 
-from harness import free_port
+from harness import clock, free_port
 from harness.on_call import eject, equipped_sidecar, evil_sidecar, half_healthy
 from harness.sidecar import Sidecar, app, cluster, request_bytes, route, run, wait_until
 from harness.wire import RawClient
@@ -32,6 +33,13 @@ def test_all_is_well_and_since_when(pair):
     response = overview(pair)
     assert response["alerts"] == [] and response["well_since"] <= response["time"]
     assert pair.json("/").keys() == response.keys()
+
+
+def test_the_overview_is_served_before_the_first_timer_has_run():
+    sidecar = Sidecar(route(respond={"body": "ok"}))
+    with contextlib.ExitStack() as stack, clock.stopped():
+        stack.enter_context(sidecar)
+        assert overview(sidecar)["alerts"] == []
 
 
 def test_an_ejected_endpoint_is_an_alert_with_its_time_and_reason(pair):

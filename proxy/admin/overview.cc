@@ -207,6 +207,8 @@ std::vector<Alert> Overview::alerts() {
 }
 
 void Overview::collect(Points points, const std::function<void(Json)>& done) {
+    // A request can arrive before the timer of the first sample.
+    if (hours_.empty()) sample_routes(server_.loop().now());
     const auto respond = [this, points, done] {
         server_.collect_reports(
             [this, points, done](const WorkerReport& report) { done(overview_json(report, points)); });
