@@ -128,6 +128,7 @@ def test_sigterm_reaches_every_descendant(sidecar):
         assert not any(map(is_alive, family))
 
 
+@pytest.mark.needs("npm")
 def test_the_server_behind_npm_start_has_time_to_save(sidecar):
     wrapper = Wrapper(sidecar.admin, ["npm", "start", "--no-update-notifier", "--logs-max=0"])
     (wrapper.directory / "package.json").write_text('{"scripts": {"start": "node server.js; true"}}')

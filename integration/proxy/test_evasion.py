@@ -124,7 +124,7 @@ def test_both_forms_share_their_keys(named, other, key, own):
 
 @BOTH_WAYS
 @pytest.mark.parametrize("matched", ["/pay", "/pay/"])
-@pytest.mark.parametrize("status,origin", [(301, ""), (307, "http://test"), (308, "//test"), (302, "")])
+@pytest.mark.parametrize("status,origin", [(301, ""), (307, "http://test"), (308, "/api"), (302, "")])
 def test_a_redirect_between_the_forms_releases_the_key(named, other, matched, status, origin):
     def script(exchange):
         exchange.read_body()
@@ -135,8 +135,15 @@ def test_a_redirect_between_the_forms_releases_the_key(named, other, matched, st
     routes = route("pay", match={"path": matched}, cluster="app", idempotency=keys) + route(cluster="app")
     with app(script=script) as upstream, Sidecar(routes + cluster("app", upstream.port) + STORE) as sidecar:
         seen = [pay(sidecar, path).status for path in (other, named, named)], len(upstream.heads)
-        # A 302 may follow an effect.
-        assert seen == (([302] * 3, 1) if status == 302 else ([status, 201, 201], 2))
+        # On the key's own route, a 302 may follow an effect.
+        assert seen == (([302] * 3, 1) if (status, matched) == (302, other) else ([status, 201, 201], 2))
+
+
+def test_a_route_for_both_forms_stores_a_redirect_between_them():
+    routes = route(match={"path_prefix": "/pay"}, cluster="app", idempotency={"store": "keys"})
+    with app(script=lambda exchange: exchange.reply(301, fields=[(b"Location", b"/pay/")])) as upstream, \
+         Sidecar(routes + cluster("app", upstream.port) + STORE) as sidecar:
+        assert [pay(sidecar, "/pay").status for _ in range(2)] == [301, 301] and len(upstream.heads) == 1
 
 
 # ---- the admin port ----------------------------------------------------------------------------------------

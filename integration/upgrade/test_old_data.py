@@ -11,6 +11,7 @@ from harness.sidecar import listener, run
 def data(tmp_path_factory):
     directory = tmp_path_factory.mktemp("data")
     with tarfile.open(old_data.ARCHIVE) as archive:
+        archive.extraction_filter = getattr(tarfile, "data_filter", None)  # since Python 3.11.4
         archive.extractall(directory)
     return directory
 

@@ -84,15 +84,24 @@ bool in_flight_upstream(const Request& request, const http::ResponseHead& head) 
            (head.status == 504 && head.find("Proxy-Status") != nullptr);
 }
 
-// True if the application asks for the same request at the path's other form, where the key must be free. A
-// 302 or 303 does not count, because forms get those after their effect.
+// Returns "b" for "/a/b", and "b/" for "/a/b/". A Location may be relative, or have a prefix of a proxy.
+std::string_view last_segment(std::string_view url) {
+    url = url.substr(0, url.find_first_of("?#"));
+    return url.substr(url.rfind('/', url.size() - 2) + 1);
+}
+
+// True if the application asks for the same request at the path's other form, where the key must be free.
 bool redirects_to_other_form(const Request& request, const http::ResponseHead& head) {
-    if (head.status != 301 && head.status != 307 && head.status != 308) return false;
-    std::string_view path = head.value_of("Location");
-    path = path.substr(0, path.find_first_of("?#"));
-    if (const std::size_t host = path.find("//"); host != std::string_view::npos && host == path.find('/'))
-        path.remove_prefix(std::min(path.find('/', host + 2), path.size()));
-    return policy::differ_in_last_slash(path, request.head().path());
+    const bool borrowed = request.slash_route != nullptr;
+    // HTML forms get a 302 after their effect, so on the key's own route that response is stored.
+    if (head.status != 301 && head.status != 307 && head.status != 308 && !(head.status == 302 && borrowed))
+        return false;
+    const std::string_view path = request.head().path();
+    const config::MatchSettings& match = request.route->settings->match;
+    // If one route matches both forms, only its `not_executed` decides.
+    const bool one_form = !match.path.empty() || (path.ends_with('/') && match.path_prefix == path);
+    return (borrowed || one_form) &&
+           policy::differ_in_last_slash(last_segment(head.value_of("Location")), last_segment(path));
 }
 
 // A response that says "not executed" says nothing about another attempt, and a replay would hide that
