@@ -20,7 +20,8 @@ STATIC = b"".join(b"line %d\n" % number for number in range(20000))
 COMMANDS = {
     "node": "env PORT={port} node server.js",
     "gunicorn": "gunicorn --bind 127.0.0.1:{port} mysite.wsgi",
-    "uvicorn": "uvicorn --port {port} main:app",
+    # Where httptools is installed, uvicorn would take it, and would merge trailers into the head.
+    "uvicorn": "uvicorn --http h11 --port {port} main:app",
     "apache": "apache2 -d . -f apache2.conf -DFOREGROUND",
     "puma": "puma --bind tcp://127.0.0.1:{port}",
     "tomcat": "env CATALINA_BASE=. catalina.sh run",
