@@ -1,5 +1,6 @@
 pkg_check_modules(CRYPTO REQUIRED IMPORTED_TARGET GLOBAL libcrypto)
 outrider_layer(outrider_base ${OUTRIDER_SPDLOG} Threads::Threads PkgConfig::CRYPTO)
+add_subdirectory(json)
 add_subdirectory(tls)
 add_subdirectory(uv)
 add_subdirectory(http)

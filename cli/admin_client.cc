@@ -5,9 +5,9 @@
 #include "base/bytes.h"
 #include "base/uv/acceptor.h"
 #include "config/load_admin.h"
-#include "config/source.h"
-#include "config/syntax.h"
-#include "proxy/pod.h"
+#include "config/text/source.h"
+#include "config/text/syntax.h"
+#include "proxy/server/pod.h"
 
 namespace outrider::cli {
 

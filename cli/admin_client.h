@@ -7,7 +7,7 @@
 #include "base/time.h"
 #include "cli/commands.h"
 #include "cli/http_call.h"
-#include "config/settings.h"
+#include "config/settings/settings.h"
 
 namespace CLI {
 class App;

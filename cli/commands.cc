@@ -20,12 +20,12 @@
 #include "cli/admin_client.h"
 #include "cli/inject/inject.h"
 #include "cli/postgres_schema.h"
-#include "config/control_settings.h"
 #include "config/load.h"
+#include "config/load_control.h"
 #include "config/schema.h"
-#include "config/source.h"
+#include "config/text/source.h"
 #include "control/node/control_process.h"
-#include "proxy/server.h"
+#include "proxy/server/server.h"
 
 namespace outrider::cli {
 

@@ -4,7 +4,7 @@
 #include <utility>
 
 #include "base/uv/loop.h"
-#include "config/syntax.h"
+#include "config/text/syntax.h"
 
 namespace outrider::cli {
 

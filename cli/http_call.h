@@ -7,7 +7,7 @@
 
 #include "base/http2/fetch.h"
 #include "base/result.h"
-#include "config/settings.h"
+#include "config/settings/settings.h"
 
 namespace outrider::cli {
 

@@ -16,8 +16,8 @@
 #include "cli/exec/exec.h"
 #include "cli/inject/inject.h"
 #include "cli/keys.h"
-#include "config/syntax.h"
-#include "control/leadership/exec_protocol.h"
+#include "config/text/syntax.h"
+#include "control/leadership/exec/exec_protocol.h"
 
 #ifndef OUTRIDER_VERSION
 #define OUTRIDER_VERSION "0.0.0"

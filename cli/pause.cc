@@ -1,8 +1,6 @@
 // `outrider pause` asks the sidecar to hold requests, runs a command, and waits until the sidecar has
-// resumed. The sidecar keeps all deadlines (filters/policy/pause.h), so it also resumes if this process is
-// killed.
-#include "filters/policy/pause.h"
-
+// resumed. The sidecar keeps all deadlines (proxy/request/pause_policy.h), so it also resumes if this process
+// is killed.
 #include <algorithm>
 #include <cerrno>
 #include <chrono>
@@ -24,6 +22,7 @@
 #include "base/uv/loop.h"
 #include "cli/admin_client.h"
 #include "cli/commands.h"
+#include "proxy/request/pause_policy.h"
 
 namespace outrider::cli {
 

@@ -49,6 +49,17 @@ function(outrider_subfolders)
   endforeach()
 endfunction()
 
+# outrider_sources(VARIABLE PATTERN): the matching files of this folder, and of its subfolders that have no CMakeLists.txt.
+function(outrider_sources variable pattern)
+  file(GLOB sources CONFIGURE_DEPENDS RELATIVE ${CMAKE_CURRENT_SOURCE_DIR} ${pattern} */${pattern})
+  file(GLOB lists RELATIVE ${CMAKE_CURRENT_SOURCE_DIR} */CMakeLists.txt)
+  foreach(list IN LISTS lists)
+    get_filename_component(folder ${list} DIRECTORY)
+    list(FILTER sources EXCLUDE REGEX "^${folder}/")
+  endforeach()
+  set(${variable} ${sources} PARENT_SCOPE)
+endfunction()
+
 # outrider_layer(NAME LINKS… [COLD [PATH…]] [HOT PATH…]): a static library of every .cc in this folder, and in its
 # subfolders that have no CMakeLists.txt. A new file needs no edit.
 #
@@ -58,14 +69,10 @@ function(outrider_layer name)
   cmake_parse_arguments(PARSE_ARGV 1 LAYER "" "" "COLD;HOT")
   list(JOIN LAYER_COLD "|" cold_paths)
   list(JOIN LAYER_HOT "|" hot_paths)
-  file(GLOB sources CONFIGURE_DEPENDS RELATIVE ${CMAKE_CURRENT_SOURCE_DIR} *.cc */*.cc)
+  outrider_sources(sources *.cc)
   set(hot)
   set(cold)
   foreach(source IN LISTS sources)
-    get_filename_component(folder ${source} DIRECTORY)
-    if(folder AND EXISTS ${CMAKE_CURRENT_SOURCE_DIR}/${folder}/CMakeLists.txt)
-      continue()
-    endif()
     set(kind hot)
     if("COLD" IN_LIST ARGN AND source MATCHES "^(${cold_paths})." AND NOT (hot_paths AND source MATCHES "^(${hot_paths})"))
       set(kind cold)

@@ -28,14 +28,14 @@ function(outrider_add_test name)
 endfunction()
 
 # outrider_test(NAME [THREADS] LINKS… [SECOND PATTERN…] [LONG PATTERN…]): one GoogleTest program of every *_test.cc
-# directly in this folder. The patterns are those of --gtest_filter.
+# in this folder, and in its subfolders that have no CMakeLists.txt. The patterns are those of --gtest_filter.
 #
 #   THREADS   The code runs on more than one thread.
 #   SECOND    These tests race a real timer, or start etcd. They are NAME.second, in the second tier.
 #   LONG      These tests compute for long. Under a sanitizer they are NAME.long, which is nightly.
 function(outrider_test name)
   cmake_parse_arguments(PARSE_ARGV 1 TEST "THREADS" "" "SECOND;LONG")
-  file(GLOB sources CONFIGURE_DEPENDS ${CMAKE_CURRENT_SOURCE_DIR}/*_test.cc)
+  outrider_sources(sources *_test.cc)
   add_executable(${name} ${sources})
   add_dependencies(all_tests ${name})
   # The code under test is optimised, but the tests are not. That nearly halves their compile time.

@@ -4,19 +4,19 @@
 #include <span>
 
 #include "base/process_limits.h"
-#include "config/control_settings.h"
-#include "config/diagnostics.h"
-#include "config/document.h"
-#include "config/field_reader.h"
 #include "config/load_admin.h"
-#include "config/reader.h"
+#include "config/load_control.h"
 #include "config/resources.h"
 #include "config/rules/rules.h"
+#include "config/rules/validate.h"
 #include "config/schema.h"
 #include "config/sections.h"
-#include "config/source.h"
-#include "config/validate.h"
-#include "config/variables.h"
+#include "config/text/diagnostics.h"
+#include "config/text/document.h"
+#include "config/text/field_reader.h"
+#include "config/text/reader.h"
+#include "config/text/source.h"
+#include "config/text/variables.h"
 
 namespace outrider::config {
 namespace {

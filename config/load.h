@@ -7,37 +7,21 @@
 //   * The file is read once. Loading opens no socket and resolves no name.
 #pragma once
 
-#include <cstdint>
-#include <functional>
 #include <optional>
 #include <string>
 #include <string_view>
 #include <vector>
 
-#include "config/settings.h"
+#include "config/settings/settings.h"
+#include "config/text/diagnostics.h"
+#include "config/text/environment.h"
 
 namespace outrider::config {
-
-struct Diagnostic {
-    enum class Severity : std::uint8_t { kError, kWarning };
-    Severity severity = Severity::kError;
-    std::string file;
-    // Lines and columns (in characters) count from 1. Both are 0 for the whole file, e.g. an unreadable one.
-    unsigned line = 0;
-    unsigned column = 0;
-    std::string key;  // empty for syntax errors
-    std::string reason;
-};
-// Returns one printable line: "file:line:col: key: reason" or "file:line:col: warning: key: reason".
-std::string to_string(const Diagnostic& d);
 
 struct LoadResult {
     std::optional<Settings> settings;
     std::vector<Diagnostic> diagnostics;  // in file order
 };
-
-// Returns an environment variable, or nothing when it is unset. Tests inject a fake environment.
-using EnvLookup = std::function<std::optional<std::string>(const std::string&)>;
 
 // `host_name` is the default of node.name. Default bounds follow `memory_limit` (resources.h).
 LoadResult parse(std::string_view text, const std::string& file_name, const EnvLookup& env,

@@ -8,7 +8,7 @@
 #include <string>
 
 #include "base/result.h"
-#include "config/settings.h"
+#include "config/settings/settings.h"
 
 namespace outrider::config {
 

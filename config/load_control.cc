@@ -1,16 +1,17 @@
 // Loads a control-plane node's file: [control], [tls], [admin] and [log].
+#include "config/load_control.h"
+
 #include <algorithm>
 
 #include "base/process_limits.h"
-#include "config/control_settings.h"
-#include "config/diagnostics.h"
-#include "config/document.h"
-#include "config/field_reader.h"
-#include "config/reader.h"
 #include "config/resources.h"
-#include "config/settings.h"
-#include "config/source.h"
-#include "config/syntax.h"
+#include "config/settings/settings.h"
+#include "config/text/diagnostics.h"
+#include "config/text/document.h"
+#include "config/text/field_reader.h"
+#include "config/text/reader.h"
+#include "config/text/source.h"
+#include "config/text/syntax.h"
 
 namespace outrider::config {
 namespace {

@@ -4,12 +4,12 @@
 #include <map>
 #include <set>
 
-#include "config/environment.h"
 #include "config/resources.h"
+#include "config/rules/shadowed_routes.h"
+#include "config/rules/validate.h"
 #include "config/sections.h"
-#include "config/shadowed_routes.h"
-#include "config/validate.h"
-#include "config/variables.h"
+#include "config/text/environment.h"
+#include "config/text/variables.h"
 #include "config/version_text.h"
 
 namespace outrider::config {

@@ -8,8 +8,8 @@
 #include <optional>
 
 #include "base/units.h"
-#include "config/diagnostics.h"
-#include "config/settings.h"
+#include "config/settings/settings.h"
+#include "config/text/diagnostics.h"
 
 namespace outrider::config {
 

@@ -4,8 +4,8 @@
 #include <vector>
 
 #include "base/bytes.h"
-#include "config/field_printer.h"
-#include "config/settings.h"
+#include "config/settings/settings.h"
+#include "config/text/field_printer.h"
 
 namespace outrider::config {
 namespace {

@@ -4,7 +4,7 @@
 #include <map>
 #include <string>
 
-#include "config/reader.h"
+#include "config/text/reader.h"
 
 namespace outrider::config {
 

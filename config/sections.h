@@ -4,8 +4,8 @@
 
 #include <string>
 
-#include "config/reader.h"
-#include "config/settings.h"
+#include "config/settings/settings.h"
+#include "config/text/reader.h"
 
 namespace outrider::config {
 

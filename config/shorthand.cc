@@ -4,11 +4,11 @@
 #include <string_view>
 
 #include "base/bytes.h"
-#include "config/environment.h"
-#include "config/field_printer.h"
-#include "config/postgres_url.h"
-#include "config/redis_url.h"
-#include "config/syntax.h"
+#include "config/text/environment.h"
+#include "config/text/field_printer.h"
+#include "config/text/postgres_url.h"
+#include "config/text/redis_url.h"
+#include "config/text/syntax.h"
 
 namespace outrider::config {
 namespace {

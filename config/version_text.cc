@@ -4,13 +4,13 @@
 #include <deque>
 #include <map>
 
-#include "config/credentials.h"
-#include "config/environment.h"
-#include "config/field_printer.h"
 #include "config/sections.h"
-#include "config/source.h"
-#include "config/suggest.h"
-#include "config/syntax.h"
+#include "config/text/credentials.h"
+#include "config/text/environment.h"
+#include "config/text/field_printer.h"
+#include "config/text/source.h"
+#include "config/text/suggest.h"
+#include "config/text/syntax.h"
 
 namespace outrider::config {
 namespace {

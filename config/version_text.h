@@ -8,8 +8,8 @@
 #include <string_view>
 #include <vector>
 
-#include "config/document.h"
-#include "config/safeties.h"
+#include "config/guardrails.h"
+#include "config/text/document.h"
 
 namespace outrider::config {
 

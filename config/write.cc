@@ -4,9 +4,9 @@
 #include <string_view>
 #include <vector>
 
-#include "config/diagnostics.h"
-#include "config/field_printer.h"
 #include "config/load.h"
+#include "config/text/diagnostics.h"
+#include "config/text/field_printer.h"
 
 namespace outrider::config {
 namespace {

@@ -1,6 +1,6 @@
 // Computes the time limit of an exchange: the smaller of the route's timeout and Outrider-Deadline-Ms. Only
 // trusted listeners honor that field. Each upstream attempt carries the time that remains at its start.
-#include "filters/policy/deadline.h"
+#include "filters/limits/deadline.h"
 
 #include <algorithm>
 

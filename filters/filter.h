@@ -17,7 +17,7 @@
 #include "base/http/message.h"
 #include "base/random.h"
 #include "base/time.h"
-#include "config/settings.h"
+#include "config/settings/settings.h"
 #include "filters/flags.h"
 #include "filters/head_edits.h"
 #include "filters/idempotency/rules/key.h"
@@ -107,7 +107,7 @@ struct Context {
     Additions response_fields;
 
     Flags flags;
-    bool dropped_forwarding = false;  // see proxy/dropped_forwarding.h
+    bool dropped_forwarding = false;  // see proxy/snapshot/dropped_forwarding.h
     KeyOutcome key_outcome = KeyOutcome::kNone;
     // Says why the request has no key, if that suggests a mistake in the route's `key`. Lives in the arena.
     std::string_view why_keyless;
@@ -139,7 +139,7 @@ struct Pause {
 };
 // The chain waits for the whole body, in which the idempotency key is. The same filter then runs again.
 struct NeedBody {};
-// Why a request is refused. proxy/request/problem.h maps each reason to a response.
+// Why a request is refused. proxy/failure/problem.h maps each reason to a response.
 enum class Refusal : std::uint8_t {
     kNoRangesKey,
     kRateLimited,

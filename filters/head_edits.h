@@ -2,7 +2,7 @@
 // fields are added.
 //
 // Invariant: the received head never changes. So a copy of the edits is a branch: a request can return to
-// that copy and pass other filters (proxy/request/leader_layer.h).
+// that copy and pass other filters (proxy/layers/leader_layer.h).
 #pragma once
 
 #include <cstddef>

@@ -1,5 +1,5 @@
 // Reads a request's idempotency key and computes a digest of the key and its sender. The idempotency layer
-// then claims the key in the store (proxy/request/idempotency_layer.h).
+// then claims the key in the store (proxy/layers/idempotency_layer.h).
 #include <algorithm>
 #include <memory>
 #include <new>
@@ -9,10 +9,10 @@
 #include <vector>
 
 #include "base/bytes.h"
-#include "config/syntax.h"
+#include "base/json/body_values.h"
+#include "config/text/syntax.h"
 #include "filters/filter.h"
 #include "filters/idempotency/rules/key.h"
-#include "filters/policy/body_values.h"
 #include "filters/request_identity.h"
 #include "filters/selector.h"
 

@@ -3,7 +3,7 @@
 #include <string>
 
 #include "filters/filter.h"
-#include "filters/policy/key_ranges.h"
+#include "filters/routing/key_ranges.h"
 #include "filters/selector.h"
 
 namespace outrider::filters {

@@ -1,11 +1,11 @@
-// Enforces the route's rate limit (GCRA, filters/policy/rate_limit.h). A request over the limit gets 429 with
+// Enforces the route's rate limit (GCRA, filters/limits/rate_limit.h). A request over the limit gets 429 with
 // Retry-After and the fields of draft-ietf-httpapi-ratelimit-headers-10: RateLimit-Policy (q: the quota, w:
 // its window) and RateLimit (r: remaining quota, t: seconds until the next request is allowed).
 #include <cmath>
 #include <string>
 
 #include "filters/filter.h"
-#include "filters/rate_limiter.h"
+#include "filters/limits/rate_limiter.h"
 #include "filters/selector.h"
 
 namespace outrider::filters {

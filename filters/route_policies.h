@@ -10,12 +10,12 @@
 #include <mutex>
 #include <utility>
 
-#include "base/metrics.h"
+#include "base/metrics/metrics.h"
 #include "base/ref.h"
-#include "config/settings.h"
-#include "filters/policy/concurrency_limit.h"
-#include "filters/policy/latency_window.h"
-#include "filters/policy/retry_budget.h"
+#include "config/settings/settings.h"
+#include "filters/limits/concurrency_limit.h"
+#include "filters/retry/latency_window.h"
+#include "filters/retry/retry_budget.h"
 
 namespace outrider::filters {
 

@@ -8,7 +8,7 @@
 #include "base/cgi_name.h"
 #include "base/http/field_names.h"
 #include "base/url_path.h"
-#include "config/credentials.h"
+#include "config/text/credentials.h"
 
 namespace outrider::filters {
 namespace {

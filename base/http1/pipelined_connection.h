@@ -3,7 +3,7 @@
 //
 // This class is only the mechanism: bytes, framing, timeouts, and matching responses to handlers. A subclass
 // implements the hooks. It decides which requests are pipelined and what happens to them when the connection
-// ends (proxy/upstream/pipeline_driver.h, with the rules of filters/policy/pipeline.h).
+// ends (proxy/upstream/pipeline_driver.h, with the rules of proxy/upstream/pipeline.h).
 //
 // Requests are collected and written once at the end of the loop's turn, so one turn costs one system call.
 // Each request is appended whole between push() and request_written(). Requests wait in the buffer while the

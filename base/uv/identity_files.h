@@ -12,7 +12,7 @@
 #include <optional>
 #include <string>
 
-#include "base/metrics.h"
+#include "base/metrics/metrics.h"
 #include "base/tls/context.h"
 #include "base/uv/loop.h"
 

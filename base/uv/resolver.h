@@ -9,7 +9,7 @@
 //     domain (c-ares doubles the time with each try).
 //   * close() cancels everything at once. The loop must turn once more before it is closed, so that libuv can
 //     close the handles. An idle resolver does not keep the loop alive.
-//   * There is no cache: the caller decides when to resolve again (filters/policy/dns_refresh.h).
+//   * There is no cache: the caller decides when to resolve again (proxy/discovery/dns_refresh.h).
 //   * /etc/resolv.conf (servers, search domains, ndots) is read once, at construction. /etc/hosts is read at
 //     each look-up.
 #pragma once

@@ -35,7 +35,7 @@ struct SocketAddress {
 
     // `ip` may also be "unix:/path"; the port is then ignored.
     static Result<SocketAddress> parse(const std::string& ip, std::uint16_t port);
-    // Takes a literal address, or "localhost", which is 127.0.0.1 (config/syntax.h).
+    // Takes a literal address, or "localhost", which is 127.0.0.1 (config/text/syntax.h).
     static Result<SocketAddress> to_listen(const std::string& host, std::uint16_t port) {
         return parse(host == "localhost" ? "127.0.0.1" : host, port);
     }

@@ -7,7 +7,7 @@
 #include "base/log.h"
 #include "base/units.h"
 #include "base/uv/identity_files.h"
-#include "config/source.h"
+#include "config/text/source.h"
 #include "control/client/client.h"
 
 namespace outrider::cli {

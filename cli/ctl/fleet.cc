@@ -5,8 +5,8 @@
 #include <fmt/ranges.h>
 
 #include "cli/ctl/run.h"
-#include "config/settings.h"
-#include "config/syntax.h"
+#include "config/settings/settings.h"
+#include "config/text/syntax.h"
 #include "control/client/transact.h"
 
 namespace outrider::cli {

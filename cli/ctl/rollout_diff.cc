@@ -7,7 +7,7 @@
 #include <fmt/ranges.h>
 
 #include "base/printable.h"
-#include "config/source.h"
+#include "config/text/source.h"
 #include "control/client/transact.h"
 #include "proxy/admin/admin_reply.h"
 

@@ -9,7 +9,7 @@
 #include "base/units.h"
 #include "cli/admin_client.h"
 #include "cli/ctl/run.h"
-#include "config/syntax.h"
+#include "config/text/syntax.h"
 
 namespace outrider::cli {
 

@@ -13,8 +13,8 @@
 #include "base/wal/posix_files.h"
 #include "cli/ctl/ctl.h"
 #include "cli/http_call.h"
-#include "config/control_settings.h"
-#include "config/syntax.h"
+#include "config/load_control.h"
+#include "config/text/syntax.h"
 #include "control/client/wire.h"
 #include "control/node/storage/backup.h"
 

@@ -22,8 +22,8 @@
 #include "cli/admin_client.h"
 #include "cli/exec/descendants.h"
 #include "cli/exec/program.h"
-#include "config/syntax.h"
-#include "control/leadership/wrapper.h"
+#include "config/text/syntax.h"
+#include "control/leadership/exec/wrapper.h"
 
 namespace outrider::cli {
 

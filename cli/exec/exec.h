@@ -1,4 +1,5 @@
-// `outrider exec` runs a program only while its sidecar leads. control/leadership/wrapper.h has the rules.
+// `outrider exec` runs a program only while its sidecar leads. control/leadership/exec/wrapper.h has the
+// rules.
 #pragma once
 
 #include <string>

@@ -7,7 +7,7 @@
 #include "cli/inject/ports.h"
 #include "cli/inject/sidecar_file.h"
 #include "cli/inject/wrapping.h"
-#include "config/syntax.h"
+#include "config/text/syntax.h"
 
 namespace outrider::cli {
 namespace {

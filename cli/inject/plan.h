@@ -9,7 +9,7 @@
 #include "base/time.h"
 #include "cli/inject/inject.h"
 #include "cli/inject/workload.h"
-#include "config/settings.h"
+#include "config/settings/settings.h"
 
 namespace outrider::cli {
 

@@ -7,7 +7,7 @@
 
 #include "base/bytes.h"
 #include "cli/inject/wrapping.h"
-#include "config/syntax.h"
+#include "config/text/syntax.h"
 
 namespace outrider::cli {
 namespace {

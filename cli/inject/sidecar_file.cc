@@ -9,10 +9,10 @@
 #include "base/sha256.h"
 #include "base/units.h"
 #include "cli/inject/ports.h"
-#include "config/environment.h"
-#include "config/field_printer.h"
 #include "config/load.h"
-#include "config/syntax.h"
+#include "config/text/environment.h"
+#include "config/text/field_printer.h"
+#include "config/text/syntax.h"
 
 namespace outrider::cli {
 namespace {

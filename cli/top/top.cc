@@ -11,7 +11,7 @@
 #include "cli/commands.h"
 #include "cli/top/terminal.h"
 #include "cli/top/view.h"
-#include "config/syntax.h"
+#include "config/text/syntax.h"
 
 namespace outrider::cli {
 

@@ -11,8 +11,8 @@
 #include <utility>
 #include <vector>
 
-#include "config/reader.h"
-#include "config/settings.h"
+#include "config/settings/settings.h"
+#include "config/text/reader.h"
 
 namespace outrider::config {
 

@@ -8,9 +8,9 @@
 #include <utility>
 #include <vector>
 
-#include "config/fields.h"
 #include "config/settings/tls.h"
-#include "config/syntax.h"
+#include "config/text/fields.h"
+#include "config/text/syntax.h"
 
 namespace outrider::config {
 

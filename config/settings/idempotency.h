@@ -9,10 +9,10 @@
 
 #include "base/bytes.h"
 #include "base/tls/caller.h"
-#include "config/fields.h"
-#include "config/postgres_url.h"
-#include "config/redis_url.h"
-#include "config/syntax.h"
+#include "config/text/fields.h"
+#include "config/text/postgres_url.h"
+#include "config/text/redis_url.h"
+#include "config/text/syntax.h"
 
 namespace outrider::config {
 

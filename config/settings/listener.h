@@ -5,10 +5,10 @@
 #include <string>
 #include <vector>
 
-#include "config/fields.h"
-#include "config/network.h"
 #include "config/settings/tls.h"
-#include "config/syntax.h"
+#include "config/text/fields.h"
+#include "config/text/network.h"
+#include "config/text/syntax.h"
 
 namespace outrider::config {
 

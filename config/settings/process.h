@@ -6,8 +6,8 @@
 #include <string>
 #include <string_view>
 
-#include "config/fields.h"
-#include "config/syntax.h"
+#include "config/text/fields.h"
+#include "config/text/syntax.h"
 
 namespace outrider::config {
 

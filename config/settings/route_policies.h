@@ -7,8 +7,8 @@
 #include <string>
 #include <vector>
 
-#include "config/fields.h"
-#include "config/syntax.h"
+#include "config/text/fields.h"
+#include "config/text/syntax.h"
 
 namespace outrider::config {
 

@@ -6,8 +6,8 @@
 
 #include "base/tls/caller.h"
 #include "base/tls/options.h"
-#include "config/fields.h"
-#include "config/syntax.h"
+#include "config/text/fields.h"
+#include "config/text/syntax.h"
 
 namespace outrider::config {
 

@@ -11,8 +11,8 @@
 #include <unistd.h>
 
 #include "base/log.h"
-#include "base/metrics.h"
-#include "base/process_metrics.h"
+#include "base/metrics/metrics.h"
+#include "base/metrics/process_metrics.h"
 #include "base/uv/acceptor.h"
 #include "base/uv/loop.h"
 #include "base/wal/posix_files.h"

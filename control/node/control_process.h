@@ -3,7 +3,7 @@
 
 #include <string>
 
-#include "config/control_settings.h"
+#include "config/settings/control.h"
 
 namespace outrider::node {
 

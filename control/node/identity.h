@@ -15,7 +15,7 @@
 #include <vector>
 
 #include "base/result.h"
-#include "config/control_settings.h"
+#include "config/settings/control.h"
 #include "control/node/storage/log_records.h"
 #include "control/raft/types.h"
 

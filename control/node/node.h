@@ -35,8 +35,8 @@
 #include <utility>
 #include <vector>
 
-#include "base/metrics.h"
-#include "config/control_settings.h"
+#include "base/metrics/metrics.h"
+#include "config/settings/control.h"
 #include "control/node/alarm.h"
 #include "control/node/environment.h"
 #include "control/node/peers/bootstrap.h"

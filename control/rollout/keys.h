@@ -60,7 +60,7 @@ struct Registration {
     bool ready = false;
 };
 
-// Counts requests by their outcome (proxy/request/outcome.h). The rest succeeded.
+// Counts requests by their outcome (proxy/failure/outcome.h). The rest succeeded.
 struct Tally {
     std::uint64_t requests = 0;
     std::uint64_t failures = 0;

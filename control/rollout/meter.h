@@ -10,7 +10,7 @@
 
 namespace outrider::rollout {
 
-// Counts one route's requests by outcome, as proxy/request/outcome.h defines them. The rest succeeded.
+// Counts one route's requests by outcome, as proxy/failure/outcome.h defines them. The rest succeeded.
 struct RouteTotals {
     std::uint64_t requests = 0;
     std::uint64_t redirects = 0;

@@ -4,10 +4,10 @@
 #include <memory>
 #include <string>
 
-#include "base/metrics.h"
+#include "base/metrics/metrics.h"
 #include "base/result.h"
 #include "base/uv/loop.h"
-#include "config/settings.h"
+#include "config/settings/settings.h"
 #include "filters/idempotency/store.h"
 
 namespace outrider::idempotency {

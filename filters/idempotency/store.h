@@ -22,7 +22,7 @@
 #include <variant>
 #include <vector>
 
-#include "base/metrics.h"
+#include "base/metrics/metrics.h"
 #include "base/result.h"
 #include "base/time.h"
 #include "base/uv/loop.h"

@@ -1,6 +1,6 @@
 """A rollout removes no safety unasked, and stores no secret (docs/recipes/rollouts.md, "Safeties").
 
-tests/config/safeties_test.cc has the ways to lose a safety.
+tests/config/guardrails_test.cc has the ways to lose a safety.
 """
 import json
 import signal

@@ -13,7 +13,7 @@
 #include "base/log.h"
 #include "proxy/admin/admin_reply.h"
 #include "proxy/admin/overview.h"
-#include "proxy/server.h"
+#include "proxy/server/server.h"
 
 namespace outrider::proxy {
 

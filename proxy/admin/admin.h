@@ -25,7 +25,7 @@
 
 #include "base/http2/server.h"
 #include "base/result.h"
-#include "config/settings.h"
+#include "config/settings/settings.h"
 
 namespace outrider::proxy {
 

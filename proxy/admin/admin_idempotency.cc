@@ -11,7 +11,7 @@
 #include "proxy/admin/admin_reply.h"
 #include "proxy/admin/key_search.h"
 #include "proxy/admin/store_monitor.h"
-#include "proxy/server.h"
+#include "proxy/server/server.h"
 
 namespace outrider::proxy {
 

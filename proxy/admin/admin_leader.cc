@@ -5,10 +5,10 @@
 
 #include "base/http/message.h"
 #include "base/units.h"
-#include "config/syntax.h"
+#include "config/text/syntax.h"
 #include "proxy/admin/admin.h"
 #include "proxy/admin/admin_reply.h"
-#include "proxy/server.h"
+#include "proxy/server/server.h"
 
 namespace outrider::proxy {
 

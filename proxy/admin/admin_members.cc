@@ -7,10 +7,10 @@
 #include "base/bytes.h"
 #include "base/log.h"
 #include "base/units.h"
-#include "config/syntax.h"
+#include "config/text/syntax.h"
 #include "proxy/admin/admin_reply.h"
 #include "proxy/gossip/gossip.h"
-#include "proxy/server.h"
+#include "proxy/server/server.h"
 
 namespace outrider::proxy {
 

@@ -7,14 +7,14 @@
 #include <unistd.h>
 
 #include "base/log.h"
-#include "base/metrics.h"
-#include "config/document.h"
+#include "base/metrics/metrics.h"
 #include "config/load.h"
-#include "config/syntax.h"
+#include "config/text/document.h"
+#include "config/text/syntax.h"
 #include "proxy/admin/admin.h"
 #include "proxy/admin/admin_reply.h"
 #include "proxy/admin/overview.h"
-#include "proxy/server.h"
+#include "proxy/server/server.h"
 
 #ifndef OUTRIDER_VERSION
 #define OUTRIDER_VERSION "0.0.0"

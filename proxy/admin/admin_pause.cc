@@ -8,7 +8,7 @@
 #include "base/units.h"
 #include "proxy/admin/admin.h"
 #include "proxy/admin/admin_reply.h"
-#include "proxy/server.h"
+#include "proxy/server/server.h"
 
 namespace outrider::proxy {
 

@@ -7,7 +7,7 @@
 
 #include "base/http/message.h"
 #include "base/page/page.h"
-#include "proxy/request/problem.h"
+#include "proxy/failure/problem.h"
 
 namespace outrider::proxy {
 

@@ -2,7 +2,7 @@
 #include "proxy/admin/admin.h"
 #include "proxy/admin/admin_reply.h"
 #include "proxy/rollout/rollouts.h"
-#include "proxy/server.h"
+#include "proxy/server/server.h"
 
 namespace outrider::proxy {
 

@@ -5,11 +5,11 @@
 #include "control/rollout/own_files.h"
 #include "proxy/admin/key_search.h"
 #include "proxy/gossip/gossip.h"
+#include "proxy/health/cluster_health.h"
 #include "proxy/leadership/election_backend.h"
-#include "proxy/leadership/leader_cluster.h"
 #include "proxy/rollout/rollouts.h"
-#include "proxy/server.h"
-#include "proxy/upstream/cluster_health.h"
+#include "proxy/server/server.h"
+#include "proxy/snapshot/leader_cluster.h"
 
 namespace outrider::proxy {
 

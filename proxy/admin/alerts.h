@@ -9,18 +9,9 @@
 #include "base/time.h"
 #include "proxy/admin/admin_reply.h"
 #include "proxy/admin/store_monitor.h"
+#include "proxy/telemetry/alert.h"
 
 namespace outrider::proxy {
-
-struct Alert {
-    std::string id;        // stable while the alert lasts
-    bool failing = false;  // requests fail because of it
-    std::string what;
-    std::string action;
-    std::vector<std::string> details{};
-    std::optional<WallTime> since{};  // where the source knows
-    Duration grace{0};                // younger alerts are hidden
-};
 
 // Returns "1 request" or "2 requests".
 std::string count_of(std::uint64_t n, const std::string& noun);

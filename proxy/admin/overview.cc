@@ -4,7 +4,7 @@
 
 #include "base/uv/acceptor.h"
 #include "proxy/admin/traffic_alerts.h"
-#include "proxy/server.h"
+#include "proxy/server/server.h"
 
 namespace outrider::proxy {
 

@@ -11,7 +11,7 @@
 
 #include "base/log.h"
 #include "proxy/admin/key_search.h"
-#include "proxy/stores.h"
+#include "proxy/server/stores.h"
 
 namespace outrider::proxy {
 

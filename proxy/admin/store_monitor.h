@@ -15,7 +15,7 @@
 #include <string>
 #include <vector>
 
-#include "base/metrics.h"
+#include "base/metrics/metrics.h"
 #include "base/time.h"
 #include "filters/idempotency/store.h"
 #include "proxy/admin/admin_reply.h"

@@ -5,7 +5,7 @@
 
 #include <fmt/format.h>
 
-#include "proxy/request/cure.h"
+#include "proxy/failure/hint.h"
 
 namespace outrider::proxy {
 

@@ -4,7 +4,7 @@
 
 #include "base/log.h"
 #include "base/sha256.h"
-#include "config/syntax.h"
+#include "config/text/syntax.h"
 #include "control/swim/wire.h"
 
 namespace outrider::proxy {

@@ -11,10 +11,10 @@
 #include <set>
 #include <string>
 
-#include "base/metrics.h"
+#include "base/metrics/metrics.h"
 #include "control/mesh/port.h"
 #include "control/swim/swim.h"
-#include "proxy/upstream/discovery.h"
+#include "proxy/discovery/discovery.h"
 
 namespace outrider::proxy {
 

@@ -8,7 +8,7 @@
 
 #include "base/bytes.h"
 #include "base/uv/acceptor.h"
-#include "config/source.h"
+#include "config/text/source.h"
 
 namespace outrider::kubernetes {
 

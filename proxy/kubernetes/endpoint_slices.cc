@@ -6,7 +6,7 @@
 #include <fmt/format.h>
 #include <nlohmann/json.hpp>
 
-#include "config/syntax.h"
+#include "config/text/syntax.h"
 
 namespace outrider::kubernetes {
 

@@ -26,7 +26,7 @@
 
 #include <nlohmann/json_fwd.hpp>
 
-#include "config/values.h"
+#include "config/text/values.h"
 
 namespace outrider::kubernetes {
 

@@ -11,7 +11,7 @@
 
 #include "base/result.h"
 #include "base/uv/loop.h"
-#include "config/settings.h"
+#include "config/settings/settings.h"
 #include "control/client/client.h"
 #include "control/leadership/candidacy.h"
 #include "control/leadership/member_status.h"

@@ -8,7 +8,7 @@
 #include "base/log.h"
 #include "base/sha256.h"
 #include "base/uv/acceptor.h"
-#include "config/syntax.h"
+#include "config/text/syntax.h"
 
 namespace outrider::proxy {
 

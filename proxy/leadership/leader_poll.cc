@@ -6,9 +6,9 @@
 
 #include "base/http/field_names.h"
 #include "base/http2/fetch.h"
-#include "config/tls_modes.h"
-#include "control/leadership/reachability.h"
-#include "proxy/leadership/leader_cluster.h"
+#include "config/rules/tls_modes.h"
+#include "control/leadership/handover/reachability.h"
+#include "proxy/snapshot/leader_cluster.h"
 
 namespace outrider::proxy {
 

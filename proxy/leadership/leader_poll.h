@@ -13,9 +13,9 @@
 
 #include "base/http2/fetch.h"
 #include "base/uv/loop.h"
-#include "config/settings.h"
-#include "proxy/leadership/leader_state.h"
-#include "proxy/snapshot.h"
+#include "config/settings/settings.h"
+#include "proxy/snapshot/leader_state.h"
+#include "proxy/snapshot/snapshot.h"
 
 namespace outrider::proxy {
 

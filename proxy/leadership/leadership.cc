@@ -5,7 +5,7 @@
 
 #include <fmt/format.h>
 
-#include "config/syntax.h"
+#include "config/text/syntax.h"
 #include "proxy/leadership/group.h"
 
 namespace outrider::proxy {

@@ -13,15 +13,15 @@
 
 #include "base/result.h"
 #include "base/uv/loop.h"
-#include "config/settings.h"
+#include "config/settings/settings.h"
 #include "control/client/client.h"
-#include "control/leadership/exec_protocol.h"
-#include "control/leadership/transfers.h"
-#include "proxy/leadership/leader_state.h"
+#include "control/leadership/exec/exec_protocol.h"
+#include "control/leadership/handover/transfers.h"
 #include "proxy/leadership/partitions.h"
 #include "proxy/leadership/reach_watch.h"
 #include "proxy/leadership/succession_runner.h"
 #include "proxy/leadership/token_files.h"
+#include "proxy/snapshot/leader_state.h"
 
 namespace outrider::proxy {
 

@@ -7,7 +7,7 @@
 
 #include "base/log.h"
 #include "base/uv/acceptor.h"
-#include "config/syntax.h"
+#include "config/text/syntax.h"
 #include "control/leadership/lease_election.h"
 #include "control/mesh/sealing.h"
 #include "proxy/kubernetes/api.h"

@@ -1,6 +1,6 @@
 #include "proxy/leadership/listener_address.h"
 
-#include "config/syntax.h"
+#include "config/text/syntax.h"
 
 namespace outrider::proxy {
 namespace {

@@ -11,7 +11,7 @@
 #include "base/http/grpc.h"
 #include "base/log.h"
 #include "base/uv/acceptor.h"
-#include "config/syntax.h"
+#include "config/text/syntax.h"
 #include "control/leadership/key_election.h"
 #include "proxy/leadership/election_backend.h"
 #include "proxy/leadership/listener_address.h"

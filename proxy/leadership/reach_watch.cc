@@ -6,7 +6,7 @@
 
 #include "base/http/field_names.h"
 #include "base/log.h"
-#include "config/syntax.h"
+#include "config/text/syntax.h"
 #include "proxy/leadership/listener_address.h"
 
 namespace outrider::proxy {

@@ -9,9 +9,9 @@
 #include <vector>
 
 #include "base/http2/fetch.h"
-#include "control/leadership/reachability.h"
+#include "control/leadership/handover/reachability.h"
 #include "proxy/leadership/election_backend.h"
-#include "proxy/leadership/leader_state.h"
+#include "proxy/snapshot/leader_state.h"
 
 namespace outrider::proxy {
 

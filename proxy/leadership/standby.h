@@ -7,8 +7,8 @@
 #include <vector>
 
 #include "control/leadership/candidacy.h"
-#include "control/leadership/cold_standby.h"
-#include "proxy/upstream/probe.h"
+#include "control/leadership/exec/cold_standby.h"
+#include "proxy/health/probe.h"
 
 namespace outrider::proxy {
 

@@ -7,10 +7,10 @@
 #include <string>
 #include <vector>
 
-#include "config/settings.h"
-#include "control/leadership/succession.h"
-#include "proxy/leadership/reads.h"
-#include "proxy/upstream/probe.h"
+#include "config/settings/settings.h"
+#include "control/leadership/handover/succession.h"
+#include "proxy/health/probe.h"
+#include "proxy/snapshot/reads.h"
 
 namespace outrider::proxy {
 

@@ -6,7 +6,7 @@
 #include "base/log.h"
 #include "base/uv/acceptor.h"
 #include "control/leadership/election.h"
-#include "control/leadership/status_exchange.h"
+#include "control/leadership/handover/status_exchange.h"
 #include "control/leadership/wire.h"
 #include "control/mesh/mesh.h"
 #include "proxy/leadership/election_backend.h"

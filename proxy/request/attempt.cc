@@ -3,8 +3,8 @@
 #include "base/bytes.h"
 #include "base/http/service_field.h"
 #include "proxy/request/call.h"
+#include "proxy/request/worker_context.h"
 #include "proxy/telemetry/trace_spans.h"
-#include "proxy/worker.h"
 
 namespace outrider::proxy {
 

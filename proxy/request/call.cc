@@ -3,11 +3,11 @@
 #include "proxy/request/call.h"
 
 #include "base/expect.h"
-#include "filters/policy/hedge.h"
-#include "filters/policy/pause.h"
+#include "filters/retry/hedge.h"
 #include "filters/selector.h"
 #include "proxy/request/mirror.h"
-#include "proxy/worker.h"
+#include "proxy/request/pause_policy.h"
+#include "proxy/request/worker_context.h"
 
 namespace outrider::proxy {
 
@@ -30,11 +30,11 @@ constexpr std::size_t kLateAttemptBytes = 16 * 1024;
 }  // namespace
 
 ResponseHandle CallLayer::handle(const Ref<Request>& request, ResponseSink& sink) {
-    return ResponseHandle(new (worker_.calls().take([] { return new Worker::CallMemory; }))
+    return ResponseHandle(new (worker_.calls().take([] { return new WorkerContext::CallMemory; }))
                               Call(worker_, request, sink));
 }
 
-Call::Call(Worker& worker, const Ref<Request>& request, ResponseSink& sink)
+Call::Call(WorkerContext& worker, const Ref<Request>& request, ResponseSink& sink)
     : worker_(worker), request_(request), hooks_(request->hooks), sink_(sink), first_(*this) {}
 
 Call::~Call() {
@@ -46,9 +46,9 @@ Call::~Call() {
 }
 
 void Call::leave() {
-    Worker& worker = worker_;
+    WorkerContext& worker = worker_;
     this->~Call();
-    worker.calls().give(reinterpret_cast<Worker::CallMemory*>(this));
+    worker.calls().give(reinterpret_cast<WorkerContext::CallMemory*>(this));
 }
 
 void Call::start() {

@@ -22,17 +22,17 @@
 #include "base/list.h"
 #include "base/log.h"
 #include "base/timer_wheel.h"
-#include "filters/policy/next_step.h"
-#include "filters/policy/stream_kind.h"
+#include "filters/retry/next_step.h"
 #include "proxy/request/attempt.h"
 #include "proxy/request/request.h"
 #include "proxy/request/response.h"
+#include "proxy/request/stream_kind.h"
 #include "proxy/upstream/upstream.h"
 
 namespace outrider::proxy {
 
 class Mirror;
-class Worker;
+class WorkerContext;
 
 struct AttemptOptions {
     bool fresh = false;     // needs a new connection
@@ -41,7 +41,7 @@ struct AttemptOptions {
 
 class Call final : public ResponseSource, private RequestBody::Reader, private Waiter, private Timer {
   public:
-    Call(Worker& worker, const Ref<Request>& request, ResponseSink& sink);
+    Call(WorkerContext& worker, const Ref<Request>& request, ResponseSink& sink);
     ~Call() override;
 
     void start() override;
@@ -49,13 +49,13 @@ class Call final : public ResponseSource, private RequestBody::Reader, private W
     void resume() override;
     void expire() override;
 
-    // Puts a call into Worker::open_calls(), from its start until its response ends or fails.
+    // Puts a call into WorkerContext::open_calls(), from its start until its response ends or fails.
     struct Link final : Linked {
         explicit Link(Call& of) : call(of) {}
         Call& call;
     };
 
-    // These serve the visitors of Worker::for_each_call().
+    // These serve the visitors of WorkerContext::for_each_call().
     const WorkerCluster& cluster() const { return *cluster_; }
     // Returns null unless an attempt is active.
     const Endpoint* endpoint() const;
@@ -78,7 +78,7 @@ class Call final : public ResponseSource, private RequestBody::Reader, private W
     void attempt_failed(Attempt& attempt, const http::ClientFailure& failure);
     // A sidecar of another service has refused the attempt, which has ended.
     void attempt_misdirected(Attempt& attempt, std::string_view reason);
-    Worker& worker() const { return worker_; }
+    WorkerContext& worker() const { return worker_; }
     Request& request() const { return *request_; }
     ResponseSink& sink() const { return sink_; }
 
@@ -168,7 +168,7 @@ class Call final : public ResponseSource, private RequestBody::Reader, private W
     const PolicyMetrics& metrics() const { return request_->policy_metrics(); }
     const filters::RoutePolicies& policies() const { return *request_->context.policies; }
 
-    Worker& worker_;
+    WorkerContext& worker_;
     const Ref<Request> request_;
     Ref<CallHooks> hooks_;  // may be null
     ResponseSink& sink_;
@@ -204,11 +204,11 @@ class Call final : public ResponseSource, private RequestBody::Reader, private W
 // The innermost layer. Its calls come from the worker's pool, so that a plain request allocates nothing.
 class CallLayer final : public Layer {
   public:
-    explicit CallLayer(Worker& worker) : worker_(worker) {}
+    explicit CallLayer(WorkerContext& worker) : worker_(worker) {}
     ResponseHandle handle(const Ref<Request>& request, ResponseSink& sink) override;
 
   private:
-    Worker& worker_;
+    WorkerContext& worker_;
 };
 
 }  // namespace outrider::proxy

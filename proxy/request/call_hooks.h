@@ -9,14 +9,15 @@
 #include "base/list.h"
 #include "base/ref.h"
 #include "base/time.h"
-#include "proxy/request/problem.h"
+#include "proxy/failure/problem.h"
 #include "proxy/upstream/upstream.h"
 
 namespace outrider::proxy {
 
 struct LeaderChange;
 
-// Learns of changes of leader for a request that has no call yet, while it is in Worker::leader_observers().
+// Learns of changes of leader for a request that has no call yet, while it is in
+// WorkerContext::leader_observers().
 class LeaderObserver : public Linked {
   public:
     // May destroy the observer.

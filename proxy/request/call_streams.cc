@@ -3,11 +3,11 @@
 #include "base/expect.h"
 #include "base/http/field_names.h"
 #include "base/http/service_field.h"
-#include "filters/policy/deadline.h"
+#include "filters/limits/deadline.h"
 #include "proxy/request/call.h"
 #include "proxy/request/mirror.h"
-#include "proxy/request/routing.h"
-#include "proxy/worker.h"
+#include "proxy/request/worker_context.h"
+#include "proxy/snapshot/routing.h"
 
 namespace outrider::proxy {
 

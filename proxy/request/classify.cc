@@ -3,8 +3,8 @@
 #include <optional>
 
 #include "base/http/grpc.h"
-#include "filters/policy/deadline.h"
-#include "filters/policy/retry.h"
+#include "filters/limits/deadline.h"
+#include "filters/retry/retry.h"
 #include "proxy/request/request.h"
 
 namespace outrider::proxy {

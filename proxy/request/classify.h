@@ -7,8 +7,8 @@
 
 #include "base/http/client_stream.h"
 #include "base/time.h"
-#include "filters/policy/attempt_result.h"
-#include "proxy/request/problem.h"
+#include "filters/retry/attempt_result.h"
+#include "proxy/failure/problem.h"
 
 namespace outrider::proxy {
 

@@ -1,6 +1,6 @@
 #include "proxy/request/detached_request.h"
 
-#include "proxy/worker.h"
+#include "proxy/request/worker_context.h"
 
 namespace outrider::proxy {
 

@@ -9,11 +9,11 @@
 
 namespace outrider::proxy {
 
-class Worker;
+class WorkerContext;
 
 class DetachedRequest : public Linked, private Timer {
   public:
-    explicit DetachedRequest(Worker& worker) : worker_(worker) {}
+    explicit DetachedRequest(WorkerContext& worker) : worker_(worker) {}
     // The worker stops, and no store will call back. The object must release itself.
     virtual void on_worker_stop() = 0;
 
@@ -26,7 +26,7 @@ class DetachedRequest : public Linked, private Timer {
     virtual void on_detached_timeout() = 0;
     void on_timeout(Instant now) final;
 
-    Worker& worker_;
+    WorkerContext& worker_;
 };
 
 }  // namespace outrider::proxy

@@ -10,11 +10,11 @@
 #include "base/http/service_field.h"
 #include "base/log.h"
 #include "base/log_throttle.h"
-#include "filters/policy/deadline.h"
-#include "proxy/request/cure.h"
+#include "filters/limits/deadline.h"
+#include "proxy/failure/hint.h"
 #include "proxy/request/members.h"
-#include "proxy/request/routing.h"
-#include "proxy/worker.h"
+#include "proxy/request/worker_context.h"
+#include "proxy/snapshot/routing.h"
 
 namespace outrider::proxy {
 

@@ -12,17 +12,17 @@
 
 #include "base/http/server_stream.h"
 #include "base/timer_wheel.h"
-#include "proxy/request/problem.h"
+#include "proxy/failure/problem.h"
 #include "proxy/request/request.h"
 #include "proxy/request/response.h"
 
 namespace outrider::proxy {
 
 // Linked puts an exchange into Worker::uploads() while its body arrives, or into
-// Worker::detached_exchanges().
+// WorkerContext::detached_exchanges().
 class Exchange final : public http::RequestHandler, public Linked, private ResponseSink, private Timer {
   public:
-    explicit Exchange(Worker& worker) : worker_(worker) {}
+    explicit Exchange(WorkerContext& worker) : worker_(worker) {}
 
     // `listener` belongs to `configuration`.
     void begin(http::ServerStream& client, Ref<Downstream> downstream,
@@ -122,7 +122,7 @@ class Exchange final : public http::RequestHandler, public Linked, private Respo
     void discard_response();
     void drop();
 
-    Worker& worker_;
+    WorkerContext& worker_;
     http::ServerStream* client_ = nullptr;  // null: detached
     // Records when the body last made progress, and how many of its bytes had arrived by then.
     struct UploadWindow {

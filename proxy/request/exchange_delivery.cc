@@ -6,7 +6,7 @@
 //   * otherwise a request that arrived whole is sent, and the upstream has kUpstreamGrace to begin with it
 //   * after an early response, a request that arrived whole is sent to its end
 #include "proxy/request/exchange.h"
-#include "proxy/worker.h"
+#include "proxy/request/worker_context.h"
 
 namespace outrider::proxy {
 

@@ -10,7 +10,7 @@
 #include "base/http/field_names.h"
 #include "base/log.h"
 #include "base/log_throttle.h"
-#include "proxy/leadership/leader_state.h"
+#include "proxy/snapshot/leader_state.h"
 
 namespace outrider::proxy {
 

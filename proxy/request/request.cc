@@ -4,8 +4,8 @@
 
 #include "base/grpc_code_names.h"
 #include "filters/idempotency/rules/not_executed.h"
+#include "proxy/request/worker_context.h"
 #include "proxy/telemetry/trace_spans.h"
-#include "proxy/worker.h"
 
 namespace outrider::proxy {
 
@@ -71,7 +71,7 @@ void RequestBody::clear() {
 
 // ---- the request ------------------------------------------------------------------------------------------
 
-Request::Request(Worker& worker) : body(worker.budget()), worker_(worker) {}
+Request::Request(WorkerContext& worker) : body(worker.budget()), worker_(worker) {}
 Request::~Request() = default;
 
 void Request::set_route(const RouteEntry& entry) {

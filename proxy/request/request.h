@@ -20,13 +20,13 @@
 #include "base/ref.h"
 #include "filters/filter.h"
 #include "proxy/request/call_hooks.h"
-#include "proxy/snapshot.h"
+#include "proxy/snapshot/snapshot.h"
 #include "proxy/upstream/downstream.h"
 
 namespace outrider::proxy {
 
 class Endpoint;
-class Worker;
+class WorkerContext;
 struct WorkerSnapshot;
 
 // Buffers a request's body between the client, which sends it once, and the attempts, which may resend it.
@@ -179,7 +179,7 @@ struct ClientOutcome {
 
 class Request final : public RefCounted {
   public:
-    explicit Request(Worker& worker);
+    explicit Request(WorkerContext& worker);
     ~Request() override;
 
     Ref<WorkerSnapshot> configuration;
@@ -304,7 +304,7 @@ class Request final : public RefCounted {
     void log_line() const;
     FailedRequest as_failure() const;
 
-    Worker& worker_;
+    WorkerContext& worker_;
     http::RequestHead head_;  // empty until the exchange ends
     http::HeadStorage storage_;
     std::size_t reserved_ = 0;

@@ -11,7 +11,7 @@
 
 #include "base/http/message.h"
 #include "base/ref.h"
-#include "proxy/request/problem.h"
+#include "proxy/failure/problem.h"
 
 namespace outrider::filters {
 struct LocalResponse;

@@ -3,7 +3,7 @@
 #include "base/log.h"
 #include "base/log_throttle.h"
 #include "proxy/request/exchange.h"
-#include "proxy/worker.h"
+#include "proxy/request/worker_context.h"
 
 namespace outrider::proxy {
 

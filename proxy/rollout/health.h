@@ -4,9 +4,9 @@
 #include <vector>
 
 #include "control/rollout/keys.h"
-#include "filters/policy/readiness.h"
-#include "proxy/admin/alerts.h"
+#include "proxy/health/readiness.h"
 #include "proxy/leadership/leadership.h"
+#include "proxy/telemetry/alert.h"
 
 namespace outrider::proxy {
 

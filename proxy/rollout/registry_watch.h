@@ -7,7 +7,7 @@
 
 #include "control/client/watch.h"
 #include "control/rollout/keys.h"
-#include "proxy/upstream/discovery.h"
+#include "proxy/discovery/discovery.h"
 
 namespace outrider::proxy {
 

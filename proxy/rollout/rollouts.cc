@@ -4,7 +4,7 @@
 
 #include "base/log.h"
 #include "base/uv/acceptor.h"
-#include "config/diagnostics.h"
+#include "config/text/diagnostics.h"
 #include "control/client/transact.h"
 #include "control/rollout/own_files.h"
 

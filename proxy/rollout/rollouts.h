@@ -13,7 +13,7 @@
 #include <optional>
 #include <string>
 
-#include "config/variables.h"
+#include "config/text/variables.h"
 #include "control/client/lease.h"
 #include "control/rollout/participant.h"
 #include "proxy/rollout/registry_watch.h"

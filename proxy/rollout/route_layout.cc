@@ -7,9 +7,9 @@
 #include <fmt/ranges.h>
 
 #include "base/random.h"
-#include "config/shadowed_routes.h"
-#include "filters/policy/balancer.h"
-#include "proxy/leadership/leader_cluster.h"
+#include "config/rules/shadowed_routes.h"
+#include "filters/routing/balancer.h"
+#include "proxy/snapshot/leader_cluster.h"
 #include "proxy/telemetry/outcomes.h"
 
 namespace outrider::proxy {

@@ -4,8 +4,8 @@
 // client round in a loop, which shows by following it through them.
 #pragma once
 
-#include "config/settings.h"
-#include "config/variables.h"
+#include "config/settings/settings.h"
+#include "config/text/variables.h"
 #include "control/rollout/meter.h"
 
 namespace outrider::proxy {

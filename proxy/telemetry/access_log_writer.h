@@ -27,10 +27,10 @@
 #include <thread>
 #include <vector>
 
-#include "base/metrics.h"
+#include "base/metrics/metrics.h"
 #include "base/result.h"
 #include "base/time.h"
-#include "config/settings.h"
+#include "config/settings/settings.h"
 #include "proxy/telemetry/access_log.h"
 
 namespace outrider::proxy {

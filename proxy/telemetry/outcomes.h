@@ -1,4 +1,4 @@
-// Counts each route's requests by their outcome (proxy/request/outcome.h), and keeps its newest failures.
+// Counts each route's requests by their outcome (proxy/failure/outcome.h), and keeps its newest failures.
 //
 // The workers write, and the main thread reads. Only a rejection or a failure takes a lock, which is the
 // worker's own.
@@ -14,8 +14,8 @@
 #include <utility>
 #include <vector>
 
-#include "base/metrics.h"
-#include "proxy/request/outcome.h"
+#include "base/metrics/metrics.h"
+#include "proxy/failure/outcome.h"
 
 namespace outrider::proxy {
 

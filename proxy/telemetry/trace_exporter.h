@@ -16,7 +16,7 @@
 #include "base/http2/fetch.h"
 #include "base/timer_wheel.h"
 #include "base/uv/loop.h"
-#include "config/settings.h"
+#include "config/settings/settings.h"
 
 namespace outrider::proxy {
 

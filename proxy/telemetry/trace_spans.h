@@ -8,7 +8,7 @@
 #include <string_view>
 #include <vector>
 
-#include "config/settings.h"
+#include "config/settings/settings.h"
 #include "filters/trace_ids.h"
 #include "proxy/telemetry/access_log.h"
 

@@ -9,9 +9,9 @@
 #include "base/http1/client_connection.h"
 #include "base/list.h"
 #include "base/ref.h"
-#include "filters/policy/pipeline.h"
-#include "proxy/snapshot.h"
+#include "proxy/snapshot/snapshot.h"
 #include "proxy/upstream/downstream.h"
+#include "proxy/upstream/pipeline.h"
 
 namespace outrider::proxy {
 

@@ -6,7 +6,7 @@
 #include <unordered_map>
 #include <utility>
 
-#include "config/syntax.h"
+#include "config/text/syntax.h"
 
 namespace outrider::proxy {
 

@@ -14,8 +14,8 @@
 
 #include "base/random.h"
 #include "base/ref.h"
-#include "filters/policy/balancer.h"
-#include "proxy/upstream/cluster_health.h"
+#include "filters/routing/balancer.h"
+#include "proxy/health/cluster_health.h"
 #include "proxy/upstream/endpoint.h"
 
 namespace outrider::proxy {

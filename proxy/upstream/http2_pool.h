@@ -12,7 +12,7 @@
 #include <cstdint>
 #include <memory>
 
-#include "filters/policy/http2_pool.h"
+#include "proxy/upstream/http2_choice.h"
 #include "proxy/upstream/pool_context.h"
 
 namespace outrider::http2 {

@@ -13,9 +13,9 @@
 #include "base/ref.h"
 #include "base/timer_wheel.h"
 #include "base/uv/loop.h"
-#include "filters/policy/recovery.h"
-#include "proxy/snapshot.h"
-#include "proxy/upstream/shared_count.h"
+#include "proxy/snapshot/shared_count.h"
+#include "proxy/snapshot/snapshot.h"
+#include "proxy/upstream/recovery.h"
 
 namespace outrider::proxy {
 

@@ -9,7 +9,7 @@
 #pragma once
 
 #include "base/http1/pipelined_connection.h"
-#include "filters/policy/pipeline.h"
+#include "proxy/upstream/pipeline.h"
 
 namespace outrider::proxy {
 

@@ -2,8 +2,8 @@
 
 #include <utility>
 
-#include "filters/policy/attempt_result.h"
-#include "proxy/upstream/probe.h"
+#include "filters/retry/attempt_result.h"
+#include "proxy/health/probe.h"
 
 namespace outrider::proxy {
 

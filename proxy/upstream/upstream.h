@@ -16,13 +16,13 @@
 #include <string_view>
 #include <vector>
 
+#include "proxy/snapshot/shared_count.h"
 #include "proxy/upstream/endpoint_picker.h"
 #include "proxy/upstream/http1_pool.h"
 #include "proxy/upstream/http2_pool.h"
 #include "proxy/upstream/pending_queue.h"
 #include "proxy/upstream/pipeline_pool.h"
 #include "proxy/upstream/probe_connections.h"
-#include "proxy/upstream/shared_count.h"
 
 namespace outrider::proxy {
 

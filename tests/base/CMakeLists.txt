@@ -1,2 +1,2 @@
-outrider_test(base_test THREADS outrider_base)
+outrider_test(base_test THREADS outrider_base outrider_json)
 outrider_subfolders()

@@ -5,7 +5,7 @@
 #include <gmock/gmock.h>
 #include <gtest/gtest.h>
 
-#include "config/control_settings.h"
+#include "config/load_control.h"
 
 namespace outrider::config::control_test {
 namespace {

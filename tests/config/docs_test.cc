@@ -8,7 +8,7 @@
 #include <gtest/gtest.h>
 
 #include "config/schema.h"
-#include "config_helpers.h"
+#include "tests/config/config_helpers.h"
 
 namespace outrider::config::docs_test {
 namespace {

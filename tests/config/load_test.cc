@@ -9,9 +9,9 @@
 #include <sys/stat.h>
 #include <unistd.h>
 
-#include "config/source.h"
-#include "config_helpers.h"
+#include "config/text/source.h"
 #include "tests/base/cpu_time.h"
+#include "tests/config/config_helpers.h"
 
 namespace outrider::config::load_test {
 namespace {

@@ -1,6 +1,6 @@
 #include "config/resources.h"
 
-#include "config/control_settings.h"
+#include "config/load_control.h"
 #include "config/overlay.h"
 #include "tests/config/config_helpers.h"
 

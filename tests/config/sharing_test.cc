@@ -2,7 +2,7 @@
 #include <gmock/gmock.h>
 #include <gtest/gtest.h>
 
-#include "config_helpers.h"
+#include "tests/config/config_helpers.h"
 
 namespace outrider::config::sharing_test {
 namespace {

@@ -1,5 +1,5 @@
-#include "config/control_settings.h"
-#include "config_helpers.h"
+#include "config/load_control.h"
+#include "tests/config/config_helpers.h"
 
 namespace outrider::config::tls_test {
 namespace {

@@ -9,7 +9,7 @@ pages.py checks the links. Rules:
   toml        a TOML block is a whole configuration that `outrider validate` takes; so is each one in deploy/
   admin       the admin paths of docs/reference/admin.md and their methods are those of the program
   subcommand  `outrider NAME --option` is in the binary's --help
-  error       a Proxy-Status error is one of proxy/request/problem.cc
+  error       a Proxy-Status error is one of proxy/failure/problem.cc
 """
 
 import os
@@ -248,13 +248,13 @@ def check_subcommands(root: str, outrider: str) -> Iterator[Violation]:
 
 
 def check_errors(root: str) -> Iterator[Violation]:
-    table = read(root, "proxy/request/problem.cc")
+    table = read(root, "proxy/failure/problem.cc")
     for path in ("docs/explanations/http.md", "docs/recipes/tls.md", "docs/recipes/troubleshooting.md"):
         text = read(root, path)
         for match in re.finditer(r"[`=]((?:connection|http|destination|dns|proxy|tls)_[a-z_]+)", text):
             if f'"{match.group(1)}"' not in table:
                 yield Violation(path, at(text, match.start()), "error",
-                                f"{match.group(1)} is not in proxy/request/problem.cc")
+                                f"{match.group(1)} is not in proxy/failure/problem.cc")
 
 
 def check(root: str, outrider: str) -> List[Violation]:

@@ -34,7 +34,7 @@ TREE = {
     "    c = 1\n\n    d = 1\nkind: x\nexec: [\"outrider\", \"ready\", \"--timeout\", \"1s\"]\n",
     "deploy/o.service": "ExecStart=/usr/local/bin/outrider run -c /etc/f.toml\n",
     "proxy/admin/admin.cc": '{"/ready", "GET", "x", true},\n{"/drain", "POST", "y", false},\n',
-    "proxy/request/problem.cc": 'return {502, "connection_refused", "x"};\n',
+    "proxy/failure/problem.cc": 'return {502, "connection_refused", "x"};\n',
     "CONTRIBUTING.md": "# C\n", "SECURITY.md": "# S\n",
     "base/x.cc": "void Thing::go() {}\n", "scripts/demo": "\n", "outrider": FAKE,
 }

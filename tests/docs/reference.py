@@ -61,8 +61,8 @@ def texts(expression):
 
 
 def reasons(root):
-    source = (root / "proxy/request/problem.cc").read_text()
-    problems, cures = returned(source), returned((root / "proxy/request/cure.cc").read_text())
+    source = (root / "proxy/failure/problem.cc").read_text()
+    problems, cures = returned(source), returned((root / "proxy/failure/hint.cc").read_text())
     assert problems and problems.keys() == cures.keys(), problems.keys() ^ cures.keys()
     from_parser = re.findall(r"status == (\d+)\) return Failure::(\w+)", source)
     statuses = {name: status for status, name in from_parser}

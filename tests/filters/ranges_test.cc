@@ -2,7 +2,7 @@
 #include <string>
 #include <vector>
 
-#include "filters/policy/key_ranges.h"
+#include "filters/routing/key_ranges.h"
 #include "tests/filters/filter_fixture.h"
 
 namespace outrider::filters::ranges_test {

@@ -2,7 +2,7 @@
 // integration/proxy/test_framing_roundtrip.py's.
 #include <gtest/gtest.h>
 
-#include "filter_fixture.h"
+#include "tests/filters/filter_fixture.h"
 
 namespace outrider::filters::request_id_test {
 namespace {

@@ -4,7 +4,7 @@
 #include <set>
 #include <string>
 
-#include "config/syntax.h"
+#include "config/text/syntax.h"
 #include "filters/request_identity.h"
 #include "tests/filters/filter_fixture.h"
 

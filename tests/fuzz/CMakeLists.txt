@@ -4,7 +4,7 @@ endif()
 # Every NAME_fuzz.cc here is a libFuzzer program; its seeds are the files of corpus/NAME.
 # The preset `asan` builds them with clang: scripts/build asan fuzzers
 file(GLOB sources CONFIGURE_DEPENDS ${CMAKE_CURRENT_SOURCE_DIR}/*_fuzz.cc)
-set(layers outrider_kubernetes outrider_leadership outrider_mesh outrider_swim outrider_node outrider_fleet_page outrider_page outrider_inject outrider_client outrider_rollout outrider_api outrider_http2 outrider_http1 outrider_config outrider_policy outrider_rules outrider_wal outrider_base)
+set(layers outrider_kubernetes outrider_leadership outrider_mesh outrider_swim outrider_node outrider_fleet_page outrider_page outrider_inject outrider_client outrider_rollout outrider_api outrider_http2 outrider_http1 outrider_config outrider_filters outrider_json outrider_rules outrider_wal outrider_base)
 # The coverage of these layers guides libFuzzer. Instrumenting other targets would only cost time.
 foreach(layer IN LISTS layers ITEMS outrider_idempotency outrider_tls outrider_raft outrider_store outrider_uv)
   target_compile_options(${layer} PRIVATE -fsanitize=fuzzer-no-link)

@@ -18,7 +18,7 @@
 #include <vector>
 
 #include "base/check.h"
-#include "filters/policy/batch_format.h"
+#include "filters/batch/batch_format.h"
 
 namespace {
 using namespace outrider;

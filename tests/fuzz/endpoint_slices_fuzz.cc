@@ -4,7 +4,7 @@
 #include <nlohmann/json.hpp>
 
 #include "base/check.h"
-#include "config/syntax.h"
+#include "config/text/syntax.h"
 #include "proxy/kubernetes/endpoint_slices.h"
 
 extern "C" int LLVMFuzzerTestOneInput(const std::uint8_t* data, std::size_t size) {

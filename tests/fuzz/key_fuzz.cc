@@ -9,8 +9,8 @@
 #include <nlohmann/json.hpp>
 
 #include "base/check.h"
+#include "base/json/body_values.h"
 #include "filters/idempotency/rules/multipart.h"
-#include "filters/policy/body_values.h"
 
 namespace {
 

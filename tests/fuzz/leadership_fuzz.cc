@@ -10,9 +10,9 @@
 #include <nlohmann/json.hpp>
 
 #include "base/check.h"
-#include "control/leadership/exec_protocol.h"
+#include "control/leadership/exec/exec_protocol.h"
+#include "control/leadership/handover/status_exchange.h"
 #include "control/leadership/lease_record.h"
-#include "control/leadership/status_exchange.h"
 #include "control/leadership/wire.h"
 
 extern "C" int LLVMFuzzerTestOneInput(const std::uint8_t* data, std::size_t size) {

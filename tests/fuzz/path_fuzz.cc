@@ -12,7 +12,7 @@
 
 #include "base/check.h"
 #include "base/url_path.h"
-#include "tests/filters/policy/linear_routes.h"
+#include "tests/filters/routing/linear_routes.h"
 
 namespace {
 

@@ -75,9 +75,9 @@ outrider_add_test(sim_swim_figures nightly release COMMAND sim_swim --figures 10
 # These variants contain every deliberate bug of the cores' bugs.h, each behind a switch (--bug N).
 # Their objects come before the libraries, so that nothing of the clean cores is linked.
 foreach(core leadership raft rollout store swim)
-  file(GLOB ${core} CONFIGURE_DEPENDS ${CMAKE_SOURCE_DIR}/control/${core}/*.cc)
+  file(GLOB_RECURSE ${core} CONFIGURE_DEPENDS ${CMAKE_SOURCE_DIR}/control/${core}/*.cc)
 endforeach()
-file(GLOB policy CONFIGURE_DEPENDS ${CMAKE_SOURCE_DIR}/filters/policy/*.cc)
+file(GLOB retry CONFIGURE_DEPENDS ${CMAKE_SOURCE_DIR}/filters/retry/*.cc)
 sim_library(sim_bugs ${leadership} ${raft} ${store} ${CMAKE_SOURCE_DIR}/control/node/node_requests.cc ${clients})
 target_link_libraries(sim_bugs PUBLIC outrider_leadership)
 target_compile_definitions(sim_bugs PRIVATE OUTRIDER_BUGS)
@@ -86,7 +86,7 @@ foreach(name IN LISTS clusters)
 endforeach()
 sim_program(sim_swim_bugs sim_swim.cc runner.cc ${swim} LINKS outrider_node)
 sim_program(sim_rollout_bugs sim_rollout.cc runner.cc ${rollout} LINKS outrider_node)
-sim_program(sim_proxy_bugs runner.cc ${policy} LINKS sim_proxy_world)
+sim_program(sim_proxy_bugs runner.cc ${retry} LINKS sim_proxy_world)
 if(PYTHON3)
   outrider_add_test(sim_bite second release
                     COMMAND ${PYTHON3} -B tests/sim/bite.py --no-build --build ${CMAKE_BINARY_DIR})

@@ -25,7 +25,7 @@ FOUND = re.compile(r"^seed (\d+): .*$", re.M)
 PROGRAMS = ("sim_raft_bugs", "sim_store_bugs", "sim_paxos_bugs", "sim_leader_keys_bugs", "sim_rollout_bugs",
             "sim_swim_bugs", "sim_proxy_bugs", "sim_leader_lease_bugs")
 CORES = ("control/leadership", "control/raft", "control/rollout", "control/store", "control/swim",
-         "filters/policy")
+         "filters/retry")
 
 
 def bugs():

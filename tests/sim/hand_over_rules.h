@@ -8,9 +8,9 @@
 #include <vector>
 
 #include "control/leadership/candidacy.h"
-#include "control/leadership/status_exchange.h"
-#include "control/leadership/succession.h"
-#include "control/leadership/transfers.h"
+#include "control/leadership/handover/status_exchange.h"
+#include "control/leadership/handover/succession.h"
+#include "control/leadership/handover/transfers.h"
 
 namespace outrider::sim {
 

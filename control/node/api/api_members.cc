@@ -6,7 +6,7 @@
 #include <utility>
 
 #include "base/uv/acceptor.h"
-#include "config/syntax.h"
+#include "config/text/syntax.h"
 #include "control/node/api/handlers.h"
 #include "control/node/identity.h"
 

@@ -9,7 +9,7 @@
 #include <vector>
 
 #include "base/bytes.h"
-#include "base/exposition.h"
+#include "base/metrics/exposition.h"
 #include "control/node/api/handlers.h"
 #include "control/page/foreign_page.h"
 

@@ -21,10 +21,10 @@
 #include <vector>
 
 #include "base/http2/server.h"
-#include "base/metrics.h"
+#include "base/metrics/metrics.h"
 #include "base/result.h"
 #include "base/uv/identity_files.h"
-#include "config/control_settings.h"
+#include "config/settings/control.h"
 #include "control/api/responses.h"
 #include "control/node/api/fleet_builder.h"
 #include "control/node/api/readiness_check.h"

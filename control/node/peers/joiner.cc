@@ -11,7 +11,7 @@
 #include "base/uv/loop.h"
 #include "base/uv/resolver.h"
 #include "base/uv/tcp_stream.h"
-#include "config/syntax.h"
+#include "config/text/syntax.h"
 #include "control/node/alarm.h"
 #include "control/node/peers/frame.h"
 #include "control/node/peers/log_throttle.h"

@@ -2,7 +2,7 @@
 #pragma once
 
 #include "base/result.h"
-#include "config/control_settings.h"
+#include "config/settings/control.h"
 #include "control/node/storage/log_records.h"
 
 namespace outrider::node {

@@ -11,8 +11,8 @@
 #include <utility>
 
 #include "base/tls/session.h"
-#include "config/settings.h"
-#include "config/syntax.h"
+#include "config/settings/settings.h"
+#include "config/text/syntax.h"
 
 namespace outrider::node {
 

@@ -5,7 +5,7 @@
 
 #include "base/backoff.h"
 #include "base/log.h"
-#include "config/syntax.h"
+#include "config/text/syntax.h"
 #include "control/node/identity.h"
 #include "control/node/peers/peer_link.h"
 

@@ -32,7 +32,7 @@
 #include "base/uv/acceptor.h"
 #include "base/uv/loop.h"
 #include "base/uv/resolver.h"
-#include "config/settings.h"
+#include "config/settings/settings.h"
 #include "control/node/alarm.h"
 #include "control/node/environment.h"
 #include "control/node/peers/known_logs.h"

@@ -7,7 +7,7 @@
 
 #include "base/result.h"
 #include "base/wal/files.h"
-#include "config/control_settings.h"
+#include "config/settings/control.h"
 
 namespace outrider::node {
 

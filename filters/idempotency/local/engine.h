@@ -15,11 +15,11 @@
 #include <string>
 #include <vector>
 
-#include "base/metrics.h"
+#include "base/metrics/metrics.h"
 #include "base/result.h"
 #include "base/time.h"
 #include "base/wal/files.h"
-#include "config/settings.h"
+#include "config/settings/settings.h"
 #include "filters/idempotency/local/log.h"
 #include "filters/idempotency/local/rounds.h"
 

@@ -23,7 +23,7 @@
 #include <string>
 #include <string_view>
 
-#include "base/metrics.h"
+#include "base/metrics/metrics.h"
 #include "base/result.h"
 #include "base/time.h"
 #include "base/wal/wal.h"

@@ -6,7 +6,7 @@
 #include <memory>
 
 #include "base/uv/loop.h"
-#include "config/settings.h"
+#include "config/settings/settings.h"
 #include "filters/idempotency/postgres/problem.h"
 #include "filters/idempotency/shared/backend.h"
 #include "filters/idempotency/shared/counts.h"

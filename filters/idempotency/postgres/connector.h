@@ -17,7 +17,7 @@
 
 #include "base/result.h"
 #include "base/uv/loop.h"
-#include "config/settings.h"
+#include "config/settings/settings.h"
 
 namespace outrider::idempotency::postgres {
 

@@ -8,7 +8,7 @@
 #include <memory>
 
 #include "base/uv/loop.h"
-#include "config/settings.h"
+#include "config/settings/settings.h"
 #include "filters/idempotency/store.h"
 
 namespace outrider::idempotency {

@@ -19,7 +19,7 @@
 
 #include <hiredis/hiredis.h>
 
-#include "config/values.h"
+#include "config/text/values.h"
 
 namespace outrider::idempotency {
 

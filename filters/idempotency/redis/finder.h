@@ -8,7 +8,7 @@
 #include "base/result.h"
 #include "base/uv/loop.h"
 #include "base/uv/resolver.h"
-#include "config/settings.h"
+#include "config/settings/settings.h"
 #include "filters/idempotency/redis/connection.h"
 
 namespace outrider::idempotency {

@@ -9,7 +9,7 @@
 #include <string_view>
 #include <vector>
 
-#include "config/settings.h"
+#include "config/settings/settings.h"
 
 namespace outrider::idempotency {
 

@@ -34,7 +34,7 @@
 #include <vector>
 
 #include "base/random.h"
-#include "config/settings.h"
+#include "config/settings/settings.h"
 #include "filters/idempotency/redis/cluster.h"
 #include "filters/idempotency/redis/connection.h"
 #include "filters/idempotency/redis/error.h"

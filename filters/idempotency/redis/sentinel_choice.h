@@ -12,7 +12,7 @@
 #include <span>
 #include <string>
 
-#include "config/settings.h"
+#include "config/settings/settings.h"
 
 namespace outrider::idempotency {
 

@@ -13,7 +13,7 @@
 
 #include <memory>
 
-#include "config/settings.h"
+#include "config/settings/settings.h"
 #include "filters/idempotency/store.h"
 
 namespace outrider::idempotency {

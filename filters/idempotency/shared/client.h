@@ -18,7 +18,7 @@
 #include <unordered_map>
 
 #include "base/random.h"
-#include "config/settings.h"
+#include "config/settings/settings.h"
 #include "filters/idempotency/shared/backend.h"
 #include "filters/idempotency/shared/counts.h"
 #include "filters/idempotency/shared/duplicates.h"

@@ -28,7 +28,7 @@
 #include <string>
 #include <unordered_map>
 
-#include "config/settings.h"
+#include "config/settings/settings.h"
 #include "filters/idempotency/shared/backend.h"
 
 namespace outrider::idempotency {

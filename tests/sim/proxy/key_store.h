@@ -7,7 +7,7 @@
 #include <optional>
 #include <vector>
 
-#include "config/settings.h"
+#include "config/settings/settings.h"
 #include "filters/idempotency/local/engine.h"
 #include "filters/idempotency/store.h"
 #include "tests/sim/proxy/world.h"

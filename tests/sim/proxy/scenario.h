@@ -4,7 +4,7 @@
 #include <cstddef>
 #include <string>
 
-#include "config/settings.h"
+#include "config/settings/settings.h"
 
 namespace outrider::sim_proxy {
 

@@ -7,11 +7,11 @@
 #include <string>
 #include <vector>
 
-#include "base/metrics.h"
+#include "base/metrics/metrics.h"
 #include "base/uv/loop.h"
+#include "proxy/health/health_checker.h"
+#include "proxy/server/worker.h"
 #include "proxy/telemetry/trace_exporter.h"
-#include "proxy/upstream/health_checker.h"
-#include "proxy/worker.h"
 #include "tests/sim/proxy/network.h"
 #include "tests/sim/proxy/scenario.h"
 

@@ -8,7 +8,7 @@
 
 #include <sys/types.h>
 
-#include "config/settings.h"
+#include "config/settings/settings.h"
 
 namespace outrider::idempotency::test {
 

@@ -1,0 +1,106 @@
+#include "base/json/body_values.h"
+
+#include <algorithm>
+#include <optional>
+#include <utility>
+
+#include "base/bytes.h"
+#include "base/json/reader.h"
+#include "base/json/slices.h"
+
+namespace outrider::policy {
+namespace {
+
+constexpr std::size_t kBodyDepthMax = 1024;
+
+KeyValue absent_value() {
+    return {KeyValue::Kind::kAbsent, "is absent"};
+}
+KeyValue repeated_value() {
+    return {KeyValue::Kind::kMalformed, "occurs more than once"};
+}
+KeyValue unreadable_value(const std::string& because) {
+    return {KeyValue::Kind::kUnreadable, "cannot be read, because " + because};
+}
+
+KeyValue value_at(JsonMember node, std::string_view pointer) {
+    node = member_at(node, pointer);
+    if (node.count != 1) return node.count == 0 ? absent_value() : repeated_value();
+    if (node.element.is_null()) return absent_value();
+    if (node.element.is_number()) return {KeyValue::Kind::kFound, std::string(node.text)};
+    std::string_view string;
+    if (node.element.get(string) != simdjson::SUCCESS)
+        return {KeyValue::Kind::kUnreadable, "is neither a string nor a number"};
+    // The reader replaces each lone surrogate with the same character, so two ids could become one.
+    if (with_plain_values(node.text) != node.text)
+        return {KeyValue::Kind::kMalformed, "is not valid Unicode"};
+    return {KeyValue::Kind::kFound, std::string(string)};
+}
+
+// curl labels every body as a form, so the label alone does not decide.
+bool is_form(const EncodedBody& body) {
+    const std::string_view type = trim_ows(body.content_type.substr(0, body.content_type.find(';')));
+    const std::string_view text = trim_json(body.bytes);
+    return iequals(type, "application/x-www-form-urlencoded") && !text.starts_with('{') &&
+           !text.starts_with('[');
+}
+
+}  // namespace
+
+std::vector<KeyValue> read_body_values(const EncodedBody& body, std::span<const std::string_view> pointers) {
+    const auto for_all = [&](const KeyValue& value) { return std::vector<KeyValue>(pointers.size(), value); };
+    if (body.bytes.empty()) return for_all(absent_value());
+    if (!body.content_encoding.empty() && !iequals(body.content_encoding, "identity"))
+        return for_all(unreadable_value("the body is compressed"));
+    std::string_view text = body.bytes;
+    KeyValue payload;
+    if (is_form(body)) {
+        payload = form_value(text, "payload");
+        if (payload.kind == KeyValue::Kind::kMalformed) return for_all(payload);
+        if (payload.kind == KeyValue::Kind::kAbsent)
+            return for_all(unreadable_value("the body is a form without the field payload"));
+        text = payload.text;
+    }
+    // RFC 8259 section 8.1 lets a parser ignore a byte order mark.
+    if (text.starts_with("\xef\xbb\xbf")) text.remove_prefix(3);
+    // A lone surrogate's replacement has the same size, so the second parse fits too.
+    JsonReader reader(text.size(), kBodyDepthMax);
+    const std::string_view held = reader.hold(trim_json(text));
+    const std::optional<dom::element> root = reader.parse(held);
+    if (!root) return for_all(unreadable_value("the body is not JSON (" + reader.error() + ")"));
+    std::vector<KeyValue> values;
+    for (const std::string_view pointer : pointers)
+        values.push_back(value_at({*root, held, 1}, pointer));
+    return values;
+}
+
+std::size_t memory_to_read(std::string_view body) {
+    // One of these bytes precedes each value, which takes simdjson's indexes and up to two words of its tape.
+    constexpr std::size_t kBytesPerValue = 24;
+    const auto values = std::count_if(body.begin(), body.end(), [](char c) {
+        return c == ',' || c == ':' || c == '[' || c == '{' || c == '%';
+    });
+    // The text exists as a padded copy, as unescaped strings, and perhaps as a decoded form.
+    return 3 * body.size() + kBytesPerValue * static_cast<std::size_t>(values);
+}
+
+KeyValue form_value(std::string_view form, std::string_view name) {
+    const auto decoded = [](std::string_view text) {
+        std::string spaced(text);
+        std::replace(spaced.begin(), spaced.end(), '+', ' ');
+        std::optional<std::string> plain = percent_decoded(spaced);
+        return plain ? std::move(*plain) : std::move(spaced);
+    };
+    KeyValue value = absent_value();
+    while (!form.empty()) {
+        const std::string_view field = form.substr(0, form.find('&'));
+        form.remove_prefix(std::min(field.size() + 1, form.size()));
+        const std::string_view spelt = field.substr(0, field.find('='));
+        if (spelt.size() < name.size() || decoded(spelt) != name) continue;
+        if (value.kind == KeyValue::Kind::kFound) return repeated_value();
+        value = {KeyValue::Kind::kFound, decoded(field.substr(std::min(spelt.size() + 1, field.size())))};
+    }
+    return value;
+}
+
+}  // namespace outrider::policy

@@ -1,0 +1,123 @@
+#include "base/json/slices.h"
+
+#include <algorithm>
+
+#include "base/bytes.h"
+
+namespace outrider::policy {
+namespace {
+
+constexpr std::string_view kWhitespace = " \t\r\n";
+
+// Returns the offset just past the string that `text` begins with.
+std::size_t string_end(std::string_view text) {
+    for (std::size_t i = 1; i < text.size(); ++i) {
+        if (text[i] == '\\') {
+            ++i;
+        } else if (text[i] == '"') {
+            return i + 1;
+        }
+    }
+    return text.size();
+}
+
+std::size_t value_end(std::string_view text) {
+    if (text.empty()) return 0;
+    if (text[0] == '"') return string_end(text);
+    if (text[0] != '[' && text[0] != '{') return std::min(text.find_first_of(" \t\r\n,]}"), text.size());
+    std::size_t depth = 0;
+    for (std::size_t i = 0; i < text.size(); ++i) {
+        const char c = text[i];
+        if (c == '"') {
+            i += string_end(text.substr(i)) - 1;
+        } else if (c == '[' || c == '{') {
+            ++depth;
+        } else if ((c == ']' || c == '}') && --depth == 0) {
+            return i + 1;
+        }
+    }
+    return text.size();
+}
+
+constexpr std::size_t kEscapeSize = 6;  // of "\ud83d"
+
+// True for a surrogate escape. After the 'd', a high surrogate has a digit 8 to b, and a low one c to f.
+bool is_half(std::string_view text, std::string_view digits) {
+    return text.size() >= kEscapeSize && text[0] == '\\' && text[1] == 'u' && ascii_lower(text[2]) == 'd' &&
+           digits.find(ascii_lower(text[3])) != std::string_view::npos &&
+           text.substr(4, 2).find_first_not_of("0123456789abcdefABCDEF") == std::string_view::npos;
+}
+
+void add_plain_string(std::string& out, std::string_view text) {
+    while (!text.empty()) {
+        std::size_t size = text[0] == '\\' ? 2 : 1;
+        if (is_half(text, "89ab") && is_half(text.substr(kEscapeSize), "cdef")) {
+            size = 2 * kEscapeSize;
+        } else if (is_half(text, "89abcdef")) {
+            out += "\\ufffd";
+            text.remove_prefix(kEscapeSize);
+            continue;
+        }
+        out += text.substr(0, size);
+        text.remove_prefix(std::min(size, text.size()));
+    }
+}
+
+// Returns the size of the non-finite number that the text begins with, or 0.
+std::size_t non_finite_size(std::string_view text) {
+    for (const std::string_view word : {"NaN", "Infinity", "-Infinity"}) {
+        if (text.starts_with(word)) return word.size();
+    }
+    return 0;
+}
+
+}  // namespace
+
+std::string with_plain_values(std::string_view text, NonFinite non_finite) {
+    constexpr std::size_t kDigitsMax = 18;
+    constexpr std::size_t kExponentDigitsMax = 2;
+    std::string out;
+    out.reserve(text.size());
+    std::size_t digits = 0;  // of the run so far
+    bool exponent = false;
+    while (!text.empty()) {
+        const char c = text[0];
+        const std::size_t word = non_finite == NonFinite::kAccepted ? non_finite_size(text) : 0;
+        const std::size_t size = c == '"' ? string_end(text) : std::max<std::size_t>(word, 1);
+        if (word != 0) {
+            out += "null";
+        } else if (c == '"') {
+            add_plain_string(out, text.substr(0, size));
+        } else if (!ascii_digit(c) || digits < (exponent ? kExponentDigitsMax : kDigitsMax)) {
+            out += c;
+        }
+        digits = ascii_digit(c) ? digits + 1 : 0;
+        exponent = c == 'e' || c == 'E' || (exponent && (ascii_digit(c) || c == '-' || c == '+'));
+        text.remove_prefix(size);
+    }
+    return out;
+}
+
+std::string_view trim_json(std::string_view text) {
+    const std::size_t begin = text.find_first_not_of(kWhitespace);
+    if (begin == std::string_view::npos) return {};
+    return text.substr(begin, text.find_last_not_of(kWhitespace) - begin + 1);
+}
+
+void JsonSlices::skip_to_value() {
+    rest_.remove_prefix(std::min(rest_.find_first_not_of(" \t\r\n,:"), rest_.size()));
+}
+
+std::string_view JsonSlices::take() {
+    skip_to_value();
+    const std::string_view value = rest_.substr(0, value_end(rest_));
+    rest_.remove_prefix(value.size());
+    return value;
+}
+
+std::string_view JsonSlices::next() {
+    if (keyed_) name_ = take();
+    return take();
+}
+
+}  // namespace outrider::policy

@@ -1,0 +1,32 @@
+// The process_* metrics that every Prometheus client library offers, read from /proc/self at a
+// scrape.
+#pragma once
+
+#include <cstdint>
+#include <functional>
+#include <optional>
+#include <string_view>
+
+#include "base/metrics/metrics.h"
+
+namespace outrider {
+
+// The fields of /proc/self/stat that are of use (proc(5)), in its own units.
+struct ProcStat {
+    std::uint64_t cpu_ticks = 0;  // user and system
+    std::uint64_t threads = 0;
+    std::uint64_t start_ticks = 0;  // after boot
+    std::uint64_t virtual_bytes = 0;
+    std::uint64_t resident_pages = 0;
+};
+
+// Field 2, the command name, may contain spaces and parentheses. Returns nullopt if a field is missing.
+std::optional<ProcStat> parse_proc_stat(std::string_view text);
+
+// Returns a collector for Registry::collect. It adds process_cpu_seconds_total, _resident_memory_bytes,
+// _virtual_memory_bytes, _open_fds, _max_fds, _start_time_seconds and _threads, log_dropped_total and
+// invariant_failures_total. Values that /proc lacks are omitted. The files are opened now, so a process
+// without free descriptors can still report.
+std::function<void(Samples&)> process_metrics();
+
+}  // namespace outrider

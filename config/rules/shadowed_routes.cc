@@ -1,0 +1,84 @@
+#include "config/rules/shadowed_routes.h"
+
+#include <algorithm>
+#include <string>
+
+#include "base/bytes.h"
+
+namespace outrider::config {
+namespace {
+
+bool host_covers(std::string_view earlier, std::string_view later) {
+    if (earlier.empty() || earlier == later) return true;
+    // "*.example.com" covers a.example.com and *.a.example.com: both end in ".example.com".
+    return earlier.starts_with("*.") && later.size() >= earlier.size() && later.ends_with(earlier.substr(1));
+}
+
+bool path_covers(const MatchSettings& earlier, const MatchSettings& later) {
+    if (!earlier.path.empty()) return earlier.path == later.path;
+    if (earlier.path_prefix.empty() || earlier.path_prefix == "/") return true;
+    const std::string& path = later.path.empty() ? later.path_prefix : later.path;
+    return prefix_matches(earlier.path_prefix, path);
+}
+
+bool methods_cover(const MatchSettings& earlier, const MatchSettings& later, std::size_t& work) {
+    if (earlier.methods.empty()) return true;
+    if (later.methods.empty()) return false;
+    work += earlier.methods.size() * later.methods.size();
+    return std::all_of(later.methods.begin(), later.methods.end(), [&](const std::string& method) {
+        return std::find(earlier.methods.begin(), earlier.methods.end(), method) != earlier.methods.end();
+    });
+}
+
+// Says whether `later` requires every header that `earlier` requires, with the same value.
+bool headers_cover(const MatchSettings& earlier, const MatchSettings& later, std::size_t& work) {
+    work += earlier.headers.size() * later.headers.size();
+    return std::all_of(earlier.headers.begin(), earlier.headers.end(), [&](const HeaderMatch& wanted) {
+        return std::any_of(later.headers.begin(), later.headers.end(), [&](const HeaderMatch& other) {
+            return other.value == wanted.value && iequals(other.name, wanted.name);
+        });
+    });
+}
+
+}  // namespace
+
+bool prefix_matches(std::string_view prefix, std::string_view path) {
+    if (prefix.empty() || prefix == "/") return true;
+    if (!path.starts_with(prefix)) return false;
+    return path.size() == prefix.size() || prefix.back() == '/' || path[prefix.size()] == '/';
+}
+
+bool shadows(const MatchSettings& earlier, const MatchSettings& later, std::size_t& work) {
+    ++work;
+    return path_covers(earlier, later) && host_covers(earlier.host, later.host) &&
+           methods_cover(earlier, later, work) && headers_cover(earlier, later, work);
+}
+
+bool shadows(const MatchSettings& earlier, const MatchSettings& later) {
+    std::size_t work = 0;
+    return shadows(earlier, later, work);
+}
+
+// Two hosts or paths that share a request are nested, so the narrower one is their overlap.
+std::optional<MatchSettings> overlap(const MatchSettings& a, const MatchSettings& b, std::size_t& work) {
+    work += 1 + a.headers.size() * b.headers.size() + a.methods.size() * b.methods.size();
+    const MatchSettings* const path = path_covers(a, b) ? &b : path_covers(b, a) ? &a : nullptr;
+    if (path == nullptr || (!host_covers(a.host, b.host) && !host_covers(b.host, a.host)))
+        return std::nullopt;
+    for (const HeaderMatch& one : a.headers) {
+        for (const HeaderMatch& other : b.headers) {
+            if (one.value != other.value && iequals(one.name, other.name)) return std::nullopt;
+        }
+    }
+    MatchSettings out{host_covers(a.host, b.host) ? b.host : a.host, path->path, path->path_prefix,
+                      a.methods.empty() ? b.methods : a.methods, a.headers};
+    out.headers.insert(out.headers.end(), b.headers.begin(), b.headers.end());
+    if (b.methods.empty()) return out;
+    std::erase_if(out.methods, [&](const std::string& method) {
+        return std::find(b.methods.begin(), b.methods.end(), method) == b.methods.end();
+    });
+    if (out.methods.empty()) return std::nullopt;
+    return out;
+}
+
+}  // namespace outrider::config

@@ -1,0 +1,26 @@
+// Finds routes that never match, because an earlier route matches all their requests.
+#pragma once
+
+#include <cstddef>
+#include <optional>
+#include <string_view>
+
+#include "config/settings/settings.h"
+
+namespace outrider::config {
+
+// Compares whole segments: "/pay" matches /pay and /pay/x, but not /payments. "/pay/" matches the paths below
+// /pay. "" and "/" match everything.
+bool prefix_matches(std::string_view prefix, std::string_view path);
+
+// Says whether `earlier` matches every request that `later` matches. Shadowing by several routes together is
+// not detected.
+bool shadows(const MatchSettings& earlier, const MatchSettings& later);
+// This overload adds an upper bound on its comparisons to `work`.
+bool shadows(const MatchSettings& earlier, const MatchSettings& later, std::size_t& work);
+
+// Returns the match for the requests that both match, if there are any. Two values of one header exclude each
+// other, although a request could repeat the header.
+std::optional<MatchSettings> overlap(const MatchSettings& a, const MatchSettings& b, std::size_t& work);
+
+}  // namespace outrider::config

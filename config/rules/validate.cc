@@ -1,0 +1,324 @@
+#include "config/rules/validate.h"
+
+#include <algorithm>
+#include <map>
+#include <set>
+#include <string>
+#include <unordered_map>
+#include <vector>
+
+#include <arpa/inet.h>
+
+#include "base/bytes.h"
+#include "base/url_path.h"
+#include "config/rules/shadowed_routes.h"
+#include "config/text/suggest.h"
+#include "config/text/syntax.h"
+
+namespace outrider::config {
+namespace {
+
+constexpr std::size_t kShadowWorkMax = 100'000'000;  // comparisons; under a second
+constexpr std::size_t kSuggestedMax = 20;            // names that get a suggestion
+
+class Checks {
+  public:
+    Checks(const Settings& settings, Diagnostics& diagnostics)
+        : settings_(settings), diagnostics_(diagnostics) {}
+
+    void errors() {
+        listeners_ = unique_names("listener", settings_.listeners);
+        clusters_ = unique_names("cluster", settings_.clusters);
+        for (const StoreSettings& store : settings_.stores)
+            stores_.push_back(store.name);
+        for (const LeadershipSettings& group : settings_.leadership)
+            groups_.push_back(group.name);
+        unique_names("route", settings_.routes);
+        references();
+        addresses();
+        // A sidecar may do nothing but elect a leader, for a scheduler or a queue's consumer.
+        if (settings_.listeners.empty() && settings_.leadership.empty() &&
+            !diagnostics_.located("listener")) {
+            error("listener", "missing; a sidecar needs at least one [[listener]]");
+        }
+    }
+
+    void warnings() {
+        unused();
+        paths();
+        shadowed();
+        shares();
+        holds();
+    }
+
+  private:
+    void error(const std::string& key, const std::string& reason) {
+        diagnostics_.error(diagnostics_.position_of(key), key, reason);
+    }
+    void warning(const std::string& key, const std::string& reason) {
+        diagnostics_.warning(diagnostics_.position_of(key), key, reason);
+    }
+    std::string line_of(const std::string& key) const {
+        return "line " + std::to_string(diagnostics_.position_of(key).line);
+    }
+
+    template <typename T>
+    // Reports duplicates, and returns the sorted names.
+    std::vector<std::string> unique_names(std::string_view kind, const std::vector<T>& entries) {
+        std::map<std::string, std::size_t> first;
+        for (std::size_t i = 0; i < entries.size(); ++i) {
+            const std::string& name = entries[i].name;
+            if (name.empty()) continue;
+            const auto [it, inserted] = first.emplace(name, i);
+            if (!inserted) {
+                error(indexed(kind, i) + ".name", "there is already a " + std::string(kind) + " named " +
+                                                      in_quotes(name) + " (" +
+                                                      line_of(indexed(kind, it->second)) + ")");
+            }
+        }
+        std::vector<std::string> names;
+        names.reserve(first.size());
+        for (const auto& [name, index] : first)
+            names.push_back(name);
+        return names;
+    }
+
+    void refer(const std::string& key, std::string_view kind, const std::string& name,
+               const std::vector<std::string>& known) {
+        if (name.empty() || std::binary_search(known.begin(), known.end(), name)) return;
+        // Comparing each of many wrong names with 10,000 others would block the main loop.
+        const bool suggest = suggested_ < kSuggestedMax;
+        if (suggest) ++suggested_;
+        const std::string near = suggest ? did_you_mean(name, known) : "";
+        const bool is_table = kind == "store" || kind == "leadership";
+        const std::string header = is_table ? "[" + std::string(kind) + "." + key_text(name) + "]"
+                                            : "a [[" + std::string(kind) + "]] with that name";
+        error(key, "there is no " + std::string(kind) + " named " + in_quotes(name) +
+                       (near.empty() ? "; add " + header : near));
+    }
+
+    void references() {
+        for (std::size_t i = 0; i < settings_.routes.size(); ++i) {
+            const RouteSettings& route = settings_.routes[i];
+            const std::string path = indexed("route", i);
+            refer(path + ".listener", "listener", route.listener, listeners_);
+            const bool single = diagnostics_.located(path + ".cluster");
+            for (std::size_t k = 0; k < route.clusters.size() && !route.ranges; ++k) {
+                const std::string key = single ? path + ".cluster" : indexed(path + ".clusters", k) + ".name";
+                refer(key, "cluster", route.clusters[k].name, clusters_);
+            }
+            for (std::size_t k = 0; route.ranges && k < route.ranges->starts.size(); ++k) {
+                refer(path + ".ranges.from." + key_text(route.ranges->starts[k]), "cluster",
+                      route.clusters[route.ranges->clusters[k]].name, clusters_);
+            }
+            if (route.mirror) {
+                refer(path + ".mirror.cluster", "cluster", route.mirror->cluster, clusters_);
+            }
+            if (route.idempotency) {
+                refer(path + ".idempotency.store", "store", route.idempotency->store, stores_);
+            }
+            refer(path + ".leader_guard", "leadership", route.leader_guard, groups_);
+        }
+    }
+
+    // Gives each address one spelling, so that [::1] and [0:0::1] compare equal.
+    static std::string canonical(const std::string& host) {
+        if (host == "localhost") return "127.0.0.1";
+        in6_addr address{};
+        char text[INET6_ADDRSTRLEN] = "";
+        if (inet_pton(AF_INET6, host.c_str(), &address) == 1 &&
+            inet_ntop(AF_INET6, &address, text, sizeof text) != nullptr) {
+            return text;
+        }
+        return host;
+    }
+
+    // A listener on [::] may share its port with an IPv4 listener, which then gets the IPv4 clients.
+    static bool collide(const HostPort& a, const HostPort& b) {
+        if (is_unix_socket(a.host)) return a.host == b.host;
+        if (a.port == 0 || a.port != b.port) return false;
+        const std::string host_a = canonical(a.host);
+        const std::string host_b = canonical(b.host);
+        if (host_a == host_b) return true;
+        const bool ipv6_a = host_a.find(':') != std::string::npos;
+        const bool ipv6_b = host_b.find(':') != std::string::npos;
+        const std::string wildcard = ipv6_a ? "::" : "0.0.0.0";
+        return ipv6_a == ipv6_b && (host_a == wildcard || host_b == wildcard);
+    }
+
+    void addresses() {
+        std::vector<std::pair<std::string, HostPort>> all;
+        all.emplace_back("admin.listen", settings_.admin.listen);
+        if (settings_.admin.status_listen) {
+            all.emplace_back("admin.status_listen", *settings_.admin.status_listen);
+        }
+        for (std::size_t i = 0; i < settings_.listeners.size(); ++i) {
+            if (settings_.listeners[i].listen.host.empty()) continue;
+            all.emplace_back(indexed("listener", i) + ".listen", settings_.listeners[i].listen);
+        }
+        // The error points at the later key in the file. A default (admin.listen) has no position.
+        for (std::size_t i = 0; i < all.size(); ++i) {
+            for (std::size_t k = 0; k < i; ++k) {
+                if (!collide(all[i].second, all[k].second)) continue;
+                const bool swap =
+                    diagnostics_.located(all[k].first) &&
+                    diagnostics_.position_of(all[i].first) < diagnostics_.position_of(all[k].first);
+                const auto& later = swap ? all[k] : all[i];
+                const auto& earlier = swap ? all[i] : all[k];
+                error(later.first, to_string(later.second) + " is taken by " + earlier.first + " (" +
+                                       to_string(earlier.second) +
+                                       (diagnostics_.located(earlier.first) ? ", " + line_of(earlier.first)
+                                                                            : ", the default") +
+                                       ")");
+                break;
+            }
+        }
+    }
+
+    void unused() {
+        std::set<std::string> used_listeners;
+        std::set<std::string> used_clusters;
+        for (const RouteSettings& route : settings_.routes) {
+            used_listeners.insert(route.listener);
+            for (const WeightedCluster& cluster : route.clusters)
+                used_clusters.insert(cluster.name);
+            if (route.mirror) used_clusters.insert(route.mirror->cluster);
+        }
+        for (std::size_t i = 0; i < settings_.listeners.size(); ++i) {
+            if (used_listeners.count(settings_.listeners[i].name) > 0) continue;
+            warning(indexed("listener", i), "listener " + in_quotes(settings_.listeners[i].name) +
+                                                " has no route: every request gets 404");
+        }
+        for (std::size_t i = 0; i < settings_.clusters.size(); ++i) {
+            if (used_clusters.count(settings_.clusters[i].name) > 0) continue;
+            warning(indexed("cluster", i),
+                    "cluster " + in_quotes(settings_.clusters[i].name) + " is not used by any route");
+        }
+    }
+
+    // Warns about a path to match that no request can have.
+    void paths() {
+        for (std::size_t i = 0; i < settings_.routes.size(); ++i) {
+            const RouteSettings& route = settings_.routes[i];
+            for (const ListenerSettings& listener : settings_.listeners) {
+                if (listener.name != route.listener) continue;
+                check_path(indexed("route", i) + ".match.path", route.match.path, listener);
+                check_path(indexed("route", i) + ".match.path_prefix", route.match.path_prefix, listener);
+            }
+        }
+    }
+
+    void check_path(const std::string& key, const std::string& path, const ListenerSettings& listener) {
+        if (path.empty()) return;
+        if (path.ends_with("/*")) {
+            const std::string prefix = path.size() == 2 ? "/" : path.substr(0, path.size() - 2);
+            warning(key, in_quotes(path) +
+                             " matches only a path with a '*' in it, because there are no wildcards; to "
+                             "match every path below, write " +
+                             "path_prefix = \"" + printable(prefix) + "\"");
+            return;
+        }
+        if (!listener.normalize_path) return;
+        if (!listener.normalize_path_given &&
+            percent_decoded(path).value_or(path).find(';') != std::string::npos) {
+            warning(key, in_quotes(path) +
+                             " matches no request: some applications ignore ';parameters', so such requests "
+                             "get 400; set normalize_path = true on the listener");
+            return;
+        }
+        const Result<std::string> sent = normal_path(path);
+        if (sent && *sent == path) return;
+        warning(key, in_quotes(path) + " matches no request: " +
+                         (sent ? "paths are normalised first, this one to " + in_quotes(*sent)
+                               : "such paths are refused with 400 (normalize_path of the listener)"));
+    }
+
+    // A limit that is divided among the workers gives each worker at least 1.
+    void shares() {
+        const unsigned workers = settings_.runtime.workers;
+        const auto check = [&](const std::string& key, std::uint32_t limit) {
+            if (limit == 0 || limit >= workers) return;
+            warning(key, std::to_string(limit) + " for " + std::to_string(workers) +
+                             " workers (runtime.workers): each worker gets at least one, which makes " +
+                             std::to_string(workers) + " in all");
+        };
+        for (std::size_t i = 0; i < settings_.clusters.size(); ++i) {
+            check(indexed("cluster", i) + ".limits.max_connections",
+                  settings_.clusters[i].limits.max_connections);
+        }
+        for (std::size_t i = 0; i < settings_.routes.size(); ++i) {
+            const auto& concurrency = settings_.routes[i].concurrency;
+            if (concurrency) check(indexed("route", i) + ".concurrency.max", concurrency->max);
+        }
+    }
+
+    // A request that waits longer than its route allows gets the route's 504 instead.
+    void holds() {
+        for (std::size_t i = 0; i < settings_.clusters.size(); ++i) {
+            const ClusterSettings& cluster = settings_.clusters[i];
+            if (!diagnostics_.located(indexed("cluster", i) + ".limits.hold")) continue;
+            for (const RouteSettings& route : settings_.routes) {
+                const auto uses = [&](const WeightedCluster& c) { return c.name == cluster.name; };
+                if (route.timeout == 0s || route.timeout >= cluster.limits.hold ||
+                    std::none_of(route.clusters.begin(), route.clusters.end(), uses))
+                    continue;
+                warning(indexed("cluster", i) + ".limits.hold",
+                        "route " + in_quotes(route.name) + " ends the request earlier, after " +
+                            outrider::to_string(route.timeout) + " (timeout), with 504 instead of 503");
+                break;
+            }
+        }
+    }
+
+    // Each route is compared with all earlier ones. This is the only quadratic check, so its work is bounded.
+    void shadowed() {
+        std::size_t work = 0;
+        std::unordered_map<std::string, std::vector<std::size_t>> by_listener;
+        for (std::size_t i = 0; i < settings_.routes.size(); ++i) {
+            const RouteSettings& route = settings_.routes[i];
+            std::vector<std::size_t>& earlier = by_listener[route.listener];
+            for (const std::size_t k : earlier) {
+                const RouteSettings& before = settings_.routes[k];
+                if (work > kShadowWorkMax) {
+                    warning(indexed("route", i),
+                            "too many routes to check whether this one and the later ones can ever match");
+                    return;
+                }
+                if (!shadows(before.match, route.match, work)) continue;
+                warning(indexed("route", i), "route " + in_quotes(route.name) + " never matches: route " +
+                                                 in_quotes(before.name) + " (" +
+                                                 line_of(indexed("route", k)) +
+                                                 ") comes first and matches all its requests");
+                break;
+            }
+            earlier.push_back(i);
+        }
+    }
+
+    const Settings& settings_;
+    Diagnostics& diagnostics_;
+    std::vector<std::string> listeners_;
+    std::vector<std::string> clusters_;
+    std::vector<std::string> stores_;
+    std::vector<std::string> groups_;
+    std::size_t suggested_ = 0;
+};
+
+}  // namespace
+
+void validate(const Settings& settings, Diagnostics& diagnostics) {
+    Checks checks(settings, diagnostics);
+    checks.errors();
+    check_stores(settings, diagnostics);
+    check_leadership(settings, diagnostics);
+    check_tls(settings, diagnostics);
+    check_members(settings, diagnostics);
+    // A wrong value keeps its default, about which no warning would be true.
+    if (diagnostics.has_errors()) return;
+    checks.warnings();
+    warn_about_stores(settings, diagnostics);
+    warn_about_leadership(settings, diagnostics);
+    warn_about_tls(settings, diagnostics);
+}
+
+}  // namespace outrider::config

@@ -1,0 +1,218 @@
+// Checks leadership groups together with their guarded routes, and those routes' clusters and stores.
+#include <algorithm>
+#include <set>
+#include <string>
+#include <string_view>
+
+#include "config/rules/validate.h"
+#include "config/text/diagnostics.h"
+#include "config/text/syntax.h"
+
+namespace outrider::config {
+namespace {
+
+constexpr std::size_t kMembersBytesMax = 768;  // sent in every datagram
+
+template <typename T>
+const T* find_named(const std::vector<T>& all, const std::string& name) {
+    const auto it = std::find_if(all.begin(), all.end(), [&](const T& one) { return one.name == name; });
+    return it == all.end() ? nullptr : &*it;
+}
+
+bool is_local(const HostPort& endpoint) {
+    return is_loopback(endpoint.host) || is_unix_socket(endpoint.host);
+}
+
+// Kubernetes requires a DNS subdomain in lower case (RFC 1123). `name` has passed parse_name().
+bool is_object_name(const std::string& name) {
+    const std::string dotted = "." + name + ".";
+    return std::none_of(name.begin(), name.end(),
+                        [](char c) { return c == '_' || (c >= 'A' && c <= 'Z'); }) &&
+           dotted.find("..") == std::string::npos && dotted.find(".-") == std::string::npos &&
+           dotted.find("-.") == std::string::npos;
+}
+
+void check_group(const Settings& settings, const LeadershipSettings& group, Diagnostics& diagnostics) {
+    const std::string path = "leadership." + key_text(group.name);
+    const auto error = [&](const std::string& key, const std::string& reason) {
+        diagnostics.error(diagnostics.position_of(key), key, reason);
+    };
+    if (group.standby == Standby::kCold && group.partitions != 0)
+        error(
+            path + ".standby",
+            "\"cold\" cannot be used with partitions: one program runs, and partitions have several leaders");
+    if (group.standby == Standby::kCold && group.reads != Reads::kLeader)
+        error(path + ".standby",
+              "\"cold\" cannot be used with reads = \"followers\": no program runs beside a follower");
+    if (group.backend == LeadershipBackend::kKubernetes) {
+        if (!is_object_name(group.name))
+            error(path,
+                  "is also the name of the Lease, so it may have only lower-case letters and digits, with "
+                  "'-' or '.' between them; rename the group");
+        return;
+    }
+    if (group.backend == LeadershipBackend::kControl) {
+        if (!settings.control)
+            error(path + ".backend",
+                  "needs [control] with endpoints = [\"HOST:2379\"]: outrider's quorum, or an etcd");
+        return;
+    }
+    if (settings.node.state.empty())
+        error(path,
+              "needs [node] state = \"/var/lib/outrider\": a directory in which this sidecar remembers its "
+              "votes");
+    for (const LeadershipSettings::Member& member : group.members) {
+        const auto same = std::find_if(group.members.begin(), group.members.end(),
+                                       [&](const auto& other) { return other.address == member.address; });
+        if (same->name != member.name)
+            error(path + ".members." + key_text(member.name), "is also the address of " + same->name);
+    }
+    std::size_t bytes = 0;
+    for (const LeadershipSettings::Member& member : group.members)
+        bytes += member.name.size() + config::to_string(member.address).size() + 2;
+    if (bytes > kMembersBytesMax)
+        error(path + ".members", "are too long: names and addresses may have " +
+                                     std::to_string(kMembersBytesMax) + " characters together");
+    if (!group.members.empty() && find_named(group.members, settings.node.name) == nullptr)
+        error(path + ".members", "does not name this node, " + in_quotes(settings.node.name) +
+                                     " ([node] name, by default the host name)");
+}
+
+bool has_colon(const std::string& ip) {
+    return ip.find(':') != std::string::npos;
+}
+
+bool names_every_address(const std::string& ip) {
+    return ip == "0.0.0.0" || ip == "::";
+}
+
+// Says why other members cannot forward to the guarded listener. Empty if they can, or if only DNS can tell.
+// A listener on [::] passes with an IPv4 address, because an inherited socket may accept both families.
+std::string why_unreachable(const NodeSettings& node, const LeadershipSettings& group,
+                            const ListenerSettings& listener) {
+    const std::string& host = listener.listen.host;
+    const bool node_is_known =
+        is_ip_literal(node.address) && !is_loopback(node.address) && !names_every_address(node.address);
+    const LeadershipSettings::Member* const self = find_named(group.members, node.name);
+    const std::string& own = self != nullptr ? self->address.host : node.address;
+    if (is_loopback(host) && is_ip_literal(own) && !is_loopback(own))
+        return "needs a listener that other members can reach, but listener " + in_quotes(listener.name) +
+               " is on loopback and this member is at " + in_quotes(own) + "; listen on that address";
+    if (!names_every_address(host)) return {};
+    if (group.backend != LeadershipBackend::kMembers && !node_is_known)
+        return "needs the IP address of this machine in [node] address, for example \"${POD_IP}\": other "
+               "members forward their requests to it, and " +
+               in_quotes(node.address) + " does not lead to this sidecar";
+    if (host == "0.0.0.0" && has_colon(own) && (!node_is_known || has_colon(node.address)))
+        return "needs a listener that other members can reach, but listener " + in_quotes(listener.name) +
+               " accepts only IPv4 and this member is at " + in_quotes(own) + "; listen on [::]";
+    return {};
+}
+
+void check_guard(const Settings& settings, std::size_t index, Diagnostics& diagnostics) {
+    const RouteSettings& route = settings.routes[index];
+    const std::string path = indexed("route", index);
+    const auto error = [&](const std::string& key, const std::string& reason) {
+        diagnostics.error(diagnostics.position_of(key), key, reason);
+    };
+    if (route.clusters.empty()) {
+        error(path + ".leader_guard", "guards what an upstream gets; this route has no cluster");
+        return;
+    }
+    for (const WeightedCluster& choice : route.clusters) {
+        const ClusterSettings* const cluster = find_named(settings.clusters, choice.name);
+        if (cluster != nullptr && !cluster->health)
+            error(path + ".leader_guard",
+                  "needs health checks in cluster " + in_quotes(cluster->name) +
+                      ", for example health = { path = \"/healthz\" }: an application that "
+                      "is not healthy must not lead");
+    }
+    if (route.idempotency) {
+        const StoreSettings* const store = find_named(settings.stores, route.idempotency->store);
+        if (store != nullptr && !is_shared(store->kind))
+            error(path + ".idempotency.store",
+                  "keeps keys in this sidecar alone, and the next leader would not know "
+                  "them; use a store of kind \"redis\" or \"postgres\"");
+    }
+    const auto other =
+        std::find_if(settings.routes.begin(), settings.routes.end(),
+                     [&](const RouteSettings& one) { return one.leader_guard == route.leader_guard; });
+    if (other->listener != route.listener)
+        error(path + ".leader_guard", "guards a route of listener " + in_quotes(other->listener) +
+                                          " already; all routes of a group have the same listener");
+    const ListenerSettings* const listener = find_named(settings.listeners, route.listener);
+    if (listener != nullptr && is_unix_socket(listener->listen.host))
+        error(path + ".leader_guard",
+              "needs a TCP listener, since other members forward their requests to it");
+    const LeadershipSettings* const group = find_named(settings.leadership, route.leader_guard);
+    if (group == nullptr || listener == nullptr) return;
+    if (const std::string why = why_unreachable(settings.node, *group, *listener); !why.empty())
+        error(path + ".leader_guard", why);
+    if (group->partitions != 0 && (route.batch || route.collapse))
+        error(path + ".leader_guard", "leads to partitions, so " +
+                                          std::string(route.batch ? "batch" : "collapse") +
+                                          " cannot be used: it would join requests of several leaders");
+    if (group->partitions != 0 && group->reads != Reads::kLeader)
+        error(
+            path + ".leader_guard",
+            "leads to partitions, so reads = \"followers\" cannot be used: a position belongs to one leader");
+}
+
+// Returns a cold group whose program is behind a cluster of `route`, but which does not guard that route.
+const LeadershipSettings* other_cold_group(const Settings& settings, const RouteSettings& route) {
+    for (const RouteSettings& other : settings.routes) {
+        if (other.leader_guard.empty() || other.leader_guard == route.leader_guard) continue;
+        const LeadershipSettings* const group = find_named(settings.leadership, other.leader_guard);
+        if (group == nullptr || group->standby != Standby::kCold) continue;
+        for (const WeightedCluster& choice : route.clusters) {
+            if (find_named(other.clusters, choice.name) != nullptr) return group;
+        }
+    }
+    return nullptr;
+}
+
+// Such a route fails at each member that does not lead the cold group.
+void check_cold_cluster(const Settings& settings, std::size_t index, Diagnostics& diagnostics) {
+    const LeadershipSettings* const group = other_cold_group(settings, settings.routes[index]);
+    if (group == nullptr) return;
+    const std::string key = indexed("route", index);
+    diagnostics.error(
+        diagnostics.position_of(key), key,
+        "uses the cluster of a cold standby, whose program runs only beside the leader; set leader_guard = " +
+            in_quotes(group->name));
+}
+
+}  // namespace
+
+void check_leadership(const Settings& settings, Diagnostics& diagnostics) {
+    for (const LeadershipSettings& group : settings.leadership)
+        check_group(settings, group, diagnostics);
+    for (std::size_t i = 0; i < settings.routes.size(); ++i) {
+        if (!settings.routes[i].leader_guard.empty()) check_guard(settings, i, diagnostics);
+        check_cold_cluster(settings, i, diagnostics);
+    }
+}
+
+void warn_about_leadership(const Settings& settings, Diagnostics& diagnostics) {
+    const auto warn = [&](const std::string& key, const std::string& reason) {
+        diagnostics.warning(diagnostics.position_of(key), key, reason);
+    };
+    std::set<std::string_view> guarded;  // clusters
+    for (const RouteSettings& route : settings.routes) {
+        for (const WeightedCluster& choice : route.clusters) {
+            if (!route.leader_guard.empty()) guarded.insert(choice.name);
+        }
+    }
+    for (std::size_t i = 0; i < settings.clusters.size(); ++i) {
+        const ClusterSettings& cluster = settings.clusters[i];
+        if (!guarded.contains(cluster.name)) continue;
+        for (const HostPort& endpoint : cluster.endpoints) {
+            if (is_local(endpoint)) continue;
+            warn(indexed("cluster", i) + ".endpoints",
+                 config::to_string(endpoint) + " is not loopback: others can write to it past the guard");
+            break;
+        }
+    }
+}
+
+}  // namespace outrider::config

@@ -1,0 +1,120 @@
+// Checks [gossip], and the clusters that rely on gossip or on the registry.
+#include <algorithm>
+#include <iterator>
+#include <string>
+
+#include <arpa/inet.h>
+
+#include "config/rules/validate.h"
+#include "config/text/syntax.h"
+
+namespace outrider::config {
+namespace {
+
+// False for a name, and for the unspecified, multicast, broadcast and IPv6 link-local addresses.
+bool is_unicast_address(const std::string& host) {
+    in_addr v4{};
+    if (::inet_pton(AF_INET, host.c_str(), &v4) == 1) {
+        const std::uint32_t first_byte = ntohl(v4.s_addr) >> 24;
+        return first_byte != 0 && first_byte < 224;
+    }
+    in6_addr v6{};
+    return ::inet_pton(AF_INET6, host.c_str(), &v6) == 1 && !IN6_IS_ADDR_UNSPECIFIED(&v6) &&
+           !IN6_IS_ADDR_MULTICAST(&v6) && !IN6_IS_ADDR_LINKLOCAL(&v6);
+}
+
+bool is_wildcard(const HostPort& listen) {
+    return listen.host == "0.0.0.0" || listen.host == "::";
+}
+
+// The registry and gossip announce [node] address for a socket that listens on all addresses.
+void check_advertised_address(const Settings& settings, Diagnostics& diagnostics) {
+    const bool registers = settings.control && !settings.node.service.empty();
+    const ListenerSettings* const listener = advertised_listener(settings);
+    const bool for_listener =
+        (registers || settings.gossip) && listener != nullptr && is_wildcard(listener->listen);
+    if (!for_listener && !(settings.gossip && is_wildcard(settings.gossip->listen))) return;
+
+    const std::string key = "node.address";
+    const Position at = diagnostics.position_of(key);
+    const std::string& address = settings.node.address;
+    const std::string cure = "; write this machine's address here, for example \"${POD_IP}\"";
+    if (!is_unicast_address(address))
+        return diagnostics.error(at, key,
+                                 in_quotes(address) + " is not the IP address of one machine" + cure);
+    if (for_listener && listener->listen.host == "0.0.0.0" && address.find(':') != std::string::npos) {
+        return diagnostics.error(at, key,
+                                 "is an IPv6 address, but listener " + in_quotes(listener->name) +
+                                     " accepts only IPv4; listen on [::]");
+    }
+    std::vector<HostPort> peers = settings.gossip ? settings.gossip->join : std::vector<HostPort>();
+    if (registers && for_listener) std::ranges::copy(settings.control->endpoints, std::back_inserter(peers));
+    const auto remote = std::ranges::find_if_not(peers, is_loopback, &HostPort::host);
+    if (!is_loopback(address) || remote == peers.end()) return;
+    const std::string why =
+        "other sidecars that use " + to_string(*remote) + " cannot reach this sidecar at " + address + cure;
+    // A name may lead to this machine. And "${POD_IP:-127.0.0.1}" must pass `validate` outside a pod.
+    if (diagnostics.located(key) && !is_ip_literal(remote->host)) return diagnostics.warning(at, key, why);
+    diagnostics.error(at, key, why);
+}
+
+}  // namespace
+
+const ListenerSettings* advertised_listener(const Settings& settings) {
+    const ListenerSettings* on_loopback = nullptr;
+    for (const ListenerSettings& listener : settings.listeners) {
+        if (is_unix_socket(listener.listen.host)) continue;
+        if (!is_loopback(listener.listen.host)) return &listener;
+        if (on_loopback == nullptr) on_loopback = &listener;
+    }
+    return is_loopback(settings.node.address) ? on_loopback : nullptr;
+}
+
+bool uses_registry(const Settings& settings) {
+    return std::any_of(settings.clusters.begin(), settings.clusters.end(),
+                       [](const ClusterSettings& cluster) {
+                           return cluster.discover && cluster.discover->kind == DiscoverKind::kRegistry;
+                       });
+}
+
+void check_members(const Settings& settings, Diagnostics& diagnostics) {
+    const auto error = [&](const std::string& key, const std::string& reason) {
+        diagnostics.error(diagnostics.position_of(key), key, reason);
+    };
+    // A sidecar that uses the quorum for leadership alone takes no part in rollouts or the registry.
+    const bool leads =
+        std::any_of(settings.leadership.begin(), settings.leadership.end(),
+                    [](const auto& group) { return group.backend == LeadershipBackend::kControl; });
+    if (settings.control && settings.node.service.empty() && (!leads || uses_registry(settings)))
+        error("node.service", "is required with [control], for example service = \"ledger\"");
+    for (std::size_t i = 0; i < settings.clusters.size(); ++i) {
+        const ClusterSettings& cluster = settings.clusters[i];
+        const std::string path = indexed("cluster", i);
+        const DiscoverKind kind = cluster.discover ? cluster.discover->kind : DiscoverKind::kDns;
+        if (kind == DiscoverKind::kRegistry && !settings.control)
+            error(path + ".discover", "needs [control] with endpoints = [\"HOST:2379\"]");
+        if (kind == DiscoverKind::kGossip && !settings.gossip) error(path + ".discover", "needs [gossip]");
+        if (!cluster.health || cluster.health->prober == Prober::kAll) continue;
+        if (!settings.gossip || settings.node.service.empty())
+            error(path + ".health.prober", "'emergent-leader' needs [gossip] and [node] service");
+    }
+    if (settings.gossip && !is_unicast_address(settings.node.address)) {
+        error("gossip", "needs the IP address of this machine in [node] address, for example \"${POD_IP}\"");
+    } else {
+        check_advertised_address(settings, diagnostics);
+    }
+    if (!settings.gossip) return;
+    if (is_loopback(settings.gossip->listen.host) &&
+        !std::ranges::all_of(settings.gossip->join, is_loopback, &HostPort::host))
+        diagnostics.warning(diagnostics.position_of("gossip.join"), "gossip.join",
+                            "members on other machines cannot reach this sidecar at " +
+                                settings.gossip->listen.host + "; set [node] address and gossip.listen");
+    for (const LeadershipSettings& group : settings.leadership) {
+        for (const LeadershipSettings::Member& member : group.members) {
+            if (member.name == settings.node.name && member.address.port == settings.gossip->listen.port)
+                error("gossip.listen", "has the port of leadership." + group.name + "; each needs its own");
+        }
+    }
+}
+
+}  // namespace outrider::config

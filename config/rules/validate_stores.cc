@@ -1,0 +1,212 @@
+// Checks routes, their idempotency settings and the stores together.
+#include <algorithm>
+#include <filesystem>
+#include <map>
+#include <set>
+#include <string>
+
+#include "base/units.h"
+#include "config/rules/validate.h"
+
+namespace outrider::config {
+namespace {
+
+// A store must have room for several responses.
+constexpr std::uint64_t kResponsesMin = 4;
+// A log record is below 16 MiB (base/wal/format.h). 1 MiB is left for the response's headers.
+constexpr Bytes kLoggedResponseMax{15 << 20};
+
+std::string path_of(const StoreSettings& store) {
+    return "store." + key_text(store.name);
+}
+
+const StoreSettings* find_store(const Settings& settings, const std::string& name) {
+    for (const StoreSettings& store : settings.stores) {
+        if (store.name == name) return &store;
+    }
+    return nullptr;
+}
+
+void check_response_fits(const IdempotencySettings& s, const StoreSettings& store, const std::string& key,
+                         Diagnostics& diagnostics) {
+    if (is_shared(store.kind)) return;
+    const std::string size = outrider::to_string(s.max_response);
+    if (s.max_response.value > store.max_memory.value / kResponsesMin) {
+        diagnostics.error(diagnostics.position_of(key), key,
+                          size + " is above a quarter of max_memory of " + path_of(store) + " (" +
+                              outrider::to_string(store.max_memory) +
+                              (diagnostics.located(path_of(store) + ".max_memory") ? ")" : ", the default)") +
+                              ": a few responses would fill the store");
+    } else if (store.kind == StoreKind::kLog && s.max_response > kLoggedResponseMax) {
+        diagnostics.error(diagnostics.position_of(key), key,
+                          size + " with its headers does not fit into a record of " + path_of(store) +
+                              " (kind = \"log\"): at most " + outrider::to_string(kLoggedResponseMax));
+    }
+}
+
+void check_fence(const IdempotencySettings& s, const StoreSettings& store, const std::string& key,
+                 Diagnostics& diagnostics) {
+    if (s.on_unknown != OnUnknown::kFence || store.kind == StoreKind::kPostgres) return;
+    diagnostics.error(
+        diagnostics.position_of(key), key,
+        "\"fence\" requires " + path_of(store) +
+            " to have kind = \"postgres\": the application marks the key in its own transaction");
+}
+
+// "/var/keys/./" and "/var/keys" are the same directory. Links are not followed: validation does no I/O.
+std::string normalized_directory(const std::string& path) {
+    std::string text = std::filesystem::path(path).lexically_normal().string();
+    if (text.size() > 1 && text.back() == '/') text.pop_back();
+    return text;
+}
+
+// Two stores in one directory would overwrite each other's records.
+void check_paths(const Settings& settings, Diagnostics& diagnostics) {
+    std::map<std::string, const StoreSettings*> first;
+    for (const StoreSettings& store : settings.stores) {
+        if (store.kind != StoreKind::kLog || store.path.empty()) continue;
+        const auto [it, inserted] = first.emplace(normalized_directory(store.path), &store);
+        if (inserted) continue;
+        const std::string a = path_of(*it->second) + ".path";
+        const std::string b = path_of(store) + ".path";
+        const bool a_later = diagnostics.position_of(b) < diagnostics.position_of(a);
+        const std::string& later = a_later ? a : b;
+        const std::string& earlier = a_later ? b : a;
+        diagnostics.error(diagnostics.position_of(later), later,
+                          "is also the directory of " + earlier + " (line " +
+                              std::to_string(diagnostics.position_of(earlier).line) +
+                              "); each log needs a directory of its own");
+    }
+}
+
+class RouteWarnings {
+  public:
+    RouteWarnings(const Settings& settings, std::size_t index, Diagnostics& diagnostics)
+        : settings_(settings),
+          route_(settings.routes[index]),
+          path_(indexed("route", index)),
+          diagnostics_(diagnostics) {}
+
+    void run(const IdempotencySettings& s) {
+        name();
+        times(s);
+        bodies(s);
+        methods(s);
+        retries_and_hedges(s);
+    }
+
+  private:
+    void warning(const std::string& key, const std::string& reason) {
+        diagnostics_.warning(diagnostics_.position_of(path_ + "." + key), path_ + "." + key, reason);
+    }
+    // A default is not warned about: it means "as far as the route allows".
+    bool given(const std::string& key) const { return diagnostics_.located(path_ + "." + key); }
+
+    void name() {
+        if (given("name")) return;
+        warning("name", "missing; keys are stored under the route's name, and the default name (" +
+                            in_quotes(route_.name) +
+                            ") changes when a route is added above: retries may then be executed again");
+    }
+
+    void times(const IdempotencySettings& s) {
+        const std::string timeout = outrider::to_string(route_.timeout) + ")";
+        if (s.in_flight == InFlight::kWait && given("idempotency.wait_timeout") &&
+            s.wait_timeout > route_.timeout) {
+            warning("idempotency.wait_timeout", "is above the route's timeout (" + timeout +
+                                                    ", so a waiting request gets 504 instead of 409");
+        }
+        if (s.window < route_.timeout) {
+            warning("idempotency.window", "is below the route's timeout (" + timeout +
+                                              ": a key is always kept for at least this timeout");
+        }
+    }
+
+    void bodies(const IdempotencySettings& s) {
+        if (!given("idempotency.max_request")) return;
+        for (const ListenerSettings& listener : settings_.listeners) {
+            if (listener.name != route_.listener || listener.max_body_bytes.value == 0 ||
+                s.max_request <= listener.max_body_bytes)
+                continue;
+            warning("idempotency.max_request",
+                    "is above max_body_bytes of listener " + in_quotes(listener.name) + " (" +
+                        outrider::to_string(listener.max_body_bytes) + "), which is reached first");
+        }
+    }
+
+    void methods(const IdempotencySettings& s) {
+        const std::vector<std::string>& matched = route_.match.methods;
+        const bool any = std::any_of(s.methods.begin(), s.methods.end(), [&](const std::string& method) {
+            return std::find(matched.begin(), matched.end(), method) != matched.end();
+        });
+        if (matched.empty() || any) return;
+        warning("idempotency.methods", "has no effect: match.methods excludes all of these methods");
+    }
+
+    void retries_and_hedges(const IdempotencySettings& s) {
+        const bool retries = route_.retry && (route_.retry->on.reset || route_.retry->on.timeout ||
+                                              route_.retry->on.any_5xx || !route_.retry->on.statuses.empty());
+        if (route_.upstream_deduplicates && route_.batch) {
+            warning("upstream_deduplicates",
+                    "does not apply to batches, which carry no keys; remove it unless you need it for "
+                    "requests that go alone");
+        }
+        if (!retries && !route_.hedge) return;
+        if (route_.upstream_deduplicates && !route_.batch) {
+            warning(
+                "upstream_deduplicates",
+                "sends a key several times, and this route's store does not prevent that; remove it unless "
+                "the upstream itself executes each key once");
+        }
+        const bool idempotent =
+            std::any_of(s.methods.begin(), s.methods.end(),
+                        [](const std::string& method) { return method == "PUT" || method == "DELETE"; });
+        if (idempotent && !route_.upstream_deduplicates) {
+            warning(
+                retries ? "retry" : "hedge",
+                "may send a PUT or DELETE twice although it has a key, because these methods are idempotent");
+        }
+    }
+
+    const Settings& settings_;
+    const RouteSettings& route_;
+    std::string path_;
+    Diagnostics& diagnostics_;
+};
+
+}  // namespace
+
+void check_stores(const Settings& settings, Diagnostics& diagnostics) {
+    check_paths(settings, diagnostics);
+    for (std::size_t i = 0; i < settings.routes.size(); ++i) {
+        const RouteSettings& route = settings.routes[i];
+        if (!route.idempotency) continue;
+        const std::string path = indexed("route", i);
+        if (route.timeout == 0s) {
+            diagnostics.error(diagnostics.position_of(path + ".timeout"), path + ".timeout",
+                              "idempotency requires a timeout above 0s, because the timeout limits how long "
+                              "a request may own its key");
+        }
+        if (const StoreSettings* store = find_store(settings, route.idempotency->store)) {
+            check_response_fits(*route.idempotency, *store, path + ".idempotency.max_response", diagnostics);
+            check_fence(*route.idempotency, *store, path + ".idempotency.on_unknown", diagnostics);
+        }
+    }
+}
+
+void warn_about_stores(const Settings& settings, Diagnostics& diagnostics) {
+    std::set<std::string> used;
+    for (std::size_t i = 0; i < settings.routes.size(); ++i) {
+        const auto& idempotency = settings.routes[i].idempotency;
+        if (!idempotency) continue;
+        used.insert(idempotency->store);
+        RouteWarnings(settings, i, diagnostics).run(*idempotency);
+    }
+    for (const StoreSettings& store : settings.stores) {
+        if (used.count(store.name) > 0) continue;
+        diagnostics.warning(diagnostics.position_of(path_of(store)), path_of(store),
+                            "store " + in_quotes(store.name) + " is not used by any route");
+    }
+}
+
+}  // namespace outrider::config

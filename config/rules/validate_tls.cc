@@ -1,0 +1,141 @@
+// Checks [tls] together with its users and the routes' callers.
+#include <algorithm>
+
+#include "base/bytes.h"
+#include "base/cgi_name.h"
+#include "config/rules/tls_modes.h"
+#include "config/rules/validate.h"
+#include "config/text/syntax.h"
+
+namespace outrider::config {
+namespace {
+
+std::string key_of(std::string_view table, std::size_t index, std::string_view key) {
+    return indexed(table, index) + "." + std::string(key);
+}
+
+bool has_host_names(const ClusterSettings& cluster) {
+    if (cluster.discover) return cluster.discover->kind == DiscoverKind::kDns;
+    return std::none_of(cluster.endpoints.begin(), cluster.endpoints.end(),
+                        [](const HostPort& endpoint) { return is_unix_socket(endpoint.host); });
+}
+
+bool names_callers(tls::Mode listener) {
+    return listener == tls::Mode::kMutual || listener == tls::Mode::kOptional;
+}
+
+// True for a forwarding field that has no verified value, such as X-Forwarded-User (filters/selector.h).
+bool needs_trust(const Selector& selector) {
+    constexpr std::string_view kPrefix = "X-Forwarded-";
+    const std::string_view name = selector.name;
+    if (selector.kind != Selector::Kind::kHeader || !iequals(name.substr(0, kPrefix.size()), kPrefix))
+        return false;
+    const std::string_view rest = name.substr(kPrefix.size());
+    return !iequals(rest, "For") && !iequals(rest, "Host") && !iequals(rest, "Proto");
+}
+
+bool scoped_by_caller_alone(const RouteSettings& route) {
+    return route.idempotency && route.idempotency->scope.size() == 1 &&
+           route.idempotency->scope[0].kind == Selector::Kind::kCaller;
+}
+
+constexpr auto names_caller_field = [](const auto& entry) {
+    return equal_to_cgi(entry.name, "Outrider-Caller");
+};
+
+// These settings read the head as the client wrote it.
+bool trusts_caller_field(const RouteSettings& route) {
+    return std::any_of(route.match.headers.begin(), route.match.headers.end(), names_caller_field) ||
+           (route.rate_limit && route.rate_limit->key && names_caller_field(*route.rate_limit->key)) ||
+           (route.ranges && names_caller_field(route.ranges->key)) ||
+           (route.idempotency && std::any_of(route.idempotency->scope.begin(), route.idempotency->scope.end(),
+                                             names_caller_field));
+}
+
+}  // namespace
+
+void check_tls(const Settings& settings, Diagnostics& diagnostics) {
+    const auto error = [&](const std::string& key, std::string_view reason) {
+        diagnostics.error(diagnostics.position_of(key), key, reason);
+    };
+    const auto check_files = [&](const std::string& key, tls::Mode mode) {
+        if (mode != tls::Mode::kOff && mode != tls::Mode::kPublic &&
+            (!settings.tls || settings.tls->ca.empty()))
+            error(key, "needs a [tls] section with certificate, key and ca");
+    };
+    for (std::size_t i = 0; i < settings.listeners.size(); ++i) {
+        check_files(key_of("listener", i, "tls"), settings.listeners[i].tls);
+        if (settings.listeners[i].tls == tls::Mode::kPublic && !settings.tls)
+            error(key_of("listener", i, "tls"), "needs a [tls] section with certificate and key");
+    }
+    for (std::size_t i = 0; i < settings.clusters.size(); ++i) {
+        const ClusterSettings& cluster = settings.clusters[i];
+        if (cluster.tls == tls::Mode::kOff) continue;
+        if (cluster.ca.empty()) {
+            check_files(key_of("cluster", i, "tls"), cluster.tls);
+        } else if (cluster.tls == tls::Mode::kMutual && !settings.tls) {
+            error(key_of("cluster", i, "tls"), "needs a [tls] section with certificate and key");
+        }
+        if (!diagnostics.located(key_of("cluster", i, "server_name")) && !has_host_names(cluster))
+            error(key_of("cluster", i, "tls"),
+                  "needs server_name, because the cluster's endpoints have no host name");
+    }
+    if (settings.control) check_files("control.tls", settings.control->tls);
+    constexpr std::string_view kForgeable =
+        "reads the field Outrider-Caller, which any client can send; use callers = [...] or the key "
+        "\"caller\"";
+    for (std::size_t i = 0; i < settings.routes.size(); ++i) {
+        const RouteSettings& route = settings.routes[i];
+        if (trusts_caller_field(route)) error(indexed("route", i), kForgeable);
+        if (scoped_by_caller_alone(route) && !names_callers(listener_tls(settings, route)))
+            error(key_of("route", i, "idempotency.scope"),
+                  "all clients would share their keys, because the listener asks for no certificate; add "
+                  "\"credentials\"");
+    }
+    for (std::size_t i = 0; i < settings.clusters.size(); ++i) {
+        if (const auto& key = settings.clusters[i].hash_key; key && names_caller_field(*key))
+            error(key_of("cluster", i, "hash_key"), kForgeable);
+    }
+    for (const LeadershipSettings& group : settings.leadership) {
+        if (group.partition_by && names_caller_field(*group.partition_by))
+            error("leadership." + key_text(group.name) + ".partition_by",
+                  "reads the field Outrider-Caller, which any client can send");
+    }
+}
+
+void warn_about_tls(const Settings& settings, Diagnostics& diagnostics) {
+    for (std::size_t i = 0; i < settings.routes.size(); ++i) {
+        const RouteSettings& route = settings.routes[i];
+        const auto warn = [&](std::string_view key, std::string_view reason) {
+            const std::string path = key_of("route", i, key);
+            diagnostics.warning(diagnostics.position_of(path), path, reason);
+        };
+        const auto listener = std::find_if(settings.listeners.begin(), settings.listeners.end(),
+                                           [&](const auto& one) { return one.name == route.listener; });
+        if (listener == settings.listeners.end()) continue;
+        if (route.rate_limit && route.rate_limit->key == Selector{Selector::Kind::kCaller} &&
+            !names_callers(listener->tls))
+            warn("rate_limit.key",
+                 "all clients share one bucket, because the listener asks for no certificate");
+        if (!listener->trust_forwarded && route.idempotency &&
+            std::any_of(route.idempotency->scope.begin(), route.idempotency->scope.end(), needs_trust))
+            warn("idempotency.scope",
+                 "the listener drops this field, so the field keeps no keys apart; add \"credentials\", or "
+                 "set trust_forwarded = true if a proxy in front writes the field");
+        if (route.callers.empty()) {
+            if (scoped_by_caller_alone(route) && listener->tls == tls::Mode::kOptional)
+                warn("idempotency.scope",
+                     "clients in plain text share their keys; add \"credentials\", or callers = [\"*\"]");
+        } else if (!names_callers(listener->tls)) {
+            warn("callers",
+                 "every request gets 403, because the listener asks for no certificate; set its tls = "
+                 "\"mutual\"");
+        } else if (!listener->normalize_path &&
+                   (!route.match.path.empty() || !route.match.path_prefix.empty())) {
+            warn("callers",
+                 "with normalize_path = false, another spelling of the path reaches a later route instead");
+        }
+    }
+}
+
+}  // namespace outrider::config

@@ -1,0 +1,63 @@
+// Holds the settings of one control-plane node. The conventions of settings.h apply.
+#pragma once
+
+#include <map>
+#include <optional>
+#include <string>
+#include <string_view>
+#include <vector>
+
+#include "base/result.h"
+#include "config/settings/settings.h"
+
+namespace outrider::config {
+
+inline constexpr std::size_t kPeersMax = 16;
+
+// Holds the [control] section of a node. Names are [A-Za-z0-9_.-]{1,64}.
+struct ControlSettings {
+    std::string name;  // default: the host name
+    std::string data;  // a directory; required
+    // Distinguishes clusters that were bootstrapped from equal peer lists.
+    std::string cluster;
+    HostPort api_listen{"127.0.0.1", 2379};
+    // Clients reach the node at this address. The default is api_listen with the host of peers[name].
+    std::optional<HostPort> api_address;
+    HostPort peer_listen{"127.0.0.1", 2380};
+    // Lists the members by name, including this node. An empty map means a single-node quorum.
+    std::map<std::string, HostPort> peers;
+    // With an empty data directory, the node joins the peers' cluster instead of bootstrapping one.
+    bool join = false;
+    Duration heartbeat = 100ms;  // 10ms to 10s
+    // The range is 50ms to 1m, and at least twice the heartbeat. Timers are randomised up to twice this.
+    Duration election_timeout = 500ms;
+    Bytes segment_bytes{16 << 20};             // 1MiB to 1GiB
+    std::uint64_t snapshot_entries = 100'000;  // 100 to 100,000,000
+    // Puts are refused above this size (1MiB to 1TiB).
+    Bytes max_store{std::uint64_t{2} << 30};
+    // Old revisions can be read and watched for this long (1s to 87600h), or less if they take too much of
+    // max_store.
+    Duration history = 1h;
+    std::uint32_t max_connections = 10'000;          // clients; 16 to 1,000,000
+    std::uint32_t max_watchers = 100'000;            // 1 to 10,000,000
+    tls::Mode tls = tls::Mode::kOff;                 // for API and peers
+    std::vector<std::string> operators{};            // base/tls/caller.h; empty: all callers
+    std::vector<std::string> prefixes{"outrider/"};  // sidecars' prefixes, for `operators`
+    // Lists the callers that may write the keys of each service or leadership group. An empty map allows all.
+    std::map<std::string, std::vector<std::string>> services{};
+
+    // Returns the members that bootstrap a new cluster: the peers, or this node alone.
+    std::map<std::string, HostPort> initial_members() const;
+    friend bool operator==(const ControlSettings&, const ControlSettings&) = default;
+};
+
+struct ControlNodeSettings {
+    ControlSettings control;
+    // [admin] listen serves /health /ready /live /metrics, in addition to the API's port.
+    std::optional<HostPort> admin_listen;
+    std::string log_level = "info";
+    std::optional<tls::Files> tls{};  // paths
+    friend bool operator==(const ControlNodeSettings&, const ControlNodeSettings&) = default;
+};
+
+}  // namespace outrider::config

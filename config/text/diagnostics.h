@@ -1,0 +1,79 @@
+// Collects a file's errors and warnings in any order, and returns them in file order.
+//
+// Invariants:
+//   * Reasons and keys are one printable line: control bytes are written as \xNN.
+//   * At most kDiagnosticsMax are kept. One more diagnostic then reports the overflow.
+//   * Every key that was read has a known position. So checks across tables, which see only Settings, can
+//     still point at a line.
+#pragma once
+
+#include <cstddef>
+#include <cstdint>
+#include <map>
+#include <string>
+#include <string_view>
+#include <vector>
+
+namespace outrider::config {
+
+inline constexpr std::size_t kDiagnosticsMax = 1000;
+
+// Line and column count from 1. {0, 0} means no position and is never printed.
+struct Position {
+    unsigned line = 0;
+    unsigned column = 0;
+    friend auto operator<=>(const Position&, const Position&) = default;
+};
+
+struct Diagnostic {
+    enum class Severity : std::uint8_t { kError, kWarning };
+    Severity severity = Severity::kError;
+    std::string file;
+    // Lines and columns (in characters) count from 1. Both are 0 for the whole file, e.g. an unreadable one.
+    unsigned line = 0;
+    unsigned column = 0;
+    std::string key;  // empty for syntax errors
+    std::string reason;
+};
+// Returns one printable line: "file:line:col: key: reason" or "file:line:col: warning: key: reason".
+std::string to_string(const Diagnostic& d);
+
+class Diagnostics {
+  public:
+    explicit Diagnostics(std::string file) : file_(std::move(file)) {}
+
+    void error(Position at, std::string_view key, std::string_view reason);
+    void warning(Position at, std::string_view key, std::string_view reason);
+    bool has_errors() const { return errors_ > 0; }
+    bool full() const { return list_.size() >= kDiagnosticsMax; }  // further diagnostics are dropped
+
+    // Records the position of a dotted key ("route[2].match.host").
+    void locate(std::string key, Position at) { positions_.insert_or_assign(std::move(key), at); }
+    // Returns the position of the key, or else of its nearest enclosing table in the file, or else 1:1.
+    Position position_of(std::string_view key) const;
+    bool located(std::string_view key) const { return positions_.find(key) != positions_.end(); }
+
+    // Returns the diagnostics in file order, and empties the collector.
+    std::vector<Diagnostic> take();
+
+  private:
+    void add(Diagnostic::Severity severity, Position at, std::string_view key, std::string_view reason);
+
+    std::string file_;
+    std::vector<Diagnostic> list_;
+    std::map<std::string, Position, std::less<>> positions_;
+    std::size_t errors_ = 0;
+    bool overflowed_ = false;
+};
+
+// Formats a key for a dotted path: bare where TOML allows it, else in quotes.
+std::string key_text(std::string_view key);
+// Returns "route[2]" for the entry with index 1.
+std::string indexed(std::string_view path, std::size_t index);
+
+// Makes the text one printable line of readable length, for use inside a reason.
+std::string printable(std::string_view text);
+// Returns printable(text) in single quotes.
+std::string in_quotes(std::string_view text);
+
+}  // namespace outrider::config

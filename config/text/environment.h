@@ -1,0 +1,35 @@
+// Replaces ${NAME} and ${NAME:-default} inside string values.
+//
+//   ${NAME}           the variable's value; an error when it is unset
+//   ${NAME:-default}  as in a shell: the default when the variable is unset or empty
+//   $${               a literal "${"
+//
+// The default runs to the next '}' and may be empty. Any other '$' is literal. Values are not substituted
+// again. NAME is [A-Za-z_][A-Za-z0-9_]*.
+#pragma once
+
+#include <functional>
+#include <optional>
+#include <string>
+#include <string_view>
+#include <vector>
+
+namespace outrider::config {
+
+// Returns an environment variable, or nothing when it is unset. Tests inject a fake environment.
+using EnvLookup = std::function<std::optional<std::string>(const std::string&)>;
+
+struct Expansion {
+    std::string text;
+    // Each mistake adds one sentence. After any error `text` is unusable.
+    std::vector<std::string> errors;
+};
+
+Expansion expand_environment(std::string_view text, const EnvLookup& env);
+
+// Escapes every "${", so that expand_environment() returns the original text.
+std::string escape_environment(std::string_view text);
+
+bool is_utf8(std::string_view text);
+
+}  // namespace outrider::config

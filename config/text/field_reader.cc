@@ -1,0 +1,118 @@
+#include "config/text/field_reader.h"
+
+#include "config/text/syntax.h"
+
+namespace outrider::config {
+
+bool FieldReader::read(Key key, const Notes& notes, FunctionRef<bool()> read_value) {
+    if (!notes.known) return false;
+    const bool present = notes.required.empty() ? reader_.has(key) : reader_.require_key(key, notes.required);
+    if (!present || notes.read_by_rule) return false;
+    const bool valid = read_value();
+    if (!valid) reader_.mark_invalid(key);
+    if (notes.given != nullptr) *notes.given = valid;
+    return valid;
+}
+
+void FieldReader::field(Key key, bool& value, const Notes& notes) {
+    read(key, notes, [&] { return reader_.boolean(key, value); });
+}
+
+void FieldReader::field(Key key, int& value, Range<int> range, const Notes& notes) {
+    read(key, notes, [&] { return reader_.integer(key, value, range); });
+}
+
+void FieldReader::field(Key key, std::uint32_t& value, Range<std::uint32_t> range, const Notes& notes) {
+    read(key, notes, [&] { return reader_.integer(key, value, range); });
+}
+
+void FieldReader::field(Key key, double& value, Range<double> range, const Notes& notes) {
+    read(key, notes, [&] { return reader_.number(key, value, range); });
+}
+
+void FieldReader::field(Key key, Duration& value, Range<Duration> range, const Notes& notes) {
+    read(key, notes, [&] { return reader_.duration(key, value, range); });
+}
+
+void FieldReader::field(Key key, Bytes& value, Range<Bytes> range, const Notes& notes) {
+    read(key, notes, [&] { return reader_.size(key, value, range); });
+}
+
+// Only the presence of the key is checked, because a rule reads the entries.
+void FieldReader::map(Key key, const Entries&, MapKind, const Notes& notes) {
+    read(key, notes, [] { return true; });
+}
+
+std::optional<std::size_t> FieldReader::on_choice(Key key, const std::vector<std::string>& words, std::size_t,
+                                                  const Notes& notes) {
+    std::optional<std::size_t> index;
+    read(key, notes, [&] {
+        index = reader_.word_index(key, words);
+        return index.has_value();
+    });
+    return index;
+}
+
+void FieldReader::on_text(Key key, const std::string&, Parse parse, const Notes& notes) {
+    read(key, notes, [&] {
+        std::string text;
+        if (!reader_.text(key, text)) return false;
+        const Result<void> parsed = parse(text);
+        if (!parsed) reader_.error(key, parsed.error());
+        return static_cast<bool>(parsed);
+    });
+}
+
+bool FieldReader::on_list(Key key, const std::vector<std::string>&, Parse append, Range<std::size_t> count,
+                          const Notes& notes) {
+    if (notes.or_boolean != nullptr && !reader_.holds(key, Value::Kind::kArray)) {
+        read(key, notes, [&] {
+            if (reader_.holds(key, Value::Kind::kBoolean)) return reader_.boolean(key, *notes.or_boolean);
+            reader_.error(key, "expected true, false or an array of strings");
+            return false;
+        });
+        return false;
+    }
+    if (notes.or_string && !reader_.holds(key, Value::Kind::kArray)) {
+        on_text(key, {}, append, notes);
+        return false;
+    }
+    const auto integers = notes.numbers ? TableReader::Integers::kAsText : TableReader::Integers::kRefused;
+    return read(key, notes, [&] { return reader_.for_each_text(key, count, integers, append); });
+}
+
+void FieldReader::on_tables(Key key, const Tables& all, const Notes&) {
+    if (all.shape == Tables::Shape::kNamed) {
+        read_named(key, all);
+    } else if (all.shape == Tables::Shape::kArray) {
+        for (TableReader& inner : reader_.tables(key, all.count))
+            read_table(key, all, std::move(inner));
+    } else if (auto inner = reader_.table(key)) {
+        read_table(key, all, std::move(*inner));
+    }
+}
+
+void FieldReader::read_table(Key key, const Tables& all, TableReader inner, std::string_view name) {
+    FieldReader fields(inner);
+    all.add(fields, name);
+    inner.finish();
+    reader_.adopt(key, std::move(inner));
+}
+
+void FieldReader::read_named(Key key, const Tables& all) {
+    const bool explained = !all.unnamed.empty();
+    if (explained && reader_.has(key) && !reader_.holds(key, Value::Kind::kTable)) {
+        reader_.error(key, all.unnamed);
+        return;
+    }
+    reader_.for_each_key(key, all.count.max, [&](TableReader& outer, const std::string& name) {
+        if (explained && !outer.holds(name, Value::Kind::kTable) && !outer.holds(name, Value::Kind::kArray)) {
+            outer.error(name, all.unnamed);
+            return;
+        }
+        if (const Result<std::string> valid = parse_name(name); !valid) outer.error(name, valid.error());
+        if (auto inner = outer.table(name)) read_table(key, all, std::move(*inner), name);
+    });
+}
+
+}  // namespace outrider::config

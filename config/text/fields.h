@@ -1,0 +1,251 @@
+// The vocabulary in which a setting is declared.
+//
+// Each struct in config/settings/ is followed by a function describe(), which presents every key to a
+// FieldVisitor: its name, its member, its range and its documentation. The member's initializer is the
+// default. The reader, /config, the list of changes that need a restart, the key tables of
+// docs/reference/configuration.md and the JSON Schema are all visitors, so a new setting needs a member and
+// one call.
+//
+// Invariants:
+//   * describe() itself changes nothing. A member changes only when a visitor parses a value or adds a table.
+//   * Keys are visited in the order in which /config writes them.
+#pragma once
+
+#include <cstddef>
+#include <cstdint>
+#include <optional>
+#include <string>
+#include <string_view>
+#include <utility>
+#include <vector>
+
+#include "base/function_ref.h"
+#include "base/result.h"
+#include "base/time.h"
+#include "base/units.h"
+#include "config/text/values.h"
+
+namespace outrider::config {
+
+using namespace std::chrono_literals;  // NOLINT: literals only
+
+inline constexpr std::uint64_t kKiB = 1024;
+inline constexpr std::uint64_t kMiB = 1024 * kKiB;
+inline constexpr std::uint64_t kGiB = 1024 * kMiB;
+
+// Both ends are included.
+template <typename T>
+struct Range {
+    T min;
+    T max;
+};
+
+// One word of a closed set.
+template <typename E>
+struct Choice {
+    std::string_view word;
+    E value;
+};
+
+// What a declaration says about a key beside its type and range. Only `doc` is mandatory.
+struct Notes {
+    // If set, the key is required, and the error for a missing key shows this example.
+    std::string_view required{};
+    // If set, the member is empty or 0 without the key. The reference shows this text as the default, and
+    // /config omits the key while the member is empty.
+    std::string_view unset{};
+    // Describes the values of a string, or the elements of a list. For other types it replaces the range.
+    std::string_view values{};
+    // A reload does not apply a change of this key or table.
+    bool restart = false;
+    // /config writes "***" instead of the value.
+    bool secret = false;
+    // The elements of this list may also be integers.
+    bool numbers = false;
+    // The key may be one string in place of a list of one.
+    bool or_string = false;
+    // The key may be true or false in place of this list. That value goes to this member.
+    bool* or_boolean = nullptr;
+    // /config writes this table as { key = value }, not under a header.
+    bool inlined = false;
+    // A rule in config/rules/ reads the value, because its diagnostics need the text as it was written.
+    bool read_by_rule = false;
+    // False while the value of another key makes this key unknown.
+    bool known = true;
+    // False while the value of another key makes this key meaningless. /config then omits the key, because
+    // the output must load again.
+    bool shown = true;
+    // Receives whether the file has the key. The default of such a limit does not apply to gRPC calls.
+    bool* given = nullptr;
+    // Markdown for the reference and for editors. Links are relative to docs/reference/.
+    std::string_view doc{};
+};
+
+// The entries of a table whose keys the user chooses. A rule in config/rules/ reads such a table.
+using Entries = std::vector<std::pair<std::string, std::string>>;
+enum class MapKind : std::uint8_t {
+    kStrings,
+    kHeaders,      // credentials are hidden
+    kHeaderLists,  // a name may repeat
+};
+
+class FieldVisitor;
+
+// The tables under one key.
+struct Tables {
+    enum class Shape : std::uint8_t {
+        kFixed,     // [key], with defaults if absent
+        kOptional,  // [key]
+        kArray,     // [[key]]
+        kNamed,     // [key.NAME]
+    };
+    Shape shape;
+    std::size_t size;
+    // Visits an existing table.
+    FunctionRef<void(FieldVisitor&, std::size_t index)> visit;
+    // Creates a table with its defaults, and visits it. Only kNamed uses the name.
+    FunctionRef<void(FieldVisitor&, std::string_view name)> add;
+    Range<std::size_t> count{0, 1};
+    std::vector<std::string> names{};  // kNamed only
+    // If set, this is the error for a kNamed table without a name.
+    std::string_view unnamed{};
+};
+
+class FieldVisitor {
+  public:
+    using Key = std::string_view;
+    template <typename T>
+    using Grammar = Result<T> (*)(std::string_view);
+    // Parses one string into the member.
+    using Parse = FunctionRef<Result<void>(std::string_view)>;
+
+    explicit FieldVisitor(Secrets secrets = Secrets::kShow) : secrets_(secrets) {}
+    virtual ~FieldVisitor() = default;
+
+    virtual void field(Key key, bool& value, const Notes& notes) = 0;
+    virtual void field(Key key, int& value, Range<int> range, const Notes& notes) = 0;
+    virtual void field(Key key, std::uint32_t& value, Range<std::uint32_t> range, const Notes& notes) = 0;
+    virtual void field(Key key, double& value, Range<double> range, const Notes& notes) = 0;
+    virtual void field(Key key, Duration& value, Range<Duration> range, const Notes& notes) = 0;
+    virtual void field(Key key, Bytes& value, Range<Bytes> range, const Notes& notes) = 0;
+    virtual void map(Key key, const Entries& entries, MapKind kind, const Notes& notes) = 0;
+    // Declares a key of an earlier version. A file that has the key gets `advice` as an error.
+    virtual void removed(Key /*key*/, std::string_view /*advice*/) {}
+    // Returns the string that the file has for a key on which an earlier key's default depends.
+    virtual std::optional<std::string> peek(Key /*key*/) { return std::nullopt; }
+
+    // Declares one word of a closed set.
+    template <typename T, typename E, std::size_t N>
+    void field(Key key, T& value, const Choice<E> (&choices)[N], const Notes& notes) {
+        std::vector<std::string> words;
+        std::size_t current = 0;
+        for (const Choice<E>& choice : choices) {
+            if (choice.value == value) current = words.size();
+            words.emplace_back(choice.word);
+        }
+        if (const auto chosen = on_choice(key, words, current, notes)) value = choices[*chosen].value;
+    }
+
+    // Declares a string with a grammar (syntax.h). The member is a T or an optional T; to_string() prints it.
+    template <typename Member, typename T>
+    void field(Key key, Member& value, Grammar<T> grammar, const Notes& notes) {
+        const auto parse = [&](std::string_view text) -> Result<void> {
+            Result<T> parsed = grammar(text);
+            if (!parsed) return Error{parsed.error()};
+            value = std::move(*parsed);
+            return {};
+        };
+        on_text(key, print(value), parse, notes);
+    }
+
+    // Declares an array of `count` such strings. A valid array replaces the default.
+    template <typename T>
+    void list(Key key, std::vector<T>& values, Grammar<T> grammar, Range<std::size_t> count,
+              const Notes& notes) {
+        std::vector<std::string> current;
+        for (const T& value : values)
+            current.push_back(print(value));
+        std::vector<T> read;
+        const auto append = [&](std::string_view text) -> Result<void> {
+            Result<T> parsed = grammar(text);
+            if (!parsed) return Error{parsed.error()};
+            read.push_back(std::move(*parsed));
+            return {};
+        };
+        // Without a default, the valid elements of an invalid array are kept, so that rules still check them.
+        if (on_list(key, current, append, count, notes) || (values.empty() && !read.empty()))
+            values = std::move(read);
+    }
+
+    // Declares a table whose keys `keys` presents. They are members of `owner`.
+    template <typename T>
+    void group(Key key, T& owner, void (*keys)(FieldVisitor&, T&), const Notes& notes) {
+        const auto visit = [&](FieldVisitor& inner, auto) { keys(inner, owner); };
+        on_tables(key, {Tables::Shape::kFixed, 1, visit, visit}, notes);
+    }
+
+    template <typename T>
+    void table(Key key, T& value, const Notes& notes) {
+        const auto visit = [&](FieldVisitor& inner, auto) { describe(inner, value); };
+        on_tables(key, {Tables::Shape::kFixed, 1, visit, visit}, notes);
+    }
+
+    // `context` is passed on to the table's describe().
+    template <typename T, typename... Context>
+    void optional_table(Key key, std::optional<T>& value, const Notes& notes, const Context&... context) {
+        const auto visit = [&](FieldVisitor& inner, std::size_t) { describe(inner, *value, context...); };
+        const auto add = [&](FieldVisitor& inner, Key) { describe(inner, value.emplace(), context...); };
+        on_tables(key, {Tables::Shape::kOptional, value ? 1u : 0u, visit, add}, notes);
+    }
+
+    template <typename T>
+    void tables(Key key, std::vector<T>& values, Range<std::size_t> count, const Notes& notes) {
+        const auto visit = [&](FieldVisitor& inner, std::size_t index) { describe(inner, values[index]); };
+        const auto add = [&](FieldVisitor& inner, Key) { describe(inner, values.emplace_back()); };
+        on_tables(key, {Tables::Shape::kArray, values.size(), visit, add, count}, notes);
+    }
+
+    // The name in each table's header is the member `name`.
+    template <typename T>
+    void named_tables(Key key, std::vector<T>& values, std::size_t max, std::string_view unnamed,
+                      const Notes& notes) {
+        const auto visit = [&](FieldVisitor& inner, std::size_t index) { describe(inner, values[index]); };
+        const auto add = [&](FieldVisitor& inner, std::string_view name) {
+            values.emplace_back().name = name;
+            describe(inner, values.back());
+        };
+        Tables all{Tables::Shape::kNamed, values.size(), visit, add, {0, max}, {}, unnamed};
+        for (const T& value : values)
+            all.names.push_back(value.name);
+        on_tables(key, all, notes);
+    }
+
+  protected:
+    // Returns the index of the word to assign, if any.
+    virtual std::optional<std::size_t> on_choice(Key key, const std::vector<std::string>& words,
+                                                 std::size_t current, const Notes& notes) = 0;
+    virtual void on_text(Key key, const std::string& current, Parse parse, const Notes& notes) = 0;
+    // Returns true if the appended elements are a complete new value.
+    virtual bool on_list(Key key, const std::vector<std::string>& current, Parse append,
+                         Range<std::size_t> count, const Notes& notes) = 0;
+    virtual void on_tables(Key key, const Tables& all, const Notes& notes) = 0;
+
+    Secrets secrets() const { return secrets_; }
+
+  private:
+    static std::string print(const std::string& value) { return value; }
+    std::string print(const RedisUrl& value) const { return to_string(value, secrets_); }
+    std::string print(const PostgresUrl& value) const { return to_string(value, secrets_); }
+    template <typename T>
+    std::string print(const std::optional<T>& value) const {
+        return value ? print(*value) : std::string();
+    }
+    template <typename T>
+    std::string print(const T& value) const {
+        return to_string(value);
+    }
+
+    Secrets secrets_;
+};
+
+}  // namespace outrider::config

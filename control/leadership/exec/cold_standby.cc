@@ -1,0 +1,235 @@
+#include "control/leadership/exec/cold_standby.h"
+
+#include <algorithm>
+#include <utility>
+
+#include "base/units.h"
+#include "control/leadership/candidacy.h"
+
+namespace outrider::leadership {
+namespace {
+
+// A standby copes with one crash. Repeated failures, and a failed start, need an operator.
+constexpr unsigned kFailuresToReport = 2;
+// A member that never leads again cannot show that its program works, so its alert ends after this time.
+constexpr Duration kFailuresReportedFor = std::chrono::minutes(5);
+// SIGKILL follows the stop timeout, and ends any process that is not stuck in the kernel within this time.
+constexpr Duration kKillWaitMax = std::chrono::seconds(5);
+// A port that is taken is probed this often.
+constexpr Duration kProbeAgainAfter = std::chrono::seconds(1);
+// A program dies with its wrapper. After this silence, the wrapper is the likely cause of a failed check.
+constexpr Duration kWrapperSuspectAfter = 5 * kReportInterval;
+constexpr const char* kWrapperSilent = "its wrapper stopped reporting";
+
+}  // namespace
+
+void ColdStandby::advance(const Lead& lead, Instant now) {
+    now_ = now;
+    lead_ = now < lead.until ? lead : Lead{};
+    if (!program_) return;
+    if (program_->token != lead_.token) stop_program();
+    if (now >= gone_at()) {
+        fail(kWrapperSilent);
+        if (program_->failed) failure_ = kWrapperSilent;
+        return end_program();
+    }
+    if (!program_->healthy_since) {
+        if (now >= program_->ordered_at + start_timeout_)
+            fail("it was not healthy within " + to_string(start_timeout_) +
+                 (program_->check_failure.empty() ? "" : " (" + program_->check_failure + ")"));
+    } else if (serves() && now >= *program_->healthy_since + kProvenAfter) {
+        failures_ = 0;
+    }
+}
+
+WrapperOrder ColdStandby::on_report(const WrapperReport& report, const Lead& lead, Instant now) {
+    advance(lead, now);
+    const bool own = program_ && program_->wrapper == report.wrapper;
+    const bool idle = !report.running && !report.leaving;
+    note(idle_, report.wrapper, idle);
+    note(stray_, report.wrapper, report.running && !own);
+    if (!report.leaving) count_wrappers(report.wrapper);
+    if (own) return on_own_report(report);
+    if (program_) return {};
+    start_timeout_ = report.start_timeout;
+    stop_timeout_ = report.stop_timeout;
+    if (!idle || lead_.token == 0 || lead_.releasing || !may_lead() || !port_probed()) return {};
+    probing_ = false;  // a later response may be the program's
+    used_ = lead_.token;
+    program_ = Program{.wrapper = report.wrapper, .token = used_, .ordered_at = now};
+    return on_own_report(report);
+}
+
+WrapperOrder ColdStandby::on_own_report(const WrapperReport& report) {
+    Program& program = *program_;
+    program.reported_at = now_;
+    program.leaving |= report.leaving;
+    // A report without the token proves nothing: an order to run may still be on its way to the wrapper.
+    const bool has_order = report.token == program.token;
+    if (!report.running && (has_order || report.leaving)) {
+        // Renewals normally leave more than half of the lease. With much less, the wrapper killed the
+        // program.
+        const bool lease_ran_out = program.granted_until - now_ < lease_ / 3;
+        if (!report.leaving && !lease_ran_out) fail("it exited");
+        end_program();
+        return {};
+    }
+    if (has_order && !std::exchange(program.started, true) && !checked_) on_health(true, now_);
+    if (program.token != lead_.token) return {};
+    // The wrapper confirms that it will never start this program, or else its lease runs out.
+    if (program.stopping && !has_order) return {WrapperOrder::Action::kStop, program.token, {}};
+    program.granted_until = std::max(program.granted_until, lead_.until);
+    return {program.stopping ? WrapperOrder::Action::kStop : WrapperOrder::Action::kRun, program.token,
+            lead_.until - now_};
+}
+
+void ColdStandby::note(Sighting& sighting, std::uint64_t wrapper, bool seen) const {
+    if (seen) {
+        sighting = {wrapper, now_ + kConnectedFor};
+    } else if (sighting.wrapper == wrapper) {
+        sighting = {};
+    }
+}
+
+void ColdStandby::count_wrappers(std::uint64_t wrapper) {
+    if (wrapper == latest_.wrapper) return;
+    if (now_ >= latest_.until) changing_since_ = now_;
+    latest_ = {wrapper, now_ + kConnectedFor};
+}
+
+bool ColdStandby::several_wrappers() const {
+    return now_ < latest_.until && now_ >= changing_since_ + kReportAfter;
+}
+
+bool ColdStandby::begin_probe() {
+    if (!checked_ || program_) return false;
+    const bool won = lead_.token != 0 && lead_.token != probed_;
+    if (!won && !(port_taken_ && !probing_ && now_ >= probed_at_ + kProbeAgainAfter)) return false;
+    probed_ = lead_.token;
+    probed_at_ = now_;
+    probing_ = true;
+    return true;
+}
+
+void ColdStandby::on_probed(bool passed) {
+    if (std::exchange(probing_, false)) port_taken_ = passed;
+}
+
+bool ColdStandby::port_probed() const {
+    return !checked_ || (probed_ == lead_.token && (!probing_ || now_ >= probed_at_ + kProbeWaitMax));
+}
+
+void ColdStandby::on_health(bool healthy, Instant now, std::string reason) {
+    now_ = now;
+    if (!wants_checks()) return;
+    if (!program_->healthy_since) {
+        if (healthy) program_->healthy_since = now;
+        if (healthy && !program_->failed) start_failed_ = false;
+        if (program_->check_failure.empty()) program_->check_fails_since = now;
+        program_->check_failure = std::move(reason);
+    } else if (!healthy) {
+        fail(now >= program_->reported_at + kWrapperSuspectAfter ? kWrapperSilent
+                                                                 : "it became unhealthy or was killed");
+    }
+}
+
+void ColdStandby::stop_program() {
+    if (program_ && !program_->stopping) program_->stopping = now_;
+}
+
+void ColdStandby::fail(std::string reason) {
+    if (program_->stopping) return;
+    failure_ = std::move(reason);
+    if (std::exchange(program_->failed, true)) return;
+    ++failures_;
+    start_failed_ = !program_->healthy_since;
+}
+
+void ColdStandby::end_program() {
+    if (program_->failed) {
+        aside_for_ = failures_ == 1 ? kAsideMin : std::min(2 * aside_for_, kAsideMax);
+        aside_until_ = now_ + aside_for_;
+    }
+    program_.reset();
+}
+
+// The other members wait a drift longer than the leader counts. That margin lets a killed program end.
+Instant ColdStandby::gone_at() const {
+    return program_->granted_until + drift(lease_);
+}
+
+Instant ColdStandby::wake_at() const {
+    Instant at = Instant::max();
+    const auto consider = [&](Instant one) {
+        if (one > now_) at = std::min(at, one);
+    };
+    if (program_) {
+        consider(gone_at());
+        consider(program_->ordered_at + start_timeout_);
+    }
+    for (const Instant one : {idle_.until, stray_.until, aside_until_})
+        consider(one);
+    return at;
+}
+
+bool ColdStandby::may_lead() const {
+    if (program_) return !program_->failed && program_->token == lead_.token;
+    const bool spent = lead_.token != 0 && lead_.token == used_;
+    return !spent && phase() == Phase::kStandingBy;
+}
+
+ColdStandby::Phase ColdStandby::phase() const {
+    if (program_) {
+        if (program_->stopping) return Phase::kStopping;
+        if (program_->failed) return Phase::kFailed;
+        return program_->healthy_since ? Phase::kServing : Phase::kStarting;
+    }
+    if (now_ < stray_.until) return Phase::kStray;
+    if (port_taken_) return Phase::kPortTaken;
+    if (now_ < aside_until_) return Phase::kAside;
+    return now_ < idle_.until ? Phase::kStandingBy : Phase::kNoWrapper;
+}
+
+std::string ColdStandby::describe() const {
+    if (program_ && now_ >= program_->reported_at + kConnectedFor)
+        return "the program's wrapper is silent; waiting for its lease to expire";
+    switch (phase()) {
+        case Phase::kNoWrapper:
+            return "no wrapper is connected";
+        case Phase::kStandingBy:
+            return "a wrapper stands by";
+        case Phase::kStarting:
+            return "waiting for the program to become healthy" +
+                   (program_->check_failure.empty() ? "" : " (" + program_->check_failure + ")");
+        case Phase::kServing:
+            return "the program runs";
+        case Phase::kFailed:
+            return "the program failed: " + failure_;
+        case Phase::kStopping:
+            return program_->failed ? "stopping the program, because " + failure_ : "stopping the program";
+        case Phase::kAside:
+            return "standing aside for " + to_string(aside_for_) + " after the program failed: " + failure_;
+        case Phase::kStray:
+            return "waiting for the program of an earlier lead to end";
+        case Phase::kPortTaken:
+            return "a process that no wrapper has started responds on the program's port";
+    }
+    return {};
+}
+
+bool ColdStandby::start_stalls() const {
+    return phase() == Phase::kStarting && !program_->check_failure.empty() &&
+           now_ >= program_->check_fails_since + kReportAfter;
+}
+
+std::string ColdStandby::problem() const {
+    if (program_ && program_->stopping && now_ >= *program_->stopping + stop_timeout_ + kKillWaitMax)
+        return "the program does not end after SIGKILL, so no other member can start it";
+    if (start_stalls())
+        return "the program runs, but fails its health check (" + program_->check_failure + ")";
+    if (!program_ && now_ >= aside_until_ + kFailuresReportedFor) return {};
+    if (failures_ < kFailuresToReport) return start_failed_ ? "the program failed to start: " + failure_ : "";
+    return "the program failed " + std::to_string(failures_) + " times in a row; the last time " + failure_;
+}
+
+}  // namespace outrider::leadership

@@ -1,0 +1,191 @@
+#include "control/leadership/handover/reachability.h"
+
+#include <algorithm>
+#include <utility>
+
+namespace outrider::leadership {
+namespace {
+
+// Bounds the reporters that a member probes as successors. In a large group they all probe the same ones.
+constexpr std::size_t kSuccessorsMax = 4;
+
+// Returns for how long `condition` has held without a break, or a negative time if it does not hold.
+Duration held_for(bool condition, std::optional<Instant>& since, Instant now) {
+    if (!condition) {
+        since.reset();
+        return Duration(-1);
+    }
+    if (!since) since = now;
+    return now - *since;
+}
+
+}  // namespace
+
+Reachability::Effects Reachability::step(const Elections& elections, const MemberStatuses& others,
+                                         Instant now) {
+    reporters_.clear();
+    for (const auto& [name, status] : others) {
+        if (elections.leads && status.reach.unreachable.contains(settings_.self)) reporters_.push_back(name);
+    }
+    Effects out;
+    const std::vector<std::string> wanted = targets(elections, others, now);
+    std::erase_if(links_, [&](const auto& link) {
+        return !link.second.sent && std::count(wanted.begin(), wanted.end(), link.first) == 0;
+    });
+    for (const std::string& member : wanted) {
+        Link& link = links_[member];
+        if (link.sent || now < link.probe_at) continue;
+        link.sent = now;
+        link.probe_at = now + settings_.lease / 3;
+        out.probe.push_back(member);
+    }
+    compose_status(elections, others);
+    problem_ = find_problem(elections, others, now);
+    if (status_.aside) {
+        status_.aside = !may_return(others, now);
+    } else {
+        out.step_down_for = find_successor(others, now);
+        status_.aside = settings_.partitioned && out.step_down_for;
+    }
+    return out;
+}
+
+void Reachability::on_probe(const std::string& member, Outcome outcome, Instant now) {
+    const auto found = links_.find(member);
+    if (found == links_.end() || !found->second.sent) return;
+    Link& link = found->second;
+    const Instant sent = *std::exchange(link.sent, std::nullopt);
+    link.outcome = outcome;
+    const bool failed = outcome == Outcome::kFailed || outcome == Outcome::kRefused;
+    // A probe also times out when this process was paused, so one failure is never enough.
+    link.lost = held_for(failed, link.failing_since, sent) >= probe_timeout(settings_.lease) &&
+                now - *link.failing_since >= settings_.lease;
+}
+
+void Reachability::on_response(const std::string& leader, Instant now) {
+    Link& link = links_[leader];
+    link = {link.sent, now + settings_.lease / 2, Outcome::kLeads, std::nullopt, false};
+}
+
+bool Reachability::last_outcome_is(const std::string& member, Outcome outcome) const {
+    const auto found = links_.find(member);
+    return found != links_.end() && found->second.outcome == outcome;
+}
+
+std::vector<std::string> Reachability::targets(const Elections& elections, const MemberStatuses& others,
+                                               Instant now) {
+    const bool served =
+        settings_.partitioned || elections.leads ||
+        (!elections.leaders.empty() && last_outcome_is(elections.leaders.front(), Outcome::kLeads));
+    // A member that is cut off from the election may know a former leader, so it looks for the present one.
+    const bool searches = held_for(!served, unserved_since_, now) >= settings_.lease;
+    const bool involved = !reporters_.empty() || !status_.unreachable.empty();
+    std::vector<std::string> out = elections.leaders;
+    std::size_t successors = 0;
+    for (const auto& [name, status] : others) {
+        if (status.reach.port == 0 || std::count(out.begin(), out.end(), name) != 0) continue;
+        const bool successor =
+            involved && status.may_lead && !status.reach.unreachable.empty() && successors++ < kSuccessorsMax;
+        const bool room = out.size() < elections.leaders.size() + MemberSet::kSizeMax;
+        if (successor || (room && (searches || status.reach.aside))) out.push_back(name);
+    }
+    return out;
+}
+
+// While all is well the status does not change, because with a quorum each change is a write.
+void Reachability::compose_status(const Elections& elections, const MemberStatuses& others) {
+    ReachStatus out;
+    out.aside = status_.aside;
+    for (const std::string& leader : elections.leaders) {
+        // A leader that refuses the secret is not reported, or another service's sidecar could depose it.
+        if (links_[leader].lost && last_outcome_is(leader, Outcome::kFailed)) out.unreachable.insert(leader);
+    }
+    for (const std::string& reporter : reporters_)
+        out.reporters.insert(reporter);
+    for (const auto& [name, status] : others) {
+        const bool matters =
+            status.reach.aside || (!out.unreachable.empty() && !status.reach.unreachable.empty());
+        if (matters && (last_outcome_is(name, Outcome::kLeads) || last_outcome_is(name, Outcome::kReached)))
+            out.reached.insert(name);
+    }
+    if (settings_.hears_renewals && elections.leads) out.leader = settings_.self;
+    if (settings_.hears_renewals && !elections.leaders.empty()) out.leader = elections.leaders.front();
+    status_ = std::move(out);
+}
+
+std::optional<Reachability::Problem> Reachability::find_problem(const Elections& elections,
+                                                                const MemberStatuses& others, Instant now) {
+    const std::string unheard = unheard_leader(elections, others);
+    if (held_for(!unheard.empty(), unheard_since_, now) >= settings_.lease)
+        return Problem{Problem::Kind::kUnheard, unheard};
+    // With partitions each member may miss some leader. They then stay ready for the partitions that work.
+    const bool unready =
+        !settings_.partitioned || std::any_of(others.begin(), others.end(), [](const auto& other) {
+            return other.second.reach.port != 0 && other.second.reach.unreachable.empty();
+        });
+    for (const std::string& leader : elections.leaders) {
+        if (!links_[leader].lost) continue;
+        if (last_outcome_is(leader, Outcome::kRefused))
+            return Problem{Problem::Kind::kRefused, leader, unready};
+        // Only a leader that outlived the whole lease of failures can acknowledge the report.
+        const auto status = others.find(leader);
+        const bool acknowledged =
+            status != others.end() && status->second.reach.reporters.contains(settings_.self);
+        if (settings_.hears_renewals || acknowledged)
+            return Problem{Problem::Kind::kUnreachable, leader, unready};
+        // No acknowledgement will come. The leader may be dead, so this member stays ready.
+        if (!settings_.has_statuses) return Problem{Problem::Kind::kUnreachable, leader, false};
+    }
+    return {};
+}
+
+// Returns a member that leads although this one does not know it as the leader. Empty if there is none.
+std::string Reachability::unheard_leader(const Elections& elections, const MemberStatuses& others) const {
+    if (settings_.partitioned || elections.leads) return {};
+    for (const auto& [name, status] : others) {
+        const std::string& hearsay = status.reach.leader;
+        if (elections.leaders.empty() && !hearsay.empty() && hearsay != settings_.self) return hearsay;
+        const bool known = !elections.leaders.empty() && elections.leaders.front() == name;
+        if (!known && last_outcome_is(name, Outcome::kLeads)) return name;
+    }
+    return {};
+}
+
+std::optional<std::string> Reachability::find_successor(const MemberStatuses& others, Instant now) {
+    const auto forwards = [](const auto& other) { return other.second.reach.port != 0; };
+    const auto running = static_cast<std::size_t>(std::count_if(others.begin(), others.end(), forwards));
+    const Duration reported =
+        held_for(!reporters_.empty() && reporters_.size() >= running, reported_since_, now);
+    if (now - stepped_down_at_ > 4 * kPauseLeasesMax * settings_.lease) pause_ = Duration(0);
+    // The wait lets the probes of successors end, and lets outdated reports be withdrawn.
+    if (reported < probe_timeout(settings_.lease) + pause_) return {};
+
+    std::string best;
+    std::size_t best_count = 0;
+    for (const std::string& name : reporters_) {
+        std::size_t count =
+            last_outcome_is(name, Outcome::kLeads) || last_outcome_is(name, Outcome::kReached);
+        for (const auto& [other, status] : others)
+            count += status.reach.reached.contains(name);
+        if (!others.at(name).may_lead || count <= best_count) continue;
+        best = name;
+        best_count = count;
+    }
+    if (best.empty()) return {};
+    stepped_down_at_ = now;
+    reported_since_.reset();
+    pause_ = std::clamp(2 * pause_, settings_.lease, kPauseLeasesMax * settings_.lease);
+    return best;
+}
+
+// A member that is aside takes partitions again once it is reached, or when no other member would.
+bool Reachability::may_return(const MemberStatuses& others, Instant now) const {
+    bool reached = false, needed = true;
+    for (const auto& [name, status] : others) {
+        reached |= status.reach.reached.contains(settings_.self);
+        needed &= !status.may_lead;
+    }
+    return needed || (reached && now - stepped_down_at_ >= pause_);
+}
+
+}  // namespace outrider::leadership

@@ -1,0 +1,277 @@
+#include "control/leadership/handover/succession.h"
+
+#include <algorithm>
+#include <utility>
+
+namespace outrider::leadership {
+namespace {
+
+using namespace std::chrono_literals;
+
+// A replica that may stand is at most max_staleness behind, so a planned hand-over waits about that long.
+constexpr Duration kSuccessorWaitMin = 1s;
+constexpr Duration kCheckPauseMin = 10ms;
+constexpr Duration kCheckPauseMax = 1s;
+constexpr int kSamplesPerStaleness = 8;
+constexpr Duration kGapAlertTime = 1h;
+
+void wake_by(Succession::Decision& decision, Instant at) {
+    decision.wake_at = std::min(decision.wake_at, at);
+}
+
+struct Contender {
+    std::string name;
+    Position position;
+};
+
+// Returns the most advanced member that is willing to lead. A `successor` must also be able to lead at once,
+// and have the name in the transfer, if there is one.
+std::optional<Contender> most_advanced(const Succession::Input& input, bool successor) {
+    const bool named = input.transfer && !input.transfer->to.empty();
+    std::optional<Contender> best;
+    for (const auto& [name, status] : input.others) {
+        const std::optional<Standing>& standing = status.standing;
+        if (!standing || !standing->willing || !standing->position) continue;
+        if (successor && (!status.may_lead || (named && name != input.transfer->to))) continue;
+        if (!best || *standing->position > best->position) best = {name, *standing->position};
+    }
+    return best;
+}
+
+}  // namespace
+
+Succession::Decision Succession::step(const Input& input, Instant now) {
+    Decision out;
+    reported_ = input.reported;
+    if (input.leads && input.leader != term_) begin_term(input, now, out);
+    if (input.leader != 0) {
+        vacant_since_.reset();
+        if (input.leader != leader_) end_inquiry();
+    }
+    leader_ = input.leader;
+    if (input.leads) {
+        lead(input, now, out);
+    } else if (input.leader != 0) {
+        follow(input, now, out);
+    } else {
+        campaign(input, now, out);
+    }
+    out.knows_positions = knows_positions();
+    if (input.leader != 0 && group_has_positions(input)) {
+        // A lease may end between two steps, and the campaign must not begin before the comparison.
+        out.stands = false;
+        wake_by(out, input.leader_until);
+        wake_by(out, now + settings_.max_staleness / 4);  // the next sample
+    }
+    return out;
+}
+
+// ---- the leader ----
+
+void Succession::begin_term(const Input& input, Instant now, Decision& out) {
+    term_ = input.leader;
+    // What the application reported before a restore from a backup does not count in this term.
+    out.term_begins_at = reported_.highest = position_.value_or(reported_.latest);
+    gap_ = {reported_.highest, heard_.last};
+    for (const auto& [name, status] : input.others) {
+        if (status.standing)
+            gap_.known = std::max(gap_.known, status.standing->position.value_or(Position{}));
+    }
+    gap_until_ = now + kGapAlertTime;
+}
+
+void Succession::lead(const Input& input, Instant now, Decision& out) {
+    const Position last = reported_.highest;
+    // Without positions in health checks a follower cannot prove that it keeps up, so nothing is required.
+    // The required position stands still during a hand-over. Otherwise no member could stand after a drain
+    // that waited in vain.
+    if (!input.hand_over || heard_.leader != term_)
+        on_leader_position(reported_.in_checks ? last : Position{}, now);
+    heard_.last = std::max(heard_.last, last);
+    // The application may still apply older writes. This term's own writes say nothing about those.
+    if (last.token < term_) gap_.position = std::max(gap_.position, last);
+    if (gap_.position < gap_.known && now < gap_until_) out.gap = gap_;
+
+    if (last == Position{}) {
+        out.releases = true;
+    } else if (input.hand_over && (input.quiesced || inquiry_)) {
+        hand_over(input, now, out);
+    } else {
+        end_inquiry();
+        // The first write has given the application a position. An extra check spares the followers a wait of
+        // one health.interval.
+        if (reported_.in_checks || first_checked_at_ || checking_since_) return;
+        first_checked_at_ = checking_since_ = now;
+        out.checks = true;
+    }
+}
+
+void Succession::hand_over(const Input& input, Instant now, Decision& out) {
+    const bool urgent = input.hand_over == HandOver::kUrgent;
+    const Duration wait =
+        urgent ? kUrgentWait : std::clamp(settings_.max_staleness, kSuccessorWaitMin, kSuccessorWaitMax);
+    // An aborted write may have taken effect, so the leader first asks its own application.
+    if (!inquiry_ || !inquiry_->checked) inquire(now, out);
+    const Instant since = inquiry_->since;
+    const bool forced = input.transfer && input.transfer->force;
+    paused_ = paused_ || inquiry_->checked || urgent || forced || now >= since + wait / 2;
+    if (!paused_) return wake_by(out, since + wait / 2);
+    out.standing = Standing{.position = position_, .willing = input.willing, .paused = true, .heard = heard_};
+
+    const std::optional<Contender> best = most_advanced(input, true);
+    const auto may_lead = [](const auto& other) { return other.second.may_lead; };
+    const bool hopeless =
+        !input.has_statuses ||
+        (!input.transfer && std::none_of(input.others.begin(), input.others.end(), may_lead));
+    if (forced || hopeless || (best && best->position >= heard_.last)) {
+        out.releases = true;
+    } else if (now < since + wait) {
+        wake_by(out, since + wait);
+    } else if (input.transfer) {
+        out.refusal = refusal(input, wait);
+        out.wake_at = now;
+        end_inquiry();
+    } else {
+        out.releases = true;
+    }
+}
+
+std::string Succession::refusal(const Input& input, Duration waited) const {
+    const std::string& to = input.transfer->to;
+    std::string out = (to.empty() ? "no member reported" : to + " did not report") + " the last " +
+                      describe(heard_.last) + " within " + std::to_string(millis_of(waited)) + " ms";
+    if (const std::optional<Contender> best = most_advanced(input, true))
+        out += " (" + best->name + " has " + describe(best->position) + ")";
+    out += reported_.in_checks ? ". Repair the replication"
+                               : ". Send Outrider-Applied to HTTP health checks, too";
+    return out + ", or accept the loss of writes with --to MEMBER --force";
+}
+
+// ---- the other members ----
+
+void Succession::follow(const Input& input, Instant now, Decision& out) {
+    const auto asks = [&](const auto& other) {
+        const std::optional<Standing>& standing = other.second.standing;
+        return standing && standing->paused && standing->heard.leader == input.leader;
+    };
+    const auto leader = std::find_if(input.others.begin(), input.others.end(), asks);
+    if (leader == input.others.end()) return end_inquiry();
+    hear(leader->second.standing->heard);
+    inquire(now, out);
+    if (position_)
+        out.standing = Standing{
+            .position = position_, .willing = input.willing && hears_majority(input), .heard = heard_};
+}
+
+void Succession::campaign(const Input& input, Instant now, Decision& out) {
+    // The members on the other side of a network partition get their time to respond when it ends.
+    const bool connected = hears_majority(input);
+    vacant_since_ = connected ? std::optional(vacant_since_.value_or(now)) : std::nullopt;
+    for (const auto& [name, status] : input.others) {
+        if (status.standing) hear(status.standing->heard);
+    }
+    if (!group_has_positions(input)) return end_inquiry();
+
+    inquire(now, out);
+    const bool willing = connected && input.willing;
+    out.standing = Standing{.position = position_, .willing = willing, .paused = paused_, .heard = heard_};
+    out.stands = position_ && input.forced;
+    if (out.stands || !connected) return;
+
+    // After a pause of writes, no member can have more acknowledged writes than the last position.
+    const auto paused = [&](const auto& other) {
+        const std::optional<Standing>& standing = other.second.standing;
+        return standing && standing->paused && standing->heard.leader == heard_.leader;
+    };
+    if (position_ >= heard_.last &&
+        (paused_ || std::any_of(input.others.begin(), input.others.end(), paused))) {
+        // The former leader withdraws its status when it hears a proposal, and that must not restart the
+        // wait.
+        vacant_since_ = now - settings_.lease;
+        out.stands = true;
+        return;
+    }
+
+    Instant compare_until = *vacant_since_ + settings_.lease / 10;
+    // No member remembers a leader, so the whole group is starting. Its members rarely start together.
+    if (heard_.leader == 0 && first_checked_at_)
+        compare_until = std::max(compare_until, *first_checked_at_ + settings_.lease);
+    if (now < compare_until) return wake_by(out, compare_until);
+
+    std::optional<Contender> best = most_advanced(input, false);
+    out.stands = position_ >= heard_.required && (!best || position_ >= best->position);
+    if (willing && position_ && (!best || *position_ > best->position)) best = {settings_.self, *position_};
+    if (best && best->position < heard_.required) out.deadlock = {best->name, best->position, heard_.last};
+}
+
+bool Succession::knows_positions() const {
+    return reported_.latest != Position{} || heard_.last != Position{};
+}
+
+// A replica that is cut off from the leader's machine may have neither a write nor a response to its polls.
+bool Succession::group_has_positions(const Input& input) const {
+    return knows_positions() || std::any_of(input.others.begin(), input.others.end(), [](const auto& other) {
+               const std::optional<Standing>& standing = other.second.standing;
+               return other.second.knows_positions || (standing && standing->position > Position{});
+           });
+}
+
+bool Succession::hears_majority(const Input& input) const {
+    return input.others.size() + 1 > settings_.voters / 2;
+}
+
+// ---- the local application's position ----
+
+void Succession::inquire(Instant now, Decision& out) {
+    if (!inquiry_) inquiry_ = Inquiry{now, now, false};
+    if (checking_since_) return;
+    if (now < inquiry_->check_at) return wake_by(out, inquiry_->check_at);
+    checking_since_ = now;
+    out.checks = true;
+}
+
+void Succession::end_inquiry() {
+    inquiry_.reset();
+    position_.reset();
+    paused_ = false;
+}
+
+void Succession::on_checked(std::optional<Position> position, Instant now) {
+    const std::optional<Instant> asked = std::exchange(checking_since_, std::nullopt);
+    if (!inquiry_ || asked < inquiry_->since) return;
+    // Responses to reads may be the only source of positions.
+    position_ = position == Position{} && !reported_.in_checks ? reported_.latest : position;
+    if (position_ && !first_checked_at_) first_checked_at_ = now;
+    inquiry_->checked = true;
+    inquiry_->check_at = now + std::clamp((now - inquiry_->since) / 8, kCheckPauseMin, kCheckPauseMax);
+}
+
+// ---- the leader's position ----
+
+void Succession::on_leader_position(Position last, Instant now) {
+    if (leader_ == 0) return;
+    if (leader_ != heard_.leader) replace_leader(leader_, last);
+    heard_.last = std::max(heard_.last, last);
+    while (!samples_.empty() && now - samples_.front().at > settings_.max_staleness) {
+        heard_.required = std::max(heard_.required, samples_.front().last);
+        samples_.pop_front();
+    }
+    if (samples_.empty() || now - samples_.back().at >= settings_.max_staleness / kSamplesPerStaleness)
+        samples_.push_back({now, last});
+}
+
+// A sidecar that has restarted, or was cut off, learns from the other members what it has missed.
+void Succession::hear(const LeaderPosition& news) {
+    if (news.leader > heard_.leader) replace_leader(news.leader, news.last);
+    if (news.leader == heard_.leader) heard_.last = std::max(heard_.last, news.last);
+    heard_.required = std::max(heard_.required, std::min(news.required, heard_.last));
+}
+
+// Writes that a new leader lacks are lost, so no member needs them any more.
+void Succession::replace_leader(Token leader, Position last) {
+    heard_ = {leader, last, std::min(heard_.required, last)};
+    for (Sample& sample : samples_)
+        sample.last = std::min(sample.last, last);
+}
+
+}  // namespace outrider::leadership

@@ -1,0 +1,336 @@
+#include "filters/batch/batch_format.h"
+
+#include <algorithm>
+
+#include "base/bytes.h"
+#include "base/json/reader.h"
+#include "base/json/slices.h"
+#include "filters/batch/batch_lines.h"
+
+namespace outrider::policy {
+
+namespace {
+
+bool is_token(std::string_view name) {
+    constexpr std::string_view kOthers = "!#$%&'*+-.^_`|~";
+    return !name.empty() && std::all_of(name.begin(), name.end(), [&](char c) {
+        return ascii_digit(c) || (ascii_lower(c) >= 'a' && ascii_lower(c) <= 'z') ||
+               kOthers.find(c) != std::string_view::npos;
+    });
+}
+bool is_field_value(std::string_view value) {
+    return std::none_of(value.begin(), value.end(), [](char c) {
+        const auto byte = static_cast<unsigned char>(c);
+        return (byte < 0x20 && c != '\t') || byte == 0x7f;
+    });
+}
+// Framing and connection fields are hop-by-hop.
+bool is_dropped(std::string_view name) {
+    constexpr std::array<std::string_view, 8> kNames = {
+        "Connection", "Content-Length", "Keep-Alive",        "Proxy-Connection",
+        "TE",         "Trailer",        "Transfer-Encoding", "Upgrade"};
+    return std::any_of(kNames.begin(), kNames.end(), [&](std::string_view n) { return iequals(n, name); });
+}
+
+constexpr std::size_t kFieldsMax = 100;
+
+bool add_field(BatchSplitter::Part& part, std::string_view name, dom::element value) {
+    std::string_view text;
+    if (value.get(text) != simdjson::SUCCESS || !is_field_value(text)) return false;
+    if (is_dropped(name)) return true;
+    if (part.fields.size() >= kFieldsMax) return false;
+    part.fields.emplace_back(name, trim_ows(text));
+    return true;
+}
+
+bool read_fields(BatchSplitter::Part& part, dom::element headers) {
+    dom::object object;
+    if (headers.get(object) != simdjson::SUCCESS) return false;
+    for (const dom::key_value_pair field : object) {
+        if (!is_token(field.key)) return false;
+        dom::array values;
+        if (field.value.get(values) != simdjson::SUCCESS) {
+            if (!add_field(part, field.key, field.value)) return false;
+            continue;
+        }
+        for (const dom::element value : values) {
+            if (!add_field(part, field.key, value)) return false;
+        }
+    }
+    return true;
+}
+
+BatchSplitter::Part failed_part(std::string_view why) {
+    BatchSplitter::Part part;
+    part.error = why;
+    return part;
+}
+
+BatchSplitter::Part read_element(bool envelope, dom::element element, std::string_view text) {
+    BatchSplitter::Part part;
+    if (!envelope) {
+        part.status = 200;
+        part.body[0] = text;
+        return part;
+    }
+    dom::object object;
+    if (element.get(object) != simdjson::SUCCESS)
+        return failed_part("its part of the batch response is not an object with a status");
+    const auto [status, headers, body] = find_members<3>(object, text, {"status", "headers", "body"});
+    if (status.count > 1 || headers.count > 1 || body.count > 1)
+        return failed_part("its part of the batch response has a status, headers or a body twice");
+    std::int64_t code = 0;
+    if (status.count == 0 || status.element.get(code) != simdjson::SUCCESS || code < 200 || code > 999)
+        return failed_part("its part of the batch response has no status from 200 to 999");
+    part.status = static_cast<int>(code);
+    if (headers.count == 1 && !read_fields(part, headers.element))
+        return failed_part("its part of the batch response has invalid HTTP headers");
+    if (body.count == 1) part.body[0] = body.text;
+    return part;
+}
+
+Error wrong_count(std::size_t count, std::size_t items, std::string_view what) {
+    return {"the batch response has " + std::to_string(count) + " " + std::string(what) + " for " +
+            std::to_string(items) + " requests"};
+}
+
+// Fills the part of the item that a JSON-RPC response belongs to, and returns its index (nullopt: a stray).
+std::optional<std::size_t> take_response(dom::element element, std::string_view text,
+                                         std::span<const BatchItem* const> items,
+                                         std::vector<BatchSplitter::Part>& parts) {
+    dom::object object;
+    if (element.get(object) != simdjson::SUCCESS) return std::nullopt;
+    const auto [id] = find_members<1>(object, text, {"id"});
+    std::uint64_t number = 0;
+    if (id.count != 1 || id.element.get(number) != simdjson::SUCCESS) return std::nullopt;
+    if (number == 0 || number > items.size() || items[number - 1]->size == 0) return std::nullopt;
+    const std::size_t index = number - 1;
+    const auto begin = static_cast<std::size_t>(id.text.data() - text.data());
+    parts[index].status = 200;
+    parts[index].body = {text.substr(0, begin), items[index]->piece(), text.substr(begin + id.text.size())};
+    return index;
+}
+
+// Some applications ignore the case of names, and read the id of {"id": 1, "ID": 2} as 2. Their response
+// would then seem to belong to another member.
+bool has_ambiguous_name(dom::element element) {
+    dom::object object;
+    if (element.get(object) != simdjson::SUCCESS) return false;
+    constexpr std::array<std::string_view, 3> kNames = {"jsonrpc", "method", "id"};
+    return std::any_of(object.begin(), object.end(), [&](const dom::key_value_pair& pair) {
+        return std::any_of(kNames.begin(), kNames.end(), [&](std::string_view name) {
+            return pair.key != name && iequals(pair.key, name);
+        });
+    });
+}
+
+// Fills `item`, or returns an error message.
+std::optional<std::string> read_rpc_request(dom::element element, std::string_view text, BatchItem& item) {
+    dom::object object;
+    if (element.get(object) != simdjson::SUCCESS) return "a JSON-RPC request is an object";
+    const auto [version, method, id] = find_members<3>(object, text, {"jsonrpc", "method", "id"});
+    std::string_view value;
+    if (version.count != 1 || version.element.get(value) != simdjson::SUCCESS || value != "2.0")
+        return R"(a JSON-RPC request says "jsonrpc": "2.0")";
+    if (method.count != 1 || !method.element.is_string())
+        return "a JSON-RPC request has one method, a string";
+    if (id.count > 1) return "a JSON-RPC request has one id";
+    if (id.count == 0) return std::nullopt;  // a notification
+    if (!id.element.is_string() && !id.element.is_number() && !id.element.is_null())
+        return "the id of a JSON-RPC request is a string, a number or null";
+    item.begin = static_cast<std::size_t>(id.text.data() - text.data());
+    item.size = id.text.size();
+    return std::nullopt;
+}
+
+void append_lines(std::string& body, std::span<const BatchItem* const> items) {
+    for (const BatchItem* item : items) {
+        body.append(item->text);
+        if (!body.ends_with('\n')) body.push_back('\n');
+    }
+}
+
+void append_array(std::string& body, std::span<const BatchItem* const> items) {
+    for (std::size_t i = 0; i < items.size(); ++i) {
+        const BatchItem& item = *items[i];
+        body.append(i == 0 ? "[" : ",").append(item.text, 0, item.begin);
+        if (item.size != 0) body.append(std::to_string(i + 1));
+        body.append(item.text, item.begin + item.size);
+    }
+    body.push_back(']');
+}
+
+void append_field(std::string& body, std::span<const BatchItem* const> items) {
+    const BatchItem& first = *items.front();
+    body.append(first.text, 0, first.begin + first.size);
+    for (const BatchItem* item : items.subspan(1))
+        body.append(",").append(item->piece());
+    body.append(first.text, first.begin + first.size);
+}
+
+bool is_lines(BatchFormat format) {
+    return format == BatchFormat::kLines || format == BatchFormat::kInflux;
+}
+
+}  // namespace
+
+// --- admission ---------------------------------------------------------------------------------------------
+
+BatchAdmission::BatchAdmission(BatchShape shape, FormatLimits limits)
+    : shape_(std::move(shape)),
+      limits_(limits),
+      json_(std::make_unique<JsonReader>(limits.member_bytes_max.value, limits.depth_max)) {}
+BatchAdmission::~BatchAdmission() = default;
+
+BatchAdmission::Decision BatchAdmission::decide(std::string_view body) {
+    if (shape_.format == BatchFormat::kJsonField) return decide_field(body);
+    if (!is_lines(shape_.format)) return decide_value(trim_json(body));
+    const std::size_t count =
+        shape_.format == BatchFormat::kInflux ? joinable_points(body) : joinable_lines(body);
+    if (count == 0) return {.fit = BatchFit::kBypass};
+    return {.fit = BatchFit::kMember, .item = {.text = std::string(body), .count = count}};
+}
+
+BatchAdmission::Decision BatchAdmission::decide_value(std::string_view body) {
+    if (body.size() > limits_.member_bytes_max.value) return {.reason = "the body is too large for a batch"};
+    const std::string_view text = json_->hold(body);
+    const auto element = json_->parse(text);
+    if (!element) return {.reason = "the body cannot be part of a batch: " + json_->error()};
+
+    Decision decision{.fit = BatchFit::kMember};
+    if (shape_.format == BatchFormat::kJsonRpc) {
+        if (element->is_array() || has_ambiguous_name(*element)) return {.fit = BatchFit::kBypass};
+        if (auto wrong = read_rpc_request(*element, text, decision.item))
+            return {.reason = std::move(*wrong)};
+    }
+    const bool breaks_line =
+        shape_.format == BatchFormat::kNdjson && text.find_first_of("\r\n") != std::string_view::npos;
+    decision.item.text = breaks_line ? minified(text) : std::string(text);
+    return decision;
+}
+
+// --- the call ----------------------------------------------------------------------------------------------
+
+std::string batch_body(BatchFormat format, std::span<const BatchItem* const> items) {
+    if (is_lines(format) && items.size() == 1) return items.front()->text;
+    std::size_t size = 0;
+    for (const BatchItem* item : items)
+        size += item->bytes_in_call(format).value;
+    std::string body;
+    body.reserve(size);
+    if (format == BatchFormat::kJsonField) {
+        append_field(body, items);
+    } else if (is_lines(format) || format == BatchFormat::kNdjson) {
+        append_lines(body, items);
+    } else {
+        append_array(body, items);
+    }
+    return body;
+}
+
+// --- the response ------------------------------------------------------------------------------------------
+
+BatchSplitter::BatchSplitter(BatchShape shape, FormatLimits limits)
+    : shape_(std::move(shape)),
+      limits_(limits),
+      json_(std::make_unique<JsonReader>(limits.response_bytes_max.value, limits.depth_max)) {}
+BatchSplitter::~BatchSplitter() = default;
+
+std::string BatchSplitter::Part::joined() const {
+    std::string out;
+    for (const std::string_view piece : body) {
+        out.append(piece);
+    }
+    return out;
+}
+
+Result<BatchSplitter::Parts> BatchSplitter::split(std::span<const BatchItem* const> items,
+                                                  std::string_view response) {
+    if (response.size() > limits_.response_bytes_max.value) return Error{"the batch response is too large"};
+    switch (shape_.format) {
+        case BatchFormat::kJsonArray:
+            return split_array(json_->hold(trim_json(response)), items.size());
+        case BatchFormat::kNdjson:
+            return split_ndjson(json_->hold(response), items.size());
+        case BatchFormat::kJsonRpc:
+            return split_rpc(json_->hold(trim_json(response)), items);
+        case BatchFormat::kJsonField:
+            return split_field(json_->hold(trim_json(response)), items);
+        case BatchFormat::kLines:
+        case BatchFormat::kInflux:
+            break;
+    }
+    if (response.empty()) return Parts{.parts = std::vector<Part>(items.size()), .texts = {}};
+    return Error{
+        "the server accepted a call of several requests, but sent a body, which cannot be split; the rows "
+        "may have been stored"};
+}
+
+Result<BatchSplitter::Parts> BatchSplitter::split_array(std::string_view held, std::size_t items) {
+    const auto element = json_->parse(held);
+    if (!element) return Error{"the batch response cannot be read: " + json_->error()};
+    dom::array array;
+    if (element->get(array) != simdjson::SUCCESS) return Error{"the batch response is not an array"};
+    Parts parts;
+    JsonSlices slices(held);
+    std::size_t count = 0;
+    for (const dom::element child : array) {
+        if (++count <= items) parts.parts.push_back(read_element(shape_.envelope, child, slices.next()));
+    }
+    if (count != items) return wrong_count(count, items, "elements");
+    return parts;
+}
+
+Result<BatchSplitter::Parts> BatchSplitter::split_ndjson(std::string_view held, std::size_t items) {
+    if (!simdjson::validate_utf8(held.data(), held.size()))
+        return Error{"the batch response cannot be read: it is not UTF-8"};
+    if (!held.empty() && held.back() == '\n') held.remove_suffix(1);  // ends the last line
+    const auto breaks = static_cast<std::size_t>(std::count(held.begin(), held.end(), '\n'));
+    const std::size_t count = held.empty() ? 0 : breaks + 1;
+    if (count != items) return wrong_count(count, items, "lines");
+    Parts parts;
+    while (parts.parts.size() < count) {
+        const std::size_t end = std::min(held.find('\n'), held.size());
+        const std::string_view line = trim_json(held.substr(0, end));
+        held.remove_prefix(std::min(end + 1, held.size()));
+        if (const auto element = json_->parse(line)) {
+            parts.parts.push_back(read_element(shape_.envelope, *element, line));
+        } else {
+            parts.parts.push_back(
+                failed_part("its line of the batch response cannot be read: " + json_->error()));
+        }
+    }
+    return parts;
+}
+
+Result<BatchSplitter::Parts> BatchSplitter::split_rpc(std::string_view held,
+                                                      std::span<const BatchItem* const> items) {
+    Parts parts;
+    parts.parts.resize(items.size());
+    std::vector<std::size_t> responses(items.size());
+    const bool none_expected =
+        std::all_of(items.begin(), items.end(), [](const BatchItem* item) { return item->size == 0; });
+    if (!held.empty() || !none_expected) {
+        const auto element = json_->parse(held);
+        if (!element) return Error{"the batch response cannot be read: " + json_->error()};
+        dom::array array;
+        if (element->get(array) != simdjson::SUCCESS) return Error{"the batch response is not an array"};
+        JsonSlices slices(held);
+        for (const dom::element child : array) {
+            const auto matched = take_response(child, slices.next(), items, parts.parts);
+            if (matched) ++responses[*matched];
+        }
+    }
+    for (std::size_t i = 0; i < items.size(); ++i) {
+        if (items[i]->size == 0) {
+            parts.parts[i].status = 204;
+        } else if (responses[i] == 0) {
+            parts.parts[i] = failed_part("the batch response has no entry with its id");
+        } else if (responses[i] > 1) {
+            parts.parts[i] = failed_part("the batch response has more than one entry with its id");
+        }
+    }
+    return parts;
+}
+
+}  // namespace outrider::policy

@@ -1,0 +1,172 @@
+// Implements the format json-field, whose items and results are arrays inside larger objects.
+#include <algorithm>
+
+#include "base/json/reader.h"
+#include "filters/batch/batch_format.h"
+
+namespace outrider::policy {
+namespace {
+
+std::size_t offset_in(std::string_view whole, std::string_view piece) {
+    return static_cast<std::size_t>(piece.data() - whole.data());
+}
+
+// Returns the text before and after a piece of `whole`.
+std::pair<std::string_view, std::string_view> around(std::string_view whole, std::string_view piece) {
+    const std::size_t begin = offset_in(whole, piece);
+    return {whole.substr(0, begin), whole.substr(begin + piece.size())};
+}
+
+bool encloses(std::string_view outer, std::string_view inner) {
+    return outer.data() <= inner.data() && inner.data() < outer.data() + outer.size();
+}
+
+std::string_view without_brackets(std::string_view array) {
+    return array.substr(1, array.size() - 2);
+}
+
+// Returns a text that is equal for bodies that differ only in their items, in white space, and in the order
+// of their outermost members.
+std::string rest_of(dom::object root, std::string_view text, std::string_view items) {
+    std::vector<std::pair<std::string_view, std::string>> members;
+    JsonSlices slices(text);
+    for (const dom::key_value_pair pair : root) {
+        const std::string_view value = slices.next();
+        std::string member(slices.name());
+        if (encloses(value, items)) {
+            const auto [before, after] = around(value, items);
+            member.append(before).append("[]").append(after);
+        } else {
+            member.append(value);
+        }
+        members.emplace_back(pair.key, std::move(member));
+    }
+    // Equal names keep their order, because servers take the first or the last.
+    std::stable_sort(members.begin(), members.end(),
+                     [](const auto& a, const auto& b) { return a.first < b.first; });
+    std::string rest;
+    for (const auto& member : members)
+        rest.append(member.second).push_back(',');
+    return minified(rest);
+}
+
+// Returns the response before the first result and after the last one. `usage` is left out, because it counts
+// the items of all clients.
+std::pair<std::string, std::string> frame_of(dom::object root, std::string_view text,
+                                             std::string_view results) {
+    std::string frame = "{";
+    std::size_t cut = 0;
+    JsonSlices slices(text);
+    for (const dom::key_value_pair pair : root) {
+        const std::string_view value = slices.next();
+        const bool has_results = encloses(value, results);
+        if (pair.key == "usage" && !has_results) continue;
+        frame.append(frame.size() == 1 ? "" : ",").append(slices.name()).push_back(':');
+        if (!has_results) {
+            frame.append(value);
+            continue;
+        }
+        const auto [before, after] = around(value, without_brackets(results));
+        cut = frame.append(before).size();
+        frame.append(after);
+    }
+    return {frame.substr(0, cut), frame.substr(cut) + '}'};
+}
+
+struct FieldResult {
+    std::string_view text{};
+    std::string_view position{};  // inside text; empty without renumber
+};
+
+// Returns the results in the order of their items.
+Result<std::vector<FieldResult>> read_results(dom::array array, std::string_view text, std::size_t items,
+                                              std::string_view renumber) {
+    std::vector<FieldResult> results(items);
+    JsonSlices slices(text);
+    std::size_t count = 0;
+    for (const dom::element element : array) {
+        FieldResult result{.text = slices.next()};
+        std::uint64_t index = count++;
+        if (count > items) continue;
+        if (!renumber.empty()) {
+            const JsonMember position = child_of({element, result.text, 1}, renumber);
+            if (position.count != 1 || position.element.get(index) != simdjson::SUCCESS || index >= items ||
+                !results[index].text.empty())
+                return Error{"the results of the batch response are not numbered from 0, each once"};
+            result.position = position.text;
+        }
+        results[index] = result;
+    }
+    if (count == items) return results;
+    return Error{"the batch response has " + std::to_string(count) + " results for " + std::to_string(items) +
+                 " items"};
+}
+
+std::string join_results(std::span<const FieldResult> results) {
+    std::string out;
+    for (std::size_t i = 0; i < results.size(); ++i) {
+        if (i != 0) out.push_back(',');
+        if (results[i].position.empty()) {
+            out.append(results[i].text);
+        } else {
+            const auto [before, after] = around(results[i].text, results[i].position);
+            out.append(before).append(std::to_string(i)).append(after);
+        }
+    }
+    return out;
+}
+
+}  // namespace
+
+BatchAdmission::Decision BatchAdmission::decide_field(std::string_view body) {
+    Decision decision{.fit = BatchFit::kBypass};
+    const std::string_view held = json_->hold(body);
+    const std::string_view text = trim_json(held);
+    const auto root = text.empty() ? std::nullopt : json_->parse(text);
+    dom::object object;
+    if (!root || root->get(object) != simdjson::SUCCESS) return decision;
+    const JsonMember items = member_at({*root, text, 1}, shape_.items);
+    dom::array array;
+    if (items.count != 1 || items.element.get(array) != simdjson::SUCCESS || array.size() == 0)
+        return decision;
+    // APIs for embeddings read an array of numbers as ONE item, the tokens of a text.
+    if (!shape_.renumber.empty() && (*array.begin()).is_number()) return decision;
+    const std::string_view elements = without_brackets(items.text);
+    return {.fit = BatchFit::kMember,
+            .item = {.text = std::string(body),
+                     .begin = offset_in(held, elements),
+                     .size = elements.size(),
+                     .count = array.size()},
+            .rest = rest_of(object, text, items.text)};
+}
+
+Result<BatchSplitter::Parts> BatchSplitter::split_field(std::string_view held,
+                                                        std::span<const BatchItem* const> items) {
+    const auto root = json_->parse(held, NonFinite::kAccepted);
+    if (!root) return Error{"the batch response cannot be read: " + json_->error()};
+    const JsonMember found = member_at({*root, held, 1}, shape_.results);
+    dom::object object;
+    dom::array array;
+    if (root->get(object) != simdjson::SUCCESS || found.count != 1 ||
+        found.element.get(array) != simdjson::SUCCESS)
+        return Error{"the batch response is not an object with one array at " + shape_.results};
+    std::size_t count = 0;
+    for (const BatchItem* item : items)
+        count += item->count;
+    const auto results = read_results(array, found.text, count, shape_.renumber);
+    if (!results) return Error{results.error()};
+
+    auto [before, after] = frame_of(object, held, found.text);
+    Parts parts;
+    const std::string_view head = parts.texts.emplace_back(std::move(before));
+    const std::string_view tail = parts.texts.emplace_back(std::move(after));
+    std::span<const FieldResult> left(*results);
+    for (const BatchItem* item : items) {
+        const std::string_view own = parts.texts.emplace_back(join_results(left.first(item->count)));
+        parts.parts.emplace_back().body = {head, own, tail};
+        left = left.subspan(item->count);
+    }
+    return parts;
+}
+
+}  // namespace outrider::policy

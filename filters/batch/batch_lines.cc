@@ -1,0 +1,89 @@
+#include "filters/batch/batch_lines.h"
+
+#include <algorithm>
+
+#include "base/bytes.h"
+
+namespace outrider::policy {
+namespace {
+
+std::string_view take_line(std::string_view& body) {
+    const std::string_view line = body.substr(0, body.find('\n'));
+    body.remove_prefix(std::min(line.size() + 1, body.size()));
+    return line;
+}
+
+bool is_binary_byte(char c) {
+    return static_cast<unsigned char>(c) < 0x20 && c != '\t' && c != '\r' && c != '\n';
+}
+
+bool ends_open(std::string_view body) {
+    if (body.ends_with('\n')) body.remove_suffix(1);
+    if (body.ends_with('\r')) body.remove_suffix(1);
+    bool quoted = false;
+    for (std::size_t i = 0; i < body.size(); ++i) {
+        if (body[i] == '"') quoted = !quoted;
+        if (body[i] == '\\' && ++i == body.size()) return true;
+    }
+    return quoted;
+}
+
+// ClickHouse stops reading `VALUES` at a semicolon, ignores the rest of the body, and responds with 200.
+bool ends_statement(std::string_view body) {
+    char last = 0;
+    for (const char c : body) {
+        if (c == ';' && last == ')') return true;
+        if (static_cast<unsigned char>(c) > ' ') last = c;
+    }
+    return last == ';';
+}
+
+// Removes one section of a point, and the spaces after it. A string may begin only as a field's value, and
+// must end in its line: servers disagree on every other quote. Returns false for such a quote.
+bool skip_section(std::string_view& line, bool has_strings) {
+    bool quoted = false;
+    bool at_value = false;
+    while (!line.empty() && (quoted || line.front() != ' ')) {
+        const char c = line.front();
+        if (c == '"' && !quoted && !(has_strings && at_value)) return false;
+        if (c == '"') quoted = !quoted;
+        at_value = c == '=';
+        line.remove_prefix(c == '\\' && line.size() > 1 ? 2 : 1);
+    }
+    line.remove_prefix(std::min(line.find_first_not_of(' '), line.size()));
+    return true;
+}
+
+// A point is "series fields timestamp". The line has no white space at its ends.
+bool has_timestamp(std::string_view line) {
+    if (!skip_section(line, false) || !skip_section(line, true)) return false;
+    if (line.starts_with('-')) line.remove_prefix(1);
+    return !line.empty() && std::all_of(line.begin(), line.end(), ascii_digit);
+}
+
+}  // namespace
+
+std::size_t joinable_lines(std::string_view body) {
+    if (body.starts_with("\xef\xbb\xbf") || std::any_of(body.begin(), body.end(), is_binary_byte)) return 0;
+    if (ends_open(body) || ends_statement(body)) return 0;
+    std::size_t lines = 0;
+    while (!body.empty())
+        lines += take_line(body).find_first_not_of(" \t\r") != std::string_view::npos ? 1 : 0;
+    return lines;
+}
+
+std::size_t joinable_points(std::string_view body) {
+    if (joinable_lines(body) == 0) return 0;
+    std::size_t points = 0;
+    while (!body.empty()) {
+        const std::string_view line = trim_ows(take_line(body));
+        if (line.empty()) continue;
+        // InfluxDB looks for strings and escapes even in a comment.
+        if (line.front() == '#' && line.find_first_of("\"\\") == std::string_view::npos) continue;
+        if (line.front() == '#' || !has_timestamp(line)) return 0;
+        ++points;
+    }
+    return points;
+}
+
+}  // namespace outrider::policy

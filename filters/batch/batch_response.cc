@@ -1,0 +1,54 @@
+#include "filters/batch/batch_response.h"
+
+#include <algorithm>
+#include <iterator>
+
+#include "base/bytes.h"
+
+namespace outrider::policy {
+namespace {
+
+// Older versions of ClickHouse, such as Debian's, respond 500 to a row that they cannot parse. The body
+// begins with the error's code. Other codes may follow a write.
+bool is_clickhouse_parse_error(std::string_view body) {
+    constexpr std::string_view kPrefix = "Code: ";
+    constexpr std::string_view kCodes[] = {"6",  "25", "26",  "27",  "32",  "38",  "41", "53",
+                                           "69", "72", "117", "130", "131", "321", "376"};
+    if (!body.starts_with(kPrefix) || body.find("DB::") == std::string_view::npos) return false;
+    // An unknown value of an enum has a general code, but only the parser names a row.
+    if (body.find("(at row ") != std::string_view::npos) return true;
+    body.remove_prefix(kPrefix.size());
+    return std::count(std::begin(kCodes), std::end(kCodes), body.substr(0, body.find_first_of(",."))) != 0;
+}
+
+}  // namespace
+
+AfterRefusal after_refusal(int status, std::string_view body, SecondTry second_try) {
+    const bool bad_content =
+        status == 400 || status == 413 || status == 422 || (status == 500 && is_clickhouse_parse_error(body));
+    if (second_try == SecondTry::kMayDouble)
+        return bad_content ? AfterRefusal::kUnknown : AfterRefusal::kShareStatus;
+    // One item may be forbidden, name something that is missing, or exist already.
+    const bool bad_item = bad_content || status == 403 || status == 404 || status == 409 ||
+                          (status == 500 && second_try == SecondTry::kSafe);
+    return bad_item ? AfterRefusal::kSendHalves : AfterRefusal::kShareStatus;
+}
+
+bool is_for_every_client(std::string_view field_name) {
+    constexpr std::string_view kWithheld[] = {
+        "Set-Cookie", "Set-Cookie2",
+        // These describe the body.
+        "Content-Digest", "Content-Disposition", "Content-Encoding", "Content-Length", "Content-Location",
+        "Content-MD5", "Content-Range", "Digest", "ETag", "Last-Modified", "Repr-Digest", "Signature",
+        "Signature-Input", "Trailer",
+        // These count the rows of all clients.
+        "X-ClickHouse-Progress", "X-ClickHouse-Summary",
+        // These echo the request whose head the call had.
+        "Request-Id", "X-Request-Id", "Traceparent", "Traceresponse", "Tracestate",
+        // InfluxDB quotes a refused line in this field.
+        "X-Influxdb-Error"};
+    return std::none_of(std::begin(kWithheld), std::end(kWithheld),
+                        [&](std::string_view name) { return iequals(name, field_name); });
+}
+
+}  // namespace outrider::policy

@@ -1,0 +1,48 @@
+// A route's rate limit for the whole process: policy::RateTable behind a lock.
+//
+// All workers use the same buckets; per-worker shares would limit a client to one worker's share. The lock is
+// held for tens of nanoseconds, and keys are spread over shards to keep contention low.
+#pragma once
+
+#include <array>
+#include <memory>
+#include <mutex>
+#include <string_view>
+
+#include "config/settings/settings.h"
+#include "filters/limits/rate_limit.h"
+
+namespace outrider::filters {
+
+class RateLimiter {
+  public:
+    // `seed` is secret: clients choose the keys, and must not be able to choose their hashes.
+    RateLimiter(const config::RateLimitSettings& settings, std::uint64_t seed);
+
+    // `key` is empty when the route has one bucket. Requests that lack the key share the empty key's bucket.
+    policy::RateDecision take(std::string_view key, Instant now);
+
+    struct Count {
+        std::size_t keys = 0;          // buckets that are not full
+        std::uint64_t overflowed = 0;  // requests that overflowed the table
+    };
+    Count count();
+
+    const config::RateLimitSettings& settings() const { return settings_; }
+
+  private:
+    struct Shard {
+        std::mutex mutex;
+        std::unique_ptr<policy::RateTable> table;
+        // Workers' loop times differ, and a bucket's time must not go back.
+        Instant latest{};
+    };
+    static constexpr std::size_t kShards = 16;
+
+    config::RateLimitSettings settings_;
+    std::uint64_t seed_;
+    std::size_t shard_count_;
+    std::array<Shard, kShards> shards_;
+};
+
+}  // namespace outrider::filters

@@ -1,0 +1,61 @@
+#include "filters/retry/attempt_result.h"
+
+namespace outrider::policy {
+
+std::string_view to_string(ResendReason reason) {
+    switch (reason) {
+        case ResendReason::kNoConnection:
+            return "nothing was sent without a connection";
+        case ResendReason::kHandshakeBrokeOff:
+            return "the upstream may have exited during the TLS handshake";
+        case ResendReason::kUnprocessed:
+            return "the upstream has not processed the request";
+        case ResendReason::kReturned:
+            return "the pipelined request got no response";
+        case ResendReason::kImplicitRetry:
+            return "the request is idempotent, and got no response";
+        case ResendReason::kRouteRetry:
+            return "[route.retry] lists this outcome";
+        case ResendReason::kEndpointRefusing:
+            return "the request is safe, and the endpoint has closed a probe connection too";
+        case ResendReason::kMisdirected:
+            return "a sidecar of another service executes nothing";
+        case ResendReason::kProbePending:
+            return "a probe connection will show whether the endpoint is refusing";
+        case ResendReason::kNotListed:
+            return "no [route.retry] lists this outcome";
+        case ResendReason::kNotSafe:
+            return "the request is not idempotent, and may have been executed";
+        case ResendReason::kAttemptsSpent:
+            return "all attempts of [route.retry] are spent";
+        case ResendReason::kBodyNotReplayable:
+            return "the request body was not kept";
+        case ResendReason::kRetryAfter:
+            return "Retry-After exceeds the longest backoff";
+        case ResendReason::kDeadline:
+            return "the backoff would pass the deadline";
+        case ResendReason::kBudget:
+            return "the retry budget is exhausted";
+        case ResendReason::kResponseBegun:
+            return "the response has begun";
+        case ResendReason::kOtherAttemptActive:
+            return "the other attempt of the hedge continues";
+        case ResendReason::kHoldOver:
+            return "the cluster's hold is over";
+        case ResendReason::kWouldFailAgain:
+            return "another attempt would fail in the same way";
+        case ResendReason::kAlreadyResent:
+            return "the request was already resent";
+        case ResendReason::kNoImplicitRetry:
+            return "only [route.retry] resends a batch or a request with an idempotency key";
+        case ResendReason::kTied:
+            return "the client's login is tied to this connection";
+        case ResendReason::kPushback:
+            return "grpc-retry-pushback-ms forbids a retry";
+        case ResendReason::kLate:
+            return "the client has timed out";
+    }
+    return "unknown";
+}
+
+}  // namespace outrider::policy

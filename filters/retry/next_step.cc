@@ -1,0 +1,232 @@
+#include "filters/retry/next_step.h"
+
+#include <chrono>
+
+#include "filters/retry/bugs.h"
+
+namespace outrider::policy {
+namespace {
+
+// Separates connection attempts to the same endpoint. They happen when panic_percent keeps a refusing
+// endpoint in use, or when this process has run out of descriptors.
+constexpr Duration kConnectBackoff = std::chrono::milliseconds(50);
+
+// Delays the retry after a reset. A dying process closes its connections before its listening socket, so an
+// immediate retry could connect and be reset again.
+constexpr Duration kResetBackoff = std::chrono::milliseconds(10);
+
+// A new HTTP/2 connection may have no stream for the request that waited for it. This bounds the further
+// connections tried.
+constexpr std::uint8_t kUnprocessedMax = 4;
+
+// A request can make its application exit, which a port forwarder shows as a refusal. This bounds the harm.
+constexpr std::uint8_t kFreeRepeatsMax = 2;
+
+// Each refusal by another service takes its endpoint out. This bounds a call whose endpoints keep returning.
+constexpr std::uint32_t kMisdirectedMax = 64;
+
+Step fail(ResendReason reason) {
+    return {.action = Step::Action::kFail, .reason = reason};
+}
+
+Step accept(ResendReason reason) {
+    return {.action = Step::Action::kAccept, .reason = reason};
+}
+
+Step await_other() {
+    return {.action = Step::Action::kAwaitOther, .reason = ResendReason::kOtherAttemptActive};
+}
+
+Step await_probe() {
+    return {.action = Step::Action::kAwaitProbe, .reason = ResendReason::kProbePending};
+}
+
+Step resend(ResendReason reason, std::optional<Duration> backoff = {}) {
+    return {.action = Step::Action::kResend, .reason = reason, .backoff = backoff};
+}
+
+Step resend_on_new_connection(ResendReason reason, std::optional<Duration> backoff = {}) {
+    return {.action = Step::Action::kResend, .reason = reason, .backoff = backoff, .fresh = true};
+}
+
+bool is_handshake_failure(AttemptEnd end) {
+    return end == AttemptEnd::kHandshakeFailed || end == AttemptEnd::kHandshakeRefused;
+}
+
+bool is_connect_failure(AttemptEnd end) {
+    return end == AttemptEnd::kConnectFailed || end == AttemptEnd::kNoResources || is_handshake_failure(end);
+}
+
+// An endpoint that counts as refusing has closed the connection before it got any byte of the request.
+bool was_refused_unsent(const AttemptResult& result) {
+    return result.probe == Probe::kRefusing && result.delivery != Delivery::kMaybeExecuted;
+}
+
+// Without a connection nothing was sent, so any request may be resent. It tries another endpoint, or waits
+// for one until `hold` is over.
+Step after_connect_failure(const CallHistory& history, const AttemptResult& result,
+                           const CallSituation& call) {
+    if (result.delivery == Delivery::kMaybeExecuted) return fail(ResendReason::kNotSafe);
+    if (!call.body_replayable) return fail(ResendReason::kBodyNotReplayable);
+    const bool untried_endpoint = call.other_endpoint && history.unconnected + 1 < call.endpoints;
+    if (is_handshake_failure(result.end) && !untried_endpoint) {
+        // Waiting does not fix a certificate. But the upstream may have died in the handshake, which one more
+        // connection shows.
+        if (result.end == AttemptEnd::kHandshakeRefused) return fail(ResendReason::kWouldFailAgain);
+        if (history.handshake_retried) return fail(ResendReason::kAlreadyResent);
+        return resend(ResendReason::kHandshakeBrokeOff, kResetBackoff);
+    }
+    if (call.hold_over && !untried_endpoint) return fail(ResendReason::kHoldOver);
+    if (call.panic || result.end == AttemptEnd::kNoResources)
+        return resend(ResendReason::kNoConnection, kConnectBackoff);
+    return resend(ResendReason::kNoConnection);
+}
+
+// The refused endpoints may already have left the cluster, so `endpoints` does not show which ones are
+// untried.
+Step after_misdirection(const CallHistory& history, const AttemptResult& result, const CallSituation& call) {
+    if (result.delivery == Delivery::kMaybeExecuted) return fail(ResendReason::kNotSafe);
+    if (!call.body_replayable) return fail(ResendReason::kBodyNotReplayable);
+    if (call.hold_over && !call.other_endpoint) return fail(ResendReason::kHoldOver);
+    if (history.misdirected == kMisdirectedMax) return fail(ResendReason::kAlreadyResent);
+    return resend(ResendReason::kMisdirected, Duration(0));
+}
+
+// A stream above GOAWAY's last id, or with REFUSED_STREAM, had no effect (RFC 9113 section 8.7).
+Step after_unprocessed(const CallHistory& history, const AttemptResult& result, const CallSituation& call) {
+    if (!call.body_replayable) return fail(ResendReason::kBodyNotReplayable);
+    if (result.end == AttemptEnd::kHeadTooLarge) return fail(ResendReason::kWouldFailAgain);
+    // An endpoint that does not speak HTTP/2, or not in time, does no better at once.
+    if (result.end != AttemptEnd::kReset && !call.other_endpoint) return fail(ResendReason::kWouldFailAgain);
+    if (history.unprocessed == kUnprocessedMax || (result.stream_refused && history.stream_refused))
+        return fail(ResendReason::kAlreadyResent);
+    if (result.stream_refused) return resend_on_new_connection(ResendReason::kUnprocessed, Duration(0));
+    return resend(ResendReason::kUnprocessed, result.reused ? Duration(0) : kResetBackoff);
+}
+
+// The upstream closed the connection without a response: it exited, or had already closed a keep-alive
+// connection. The request is resent once, and only if that is harmless (RFC 9110 section 9.2.2, RFC 9112
+// section 9.3.1).
+Step after_reset(const CallHistory& history, const AttemptResult& result, const CallSituation& call) {
+    const bool sent = result.delivery != Delivery::kNotSent;
+    if (sent && !call.retryable && !bug(Bug::kResetRetriesAnyMethod)) return fail(ResendReason::kNotSafe);
+    if (!call.body_replayable) return fail(ResendReason::kBodyNotReplayable);
+    // Only a first attempt is pipelined, so a request is returned at most once.
+    if (result.returned) return resend_on_new_connection(ResendReason::kReturned);
+    if (sent && call.no_implicit_retry && !bug(Bug::kImplicitRetryIgnoresKey))
+        return fail(ResendReason::kNoImplicitRetry);
+    if (history.counted_attempts() != 1) return fail(ResendReason::kAlreadyResent);
+    return resend_on_new_connection(ResendReason::kImplicitRetry, kResetBackoff);
+}
+
+RetryDecision ask_route(const CallHistory& history, AttemptResult result, const CallSituation& call,
+                        const RouteRetry& route) {
+    // Retry-After applies only to the endpoint that sent it.
+    if (call.other_endpoint) result.retry_after.reset();
+    if (bug(Bug::kTimeoutMeansNotSent) && result.end == AttemptEnd::kTimeout)
+        result.delivery = Delivery::kNotSent;
+    const RetrySituation situation{.attempts_made = history.counted_attempts(),
+                                   .retryable = call.retryable,
+                                   .body_replayable = call.body_replayable,
+                                   .time_left = call.time_left};
+    return decide_retry(route.limits, situation, result, route.budget, route.now, route.random);
+}
+
+Step after_failure(const CallHistory& history, const AttemptResult& result, const CallSituation& call,
+                   const std::optional<RouteRetry>& route) {
+    if (is_connect_failure(result.end)) return after_connect_failure(history, result, call);
+    if (result.end == AttemptEnd::kMisdirected) return after_misdirection(history, result, call);
+
+    // The resends that cost no budget come first. [route.retry] alone decides about the reset of a new
+    // connection, which no idle timeout explains.
+    Step step = fail(ResendReason::kNotListed);
+    if (result.delivery == Delivery::kUnprocessed) {
+        step = after_unprocessed(history, result, call);
+    } else if (result.end == AttemptEnd::kReset && (result.reused || result.returned || !route)) {
+        step = after_reset(history, result, call);
+    }
+    if (step.action == Step::Action::kResend || !route) return step;
+
+    const RetryDecision retry = ask_route(history, result, call, *route);
+    if (!retry.again) return fail(retry.why);
+    if (retry.wait == Duration(0)) return resend(ResendReason::kRouteRetry);
+    return resend(ResendReason::kRouteRetry, retry.wait);
+}
+
+// True if the request would go elsewhere or wait, should the endpoint turn out to be refusing.
+bool outlasts_refusal(const CallHistory& history, const AttemptResult& result, const CallSituation& call) {
+    if (!call.body_replayable || (call.hold_over && !call.other_endpoint)) return false;
+    if (result.delivery != Delivery::kMaybeExecuted) return true;
+    return call.retryable && call.read_only && !call.no_implicit_retry &&
+           history.free_repeats < kFreeRepeatsMax;
+}
+
+// The endpoint has closed a new connection without a response, and a probe connection says why.
+Step after_probed_failure(const CallHistory& history, AttemptResult result, const CallSituation& call,
+                          const std::optional<RouteRetry>& route) {
+    if (was_refused_unsent(result)) {
+        result.end = AttemptEnd::kConnectFailed;
+        return after_connect_failure(history, result, call);
+    }
+    const bool outlasts = outlasts_refusal(history, result, call);
+    if (result.probe == Probe::kRefusing && outlasts) return resend(ResendReason::kEndpointRefusing);
+
+    const Step step = after_failure(history, result, call, route);
+    if (result.probe != Probe::kPending || (call.time_left && *call.time_left <= kProbeTime)) return step;
+    if (step.action == Step::Action::kFail) return outlasts ? await_probe() : step;
+    // A request has only one implicit retry, which must not be spent on an endpoint that is refusing.
+    const bool same_endpoint = step.reason == ResendReason::kImplicitRetry && !call.other_endpoint;
+    return same_endpoint && !call.hold_over ? await_probe() : step;
+}
+
+// Discards a response that the route retries, or that the other attempt of a hedge may improve on.
+Step after_response(const CallHistory& history, const AttemptResult& result, const CallSituation& call,
+                    const std::optional<RouteRetry>& route) {
+    // A retry would close the connection with the login, and get 401 on a new one.
+    if (call.tied) return accept(ResendReason::kTied);
+    const bool retried_status = route && status_listed(route->limits, result.status);
+    if (call.other_attempt_active && (retried_status || result.status / 100 == 5)) return await_other();
+    if (!retried_status) return accept(ResendReason::kNotListed);
+    if (call.late) return accept(ResendReason::kLate);
+    if (result.forbids_retry) return accept(ResendReason::kPushback);
+    const RetryDecision retry = ask_route(history, result, call, *route);
+    return retry.again ? resend(ResendReason::kRouteRetry, retry.wait) : accept(retry.why);
+}
+
+}  // namespace
+
+Step next_step(const CallHistory& history, const AttemptResult& result, const CallSituation& call,
+               const std::optional<RouteRetry>& route) {
+    if (call.response_begun) return fail(ResendReason::kResponseBegun);
+    if (result.end != AttemptEnd::kStatus) {
+        if (call.other_attempt_active) return await_other();
+        if (call.late) return fail(ResendReason::kLate);
+        return result.probe == Probe::kNone ? after_failure(history, result, call, route)
+                                            : after_probed_failure(history, result, call, route);
+    }
+
+    Step step = after_response(history, result, call, route);
+    // The next proxy reports "not executed", but knows only the attempt that it refused. Its response would
+    // hide from the client that an earlier attempt may have been executed.
+    if (step.action == Step::Action::kAccept && result.proxy_refusal && history.delivered > 1 &&
+        !call.read_only && !bug(Bug::kRefusalHidesEarlierAttempt))
+        step.action = Step::Action::kFail;
+    return step;
+}
+
+void CallHistory::record(const AttemptResult& result, const Step& step) {
+    if (step.action == Step::Action::kAwaitProbe) return;
+    if (is_connect_failure(result.end) || was_refused_unsent(result)) ++unconnected;
+    if (result.end == AttemptEnd::kMisdirected) ++misdirected;
+    const bool is_free = step.reason == ResendReason::kImplicitRetry ||
+                         step.reason == ResendReason::kReturned ||
+                         step.reason == ResendReason::kEndpointRefusing;
+    if (is_free && result.delivery == Delivery::kMaybeExecuted) ++free_repeats;
+    if (step.reason == ResendReason::kHandshakeBrokeOff) handshake_retried = true;
+    if (step.reason == ResendReason::kUnprocessed) {
+        ++unprocessed;
+        stream_refused |= result.stream_refused;
+    }
+}
+
+}  // namespace outrider::policy

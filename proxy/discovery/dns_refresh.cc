@@ -1,0 +1,50 @@
+#include "proxy/discovery/dns_refresh.h"
+
+#include <algorithm>
+#include <limits>
+#include <utility>
+
+#include "base/backoff.h"
+
+namespace outrider::policy {
+
+DnsRefresh::Step DnsRefresh::on_resolved(Instant now, std::vector<BalancerEndpoint> endpoints, Duration ttl,
+                                         Random& random) {
+    if (endpoints.empty()) return on_failure(now, random);
+    failures_ = 0;
+    std::stable_sort(endpoints.begin(), endpoints.end(),
+                     [](const BalancerEndpoint& a, const BalancerEndpoint& b) { return a.id < b.id; });
+    endpoints.erase(
+        std::unique(endpoints.begin(), endpoints.end(),
+                    [](const BalancerEndpoint& a, const BalancerEndpoint& b) { return a.id == b.id; }),
+        endpoints.end());
+    const bool changed = endpoints != endpoints_;
+    if (changed) endpoints_ = std::move(endpoints);
+    return {.next = plan(now, std::clamp(ttl, limits_.ttl_min, limits_.ttl_max), random), .changed = changed};
+}
+
+DnsRefresh::Step DnsRefresh::on_failure(Instant now, Random& random) {
+    if (failures_ < std::numeric_limits<std::uint32_t>::max()) ++failures_;
+    const Duration wait = backoff(failures_, limits_.backoff_min, limits_.backoff_max, random);
+    return {.next = plan(now, std::max(wait, limits_.backoff_min), random), .changed = false};
+}
+
+Instant DnsRefresh::plan(Instant now, Duration wait, Random& random) {
+    // Only a quiet time shortens the pause again. Endpoints that flap, or that change with each result, do
+    // not.
+    const bool was_quiet = now >= std::min(due_, early_ + 5 * limits_.early_max);
+    early_lookups_ = was_quiet ? 0 : early_lookups_ + 1;
+    early_ = now + backoff(early_lookups_, limits_.early_min, limits_.early_max, random);
+    due_ = now + wait;
+    return due_;
+}
+
+Instant DnsRefresh::next(const std::set<std::string>& unhealthy) const {
+    const auto is_unhealthy = [&](const BalancerEndpoint& endpoint) {
+        return unhealthy.contains(endpoint.id);
+    };
+    const bool moved = !endpoints_.empty() && std::all_of(endpoints_.begin(), endpoints_.end(), is_unhealthy);
+    return moved ? std::min(due_, early_) : due_;
+}
+
+}  // namespace outrider::policy

@@ -1,0 +1,58 @@
+// Keeps the endpoints of one DNS name up to date: its A and AAAA records, or its SRV records.
+// policy::DnsRefresh decides when to resolve. Runs on the main thread.
+//
+// At most one lookup is in flight. Destroying the object ends the lookups, and no callback follows.
+#pragma once
+
+#include <cstdint>
+#include <functional>
+#include <memory>
+#include <set>
+#include <string>
+#include <vector>
+
+#include "base/random.h"
+#include "base/uv/loop.h"
+#include "base/uv/resolver.h"
+#include "proxy/discovery/dns_refresh.h"
+
+namespace outrider::proxy {
+
+class DnsSource final : private Timer {
+  public:
+    // With `port` 0, `name` has SRV records. `cluster` is for the log. `on_result` runs after each lookup,
+    // learns whether endpoints() has changed, and must not destroy the object.
+    DnsSource(uv::Loop& loop, uv::Resolver& resolver, std::string cluster, std::string name,
+              std::uint16_t port, std::function<void(bool changed)> on_result);
+
+    // Takes the cluster's endpoints that refuse connections or fail their checks.
+    void set_unhealthy(const std::set<std::string>& unhealthy);
+
+    const std::string& name() const { return name_; }
+    const std::vector<policy::BalancerEndpoint>& endpoints() const { return refresh_.endpoints(); }
+    bool attempted() const { return attempted_; }
+    // Empty if the last lookup succeeded.
+    const std::string& failure() const { return failure_; }
+
+  private:
+    void on_timeout(Instant) override { resolve(); }
+    void resolve();
+    template <typename Records>
+    void on_resolution(const uv::Resolution<Records>& resolution);
+    std::vector<policy::BalancerEndpoint> endpoints_of(const uv::ResolvedAddresses& records) const;
+    static std::vector<policy::BalancerEndpoint> endpoints_of(const uv::ResolvedSrv& records);
+
+    uv::Loop& loop_;
+    uv::Resolver& resolver_;
+    const std::string cluster_;
+    const std::string name_;
+    const std::uint16_t port_;
+    const std::function<void(bool)> on_result_;
+    Random random_;
+    policy::DnsRefresh refresh_;
+    std::shared_ptr<bool> in_flight_;  // null between lookups
+    bool attempted_ = false;
+    std::string failure_;
+};
+
+}  // namespace outrider::proxy

@@ -1,0 +1,44 @@
+#include "proxy/failure/outcome.h"
+
+#include "base/grpc_code_names.h"
+#include "proxy/failure/hint.h"
+
+namespace outrider::proxy {
+
+RequestOutcome outcome_of(const Ending& ending) {
+    using enum RequestOutcome;
+    // A tunnel has no regular end: either side may reset it, or let it idle out.
+    if (ending.status == 101) return kSuccess;
+    if (ending.error) return cure_for(*ending.error).excused ? kRejection : kFailure;
+    if (http::is_server_error(ending.status)) return kFailure;
+    if (ending.status >= 400 || ending.status == 0 || ending.client != Ending::Client::kStayed)
+        return kRejection;
+    // The server does not speak gRPC.
+    if (ending.code != grpc::Code::kOk) return kFailure;
+    return ending.status >= 300 && ending.status != 304 ? kRedirect : kSuccess;
+}
+
+std::string describe(const Ending& ending) {
+    const std::string status =
+        ending.code == grpc::Code::kOk
+            ? std::to_string(ending.status)
+            : "gRPC " + std::string(grpc::kCodeNames[static_cast<std::size_t>(ending.code)]);
+    if (ending.error) {
+        return (ending.cut ? "a response was cut: " : status + " by outrider: ") +
+               std::string(cure_for(*ending.error).cause);
+    }
+    if (!http::is_server_error(ending.status)) {
+        if (ending.client == Ending::Client::kGaveUp) return "the client gave up waiting for the response";
+        if (ending.client == Ending::Client::kLeft) return "the client left before the response had ended";
+        if (ending.client == Ending::Client::kTooSlow) return "the client was too slow";
+        if (ending.status == 0) return "the request ended without a response";
+    }
+    return status + (ending.by_route ? " by the route's `respond`" : " by the application");
+}
+
+std::string explain(const Ending& ending) {
+    const std::string settings(ending.error ? cure_for(*ending.error).settings : "");
+    return settings.empty() ? describe(ending) : describe(ending) + " (see " + settings + ")";
+}
+
+}  // namespace outrider::proxy

@@ -1,0 +1,301 @@
+#include "proxy/health/cluster_health.h"
+
+#include <algorithm>
+#include <string_view>
+#include <unordered_map>
+#include <unordered_set>
+
+#include "base/log.h"
+#include "proxy/health/endpoint_address.h"
+
+namespace outrider::proxy {
+
+ClusterHealth::ClusterHealth(std::string name, std::function<void(const std::string&)> on_changed)
+    : name_(std::move(name)), on_changed_(std::move(on_changed)), outlier_(policy::OutlierLimits{}) {}
+
+void ClusterHealth::configure(const config::ClusterSettings& settings) {
+    const std::lock_guard lock(mutex_);
+    threshold_.store(settings.outlier ? settings.outlier->consecutive_failures : 0,
+                     std::memory_order_relaxed);
+    policy::OutlierLimits limits;
+    // Without [cluster.outlier], every ejected endpoint returns.
+    limits.max_ejected_percent = 0;
+    if (settings.outlier) {
+        limits = {settings.outlier->consecutive_failures, settings.outlier->ejection,
+                  settings.outlier->max_ejected_percent};
+    }
+    outlier_.configure(limits);
+    const bool was_checked = checked_;
+    checked_ = settings.health.has_value();
+    new_may_wait_ = checked_ && settings.limits.hold > Duration(0);
+    if (was_checked && !checked_) {
+        for (const auto& member : members_) {
+            member->clear(EndpointHealth::kNew | EndpointHealth::kCold | EndpointHealth::kUnhealthy |
+                          EndpointHealth::kRefused | EndpointHealth::kMisdirected);
+        }
+    }
+    version_.fetch_add(1, std::memory_order_release);
+}
+
+std::vector<std::shared_ptr<EndpointHealth>> ClusterHealth::set_members(const std::vector<std::string>& ids) {
+    const std::lock_guard lock(mutex_);
+    std::unordered_map<std::string_view, std::shared_ptr<EndpointHealth>> known(members_.size());
+    for (const auto& member : members_)
+        known.emplace(member->id_, member);
+    std::vector<std::shared_ptr<EndpointHealth>> next;
+    next.reserve(ids.size());
+    std::unordered_set<std::string_view> kept(ids.size());
+    for (const std::string& id : ids) {
+        kept.insert(id);
+        // Duplicates of an address share one health state.
+        if (const auto it = known.find(id); it != known.end()) {
+            next.push_back(it->second);
+            continue;
+        }
+        auto member = std::make_shared<EndpointHealth>();
+        member->id_ = id;
+        member->outlier_ = outlier_.add();
+        if (new_may_wait_) member->set(EndpointHealth::kNew);
+        known.emplace(member->id_, member);
+        next.push_back(std::move(member));
+    }
+    for (const auto& gone : members_) {
+        // An address that was listed twice appears twice in this list.
+        if (gone->removed_ || kept.count(gone->id_) > 0) continue;
+        outlier_.remove(gone->outlier_);
+        gone->removed_ = true;
+    }
+    members_ = next;
+    version_.fetch_add(1, std::memory_order_release);
+    return next;
+}
+
+void ClusterHealth::record_check(EndpointHealth& endpoint, bool healthy, std::string reason, Instant now,
+                                 WallTime wall) {
+    {
+        const std::lock_guard lock(mutex_);
+        if (endpoint.removed_) return;
+        // A check that passes before healthy_after is reached leaves the reason of the last failure.
+        const bool failed = !healthy && !reason.empty();
+        if (failed && endpoint.unhealthy() && !endpoint.refused() && reason != endpoint.unhealthy_reason_)
+            log_info("cluster {}: {} is still unhealthy: {}", name_, endpoint.id_, reason);
+        if (failed) endpoint.unhealthy_reason_ = std::move(reason);
+        constexpr int kUnchecked = EndpointHealth::kNew | EndpointHealth::kCold;
+        const bool was_new = (endpoint.bits_.load(std::memory_order_relaxed) & kUnchecked) != 0;
+        endpoint.clear(EndpointHealth::kRefused | kUnchecked);
+        if (!was_new && endpoint.unhealthy() == !healthy) return;
+        if (healthy) {
+            log_info("cluster {}: {} is healthy", name_, endpoint.id_);
+            endpoint.clear(EndpointHealth::kUnhealthy | EndpointHealth::kMisdirected);
+        } else {
+            log_warning("cluster {}: {} is unhealthy: {}", name_, endpoint.id_, endpoint.unhealthy_reason_);
+            endpoint.set(EndpointHealth::kUnhealthy);
+            keep_one_usable(now);
+        }
+        endpoint.checked_since_ = wall;
+        version_.fetch_add(1, std::memory_order_release);
+    }
+    on_changed_(name_);
+}
+
+void ClusterHealth::mark_cold(EndpointHealth& endpoint) {
+    {
+        const std::lock_guard lock(mutex_);
+        endpoint.set(EndpointHealth::kCold);
+        endpoint.unhealthy_reason_.clear();
+        endpoint.clear(EndpointHealth::kNew | EndpointHealth::kUnhealthy | EndpointHealth::kRefused |
+                       EndpointHealth::kMisdirected);
+        // Idle connections could keep a stopping program from exiting.
+        endpoint.generation_.fetch_add(1, std::memory_order_relaxed);
+        version_.fetch_add(1, std::memory_order_release);
+    }
+    on_changed_(name_);
+}
+
+void ClusterHealth::record_start_failure(EndpointHealth& endpoint, std::string reason) {
+    {
+        const std::lock_guard lock(mutex_);
+        if (reason == endpoint.unhealthy_reason_) return;
+        if (!reason.empty()) log_info("cluster {}: {} is not healthy yet: {}", name_, endpoint.id_, reason);
+        endpoint.unhealthy_reason_ = std::move(reason);
+    }
+    on_changed_(name_);
+}
+
+void ClusterHealth::record_refused_check(EndpointHealth& endpoint) {
+    endpoint.generation_.fetch_add(1, std::memory_order_relaxed);
+    on_changed_(name_);
+}
+
+void ClusterHealth::avoid(const std::vector<std::string>& marked, Instant now) {
+    // No other member can serve a leader's partitions, so avoiding the leader would only fail their requests.
+    if (name_.ends_with(kLeaderSuffix)) return;
+    {
+        const std::lock_guard lock(mutex_);
+        std::unordered_map<std::string_view, EndpointHealth*> all;
+        for (const auto& member : members_)
+            all[member->id_] = member.get();
+        std::unordered_set<std::string_view> chosen;
+        for (const std::string& id : marked) {
+            if (chosen.size() < all.size() / 2 && all.contains(id)) chosen.insert(id);
+        }
+        const auto is_out = [&](const auto& one) {
+            return chosen.contains(one.first) || one.second->unhealthy();
+        };
+        if (std::all_of(all.begin(), all.end(), is_out)) chosen.clear();
+        bool any = false;
+        for (const auto& [id, member] : all) {
+            const bool avoided = chosen.contains(id);
+            if (avoided == member->avoided()) continue;
+            log_info("cluster {}: {} is {}", name_, id, avoided ? "avoided" : "no longer avoided");
+            avoided ? member->set(EndpointHealth::kAvoided) : member->clear(EndpointHealth::kAvoided);
+            any = true;
+        }
+        if (!any) return;
+        keep_one_usable(now);
+        version_.fetch_add(1, std::memory_order_release);
+    }
+    on_changed_(name_);
+}
+
+std::optional<Instant> ClusterHealth::end_ejections(Instant now) {
+    bool any = false;
+    std::optional<Instant> next;
+    {
+        const std::lock_guard lock(mutex_);
+        for (const policy::OutlierHandle handle : outlier_.return_due(now)) {
+            const auto member = std::find_if(members_.begin(), members_.end(),
+                                             [&](const auto& m) { return m->outlier_ == handle; });
+            if (member == members_.end()) continue;
+            log_info("cluster {}: {} is no longer ejected", name_, (*member)->id_);
+            uneject(**member);
+            any = true;
+        }
+        if (any) version_.fetch_add(1, std::memory_order_release);
+        next = outlier_.next_return();
+    }
+    if (any) on_changed_(name_);
+    return next;
+}
+
+void ClusterHealth::mark_refused(EndpointHealth& endpoint, std::string_view reason, Instant now,
+                                 WallTime wall) {
+    {
+        const std::lock_guard lock(mutex_);
+        if (endpoint.removed_ || endpoint.unhealthy() || endpoint.cold()) return;
+        endpoint.unhealthy_reason_ = reason;
+        endpoint.checked_since_ = wall;
+        log_warning("cluster {}: {} is unhealthy: {}", name_, endpoint.id_, reason);
+        endpoint.set(EndpointHealth::kUnhealthy | EndpointHealth::kRefused);
+        keep_one_usable(now);
+        version_.fetch_add(1, std::memory_order_release);
+    }
+    on_changed_(name_);
+}
+
+void ClusterHealth::on_misdirected(EndpointHealth& endpoint, std::string_view reason, Instant now,
+                                   WallTime wall) {
+    {
+        const std::lock_guard lock(mutex_);
+        if (endpoint.removed_ || endpoint.misdirected() || endpoint.cold()) return;
+        endpoint.unhealthy_reason_ = reason;
+        endpoint.checked_since_ = wall;
+        log_warning("cluster {}: {} is unhealthy: {}", name_, endpoint.id_, reason);
+        endpoint.set(EndpointHealth::kUnhealthy | EndpointHealth::kRefused | EndpointHealth::kMisdirected);
+        endpoint.generation_.fetch_add(1, std::memory_order_relaxed);
+        keep_one_usable(now);
+        version_.fetch_add(1, std::memory_order_release);
+    }
+    on_changed_(name_);
+}
+
+bool ClusterHealth::usable_without(const EndpointHealth* endpoint) const {
+    return std::any_of(members_.begin(), members_.end(),
+                       [&](const auto& m) { return m.get() != endpoint && m->usable(); });
+}
+
+void ClusterHealth::uneject(EndpointHealth& endpoint) {
+    endpoint.streak_.store(0, std::memory_order_relaxed);
+    endpoint.probation_.store(outlier_.threshold(endpoint.outlier_) == 1, std::memory_order_relaxed);
+    endpoint.clear(EndpointHealth::kEjected);
+}
+
+// An ejection assumes that other endpoints do better, so it ends when no other endpoint is usable.
+void ClusterHealth::keep_one_usable(Instant now) {
+    if (usable_without(nullptr)) return;
+    for (const auto& member : members_) {
+        if (member->unhealthy() || !member->ejected()) continue;
+        log_warning("cluster {}: {} is no longer ejected: no other endpoint is usable", name_, member->id_);
+        outlier_.return_early(member->outlier_, now);
+        uneject(*member);
+    }
+}
+
+void ClusterHealth::eject(EndpointHealth& endpoint, std::uint32_t streak, std::string_view reason,
+                          Instant now, WallTime wall) {
+    {
+        const std::lock_guard lock(mutex_);
+        if (endpoint.removed_ || endpoint.ejected()) return;
+        // After a refused ejection, a whole new streak is needed.
+        endpoint.streak_.store(0, std::memory_order_relaxed);
+        if (!usable_without(&endpoint) || !outlier_.on_failure_streak(endpoint.outlier_, now)) {
+            refused_.fetch_add(1, std::memory_order_relaxed);
+            return;
+        }
+        endpoint.set(EndpointHealth::kEjected);
+        endpoint.probation_.store(false, std::memory_order_relaxed);
+        // One failure is enough right after a return, and with consecutive_failures = 1.
+        endpoint.ejected_reason_ =
+            streak == 1 ? "a failure: " : std::to_string(streak) + " failures in a row, the last: ";
+        endpoint.ejected_reason_ += reason;
+        endpoint.ejected_since_ = wall;
+        ejections_.fetch_add(1, std::memory_order_relaxed);
+        log_warning("cluster {}: {} is ejected: {}", name_, endpoint.id_, endpoint.ejected_reason_);
+        version_.fetch_add(1, std::memory_order_release);
+    }
+    on_changed_(name_);
+}
+
+void ClusterHealth::end_probation(EndpointHealth& endpoint) {
+    const std::lock_guard lock(mutex_);
+    if (endpoint.removed_) return;
+    outlier_.on_success(endpoint.outlier_);
+    endpoint.probation_.store(false, std::memory_order_relaxed);
+}
+
+std::vector<EndpointStatus> ClusterHealth::statuses() const {
+    const std::lock_guard lock(mutex_);
+    std::vector<EndpointStatus> out;
+    std::unordered_set<const EndpointHealth*> seen(members_.size());
+    for (const auto& member : members_) {
+        if (!seen.insert(member.get()).second) continue;  // listed twice
+        EndpointStatus status;
+        status.id = member->id_;
+        status.ejections = outlier_.times_ejected(member->outlier_);
+        status.usable = member->usable();
+        status.since = member->checked_since_;
+        status.cold = member->cold();
+        if (status.cold) {
+            status.state = "cold";
+            status.start_failure = member->unhealthy_reason_;
+            status.reason = "the program runs only while this member leads";
+        } else if (member->avoided()) {
+            status.state = "avoided";
+            status.reason = "marked by an operator; see /members";
+        } else if (member->unhealthy()) {
+            status.state = "unhealthy";
+            status.reason = member->unhealthy_reason_;
+        } else if (!member->usable() && !member->ejected()) {
+            status.state = "new";
+            status.reason = "no check has passed yet";
+        } else if (member->ejected()) {
+            status.state = "ejected";
+            status.reason = member->ejected_reason_;
+            status.since = member->ejected_since_;
+        }
+        out.push_back(std::move(status));
+    }
+    return out;
+}
+
+}  // namespace outrider::proxy

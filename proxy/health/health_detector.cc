@@ -1,0 +1,58 @@
+#include "proxy/health/health_detector.h"
+
+#include <algorithm>
+#include <limits>
+
+#include "base/check.h"
+
+namespace outrider::policy {
+namespace {
+
+void count(std::uint32_t& streak) {
+    if (streak < std::numeric_limits<std::uint32_t>::max()) ++streak;
+}
+
+}  // namespace
+
+void HealthDetector::on_success() {
+    failures_ = 0;
+    count(successes_);
+    if (!has_passed_ || successes_ >= limits_.healthy_after) healthy_ = true;
+    known_ = true;
+    has_passed_ = true;
+}
+
+void HealthDetector::on_failure(bool refused) {
+    successes_ = 0;
+    count(failures_);
+    if (!known_ || failures_ >= limits_.unhealthy_after) healthy_ = false;
+    known_ = true;
+    if (refused) has_passed_ = false;
+}
+
+void HealthDetector::on_refused() {
+    successes_ = 0;
+    healthy_ = false;
+    known_ = true;
+    has_passed_ = false;
+}
+
+void HealthDetector::configure(HealthLimits limits) {
+    require(limits.unhealthy_after > 0, "unhealthy_after is at least 1");
+    require(limits.healthy_after > 0, "healthy_after is at least 1");
+    limits_ = limits;
+}
+
+Duration probe_wait(Duration interval, Random& random) {
+    return uniform(interval - interval / 5, interval, random);
+}
+
+Duration return_wait(Duration out_for, Duration interval) {
+    return std::min(std::max(out_for / 10, kReturnWaitMin), interval);
+}
+
+Duration first_probe_wait(Duration interval, Random& random) {
+    return uniform(Duration(0), std::min(interval, kFirstProbeWaitMax), random);
+}
+
+}  // namespace outrider::policy

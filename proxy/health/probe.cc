@@ -1,0 +1,225 @@
+#include "proxy/health/probe.h"
+
+#include <algorithm>
+#include <utility>
+
+#include <fmt/ranges.h>
+
+#include "base/bytes.h"
+#include "base/http/field_names.h"
+#include "base/http/grpc.h"
+#include "base/http/service_field.h"
+#include "filters/retry/attempt_result.h"
+#include "proxy/health/cluster_health.h"
+
+namespace outrider::proxy {
+
+namespace {
+constexpr std::uint64_t kProbeBodyMax = 64 * 1024;
+
+const char* probe_reason_for(http::ClientError error) {
+    switch (error) {
+        case http::ClientError::kConnectRefused:
+            return "connection refused";
+        case http::ClientError::kLocal:
+            return "no resources for a connection";
+        case http::ClientError::kConnectTimeout:
+        case http::ClientError::kReadTimeout:
+        case http::ClientError::kWriteTimeout:
+            return "no response in time";
+        case http::ClientError::kTlsProtocol:
+        case http::ClientError::kTlsCertificate:
+        case http::ClientError::kTlsAlert:
+            return "TLS handshake failed";
+        case http::ClientError::kReset:
+            return "closed before the response";
+        case http::ClientError::kIncomplete:
+            return "the response broke off";
+        case http::ClientError::kHeadTooLarge:
+            return "the head of the check is too large";
+        case http::ClientError::kProtocol:
+            return "the response is not valid HTTP";
+    }
+    return "failed";
+}
+
+// HealthCheckRequest of grpc/health/v1/health.proto has one field, the name. The configuration keeps its
+// length within one byte.
+std::string health_check_request(const std::string& service) {
+    std::string body;
+    grpc::append_message(
+        body, service.empty() ? "" : std::string{'\x0A', static_cast<char>(service.size())} + service);
+    return body;
+}
+
+// HealthCheckResponse has one field, too, and SERVING is 1.
+bool says_serving(std::string_view body) {
+    return grpc::take_message(body, kProbeBodyMax).bytes.starts_with("\x08\x01");
+}
+
+struct ProbeOutcome {
+    ProbeResult result = ProbeResult::kPassed;
+    std::string reason{};
+};
+
+ProbeOutcome judge_failed_probe(const http::FetchFailure& failure) {
+    using Kind = http::FetchFailure::Kind;
+    if (failure.kind == Kind::kBodyTooLarge) return {ProbeResult::kFailed, "a body of more than 64 KiB"};
+    if (failure.kind != Kind::kConnection) return {ProbeResult::kFailed, failure.reason};
+    const http::ClientError error = failure.connection.error;
+    std::string reason = probe_reason_for(error);
+    if (error == http::ClientError::kProtocol || failure.connection.is_tls_error())
+        reason += ": " + failure.reason;
+    return {error == http::ClientError::kConnectRefused ? ProbeResult::kRefused
+            : error == http::ClientError::kLocal        ? ProbeResult::kUnknown
+                                                        : ProbeResult::kFailed,
+            std::move(reason)};
+}
+
+bool is_expected(int status, const config::HealthSettings& settings) {
+    const std::string exact = std::to_string(status);
+    const std::string its_class = std::to_string(status / 100) + "xx";
+    return std::ranges::any_of(settings.expect_status, [&](const std::string& entry) {
+        return entry == exact || entry == its_class;
+    });
+}
+
+ProbeOutcome judge_probe(const http::FetchResult& response, const config::HealthSettings& settings) {
+    if (response.failure) return judge_failed_probe(*response.failure);
+    if (settings.kind == config::HealthKind::kTcp) return {};  // any response but a refusal
+    if (const int status = response.head.status; !is_expected(status, settings))
+        return {ProbeResult::kFailed,
+                fmt::format("status {}{}; expected {}", status, status / 100 == 3 ? ", a redirect" : "",
+                            fmt::join(settings.expect_status, " or "))};
+    if (response.body.find(settings.expect_body) == std::string::npos)
+        return {ProbeResult::kFailed, "the body lacks the text of expect_body"};
+    if (settings.kind != config::HealthKind::kGrpc) return {};
+    // A call that fails at once has its code in the head, and no message.
+    const grpc::Code code = grpc::code_of(response.head)
+                                .value_or(grpc::code_of(response.trailers).value_or(grpc::Code::kUnknown));
+    if (code != grpc::Code::kOk)
+        return {ProbeResult::kFailed, "grpc-status " + std::string(grpc::code_text(code))};
+    if (!says_serving(response.body)) return {ProbeResult::kFailed, "the status is not SERVING"};
+    return {};
+}
+
+// Without `stay_open`, an accepted connection passes even if the server has already closed it.
+ProbeOutcome judge_tcp_probe(const http::FetchResult& result, Duration stay_open) {
+    if (!result.failure) return {};
+    if (result.failure->kind == http::FetchFailure::Kind::kConnection) {
+        const http::ClientError error = result.failure->connection.error;
+        // An HTTP/2 server sends its preface before any request.
+        if (error == http::ClientError::kProtocol) return {};
+        if (error == http::ClientError::kReset && stay_open == Duration(0)) return {};
+    }
+    if (const char* const reason = refusal_reason(*result.failure)) return {ProbeResult::kRefused, reason};
+    return judge_failed_probe(*result.failure);
+}
+
+std::string probe_authority(const config::HealthSettings& settings, const EndpointAddress& endpoint) {
+    if (!settings.host.empty()) return settings.host;
+    const bool is_public = !endpoint.public_authority.empty();
+    if (endpoint.address.is_unix()) return is_public ? endpoint.public_authority : "localhost";
+    if (settings.port == 0 || settings.port == endpoint.address.port())
+        return is_public ? endpoint.public_authority : endpoint.id;
+    return config::to_string(config::HostPort{is_public ? endpoint.tls.server_name : endpoint.address.ip(),
+                                              static_cast<std::uint16_t>(settings.port)});
+}
+
+// Returns the lines of `headers`, and the default lines that `headers` does not replace.
+std::string probe_fields(const config::HealthSettings& settings) {
+    std::string fields;
+    const auto add_default = [&](std::string_view name, std::string_view value) {
+        if (std::ranges::none_of(settings.headers, [&](const auto& own) { return iequals(own.first, name); }))
+            fields.append(name).append(": ").append(value).append("\r\n");
+    };
+    add_default("User-Agent", "outrider-health");
+    if (settings.kind == config::HealthKind::kGrpc) {
+        add_default("Content-Type", "application/grpc");
+    } else {
+        add_default("Accept", "*/*");
+    }
+    for (const auto& [name, value] : settings.headers)
+        fields.append(name).append(": ").append(value).append("\r\n");
+    return fields;
+}
+
+}  // namespace
+
+const char* refusal_reason(const http::FetchFailure& failure) {
+    if (failure.kind != http::FetchFailure::Kind::kConnection) return nullptr;
+    if (failure.connection.error == http::ClientError::kConnectRefused) return "connection refused";
+    return failure.connection.error == http::ClientError::kReset
+               ? "accepts connections and closes them at once"
+               : nullptr;
+}
+
+bool checks_other_port(const config::HealthSettings& settings, const EndpointAddress& endpoint) {
+    // After a reload, a cluster may still have the Unix socket of its former settings.
+    return settings.port != 0 && !endpoint.address.is_unix() && settings.port != endpoint.address.port();
+}
+
+http::Fetch start_probe(uv::Loop& loop, const config::HealthSettings& settings,
+                        const EndpointAddress& endpoint, config::Protocol protocol, ProbeDone done) {
+    http::FetchTarget target{endpoint.address, endpoint.tls};
+    const bool other_port = checks_other_port(settings, endpoint);
+    if (other_port)
+        target.server = *uv::SocketAddress::to_connect(
+            endpoint.address.is_localhost ? "localhost" : endpoint.address.ip(),
+            static_cast<std::uint16_t>(settings.port));
+    http::FetchRequest request{.authority = probe_authority(settings, endpoint),
+                               .fields = probe_fields(settings),
+                               .timeout = settings.timeout,
+                               .body_bytes_max = kProbeBodyMax};
+    const bool names_service = !endpoint.service.empty() && !other_port;
+    if (names_service) request.fields += fmt::format("{}: {}\r\n", http::kServiceField, endpoint.service);
+    switch (settings.kind) {
+        case config::HealthKind::kTcp:
+            if (names_service && endpoint.health->misdirected()) {
+                request.method = "OPTIONS";
+                request.path = "*";
+                request.fields += "Max-Forwards: 0\r\nConnection: close\r\n";
+                break;
+            }
+            target.tls.offer = tls::Offer::kBoth;  // gRPC servers may refuse HTTP/1.1
+            request.connect_only = true;
+            // A TLS handshake already shows that the application is behind the port.
+            if ((endpoint.health->unhealthy() || endpoint.health->cold()) &&
+                endpoint.tls.mode == tls::Mode::kOff && !other_port)
+                request.stay_open = policy::kProbeTime;
+            break;
+        case config::HealthKind::kHttp:
+            // The management port of a gRPC server seldom speaks HTTP/2.
+            target.http2 = protocol == config::Protocol::kHttp2 && !other_port;
+            request.path = settings.path;
+            request.fields += "Connection: close\r\n";
+            break;
+        case config::HealthKind::kGrpc:
+            target.http2 = true;
+            request.method = "POST";
+            request.path = "/grpc.health.v1.Health/Check";
+            request.fields += "TE: trailers\r\n";
+            request.body = health_check_request(settings.service);
+            break;
+    }
+    http::FetchSink sink;
+    sink.on_head = [settings](const http::ResponseHead& head) {
+        return is_expected(head.status, settings) ? http::FetchStep::kContinue : http::FetchStep::kStop;
+    };
+    sink.on_done = [settings, names_service, connect_only = request.connect_only,
+                    stay_open = request.stay_open, health = endpoint.health,
+                    report = std::move(done)](const http::FetchResult& response) {
+        if (names_service && http::is_service_refusal(response.head))
+            return report(ProbeResult::kRefused, std::string(http::service_refusal_reason(response.head)),
+                          {});
+        // A request was refused while this check was in flight. A connection does not show the service.
+        if (names_service && connect_only && health->misdirected())
+            return report(ProbeResult::kUnknown, {}, {});
+        const ProbeOutcome outcome =
+            connect_only ? judge_tcp_probe(response, stay_open) : judge_probe(response, settings);
+        report(outcome.result, outcome.reason, std::string(response.head.value_of(http::kAppliedField)));
+    };
+    return http::fetch(loop, std::move(target), std::move(request), std::move(sink));
+}
+
+}  // namespace outrider::proxy

@@ -1,0 +1,44 @@
+#include "proxy/health/readiness.h"
+
+#include <utility>
+
+namespace outrider::policy {
+
+bool Readiness::follow(const Dependency& dependency, History& history, Instant now) const {
+    switch (dependency.state) {
+        case Dependency::State::kUnwatched:
+            return false;
+        case Dependency::State::kUp:
+            history = {.responded = true};
+            break;
+        case Dependency::State::kPaused:
+            history.down_since.reset();
+            break;
+        case Dependency::State::kDown:
+            if (!history.down_since) history.down_since = now;
+            history.outage |= now - *history.down_since >= dependency.hold;
+            break;
+    }
+    return history.responded ? history.outage : !was_ready_;
+}
+
+void Readiness::observe(const Facts& facts, Instant now) {
+    started_ |= facts.refusal.empty() && facts.starting.empty();
+    sidecar_ = !facts.refusal.empty() ? facts.refusal : started_ ? facts.cut_off : facts.starting;
+    all_ = sidecar_;
+    const auto add = [&](const std::string& why) {
+        // A refusal says all: the application of a draining sidecar is expected to end.
+        if (!why.empty() && facts.refusal.empty()) all_ += (all_.empty() ? "" : "; ") + why;
+    };
+    add(facts.alone);
+    bool all_watched = true;
+    std::map<std::string, History> before = std::exchange(histories_, {});
+    for (const Dependency& dependency : facts.dependencies) {
+        History& history = histories_[dependency.id] = before[dependency.id];
+        if (follow(dependency, history, now)) add(dependency.problem);
+        all_watched &= dependency.state != Dependency::State::kUnwatched;
+    }
+    was_ready_ |= all_.empty() && all_watched;
+}
+
+}  // namespace outrider::policy

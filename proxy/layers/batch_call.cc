@@ -1,0 +1,345 @@
+// Sends the call of a batch, and gives each part its share of the response.
+#include <algorithm>
+
+#include "base/bytes.h"
+#include "filters/batch/batch_response.h"
+#include "proxy/layers/batch_parts.h"
+#include "proxy/request/worker_context.h"
+
+namespace outrider::proxy {
+
+namespace {
+
+constexpr std::string_view kRefusedWithOthers =
+    "The application gave this status to a batch of several requests. Its response body is withheld, "
+    "because it may quote other clients' requests.";
+// The format influx does not get this advice, because InfluxDB stores the good lines of a refused call.
+constexpr const char* kAtomicAdvice =
+    " Only if the server stores all of a call or nothing, set route.batch.atomic: then a bad item fails only "
+    "its own client. With any other server, that setting stores items twice.";
+
+bool has_field(std::span<const std::pair<std::string, std::string>> fields, std::string_view name) {
+    return std::any_of(fields.begin(), fields.end(),
+                       [&](const auto& one) { return iequals(one.first, name); });
+}
+
+}  // namespace
+
+BatchLayer::Batch::Batch(const Ref<BatchLayer>& layer, const Ref<Group>& group, std::vector<Ref<Part>> parts)
+    : layer_(layer), group_(group), parts_(std::move(parts)), held_by_call_(this) {}
+
+BatchLayer::Batch::~Batch() = default;
+
+// ---- the request ------------------------------------------------------------------------------------------
+
+void BatchLayer::Batch::begin() {
+    const Ref<Batch> self(this);
+    layer_->metrics_.size->observe(parts_.size());
+    const Part* longest = parts_.front().get();
+    for (const Ref<Part>& part : parts_) {
+        part->enter(self);
+        if (part->ends_by() > longest->ends_by()) longest = part.get();
+    }
+    head_owner_ = longest->request;
+    request_ = layer_->worker_.new_request();
+    request_->copy_head(*head_owner_);
+    request_->no_implicit_retry = true;
+    write_head();
+    compose();
+    if (const auto left = request_->time_left(layer_->worker_.loop().now()))
+        layer_->worker_.loop().schedule(*this, *left);
+    call_ = layer_->next_->handle(request_, *this);
+    call_->start();
+}
+
+// Drops the fields that belong to one part. An idempotency key covers only its own request, and this layer
+// cannot decompress a response.
+void BatchLayer::Batch::write_head() {
+    const config::BatchSettings& settings = layer_->settings_;
+    const auto& idempotency = request_->route->settings->idempotency;
+    http::RequestHead& head = request_->head();
+    for (http::FieldRef& f : head.all()) {
+        const std::string_view name = head.name(f);
+        f.dropped |= f.id == http::FieldId::kTrailer || f.id == http::FieldId::kExpect ||
+                     (f.id == http::FieldId::kContentType && !settings.keeps_format()) ||
+                     (!passes_through() && iequals(name, "Accept-Encoding")) ||
+                     (idempotency && idempotency->key_in_field(name));
+    }
+    filters::Context& context = request_->context;
+    if (!settings.keeps_format()) {
+        const bool ndjson = settings.format == config::BatchFormat::kNdjson;
+        context.edits.added.add("Content-Type", ndjson ? "application/x-ndjson" : "application/json");
+    }
+    if (settings.path.empty()) return;
+    context.target = request_->arena.join({settings.path, head.query().empty() ? "" : "?", head.query()});
+}
+
+std::vector<const policy::BatchItem*> BatchLayer::Batch::items() const {
+    std::vector<const policy::BatchItem*> all;
+    all.reserve(parts_.size());
+    for (const Ref<Part>& part : parts_)
+        all.push_back(&part->item);
+    return all;
+}
+
+// Builds the call's body from the remaining parts. Must not be called after the body was sent.
+void BatchLayer::Batch::compose() {
+    request_->repeatable = true;
+    request_->attempt_end = Instant::max();
+    for (const Ref<Part>& part : parts_) {
+        request_->repeatable = *request_->repeatable && part->request->repeatable.value_or(false);
+        request_->attempt_end = std::min(request_->attempt_end, part->request->attempt_end);
+    }
+    request_->body.replace(policy::batch_body(layer_->format_, items()));
+    http::RequestHead& head = request_->head();
+    head.framing = http::Framing::kLength;
+    head.content_length = request_->body.size();
+}
+
+void BatchLayer::Batch::on_progress(Progress progress) {
+    if (in_flight_) group_->set_stalled(progress == Progress::kWaiting);
+    for (const Ref<Part>& part : parts_)
+        if (part->has_sink()) part->sink().on_progress(progress);
+}
+
+// ---- parts that leave, and the call's end -----------------------------------------------------------------
+
+void BatchLayer::Batch::abandon(const Part& part) {
+    if (!call_) return;
+    copy_log_fields(part);
+    // The part that left may have reported an unknown outcome to its store.
+    if (request_->sent) request_->repeatable = false;
+    const auto wanted = [](const Ref<Part>& one) { return one->has_sink(); };
+    if (std::none_of(parts_.begin(), parts_.end(), wanted)) {
+        const Ref<Batch> self = end_call();
+        return;
+    }
+    if (!request_->sent) {
+        std::erase_if(parts_, [&](const Ref<Part>& one) { return !wanted(one); });
+        compose();
+    }
+    expire_unless_awaited();
+}
+
+// A retry that is scheduled already still goes out with this part. The part's key is in flight, and its
+// outcome would otherwise stay unknown.
+void BatchLayer::Batch::time_out(Part& part, const Failed& failed) {
+    const Ref<Batch> self(this);
+    request_->late = true;
+    copy_log_fields(part);
+    part.sink().on_overdue(failed);
+    if (call_) expire_unless_awaited();
+}
+
+void BatchLayer::Batch::expire_unless_awaited() {
+    if (std::none_of(parts_.begin(), parts_.end(), [](const Ref<Part>& one) { return one->awaited(); }))
+        layer_->worker_.loop().schedule(*this, Duration(0));
+}
+
+void BatchLayer::Batch::on_timeout(Instant) {
+    const uv::Loop::Event event(layer_->worker_.loop());
+    call_->expire();
+}
+
+void BatchLayer::Batch::on_overdue(const Failed& failed) {
+    const Ref<Batch> self(this);
+    leave_queue();
+    for (const Ref<Part>& part : parts_) {
+        if (part->awaited()) part->request->owns_key() ? time_out(*part, failed) : part->fail(failed);
+    }
+}
+
+// Lets the group's next call begin.
+void BatchLayer::Batch::leave_queue() {
+    if (!std::exchange(in_flight_, false)) return;
+    group_->queue.finished();
+    group_->set_stalled(false);
+    layer_->changed(group_);
+}
+
+Ref<BatchLayer::Batch> BatchLayer::Batch::end_call() {
+    layer_->worker_.loop().cancel(*this);
+    call_.reset();
+    leave_queue();
+    for (const Ref<Part>& part : parts_)
+        copy_log_fields(*part);
+    return std::move(held_by_call_);
+}
+
+// Fills in the part's access-log fields.
+void BatchLayer::Batch::copy_log_fields(const Part& part) const {
+    part.request->endpoint = request_->endpoint;
+    part.request->attempts = request_->attempts;
+    part.request->upstream_time = request_->upstream_time;
+}
+
+// ---- the response -----------------------------------------------------------------------------------------
+
+// A client that reads slowly must not hold up the others.
+void BatchLayer::Batch::pause() {
+    if (!call_ || !passes_through() || status_ == 0) return;
+    leave_queue();
+    call_->pause();
+}
+
+void BatchLayer::Batch::resume() {
+    if (call_ && passes_through()) call_->resume();
+}
+
+bool BatchLayer::Batch::blocked() const {
+    return passes_through() && parts_.front()->has_sink() && parts_.front()->sink().blocked();
+}
+
+std::size_t BatchLayer::Batch::response_limit() const {
+    Part& first = *parts_.front();
+    return passes_through() && first.has_sink() ? first.sink().response_limit() : uv::TcpStream::kRead;
+}
+
+void BatchLayer::Batch::on_head(http::ResponseHead& head) {
+    status_ = head.status;
+    if (passes_through()) {
+        const Ref<Batch> self(this);
+        copy_log_fields(*parts_.front());
+        parts_.front()->note_other_attempts();
+        return parts_.front()->sink().on_head(head);
+    }
+    content_encoding_ = head.value_of("Content-Encoding");
+    for (const http::FieldRef& f : head.all()) {
+        if (!f.dropped && f.id != http::FieldId::kTransferEncoding &&
+            policy::is_for_every_client(head.name(f)))
+            fields_.emplace_back(head.name(f), head.value(f));
+    }
+}
+
+void BatchLayer::Batch::on_body(std::span<const std::string_view> slices, SliceLifetime valid) {
+    const Ref<Batch> self(this);
+    if (passes_through()) return parts_.front()->sink().on_body(slices, valid);
+    for (const std::string_view s : slices) {
+        const bool fits = response_body_.size() + s.size() <= kResponseMax;
+        if (!fits && parts_.size() > 1 && request_->route->settings->safe) {
+            (void)end_call();
+            return send_halves();
+        }
+        if (!fits || !request_->reserve_bytes(s.size())) {
+            return on_failed({Failure::kBatchResponse,
+                              fits ? "Too many response bytes are buffered already."
+                                   : "The response to the batch is larger than 8 MiB.",
+                              {},
+                              true});
+        }
+        response_body_.append(s);
+    }
+}
+
+void BatchLayer::Batch::on_failed(const Failed& failed) {
+    const Ref<Batch> self = end_call();
+    fail_all(failed);
+}
+
+void BatchLayer::Batch::on_end(std::span<const http::Field> trailers) {
+    if (passes_through()) {
+        const Ref<Batch> self(this);
+        // The trailers belong to the call, so the call ends last.
+        parts_.front()->end_response(trailers);
+        (void)end_call();
+        return;
+    }
+    const Ref<Batch> self = end_call();
+    status_ / 100 == 2 ? split_response() : on_refused();
+}
+
+// Formats a head as http::serialize_head() does. A part's own fields replace those of the call, and so does a
+// content type that is not empty.
+std::string BatchLayer::Batch::head_text(int status, std::string_view content_type, const Fields& own) const {
+    std::string out(http::reason_phrase(status));
+    out += "\r\n";
+    const auto line = [&out](std::string_view name, std::string_view value) {
+        out.append(name).append(": ").append(value).append("\r\n");
+    };
+    for (const auto& [name, value] : fields_) {
+        if (!has_field(own, name) && (content_type.empty() || !iequals(name, "Content-Type")))
+            line(name, value);
+    }
+    for (const auto& [name, value] : own)
+        line(name, value);
+    if (!content_type.empty() && !has_field(own, "Content-Type")) line("Content-Type", content_type);
+    return out;
+}
+
+void BatchLayer::Batch::deliver_to_all(std::string_view content_type, std::string_view body) {
+    const std::string head = head_text(status_, content_type, {});
+    for (const Ref<Part>& part : parts_)
+        if (part->has_sink()) part->deliver(status_, head, body);
+}
+
+void BatchLayer::Batch::fail_all(const Failed& failed) {
+    for (const Ref<Part>& part : parts_)
+        if (part->has_sink()) part->fail_later(failed);
+}
+
+// Handles a status other than 2xx. The body may quote any item, so only a part that was alone may see it.
+void BatchLayer::Batch::on_refused() {
+    if (parts_.size() == 1) {
+        if (!content_encoding_.empty()) fields_.emplace_back("Content-Encoding", content_encoding_);
+        return deliver_to_all({}, response_body_);
+    }
+    const policy::SecondTry second_try = request_->route->settings->safe ? policy::SecondTry::kSafe
+                                         : layer_->settings_.atomic      ? policy::SecondTry::kAtomic
+                                                                         : policy::SecondTry::kMayDouble;
+    switch (policy::after_refusal(status_, response_body_, second_try)) {
+        case policy::AfterRefusal::kShareStatus:
+            return deliver_to_all("application/problem+json",
+                                  problem_json({{}, status_, kRefusedWithOthers, {}, {}, {}}));
+        case policy::AfterRefusal::kSendHalves:
+            return send_halves();
+        case policy::AfterRefusal::kUnknown:
+            return fail_all(
+                {Failure::kBatchRefused,
+                 "The server responded " + std::to_string(status_) +
+                     " to a batch of several requests, and may have stored a part of it. This "
+                     "request may have taken effect, and was not sent again." +
+                     (layer_->settings_.format == config::BatchFormat::kInflux ? "" : kAtomicAdvice),
+                 {},
+                 true});
+    }
+}
+
+void BatchLayer::Batch::send_halves() {
+    not_executed_ = !request_->other_attempt_sent;
+    std::vector<policy::BatchQueue::Member> members;
+    for (const Ref<Part>& part : parts_) {
+        if (part->awaited()) {
+            members.push_back(part->member());
+            part->wait_again();
+        } else if (part->has_sink()) {
+            // No call begins for a late part, and the status may be another part's fault.
+            part->fail_later({Failure::kRouteTimeout});
+        }
+    }
+    group_->queue.return_in_halves(members);
+}
+
+void BatchLayer::Batch::split_response() {
+    const config::BatchSettings& settings = layer_->settings_;
+    // A server that says 204 has done the work and has no results. A failure would make clients send again.
+    const bool positional =
+        settings.format == config::BatchFormat::kJsonArray || settings.format == config::BatchFormat::kNdjson;
+    if (status_ == 204 && positional && !settings.envelope) return deliver_to_all({}, {});
+    const auto split = layer_->splitter_.split(items(), response_body_);
+    if (!split) return fail_all({Failure::kBatchResponse, split.error(), {}, true});
+    for (std::size_t i = 0; i < parts_.size(); ++i) {
+        Part& part = *parts_[i];
+        const policy::BatchSplitter::Part& result = split->parts[i];
+        if (!part.has_sink()) continue;
+        if (!result.error.empty()) {
+            part.fail({Failure::kBatchResponse, result.error, {}, true});
+            continue;
+        }
+        const int status = result.status != 0 ? result.status : status_;
+        const std::string body = result.joined();
+        const bool retyped = !settings.keeps_format() && !body.empty();
+        part.deliver(status, head_text(status, retyped ? "application/json" : "", result.fields), body);
+    }
+}
+
+}  // namespace outrider::proxy

@@ -1,0 +1,40 @@
+#include "proxy/layers/buffer_layer.h"
+
+#include "proxy/layers/relay.h"
+#include "proxy/layers/whole_body.h"
+#include "proxy/request/worker_context.h"
+
+namespace outrider::proxy {
+
+namespace {
+
+class BufferedRequest final : public Relay, private WholeBody::Owner {
+  public:
+    BufferedRequest(Layer& next, const Ref<Request>& request, ResponseSink& sink)
+        : Relay(request, sink),
+          next_(next),
+          body_(*this, request, sink, request->route->settings->buffer_body.value) {}
+
+    void start() override { body_.collect(); }
+
+  private:
+    void on_whole_body() override { start_inner(next_); }
+    void on_body_refused(bool) override { start_inner(next_); }
+    void stop_waiting() override { body_.stop(); }
+    void on_timeout(Instant) override {}
+
+    Layer& next_;
+    WholeBody body_;
+};
+
+}  // namespace
+
+ResponseHandle BufferLayer::handle(const Ref<Request>& request, ResponseSink& sink) {
+    // A member has collected the body already. Reading it would make that member drop its copy too early.
+    if (request->context.from_member) return next_->handle(request, sink);
+    if (request->body.complete() || request->context.grpc || request->head().upgrade)
+        return next_->handle(request, sink);
+    return ResponseHandle(new BufferedRequest(*next_, request, sink));
+}
+
+}  // namespace outrider::proxy

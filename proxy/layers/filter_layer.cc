@@ -1,0 +1,169 @@
+#include "proxy/layers/filter_layer.h"
+
+#include <algorithm>
+#include <string>
+
+#include "base/bytes.h"
+#include "base/json/body_values.h"
+#include "base/units.h"
+#include "proxy/layers/relay.h"
+#include "proxy/layers/whole_body.h"
+#include "proxy/request/worker_context.h"
+
+namespace outrider::proxy {
+
+namespace {
+
+Failure failure_for(filters::Refusal why) {
+    switch (why) {
+        case filters::Refusal::kNoRangesKey:
+            return Failure::kNoRangesKey;
+        case filters::Refusal::kRateLimited:
+            return Failure::kRateLimited;
+        case filters::Refusal::kKeyMissing:
+            return Failure::kKeyMissing;
+        case filters::Refusal::kKeyMalformed:
+            return Failure::kKeyMalformed;
+        case filters::Refusal::kLoop:
+            return Failure::kLoop;
+        case filters::Refusal::kDeadlinePassed:
+            return Failure::kDeadlinePassed;
+        case filters::Refusal::kFault:
+            break;
+    }
+    return Failure::kFaultInjected;
+}
+
+// True if the upstream gets an idempotency key with this request. The filters must have run.
+bool passes_key_on(const filters::Context& context) {
+    const http::RequestHead& head = *context.request;
+    const auto passes = [&head](std::string_view name) {
+        return std::any_of(head.all().begin(), head.all().end(), [&](const http::FieldRef& f) {
+            return !f.dropped && iequals(head.name(f), name) && !head.value(f).empty();
+        });
+    };
+    const auto& keys = context.keys();
+    if (context.key != nullptr) {
+        return std::all_of(keys->key.begin(), keys->key.end(), [&](const config::Selector& part) {
+            return part.kind != config::Selector::Kind::kHeader || passes(part.name);
+        });
+    }
+    if (head.method_text() != "POST" && head.method_text() != "PATCH") return false;
+    return keys ? keys->key_has_syntax() && passes(keys->key[0].name) : passes("Idempotency-Key");
+}
+
+}  // namespace
+
+class FilterLayer::StoppedRequest final : public Relay {
+  public:
+    StoppedRequest(FilterLayer& layer, const Ref<Request>& request, ResponseSink& sink, Stop stop)
+        : Relay(request, sink), layer_(layer), stop_(std::move(stop)) {}
+
+    void start() override {
+        // The sink may release this source while it still reads the result.
+        const Stop stop = std::move(stop_);
+        if (const auto* failed = std::get_if<Failed>(&stop)) return sink_.on_failed(*failed);
+        if (const auto* local = std::get_if<filters::LocalResponse>(&stop))
+            return sink_.on_local_response(*local);
+        request_->policy_metrics().fault_delays->add();
+        layer_.worker_.loop().schedule(*this, std::get<filters::Pause>(stop).time);
+    }
+
+  private:
+    void stop_waiting() override { layer_.worker_.loop().cancel(*this); }
+    void on_timeout(Instant) override {
+        const uv::Loop::Event event(layer_.worker_.loop());
+        start_inner(layer_);
+    }
+
+    FilterLayer& layer_;
+    Stop stop_;
+};
+
+// Buffers a body that may hold the idempotency key. The later filters and the layers then know whether the
+// request has a key, as they do for a key in the head.
+class FilterLayer::BufferingRequest final : public Relay, private WholeBody::Owner {
+  public:
+    BufferingRequest(FilterLayer& layer, const Ref<Request>& request, ResponseSink& sink)
+        : Relay(request, sink), layer_(layer), body_(*this, request, sink, size_max().value) {}
+
+    void start() override {
+        // The exchange arms its own timer only after the filters.
+        const Duration spent = layer_.worker_.loop().now() - request_->began;
+        layer_.worker_.loop().schedule(*this,
+                                       std::max(request_->context.key_route().timeout - spent, Duration(0)));
+        body_.start();
+    }
+
+  private:
+    Bytes size_max() const { return request_->context.keys()->max_request; }
+
+    void on_whole_body() override {
+        stop_waiting();
+        const std::string_view text = request_->body.text();
+        // The parser frees its memory within this event, so the budget only needs room for it now.
+        const std::size_t parser_bytes = policy::memory_to_read(text);
+        if (!request_->reserve_bytes(parser_bytes)) return on_body_refused(false);
+        request_->release_bytes(parser_bytes);
+        request_->context.body = &text;
+        start_inner(layer_);
+    }
+    void on_body_refused(bool too_large) override {
+        stop_waiting();
+        request_->context.key_outcome =
+            too_large ? filters::KeyOutcome::kTooLarge : filters::KeyOutcome::kStoreError;
+        if (!too_large) return sink_.on_failed({Failure::kKeyBodiesHeld});
+        sink_.on_failed({Failure::kKeyBodyTooLarge,
+                         "The body is larger than " + outrider::to_string(size_max()) +
+                             ", this route's limit for a body that may hold an idempotency key."});
+    }
+    void stop_waiting() override {
+        layer_.worker_.loop().cancel(*this);
+        body_.stop();
+    }
+    void on_timeout(Instant) override {
+        const uv::Loop::Event event(layer_.worker_.loop());
+        expire();
+    }
+
+    FilterLayer& layer_;
+    WholeBody body_;
+};
+
+ResponseHandle FilterLayer::handle(const Ref<Request>& request, ResponseSink& sink) {
+    if (std::optional<Stop> stop = run_filters(*request)) {
+        if (std::holds_alternative<filters::NeedBody>(*stop))
+            return ResponseHandle(new BufferingRequest(*this, request, sink));
+        return ResponseHandle(new StoppedRequest(*this, request, sink, std::move(*stop)));
+    }
+    // The call of a batch carries no key, so the upstream could not recognise its retry.
+    const filters::Context& context = request->context;
+    if (context.route->upstream_deduplicates && context.batch_group.empty() && passes_key_on(context))
+        request->repeatable = true;
+    sink.on_filters_passed();
+    return next_->handle(request, sink);
+}
+
+std::optional<FilterLayer::Stop> FilterLayer::run_filters(Request& request) {
+    filters::Context& context = request.context;
+    context.now = worker_.loop().now();
+    const filters::FilterStatus status = worker_.chain().on_request(context);
+    context.body = nullptr;
+    if (const auto* need = std::get_if<filters::NeedBody>(&status)) return *need;
+    if (const auto* local = std::get_if<filters::LocalResponse>(&status)) return *local;
+    if (const auto* pause = std::get_if<filters::Pause>(&status)) return *pause;
+    if (const auto* refusal = std::get_if<filters::Refuse>(&status)) {
+        if (refusal->why == filters::Refusal::kRateLimited) request.policy_metrics().rate_limited->add();
+        if (refusal->why == filters::Refusal::kFault) request.policy_metrics().fault_aborts->add();
+        return Failed{.failure = failure_for(refusal->why),
+                      .detail = std::string(refusal->detail),
+                      .retry_after = refusal->retry_after,
+                      .status = refusal->status};
+    }
+    // The timeout runs from the request head, so a filter's pause counts too.
+    if (request.time_left(context.now).value_or(Duration::max()) <= Duration(0))
+        return Failed{Failure::kRouteTimeout};
+    return {};
+}
+
+}  // namespace outrider::proxy

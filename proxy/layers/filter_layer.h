@@ -1,0 +1,37 @@
+// Runs a route's filters on the request (filters/chain.cc), and passes the request to the next layer. A
+// filter may delay the request, wait for its body, refuse it, or respond itself. The exchange runs the
+// filters on the response, because its own responses pass them too.
+//
+// A request that passes all filters at once costs this layer no memory, and its response bypasses the layer.
+#pragma once
+
+#include <optional>
+#include <utility>
+#include <variant>
+
+#include "filters/filter.h"
+#include "proxy/request/response.h"
+
+namespace outrider::proxy {
+
+class WorkerContext;
+
+class FilterLayer final : public Layer {
+  public:
+    FilterLayer(WorkerContext& worker, Ref<Layer> next) : worker_(worker), next_(std::move(next)) {}
+    // Runs the filters, or the remaining ones after a pause.
+    ResponseHandle handle(const Ref<Request>& request, ResponseSink& sink) override;
+
+  private:
+    using Stop = std::variant<Failed, filters::LocalResponse, filters::Pause, filters::NeedBody>;
+    class StoppedRequest;
+    class BufferingRequest;
+
+    // Returns no value if the request has passed all filters in time.
+    std::optional<Stop> run_filters(Request& request);
+
+    WorkerContext& worker_;
+    const Ref<Layer> next_;
+};
+
+}  // namespace outrider::proxy

@@ -1,0 +1,277 @@
+#include "proxy/layers/forward_layer.h"
+
+#include <algorithm>
+#include <optional>
+#include <string>
+
+#include "base/debug_log.h"
+#include "base/http/field_names.h"
+#include "base/http/service_field.h"
+#include "base/log.h"
+#include "control/leadership/hand_over.h"
+#include "proxy/layers/relay.h"
+#include "proxy/request/call_hooks.h"
+#include "proxy/request/members.h"
+#include "proxy/request/worker_context.h"
+#include "proxy/snapshot/leader_state.h"
+
+namespace outrider::proxy {
+
+namespace {
+
+// A safe request goes to at most this many further leaders, because it may be what makes them fail.
+constexpr unsigned kRepeatsMax = 2;
+
+// A waiting request checks this often whether its partition has a usable leader.
+constexpr Duration kLeaderCheckInterval = std::chrono::milliseconds(10);
+
+// A leader of version 0.1 sends no go-ahead. A large body waits this long before it goes to such a leader.
+constexpr Duration kOlderLeaderWait = std::chrono::seconds(1);
+
+constexpr std::string_view kRefusedByLeader =
+    "The leader's sidecar refused this member, because it has another secret or belongs to another service.";
+
+// True if the call ran out of time before it got a connection for its next attempt.
+bool found_no_connection(Failure failure) {
+    return failure == Failure::kNoEndpoint || failure == Failure::kConnectRefused ||
+           failure == Failure::kConnectTimeout;
+}
+
+bool may_wait_for_go_ahead(const http::RequestHead& head) {
+    if (head.framing == http::Framing::kLength) return head.content_length > RequestBody::kBeforeGoAhead;
+    return head.framing != http::Framing::kNone;
+}
+
+}  // namespace
+
+// Pins a call to the leader. The failure kNotLeading asks the layer for another call.
+class ForwardLayer::Hooks final : public CallHooks {
+  public:
+    Hooks(const Request& request, WorkerCluster& cluster)
+        : state_(*request.route->leader_states[request.partition]),
+          cluster_(cluster),
+          secured_(request.context.secured),
+          asks_go_ahead_(may_wait_for_go_ahead(request.head())) {}
+
+    // True if the request must wait in the layer, and not in the cluster's queue.
+    bool waits_in_layer() const {
+        if (state_.hands_over() || (!probes_ && state_.refusals.recent(now()))) return true;
+        return !leader() && !cluster_.no_endpoint();
+    }
+    // Returns true if this request may ask a leader that has just refused one.
+    bool take_probe() {
+        probes_ = state_.refusals.recent(now()) && state_.refusals.take_probe(now());
+        return probes_ && !waits_in_layer();
+    }
+    bool knows_leader() const { return !state_.leader().empty(); }
+    bool leader_is_older() const { return state_.leader_is_older(); }
+    // Call this whenever the request waits.
+    void count_wait() {
+        state_.hands_over() || state_.refusals.planned(now()) ? clock_.restart(now()) : clock_.run(now());
+    }
+    Duration hold_left() const { return state_.hold() - clock_.spent(now()); }
+    void on_accepted() {
+        if (std::exchange(probes_, false)) state_.refusals.clear();
+    }
+
+    std::optional<Failure> check_start(bool) const override {
+        return waits_in_layer() ? std::optional(Failure::kNotLeading) : std::nullopt;
+    }
+    std::optional<Failure> check_change(const LeaderChange& change, CallState call) const override {
+        if (change.partition != state_.group() || call.awaited == nullptr || leads(*call.awaited)) return {};
+        if (!call.sent) return Failure::kNotLeading;
+        const bool lost = change.scope == AbortScope::kForwarded && state_.former_leaders_overdue();
+        return lost ? std::optional(Failure::kLeaderLost) : std::nullopt;
+    }
+    std::optional<Ref<Endpoint>> pinned_endpoint() const override { return leader(); }
+    std::optional<Instant> hold_until() const override { return now() + hold_left(); }
+
+    void write_fields(http::HeadWriter& out) const override {
+        clock_.stop(now());
+        out.field(http::kMemberField, state_.password());
+        if (asks_go_ahead_) out.field(http::kGoAheadField, "?1");
+    }
+
+    // The other sidecar responds with 421 if it does not lead, or if it has another secret.
+    std::optional<Failure> on_head(http::ResponseHead& head, const Endpoint& from) override {
+        if (head.status != 421 && leads(from)) state_.on_leader_responded();
+        const std::string_view why = head.status == 421 ? head.value_of(http::kMemberField) : "";
+        if (why.empty()) {
+            on_accepted();
+            return {};
+        }
+        probes_ = false;
+        if (why == kMemberInterrupted) return Failure::kMisdirected;
+        if (why != kMemberRefused) {
+            if (leads(from)) state_.refusals.record(now(), why == kMemberHandsOver);
+            if (why == kMemberHandsOver) clock_.restart(now());
+            return Failure::kNotLeading;
+        }
+        if (state_.refusal_log.allows(now())) {
+            log_error(
+                "{}: the leader at {} refused this sidecar's Outrider-Member: the leader has another secret "
+                "or belongs to another service. Give each service its own group name, and all members of a "
+                "group the same secret",
+                state_.group(), from.address.id);
+        }
+        return Failure::kWrongMember;
+    }
+
+  private:
+    Instant now() const { return cluster_.loop().now(); }
+    bool leads(const Endpoint& endpoint) const { return endpoint.address.id == state_.leader(); }
+    Ref<Endpoint> leader() const {
+        for (const Ref<Endpoint>& endpoint : cluster_.all()) {
+            const EndpointAddress& address = endpoint->address;
+            if (leads(*endpoint) && (address.tls.mode != tls::Mode::kOff) == secured_ &&
+                address.health->usable())
+                return endpoint;
+        }
+        return {};
+    }
+
+    LeaderState& state_;
+    WorkerCluster& cluster_;
+    const bool secured_;
+    const bool asks_go_ahead_;
+    mutable leadership::HoldClock clock_;
+    bool probes_ = false;
+};
+
+class ForwardLayer::ForwardedRequest final : public Relay {
+  public:
+    ForwardedRequest(ForwardLayer& layer, const Ref<Request>& request, ResponseSink& sink)
+        : Relay(request, sink),
+          layer_(layer),
+          cluster_(*request->configuration->clusters[request->route->clusters.front()]),
+          hooks_(new Hooks(*request, cluster_)) {}
+    ~ForwardedRequest() override { stop_waiting(); }
+
+    void start() override {
+        request_->hooks = Ref<CallHooks>(hooks_.get());
+        call_or_wait();
+    }
+
+  private:
+    void on_progress(Progress progress) override {
+        if (progress == Progress::kWaiting) hooks_->count_wait();
+        sink_.on_progress(progress);
+    }
+    void on_informational(http::ResponseHead& head) override;
+    void on_head(http::ResponseHead& head) override {
+        response_began_ = true;
+        stop_waiting();
+        sink_.on_head(head);
+    }
+    void on_failed(const Failed& failed) override;
+    void on_timeout(Instant) override {
+        const uv::Loop::Event event(loop());
+        calling_ ? check_go_ahead() : call_or_wait();
+    }
+    void stop_waiting() override {
+        loop().cancel(*this);
+        if (std::exchange(waiting_, false)) cluster_.release_pending();
+    }
+    void call_or_wait();
+    void time_go_ahead();
+    void check_go_ahead();
+    bool goes_on_after(Failure failure);
+    void fail(Failure failure, std::string_view detail = {});
+    uv::Loop& loop() const { return layer_.worker_.loop(); }
+
+    ForwardLayer& layer_;
+    WorkerCluster& cluster_;
+    const Ref<Hooks> hooks_;
+    Instant go_ahead_by_{};
+    unsigned repeats_ = 0;
+    bool calling_ = false;
+    bool response_began_ = false;
+    bool waiting_ = false;  // counts against max_pending
+};
+
+ResponseHandle ForwardLayer::handle(const Ref<Request>& request, ResponseSink& sink) {
+    return ResponseHandle(new ForwardedRequest(*this, request, sink));
+}
+
+void ForwardLayer::ForwardedRequest::call_or_wait() {
+    hooks_->count_wait();
+    const Duration left = hooks_->hold_left();
+    if (!hooks_->waits_in_layer() || (left > Duration(0) && hooks_->take_probe())) {
+        stop_waiting();
+        calling_ = true;
+        request_->body.await_go_ahead();
+        time_go_ahead();
+        return start_inner(*layer_.next_);
+    }
+    if (left <= Duration(0)) return fail(Failure::kNoLeader);
+    if (!waiting_) {
+        if (!cluster_.reserve_pending()) {
+            cluster_.metrics().overflow_pending->add();
+            return fail(Failure::kTooManyPending);
+        }
+        waiting_ = true;
+        if (request_->attempts == 0) cluster_.metrics().held->add();
+        sink_.on_progress(Progress::kWaiting);
+    }
+    loop().schedule(*this, std::min(left, kLeaderCheckInterval));
+}
+
+// A body that awaits the go-ahead is neither complete nor blocked, so no timeout of its connection runs.
+void ForwardLayer::ForwardedRequest::time_go_ahead() {
+    if (request_->body.complete()) return;
+    const Duration limit = request_->read_timeout(request_->cluster());
+    go_ahead_by_ = limit == Duration(0) ? Instant::max() : loop().now() + limit;
+    loop().schedule(*this, limit == Duration(0) ? kOlderLeaderWait : std::min(limit, kOlderLeaderWait));
+}
+
+void ForwardLayer::ForwardedRequest::check_go_ahead() {
+    RequestBody& body = request_->body;
+    if (body.complete()) return;
+    const bool stopped = request_->sent && body.paused();
+    if (stopped && hooks_->leader_is_older()) return body.on_go_ahead();
+    if (loop().now() < go_ahead_by_)
+        return loop().schedule(*this, std::min(go_ahead_by_, loop().now() + kOlderLeaderWait) - loop().now());
+    stopped ? expire() : time_go_ahead();
+}
+
+void ForwardLayer::ForwardedRequest::on_informational(http::ResponseHead& head) {
+    if (head.status != RequestBody::kGoAheadStatus || request_->head().framing == http::Framing::kNone)
+        return sink_.on_informational(head);
+    stop_waiting();
+    hooks_->on_accepted();
+    request_->body.on_go_ahead();
+}
+
+bool ForwardLayer::ForwardedRequest::goes_on_after(Failure failure) {
+    if (response_began_ || request_->body.lost()) return false;
+    if (failure == Failure::kNotLeading) return true;
+    hooks_->count_wait();
+    if (found_no_connection(failure)) return hooks_->hold_left() > Duration(0);
+    // Without a successor, kLeaderLost comes only after `hold`.
+    const bool lost = failure == Failure::kMisdirected || failure == Failure::kUpstreamReset ||
+                      (failure == Failure::kLeaderLost && hooks_->knows_leader());
+    return lost && may_repeat_at_next_leader(*request_) && ++repeats_ <= kRepeatsMax;
+}
+
+void ForwardLayer::ForwardedRequest::on_failed(const Failed& failed) {
+    if (failed.failure == Failure::kWrongMember) return fail(Failure::kNoLeader, kRefusedByLeader);
+    if (!goes_on_after(failed.failure)) return fail(failed.failure, failed.detail);
+    if (debug_log_enabled())
+        log_debug("request {}: the leader has changed or is unreachable; looking for the next one",
+                  request_->context.request_id);
+    release_inner();
+    calling_ = false;
+    loop().schedule(*this, Duration(0));
+}
+
+// The client learns whether its request may have reached a leader, not what happened between the sidecars.
+void ForwardLayer::ForwardedRequest::fail(Failure failure, std::string_view detail) {
+    stop_waiting();
+    const bool sent = request_->sent;
+    const bool kept = failure == Failure::kRouteTimeout || failure == Failure::kHeadTooLarge ||
+                      (is_tls_failure(failure) && !sent);
+    const Failure for_client = kept ? failure : sent ? Failure::kLeaderLost : Failure::kNoLeader;
+    sink_.on_failed({for_client, std::string(for_client == failure ? detail : ""), {}, sent});
+}
+
+}  // namespace outrider::proxy

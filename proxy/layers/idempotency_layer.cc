@@ -1,0 +1,609 @@
+#include "proxy/layers/idempotency_layer.h"
+
+#include <algorithm>
+
+#include "base/bytes.h"
+#include "base/check.h"
+#include "base/debug_log.h"
+#include "base/log.h"
+#include "base/log_throttle.h"
+#include "base/overloaded.h"
+#include "base/units.h"
+#include "filters/idempotency/rules/not_executed.h"
+#include "filters/request_identity.h"
+#include "proxy/layers/stored_response.h"
+#include "proxy/layers/whole_body.h"
+#include "proxy/request/worker_context.h"
+
+namespace outrider::proxy {
+
+using filters::KeyOutcome;
+
+namespace {
+
+constexpr Duration kConflictRetryAfter = std::chrono::seconds(1);
+// A full store gets room when its oldest key expires, which may take a day. An operator can make room sooner.
+constexpr Duration kFullRetryAfterMax = std::chrono::minutes(1);
+
+idempotency::Fingerprints fingerprints_of(const filters::Context& context, std::string_view range_key,
+                                          std::string_view body) {
+    if (context.keys()->webhook()) return {idempotency::delivery_fingerprint()};
+    const http::RequestHead& head = *context.request;
+    std::optional<std::string_view> content_type;
+    // A field that a filter has removed counts too: the fingerprint covers what the client sent.
+    for (const http::FieldRef& f : head.all()) {
+        if (f.id == http::FieldId::kContentType && !content_type) content_type = head.value(f);
+    }
+    std::string_view target = head.path_and_query();
+    // A retry may use either form of the path.
+    if (const config::RouteSettings* const slash_route = context.slash_route)
+        target = context.arena->join(
+            {slash_route->match.path, slash_route->match.path_prefix, target.substr(head.path().size())});
+    // No target has a line break.
+    if (!range_key.empty()) target = context.arena->join({target, "\n", range_key});
+    return idempotency::request_fingerprints(head.method_text(), target, content_type, body);
+}
+
+// Outrider checks no signature, so the replay of a delivery must show nothing but the status.
+std::shared_ptr<const idempotency::StoredResponse> status_only(int status) {
+    return std::make_shared<const idempotency::StoredResponse>(
+        idempotency::StoredResponse{std::string(http::reason_phrase(status)) + "\r\n", {}});
+}
+
+std::string_view claim_text(const idempotency::ClaimResult& result) {
+    return std::visit(
+        Overloaded{
+            [](const idempotency::Forward&) { return "claimed; this request executes"; },
+            [](const idempotency::Replay&) { return "completed earlier; replaying the response"; },
+            [](const idempotency::Wait&) { return "in flight; waiting"; },
+            [](const idempotency::Conflict&) { return "in flight, or completed without a stored response"; },
+            [](const idempotency::Mismatch&) { return "used for another request"; },
+            [](const idempotency::OutcomeUnknown&) { return "the first request's outcome is unknown"; },
+            [](const idempotency::OtherCredentials&) { return "used with other credentials"; },
+            [](const idempotency::StoreFull&) { return "the store is full"; },
+            [](const idempotency::StoreFailed&) { return "the store failed"; },
+            [](const idempotency::Unprotected&) { return "the store cannot protect the key"; },
+        },
+        result);
+}
+
+std::string done_detail(std::uint16_t status) {
+    const std::string what =
+        status == 0 ? "took effect, but its response was lost"
+                    : "completed with status " + std::to_string(status) +
+                          "; its response was not stored: it was too large, or the store had no room for it";
+    return "The first request with this key " + what + ". Look the operation up; do not use a new key.";
+}
+
+// True if the next sidecar has responded in place of an attempt that may still go on. That sidecar guards the
+// key, and only a retry can fetch the response from there.
+bool in_flight_upstream(const Request& request, const http::ResponseHead& head) {
+    // The request is not repeatable if the route has removed its key.
+    if (!request.route->settings->upstream_deduplicates || !request.repeatable.value_or(false)) return false;
+    return (head.status == 409 && proxy_asks_for_retry(head)) ||
+           (head.status == 504 && head.find("Proxy-Status") != nullptr);
+}
+
+// Returns "b" for "/a/b", and "b/" for "/a/b/". A Location may be relative, or have a prefix of a proxy.
+std::string_view last_segment(std::string_view url) {
+    url = url.substr(0, url.find_first_of("?#"));
+    return url.substr(url.rfind('/', url.size() - 2) + 1);
+}
+
+// True if the application asks for the same request at the path's other form, where the key must be free.
+bool redirects_to_other_form(const Request& request, const http::ResponseHead& head) {
+    const bool borrowed = request.slash_route != nullptr;
+    // HTML forms get a 302 after their effect, so on the key's own route that response is stored.
+    if (head.status != 301 && head.status != 307 && head.status != 308 && !(head.status == 302 && borrowed))
+        return false;
+    const std::string_view path = request.head().path();
+    const config::MatchSettings& match = request.route->settings->match;
+    // If one route matches both forms, only its `not_executed` decides.
+    const bool one_form = !match.path.empty() || (path.ends_with('/') && match.path_prefix == path);
+    return (borrowed || one_form) &&
+           policy::differ_in_last_slash(last_segment(head.value_of("Location")), last_segment(path));
+}
+
+// A response that says "not executed" says nothing about another attempt, and a replay would hide that
+// attempt.
+idempotency::Report report_of_refusal(const Request& request) {
+    if (request.other_attempt_sent) return idempotency::Aborted{};
+    return idempotency::Released{};
+}
+
+void count_unmarked(const Request& request, WorkerContext& worker) {
+    request.key_route().idempotency->unmarked[worker.index()]->add();
+    static LogThrottle throttle;
+    if (!throttle.allows(worker.loop().now())) return;
+    log_warning(
+        "route {}: request {} succeeded without a committed outrider.mark(). With on_unknown = \"fence\", "
+        "a handler that omits the mark or ignores its error may book twice (docs/recipes/exactly-once.md)",
+        request.key_route().settings->name, request.context.request_id);
+}
+
+}  // namespace
+
+// Represents one request with a key. The sink and the store each keep it alive as long as they need it.
+class IdempotencyLayer::IdempotentRequest final : public RefCounted,
+                                                  public ResponseSource,
+                                                  private ResponseSink,
+                                                  private WholeBody::Owner,
+                                                  private idempotency::Claimant,
+                                                  private DetachedRequest {
+  public:
+    IdempotentRequest(IdempotencyLayer& layer, const Ref<Request>& request, ResponseSink& sink)
+        : DetachedRequest(layer.worker_),
+          layer_(&layer),
+          request_(request),
+          sink_(&sink),
+          held_by_sink_(this),
+          body_in_(*this, request, sink, settings().max_request.value) {}
+
+    void start() override { body_in_.start(); }
+    void pause() override {
+        if (inner_ && sink_ != nullptr) inner_->pause();
+    }
+    void resume() override {
+        if (inner_) inner_->resume();
+    }
+    void expire() override;
+
+  private:
+    enum class Stage : std::uint8_t {
+        kBody,      // receiving the request body
+        kClaiming,  // awaiting the claim result
+        kOwner,     // forwarding; must report the outcome
+        kReport,    // the store records the report
+        kDone,      // finished with the store
+    };
+    const config::IdempotencySettings& settings() const {
+        return *request_->key_route().settings->idempotency;
+    }
+    idempotency::StoreClient& store() const {
+        const RouteEntry* const slash_route = request_->slash_route;
+        return *(slash_route != nullptr ? request_->configuration->routes[slash_route->index].store
+                                        : layer_->store_);
+    }
+    Instant now() const { return layer_->worker_.loop().now(); }
+
+    // The claim.
+    void on_whole_body() override;
+    void on_body_refused(bool too_large) override;
+    void on_claim_result(const idempotency::ClaimResult& result) override;
+    void forward(const idempotency::Forward& allowed);
+    void replay_response(const idempotency::Replay& replay);
+    void on_conflict(const idempotency::Conflict& conflict);
+    void on_unknown(const idempotency::OutcomeUnknown& unknown);
+    void without_store(Failure failure, Duration retry_after);
+    void refuse(KeyOutcome outcome, Failure failure, std::string detail = {}, Duration retry_after = {});
+    void fail_sink(const Failed& failed);
+
+    // The owner's response.
+    void on_informational(http::ResponseHead& head) override {
+        if (sink_ != nullptr) sink_->on_informational(head);
+    }
+    void on_head(http::ResponseHead& head) override;
+    void on_body(std::span<const std::string_view> slices, SliceLifetime valid) override;
+    void on_end(std::span<const http::Field> trailers) override;
+    void on_failed(const Failed& failed) override;
+    bool blocked() const override { return streaming_ && sink_ != nullptr && sink_->blocked(); }
+    std::size_t response_limit() const override { return uv::TcpStream::kRead; }
+    void stream();
+    void stream_body(std::span<const std::string_view> slices);
+
+    // The report.
+    idempotency::Report report_at_end() const;
+    void report_response(idempotency::Report result);
+    void report(idempotency::Report result);
+    void on_settled(idempotency::Settled settled, bool durable) override;
+    void finish_if_ready();
+
+    // Timeouts, and clients that leave.
+    void on_overdue(const Failed& failed) override;
+    void leave() override;
+    void continue_without_client();
+    void on_detached_timeout() override;
+    void on_worker_stop() override {
+        leave_list();
+        held_by_store_.reset();
+    }
+
+    const Ref<IdempotencyLayer> layer_;
+    const Ref<Request> request_;
+    ResponseSink* sink_;  // null once released or finished
+    Ref<IdempotentRequest> held_by_sink_;
+    // This is set from the claim until the store's last callback.
+    Ref<IdempotentRequest> held_by_store_;
+    WholeBody body_in_;
+    Stage stage_ = Stage::kBody;
+    idempotency::Owner owner_;
+    ResponseHandle inner_;  // set after the claim result
+
+    // These hold the response until it has ended and the store has the report.
+    int status_ = 0;
+    std::optional<grpc::Code> code_;       // of a gRPC call
+    std::optional<std::uint64_t> length_;  // Content-Length, if known
+    std::string head_;                     // http::serialize_head()
+    std::string body_;
+    std::shared_ptr<const idempotency::StoredResponse> record_;  // head and body, once complete
+    // True if the head or the trailers exceed max_response, so that the response is not recorded.
+    bool head_too_large_ = false;
+    // A response above max_response streams to the client, except for its last byte.
+    bool streaming_ = false;
+    std::optional<char> last_;  // the withheld byte
+    // The trailers of a streamed response live in the request's arena.
+    std::vector<http::Field> trailers_;
+    bool ended_ = false;            // completely, or with failed_
+    std::optional<Failed> failed_;  // replaces the response
+};
+
+ResponseHandle IdempotencyLayer::handle(const Ref<Request>& request, ResponseSink& sink) {
+    if (!request->context.key) return next_->handle(request, sink);
+    return ResponseHandle(new IdempotentRequest(*this, request, sink));
+}
+
+// ---- the claim --------------------------------------------------------------------------------------------
+
+void IdempotencyLayer::IdempotentRequest::on_whole_body() {
+    const filters::RequestIdentity identity = filters::identity_of(request_->context);
+    stage_ = Stage::kClaiming;
+    held_by_store_ = Ref<IdempotentRequest>(this);
+    const filters::IdempotencyKey& key = *request_->context.key;
+    const idempotency::Fingerprints prints =
+        fingerprints_of(request_->context, identity.range_key, request_->body.text());
+    const auto operation_of = [&](const idempotency::Digest& fingerprint) {
+        return idempotency::operation_digest(key.shared, fingerprint, identity.partition_key);
+    };
+    idempotency::KeyedRequest keyed{key.names.key,
+                                    prints.present,
+                                    operation_of(prints.present),
+                                    key.names.former_key,
+                                    key.shared,
+                                    {request_->key_route().settings->name, std::string(key.text),
+                                     std::string(request_->context.request_id)}};
+    if (prints.former) keyed.former_operation = operation_of(*prints.former);
+    keyed.former_fingerprint = prints.former;
+    store().arrive(*this, keyed, request_->key_route().idempotency->policy, now());
+}
+
+void IdempotencyLayer::IdempotentRequest::on_body_refused(bool too_large) {
+    if (!too_large) {
+        refuse(KeyOutcome::kStoreError, Failure::kKeyBodiesHeld);
+        return;
+    }
+    refuse(KeyOutcome::kTooLarge, Failure::kKeyBodyTooLarge,
+           "The body is larger than " + outrider::to_string(settings().max_request) +
+               ", this route's limit for a request with an idempotency key.");
+}
+
+void IdempotencyLayer::IdempotentRequest::on_claim_result(const idempotency::ClaimResult& result) {
+    const Ref<IdempotentRequest> self = std::move(held_by_store_);
+    stage_ = Stage::kDone;
+    if (debug_log_enabled())
+        log_debug("request {}: idempotency key: {}", request_->context.request_id, claim_text(result));
+    if (sink_ == nullptr) {
+        if (const auto* forward = std::get_if<idempotency::Forward>(&result)) {
+            owner_ = forward->owner;
+            report(idempotency::Released{});
+        }
+        return;
+    }
+    std::visit(
+        Overloaded{
+            [&](const idempotency::Forward& allowed) { forward(allowed); },
+            [&](const idempotency::Replay& replay) { replay_response(replay); },
+            [&](const idempotency::Conflict& conflict) { on_conflict(conflict); },
+            [&](const idempotency::Mismatch&) { refuse(KeyOutcome::kMismatch, Failure::kKeyReused); },
+            [&](const idempotency::OtherCredentials&) {
+                refuse(KeyOutcome::kOtherCredentials, Failure::kKeyOtherCredentials);
+            },
+            [&](const idempotency::OutcomeUnknown& unknown) { on_unknown(unknown); },
+            [&](const idempotency::StoreFull& full) {
+                without_store(Failure::kKeyStoreFull, std::min(full.room_at - now(), kFullRetryAfterMax));
+            },
+            [&](const idempotency::StoreFailed&) {
+                without_store(Failure::kKeyStoreFailed, kConflictRetryAfter);
+            },
+            [&](const idempotency::Unprotected&) { without_store(Failure::kKeyStoreFailed, Duration(0)); },
+            [&](const idempotency::Wait&) {
+                require(false, "the store must queue duplicates and never return Wait");
+            },
+        },
+        result);
+}
+
+void IdempotencyLayer::IdempotentRequest::forward(const idempotency::Forward& allowed) {
+    stage_ = Stage::kOwner;
+    held_by_store_ = Ref<IdempotentRequest>(this);
+    owner_ = allowed.owner;
+    request_->context.key_outcome = KeyOutcome::kFirst;
+    request_->no_implicit_retry = true;
+    request_->claim = request_->arena.copy(allowed.fence);
+    request_->attempt_end = allowed.attempt_end;
+    inner_ = layer_->next_->handle(request_, *this);
+    inner_->start();
+}
+
+void IdempotencyLayer::IdempotentRequest::replay_response(const idempotency::Replay& replay) {
+    http::StoredHead kept;
+    if (!kept.parse(replay.response->headers, replay.status)) {
+        on_conflict({idempotency::ConflictReason::kDoneNotReplayable, replay.status});
+        return;
+    }
+    request_->context.key_outcome = waited ? KeyOutcome::kWaited : KeyOutcome::kReplayed;
+    request_->context.flags.set(filters::Flag::kIR);
+    request_->context.response_fields.add("Idempotent-Replayed", "true");
+    for (http::FieldRef& f : kept.head().all())
+        f.dropped |= iequals(kept.head().name(f), "Idempotent-Replayed");
+    const std::shared_ptr<const idempotency::StoredResponse> response = replay.response;
+    deliver_stored(*std::exchange(sink_, nullptr), kept, response->body,
+                   has_no_body(*request_, replay.status));
+}
+
+void IdempotencyLayer::IdempotentRequest::on_conflict(const idempotency::Conflict& conflict) {
+    const bool done = conflict.why == idempotency::ConflictReason::kDoneNotReplayable;
+    if (settings().webhook()) {
+        if (!done) return refuse(KeyOutcome::kConflict, Failure::kKeyDeliveryOpen, {}, kConflictRetryAfter);
+        // A sender repeats its delivery until it gets a 2xx. A key that an operator has resolved has no
+        // status.
+        const std::uint16_t status = conflict.status / 100 == 2 ? conflict.status : 200;
+        return replay_response({status, status_only(status)});
+    }
+    if (done) return refuse(KeyOutcome::kConflict, Failure::kKeyDone, done_detail(conflict.status));
+    const bool timed_out = conflict.why == idempotency::ConflictReason::kWaitedTooLong;
+    refuse(KeyOutcome::kConflict, timed_out ? Failure::kKeyWaitedTooLong : Failure::kKeyInFlight, {},
+           kConflictRetryAfter);
+}
+
+void IdempotencyLayer::IdempotentRequest::on_unknown(const idempotency::OutcomeUnknown& unknown) {
+    if (settings().webhook())
+        return refuse(KeyOutcome::kUnknown, Failure::kKeyDeliveryOpen, {}, unknown.until - now());
+    // The refusal names the digest under which an operator finds the key.
+    idempotency::KeyNames& names = request_->context.key->names;
+    if (unknown.former_key) names.key = *names.former_key;
+    const bool aborted = unknown.why == idempotency::UnknownReason::kAborted;
+    refuse(KeyOutcome::kUnknown, aborted ? Failure::kKeyUnknownAborted : Failure::kKeyUnknownLost);
+}
+
+// on_store_error decides whether the request is refused, or is forwarded without protection.
+void IdempotencyLayer::IdempotentRequest::without_store(Failure failure, Duration retry_after) {
+    if (settings().on_store_error == config::OnStoreError::kReject) {
+        refuse(KeyOutcome::kStoreError, failure, {}, retry_after);
+        return;
+    }
+    request_->context.key_outcome = KeyOutcome::kUnprotected;
+    request_->context.flags.set(filters::Flag::kIS);
+    inner_ = layer_->next_->handle(request_, *sink_);
+    inner_->start();
+}
+
+void IdempotencyLayer::IdempotentRequest::refuse(KeyOutcome outcome, Failure failure, std::string detail,
+                                                 Duration retry_after) {
+    stage_ = Stage::kDone;
+    request_->context.key_outcome = outcome;
+    fail_sink({failure, std::move(detail), retry_after, false});
+}
+
+void IdempotencyLayer::IdempotentRequest::fail_sink(const Failed& failed) {
+    std::exchange(sink_, nullptr)->on_failed(failed);
+}
+
+// ---- the owner's response ---------------------------------------------------------------------------------
+
+void IdempotencyLayer::IdempotentRequest::on_head(http::ResponseHead& head) {
+    status_ = head.status;
+    if (request_->context.grpc) code_ = grpc::code_of(head);
+    // A body that stalls, breaks off or is not read must not hold a key that will not store it.
+    if (in_flight_upstream(*request_, head)) {
+        report_response(idempotency::Released{});
+    } else if (request_->not_executed(status_, head.find("Retry-After") != nullptr, code_) ||
+               redirects_to_other_form(*request_, head)) {
+        report_response(report_of_refusal(*request_));
+    }
+
+    for (http::FieldRef& f : head.all())
+        f.dropped |= f.id == http::FieldId::kTrailer;  // only gRPC trailers are recorded
+    if (head.framing == http::Framing::kLength) {
+        length_ = head.content_length;
+        if (head.content_length <= settings().max_response.value) body_.reserve(head.content_length);
+    }
+    head_ = http::serialize_head(head);
+    if (head_.size() <= settings().max_response.value) return;
+    // A response without a body is only its head, so the head waits for the record as a last byte would.
+    head_too_large_ = code_ || has_no_body(*request_, head.status);
+    if (!head_too_large_) stream();
+}
+
+void IdempotencyLayer::IdempotentRequest::on_body(std::span<const std::string_view> slices, SliceLifetime) {
+    const Ref<IdempotentRequest> self(this);
+    if (!streaming_) {
+        std::size_t more = 0;
+        for (const std::string_view s : slices)
+            more += s.size();
+        const bool fits = head_.size() + body_.size() + more <= settings().max_response.value;
+        if (fits && request_->reserve_bytes(more)) {
+            for (const std::string_view s : slices)
+                body_.append(s);
+            return;
+        }
+        stream();
+    }
+    stream_body(slices);
+}
+
+// Switches to streaming, because the response is too large to store. The buffered bytes are sent now.
+void IdempotencyLayer::IdempotentRequest::stream() {
+    streaming_ = true;
+    const std::string body = std::exchange(body_, {});
+    request_->release_bytes(body.size());
+    if (sink_ == nullptr) return;
+    http::StoredHead kept;
+    require(kept.parse(head_, status_), "a head that was just stored must parse");
+    kept.head().framing = length_ ? http::Framing::kLength : http::Framing::kUntilClose;
+    kept.head().content_length = length_.value_or(0);
+    sink_->on_head(kept.head());
+    const std::string_view piece = body;
+    stream_body({&piece, 1});
+}
+
+// Sends all but the last byte.
+void IdempotencyLayer::IdempotentRequest::stream_body(std::span<const std::string_view> slices) {
+    for (const std::string_view s : slices) {
+        if (s.empty()) continue;
+        const char before = last_.value_or('\0');
+        const std::string_view pieces[] = {{&before, last_ ? 1U : 0U}, s.substr(0, s.size() - 1)};
+        last_ = s.back();
+        if (sink_ != nullptr) sink_->on_body(pieces, SliceLifetime::kReturn);
+    }
+}
+
+void IdempotencyLayer::IdempotentRequest::on_end(std::span<const http::Field> trailers) {
+    if (request_->context.grpc && !code_) {
+        code_ = grpc::code_of(trailers);
+        http::append_trailers(head_, trailers);
+        head_too_large_ = head_.size() + body_.size() > settings().max_response.value;
+    }
+    if (streaming_) {
+        for (const http::Field& f : trailers)
+            trailers_.push_back({request_->arena.copy(f.name), request_->arena.copy(f.value)});
+    } else {
+        if (!length_) body_.shrink_to_fit();  // stored for the key's window
+        record_ = std::make_shared<const idempotency::StoredResponse>(
+            idempotency::StoredResponse{std::move(head_), std::move(body_)});
+    }
+    ended_ = true;
+    if (stage_ == Stage::kOwner) report_response(report_at_end());
+    finish_if_ready();
+}
+
+// The store learns of the failure first. Only a client that already has a part of the response is aborted at
+// once.
+void IdempotencyLayer::IdempotentRequest::on_failed(const Failed& failed) {
+    failed_ = failed;
+    ended_ = true;
+    if (stage_ == Stage::kOwner)
+        failed.may_have_executed ? report(idempotency::Aborted{}) : report(idempotency::Released{});
+    if (streaming_ && sink_ != nullptr) return fail_sink(failed);
+    finish_if_ready();
+}
+
+// ---- the report -------------------------------------------------------------------------------------------
+
+// Returns the report for a complete response whose head has not decided it.
+idempotency::Report IdempotencyLayer::IdempotentRequest::report_at_end() const {
+    // The code of a gRPC call may have come in the trailers.
+    if (code_ && request_->not_executed(status_, false, code_)) return report_of_refusal(*request_);
+    // A server's library sends these two codes while its handler may still be at work.
+    if (code_ == grpc::Code::kDeadlineExceeded || code_ == grpc::Code::kCanceled)
+        return idempotency::Aborted{};
+    const int counted = code_ ? grpc::status_for(*code_) : status_;
+    const bool rejected = idempotency::is_rejection(counted);
+    // With a fence, the store would take a failed gRPC call's 200 for a success. After a release the
+    // application's mark decides.
+    if (!request_->claim.empty() && counted != status_ && !rejected) return idempotency::Released{};
+    idempotency::Completion completion;
+    if (settings().webhook()) {
+        completion.response = status_only(status_);
+    } else if (!head_too_large_) {
+        completion.response = record_;
+    }
+    // A replay needs the status of the head. Otherwise report the HTTP status that the gRPC code maps to.
+    completion.status = static_cast<std::uint16_t>(completion.response ? status_ : counted);
+    completion.rejected = rejected && !request_->other_attempt_sent;
+    return idempotency::Completed{std::move(completion)};
+}
+
+void IdempotencyLayer::IdempotentRequest::report_response(idempotency::Report result) {
+    if (request_->late) request_->key_route().idempotency->late_responses[layer_->worker_.index()]->add();
+    report(std::move(result));
+}
+
+void IdempotencyLayer::IdempotentRequest::report(idempotency::Report result) {
+    stage_ = Stage::kReport;
+    held_by_store_ = Ref<IdempotentRequest>(this);
+    store().settle(*this, request_->context.key->names.key, owner_, std::move(result));
+}
+
+void IdempotencyLayer::IdempotentRequest::on_settled(idempotency::Settled settled, bool durable) {
+    const Ref<IdempotentRequest> self = std::move(held_by_store_);
+    stage_ = Stage::kDone;
+    if (!durable) request_->context.flags.set(filters::Flag::kIS);
+    if (settled == idempotency::Settled::kUnmarked) count_unmarked(*request_, layer_->worker_);
+    // The client has left, so the rest of the response is not needed.
+    if (sink_ == nullptr) return inner_.reset();
+    finish_if_ready();
+}
+
+// Sends what was withheld from the client, once the response has ended and the store has the report.
+void IdempotencyLayer::IdempotentRequest::finish_if_ready() {
+    if (!ended_ || stage_ != Stage::kDone || sink_ == nullptr) return;
+    const Ref<IdempotentRequest> self(this);
+    if (failed_) {
+        fail_sink(*failed_);
+    } else if (streaming_) {
+        if (last_) {
+            const std::string_view last(&*last_, 1);
+            sink_->on_body({&last, 1}, SliceLifetime::kReturn);
+        }
+        if (sink_ != nullptr) std::exchange(sink_, nullptr)->on_end(trailers_);
+    } else {
+        http::StoredHead kept;
+        require(kept.parse(record_->headers, status_), "a head that was just stored must parse");
+        deliver_stored(*std::exchange(sink_, nullptr), kept, record_->body, has_no_body(*request_, status_));
+    }
+}
+
+// ---- timeouts, and clients that leave ---------------------------------------------------------------------
+
+void IdempotencyLayer::IdempotentRequest::expire() {
+    if (request_->late || ended_) return;
+    if (inner_) return inner_->expire();
+    if (sink_ == nullptr) return;
+    if (stage_ == Stage::kClaiming) store().leave(*this);
+    fail_sink({Failure::kRouteTimeout, {}, {}, false});
+}
+
+void IdempotencyLayer::IdempotentRequest::on_overdue(const Failed& failed) {
+    // The head has decided the report, so the rest of the response is of no use.
+    if (stage_ != Stage::kOwner) {
+        inner_.reset();
+        return on_failed(failed);
+    }
+    // The key stays in flight, so the store has nothing to record before the client gets its error.
+    request_->late = true;
+    continue_without_client();
+    if (sink_ != nullptr) fail_sink(failed);
+}
+
+void IdempotencyLayer::IdempotentRequest::leave() {
+    const Ref<IdempotentRequest> self = std::move(held_by_sink_);
+    const bool was_finished = std::exchange(sink_, nullptr) == nullptr;
+    body_in_.stop();
+    if (!held_by_store_) {
+        inner_.reset();
+        return;
+    }
+    // The operation continues without its client.
+    if (stage_ == Stage::kOwner) return continue_without_client();
+    detach(std::nullopt);
+    if (stage_ == Stage::kClaiming && !was_finished) store().leave(*this);
+}
+
+// Sets the timer for the request's timeout, or for attempt_end if the request is late.
+void IdempotencyLayer::IdempotentRequest::continue_without_client() {
+    inner_->resume();
+    if (!request_->late) return detach(request_->time_left(now()));
+    detach(std::max(request_->attempt_end - now(), Duration(0)));
+    // The client's connection and the operator's metrics must not wait for a hung application.
+    request_->stream_slot.reset();
+    if (request_->client) request_->count();
+}
+
+void IdempotencyLayer::IdempotentRequest::on_detached_timeout() {
+    if (stage_ != Stage::kOwner) return;
+    if (!request_->late) return inner_->expire();
+    inner_.reset();
+    report(idempotency::Aborted{});
+}
+
+}  // namespace outrider::proxy

@@ -1,0 +1,321 @@
+#include "proxy/layers/leader_layer.h"
+
+#include <algorithm>
+#include <charconv>
+#include <optional>
+#include <string>
+
+#include "base/debug_log.h"
+#include "base/http/field_names.h"
+#include "base/log.h"
+#include "filters/routing/balancer.h"
+#include "filters/selector.h"
+#include "proxy/layers/relay.h"
+#include "proxy/request/call_hooks.h"
+#include "proxy/request/members.h"
+#include "proxy/request/worker_context.h"
+#include "proxy/snapshot/leader_state.h"
+
+namespace outrider::proxy {
+
+namespace {
+
+// A follower read that has no response yet checks this often whether its application is still healthy.
+constexpr Duration kFollowerCheckInterval = std::chrono::milliseconds(250);
+
+// Lets calls reach the application while the lease lasts. A follower read has an empty guard, which never
+// expires.
+class LocalHooks final : public CallHooks {
+  public:
+    LocalHooks(const Request& request, LeaderState& state, const LeaseGuard& guard)
+        : state_(state), guard_(guard), began_(request.began) {
+        if (request.route->partition_by != nullptr) partition_ = request.partition;
+    }
+
+    std::optional<Failure> check_start(bool sent) const override { return fail_if(guard_.closed(), sent); }
+    // If the lease expires during the request, the next leader's requests may take effect before this one.
+    std::optional<Failure> check_continue(bool sent) const override {
+        return fail_if(guard_.expired(), sent);
+    }
+    Instant send_deadline() const override { return guard_.until(); }
+    std::optional<Failure> check_change(const LeaderChange& change, CallState call) const override {
+        // A guard that is not closed belongs to a newer term.
+        if (change.partition != state_.group() || !guard_.closed()) return {};
+        const bool ends = change.scope == AbortScope::kAdmitted || !call.sent || call.stream;
+        return fail_if(ends || guard_.expired(), call.sent);
+    }
+    // A follower read does not wait for an endpoint: the leader serves it instead.
+    std::optional<Instant> hold_until() const override {
+        return guard_ ? std::nullopt : std::optional(began_);
+    }
+
+    void write_fields(http::HeadWriter& out) const override {
+        if (!guard_) return;
+        out.text("Outrider-Fencing-Token: ");
+        out.number(guard_.token());
+        out.text("\r\n");
+        if (!partition_) return;
+        out.text("Outrider-Partition: ");
+        out.number(*partition_);
+        out.text("\r\n");
+    }
+
+    // The application may report its applied position and the last fencing token that it has seen. A token
+    // above the current one makes the sidecar acquire the leadership again.
+    std::optional<Failure> on_head(http::ResponseHead& head, const Endpoint&) override {
+        if (const std::string_view applied = head.value_of(http::kAppliedField); !applied.empty()) {
+            state_.reads.on_applied(applied, state_.group());
+            if (guard_ && !guard_.reported() && leadership::parse_position(applied)) guard_.on_reported();
+        }
+        if (http::FieldRef* const field = head.find(http::kFencingTokenField)) {
+            field->dropped = true;
+            const std::string_view text = head.value(*field);
+            std::uint64_t token = 0;
+            std::from_chars(text.data(), text.data() + text.size(), token);
+            if (guard_ && token > guard_.token() && token <= leadership::kReportedTokenMax)
+                state_.on_newer_token(token);
+        }
+        return {};
+    }
+
+  private:
+    static std::optional<Failure> fail_if(bool lead_lost, bool sent) {
+        if (!lead_lost) return {};
+        return sent ? Failure::kLeaderLost : Failure::kNotLeading;
+    }
+
+    LeaderState& state_;
+    const LeaseGuard guard_;
+    const Instant began_;
+    std::optional<std::uint32_t> partition_;
+};
+
+// With reads = "followers", the local application may serve a read. Returns the position that its response
+// must prove, or no value if only the leader may serve the request.
+std::optional<leadership::Position> follower_read_position(const Request& request, const Reads& reads) {
+    const http::RequestHead& head = request.head();
+    const config::RouteSettings& route = *request.route->settings;
+    const bool read = head.method == http::Method::kGet || head.method == http::Method::kHead;
+    if (!reads.by_followers() || !read || head.upgrade || head.framing != http::Framing::kNone) return {};
+    // A batch's response has no position for each of its requests.
+    if (route.batch) return {};
+    // A response that a store records or replays cannot send its request to the leader after all.
+    if (const auto& keys = request.context.keys()) {
+        const auto is_read = [](const std::string& method) { return method == "GET" || method == "HEAD"; };
+        if (std::any_of(keys->methods.begin(), keys->methods.end(), is_read)) return {};
+    }
+    const http::FieldRef* const field = head.find(http::kSessionField);
+    const std::string_view session = field != nullptr ? head.value(*field) : std::string_view();
+    return reads.min_position(field != nullptr ? &session : nullptr);
+}
+
+// True if the leader may claim an idempotency key for this request, in the store that the group shares. Only
+// the leader reads a key from the body.
+bool has_key(const Request& request) {
+    const auto& keys = request.context.keys();
+    const auto may_be_present = [&](const config::Selector& part) {
+        if (part.kind == config::Selector::Kind::kHeader) return request.head().find(part.name) != nullptr;
+        return part.kind == config::Selector::Kind::kJson ||
+               http::query_value(request.head().query(), part.name).has_value();
+    };
+    return keys && std::all_of(keys->key.begin(), keys->key.end(), may_be_present) &&
+           std::count(keys->methods.begin(), keys->methods.end(), request.head().method_text()) != 0;
+}
+
+// Returns how much of a body the leader may read, and then still refuse the request.
+std::size_t collected_body_max(const Request& request) {
+    const config::RouteSettings& route = *request.route->settings;
+    std::size_t bytes = RequestBody::kBeforeGoAhead;
+    if (request.forwards_key) bytes = std::max<std::size_t>(bytes, request.context.keys()->max_request.value);
+    if (route.batch) bytes = std::max<std::size_t>(bytes, route.batch->max_bytes.value);
+    return bytes;
+}
+
+bool is_unreachable(Failure failure) {
+    return failure == Failure::kNoEndpoint || failure == Failure::kConnectRefused ||
+           failure == Failure::kUpstreamReset || failure == Failure::kConnectTimeout ||
+           failure == Failure::kUpstreamTimeout || is_tls_failure(failure);
+}
+
+}  // namespace
+
+class LeaderLayer::GuardedRequest final : public Relay, private LeaderObserver {
+  public:
+    GuardedRequest(LeaderLayer& layer, const Ref<Request>& request, ResponseSink& sink)
+        : Relay(request, sink), layer_(layer) {}
+
+    void start() override;
+
+  private:
+    void on_head(http::ResponseHead& head) override;
+    void on_end(std::span<const http::Field> trailers) override;
+    void on_local_response(const filters::LocalResponse& response) override {
+        leave_list();
+        stop_waiting();
+        sink_.on_local_response(response);
+    }
+    void on_failed(const Failed& failed) override;
+    void on_leader_change(const LeaderChange& change) override;
+    void on_timeout(Instant now) override;
+    void stop_waiting() override { layer_.worker_.loop().cancel(*this); }
+
+    void serve_locally(Request::Branch branch, const LeaseGuard& guard);
+    void check_follower_read();
+    void refuse_member(std::string_view why = {});
+    void leave_local_branch(std::string_view why);
+    void enter_forward_branch();
+    void log_decision(std::string_view decision) const {
+        if (debug_log_enabled())
+            log_debug("request {}: {}: {}", request_->context.request_id, state().group(), decision);
+    }
+    LeaderState& state() const { return *request_->route->leader_states[request_->partition]; }
+    // Only a request with a key is worth another try after its client has gone.
+    bool wanted() const { return !request_->client || request_->context.key != nullptr; }
+
+    LeaderLayer& layer_;
+    // Holds the context from before the local branch's filters, while the request is on that branch.
+    std::optional<filters::Context> unfiltered_;
+    std::optional<leadership::Position> min_position_;  // of a follower read
+    bool response_began_ = false;
+};
+
+ResponseHandle LeaderLayer::handle(const Ref<Request>& request, ResponseSink& sink) {
+    return ResponseHandle(new GuardedRequest(*this, request, sink));
+}
+
+void LeaderLayer::GuardedRequest::start() {
+    filters::Context& context = request_->context;
+    const RouteEntry& route = *request_->route;
+    if (route.partition_by != nullptr) {
+        if (filters::key_is_ambiguous(*route.partition_by, context))
+            return sink_.on_failed({Failure::kNoRangesKey, std::string(filters::kKeyIsAmbiguous)});
+        const std::string_view key = filters::select_key(*route.partition_by, context);
+        request_->partition = static_cast<std::uint32_t>(policy::key_hash(key) % route.leader_states.size());
+        if (route.partition_by->kind == config::Selector::Kind::kHeader)
+            context.partition_field = request_->arena.copy(key);
+    }
+    if (const LeaseGuard guard(state()); guard) {
+        log_decision("this sidecar leads");
+        return serve_locally(Request::Branch::kLeader, guard);
+    }
+    if (context.from_member) return refuse_member();
+    min_position_ = follower_read_position(*request_, state().reads);
+    if (min_position_) {
+        log_decision("this sidecar follows, and tries the read on its own application");
+        return serve_locally(Request::Branch::kFollower, {});
+    }
+    log_decision("this sidecar follows, and forwards the request to the leader");
+    enter_forward_branch();
+    start_inner(*layer_.forward_);
+}
+
+void LeaderLayer::GuardedRequest::serve_locally(Request::Branch branch, const LeaseGuard& guard) {
+    unfiltered_ = request_->context;
+    request_->branch = branch;
+    request_->hooks = Ref<CallHooks>(new LocalHooks(*request_, state(), guard));
+    if (min_position_) layer_.worker_.loop().schedule(*this, kFollowerCheckInterval);
+    if (!request_->body.complete()) layer_.worker_.leader_observers().push_back(*this);
+    start_inner(*layer_.local_);
+}
+
+// A hand-over does not wait for a body that a layer still collects, for a key or a batch. No key is claimed
+// and no batch is joined before the body is complete.
+void LeaderLayer::GuardedRequest::on_leader_change(const LeaderChange& change) {
+    if (!unfiltered_ || response_began_ || request_->sent || request_->body.complete()) return leave_list();
+    if (request_->hooks->check_change(change, {})) on_failed({Failure::kNotLeading});
+}
+
+// An application that hangs sends no error, so only its health check distinguishes it from a slow one.
+void LeaderLayer::GuardedRequest::check_follower_read() {
+    WorkerCluster& cluster =
+        *request_->configuration->clusters[request_->route->clusters[request_->context.choice]];
+    const Ref<Endpoint>& endpoint = request_->endpoint;
+    const bool hangs = endpoint ? endpoint->address.health->unhealthy() : cluster.no_endpoint();
+    if (hangs && wanted()) return leave_local_branch("the application hangs, so the leader serves the read");
+    layer_.worker_.loop().schedule(*this, kFollowerCheckInterval);
+}
+
+// The member that forwarded the request looks for the leader again.
+void LeaderLayer::GuardedRequest::refuse_member(std::string_view why) {
+    log_decision(
+        "this sidecar does not lead, and responds with 421 to the member that forwarded the request");
+    request_->branch = Request::Branch::kForward;
+    release_inner();
+    request_->hooks.reset();
+    if (why.empty()) why = state().hands_over() ? kMemberHandsOver : kMemberAside;
+    request_->context.response_fields.add(http::kMemberField, why);
+    sink_.on_failed({Failure::kMisdirected});
+}
+
+// The position that the application reports becomes the client's session.
+void LeaderLayer::GuardedRequest::on_head(http::ResponseHead& head) {
+    if (unfiltered_ && state().reads.by_followers() && !request_->client) {
+        http::FieldRef* const field = head.find(http::kAppliedField);
+        const std::string_view text = field != nullptr ? head.value(*field) : std::string_view();
+        const std::optional<leadership::Position> applied = leadership::parse_position(text);
+        if (min_position_ && (!applied || *applied < *min_position_))
+            return leave_local_branch("the application lags, so the leader serves the read");
+        if (field != nullptr) field->dropped = true;
+        if (applied) request_->context.response_fields.add(http::kSessionField, request_->arena.copy(text));
+    }
+    response_began_ = true;
+    stop_waiting();
+    sink_.on_head(head);
+}
+
+// A hand-over does not wait until a slow client has read a complete response.
+void LeaderLayer::GuardedRequest::on_end(std::span<const http::Field> trailers) {
+    leave_list();
+    request_->hooks.reset();
+    sink_.on_end(trailers);
+}
+
+void LeaderLayer::GuardedRequest::on_failed(const Failed& failed) {
+    leave_list();
+    stop_waiting();
+    const bool lead_lost = failed.failure == Failure::kNotLeading;
+    if (unfiltered_ && !response_began_ && wanted()) {
+        if (min_position_ && is_unreachable(failed.failure))
+            return leave_local_branch("the application is unreachable, so the leader serves the read");
+        if (lead_lost && !failed.may_have_executed) {
+            if (request_->context.from_member) return refuse_member();
+            if (!request_->body.lost())
+                return leave_local_branch("the lead ended before the request was sent; forwarding it");
+        }
+        if ((lead_lost || failed.failure == Failure::kLeaderLost) && may_repeat_at_next_leader(*request_)) {
+            if (request_->context.from_member) return refuse_member(kMemberInterrupted);
+            if (!request_->body.lost())
+                return leave_local_branch("the lead ended during a safe request; forwarding it");
+        }
+    }
+    // The last call sent nothing, but an earlier batch with this request did.
+    if (lead_lost && failed.may_have_executed && !request_->is_read_only())
+        return sink_.on_failed({.failure = Failure::kLeaderLost, .may_have_executed = true});
+    sink_.on_failed(failed);
+}
+
+// The request has had no effect, so the forward branch starts as if the local one had never run.
+void LeaderLayer::GuardedRequest::leave_local_branch(std::string_view why) {
+    log_decision(why);
+    release_inner();
+    request_->restart_from(*unfiltered_);
+    unfiltered_.reset();
+    enter_forward_branch();
+    // The local branch is still on the stack, so the next call starts in a later event.
+    layer_.worker_.loop().schedule(*this, Duration(0));
+}
+
+void LeaderLayer::GuardedRequest::on_timeout(Instant) {
+    const uv::Loop::Event event(layer_.worker_.loop());
+    unfiltered_ ? check_follower_read() : start_inner(*layer_.forward_);
+}
+
+void LeaderLayer::GuardedRequest::enter_forward_branch() {
+    request_->branch = Request::Branch::kForward;
+    request_->forwards_key = has_key(*request_);
+    request_->context.to_member = true;
+    request_->body.keep_up_to(collected_body_max(*request_));
+    request_->set_route(*request_->route->to_leader);
+}
+
+}  // namespace outrider::proxy

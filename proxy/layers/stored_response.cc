@@ -1,0 +1,21 @@
+#include "proxy/layers/stored_response.h"
+
+namespace outrider::proxy {
+
+void deliver_stored(ResponseSink& sink, http::StoredHead& kept, std::string_view body, bool bodiless) {
+    http::ResponseHead& head = kept.head();
+    for (http::FieldRef& f : head.all())
+        f.dropped |= f.id == http::FieldId::kContentLength && !bodiless;
+    head.framing = bodiless ? http::Framing::kNone : http::Framing::kLength;
+    if (!kept.trailers().empty()) {
+        head.framing = http::Framing::kChunked;
+    } else if (body.empty() && head.find("grpc-status") != nullptr) {
+        head.framing = http::Framing::kNone;  // Trailers-Only
+    }
+    head.content_length = body.size();
+    sink.on_head(head);
+    sink.on_body({&body, 1}, SliceLifetime::kReturn);
+    sink.on_end(kept.trailers());
+}
+
+}  // namespace outrider::proxy

@@ -1,0 +1,86 @@
+#include "proxy/request/pause_policy.h"
+
+#include <algorithm>
+
+namespace outrider::policy {
+
+namespace {
+// A unary gRPC call looks like a stream between its response head and its trailers.
+constexpr Duration kGrpcStreamGrace = std::chrono::seconds(1);
+constexpr Duration kTimeAfterPause = std::chrono::seconds(5);
+
+PauseState after_release(PauseState state) {
+    if (state == PauseState::kWaiting) return PauseState::kCanceled;
+    return state == PauseState::kPaused ? PauseState::kResuming : state;
+}
+}  // namespace
+
+std::string_view to_string(PauseState state) {
+    switch (state) {
+        case PauseState::kWaiting:
+            return "waiting";
+        case PauseState::kPaused:
+            return "paused";
+        case PauseState::kResuming:
+            return "resuming";
+        case PauseState::kResumed:
+            return "resumed";
+        case PauseState::kCanceled:
+            return "canceled";
+        case PauseState::kBusy:
+            return "busy";
+        case PauseState::kCommandTimeout:
+            return "command_timeout";
+        case PauseState::kNoResponse:
+            return "no_response";
+    }
+    return {};
+}
+
+PauseState Pause::after_deadlines(Instant now) const {
+    const Instant lease_end = renewed_ + kLease;
+    const Instant limit =
+        state_ == PauseState::kWaiting ? std::min(began_ + timeout_ / 2, deadline_) : deadline_;
+    const PauseState next = now >= lease_end && lease_end < limit ? after_release(state_) : state_;
+    if (now < limit) return next;
+    if (next == PauseState::kWaiting) return PauseState::kBusy;
+    if (next == PauseState::kPaused) return PauseState::kCommandTimeout;
+    return next == PauseState::kResuming ? PauseState::kNoResponse : next;
+}
+
+PauseState Pause::step(Instant now, PauseEvent event) {
+    state_ = after_deadlines(now);
+    switch (event) {
+        case PauseEvent::kTick:
+            break;
+        case PauseEvent::kRenewed:
+            renewed_ = now;
+            break;
+        case PauseEvent::kReleased:
+            state_ = after_release(state_);
+            break;
+        case PauseEvent::kEmptied:
+            if (state_ == PauseState::kWaiting) state_ = PauseState::kPaused;
+            break;
+        case PauseEvent::kResponded:
+            if (state_ == PauseState::kResuming) state_ = PauseState::kResumed;
+            break;
+    }
+    return state_;
+}
+
+void Pause::end_by(Instant deadline) {
+    deadline_ = std::min(deadline_, deadline);
+}
+
+// Every stream ends early enough for the pause to succeed.
+StreamKind Pause::streams_to_end(Instant now) const {
+    if (now - began_ >= timeout_ / 4) return StreamKind::kStreamedResult;
+    return now - began_ >= kGrpcStreamGrace ? StreamKind::kGrpc : StreamKind::kSubscription;
+}
+
+bool has_time_after_pause(Duration time_left, Duration timeout) {
+    return time_left >= std::min(timeout / 2, kTimeAfterPause);
+}
+
+}  // namespace outrider::policy

@@ -1,0 +1,35 @@
+#include "proxy/request/worker_context.h"
+
+#include "proxy/request/exchange.h"
+
+namespace outrider::proxy {
+
+WorkerContext::WorkerContext(unsigned index, const std::atomic<std::size_t>& reserved_idle_max,
+                             AccessLogWriter::Worker* access_log, TraceExporter::Buffer& traces)
+    : index_(index),
+      random_(uv::random_seed()),
+      reserved_idle_{reserved_idle_max},
+      access_log_(access_log),
+      traces_(traces) {}
+
+WorkerContext::~WorkerContext() = default;
+
+bool WorkerContext::reserve_bytes(std::size_t bytes) {
+    if (budget().reserve(bytes, Budget::Level::kBody)) return true;
+    budget().record_shortage(loop_.now());
+    return false;
+}
+
+void WorkerContext::for_each_call(FunctionRef<void(Call&)> visit) {
+    const uv::Loop::Event event(loop_);
+    // A call that ends leaves whichever list it is in.
+    List<Call::Link> unvisited;
+    while (Call::Link* const link = open_calls_.front())
+        unvisited.push_back(*link);
+    while (Call::Link* const link = unvisited.front()) {
+        open_calls_.push_back(*link);
+        visit(link->call);
+    }
+}
+
+}  // namespace outrider::proxy

@@ -1,0 +1,119 @@
+// Gives requests and layers what they need of their worker: its loop, its pools and its logs. Only the
+// worker's thread uses the context, unless a comment says otherwise. proxy/server/worker.h has the rest.
+#pragma once
+
+#include <atomic>
+#include <memory>
+#include <vector>
+
+#include "base/function_ref.h"
+#include "base/list.h"
+#include "base/pool.h"
+#include "base/random.h"
+#include "base/ref.h"
+#include "base/uv/loop.h"
+#include "filters/filter.h"
+#include "filters/route_policies.h"
+#include "proxy/request/call.h"
+#include "proxy/request/detached_request.h"
+#include "proxy/request/mirror.h"
+#include "proxy/request/request.h"
+#include "proxy/request/uploads.h"
+#include "proxy/snapshot/leader_state.h"
+#include "proxy/snapshot/snapshot.h"
+#include "proxy/telemetry/access_log_writer.h"
+#include "proxy/telemetry/trace_exporter.h"
+#include "proxy/upstream/upstream.h"
+
+namespace outrider::proxy {
+
+class Exchange;
+
+// A route as one worker serves it.
+struct WorkerRoute {
+    filters::RoutePolicies policies;
+    Ref<Layer> stack;                           // the outermost layer
+    idempotency::StoreClient* store = nullptr;  // null without keys
+};
+
+// A snapshot as one worker uses it. Its reference count needs no atomics, and its names are resolved to this
+// worker's clusters. An exchange uses only the snapshot under which it began.
+struct WorkerSnapshot final : RefCounted {
+    std::shared_ptr<const Snapshot> shared;
+    std::vector<Ref<WorkerCluster>> clusters;  // parallel to shared->clusters
+    std::vector<WorkerRoute> routes;           // by RouteEntry::index
+};
+
+class WorkerContext {
+  public:
+    unsigned index() const { return index_; }
+    uv::Loop& loop() { return loop_; }
+    Random& random() { return random_; }
+    const filters::Chain& chain() const { return chain_; }
+    const Ref<WorkerSnapshot>& snapshot() const { return snapshot_; }
+    AccessLogWriter::Worker* access_log() { return access_log_; }
+    TraceExporter::Buffer& traces() { return traces_; }
+    void request_began() {
+        in_flight_.store(in_flight_.load(std::memory_order_relaxed) + 1, std::memory_order_relaxed);
+    }
+    void request_ended() {
+        in_flight_.store(in_flight_.load(std::memory_order_relaxed) - 1, std::memory_order_relaxed);
+    }
+    Mirrors& mirrors() { return mirrors_; }
+    struct CallMemory {
+        alignas(Call) std::byte bytes[sizeof(Call)];
+    };
+    Ref<Request> new_request() {
+        return Ref<Request>(requests_.take([this] { return new Request(*this); }));
+    }
+    Pool<Request>& requests() { return requests_; }
+    Pool<CallMemory>& calls() { return calls_; }
+    Pool<Exchange>& exchanges() { return exchanges_; }
+    // Sources that continue without their client.
+    List<DetachedRequest>& detached_requests() { return detached_requests_; }
+    // Exchanges that still deliver their request after the client connection has closed.
+    List<Exchange>& detached_exchanges() { return detached_exchanges_; }
+    List<Call::Link>& open_calls() { return open_calls_; }
+    List<LeaderObserver>& leader_observers() { return leader_observers_; }
+    // Visits each open call once. `visit` may end any call. A call that starts meanwhile is not
+    // visited.
+    void for_each_call(FunctionRef<void(Call&)> visit);
+    // Charges a buffered body to the budget. Returns false, and charges nothing, if the budget is full.
+    bool reserve_bytes(std::size_t bytes);
+    void release_bytes(std::size_t bytes) {
+        if (bytes != 0) budget().release(bytes);
+    }
+
+    // Any thread may read these counts.
+    std::int64_t in_flight() const { return in_flight_.load(std::memory_order_relaxed); }
+    Budget& budget() { return loop_.budget(); }
+    Uploads& uploads() { return uploads_; }
+
+  protected:
+    // `access_log` is null when the log is off. All arguments outlive the context.
+    WorkerContext(unsigned index, const std::atomic<std::size_t>& reserved_idle_max,
+                  AccessLogWriter::Worker* access_log, TraceExporter::Buffer& traces);
+    ~WorkerContext();
+
+    unsigned index_;
+    uv::Loop loop_;
+    Random random_;
+    filters::Chain chain_;
+    http::ParserScratch scratch_;
+    ReservedIdle reserved_idle_;
+    Ref<WorkerSnapshot> snapshot_;
+    AccessLogWriter::Worker* access_log_;
+    TraceExporter::Buffer& traces_;
+    Mirrors mirrors_;
+    Pool<Request> requests_;
+    Pool<CallMemory> calls_;
+    Pool<Exchange> exchanges_;
+    List<DetachedRequest> detached_requests_;
+    List<Exchange> detached_exchanges_;
+    List<Call::Link> open_calls_;
+    List<LeaderObserver> leader_observers_;
+    Uploads uploads_{loop_};
+    std::atomic<std::int64_t> in_flight_{0};
+};
+
+}  // namespace outrider::proxy

@@ -1,0 +1,99 @@
+#include "proxy/server/drain.h"
+
+#include <algorithm>
+
+#include "base/check.h"
+#include "base/log.h"
+#include "base/units.h"
+#include "proxy/leadership/leadership.h"
+
+namespace outrider::proxy {
+
+namespace {
+// Members forward requests until they learn of the hand-over. A listener that closes meanwhile may reset
+// their new connections.
+constexpr Duration kLeaderDelayMin = std::chrono::milliseconds(500);
+// The requests that waited for the next leader get this long, even if the hand-over took all the time.
+constexpr Duration kAfterHandOverMin = std::chrono::seconds(3);
+// The holder of a Lease waits at least this long for a successor, because that takes two writes.
+constexpr Duration kSuccessorWaitMin = std::chrono::seconds(1);
+constexpr Duration kStreamGrace = std::chrono::seconds(1);
+constexpr Duration kLoadPollInterval = std::chrono::milliseconds(50);
+}  // namespace
+
+void Drain::start(Scope scope, const config::DrainSettings& settings, uv::SocketOrigin origin,
+                  Leadership& leadership) {
+    require(!started(), "a sidecar drains once");
+    phase_ = Phase::kHandOver;
+    scope_ = scope;
+    timeout_ = settings.timeout;
+    ends_streams_ = origin == uv::SocketOrigin::kInherited;
+    const Duration for_callers = origin == uv::SocketOrigin::kInherited ? Duration(0) : settings.delay;
+    const bool leads = std::ranges::any_of(leadership.view(), &Leadership::View::leads);
+    const Duration delay_min = leads ? kLeaderDelayMin : Duration(0);
+    const Duration planned_delay = std::max(for_callers, delay_min);
+    const Duration successor_wait = std::max(planned_delay, kSuccessorWaitMin);
+    leadership_ = &leadership;
+    loop_.schedule(*this, successor_wait);
+    const Duration lead_max = successor_wait + kLeaderDelayMin;
+    leadership.drain(lead_max, [this, began = loop_.now(), planned_delay, delay_min, leads] {
+        handed_over_ = true;
+        if (phase_ != Phase::kHandOver) return;
+        const Duration spent =
+            leads ? std::chrono::floor<std::chrono::milliseconds>(loop_.now() - began) : Duration(0);
+        const Duration delay = std::max(planned_delay - spent, delay_min);
+        const Duration overrun = spent + delay - planned_delay;
+        timeout_ = std::max(timeout_ - overrun, std::min(timeout_, kAfterHandOverMin));
+        phase_ = Phase::kDelay;
+        log_info("draining: not ready any more, {}listeners close in {}",
+                 scope_ == Scope::kInbound ? "inbound " : "", to_string(delay));
+        loop_.schedule(*this, delay);
+    });
+}
+
+void Drain::widen(Scope scope) {
+    if (scope != Scope::kAll || std::exchange(scope_, scope) == Scope::kAll) return;
+    if (phase_ != Phase::kOutgoingOnly) return;
+    phase_ = Phase::kDelay;
+    loop_.schedule(*this, Duration(0));
+}
+
+void Drain::abort() {
+    scope_ = Scope::kAll;
+    phase_ = Phase::kDone;
+    loop_.cancel(*this);
+}
+
+void Drain::on_timeout(Instant now) {
+    if (phase_ == Phase::kHandOver) {
+        if (!leadership_->awaits_successor()) return;
+        log_warning(
+            "draining: no other member can take over, so this sidecar leads until its listeners close");
+        phase_ = Phase::kDelay;
+    }
+    if (phase_ == Phase::kDelay && scope_ == Scope::kInbound) {
+        phase_ = Phase::kOutgoingOnly;
+        log_info("draining: outgoing calls are served until SIGTERM");
+        return hooks_.close_inbound();
+    }
+    if (phase_ == Phase::kDelay) {
+        phase_ = Phase::kClosing;
+        closed_at_ = now;
+        hooks_.close_listeners();
+        return loop_.schedule(*this, kLoadPollInterval);
+    }
+    const Load load = hooks_.load();
+    if (handed_over_ && !load.accepting && load.connections == 0 && load.exchanges == 0) {
+        log_info("drained");
+    } else if (now - closed_at_ >= timeout_) {
+        log_warning("drain.timeout is over with {} connections open, {} exchanges in flight",
+                    load.connections, load.exchanges);
+    } else {
+        if (ends_streams_ && now - closed_at_ >= kStreamGrace) hooks_.end_streams();
+        return loop_.schedule(*this, kLoadPollInterval);
+    }
+    phase_ = Phase::kDone;
+    hooks_.on_done();
+}
+
+}  // namespace outrider::proxy

@@ -1,0 +1,192 @@
+#include "proxy/server/pause.h"
+
+#include <algorithm>
+#include <set>
+#include <utility>
+
+#include <fmt/ranges.h>
+
+#include "base/check.h"
+#include "base/log.h"
+#include "base/units.h"
+#include "proxy/discovery/discovery.h"
+#include "proxy/health/health_checker.h"
+#include "proxy/server/worker.h"
+
+namespace outrider::proxy {
+
+using policy::PauseEvent;
+using policy::PauseState;
+
+namespace {
+constexpr Duration kPauseTick = std::chrono::milliseconds(20);
+constexpr std::size_t kRecentPausesMax = 16;
+
+const config::ClusterSettings* configured_cluster(const Snapshot& snapshot, const std::string& name) {
+    const std::vector<config::ClusterSettings>& all = snapshot.settings.clusters;
+    const auto found = std::ranges::find(all, name, &config::ClusterSettings::name);
+    return found != all.end() ? &*found : nullptr;
+}
+}  // namespace
+
+Pauses::Pauses(uv::Loop& loop, const std::vector<std::unique_ptr<Worker>>& workers, HealthChecker& health,
+               const Discovery& discovery, std::function<const Snapshot&()> snapshot)
+    : loop_(loop),
+      workers_(workers),
+      health_(health),
+      discovery_(discovery),
+      snapshot_(std::move(snapshot)) {}
+
+// The application may call other services through this sidecar. If those calls were held, the application
+// could neither finish its requests nor start.
+Result<std::vector<std::string>> Pauses::choose_clusters(std::vector<std::string> names) const {
+    for (const std::string& name : names) {
+        if (configured_cluster(snapshot_(), name) == nullptr) return Error{"no cluster is named " + name};
+    }
+    if (!names.empty()) return names;
+    std::set<std::string> routed;
+    for (const config::RouteSettings& route : snapshot_().settings.routes) {
+        for (const config::WeightedCluster& cluster : route.clusters)
+            routed.insert(cluster.name);
+    }
+    const auto endpoints = discovery_.endpoints();
+    for (const std::string& name : routed) {
+        const std::vector<EndpointAddress>& all = *endpoints.at(name);
+        const bool local =
+            !all.empty() && std::ranges::all_of(all, is_local_address, &EndpointAddress::address);
+        if (local || routed.size() == 1) names.push_back(name);
+    }
+    if (names.empty()) return Error{"no route leads to a cluster on this machine; name one with --cluster"};
+    return names;
+}
+
+const Pauses::Pause& Pauses::begin(std::vector<std::string> clusters, Duration timeout) {
+    require(current() == nullptr, "one pause is in progress at a time");
+    log_info("pause: holding the requests of cluster {} for at most {}",
+             fmt::format("{}", fmt::join(clusters, ", ")), outrider::to_string(timeout));
+    for (const std::string& cluster : clusters) {
+        health_.set_paused(cluster, true);
+        for (const auto& worker : workers_)
+            worker->pause(cluster);
+    }
+    if (recent_.size() == kRecentPausesMax) recent_.pop_front();
+    recent_.push_back({fmt::format("{:016x}", uv::random_seed()), policy::Pause(loop_.now(), timeout),
+                       std::move(clusters), loop_.wall()});
+    workers_asked_ = 0;
+    loop_.schedule(*this, Duration(0));
+    return recent_.back();
+}
+
+const Pauses::Pause* Pauses::on_client_event(const std::string& id, PauseEvent event) {
+    const auto found = std::ranges::find(recent_, id, &Pause::id);
+    if (found == recent_.end()) return nullptr;
+    if (&*found == current()) step(event);
+    return &*found;
+}
+
+const Pauses::Pause* Pauses::current() const {
+    return recent_.empty() || recent_.back().course.over() ? nullptr : &recent_.back();
+}
+
+void Pauses::end_within(Duration time) {
+    if (current() == nullptr) return;
+    recent_.back().course.end_by(loop_.now() + time);
+    step(PauseEvent::kTick);
+}
+
+void Pauses::close() {
+    if (current() == nullptr) return;
+    for (const std::string& cluster : recent_.back().clusters)
+        resume(cluster, true);
+    loop_.cancel(*this);
+    recent_.pop_back();
+}
+
+void Pauses::on_timeout(Instant) {
+    loop_.schedule(*this, kPauseTick);
+    step(PauseEvent::kTick);
+    const PauseState state = recent_.back().course.state();
+    if (state == PauseState::kWaiting && workers_asked_ == 0) ask_workers();
+    if (state == PauseState::kResuming) resume_responding_clusters();
+}
+
+void Pauses::step(PauseEvent event) {
+    Pause& newest = recent_.back();
+    const PauseState before = newest.course.state();
+    if (newest.course.step(loop_.now(), event) == before) return;
+    if (before == PauseState::kPaused && !newest.course.over() && event != PauseEvent::kReleased)
+        log_warning("pause: `outrider pause` is gone, and its command may still run");
+    log_state();
+    if (!newest.course.over()) return;
+    loop_.cancel(*this);
+    for (const std::string& cluster : newest.clusters)
+        resume(cluster, newest.course.refuses_held());
+}
+
+void Pauses::log_state() const {
+    switch (recent_.back().course.state()) {
+        case PauseState::kWaiting:
+            return;
+        case PauseState::kPaused:
+            return log_info("pause: no request is in flight; the command may run");
+        case PauseState::kResuming:
+            return log_info("pause: waiting for the application to respond");
+        case PauseState::kResumed:
+            return log_info("pause: the application responds; resumed");
+        case PauseState::kCanceled:
+            return log_info("pause: canceled before the command ran; resumed");
+        case PauseState::kBusy:
+            return log_warning("pause: requests in flight did not end in time; resumed without the command");
+        case PauseState::kCommandTimeout:
+            return log_warning("pause: the command did not end in time; held requests get 503; resumed");
+        case PauseState::kNoResponse:
+            return log_warning(
+                "pause: the application did not respond in time; held requests get 503; resumed");
+    }
+}
+
+// A paused cluster starts no attempt, so a count of 0 stays true.
+void Pauses::ask_workers() {
+    workers_asked_ = workers_.size();
+    in_flight_ = 0;
+    const auto add = [this, id = recent_.back().id](std::size_t count) {
+        if (current() == nullptr || current()->id != id) return;
+        in_flight_ += count;
+        if (--workers_asked_ == 0 && in_flight_ == 0) step(PauseEvent::kEmptied);
+    };
+    for (const auto& worker : workers_) {
+        worker->empty_paused(recent_.back().course.streams_to_end(loop_.now()),
+                             [this, add](std::size_t count) { loop_.post([add, count] { add(count); }); });
+    }
+}
+
+void Pauses::resume_responding_clusters() {
+    std::vector<std::string>& clusters = recent_.back().clusters;
+    for (const std::string& cluster : std::exchange(clusters, {}))
+        responds(cluster) ? resume(cluster, false) : clusters.push_back(cluster);
+    if (clusters.empty()) step(PauseEvent::kResponded);
+}
+
+// Each tick probes one endpoint, in turn. The command may have reloaded the sidecar, so the endpoints and the
+// settings are the newest ones.
+bool Pauses::responds(const std::string& cluster) {
+    const config::ClusterSettings* const settings = configured_cluster(snapshot_(), cluster);
+    if (settings == nullptr) return true;
+    Probes& probes = probes_[cluster];
+    if (std::ranges::any_of(probes.by_endpoint, [](const auto& entry) { return entry.second.responded(); }))
+        return true;
+    if (const EndpointSet endpoints = discovery_.endpoints().at(cluster); !endpoints->empty()) {
+        const EndpointAddress& next = (*endpoints)[probes.started++ % endpoints->size()];
+        probes.by_endpoint[next.id].try_once(loop_, *settings, next);
+    }
+    return false;
+}
+
+void Pauses::resume(const std::string& cluster, bool refuse_held) {
+    probes_.erase(cluster);
+    health_.set_paused(cluster, false);
+    for (const auto& worker : workers_)
+        worker->resume(cluster, refuse_held);
+}
+
+}  // namespace outrider::proxy

@@ -1,0 +1,140 @@
+#include "proxy/server/pod.h"
+
+#include <algorithm>
+
+#include <fmt/format.h>
+#include <fmt/ranges.h>
+
+#include "base/bytes.h"
+#include "config/text/syntax.h"
+
+namespace outrider::proxy {
+
+namespace {
+bool is_inside_pod(const config::HostPort& endpoint) {
+    // The kernel connects the wildcard addresses to loopback.
+    return config::is_unix_socket(endpoint.host) || config::is_loopback(endpoint.host) ||
+           endpoint.host == "0.0.0.0" || endpoint.host == "::";
+}
+
+bool leads_to(const config::RouteSettings& route, const config::ClusterSettings& cluster) {
+    return std::ranges::any_of(route.clusters,
+                               [&](const auto& one) { return one.name == cluster.name && one.weight != 0; });
+}
+
+std::string port_problem(const Pod& pod, const config::Settings& settings) {
+    if (pod.port == 0) return {};
+    const config::ListenerSettings* first = nullptr;
+    for (const config::ListenerSettings& listener : settings.listeners) {
+        if (!is_inbound(listener)) continue;
+        if (listener.listen.port == pod.port) return {};
+        if (first == nullptr) first = &listener;
+    }
+    if (first == nullptr) return {};
+    return fmt::format(
+        "Services reach this sidecar at port {} (OUTRIDER_PORT), but listener {} is on {}; write listen = "
+        "\"[::]:${{OUTRIDER_PORT}}\"",
+        pod.port, first->name, config::to_string(first->listen));
+}
+
+bool has_guard(const config::Settings& settings, const std::string& group) {
+    if (std::ranges::none_of(settings.listeners, is_inbound))
+        return std::ranges::count(settings.leadership, group, &config::LeadershipSettings::name) != 0;
+    return std::ranges::count(settings.routes, group, &config::RouteSettings::leader_guard) != 0;
+}
+
+bool has_shared_keys(const config::Settings& settings) {
+    return std::ranges::any_of(settings.routes, [&](const config::RouteSettings& route) {
+        if (!route.idempotency) return false;
+        const auto store =
+            std::ranges::find(settings.stores, route.idempotency->store, &config::StoreSettings::name);
+        return store != settings.stores.end() && config::is_shared(store->kind);
+    });
+}
+}  // namespace
+
+Result<std::optional<config::HostPort>> admin_socket(const config::EnvLookup& env) {
+    const std::string path = env("OUTRIDER_SOCKET").value_or("");
+    if (path.empty()) return std::optional<config::HostPort>();
+    const auto address = config::parse_endpoint(config::is_unix_socket(path) ? path : "unix:" + path);
+    if (!address) return Error{"OUTRIDER_SOCKET: " + address.error()};
+    return std::optional(*address);
+}
+
+Result<Pod> read_pod(const config::EnvLookup& env) {
+    const auto socket = admin_socket(env);
+    if (!socket) return Error{socket.error()};
+    Pod pod{.in_kubernetes = env("KUBERNETES_SERVICE_HOST") || env("POD_NAME"),
+            .ipv6 = env("POD_IP").value_or("").find(':') != std::string::npos,
+            .socket = *socket};
+    // For a Service named `outrider`, Kubernetes itself sets OUTRIDER_PORT to "tcp://IP:PORT".
+    if (const auto port = parse_decimal(env("OUTRIDER_PORT").value_or("")); port && *port <= UINT16_MAX)
+        pod.port = static_cast<std::uint16_t>(*port);
+    pod.guard = env("OUTRIDER_GUARD").value_or("");
+    // Outside an injected pod, KEYS_URL may mean something else.
+    pod.shared_keys = pod.port != 0 && env("KEYS_URL");
+    return pod;
+}
+
+bool is_application(const config::Settings& settings, const config::ClusterSettings& cluster) {
+    if (cluster.discover || cluster.endpoints.empty() ||
+        !std::ranges::all_of(cluster.endpoints, is_inside_pod))
+        return false;
+    bool on_the_side = false;
+    for (const config::RouteSettings& route : settings.routes) {
+        if (leads_to(route, cluster)) return true;
+        on_the_side |= route.mirror && route.mirror->cluster == cluster.name;
+        on_the_side |= std::ranges::count(route.clusters, cluster.name, &config::WeightedCluster::name) != 0;
+    }
+    return !on_the_side;
+}
+
+bool is_inbound(const config::ListenerSettings& listener) {
+    return !config::is_unix_socket(listener.listen.host) && !config::is_loopback(listener.listen.host);
+}
+
+bool has_outgoing_route(const config::Settings& settings, const config::ListenerSettings& listener) {
+    for (const config::RouteSettings& route : settings.routes) {
+        if (route.listener != listener.name) continue;
+        for (const config::ClusterSettings& cluster : settings.clusters) {
+            if (leads_to(route, cluster) && !is_application(settings, cluster)) return true;
+        }
+    }
+    return false;
+}
+
+std::string pod_problem(const Pod& pod, const config::Settings& settings) {
+    if (std::string why = port_problem(pod, settings); !why.empty()) return why;
+    if (!pod.guard.empty() && !has_guard(settings, pod.guard)) {
+        return fmt::format(
+            "one replica must lead (OUTRIDER_GUARD), but the file lacks that guard; it needs "
+            "[leadership.{0}], and leader_guard = \"{0}\" in the application's route",
+            pod.guard);
+    }
+    if (pod.shared_keys && !has_shared_keys(settings)) {
+        return "the replicas must share their keys (KEYS_URL), but no route has a shared store; write url = "
+               "\"${KEYS_URL}\" in [store.keys], and idempotency = { store = \"keys\" } in the application's "
+               "route";
+    }
+    return {};
+}
+
+std::vector<std::string> store_warnings(const Pod& pod, const config::Settings& settings) {
+    std::vector<std::string> out;
+    for (const config::StoreSettings& store : settings.stores) {
+        if (!pod.in_kubernetes || config::is_shared(store.kind)) continue;
+        std::vector<std::string> routes;
+        for (const config::RouteSettings& route : settings.routes) {
+            if (route.idempotency && route.idempotency->store == store.name) routes.push_back(route.name);
+        }
+        if (routes.empty()) continue;
+        out.push_back(fmt::format(
+            "store {} keeps its keys in this pod alone. With several replicas, and in a rolling update, a "
+            "retry that reaches another pod is executed twice (route {}). Use a store of kind \"redis\" or "
+            "\"postgres\"; `outrider inject --keys-secret` sets one up",
+            store.name, fmt::join(routes, ", ")));
+    }
+    return out;
+}
+
+}  // namespace outrider::proxy

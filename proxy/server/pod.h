@@ -1,0 +1,45 @@
+// Relates a configuration to the pod, or the machine, in which the sidecar runs. Pure.
+//
+// deploy/kubernetes/sidecar/sidecar.yaml sets the variables that Pod reads. Elsewhere they are usually unset.
+#pragma once
+
+#include <cstdint>
+#include <optional>
+#include <string>
+#include <vector>
+
+#include "base/result.h"
+#include "config/load.h"
+#include "config/settings/settings.h"
+
+namespace outrider::proxy {
+
+struct Pod {
+    bool in_kubernetes = false;
+    bool ipv6 = false;                         // POD_IP is an IPv6 address
+    std::uint16_t port = 0;                    // OUTRIDER_PORT, where Services lead
+    std::optional<config::HostPort> socket{};  // OUTRIDER_SOCKET
+    // `outrider inject` may not see the file, so it sets these for the options that the file must fulfil.
+    std::string guard{};       // OUTRIDER_GUARD, a group
+    bool shared_keys = false;  // KEYS_URL is set
+};
+Result<Pod> read_pod(const config::EnvLookup& env);
+// Returns the admin socket that OUTRIDER_SOCKET names, with or without "unix:". Empty counts as unset.
+Result<std::optional<config::HostPort>> admin_socket(const config::EnvLookup& env);
+
+// True if all endpoints are on loopback or Unix sockets. A cluster that routes name only as a mirror, or with
+// weight 0, serves no client. So it is no part of the application.
+bool is_application(const config::Settings& settings, const config::ClusterSettings& cluster);
+
+// True if clients outside the pod can reach the listener.
+bool is_inbound(const config::ListenerSettings& listener);
+// True if a route of the listener leads elsewhere than to the application, which may then be its client.
+bool has_outgoing_route(const config::Settings& settings, const config::ListenerSettings& listener);
+
+// Explains what the pod expects and the file lacks: the port of its Services, its guard or its shared store.
+// Empty if nothing is missing. A file without inbound listeners needs no port and no guarded route.
+std::string pod_problem(const Pod& pod, const config::Settings& settings);
+// Returns a warning for each store whose keys the other replicas of a workload do not see.
+std::vector<std::string> store_warnings(const Pod& pod, const config::Settings& settings);
+
+}  // namespace outrider::proxy

@@ -1,0 +1,566 @@
+#include "proxy/server/server.h"
+
+#include <algorithm>
+#include <csignal>
+#include <map>
+#include <unordered_set>
+
+#include <malloc.h>
+
+#include "base/log.h"
+#include "base/process_limits.h"
+#include "config/resources.h"
+#include "config/text/source.h"
+#include "proxy/admin/admin.h"
+#include "proxy/gossip/gossip.h"
+#include "proxy/rollout/rollouts.h"
+#include "proxy/server/application_watch.h"
+#include "proxy/snapshot/leader_cluster.h"
+
+namespace outrider::proxy {
+
+namespace {
+using namespace std::chrono_literals;
+
+constexpr Duration kMemoryTrimInterval = 10s;
+// The trace collector gets this long for the last spans at shutdown.
+constexpr Duration kSpanFlushTimeout = 2s;
+constexpr Duration kStorePollInterval = 5ms;
+constexpr std::int64_t kBurst = 100;  // connections closed since the peak
+
+client::ClientOptions quorum_options(const config::Settings& settings,
+                                     std::shared_ptr<const tls::Identity> identity) {
+    client::ClientOptions out;
+    out.tls = {settings.control->tls, std::move(identity), tls::Offer::kHttp1, settings.control->server_name};
+    for (const config::HostPort& endpoint : settings.control->endpoints)
+        out.endpoints.push_back(config::to_string(endpoint));
+    // A stalled node must not cost a leader its lease.
+    for (const config::LeadershipSettings& group : settings.leadership) {
+        out.attempt_timeout = std::min(out.attempt_timeout, group.lease / 6);
+        // No member leads while the quorum is away, so its return must be noticed soon.
+        out.backoff.max = std::min(out.backoff.max, group.lease / 10);
+    }
+    out.connect_timeout = std::min(out.connect_timeout, out.attempt_timeout);
+    return out;
+}
+
+}  // namespace
+
+Server::Server(std::string config_path, std::optional<std::string> text)
+    : config_path_(std::move(config_path)),
+      fixed_text_(std::move(text)),
+      drain_(loop_, {.close_inbound = [this] { close_inbound(); },
+                     .close_listeners = [this] { close_listeners(); },
+                     .end_streams = [this] { end_streams(); },
+                     .load = [this] { return remaining_load(); },
+                     .on_done = [this] { finish(kSpanFlushTimeout); }}) {}
+Server::~Server() = default;
+
+// ---- start ------------------------------------------------------------------------------------------------
+
+std::vector<std::string> Server::start() {
+    std::signal(SIGPIPE, SIG_IGN);
+    config::LoadResult loaded = load_own_file(own_text_);
+    std::vector<std::string> problems;
+    for (auto& d : loaded.diagnostics) {
+        if (fixed_text_) d.line = 0;  // the user wrote no file
+        if (d.severity == config::Diagnostic::Severity::kError) {
+            problems.push_back(config::to_string(d));
+        } else {
+            log_warning("{}", config::to_string(d));
+        }
+    }
+    if (!loaded.settings) return problems;
+    const config::Settings& settings = *loaded.settings;
+    if (auto level = set_log_level(settings.log.level); !level) return {level.error()};
+    const Result<Pod> pod = read_pod(config::process_environment());
+    if (!pod) return {pod.error()};
+    pod_ = *pod;
+    started_at_ = loop_.now();
+    if (auto ok = inherited_.take(); !ok) return {ok.error()};
+    for (const uv::InheritedSocket& one : inherited_.all())
+        log_info("inherited a socket on {}", one.address.text());
+    certificates_.follow(settings.tls);
+    if (auto ok = check_roots(settings.clusters); !ok) return {ok.error()};
+    const unsigned workers = config::worker_count(settings.runtime, processor_count());
+    if (auto opened = open_access_log(settings.log, workers); !opened) return {opened.error()};
+    make_workers(workers);
+    auto opened = listeners_.open(settings.listeners);
+    if (!opened) return {opened.error()};
+    listeners_.apply(settings.listeners, std::move(*opened));
+    make_upstream_parts();
+    if (auto ok = discovery_->check(settings.clusters); !ok) return {ok.error()};
+    stores_ = std::make_unique<Stores>(loop_, *metrics_);
+    if (auto ok = stores_->open(settings.stores); !ok) return {ok.error()};
+    if (auto ok = open_leadership(settings); !ok) return {ok.error()};
+    if (auto ok = open_rollouts(settings); !ok) return {ok.error()};
+    if (auto ok = open_gossip(settings); !ok) return {ok.error()};
+    if (auto ok = open_admin(settings.admin); !ok) return {ok.error()};
+    register_metrics();
+    trim_memory();
+    started_with_ = settings;
+    // Each socket gets an acceptor, which keeps one more descriptor.
+    descriptors_.set_aside(workers * settings.listeners.size());
+    for (auto& worker : workers_)
+        worker->start();
+    activate(make_snapshot(loaded));
+    // The handlers come first, because an unhandled SIGTERM would lose the accepted requests.
+    signals_ = std::make_unique<uv::Signals>(loop_, std::initializer_list<int>{SIGTERM, SIGINT, SIGHUP},
+                                             [this](int s) { on_signal(s); });
+    rotation_.emplace(loop_, [this] { on_signal(SIGUSR1); });
+    // Until the service's version is known, connections wait in the kernel: the routes of the own file may be
+    // stale.
+    if (!rollouts_) begin_accepting();
+    announce_start();
+    return {};
+}
+
+void Server::make_workers(unsigned workers) {
+    metrics_ = std::make_unique<Registry>(workers + 1);
+    placement_ = std::make_unique<Placement>(workers, config::budget_bytes_max(workers, memory_limit()));
+    traces_ = std::make_unique<TraceExporter>(loop_, workers);
+    std::vector<Worker*> peers;
+    for (unsigned i = 0; i < workers; ++i) {
+        workers_.push_back(std::make_unique<Worker>(
+            i, *placement_, access_log_ ? &access_log_->worker(i) : nullptr, traces_->buffer(i)));
+        peers.push_back(workers_.back().get());
+    }
+    for (auto& worker : workers_)
+        worker->set_peers(peers);
+}
+
+void Server::make_upstream_parts() {
+    health_ = std::make_unique<HealthChecker>(
+        loop_,
+        [this](const std::string& cluster) {
+            for (auto& worker : workers_)
+                worker->health_changed(cluster);
+            discovery_->health_changed(cluster);
+            check_leaders_health();
+            if (application_->watches(cluster)) observe_readiness();
+        },
+        [this](const std::string& cluster, const std::string& applied) {
+            leader_poll_.on_applied(cluster, applied);
+        });
+    application_ = std::make_unique<ApplicationWatch>(loop_, *health_, [this] { observe_readiness(); });
+    discovery_ = std::make_unique<Discovery>(loop_, *health_, certificates_.identity(),
+                                             [this](const std::string& cluster, const EndpointSet& set) {
+                                                 leader_poll_.on_endpoints(cluster, set);
+                                                 const EndpointSet checked = health_->attach(cluster, set);
+                                                 for (auto& worker : workers_)
+                                                     worker->publish_endpoints(cluster, checked);
+                                             });
+    pauses_ = std::make_unique<Pauses>(loop_, workers_, *health_, *discovery_,
+                                       [this]() -> const Snapshot& { return *snapshot_; });
+}
+
+void Server::announce_start() const {
+    for (const auto& [name, address] : listeners_.bound())
+        log_info("listener {} on {}", name, address.text());
+    if (fixed_text_) {
+        for (const config::ClusterSettings& cluster : snapshot_->settings.clusters)
+            log_info("forwarding to the application at {}", config::to_string(cluster.endpoints.front()));
+    }
+    log_info("outrider {} serves with {} worker{}, admin on {}", OUTRIDER_VERSION, worker_count(),
+             worker_count() == 1 ? "" : "s", admin_->address_text());
+    warn_of_unused_sockets();
+    // Units that are ordered after this one need open ports. They must not wait for /ready, which may depend
+    // on them.
+    uv::notify_service_manager("READY=1");
+}
+
+// The clients in the queue of an inherited socket never asked /ready. Their keyed requests would get 503
+// while the workers still connect to the store.
+void Server::begin_accepting() {
+    if (!listeners_.uses_inherited_socket()) return listeners_.accept();
+    if (draining()) return;
+    if (stores_settled()) return listeners_.accept();
+    loop_.after(kStorePollInterval, [this] { begin_accepting(); });
+}
+
+void Server::warn_of_unused_sockets() const {
+    const auto bound = listeners_.bound();
+    for (const uv::InheritedSocket& one : inherited_.all()) {
+        const auto has_it = [&](const auto& listener) {
+            return listener.second.text() == one.address.text();
+        };
+        if (admin_->listens_on(one.address) || std::ranges::any_of(bound, has_it)) continue;
+        log_warning(
+            "no listener has the address of the inherited socket {}, so its clients wait unserved; "
+            "correct `listen` or the socket unit",
+            one.address.text());
+    }
+}
+
+// Without a file the user did not choose the admin port, so a second sidecar on this machine takes another.
+Result<void> Server::open_admin(const config::AdminSettings& settings) {
+    admin_ = std::make_unique<Admin>(*this);
+    Result<void> first = admin_->listen(settings);
+    if (first || !fixed_text_ || settings != config::AdminSettings{}) return first;
+    if (auto ok = admin_->listen({{settings.listen.host, 0}, std::nullopt}); !ok) return ok;
+    log_warning("{}; commands such as `outrider top` reach this sidecar only with --admin {}", first.error(),
+                admin_->address_text());
+    return {};
+}
+
+Result<void> Server::open_access_log(const config::LogSettings& settings, unsigned workers) {
+    if (settings.access == "off") return {};
+    AccessLogWriter::Options options;
+    options.target = settings.access;
+    options.format = settings.access_format;
+    options.workers = workers;
+    options.queue_buffers_max = config::access_log_bytes_max(memory_limit()).value / options.buffer_bytes;
+    auto opened = AccessLogWriter::open(options);
+    if (!opened) return Error{opened.error()};
+    access_log_ = std::move(*opened);
+    return {};
+}
+
+// A removed cluster is still resolved and checked until its last request has ended, because that request may
+// be waiting for an endpoint to come back.
+std::vector<config::ClusterSettings> Server::clusters_in_use(const config::Settings& newest) const {
+    std::vector<config::ClusterSettings> out = leader_clusters(newest);
+    out.insert(out.end(), newest.clusters.begin(), newest.clusters.end());
+    std::unordered_set<std::string> known;
+    for (const config::ClusterSettings& cluster : out)
+        known.insert(cluster.name);
+    for (std::size_t i = old_snapshots_.size(); i-- != 0;) {  // the newest settings win
+        const std::shared_ptr<const Snapshot> snapshot = old_snapshots_[i].lock();
+        if (!snapshot) continue;
+        for (const config::ClusterSettings& cluster : snapshot->settings.clusters) {
+            if (known.insert(cluster.name).second) out.push_back(cluster);
+        }
+    }
+    return out;
+}
+
+// Runs when the last user of an old snapshot has released it.
+void Server::release_unused_clusters() {
+    if (finishing_) return;
+    std::erase_if(old_snapshots_, [](const auto& snapshot) { return snapshot.expired(); });
+    const std::vector<config::ClusterSettings> clusters = clusters_in_use(snapshot_->settings);
+    health_->configure(clusters);
+    discovery_->configure(clusters);
+    mark_cold_clusters();
+}
+
+std::shared_ptr<const Snapshot> Server::make_snapshot(config::LoadResult& loaded) {
+    if (snapshot_) old_snapshots_.push_back(snapshot_);
+    health_->configure(clusters_in_use(*loaded.settings));
+    auto built = build_snapshot(
+        std::move(*loaded.settings), ++generation_,
+        {*metrics_, worker_count(), [this](const std::string& name) { return health_->health(name); },
+         [this](const std::string& name) { return stores_->find(name); },
+         [this](const std::string& group) { return leadership_->leader_states(group); }, seed_,
+         snapshot_.get(), certificates_.identity(), suspended_});
+    const Snapshot* const snapshot = built.get();
+    // Any worker may release the last reference.
+    return {snapshot, [this, built = std::move(built)](const Snapshot*) mutable {
+                built.reset();
+                loop_.post([this] { release_unused_clusters(); });
+            }};
+}
+
+void Server::activate(std::shared_ptr<const Snapshot> snapshot) {
+    snapshot_ = std::move(snapshot);
+    application_->configure(*snapshot_);
+    if (const std::string problem = pod_problem(pod_, snapshot_->settings); !problem.empty())
+        log_error("{}", problem);
+    for (const std::string& warning : store_warnings(pod_, snapshot_->settings))
+        log_warning("{}", warning);
+    const std::int64_t clients_max =
+        descriptors_.connections_max(snapshot_->settings.runtime.max_connections);
+    placement_->max.store(clients_max, std::memory_order_relaxed);
+    placement_->budget.sockets_max.store(descriptors_.sockets_max(), std::memory_order_relaxed);
+    placement_->reserved_idle_max.store(descriptors_.reserved_idle_max(clients_max, worker_count()),
+                                        std::memory_order_relaxed);
+    certificates_.follow(snapshot_->settings.tls);
+    traces_->configure(snapshot_->settings);
+    leadership_->configure(snapshot_->settings);
+    leader_poll_.configure(snapshot_->settings, [this](const std::string& group) {
+        const auto leader_states = leadership_->leader_states(group);
+        return leader_states.empty() ? nullptr : leader_states.front();
+    });
+    mark_cold_clusters();
+    discovery_->configure(clusters_in_use(snapshot_->settings));
+    auto endpoints = discovery_->endpoints();
+    for (auto& [name, set] : endpoints)
+        set = health_->attach(name, set);
+    for (auto& worker : workers_)
+        worker->publish(snapshot_, endpoints);
+    check_leaders_health();
+}
+
+Result<void> Server::open_gossip(const config::Settings& settings) {
+    if (!settings.gossip) return {};
+    Gossip::Hooks hooks{
+        [this] { return advertised_address(snapshot_->settings, listeners_.bound()); },
+        [this] { return ready_for_callers(); },
+        [this](const std::string& sha256) { return rollouts_ ? rollouts_->text_of(sha256) : std::nullopt; }};
+    gossip_ = std::make_unique<Gossip>(loop_, settings, *discovery_, *health_, std::move(hooks));
+    if (rollouts_) rollouts_->ask_neighbours_first(std::bind_front(&Gossip::fetch_text, gossip_.get()));
+    return gossip_->open();
+}
+
+// ---- leadership -------------------------------------------------------------------------------------------
+
+namespace {
+bool is_cold(const config::Settings& settings, const std::string& group) {
+    return std::ranges::any_of(settings.leadership, [&](const config::LeadershipSettings& one) {
+        return one.name == group && one.standby == config::Standby::kCold;
+    });
+}
+
+bool awaits_first_check(const std::vector<EndpointStatus>& endpoints) {
+    return std::ranges::all_of(endpoints,
+                               [](const auto& one) { return std::string_view(one.state) == "new"; });
+}
+}  // namespace
+
+Result<void> Server::open_leadership(const config::Settings& settings) {
+    leadership_ = std::make_unique<Leadership>(
+        loop_, Leadership::Hooks{
+                   [this](const std::string& group, const std::vector<config::HostPort>& leaders) {
+                       discovery_->set_leaders(leader_cluster(group), leaders);
+                   },
+                   [this](const std::string& group, AbortScope which) {
+                       for (auto& worker : workers_)
+                           worker->abort_guarded(group, which);
+                   },
+
+                   [this] { mark_cold_clusters(); }, std::bind_front(&LeaderPoll::probe, &leader_poll_),
+                   std::bind_front(&Server::probe_application, this)});
+    std::map<std::string, config::HostPort> listeners;
+    for (const config::RouteSettings& route : settings.routes) {
+        if (route.leader_guard.empty()) continue;
+        for (const auto& [name, address] : listeners_.bound()) {
+            // A connection to 0.0.0.0 reaches this machine.
+            if (name == route.listener) listeners[route.leader_guard] = {address.ip(), address.port()};
+        }
+    }
+    if (settings.control)
+        quorum_ = std::make_unique<client::Client>(loop_, quorum_options(settings, certificates_.identity()));
+    return leadership_->start(settings, listeners, quorum_.get());
+}
+
+std::vector<http::Fetch> Server::probe_application(const std::string& group, const ProbeDone& done) const {
+    std::vector<http::Fetch> out;
+    if (!snapshot_) return out;
+    std::set<std::string> clusters;
+    for (const config::RouteSettings& route : snapshot_->settings.routes) {
+        for (const config::WeightedCluster& choice : route.clusters) {
+            if (route.leader_guard == group && clusters.insert(choice.name).second)
+                health_->probe(choice.name, done, out);
+        }
+    }
+    return out;
+}
+
+// An application that is not healthy must not lead.
+void Server::check_leaders_health() {
+    if (!snapshot_ || snapshot_->settings.leadership.empty()) return;
+    std::map<std::string, bool> healthy;
+    std::map<std::string, bool> programs;  // of cold groups with routes
+    std::map<std::string, std::string> start_failures;
+    std::set<std::string> unchecked;
+    for (const config::LeadershipSettings& group : snapshot_->settings.leadership)
+        healthy[group.name] = true;
+    for (const ListenerEntry& listener : snapshot_->listeners) {
+        for (const RouteEntry& route : listener.routes) {
+            const std::string& group = route.settings->leader_guard;
+            if (group.empty()) continue;
+            // A member without a version serves no request.
+            healthy[group] &= !suspended_ && (!rollouts_ || rollouts_->participant().started());
+            // No follower could reach a leader without a valid certificate.
+            const tls::Mode mode = listener.settings->tls;
+            healthy[group] &=
+                mode == tls::Mode::kOff || mode == tls::Mode::kOptional || certificates_.valid();
+            // A cold member may lead without a running application.
+            bool& all = (is_cold(snapshot_->settings, group) ? programs : healthy)
+                            .try_emplace(group, true)
+                            .first->second;
+            for (const std::uint32_t cluster : route.clusters) {
+                const auto statuses = snapshot_->clusters[cluster].health->statuses();
+                all &= std::any_of(statuses.begin(), statuses.end(), [](const auto& v) { return v.usable; });
+                if (awaits_first_check(statuses)) unchecked.insert(group);
+                for (const EndpointStatus& status : statuses) {
+                    if (!status.start_failure.empty()) start_failures[group] = status.start_failure;
+                }
+            }
+        }
+    }
+    for (const auto& [group, is_healthy] : healthy)
+        leadership_->set_healthy(group, is_healthy);
+    for (const auto& [group, is_healthy] : programs) {
+        // A cluster or an endpoint that a reload has just added must not stop a running program.
+        if (!unchecked.contains(group))
+            leadership_->set_program_healthy(group, is_healthy, start_failures[group]);
+    }
+}
+
+// While a cold member runs no program, whatever responds at its endpoints is another process.
+void Server::mark_cold_clusters() {
+    if (!snapshot_) return;
+    std::set<std::string> cold;
+    const auto mark = [&](const config::Settings& settings) {
+        for (const config::RouteSettings& route : settings.routes) {
+            if (!is_cold(settings, route.leader_guard) || leadership_->wants_checks(route.leader_guard))
+                continue;
+            for (const config::WeightedCluster& cluster : route.clusters)
+                cold.insert(cluster.name);
+        }
+    };
+    mark(snapshot_->settings);
+    // A cluster that a reload has removed stays configured while an old snapshot is in use.
+    for (const auto& old : old_snapshots_) {
+        if (const auto snapshot = old.lock()) mark(snapshot->settings);
+    }
+    health_->set_cold(std::move(cold));
+}
+
+// The allocator keeps the memory from a burst of connections, because its arenas return only the free space
+// at their ends. malloc_trim() returns the rest once most connections are gone. It locks each arena in turn,
+// so small bursts do not trigger it.
+void Server::trim_memory() {
+    const std::int64_t open = connections();
+    const std::int64_t gone = placement_->peak.load(std::memory_order_relaxed) - open;
+    if (gone >= kBurst && gone >= open) {
+        ::malloc_trim(0);
+        placement_->peak.store(open, std::memory_order_relaxed);
+    }
+    loop_.after(kMemoryTrimInterval, [this] { trim_memory(); });
+}
+
+int Server::run() {
+    loop_.run();
+    signals_.reset();
+    rotation_.reset();
+    admin_.reset();
+    rollouts_.reset();
+    discovery_.reset();
+    for (auto& worker : workers_)
+        worker->join();
+    if (access_log_) access_log_->stop();
+    workers_.clear();
+    snapshot_.reset();
+    leadership_.reset();
+    stores_.reset();  // flushes pending writes
+    return 0;
+}
+
+// ---- end --------------------------------------------------------------------------------------------------
+
+void Server::on_signal(int signum) {
+    switch (signum) {
+        case SIGHUP:
+            reload(false);
+            break;
+        case SIGUSR1:
+            if (access_log_) {
+                if (auto reopened = access_log_->reopen(); !reopened) log_error("{}", reopened.error());
+            }
+            break;
+        case SIGTERM:
+            // The first SIGTERM drains, even if /drain has begun already (a preStop hook).
+            sigterm_seen_ ? shutdown_now() : begin_drain();
+            sigterm_seen_ = true;
+            break;
+        default:
+            shutdown_now();
+            break;
+    }
+}
+
+void Server::set_health_override(bool failing) {
+    health_failing_ = failing;
+    leadership_->set_failed(failing);
+    if (rollouts_) rollouts_->refresh();
+}
+
+void Server::begin_drain(Drain::Scope scope) {
+    if (scope == Drain::Scope::kAll && !drain_.ends_process()) uv::notify_service_manager("STOPPING=1");
+    if (draining()) return drain_.widen(scope);
+    config::DrainSettings times = snapshot_->settings.drain;
+    // Without an inbound listener, no load balancer has to notice the drain.
+    if (scope == Drain::Scope::kInbound && std::ranges::none_of(snapshot_->settings.listeners, is_inbound))
+        times.delay = Duration(0);
+    drain_.start(scope, times,
+                 listeners_.uses_inherited_socket() ? uv::SocketOrigin::kInherited : uv::SocketOrigin::kOwn,
+                 *leadership_);
+    // Held requests must end before drain.timeout aborts them, which would make their keys unknown.
+    pauses_->end_within(snapshot_->settings.drain.timeout / 2);
+    if (gossip_) gossip_->refresh();
+    if (rollouts_) rollouts_->refresh();
+}
+
+// A listener that the application may call keeps accepting, but its clients must not stay connected.
+void Server::close_inbound() {
+    for (const config::ListenerSettings& listener : snapshot_->settings.listeners) {
+        if (!is_inbound(listener)) continue;
+        const bool shared = has_outgoing_route(snapshot_->settings, listener);
+        for (auto& worker : workers_)
+            shared ? worker->drain_connections(listener.name) : worker->unlisten(listener.name);
+    }
+}
+
+void Server::close_listeners() {
+    listeners_.close_unaccepted();
+    for (auto& worker : workers_)
+        worker->drain();
+}
+
+void Server::end_streams() {
+    for (auto& worker : workers_)
+        worker->end_streams();
+}
+
+// The sockets are read first: a worker counts its last connections before it reports a socket as closed.
+Drain::Load Server::remaining_load() const {
+    const bool accepting =
+        std::ranges::any_of(workers_, [](const auto& worker) { return worker->accepting(); });
+    Drain::Load load{accepting, connections(), in_flight()};
+    // The backlog is read last, because a report enters it before its exchange ends.
+    load.exchanges += static_cast<std::int64_t>(stores_->backlog());
+    return load;
+}
+
+void Server::shutdown_now() {
+    if (!drain_.ends_process()) uv::notify_service_manager("STOPPING=1");
+    log_info("shutting down immediately");
+    drain_.abort();
+    finish(Duration(0));
+}
+
+void Server::finish(Duration span_flush_timeout) {
+    if (finishing_) return;
+    finishing_ = true;
+    pauses_->close();
+    application_->close();
+    if (rollouts_) rollouts_->leave();
+    auto left = std::make_shared<std::size_t>(workers_.size());
+    auto total = std::make_shared<std::size_t>(0);
+    for (auto& worker : workers_) {
+        worker->stop([this, left, total, span_flush_timeout](std::size_t aborted) {
+            loop_.post([this, left, total, span_flush_timeout, aborted] {
+                *total += aborted;
+                if (--*left != 0) return;
+                if (*total != 0) log_warning("{} exchanges were aborted", *total);
+                admin_->close();
+                if (!rollouts_) return close_parts(span_flush_timeout);
+                rollouts_->close([this, span_flush_timeout] { close_parts(span_flush_timeout); });
+            });
+        });
+    }
+}
+
+void Server::close_parts(Duration span_flush_timeout) {
+    discovery_->close();
+    health_->close();
+    gossip_.reset();
+    leader_poll_.close();
+    leadership_->close();
+    quorum_.reset();
+    traces_->close(span_flush_timeout, [this] { loop_.after(10ms, [this] { loop_.stop(); }); });
+}
+
+}  // namespace outrider::proxy

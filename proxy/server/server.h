@@ -1,0 +1,219 @@
+// The sidecar process: the main loop with configuration, signals, discovery, admin, and its workers.
+//
+// start() -> run() until a signal or /shutdown ends it. Everything here happens on the main thread.
+#pragma once
+
+#include <memory>
+#include <optional>
+#include <string>
+#include <utility>
+#include <vector>
+
+#include "base/metrics/metrics.h"
+#include "base/result.h"
+#include "base/uv/acceptor.h"
+#include "base/uv/identity_files.h"
+#include "base/uv/loop.h"
+#include "base/uv/rotation_signal.h"
+#include "base/uv/service_manager.h"
+#include "config/load.h"
+#include "proxy/discovery/discovery.h"
+#include "proxy/health/health_checker.h"
+#include "proxy/health/readiness.h"
+#include "proxy/leadership/leader_poll.h"
+#include "proxy/leadership/leadership.h"
+#include "proxy/server/descriptor_budget.h"
+#include "proxy/server/drain.h"
+#include "proxy/server/listener_set.h"
+#include "proxy/server/pause.h"
+#include "proxy/server/pod.h"
+#include "proxy/server/stores.h"
+#include "proxy/server/worker.h"
+#include "proxy/snapshot/snapshot.h"
+#include "proxy/telemetry/access_log_writer.h"
+#include "proxy/telemetry/trace_exporter.h"
+
+namespace outrider::rollout {
+struct Version;
+}
+
+namespace outrider::proxy {
+
+class Admin;
+class ApplicationWatch;
+class Gossip;
+class Rollouts;
+
+struct ReloadResult {
+    bool ok = false;
+    std::vector<std::string> messages;  // as `validate` prints them
+    std::uint64_t generation = 0;       // in use after the call
+};
+
+class Server {
+  public:
+    // With `text`, the sidecar has no file: `config_path` only names the text in messages, and reloads are
+    // refused.
+    explicit Server(std::string config_path, std::optional<std::string> text = {});
+    ~Server();
+
+    // Reads the configuration, opens every socket and starts the workers. Returns the errors, one line each.
+    std::vector<std::string> start();
+    // Serves until shutdown, and returns the process's exit code.
+    int run();
+
+    // --- for admin and signals
+    ReloadResult reload(bool dry_run);
+    void begin_drain(Drain::Scope scope = Drain::Scope::kAll);
+    void shutdown_now();
+    void set_health_override(bool failing);
+    // Empty when ready, else the reason why not.
+    std::string not_ready_reason(policy::Readiness::Scope scope = policy::Readiness::Scope::kAll) const;
+    // Call this before showing not_ready_reason(). A running application notices nothing.
+    void look_for_application();
+    // Calls `then` once not_ready_reason() covers an application without a health check, perhaps at once.
+    void watch_application(std::function<void()> then = {});
+    // Reads the file, and says how it differs from the configuration in use. Empty if it does not.
+    std::string file_difference() const;
+    // Lists the settings that a reload has changed, and that take effect only at the next start.
+    std::vector<std::string> pending_restart() const;
+    bool draining() const { return drain_.started(); }
+
+    uv::Loop& loop() { return loop_; }
+    const Snapshot& snapshot() const { return *snapshot_; }
+    Registry& metrics() { return *metrics_; }
+    const Discovery& discovery() const { return *discovery_; }
+    const HealthChecker& health() const { return *health_; }
+    client::Client* quorum() { return quorum_.get(); }  // null without [control]
+    const uv::IdentityFiles& certificates() const { return certificates_; }
+    const Rollouts* rollouts() const { return rollouts_.get(); }  // null without [control]
+    Pauses& pauses() { return *pauses_; }
+    const Pauses& pauses() const { return *pauses_; }
+    Stores& stores() { return *stores_; }
+    Leadership& leadership() { return *leadership_; }
+    const Leadership& leadership() const { return *leadership_; }
+    Gossip* gossip() const { return gossip_.get(); }  // null without [gossip]
+    const std::string& config_path() const { return config_path_; }
+    const Pod& pod() const { return pod_; }
+    Instant started_at() const { return started_at_; }
+    unsigned worker_count() const { return static_cast<unsigned>(workers_.size()); }
+    std::int64_t connections() const {
+        return placement_->budget.client_connections.load(std::memory_order_relaxed);
+    }
+    std::vector<std::int64_t> connections_by_worker() const;
+    std::int64_t in_flight() const;
+    std::uint64_t rejected_configurations() const { return rejected_; }
+    // Says since when reloads have been refused, and why the last one was.
+    struct Rejection {
+        WallTime since;
+        std::vector<std::string> messages;
+    };
+    const std::optional<Rejection>& rejection() const { return rejection_; }
+    // Sums the workers' reports by endpoint. `done` runs later, on the main thread.
+    void collect_reports(std::function<void(WorkerReport)> done);
+    const ListenerSet& listeners() const { return listeners_; }
+    const uv::InheritedSockets& inherited_sockets() const { return inherited_; }
+    const uv::OpenFiles& open_files() const { return descriptors_.open_files(); }
+
+  private:
+    void make_workers(unsigned workers);
+    void make_upstream_parts();
+    void announce_start() const;
+    Result<void> open_access_log(const config::LogSettings& settings, unsigned workers);
+    std::vector<config::ClusterSettings> clusters_in_use(const config::Settings& newest) const;
+    void release_unused_clusters();
+    // Reads the file into `text`, and joins it with the version that is served.
+    config::LoadResult load_own_file(std::string& text) const;
+    // Runs every check of a configuration, and changes nothing. A dry run and a rollout's check are just
+    // this.
+    ReloadResult check(const config::LoadResult& loaded) const;
+    Result<void> check_parts(const config::Settings& next) const;
+    // Switches to a configuration, unless check() refuses it or a new socket or store cannot be opened.
+    ReloadResult use(config::LoadResult& loaded);
+    Result<void> open_rollouts(const config::Settings& settings);
+    // Returns the errors.
+    std::vector<std::string> serve_version(const rollout::Version& version);
+    std::shared_ptr<const Snapshot> make_snapshot(config::LoadResult& loaded);
+    void activate(std::shared_ptr<const Snapshot> snapshot);
+    Result<void> open_leadership(const config::Settings& settings);
+    std::vector<http::Fetch> probe_application(const std::string& group, const ProbeDone& done) const;
+    Result<void> open_gossip(const config::Settings& settings);
+    Result<void> open_admin(const config::AdminSettings& settings);
+    void begin_accepting();
+    void warn_of_unused_sockets() const;
+    void check_leaders_health();
+    void mark_cold_clusters();
+    bool stores_settled() const;
+    std::string refusal_reason() const;
+    std::string starting_reason() const;
+    policy::Readiness::Facts readiness_facts() const;
+    bool ready_for_callers();
+    void observe_readiness();
+    // Compares a text with the configuration in use, as far as the served version leaves it in force.
+    bool would_change_settings(const std::string& text) const;
+    void collect_budget(Samples& s) const;
+    void collect_health(Samples& samples) const;
+    void register_metrics();
+    void trim_memory();
+    void on_signal(int signum);
+    void close_inbound();
+    void close_listeners();
+    void end_streams();
+    Drain::Load remaining_load() const;
+    void finish(Duration span_flush_timeout);
+    void close_parts(Duration span_flush_timeout);
+
+    std::string config_path_;
+    const std::optional<std::string> fixed_text_;
+    std::string own_text_;  // as last accepted
+    Pod pod_;
+    uv::Loop loop_;
+    uv::IdentityFiles certificates_{loop_, [this] {
+                                        if (!finishing_) check_leaders_health();
+                                    }};
+    std::unique_ptr<Registry> metrics_;
+    std::unique_ptr<AccessLogWriter> access_log_;
+    std::unique_ptr<TraceExporter> traces_;
+    std::unique_ptr<Placement> placement_;
+    std::vector<std::unique_ptr<Worker>> workers_;
+    uv::InheritedSockets inherited_;
+    ListenerSet listeners_{loop_, workers_, inherited_, pod_};
+    DescriptorBudget descriptors_;
+    std::unique_ptr<HealthChecker> health_;
+    std::unique_ptr<ApplicationWatch> application_;
+    std::unique_ptr<Stores> stores_;
+    std::unique_ptr<client::Client> quorum_;  // null without [control]
+    std::unique_ptr<Leadership> leadership_;
+    LeaderPoll leader_poll_{loop_, certificates_.identity()};
+    std::unique_ptr<Discovery> discovery_;
+    std::unique_ptr<Pauses> pauses_;
+    std::unique_ptr<Gossip> gossip_;
+    std::unique_ptr<Admin> admin_;
+    std::unique_ptr<Rollouts> rollouts_;
+    std::unique_ptr<uv::Signals> signals_;
+    std::optional<uv::RotationSignal> rotation_;
+    Drain drain_;
+    std::shared_ptr<const Snapshot> snapshot_;
+    std::vector<std::weak_ptr<const Snapshot>> old_snapshots_;  // alive while their requests are
+    Instant started_at_{};
+    // A reload compares the settings that need a restart with these.
+    config::Settings started_with_;
+    std::uint64_t generation_ = 0;
+    const std::uint64_t seed_ = uv::random_seed();
+    std::uint64_t rejected_ = 0;
+    std::optional<Rejection> rejection_;
+    bool sigterm_seen_ = false;
+    mutable policy::Readiness readiness_;
+    std::string logged_reason_;
+    // Remembers the last result of would_change_settings(), which parses the whole file.
+    mutable struct {
+        std::string text;
+        std::uint64_t generation = 0;
+        bool differs = false;
+    } compared_;
+    bool finishing_ = false;
+    bool health_failing_ = false;
+    bool suspended_ = false;  // for the next snapshot
+};
+
+}  // namespace outrider::proxy

@@ -1,0 +1,95 @@
+// Gathers the facts from which policy::Readiness decides whether the sidecar should receive traffic.
+#include "base/log.h"
+#include "proxy/rollout/rollouts.h"
+#include "proxy/server/application_watch.h"
+#include "proxy/server/server.h"
+
+namespace outrider::proxy {
+
+using policy::Readiness;
+
+// The first keyed requests must not be refused only because the connections to their store are still being
+// made.
+bool Server::stores_settled() const {
+    for (const ListenerEntry& listener : snapshot_->listeners) {
+        for (const RouteEntry& route : listener.routes) {
+            if (route.idempotency && !route.idempotency->store->settled(worker_count())) return false;
+        }
+    }
+    return true;
+}
+
+std::string Server::refusal_reason() const {
+    if (draining()) return "draining";
+    if (health_failing_) return "failed by an operator (POST /health/ok reverts this)";
+    if (certificates_.missing()) return "waiting for usable certificates: " + certificates_.problem();
+    if (std::string why = rollouts_ ? rollouts_->participant().not_ready() : ""; !why.empty()) return why;
+    return pod_problem(pod_, snapshot_->settings);
+}
+
+std::string Server::starting_reason() const {
+    if (!discovery_->settled())
+        return "waiting for the first DNS responses, EndpointSlices, the registry or gossip";
+    if (!stores_settled()) return "waiting for the stores of idempotency keys";
+    if (!health_->settled()) return "waiting for the first health checks";
+    return leadership_->waits_for();
+}
+
+Readiness::Facts Server::readiness_facts() const {
+    Readiness::Facts facts{.refusal = refusal_reason(), .dependencies = application_->dependencies()};
+    if (!readiness_.started()) facts.starting = starting_reason();
+    std::ranges::move(discovery_->dependencies(), std::back_inserter(facts.dependencies));
+    for (const ReachWatch::Finding& finding : leadership_->reach_findings()) {
+        if (finding.unready && facts.cut_off.empty()) facts.cut_off = finding.what + ". " + finding.action;
+    }
+    for (const config::LeadershipSettings& group : snapshot_->settings.leadership) {
+        if (leadership_->alone(group.name)) {
+            facts.alone =
+                group.name +
+                ": no other member has been heard yet. Start the others, and check their addresses, "
+                "UDP ports and `secret`";
+            if (pod_.in_kubernetes)
+                facts.alone +=
+                    ". A StatefulSet needs `podManagementPolicy: Parallel`, and its "
+                    "headless Service `publishNotReadyAddresses: true`";
+        }
+        if (group.standby != config::Standby::kCold) continue;
+        using State = Readiness::Dependency::State;
+        facts.dependencies.push_back(
+            {"wrapper " + group.name, leadership_->lacks_wrapper(group.name) ? State::kDown : State::kUp,
+             config::hold_of(group),
+             group.name + ": no wrapper is connected; start the program with `outrider exec --group " +
+                 group.name + " -- PROGRAM`"});
+    }
+    return facts;
+}
+
+std::string Server::not_ready_reason(Readiness::Scope scope) const {
+    readiness_.observe(readiness_facts(), uv::read_clock());
+    return readiness_.reason(scope);
+}
+
+void Server::watch_application(std::function<void()> then) {
+    application_->start(std::move(then));
+}
+
+void Server::look_for_application() {
+    application_->look();
+}
+
+// Gossip and the registry ask often, so they need not wait for the first probe.
+bool Server::ready_for_callers() {
+    watch_application();
+    return application_->probed() && not_ready_reason().empty();
+}
+
+void Server::observe_readiness() {
+    if (!snapshot_ || finishing_) return;
+    const std::string reason = not_ready_reason();
+    // A drain has its own message.
+    if (!application_->probed() || draining() || reason == logged_reason_) return;
+    logged_reason_ = reason;
+    log_info("{}", reason.empty() ? "ready" : "not ready: " + reason);
+}
+
+}  // namespace outrider::proxy

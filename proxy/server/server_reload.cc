@@ -1,0 +1,179 @@
+// Checks and changes the configuration of a running sidecar.
+#include <filesystem>
+#include <map>
+#include <tuple>
+
+#include "base/log.h"
+#include "config/rules/validate.h"
+#include "config/text/source.h"
+#include "config/text/variables.h"
+#include "proxy/rollout/rollouts.h"
+#include "proxy/server/server.h"
+
+namespace outrider::proxy {
+
+namespace {
+
+std::string listener_key(const config::ListenerSettings& l) {
+    return l.name + " " + config::to_string(l.listen);
+}
+
+// Lists the changed settings that need a restart.
+std::vector<std::string> needs_restart(const config::Settings& now, const config::Settings& next) {
+    std::vector<std::string> keys = config::changes_needing_restart(now, next);
+    // [node] needs a restart only if other processes know this sidecar by it.
+    if (now.gossip && now.node != next.node) keys.emplace_back("node");
+    if (now.control && std::tie(now.node.name, now.node.service, now.node.state) !=
+                           std::tie(next.node.name, next.node.service, next.node.state))
+        keys.emplace_back("node (as the quorum knows it)");
+    return keys;
+}
+
+// An old and a new majority could each elect a leader. Empty: nothing differs.
+std::string leadership_differs(const config::Settings& now, const config::Settings& next) {
+    if (now.leadership.empty() && next.leadership.empty()) return {};
+    const auto identity = [](const config::Settings& settings) {
+        std::vector<config::LeadershipSettings> groups = settings.leadership;
+        for (config::LeadershipSettings& group : groups) {
+            group.hold = group.max_staleness = {};
+            group.reads = {};
+        }
+        std::map<std::string, std::string> guarded;  // the listener of each group
+        for (const config::RouteSettings& route : settings.routes) {
+            if (!route.leader_guard.empty()) guarded[route.leader_guard] = route.listener;
+        }
+        for (auto& [group, name] : guarded) {
+            for (const config::ListenerSettings& listener : settings.listeners) {
+                if (listener.name == name) name = listener_key(listener);
+            }
+        }
+        return std::tuple(settings.node.name, settings.node.address, settings.node.state, settings.control,
+                          std::move(groups), std::move(guarded));
+    };
+    if (identity(now) == identity(next)) return {};
+    return "leadership: groups, members, secret, lease, standby, guarded listeners, [control], node.name, "
+           "node.address and node.state stay as they are while a sidecar runs. To change the secret, restart "
+           "one sidecar at a time, with a list of the old and the new secret "
+           "(docs/explanations/leadership.md). For the "
+           "other keys, stop all sidecars of the "
+           "group, then start them with the new file";
+}
+
+}  // namespace
+
+ReloadResult Server::reload(bool dry_run) {
+    ReloadResult result{false, {}, snapshot_->generation};
+    if (fixed_text_) {
+        result.messages.emplace_back(
+            "this sidecar was started with --to and has no file; save the output of --print-config, and "
+            "restart with -c FILE");
+        if (!dry_run) log_warning("reload refused: {}", result.messages.back());
+        return result;
+    }
+    std::string text;
+    if (dry_run) return check(load_own_file(text));
+    if (draining()) {
+        result.messages.emplace_back("draining: the configuration is not changed any more");
+        return result;
+    }
+    if (rollouts_ && !rollouts_->participant().started()) {
+        result.messages.emplace_back(
+            "this sidecar still waits for its service's version; reload when it is ready");
+    } else if (rollouts_ && rollouts_->participant().voting() &&
+               !rollouts_->participant().presence().view().next->id.dry_run()) {
+        result.messages.emplace_back("a rollout is in progress (check or trial); reload after it ends");
+    } else {
+        config::LoadResult loaded = load_own_file(text);
+        result = use(loaded);
+    }
+    if (!result.ok) {
+        ++rejected_;
+        rejection_ = {rejection_ ? rejection_->since : loop_.wall(), result.messages};
+        for (const std::string& m : result.messages)
+            log_error("reload refused: {}", m);
+        return result;
+    }
+    rejection_.reset();
+    own_text_ = std::move(text);
+    warn_of_unused_sockets();
+    if (rollouts_) rollouts_->reloaded();
+    (void)set_log_level(snapshot_->settings.log.level);
+    log_info("configuration generation {} is in use", result.generation);
+    return result;
+}
+
+std::string Server::file_difference() const {
+    // A pipe has no second reading, and opening one could block.
+    std::error_code ignored;
+    if (fixed_text_ || std::filesystem::is_other(config_path_, ignored)) return {};
+    const Result<std::string> text = config::read_file(config_path_);
+    if (!text) return text.error();
+    return would_change_settings(*text) ? "differs from the configuration in use" : "";
+}
+
+std::vector<std::string> Server::pending_restart() const {
+    return needs_restart(started_with_, snapshot_->settings);
+}
+
+// Finds the first part of the running sidecar that cannot follow `next`.
+Result<void> Server::check_parts(const config::Settings& next) const {
+    if (std::string why = leadership_differs(started_with_, next); !why.empty()) return Error{std::move(why)};
+    // The clusters that use gossip would stay without endpoints.
+    if (next.gossip && !started_with_.gossip)
+        return Error{"gossip: a running sidecar cannot add [gossip]; restart it"};
+    if (!rollouts_ && config::uses_registry(next))
+        return Error{"control: a running sidecar cannot join the registry; restart it"};
+    // A mistyped path must not take a serving sidecar out.
+    if (next.tls && next.tls != snapshot_->settings.tls) {
+        if (const auto identity = uv::read_identity(*next.tls); !identity)
+            return Error{"tls: " + identity.error()};
+    }
+    // The sidecar would become unready, and a rollout would do that to all replicas.
+    if (std::string why = pod_problem(pod_, next);
+        !why.empty() && pod_problem(pod_, snapshot_->settings).empty())
+        return Error{std::move(why)};
+    if (auto ok = check_roots(next.clusters, snapshot_->settings.clusters); !ok) return ok;
+    if (auto ok = discovery_->check(next.clusters); !ok) return ok;
+    if (auto ok = listeners_.check(next.listeners); !ok) return ok;
+    return stores_->check(next.stores);
+}
+
+// A check builds no snapshot, since the metrics of a snapshot last as long as the process.
+ReloadResult Server::check(const config::LoadResult& loaded) const {
+    ReloadResult result{false, {}, snapshot_->generation};
+    for (const auto& d : loaded.diagnostics)
+        result.messages.push_back(config::to_string(d));
+    if (!loaded.settings) return result;
+    if (const auto ok = check_parts(*loaded.settings); !ok) {
+        result.messages.push_back(
+            config::variables_of(own_text_, config::process_environment()).conceal(ok.error()));
+        return result;
+    }
+    result.ok = true;
+    for (const std::string& key : needs_restart(started_with_, *loaded.settings))
+        result.messages.push_back("warning: " + key + " changed; it takes effect at the next start");
+    return result;
+}
+
+ReloadResult Server::use(config::LoadResult& loaded) {
+    ReloadResult result = check(loaded);
+    if (!result.ok) return result;
+    const auto refuse = [&result](const std::string& why) {
+        result.ok = false;
+        result.messages.push_back(why);
+        return result;
+    };
+    // The stores open last, because a store never closes again.
+    auto opened = listeners_.open(loaded.settings->listeners);
+    if (!opened) return refuse(opened.error());
+    if (const auto ok = stores_->open(loaded.settings->stores); !ok) return refuse(ok.error());
+    for (const std::string& m : result.messages)
+        log_warning("reload: {}", m);
+    activate(make_snapshot(loaded));
+    listeners_.apply(snapshot_->settings.listeners, std::move(*opened));
+    begin_accepting();
+    result.generation = snapshot_->generation;
+    return result;
+}
+
+}  // namespace outrider::proxy

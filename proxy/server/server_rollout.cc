@@ -1,0 +1,155 @@
+// Connects the server to its service's versions: it merges them with the local file, and reports the
+// sidecar's condition to Rollouts.
+#include "base/process_limits.h"
+#include "config/guardrails.h"
+#include "config/overlay.h"
+#include "config/text/source.h"
+#include "proxy/admin/overview.h"
+#include "proxy/rollout/health.h"
+#include "proxy/rollout/rollouts.h"
+#include "proxy/rollout/route_layout.h"
+#include "proxy/server/application_watch.h"
+#include "proxy/server/server.h"
+
+namespace outrider::proxy {
+namespace {
+
+config::LoadResult load_version(const config::Layer& own, const rollout::Version& version,
+                                std::string name = {}, const config::Proposal* proposal = nullptr) {
+    if (!version.text)
+        return config::parse(own.text, own.name, config::process_environment(), config::host_name(),
+                             memory_limit());
+    if (name.empty()) name = "version " + std::to_string(version.id.number);
+    return config::parse_layers(own, {name, *version.text}, proposal, config::process_environment(),
+                                config::host_name(), memory_limit());
+}
+
+// Moves the warnings out of `loaded`, so that the messages of a refusal are its errors alone.
+rollout::Lines take_warnings(config::LoadResult& loaded) {
+    rollout::Lines out;
+    std::erase_if(loaded.diagnostics, [&](config::Diagnostic found) {
+        using Severity = config::Diagnostic::Severity;
+        // `ctl` prints the word "warning" itself.
+        const bool warning = std::exchange(found.severity, Severity::kError) == Severity::kWarning;
+        if (warning) out.push_back(config::to_string(found));
+        return warning;
+    });
+    return out;
+}
+
+rollout::Totals totals_of(const OutcomeTable& table, std::shared_ptr<const rollout::RouteLayout> layout) {
+    rollout::Totals out;
+    out.layout = std::move(layout);
+    for (const auto& [key, outcomes] : table.routes()) {
+        const OutcomeCounts counts = outcomes->read();
+        if (counts.requests() == 0) continue;
+        out.requests += counts.requests();
+        rollout::RouteTotals& route = out.routes[key.first + "/" + key.second];
+        route.requests = counts.requests();
+        route.redirects = counts.of(RequestOutcome::kRedirect);
+        route.rejections = counts.of(RequestOutcome::kRejection);
+        route.failures = counts.failures();
+        for (const auto& [ending, count] : counts.endings) {
+            const bool failed = outcome_of(ending) == RequestOutcome::kFailure;
+            (failed ? route.failure_causes : route.rejection_causes)[describe(ending)] += count;
+        }
+    }
+    return out;
+}
+
+}  // namespace
+
+Result<void> Server::open_rollouts(const config::Settings& settings) {
+    if (!settings.control || settings.node.service.empty()) return {};
+    Rollouts::Hooks hooks;
+    hooks.check = [this](const rollout::Participant::Check& asked) {
+        const auto in_use = rollouts_->participant().committed().text;
+        const config::Proposal proposal{in_use ? *in_use : std::string_view(), asked.allow, asked.trial};
+        config::LoadResult loaded = load_version({config_path_, own_text_}, asked.version, asked.file,
+                                                 asked.proposed ? &proposal : nullptr);
+        Rollouts::Findings found{{}, take_warnings(loaded), {}};
+        if (ReloadResult result = check(loaded); result.ok) {
+            found.clusters = std::move(loaded.settings->clusters);
+        } else {
+            found.why = std::move(result.messages);
+        }
+        return found;
+    };
+    hooks.serve = [this](const rollout::Version& version) { return serve_version(version); };
+    hooks.own_file = [this] {
+        Rollouts::OwnFile out{config::variables_of(own_text_, config::process_environment()), {}};
+        if (!rollouts_->participant().serving().text) return out;
+        if (const auto own = load_version({config_path_, own_text_}, {}).settings) {
+            out.differs = {config::safeties_of(config::weakenings(snapshot_->settings, *own)),
+                           config::safeties_of(config::weakenings(*own, snapshot_->settings))};
+        }
+        return out;
+    };
+    hooks.condition = [this, layout = std::shared_ptr<const rollout::RouteLayout>(),
+                       generation = std::uint64_t{0}]() mutable {
+        if (std::exchange(generation, snapshot_->generation) != snapshot_->generation || !layout) {
+            layout = std::make_shared<const rollout::RouteLayout>(
+                layout_of(snapshot_->settings, rollouts_->variables()));
+        }
+        return rollout::Participant::Condition{advertised_address(snapshot_->settings, listeners_.bound()),
+                                               ready_for_callers(), draining(),
+                                               totals_of(*snapshot_->outcomes, layout)};
+    };
+    hooks.health = [this] {
+        return health_of(application_->dependencies(), leadership_->view(), admin_->monitor().alerts());
+    };
+    rollouts_ = std::make_unique<Rollouts>(*quorum_, *discovery_, settings, std::move(hooks));
+    return rollouts_->open(settings.node.state);
+}
+
+std::vector<std::string> Server::serve_version(const rollout::Version& version) {
+    const bool was_suspended = std::exchange(suspended_, version == rollout::Version::none());
+    if (suspended_) {
+        // The settings in use stay, so a suspension cannot fail.
+        config::LoadResult same{snapshot_->settings, {}};
+        activate(make_snapshot(same));
+    } else if (was_suspended || version.text || rollouts_->participant().serving().text) {
+        config::LoadResult loaded = load_version({config_path_, own_text_}, version);
+        take_warnings(loaded);
+        if (ReloadResult result = use(loaded); !result.ok) {
+            suspended_ = was_suspended;
+            return result.messages;
+        }
+    }
+    begin_accepting();
+    // The participant learns of the switch only after this call.
+    loop_.post([this] {
+        if (!finishing_) check_leaders_health();
+    });
+    return {};
+}
+
+// A rollout's file is usually copied into the ConfigMap afterwards, which changes nothing that is in use.
+bool Server::would_change_settings(const std::string& text) const {
+    if (text == own_text_) return false;
+    if (!rollouts_ || !rollouts_->participant().serving().text) return true;
+    if (compared_.text != text || compared_.generation != generation_) {
+        const auto loaded = load_version({config_path_, text}, rollouts_->participant().serving());
+        compared_ = {text, generation_, loaded.settings != snapshot_->settings};
+    }
+    return compared_.differs;
+}
+
+config::LoadResult Server::load_own_file(std::string& text) const {
+    using Severity = config::Diagnostic::Severity;
+    Result<std::string> read =
+        fixed_text_ ? Result<std::string>(*fixed_text_) : config::read_file(config_path_);
+    if (!read) return {std::nullopt, {{Severity::kError, config_path_, 0, 0, "", read.error()}}};
+    text = std::move(*read);
+    const rollout::Version version = rollouts_ ? rollouts_->participant().serving() : rollout::Version{};
+    config::LoadResult loaded = load_version({config_path_, text}, version);
+    if (version.text) {
+        loaded.diagnostics.push_back(
+            {Severity::kWarning, config_path_, 0, 0, "",
+             "the routes and clusters of this file stay unused while the service has version " +
+                 std::to_string(version.id.number) + "; change them with `outrider ctl rollout apply`"});
+    }
+    return loaded;
+}
+
+}  // namespace outrider::proxy

@@ -1,0 +1,526 @@
+#include "proxy/server/worker.h"
+
+#include <algorithm>
+#include <array>
+#include <map>
+#include <unordered_set>
+
+#include <unistd.h>
+
+#include "base/check.h"
+#include "base/http2/server_connection.h"
+#include "base/log.h"
+#include "config/resources.h"
+#include "proxy/layers/batch_layer.h"
+#include "proxy/layers/buffer_layer.h"
+#include "proxy/layers/collapse_layer.h"
+#include "proxy/layers/filter_layer.h"
+#include "proxy/layers/forward_layer.h"
+#include "proxy/layers/idempotency_layer.h"
+#include "proxy/layers/leader_layer.h"
+#include "proxy/request/exchange.h"
+#include "proxy/server/placement.h"
+
+namespace outrider::proxy {
+
+namespace {
+constexpr unsigned kCandidates = 256;  // scanned to evict one connection
+// A connection that just became idle may have its next request in transit.
+constexpr Duration kIdleMin = std::chrono::milliseconds(100);
+// Handshakes in progress get this long to finish when a listener closes.
+constexpr Duration kAcceptGrace = std::chrono::milliseconds(40);
+constexpr Duration kLogTick = std::chrono::milliseconds(250);
+
+// Names a connection that could be closed to make room, and since when it has been idle or stalled.
+struct Victim {
+    http::AcceptedConnection* connection = nullptr;
+    Instant since = Instant::max();
+};
+}  // namespace
+
+// One listener's share of this worker: its socket and its connections.
+class Worker::Listener final : public http2::ServerHandler {
+  public:
+    Listener(Worker& worker, std::string name) : worker_(worker), name_(std::move(name)) {}
+
+    // Exchanges that begin from now on use this snapshot.
+    void configure(const Ref<WorkerSnapshot>& snapshot) {
+        const ListenerEntry* entry = snapshot->shared->listener(name_);
+        configured_ = entry != nullptr;
+        if (!configured_) {
+            forget_routes();
+            return;
+        }
+        snapshot_ = snapshot;
+        entry_ = entry;
+        limits_ = entry->limits;
+    }
+
+    void open(int fd, uv::SocketOrigin origin) {
+        close();           // an older socket may linger
+        retired_ = false;  // it was possibly removed before
+        acceptor_ = new uv::Acceptor(
+            worker_.loop(), fd, [this](int accepted) { worker_.on_accept(*this, accepted); },
+            uv::Descriptors::kShared, origin);
+    }
+    void close() {
+        if (acceptor_ != nullptr) {
+            uv::Acceptor::close(acceptor_);
+            --worker_.listening_sockets_;
+        }
+        acceptor_ = nullptr;
+        forget_routes();
+    }
+    // False once a removed listener has lost its last connection.
+    bool has_routes() const { return entry_ != nullptr; }
+
+    // True if a new connection belongs on the first worker, where its requests can share calls.
+    bool gathers() const {
+        return has_routes() && entry_->batches &&
+               entry_->connections[0]->value() < policy::kGatheredConnections;
+    }
+
+    // Offers the next kCandidates connections to `oldest`. `since_of` returns nullopt for one that must stay.
+    template <typename SinceOf>
+    void find_oldest(Victim& oldest, SinceOf since_of) {
+        for (unsigned i = 0; i < kCandidates; ++i) {
+            http::AcceptedConnection* const c = connections_.front();
+            if (c == nullptr) break;
+            connections_.push_back(*c);  // rotates the list
+            const std::optional<Instant> since = since_of(*c);
+            if (since && worker_.loop().now() - *since >= kIdleMin && *since < oldest.since)
+                oldest = {c, *since};
+        }
+    }
+
+    const std::shared_ptr<const http::ServerLimits>& limits() const override { return limits_; }
+    void serve(int fd, bool refused) {
+        auto* connection = new http::ServerConnection(worker_.loop(), *this, worker_.scratch_);
+        connections_.push_back(*connection);
+        entry_->connections[worker_.index()]->add(1);
+        if (auto started = connection->start(fd); !started) {
+            log_warning("{}", started.error());
+            connection->close();
+            return;
+        }
+        if (worker_.draining_ || retired_) connection->drain();
+        if (!refused) return;
+        worker_.budget().record_shortage(worker_.loop().now());
+        connection->refuse(503, "too many connections");
+    }
+
+    // The listener is gone from the configuration, or the process is draining.
+    void retire() {
+        if (acceptor_ != nullptr) {
+            acceptor_->refuse_new();
+            // The listener lives as long as its worker, so it outlives the timer.
+            worker_.loop().after(kAcceptGrace, [this, leaving = acceptor_] {
+                if (acceptor_ == leaving) close();
+            });
+        }
+        drain_connections();
+    }
+    void drain_connections() {
+        retired_ = true;
+        for (http::AcceptedConnection& c : connections_)
+            c.drain();
+    }
+    std::size_t kill() {
+        close();
+        std::size_t aborted = 0;
+        for (http::AcceptedConnection& c : connections_) {
+            aborted += c.in_flight();
+            c.kill(http::AbortReason::kShutdown);
+        }
+        return aborted;
+    }
+
+    const std::string& name() const { return name_; }
+
+  private:
+    // A listener that is gone holds its last snapshot only for the connections that it still has.
+    void forget_routes() {
+        if (configured_ || acceptor_ != nullptr || !connections_.empty()) return;
+        entry_ = nullptr;
+        snapshot_.reset();
+    }
+
+    // Null until the connection's first request.
+    static Downstream* downstream_of(const http::AcceptedConnection& connection) {
+        return static_cast<Downstream*>(connection.attachment.get());
+    }
+    Ref<Downstream> downstream_for(http::AcceptedConnection& connection, const http::RequestHead& head) {
+        Ref<Downstream> downstream(connection.attachment ? downstream_of(connection) : new Downstream);
+        if (downstream->tie() == 0 && http::authenticates_connection(head))
+            downstream = downstream->tie_as(worker_.random().next() | 1);
+        connection.attachment = Ref<RefCounted>(downstream.get());
+        // Only one upstream connection has the login.
+        connection.serial = downstream->tie() != 0;
+        return downstream;
+    }
+
+    http::RequestHandler& new_handler(http::AcceptedConnection& connection,
+                                      http::ServerStream& stream) override {
+        Exchange* exchange = worker_.exchanges_.take([this] { return new Exchange(worker_); });
+        // This is the listener's snapshot, not the worker's: the connections of a removed listener keep their
+        // old routes.
+        exchange->begin(stream, downstream_for(connection, stream.request()), snapshot_, *entry_);
+        return *exchange;
+    }
+    void count_tls(tls::FailureKind kind) override {
+        if (!entry_->handshakes.empty())
+            entry_->handshakes[worker_.index()][static_cast<std::size_t>(kind)]->add();
+    }
+    bool connections_scarce() const override {
+        const Placement& placement = worker_.placement_;
+        return placement.budget.client_connections.load(std::memory_order_relaxed) >
+                   placement.max.load(std::memory_order_relaxed) / 2 ||
+               worker_.budget().in_shortage(worker_.loop().now());
+    }
+    void on_violation(http2::Violation kind) override {
+        snapshot_->shared->http2[worker_.index()].violations[static_cast<std::size_t>(kind)]->add();
+    }
+    void on_streams_changed(int change) override {
+        snapshot_->shared->http2[worker_.index()].streams->add(change);
+    }
+    void on_connection_replaced(http::AcceptedConnection& connection) override {
+        connections_.push_back(connection);
+    }
+    void on_connection_closed(http::AcceptedConnection& connection) override {
+        entry_->connections[worker_.index()]->add(-1);
+        worker_.placement_.open[worker_.index()].value.fetch_sub(1, std::memory_order_relaxed);
+        worker_.placement_.budget.client_connections.fetch_sub(1, std::memory_order_relaxed);
+        if (Downstream* const downstream = downstream_of(connection)) downstream->close();
+        delete &connection;
+        forget_routes();
+    }
+
+    Worker& worker_;
+    std::string name_;
+    Ref<WorkerSnapshot> snapshot_;  // keeps entry_ alive
+    const ListenerEntry* entry_ = nullptr;
+    std::shared_ptr<const http::ServerLimits> limits_;
+    uv::Acceptor* acceptor_ = nullptr;
+    List<http::AcceptedConnection> connections_;
+    bool retired_ = false;
+    bool configured_ = false;
+};
+
+Worker::Worker(unsigned index, Placement& placement, AccessLogWriter::Worker* access_log,
+               TraceExporter::Buffer& traces)
+    : WorkerContext(index, placement.reserved_idle_max, access_log, traces), placement_(placement) {
+    budget().join(placement_.budget);
+}
+
+Worker::~Worker() {
+    join();
+}
+
+void Worker::start() {
+    thread_ = std::thread([this] { run(); });
+}
+
+void Worker::join() {
+    if (thread_.joinable()) thread_.join();
+}
+
+void Worker::run() {
+    // Flushes the log when no further line does.
+    struct Tick final : Timer {
+        explicit Tick(Worker& w) : worker(w) { worker.loop_.schedule(*this, kLogTick); }
+        void on_timeout(Instant now) override {
+            worker.access_log_->flush_if_due(now);
+            worker.loop_.schedule(*this, kLogTick);
+        }
+        Worker& worker;
+    };
+    std::optional<Tick> tick;
+    if (access_log_ != nullptr) tick.emplace(*this);
+    loop_.run();
+    if (access_log_ != nullptr) access_log_->flush(loop_.now());
+}
+
+// ---- configuration ----------------------------------------------------------------------------------------
+
+void Worker::publish(std::shared_ptr<const Snapshot> snapshot,
+                     std::unordered_map<std::string, EndpointSet> endpoints) {
+    loop_.post([this, snapshot = std::move(snapshot), endpoints = std::move(endpoints)]() mutable {
+        apply(snapshot, std::move(endpoints));
+    });
+}
+
+void Worker::apply(const std::shared_ptr<const Snapshot>& snapshot,
+                   std::unordered_map<std::string, EndpointSet> endpoints) {
+    Ref<WorkerSnapshot> next(new WorkerSnapshot);
+    next->shared = snapshot;
+    loop_.spin(snapshot->settings.runtime.spin);
+    std::erase_if(clusters_,
+                  [](const auto& entry) { return entry.second.is_unique() && !entry.second->paused(); });
+    std::unordered_set<std::string_view> configured;
+    for (const ClusterEntry& entry : snapshot->clusters) {
+        const std::string& name = entry.settings->name;
+        Ref<WorkerCluster>& cluster = clusters_[name];
+        if (!cluster)
+            cluster = Ref<WorkerCluster>(new WorkerCluster(loop_, scratch_, random_, reserved_idle_, name));
+        cluster->configure(entry, index_, next->shared->settings.runtime.max_connections);
+        if (const auto it = endpoints.find(name); it != endpoints.end() && it->second)
+            cluster->set_endpoints(it->second);
+        next->clusters.push_back(cluster);
+        configured.insert(name);
+    }
+    for (const auto& [name, cluster] : clusters_) {
+        if (!configured.contains(name)) cluster->retire();
+    }
+    // Routes are matched by listener and name, as their gauges are.
+    std::map<std::pair<std::string_view, std::string_view>, const WorkerRoute*> had;
+    if (snapshot_) {
+        for (const ListenerEntry& listener : snapshot_->shared->listeners) {
+            for (const RouteEntry& route : listener.routes)
+                had[{route.settings->listener, route.settings->name}] = &snapshot_->routes[route.index];
+        }
+    }
+    next->routes.resize(snapshot->route_count());
+    for (const ListenerEntry& listener : snapshot->listeners) {
+        for (const RouteEntry& route : listener.routes) {
+            const auto known = had.find({route.settings->listener, route.settings->name});
+            next->routes[route.index] =
+                make_route(route, known != had.end() ? *known->second : WorkerRoute());
+        }
+    }
+    snapshot_ = next;
+    // A listener must exist before any worker accepts on it, because another worker may hand a connection
+    // over at once.
+    for (const ListenerEntry& entry : snapshot->listeners) {
+        auto& listener = listeners_[entry.settings->name];
+        if (!listener) listener = std::make_unique<Listener>(*this, entry.settings->name);
+    }
+    for (auto& [name, listener] : listeners_)
+        listener->configure(next);
+    for_each_call([](Call& call) { call.on_reload(); });
+}
+
+WorkerRoute Worker::make_route(const RouteEntry& route, const WorkerRoute& had) {
+    WorkerRoute out;
+    out.policies = make_policies(route, had.policies);
+    if (route.idempotency) out.store = store_client(route.settings->idempotency->store, *route.idempotency);
+    out.stack = make_stack(route, out.store);
+    return out;
+}
+
+// Stacks the layers of a route from the inside out, so the last one handles a request first. Shared calls
+// belong to one configuration: no request gets a response that another configuration routed.
+Ref<Layer> Worker::make_stack(const RouteEntry& route, idempotency::StoreClient* store) {
+    const config::RouteSettings& settings = *route.settings;
+    Ref<Layer> layer(new CallLayer(*this));
+    if (route.forwards) layer = Ref<Layer>(new ForwardLayer(*this, std::move(layer)));
+    const bool buffers = settings.buffer_body.value != 0;
+    if (buffers && route.to_leader == nullptr) layer = Ref<Layer>(new BufferLayer(std::move(layer)));
+    if (settings.batch)
+        layer = Ref<Layer>(new BatchLayer(*this, *settings.batch, route.batch[index_], std::move(layer)));
+    if (settings.collapse) {
+        layer = Ref<Layer>(
+            new CollapseLayer(*this, settings.collapse->vary, *route.collapsed[index_], std::move(layer)));
+    }
+    layer = Ref<Layer>(new IdempotencyLayer(*this, store, std::move(layer)));
+    layer = Ref<Layer>(new FilterLayer(*this, std::move(layer)));
+    if (route.to_leader == nullptr) return layer;
+    layer = Ref<Layer>(new LeaderLayer(*this, std::move(layer), make_stack(*route.to_leader, nullptr)));
+    // A slow upload is collected before it takes a LeaseGuard, which would delay a handover.
+    return buffers ? Ref<Layer>(new BufferLayer(std::move(layer))) : layer;
+}
+
+// Limits of the whole process are shared out equally among the workers.
+filters::RoutePolicies Worker::make_policies(const RouteEntry& route, const filters::RoutePolicies& had) {
+    filters::RoutePolicies out;
+    const config::RouteSettings& settings = *route.settings;
+    if (settings.retry || settings.hedge) {
+        out.extra = had.extra ? had.extra : Ref<filters::ExtraAttempts>(new filters::ExtraAttempts);
+        out.extra->budget.configure(settings.retry.value_or(config::RetrySettings{}).budget_ratio, 0);
+        out.extra->budget.set_floor(
+            [floor = route.retry_floor](Instant now, bool granted) { return floor->take(now, granted); });
+    }
+    if (settings.concurrency) {
+        const double share = 1.0 / static_cast<double>(placement_.open.size());
+        const policy::ConcurrencyLimits limits{std::max(1.0, settings.concurrency->min * share),
+                                               std::max(1.0, settings.concurrency->max * share)};
+        out.concurrency = had.concurrency;
+        if (out.concurrency) {
+            out.concurrency->limit.configure(limits);
+        } else {
+            const PolicyMetrics& metrics = route.policy_metrics[index_];
+            out.concurrency = Ref<filters::AdaptiveLimit>(new filters::AdaptiveLimit(
+                limits, route.seed, *metrics.concurrency_limit, *metrics.concurrency_in_flight));
+        }
+    }
+    return out;
+}
+
+void Worker::abort_guarded(const std::string& group, AbortScope which) {
+    loop_.post([this, change = LeaderChange{group, which}] {
+        for_each_call([&](Call& call) { call.on_leader_change(change); });
+        const uv::Loop::Event event(loop_);
+        List<LeaderObserver> unvisited;
+        while (LeaderObserver* const observer = leader_observers_.front())
+            unvisited.push_back(*observer);
+        while (LeaderObserver* const observer = unvisited.front()) {
+            leader_observers_.push_back(*observer);
+            observer->on_leader_change(change);
+        }
+    });
+}
+
+idempotency::StoreClient* Worker::store_client(const std::string& name, const RouteIdempotency& route) {
+    Connected& connected = stores_[name];
+    if (!connected.client) {
+        connected.store = route.store;
+        connected.client = route.store->connect(loop_, route.store_metrics[index_]);
+    }
+    return connected.client.get();
+}
+
+void Worker::publish_endpoints(const std::string& cluster, EndpointSet endpoints) {
+    loop_.post([this, cluster, endpoints = std::move(endpoints)] {
+        if (const auto it = clusters_.find(cluster); it != clusters_.end())
+            it->second->set_endpoints(endpoints);
+    });
+}
+
+void Worker::health_changed(const std::string& cluster) {
+    loop_.post([this, cluster] {
+        const auto it = clusters_.find(cluster);
+        if (it == clusters_.end()) return;
+        const uv::Loop::Event event(loop_);
+        it->second->close_stale_connections();
+        it->second->supervise_streams();
+        it->second->release_waiting();
+    });
+}
+
+void Worker::listen(const std::string& name, int fd, uv::SocketOrigin origin) {
+    ++listening_sockets_;
+    loop_.post([this, name, fd, origin] { listeners_.at(name)->open(fd, origin); });
+}
+
+void Worker::unlisten(const std::string& name) {
+    loop_.post([this, name] {
+        if (const auto it = listeners_.find(name); it != listeners_.end()) it->second->retire();
+    });
+}
+
+void Worker::drain_connections(const std::string& name) {
+    loop_.post([this, name] {
+        if (const auto it = listeners_.find(name); it != listeners_.end()) it->second->drain_connections();
+    });
+}
+
+// ---- connections ------------------------------------------------------------------------------------------
+
+// Closes the connection that has been idle longest, or else the one that has been stalled longest. Returns
+// false when all of this worker's connections are busy.
+bool Worker::make_room() {
+    Victim oldest;
+    for (auto& [name, listener] : listeners_)
+        listener->find_oldest(oldest, std::mem_fn(&http::AcceptedConnection::idle_since));
+    if (oldest.connection != nullptr) {
+        oldest.connection->kill(http::AbortReason::kShutdown);
+        return true;
+    }
+    for (auto& [name, listener] : listeners_)
+        listener->find_oldest(oldest, std::mem_fn(&http::AcceptedConnection::stalled_since));
+    if (oldest.connection == nullptr) return false;
+    uploads_.record_evicted(oldest.connection->in_flight());
+    oldest.connection->kill(http::AbortReason::kBodyTimeout);
+    return true;
+}
+
+void Worker::on_accept(Listener& listener, int fd) {
+    const std::int64_t total =
+        placement_.budget.client_connections.fetch_add(1, std::memory_order_relaxed) + 1;
+    if (total > placement_.peak.load(std::memory_order_relaxed))
+        placement_.peak.store(total, std::memory_order_relaxed);
+    const bool full = total > placement_.max.load(std::memory_order_relaxed) && !make_room();
+    std::array<std::int64_t, config::kWorkersMax> open{};
+    const std::size_t count = placement_.open.size();
+    for (std::size_t i = 0; i < count; ++i)
+        open[i] = placement_.open[i].value.load(std::memory_order_relaxed);
+    std::size_t target = draining_ || stopped_ ? index_
+                         : listener.gathers()  ? 0
+                                               : policy::place_connection({open.data(), count}, index_);
+    if (full && !draining_ && !stopped_) target = (index_ + 1) % count;  // it may have idle connections
+    placement_.open[target].value.fetch_add(1, std::memory_order_relaxed);
+    if (target == index_) {
+        serve(listener.name(), fd, full);
+        return;
+    }
+    peers_[target]->loop_.post(
+        [worker = peers_[target], name = listener.name(), fd, full] { worker->serve(name, fd, full); });
+}
+
+// If `full`, the connection is refused unless this worker can make room.
+void Worker::serve(const std::string& name, int fd, bool full) {
+    const auto it = listeners_.find(name);
+    if (it == listeners_.end() || !it->second->has_routes() || stopped_) {
+        ::close(fd);
+        placement_.open[index_].value.fetch_sub(1, std::memory_order_relaxed);
+        placement_.budget.client_connections.fetch_sub(1, std::memory_order_relaxed);
+        return;
+    }
+    it->second->serve(fd, full && !make_room());
+}
+
+// ---- ends -------------------------------------------------------------------------------------------------
+
+void Worker::end_streams() {
+    loop_.post([this] {
+        for_each_call([](Call& call) {
+            if (call.stream_kind() != policy::StreamKind::kNone) call.end_stream();
+        });
+    });
+}
+
+void Worker::drain() {
+    loop_.post([this] {
+        draining_ = true;
+        for (auto& [name, listener] : listeners_)
+            listener->retire();
+    });
+}
+
+void Worker::stop(std::function<void(std::size_t)> aborted) {
+    loop_.post([this, aborted = std::move(aborted)] {
+        stopped_ = true;
+        std::size_t count = 0;
+        for (auto& [name, listener] : listeners_)
+            count += listener->kill();
+        while (Exchange* const exchange = detached_exchanges_.front())
+            exchange->release();
+        close_stores();
+        mirrors_.cancel_all();
+        for (auto& [name, cluster] : clusters_)
+            cluster->close_idle();
+        aborted(count);
+        // Closed handles leave the loop in its next turns; what they release is logged before the thread
+        // ends.
+        loop_.after(std::chrono::milliseconds(10), [this] { loop_.stop(); });
+    });
+}
+
+// The stores make no more callbacks. An open claim becomes "unknown" when its lease expires, or at the next
+// start.
+void Worker::close_stores() {
+    for (auto& [name, connected] : stores_)
+        connected.client->close();
+    while (DetachedRequest* const detached = detached_requests_.front())
+        detached->on_worker_stop();
+}
+
+void Worker::report(std::function<void(WorkerReport)> done) {
+    loop_.post([this, done = std::move(done)] {
+        WorkerReport out;
+        for (const Ref<WorkerCluster>& cluster : snapshot_->clusters)
+            out.clusters.push_back(cluster->report());
+        done(std::move(out));
+    });
+}
+
+}  // namespace outrider::proxy

@@ -1,0 +1,25 @@
+// Describes the cluster through which a follower reaches the leaders of a group. Forwarded requests use it to
+// connect, wait and be counted like all other requests.
+//
+// A group has one such cluster, however many partitions it has. Its endpoints are the members that lead now.
+// If the guarded listener has TLS, each of them appears twice: in plain text, and with TLS.
+#pragma once
+
+#include <string>
+#include <string_view>
+#include <vector>
+
+#include "config/settings/settings.h"
+#include "proxy/health/endpoint_address.h"
+
+namespace outrider::proxy {
+
+inline std::string leader_cluster(std::string_view group) {
+    return std::string(group).append(kLeaderSuffix);
+}
+
+// Returns one cluster for each group that guards a route. Its max_pending is the largest among the clusters
+// of the group's routes.
+std::vector<config::ClusterSettings> leader_clusters(const config::Settings& settings);
+
+}  // namespace outrider::proxy

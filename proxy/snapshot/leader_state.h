@@ -1,0 +1,196 @@
+// Tells workers whether this process leads a group of [leadership], and so may pass requests to its
+// application.
+//
+// The main thread writes, and workers read without a lock. An admitted request holds a LeaseGuard until it
+// ends, so the main thread knows when a term has no request in flight.
+//
+// Invariants:
+//   * a guard keeps the term, and so the token, with which it began
+//   * each check compares `until` with a fresh CLOCK_BOOTTIME, so a paused process wakes to an expired lease
+//   * after close(), a request either holds a guard that in_flight() counts, or gets none
+#pragma once
+
+#include <atomic>
+#include <cstdint>
+#include <deque>
+#include <set>
+#include <string>
+#include <string_view>
+#include <utility>
+
+#include "base/log_throttle.h"
+#include "base/time.h"
+#include "base/uv/loop.h"
+#include "proxy/snapshot/reads.h"
+#include "proxy/snapshot/refusals.h"
+
+namespace outrider::proxy {
+
+// Selects the requests of a group that a change of leader aborts.
+enum class AbortScope : std::uint8_t {
+    // Requests that have sent nothing yet. They go to the next leader. The streams of a closed term end, too.
+    kUnsent,
+    // kUnsent, plus forwarded requests that wait for a response from a former leader's sidecar.
+    kForwarded,
+    // kUnsent, plus requests that this process admitted in a term that is ending.
+    kAdmitted,
+};
+
+struct LeaderChange {
+    std::string partition;  // or the whole group
+    AbortScope scope;
+};
+
+// Describes one uninterrupted period in which this process leads.
+struct LeaderTerm {
+    LeaderTerm(std::uint64_t its_token, Instant its_until) : token(its_token), until(its_until) {}
+    const std::uint64_t token;
+    std::atomic<Instant> until;
+    std::atomic<bool> open{true};  // false: no new request
+    std::atomic<std::int64_t> in_flight{0};
+    // True once the application has reported its position to a request with this token. Until then the
+    // application may lack a dead leader's writes.
+    std::atomic<bool> reported{false};
+
+    bool expired() const { return uv::read_boot_clock() >= until.load(std::memory_order_relaxed); }
+};
+
+class LeaderState {
+  public:
+    LeaderState(std::string group, std::string password) : group_(std::move(group)) {
+        set_password(std::move(password));
+    }
+
+    // --- any thread
+    LeaderTerm* term() const { return term_.load(std::memory_order_acquire); }
+    const std::string& group() const { return group_; }
+    // Returns "ip:port" of the leader's sidecar, or an empty view while no leader is known.
+    std::string_view leader() const {
+        const std::string* const address = leader_.load(std::memory_order_acquire);
+        return address != nullptr ? std::string_view(*address) : std::string_view();
+    }
+    // Members authenticate each other with this value, in the field Outrider-Member. It is a list with one
+    // element for each secret, and one common element is enough. It is empty while no secret is known.
+    const std::string& password() const { return *password_.load(std::memory_order_acquire); }
+    // Returns how long a request waits for a leader.
+    Duration hold() const { return hold_.load(std::memory_order_relaxed); }
+    // True while this process hands over as planned. That time counts against no request's hold().
+    bool hands_over() const { return hands_over_.load(); }
+    // True once former leaders have had the time for their last responses. Each change of leader resets this
+    // flag, so a worker ignores a kForwarded that was sent before the change. Read this after leader().
+    bool former_leaders_overdue() const { return former_leaders_overdue_.load(); }
+    // True if the leader has published no status, which marks a sidecar of version 0.1.
+    bool leader_is_older() const { return leader_is_older_.load(std::memory_order_relaxed); }
+    // Records that the application knows a higher token than the one that it was sent.
+    void on_newer_token(std::uint64_t token) {
+        std::uint64_t known = known_.load(std::memory_order_relaxed);
+        while (known < token && !known_.compare_exchange_weak(known, token)) {
+        }
+    }
+
+    // Records that the leader's sidecar has responded, so it can be reached. Most calls only read.
+    void on_leader_responded() {
+        if (!responded_.load(std::memory_order_relaxed)) responded_.store(true, std::memory_order_relaxed);
+    }
+
+    Reads reads;              // any thread
+    Refusals refusals;        // any thread
+    LogThrottle refusal_log;  // any thread
+
+    // --- main thread
+    // True if the present leader has responded since the last call.
+    bool take_leader_responded() { return responded_.exchange(false, std::memory_order_relaxed); }
+    void set_leader(std::string address) {
+        former_leaders_overdue_.store(false);
+        responded_.store(false, std::memory_order_relaxed);
+        set_leader_is_older(false);
+        leader_.store(keep(std::move(address)), std::memory_order_release);
+        refusals.clear();
+    }
+    void set_leader_is_older(bool older) { leader_is_older_.store(older, std::memory_order_relaxed); }
+    void set_password(std::string password) {
+        password_.store(keep(std::move(password)), std::memory_order_release);
+    }
+    void on_former_leaders_overdue() { former_leaders_overdue_.store(true); }
+    void set_hands_over(bool hands_over) { hands_over_.store(hands_over); }
+    void set_hold(Duration hold) { hold_.store(hold, std::memory_order_relaxed); }
+    void open(std::uint64_t token, Instant until) {
+        if (LeaderTerm* const current = term(); current != nullptr && current->token == token) {
+            current->until.store(until, std::memory_order_relaxed);
+            return;
+        }
+        terms_.emplace_back(token, until);
+        term_.store(&terms_.back(), std::memory_order_release);
+    }
+    void close() {
+        if (LeaderTerm* const current = term()) current->open.store(false);
+    }
+    // Reverts close() when a hand-over is called off.
+    void admit() {
+        if (LeaderTerm* const current = term()) current->open.store(true);
+    }
+    std::int64_t in_flight() const { return term() != nullptr ? term()->in_flight.load() : 0; }
+    std::uint64_t known_token() const { return known_.load(std::memory_order_relaxed); }
+
+  private:
+    const std::string* keep(std::string text) { return &*texts_.insert(std::move(text)).first; }
+
+    const std::string group_;
+    std::atomic<const std::string*> password_{nullptr};
+    std::atomic<LeaderTerm*> term_{nullptr};
+    std::atomic<std::uint64_t> known_{0};
+    std::atomic<bool> responded_{false};
+    std::atomic<bool> leader_is_older_{false};
+    std::atomic<Duration> hold_{};
+    std::atomic<bool> hands_over_{false};
+    std::atomic<bool> former_leaders_overdue_{false};
+    // Keeps every term since the start, because a request may still hold an old one.
+    std::deque<LeaderTerm> terms_;
+    std::atomic<const std::string*> leader_{nullptr};
+    // Keeps every address and password since the start, because a worker may still read an old one.
+    std::set<std::string> texts_;
+};
+
+// Permits a request to reach the application. Each copy counts as one more request in flight.
+class LeaseGuard {
+  public:
+    LeaseGuard() = default;
+    // The guard is empty when this process does not lead.
+    explicit LeaseGuard(const LeaderState& leader_state) : term_(leader_state.term()) {
+        // A refused request must not look like one that the hand-over failed to abort.
+        if (closed()) term_ = nullptr;
+        if (term_ == nullptr) return;
+        // Count first, then check: the main thread calls close() and then reads in_flight().
+        term_->in_flight.fetch_add(1);
+        if (closed()) reset();
+    }
+    LeaseGuard(const LeaseGuard& other) : term_(other.term_) {
+        if (term_ != nullptr) term_->in_flight.fetch_add(1);
+    }
+    LeaseGuard& operator=(LeaseGuard other) {
+        std::swap(term_, other.term_);
+        return *this;
+    }
+    ~LeaseGuard() { reset(); }
+
+    explicit operator bool() const { return term_ != nullptr; }
+    std::uint64_t token() const { return term_->token; }
+    bool reported() const { return term_->reported.load(); }
+    void on_reported() const { term_->reported.store(true); }
+    Instant until() const {
+        return term_ != nullptr ? term_->until.load(std::memory_order_relaxed) : Instant::max();
+    }
+    // True once the lease has expired: nothing more may be sent to the application.
+    bool expired() const { return term_ != nullptr && term_->expired(); }
+    // True once a request that has sent nothing yet must not start.
+    bool closed() const { return term_ != nullptr && (!term_->open.load() || term_->expired()); }
+    void reset() {
+        if (term_ != nullptr) term_->in_flight.fetch_sub(1);
+        term_ = nullptr;
+    }
+
+  private:
+    LeaderTerm* term_ = nullptr;
+};
+
+}  // namespace outrider::proxy

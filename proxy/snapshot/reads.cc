@@ -1,0 +1,80 @@
+#include "proxy/snapshot/reads.h"
+
+#include <algorithm>
+#include <utility>
+
+#include "base/log.h"
+#include "base/uv/loop.h"
+
+namespace outrider::proxy {
+
+void Reads::configure(Duration max_staleness) {
+    const std::lock_guard lock(mutex_);
+    freshness_.configure(max_staleness);
+    on_ = max_staleness != Duration(0);
+}
+
+void Reads::on_applied(std::string_view text, const std::string& group) {
+    const std::optional<leadership::Position> applied = leadership::parse_position(text);
+    if (!applied) {
+        if (!text.empty() && !warned_.exchange(true))
+            log_warning("{}: ignored the application's Outrider-Applied \"{}\", which is not TOKEN.POSITION",
+                        group, text.substr(0, 80));
+        return;
+    }
+    const std::lock_guard lock(mutex_);
+    freshness_.on_applied(*applied, uv::read_boot_clock());
+    reported_.latest = *applied;
+    reported_.highest = std::max(reported_.highest, *applied);
+}
+
+void Reads::on_checked(std::string_view text, const std::string& group) {
+    on_applied(text, group);
+    if (!leadership::parse_position(text)) return;
+    const std::lock_guard lock(mutex_);
+    reported_.in_checks = true;
+}
+
+void Reads::on_leader(leadership::Position last, Instant sent_at) {
+    const std::lock_guard lock(mutex_);
+    freshness_.on_leader(last, sent_at);
+}
+
+void Reads::on_polled(leadership::Position last) {
+    const std::lock_guard lock(mutex_);
+    polled_ = {last, uv::read_boot_clock()};
+}
+
+std::optional<Reads::Polled> Reads::take_polled() {
+    const std::lock_guard lock(mutex_);
+    return std::exchange(polled_, std::nullopt);
+}
+
+leadership::ReportedPositions Reads::reported() const {
+    const std::lock_guard lock(mutex_);
+    return reported_;
+}
+
+void Reads::begin_term(leadership::Position position) {
+    const std::lock_guard lock(mutex_);
+    reported_.highest = position;
+}
+
+leadership::Position Reads::newest() const {
+    const std::lock_guard lock(mutex_);
+    return freshness_.newest();
+}
+
+std::optional<leadership::Position> Reads::min_position(const std::string_view* session) const {
+    leadership::Position seen;
+    if (session != nullptr) {
+        const std::optional<leadership::Position> parsed = leadership::parse_position(*session);
+        if (!parsed) return {};
+        seen = *parsed;
+    }
+    const std::lock_guard lock(mutex_);
+    const std::optional<leadership::Position> fresh = freshness_.min_position(uv::read_boot_clock());
+    return fresh ? std::optional(std::max(*fresh, seen)) : std::nullopt;
+}
+
+}  // namespace outrider::proxy

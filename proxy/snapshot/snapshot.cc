@@ -1,0 +1,523 @@
+#include "proxy/snapshot/snapshot.h"
+
+#include <algorithm>
+#include <string_view>
+#include <unordered_map>
+
+#include "base/bytes.h"
+#include "base/check.h"
+#include "base/http2/session.h"
+#include "base/random.h"
+#include "base/uv/acceptor.h"
+#include "filters/idempotency/open_store.h"
+#include "filters/routing/balancer.h"
+#include "proxy/health/cluster_health.h"
+#include "proxy/snapshot/leader_cluster.h"
+#include "proxy/snapshot/leader_state.h"
+#include "proxy/snapshot/routing.h"
+
+namespace outrider::proxy {
+
+namespace {
+
+std::vector<RouteMetrics> route_metrics(Registry& registry, unsigned workers, const std::string& listener,
+                                        const std::string& route, const std::string& cluster) {
+    auto& requests = registry.status_counters("http_requests_total", "Requests completed, by status.",
+                                              {"listener", "route", "cluster"});
+    auto& duration = registry.histogram("http_request_duration_seconds",
+                                        "From the request's head to the response's last byte.",
+                                        {"listener", "route", "cluster"});
+    auto& calls = registry.grpc_counters("grpc_requests_total",
+                                         "gRPC calls, by the status that their client got.", {"route"});
+    std::vector<RouteMetrics> metrics;
+    for (unsigned w = 0; w < workers; ++w) {
+        metrics.push_back({&requests.at({listener, route, cluster}, w),
+                           &duration.at({listener, route, cluster}, w), &calls.at({route}, w)});
+    }
+    return metrics;
+}
+
+std::vector<Http2Metrics> http2_metrics(Registry& registry, unsigned workers) {
+    auto& streams = registry.gauge("http2_streams", "Open HTTP/2 streams of clients.", {});
+    auto& violations = registry.counter(
+        "http2_trouble_total", "Times that an HTTP/2 client broke a rule or met a bound, by kind.", {"kind"});
+    std::vector<Http2Metrics> metrics(workers);
+    for (unsigned w = 0; w < workers; ++w) {
+        metrics[w].streams = &streams.at({}, w);
+        for (std::size_t kind = 0; kind < http2::kViolationKinds; ++kind)
+            metrics[w].violations.push_back(
+                &violations.at({http2::violation_name(static_cast<http2::Violation>(kind))}, w));
+    }
+    return metrics;
+}
+
+PipelineMetrics pipeline_metrics(Registry& registry, unsigned worker, const std::string& cluster) {
+    auto& attempts = registry.counter(
+        "upstream_attempts_total", "Attempts on an upstream endpoint, by outcome.", {"cluster", "outcome"});
+    auto& depth =
+        registry.gauge("pipeline_depth", "Requests in flight on pipelined connections.", {"cluster"});
+    auto& requests =
+        registry.counter("pipeline_requests_total", "Requests sent on a pipelined connection.", {"cluster"});
+    auto& stalls = registry.counter(
+        "pipeline_stalls_total",
+        "Responses in front of a pipelined connection that took longer than stall_timeout.", {"cluster"});
+    auto& fallbacks = registry.counter(
+        "pipeline_fallbacks_total",
+        "Times that an endpoint was found unable to pipeline and got pooled connections instead.",
+        {"cluster"});
+    auto& replays = registry.counter(
+        "pipeline_replays_total",
+        "Requests sent once more because their pipelined connection ended before the response.", {"cluster"});
+    return {&depth.at({cluster}, worker),   &requests.at({cluster}, worker),
+            &stalls.at({cluster}, worker),  &fallbacks.at({cluster}, worker),
+            &replays.at({cluster}, worker), &attempts.at({cluster, "returned"}, worker)};
+}
+
+std::vector<ClusterMetrics> cluster_metrics(Registry& registry, unsigned workers, const std::string& cluster,
+                                            bool pipelined) {
+    auto& attempts = registry.counter(
+        "upstream_attempts_total", "Attempts on an upstream endpoint, by outcome.", {"cluster", "outcome"});
+    auto& connections = registry.gauge("upstream_connections", "Open upstream connections.", {"cluster"});
+    auto& in_flight =
+        registry.gauge("upstream_in_flight", "Attempts that await their response's end.", {"cluster"});
+    auto& pending = registry.gauge("upstream_pending", "Requests that wait for an endpoint or a connection.",
+                                   {"cluster"});
+    auto& held = registry.counter("upstream_held_total",
+                                  "Requests that had to wait for an endpoint or a connection.", {"cluster"});
+    auto& overflow =
+        registry.counter("upstream_overflow_total", "Requests refused at a limit of the cluster, by limit.",
+                         {"cluster", "limit"});
+    std::vector<ClusterMetrics> metrics;
+    for (unsigned w = 0; w < workers; ++w) {
+        const auto outcome = [&](std::string_view name) { return &attempts.at({cluster, name}, w); };
+        metrics.push_back({outcome("success"),
+                           outcome("connect_failed"),
+                           outcome("connect_timeout"),
+                           outcome("reset"),
+                           outcome("incomplete"),
+                           outcome("protocol_error"),
+                           outcome("timeout"),
+                           outcome("canceled"),
+                           outcome("discarded"),
+                           &connections.at({cluster}, w),
+                           &in_flight.at({cluster}, w),
+                           &pending.at({cluster}, w),
+                           &held.at({cluster}, w),
+                           &overflow.at({cluster, "requests"}, w),
+                           &overflow.at({cluster, "pending"}, w),
+                           outcome("refused"),
+                           outcome("misdirected"),
+                           {}});
+        if (pipelined) metrics.back().pipeline = pipeline_metrics(registry, w, cluster);
+    }
+    return metrics;
+}
+
+std::vector<PolicyMetrics> policy_metrics(Registry& registry, unsigned workers, const std::string& listener,
+                                          const std::string& route) {
+    const LabelNames labels = {"listener", "route"};
+    auto& retries = registry.counter("retries_total", "Attempts made again after a failure.", labels);
+    auto& exhausted = registry.counter("retry_budget_exhausted_total",
+                                       "Retries and hedges left out because the budget was spent.", labels);
+    auto& hedges = registry.counter("hedges_total", "Second attempts made beside a slow first one.", labels);
+    auto& hedges_won = registry.counter("hedges_won_total", "Hedges whose response was used.", labels);
+    auto& limited = registry.counter("rate_limited_total", "Requests refused by the rate limit.", labels);
+    auto& shed = registry.counter("shed_total", "Requests refused by the concurrency limit.", labels);
+    auto& faults =
+        registry.counter("faults_injected_total", "Faults injected, by kind.", {"listener", "route", "kind"});
+    std::vector<PolicyMetrics> metrics;
+    for (unsigned w = 0; w < workers; ++w) {
+        metrics.push_back({&retries.at({listener, route}, w), &exhausted.at({listener, route}, w),
+                           &hedges.at({listener, route}, w), &hedges_won.at({listener, route}, w),
+                           &limited.at({listener, route}, w), &shed.at({listener, route}, w),
+                           &faults.at({listener, route, "delay"}, w),
+                           &faults.at({listener, route, "abort"}, w), nullptr, nullptr});
+    }
+    return metrics;
+}
+
+std::vector<BatchMetrics> batch_metrics(Registry& registry, unsigned workers, const std::string& listener,
+                                        const std::string& route) {
+    auto& size = registry.size_histogram("batch_size", "Requests in an upstream call of a batch route.",
+                                         {"listener", "route"});
+    auto& waiting =
+        registry.gauge("batch_waiting", "Requests that wait for a batch's call.", {"listener", "route"});
+    std::vector<BatchMetrics> metrics(workers);
+    for (unsigned w = 0; w < workers; ++w) {
+        metrics[w].size = &size.at({listener, route}, w);
+        metrics[w].waiting = &waiting.at({listener, route}, w);
+    }
+    return metrics;
+}
+
+std::vector<GuardMetrics> guard_metrics(Registry& registry, unsigned workers, const std::string& group) {
+    auto& requests = registry.counter(
+        "guarded_requests_total", "Requests on routes with leader_guard, by outcome.", {"group", "outcome"});
+    std::vector<GuardMetrics> metrics(workers);
+    for (unsigned w = 0; w < workers; ++w) {
+        metrics[w] = {&requests.at({group, "passed"}, w), &requests.at({group, "follower"}, w),
+                      &requests.at({group, "forwarded"}, w), &requests.at({group, "no_leader"}, w),
+                      &requests.at({group, "lost"}, w)};
+    }
+    return metrics;
+}
+
+policy::RetryLimits retry_limits(const config::RetrySettings& s) {
+    policy::RetryLimits out;
+    out.attempts = s.attempts;
+    out.reset = s.on.reset;
+    out.timeout = s.on.timeout;
+    out.any_5xx = s.on.any_5xx;
+    out.statuses = s.on.statuses;
+    out.backoff_base = s.backoff_base;
+    out.backoff_max = s.backoff_max;
+    return out;
+}
+
+// The attempt of a key's owner goes on this long beyond the route's timeout.
+constexpr Duration kLateResponseTime = std::chrono::seconds(60);
+
+idempotency::IdempotencyPolicy idempotency_policy(const config::RouteSettings& route) {
+    const config::IdempotencySettings& s = *route.idempotency;
+    idempotency::IdempotencyPolicy out;
+    out.window = s.window;
+    out.attempt = route.timeout + kLateResponseTime;
+    out.in_flight = s.in_flight == config::InFlight::kWait ? idempotency::InFlightPolicy::kWait
+                                                           : idempotency::InFlightPolicy::kConflict;
+    out.wait_timeout = std::min(s.wait_timeout, route.timeout);
+    out.on_unknown = s.on_unknown == config::OnUnknown::kReject ? idempotency::OnUnknown::kReject
+                                                                : idempotency::OnUnknown::kReexecute;
+    if (s.on_unknown == config::OnUnknown::kFence) out.on_unknown = idempotency::OnUnknown::kFence;
+    if (s.webhook()) out.on_unknown = idempotency::OnUnknown::kRelease;
+    return out;
+}
+
+std::shared_ptr<const RouteIdempotency> route_idempotency(const config::RouteSettings& route,
+                                                          const SnapshotParts& parts) {
+    auto out = std::make_shared<RouteIdempotency>();
+    out->policy = idempotency_policy(route);
+    out->store = parts.store(route.idempotency->store);
+    auto& requests = parts.registry.counter(
+        "idempotency_requests_total", "Requests with an idempotency key, or without one that was expected.",
+        {"route", "outcome"});
+    auto& unmarked =
+        parts.registry.counter("idempotency_unmarked_total",
+                               "Successful responses to fenced requests that committed no mark.", {"route"});
+    for (unsigned w = 0; w < parts.workers; ++w)
+        out->unmarked.push_back(&unmarked.at({route.name}, w));
+    auto& late =
+        parts.registry.counter("idempotency_late_responses_total",
+                               "Responses for a key that came after the client's timeout.", {"route"});
+    for (unsigned w = 0; w < parts.workers; ++w)
+        out->late_responses.push_back(&late.at({route.name}, w));
+    out->metrics.resize(parts.workers);
+    for (unsigned w = 0; w < parts.workers; ++w)
+        out->store_metrics.push_back(idempotency::store_metrics(parts.registry, route.idempotency->store, w));
+    for (unsigned w = 0; w < parts.workers; ++w) {
+        for (std::size_t i = 1; i < filters::kKeyOutcomes.size(); ++i)
+            out->metrics[w][i] = &requests.at({route.name, filters::kKeyOutcomes[i]}, w);
+    }
+    return out;
+}
+
+const RouteEntry* same_route(const config::RouteSettings& route, const Snapshot* snapshot) {
+    if (snapshot == nullptr) return nullptr;
+    for (const ListenerEntry& listener : snapshot->listeners) {
+        for (const RouteEntry& had : listener.routes) {
+            if (had.settings->name == route.name) return &had;
+        }
+    }
+    return nullptr;
+}
+
+std::shared_ptr<filters::RetryFloor> retry_floor(const config::RouteSettings& route,
+                                                 const Snapshot* previous) {
+    const std::uint32_t per_second = route.retry.value_or(config::RetrySettings{}).budget_min_per_second;
+    const RouteEntry* had = same_route(route, previous);
+    if (had == nullptr || !had->retry_floor) return std::make_shared<filters::RetryFloor>(per_second);
+    had->retry_floor->configure(per_second);
+    return had->retry_floor;
+}
+
+// The token bucket keeps its state over a reload, as long as its settings are the same.
+std::shared_ptr<filters::RateLimiter> rate_limiter(const config::RouteSettings& route,
+                                                   const Snapshot* previous) {
+    if (!route.rate_limit) return {};
+    const RouteEntry* had = same_route(route, previous);
+    if (had != nullptr && had->settings->rate_limit == route.rate_limit) return had->rate_limiter;
+    return std::make_shared<filters::RateLimiter>(*route.rate_limit, uv::random_seed());
+}
+
+bool matches_hosts(const config::ListenerSettings& listener, const config::Settings& all) {
+    const auto is_host = [](const config::HeaderMatch& field) { return iequals(field.name, "host"); };
+    return std::any_of(all.routes.begin(), all.routes.end(), [&](const config::RouteSettings& route) {
+        const config::MatchSettings& match = route.match;
+        return route.listener == listener.name &&
+               (!match.host.empty() || std::any_of(match.headers.begin(), match.headers.end(), is_host));
+    });
+}
+
+http::ServerLimits limits_of(const config::ListenerSettings& s, const config::Settings& all,
+                             const SnapshotParts& parts) {
+    http::ServerLimits limits;
+    limits.parser.head_bytes_max = s.max_header_bytes.value;
+    limits.parser.fields_max = s.max_headers;
+    limits.parser.target_bytes_max = s.max_target_bytes.value;
+    limits.parser.body_bytes_max = s.max_body_bytes.value;
+    limits.header_timeout = s.header_timeout;
+    limits.idle_timeout = s.idle_timeout;
+    limits.body_idle_timeout = s.body_idle_timeout;
+    limits.body_rate_min = s.min_body_rate.value;
+    limits.read_rate_min = s.min_read_rate.value;
+    limits.pipelined_max = s.max_pipelined;
+    limits.pipelined_first = 1;
+    limits.half_close = s.half_close;
+    limits.http2 = s.http2;
+    limits.streams_max = s.max_streams;
+    limits.any_grpc_authority = !matches_hosts(s, all);
+    limits.tls = {s.tls, parts.identity, s.http2 ? tls::Offer::kBoth : tls::Offer::kHttp1};
+    return limits;
+}
+
+void add_tls_metrics(ListenerEntry& entry, const SnapshotParts& parts) {
+    auto& handshakes = parts.registry.counter(
+        "tls_handshakes_total", "TLS handshakes of clients, by outcome.", {"listener", "outcome"});
+    auto& plain = parts.registry.counter("plaintext_requests_total",
+                                         "Requests in plain text on a listener with TLS.", {"listener"});
+    entry.handshakes.resize(parts.workers);
+    for (unsigned w = 0; w < parts.workers; ++w) {
+        entry.plaintext_requests.push_back(&plain.at({entry.settings->name}, w));
+        for (std::size_t i = 0; i < tls::kOutcomes.size(); ++i)
+            entry.handshakes[w][i] = &handshakes.at({entry.settings->name, tls::kOutcomes[i]}, w);
+    }
+}
+
+std::vector<ClusterEntry> build_clusters(const std::vector<config::ClusterSettings>& clusters,
+                                         const SnapshotParts& parts) {
+    std::unordered_map<std::string_view, const ClusterEntry*> previous;
+    if (parts.previous != nullptr) {
+        for (const ClusterEntry& entry : parts.previous->clusters)
+            previous.emplace(entry.settings->name, &entry);
+    }
+    const auto new_cells = [&] { return std::make_shared<SharedCount::Cells>(parts.workers); };
+    std::vector<ClusterEntry> entries;
+    for (const config::ClusterSettings& cluster : clusters) {
+        const bool pipelined = cluster.channel.mode == config::ChannelMode::kPipelined;
+        const ClusterEntry* const had = previous[cluster.name];
+        entries.push_back({.settings = &cluster,
+                           .metrics = cluster_metrics(parts.registry, parts.workers, cluster.name, pipelined),
+                           .health = parts.health(cluster.name),
+                           .requests = had != nullptr ? had->requests : new_cells(),
+                           .pending = had != nullptr ? had->pending : new_cells()});
+    }
+    return entries;
+}
+
+std::uint32_t cluster_index(const Snapshot& snapshot, const std::string& name) {
+    for (std::uint32_t i = 0; i < snapshot.clusters.size(); ++i) {
+        if (snapshot.clusters[i].settings->name == name) return i;
+    }
+    require(false, "validated routes name clusters that exist");
+    return 0;
+}
+
+RouteEntry build_route(const Snapshot& snapshot, const config::RouteSettings& route,
+                       const config::ListenerSettings& listener, const SnapshotParts& parts) {
+    Registry& registry = parts.registry;
+    const unsigned workers = parts.workers;
+    RouteEntry entry;
+    entry.settings = &route;
+    entry.listener = &listener;
+    static const filters::Chain chain;  // has no state
+    entry.filters = chain.filters_for(route);
+    std::vector<std::uint32_t> weights;
+    for (const auto& choice : route.clusters) {
+        entry.clusters.push_back(cluster_index(snapshot, choice.name));
+        entry.metrics.push_back(route_metrics(registry, workers, listener.name, route.name, choice.name));
+        weights.push_back(choice.weight);
+    }
+    if (route.ranges) {
+        auto& requests = registry.counter("range_requests_total",
+                                          "Requests with a key in the range that begins at `from`.",
+                                          {"listener", "route", "from"});
+        for (const std::string& start : route.ranges->starts) {
+            entry.range_requests.emplace_back();
+            for (unsigned w = 0; w < workers; ++w)
+                entry.range_requests.back().push_back(&requests.at({listener.name, route.name, start}, w));
+        }
+    } else if (entry.clusters.size() > 1) {
+        entry.pick = std::make_unique<policy::WeightedPick>(weights);
+    }
+    if (entry.clusters.empty())
+        entry.metrics.push_back(route_metrics(registry, workers, listener.name, route.name, ""));
+    if (route.mirror) {
+        entry.mirror = cluster_index(snapshot, route.mirror->cluster);
+        auto& lost =
+            registry.counter("mirror_lost_total",
+                             "Copies for a mirror that were skipped, canceled, or got no complete response.",
+                             {"listener", "route"});
+        for (unsigned w = 0; w < workers; ++w)
+            entry.mirror_lost.push_back(&lost.at({listener.name, route.name}, w));
+    }
+    if (route.retry || route.hedge || route.rate_limit || route.concurrency || route.fault)
+        entry.policy_metrics = policy_metrics(registry, workers, listener.name, route.name);
+    if (route.hedge) entry.hedge = std::make_shared<HedgeView>(workers);
+    if (route.concurrency) {
+        const RouteEntry* had = same_route(route, parts.previous);
+        entry.concurrency = had != nullptr && had->concurrency ? had->concurrency
+                                                               : std::make_shared<ConcurrencyView>(workers);
+        for (unsigned w = 0; w < workers; ++w) {
+            entry.policy_metrics[w].concurrency_limit = &entry.concurrency->limit[w];
+            entry.policy_metrics[w].concurrency_in_flight = &entry.concurrency->in_flight[w];
+        }
+    }
+    if (route.retry) entry.retry = retry_limits(*route.retry);
+    if (route.retry || route.hedge) entry.retry_floor = retry_floor(route, parts.previous);
+    if (route.idempotency) entry.idempotency = route_idempotency(route, parts);
+    if (route.collapse) {
+        auto& collapsed = registry.counter("collapsed_requests_total",
+                                           "Requests that were served with another request's response.",
+                                           {"listener", "route"});
+        for (unsigned w = 0; w < workers; ++w)
+            entry.collapsed.push_back(&collapsed.at({listener.name, route.name}, w));
+    }
+    if (route.batch) entry.batch = batch_metrics(registry, workers, listener.name, route.name);
+    if (const std::string& group = route.leader_guard; !group.empty()) {
+        entry.leader_states = parts.leader_states(group);
+        for (const config::LeadershipSettings& settings : snapshot.settings.leadership) {
+            if (settings.name == group && settings.partition_by) entry.partition_by = &*settings.partition_by;
+        }
+        entry.guard = guard_metrics(registry, workers, group);
+    }
+    entry.seed = mix64(parts.seed ^ policy::key_hash(route.name));
+    entry.rate_limiter = rate_limiter(route, parts.previous);
+    return entry;
+}
+
+// The leader applies the guarded route's policies, so its forwarding route has only the time limit.
+config::RouteSettings forwarding_route(const config::RouteSettings& guarded) {
+    config::RouteSettings route;
+    route.name = guarded.name + std::string(kLeaderSuffix);
+    route.listener = guarded.listener;
+    // `hold` limits the wait for a leader, and the default timeout must not cut it short.
+    route.timeout = guarded.timeout_given ? guarded.timeout : Duration(0);
+    route.timeout_given = guarded.timeout_given;
+    route.safe = guarded.safe;
+    route.clusters = {{leader_cluster(guarded.leader_guard), 1}};
+    return route;
+}
+
+// Gives each guarded route of the listener its forwarding route.
+void add_forwarding_routes(Snapshot& snapshot, ListenerEntry& listener, const SnapshotParts& parts) {
+    const std::size_t configured = listener.routes.size();
+    // The routes must not move once they point to each other.
+    listener.routes.reserve(2 * configured);
+    for (std::size_t i = 0; i < configured; ++i) {
+        RouteEntry& guarded = listener.routes[i];
+        if (guarded.settings->leader_guard.empty()) continue;
+        const auto& settings = snapshot.forwarding_routes.emplace_back(forwarding_route(*guarded.settings));
+        RouteEntry& route =
+            listener.routes.emplace_back(build_route(snapshot, settings, *listener.settings, parts));
+        route.index = snapshot.route_count() - 1;
+        route.forwards = true;
+        route.leader_states = guarded.leader_states;
+        route.guard = guarded.guard;
+        guarded.to_leader = &route;
+        auto& known = listener.leader_states;
+        if (std::find(known.begin(), known.end(), route.leader_states.front()) == known.end())
+            known.push_back(route.leader_states.front());
+    }
+}
+
+bool reads_path(const config::Selector& selector) {
+    return selector.kind == config::Selector::Kind::kPath ||
+           selector.kind == config::Selector::Kind::kSegment;
+}
+
+bool depends_on_path(const Snapshot& snapshot, const RouteEntry& route) {
+    const config::RouteSettings& s = *route.settings;
+    // The prefix "/" matches every spelling of every path.
+    if (!s.match.path.empty() || s.match.path_prefix.size() > 1 || s.rewrite.prefix || s.redirect)
+        return true;
+    if (s.ranges && reads_path(s.ranges->key)) return true;
+    if (route.partition_by != nullptr && reads_path(*route.partition_by)) return true;
+    return std::any_of(route.clusters.begin(), route.clusters.end(), [&](std::uint32_t cluster) {
+        const auto& key = snapshot.clusters[cluster].settings->hash_key;
+        return key && reads_path(*key);
+    });
+}
+
+PathHandling path_handling(const Snapshot& snapshot, const ListenerEntry& listener) {
+    if (!listener.settings->normalize_path) return PathHandling::kUnchanged;
+    if (listener.settings->normalize_path_given) return PathHandling::kNormalized;
+    const bool depends =
+        std::any_of(listener.routes.begin(), listener.routes.end(),
+                    [&](const RouteEntry& route) { return depends_on_path(snapshot, route); });
+    return depends ? PathHandling::kUnambiguous : PathHandling::kUnchanged;
+}
+
+std::shared_ptr<DroppedForwarding> dropped_forwarding(const config::ListenerSettings& listener,
+                                                      const Snapshot* previous) {
+    const ListenerEntry* const had = previous != nullptr ? previous->listener(listener.name) : nullptr;
+    const bool same_trust = had != nullptr && had->settings->trust_forwarded == listener.trust_forwarded &&
+                            had->settings->trusted_networks == listener.trusted_networks;
+    return same_trust ? had->dropped_forwarding : std::make_shared<DroppedForwarding>();
+}
+
+}  // namespace
+
+const ListenerEntry* Snapshot::listener(const std::string& name) const {
+    for (const ListenerEntry& entry : listeners) {
+        if (entry.settings->name == name) return &entry;
+    }
+    return nullptr;
+}
+
+std::shared_ptr<const Snapshot> build_snapshot(config::Settings settings, std::uint64_t generation,
+                                               const SnapshotParts& parts) {
+    Registry& registry = parts.registry;
+    const unsigned workers = parts.workers;
+    auto snapshot = std::make_shared<Snapshot>();
+    snapshot->generation = generation;
+    snapshot->settings = std::move(settings);
+    snapshot->suspended = parts.suspended;
+    snapshot->clusters = build_clusters(snapshot->settings.clusters, parts);
+    snapshot->leader_clusters = leader_clusters(snapshot->settings);
+    for (ClusterEntry& entry : build_clusters(snapshot->leader_clusters, parts))
+        snapshot->clusters.push_back(std::move(entry));
+    snapshot->outcomes =
+        parts.previous != nullptr ? parts.previous->outcomes : std::make_shared<OutcomeTable>();
+    snapshot->outcomes->trim();
+    snapshot->http2 = http2_metrics(registry, workers);
+    auto& connections =
+        registry.gauge("http_downstream_connections", "Open client connections.", {"listener"});
+    for (const auto& listener : snapshot->settings.listeners) {
+        ListenerEntry entry;
+        entry.settings = &listener;
+        entry.limits =
+            std::make_shared<const http::ServerLimits>(limits_of(listener, snapshot->settings, parts));
+        if (listener.tls != tls::Mode::kOff) add_tls_metrics(entry, parts);
+        entry.unrouted = route_metrics(registry, workers, listener.name, "", "");
+        for (unsigned w = 0; w < workers; ++w)
+            entry.connections.push_back(&connections.at({listener.name}, w));
+        for (std::size_t i = 0; i < snapshot->settings.routes.size(); ++i) {
+            const auto& route = snapshot->settings.routes[i];
+            if (route.listener != listener.name) continue;
+            entry.routes.push_back(build_route(*snapshot, route, listener, parts));
+            entry.routes.back().index = i;
+            entry.batches |= route.batch.has_value();
+        }
+        entry.paths = path_handling(*snapshot, entry);
+        index_routes(entry);
+        entry.dropped_forwarding = dropped_forwarding(listener, parts.previous);
+        add_forwarding_routes(*snapshot, entry, parts);
+        entry.unrouted_outcomes =
+            snapshot->outcomes->at({listener.name, std::string(OutcomeTable::kNoRoute)}, workers);
+        for (RouteEntry& route : entry.routes)
+            route.outcomes = snapshot->outcomes->at({listener.name, route.settings->name}, workers);
+        snapshot->listeners.push_back(std::move(entry));
+    }
+    return snapshot;
+}
+
+}  // namespace outrider::proxy

@@ -1,0 +1,54 @@
+#include "config/text/credentials.h"
+
+#include <gtest/gtest.h>
+
+namespace outrider::config::credentials_test {
+namespace {
+
+TEST(Credentials, AreToldByTheFieldsName) {
+    for (const char* name : {"Authorization",
+                             "Proxy-Authorization",
+                             "Cookie",
+                             "set-cookie",
+                             "X-Api-Key",
+                             "X-ApiKey",
+                             "X-Auth",
+                             "X-Auth-Key",
+                             "x_auth",
+                             "X-OAuth",
+                             "X-Access-Key",
+                             "X-AccessKey",
+                             "Private-Key",
+                             "X-Passwd",
+                             "X-Signature",
+                             "X-Session-Id",
+                             "X-Amz-Security-Token",
+                             "Client-Secret",
+                             "X-User-Password",
+                             "X-JWT",
+                             "X-Forwarded-Client-Cert",
+                             "key"}) {
+        EXPECT_TRUE(carries_credentials(name)) << name;
+    }
+    for (const char* name : {"X-Keyboard", "Keep-Alive", "Keywords", "Accept", "Host", "X-Author",
+                             "X-Authored-By", "X-Request-Id", "Content-Type", ""}) {
+        EXPECT_FALSE(carries_credentials(name)) << name;
+    }
+}
+
+TEST(Credentials, CallersAreToldApartByNamesToo) {
+    for (const char* name :
+         {"Authorization", "Cookie", "X-Forwarded-User", "Remote-User", "X-Auth-Request-Email",
+          "X-Consumer-Id", "X-Goog-Authenticated-User-Email", "X-Tenant-Id", "X.Tenant.Id", "Remote~User"}) {
+        EXPECT_TRUE(identifies_caller(name)) << name;
+        EXPECT_FALSE(varies_per_request(name)) << name;
+    }
+    for (const char* name : {"User-Agent", "Accept", "X-Forwarded-For", "X-Request-Id"})
+        EXPECT_FALSE(identifies_caller(name)) << name;
+    for (const char* name :
+         {"Signature", "Signature-Input", "X-Hub-Signature-256", "X-CSRF-Token", "X-XSRF-Token", "X-Nonce"})
+        EXPECT_TRUE(varies_per_request(name)) << name;
+}
+
+}  // namespace
+}  // namespace outrider::config::credentials_test

@@ -1,0 +1,82 @@
+// libpq's connection strings: what /config shows of them, and that no error shows a password.
+#include "config/text/postgres_url.h"
+
+#include <string>
+#include <utility>
+
+#include <gmock/gmock.h>
+#include <gtest/gtest.h>
+
+#include "tests/config/config_helpers.h"
+
+namespace outrider::config::postgres_url_test {
+namespace {
+
+using testing::HasSubstr;
+using testing::Not;
+
+std::string with_store(std::string_view lines) {
+    return file_with_route("name = \"pay\"\ncluster = \"app\"\nidempotency = { store = \"s\" }") +
+           "[store.s]\nkind = \"postgres\"\n" + std::string(lines) + "\n";
+}
+
+TEST(PostgresUrl, HidesEveryPasswordInBothForms) {
+    const std::pair<const char*, const char*> cases[] = {
+        {"postgres://", "postgres://"},
+        {"postgres://me:sesame@db/shop", "user=me password=*** dbname=shop host=db"},
+        {"postgresql://a:1,[::1]:2/shop", "dbname=shop host=a,::1 port=1,2"},
+        {"postgres://me:ses%40a%2Fme@db", "user=me password=*** host=db"},
+        {"postgres://db/?pass%77ord=sesame&user=me@azure", "user=me@azure password=*** host=db"},
+        {"postgres://db?sslpassword=sesame", "host=db sslpassword=***"},
+        {"host=/run/postgresql password = 'open \\' sesame'", "password=*** host=/run/postgresql"},
+        {"dbname='my \\'shop\\'' user=''", "user='' dbname='my \\'shop\\''"}};
+    for (const auto& [text, shown] : cases) {
+        const Result<PostgresUrl> url = parse_postgres_url(text);
+        ASSERT_TRUE(url.ok()) << text << ": " << url.error();
+        EXPECT_EQ(to_string(*url, Secrets::kShow), text);
+        EXPECT_EQ(to_string(*url, Secrets::kHide), shown);
+        EXPECT_EQ(parse_postgres_url(shown)->without_secrets, shown);
+    }
+}
+
+TEST(PostgresUrl, RefusesAMalformedStringWithoutQuotingIt) {
+    const std::pair<const char*, const char*> cases[] = {
+        {"", "expected postgres://"},
+        {"sesame", "expected postgres://"},
+        {"mysql://me:sesame@db/shop?a=b", "expected postgres://"},
+        {"postgres://me:sesame%zz@db", "expected postgres://"},
+        {"password=open sesame", "expected postgres://"},
+        {"postgres://me:open@sesame@db/shop", "%40"},
+        {"postgres://me:1/sesame@db/shop", "%2F"},
+        {"postgres://me:sesame/shop", "port"},
+        {"postgres://me:sesame@db/shop?pool=5", "does not know"}};
+    for (const auto& [text, words] : cases) {
+        const Result<PostgresUrl> url = parse_postgres_url(text);
+        ASSERT_FALSE(url.ok()) << text;
+        EXPECT_THAT(url.error(), HasSubstr(words)) << text;
+        EXPECT_THAT(url.error(), Not(HasSubstr("sesame")));
+    }
+}
+
+TEST(PostgresUrl, AStoreTakesOnlyTheKeysOfItsKind) {
+    check(with_store, {{"", "store.s.url: missing"},
+                       {"url = \"redis://h\"", "store.s.url: expected postgres://"},
+                       {"url = \"host=h\"\noperation_timeout = \"2s\"\nconnect_timeout = \"3s\"", ""},
+                       {"url = \"host=h\"\nprefix = \"p\"", "prefix: only for kind = \"redis\""},
+                       {"url = \"host=h\"\nmax_memory = \"1MiB\"", "max_memory: only for kind"}});
+}
+
+TEST(PostgresUrl, TheShownConfigurationLoadsAgainAndHasNoPassword) {
+    const LoadResult loaded = parse_text(with_store("url = \"${DATABASE_URL}\""),
+                                         {{"DATABASE_URL", "postgres://me:sesame@db/shop"}});
+    ASSERT_TRUE(loaded.settings);
+    const std::string shown = to_toml(*loaded.settings);
+    EXPECT_THAT(shown, HasSubstr("host=db"));
+    EXPECT_THAT(shown, Not(HasSubstr("sesame")));
+    EXPECT_TRUE(parse_text(shown).settings);
+    EXPECT_EQ(parse_text(to_toml(*loaded.settings, Secrets::kShow)).settings.value().stores,
+              loaded.settings->stores);
+}
+
+}  // namespace
+}  // namespace outrider::config::postgres_url_test

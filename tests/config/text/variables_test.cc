@@ -1,0 +1,72 @@
+#include "config/text/variables.h"
+
+#include <filesystem>
+#include <regex>
+
+#include <gmock/gmock.h>
+
+#include "base/bytes.h"
+#include "config/text/source.h"
+
+namespace outrider::config::variables_test {
+namespace {
+
+EnvLookup giving(const std::string& value) {
+    return [value](const std::string&) { return value; };
+}
+
+TEST(Variables, ATextNamesTheVariableInPlaceOfItsValue) {
+    const Variables variables = variables_of("a = 'x-${HOST}'", giving("Db.internal"));
+    EXPECT_EQ(variables.conceal("db.internal:1, 'x-Db.in...' and mydb.internals"),
+              "${HOST}:1, 'x-${HOST}...' and mydb.internals");
+    EXPECT_EQ(variables_of("a = '${N}'", giving("1")).conceal("line 1: '1'"), "line 1: '${N}'");
+    EXPECT_EQ(variables_of("node.name = '${POD}'", giving("ledger-0")).conceal("ledger-0"), "ledger-0");
+}
+
+TEST(Variables, AValueThatTheFilePutsInsideAWordIsFoundThere) {
+    EXPECT_EQ(variables_of("a = 'v${PIN}x'", giving("hunter2")).conceal("route 'vhunter2x'"),
+              "route 'v${PIN}x'");
+}
+
+TEST(Variables, ADiagnosticQuotesTheStringAsItIsWritten) {
+    const LoadResult loaded =
+        parse("[[listener]]\nname = 'in'\nlisten = '127.0.0.1:${PORT}'", "f", giving("x"), "host");
+    EXPECT_THAT(to_string(loaded.diagnostics.at(0)),
+                testing::StartsWith("f:3:10: listener[1].listen: '127.0.0.1:${PORT}' has a bad port"));
+}
+
+// Each string of each example in turn gets a variable, with values that the grammars take apart.
+TEST(Variables, NoDiagnosticHasAPartOfAValue) {
+    const std::regex literal(R"re(= \[?"([^"\n]*)")re");
+    const std::vector<std::string> values{"qzqzq",
+                                          "QZQ ZQ\n",
+                                          "http://qzq.zq/qzq",
+                                          "dns:qzq_!:zqz",
+                                          "kubernetes:QZQ.zq!:zqz",
+                                          "header:qz qz",
+                                          "/qzq/../%71zq?z",
+                                          "it's 'qzq' and qzq' qzq",
+                                          std::string(70, '/') + "qzqzqzqzqzqzqzq qzq"};
+    std::set<std::string> tried;
+    for (const auto& entry : std::filesystem::recursive_directory_iterator(OUTRIDER_EXAMPLES)) {
+        if (entry.path().extension() != ".toml") continue;
+        const std::string file = read_file(entry.path()).value();
+        for (std::sregex_iterator it(file.begin(), file.end(), literal), end; it != end; ++it) {
+            const auto at = static_cast<std::size_t>(it->position(1));
+            const std::size_t line = file.rfind('\n', at) + 1;
+            if (!tried.insert(file.substr(line, at - line)).second) continue;
+            const std::string text = std::string(file).replace(at, it->str(1).size(), "${V}");
+            for (const std::string& value : values) {
+                const EnvLookup env = [&](const std::string& name) {
+                    return name == "V" ? std::optional(value) : std::nullopt;
+                };
+                for (const Diagnostic& found : parse(text, "f", env, "host").diagnostics)
+                    EXPECT_THAT(to_lower(to_string(found)), testing::Not(testing::HasSubstr("zq")));
+            }
+        }
+    }
+    EXPECT_GT(tried.size(), 30U);
+}
+
+}  // namespace
+}  // namespace outrider::config::variables_test

@@ -1,0 +1,146 @@
+#include "control/leadership/handover/status_exchange.h"
+
+#include <gtest/gtest.h>
+
+#include "control/leadership/wire.h"
+
+namespace outrider::leadership::status_exchange_test {
+namespace {
+
+using namespace std::chrono_literals;
+
+constexpr Duration kLease = 2s;
+
+MemberStatus willing() {
+    MemberStatus out;
+    out.may_lead = true;
+    return out;
+}
+
+struct Pair {
+    Instant now{100s};
+    StatusExchange a{"g", {"b"}, kLease, 1};
+    StatusExchange b{"g", {"a"}, kLease, 2};
+
+    // Returns the number of datagrams.
+    int exchange() {
+        for (int count = 0;;) {
+            const auto from_a = a.take_due(now), from_b = b.take_due(now);
+            if (from_a.empty() && from_b.empty()) return count;
+            for (const auto& out : from_a)
+                b.on_message("a", *decode_status_message(encode(out.message)), now), ++count;
+            for (const auto& out : from_b)
+                a.on_message("b", *decode_status_message(encode(out.message)), now), ++count;
+        }
+    }
+};
+
+TEST(StatusExchange, AChangeCostsADatagramItsAcknowledgementAndOneRepeat) {
+    Pair pair;
+    pair.exchange();
+    pair.a.set_status(willing(), pair.now);
+    EXPECT_FALSE(pair.a.delivered());
+    EXPECT_EQ(pair.exchange(), 2);
+    EXPECT_TRUE(pair.a.delivered());
+    EXPECT_EQ(pair.b.statuses().at("a"), willing());
+    pair.now += 40ms;
+    EXPECT_EQ(pair.exchange(), 1);
+    pair.a.set_status(willing(), pair.now);
+    EXPECT_EQ(pair.a.wake_at(), pair.now + kLease / 4);
+}
+
+TEST(StatusExchange, ALostChangeIsSentAgainSoon) {
+    Pair pair;
+    pair.exchange();
+    pair.a.set_status(willing(), pair.now);
+    pair.a.take_due(pair.now);
+    EXPECT_EQ(pair.a.wake_at(), pair.now + 40ms);
+    pair.now += 40ms;
+    pair.exchange();
+    EXPECT_TRUE(pair.b.statuses().at("a").may_lead);
+}
+
+TEST(StatusExchange, ALateDatagramDoesNotReplaceANewerStatus) {
+    Pair pair;
+    const StatusMessage late = pair.a.take_due(pair.now).at(0).message;
+    pair.a.set_status(willing(), pair.now);
+    pair.exchange();
+    pair.b.on_message("a", late, pair.now);
+    EXPECT_TRUE(pair.b.statuses().at("a").may_lead);
+}
+
+TEST(StatusExchange, ARestartedMemberReplacesItsStatusAndGetsTheOthersAtOnce) {
+    Pair pair;
+    pair.a.set_status(willing(), pair.now);
+    pair.exchange();
+    StatusExchange restarted("g", {"b"}, kLease, 3);
+    pair.b.on_message("a", restarted.take_due(pair.now).at(0).message, pair.now);
+    EXPECT_FALSE(pair.b.statuses().at("a").may_lead);
+    EXPECT_FALSE(pair.b.delivered());
+    EXPECT_EQ(pair.b.take_due(pair.now).size(), 1u);
+}
+
+TEST(StatusExchange, ASilentMemberDisappearsAfterALeaseAndDelaysNoDelivery) {
+    Pair pair;
+    pair.exchange();
+    pair.a.set_status(willing(), pair.now);
+    pair.a.take_due(pair.now + kLease - 1ms);
+    EXPECT_EQ(pair.a.statuses().size(), 1u);
+    EXPECT_EQ(pair.a.wake_at(), pair.now + kLease);
+    pair.a.take_due(pair.now + kLease);
+    EXPECT_TRUE(pair.a.statuses().empty());
+    EXPECT_TRUE(pair.a.delivered());
+}
+
+TEST(StatusExchange, IgnoresStrangersAndOtherGroups) {
+    Pair pair;
+    StatusMessage message = pair.a.take_due(pair.now).at(0).message;
+    pair.b.on_message("c", message, pair.now);
+    message.group = "other";
+    pair.b.on_message("a", message, pair.now);
+    EXPECT_TRUE(pair.b.statuses().empty());
+}
+
+TEST(StatusWire, AStatusAndAMessageOfTheElectionAreNeverConfused) {
+    Message message;
+    message.group = message.from = "g";
+    message.lease = kLease;
+    ASSERT_TRUE(decode(encode(message)));
+    EXPECT_FALSE(decode_status_message(encode(message)));
+    EXPECT_FALSE(decode(encode(Pair().a.take_due(Instant{1s}).at(0).message)));
+}
+
+MemberStatus largest_status(std::size_t name_bytes, std::size_t others) {
+    const TransferRequest request{kTokenMax, std::string(name_bytes, 'n'), true, ~0ull};
+    const Position highest{kTokenMax, ~0ull};
+    const MemberSet all{std::vector<std::uint32_t>(others, ~0u)};
+    return {true,
+            kTokenMax,
+            request,
+            TransferReply{request, TransferReply::Stage::kRefused, std::string(kRefusalBytesMax, 'r')},
+            ~0ull,
+            true,
+            Standing{highest, true, true, {kTokenMax, highest, highest}},
+            {std::string(kHostBytesMax, 'h'), 65535, std::string(kNameBytesMax, 'l'), all, all, all, true}};
+}
+
+TEST(StatusWire, TheLargestStatusArrives) {
+    const MemberStatus by_quorum = largest_status(kNodeNameBytesMax, MemberSet::kSizeMax);
+    EXPECT_EQ(decode_status(encode(by_quorum)), by_quorum);
+    const StatusMessage by_datagram{
+        std::string(kNameBytesMax, 'g'), ~0ull, ~0ull, largest_status(kNameBytesMax, 4), ~0ull, ~0ull, true};
+    EXPECT_TRUE(decode_status_message(encode(by_datagram)));
+}
+
+TEST(StatusWire, RefusesWhatIsOutOfBounds) {
+    MemberStatus status;
+    const Position highest{kTokenMax, ~0ull};
+    status.standing = {highest, true, true, {kTokenMax, highest, {kTokenMax - 1, ~0ull}}};
+    EXPECT_EQ(decode_status(encode(status)), status);
+    ++status.standing->position->token;
+    EXPECT_FALSE(decode_status(encode(status)));
+    EXPECT_FALSE(decode_status("no status"));
+}
+
+}  // namespace
+}  // namespace outrider::leadership::status_exchange_test

@@ -1,0 +1,562 @@
+#include "control/leadership/handover/succession.h"
+
+#include <map>
+#include <utility>
+#include <vector>
+
+#include <gtest/gtest.h>
+
+#include "base/random.h"
+
+namespace outrider::leadership::succession_test {
+namespace {
+
+using namespace std::chrono_literals;
+
+constexpr Duration kLease = 5s;
+constexpr Duration kStaleness = 2s;
+constexpr Duration kTick = 10ms;
+
+struct Member {
+    Succession core;
+    Position applied{};
+    ReportedPositions reported{};
+    bool healthy = true;
+    bool responds = true;    // its health checks complete
+    bool replicates = true;  // applies writes at once
+    bool in_checks = true;   // its health checks carry the position
+    bool connected = true;   // exchanges statuses
+    bool polls = true;       // reaches the leader's listener
+    bool forced = false;
+    bool started = false, checking = false;
+    Succession::Decision decision{};
+    MemberStatus status{};
+    int status_changes = 0, checks = 0;
+};
+
+// Members on one clock. A status, a poll and a health check each take one tick. A member that stands wins, if
+// it hears a majority.
+class Group {
+  public:
+    explicit Group(std::size_t voters = 3, std::uint64_t seed = 1) : voters_(voters), random_(seed) {
+        for (const char* name : {"a", "b", "c"})
+            start(name, {});
+        leader = "a";
+    }
+    Member& operator[](const std::string& name) { return members.at(name); }
+    void start(const std::string& name, Position applied) {
+        kill(name);
+        members.emplace(name, Member{Succession({name, kLease, kStaleness, voters_}), applied});
+    }
+    void kill(const std::string& name) {
+        members.erase(name);
+        if (name == leader) end_term();
+    }
+    // An aborted write takes effect, but the sidecar sees no response.
+    Position write(bool aborted = false) {
+        Member& writer = members.at(leader);
+        writer.applied = {token, writer.applied.number + 1};
+        if (!aborted) report(writer);
+        for (auto& [name, member] : members) {
+            if (member.replicates) member.applied = writer.applied;
+        }
+        return writer.applied;
+    }
+    void transfer(const std::string& to = {}, bool force = false) {
+        hand_over = HandOver::kPlanned;
+        request = {token, to, force};
+        refusal.clear();
+    }
+    void drain(HandOver kind = HandOver::kPlanned) {
+        hand_over = kind;
+        members.at(leader).healthy = false;
+    }
+    void run(Duration time) {
+        for (const Instant end = now + time; now < end;)
+            tick();
+    }
+    // Returns how long the hand-over and the election took, or `limit`.
+    Duration settle(Duration limit = 20s) {
+        const Instant began = now;
+        while (now < began + limit && (hand_over || leader.empty()))
+            tick();
+        const Duration took = now - began;
+        tick();
+        return took;
+    }
+
+    std::map<std::string, Member> members;
+    std::string leader, refusal;
+    bool has_statuses = true;
+    Token token = 100;
+    std::optional<HandOver> hand_over;
+    std::optional<TransferRequest> request;
+    Instant now{100s};
+
+  private:
+    static void report(Member& member) {
+        member.reported.latest = member.applied;
+        member.reported.highest = std::max(member.reported.highest, member.applied);
+    }
+    static Position check(Member& member) {
+        if (!member.in_checks || member.applied == Position{}) return {};
+        report(member);
+        member.reported.in_checks = true;
+        return member.applied;
+    }
+    void end_term() {
+        leader.clear();
+        hand_over.reset();
+        request.reset();
+    }
+    void step(const std::string& name, Member& member, const MemberStatuses& all) {
+        if (member.responds && member.checking) member.core.on_checked(check(member), now);
+        member.checking = member.checking && !member.responds;
+        const bool leads = name == leader;
+        if (!leader.empty() && !hand_over && !leads && member.connected && member.polls) {
+            const ReportedPositions& theirs = members.at(leader).reported;
+            if (known_token_ == token)
+                member.core.on_leader_position(theirs.in_checks ? theirs.highest : Position{}, now);
+        }
+        // Regular checks are rare, but precede a member's first step.
+        if (member.responds && (!std::exchange(member.started, true) || now.time_since_epoch() % 1s == 0s) &&
+            !hand_over)
+            check(member);
+        MemberStatuses others = member.connected && has_statuses ? all : MemberStatuses{};
+        others.erase(name);
+        member.decision = member.core.step({.others = others,
+                                            .has_statuses = has_statuses,
+                                            .leader = leader.empty() ? 0 : token,
+                                            .leads = leads,
+                                            .willing = member.healthy,
+                                            .forced = member.forced,
+                                            .hand_over = leads ? hand_over : std::nullopt,
+                                            .quiesced = leads,
+                                            .transfer = leads ? request : std::nullopt,
+                                            .reported = member.reported},
+                                           now);
+        if (member.decision.term_begins_at) member.reported.highest = *member.decision.term_begins_at;
+        member.checking = member.checking || member.decision.checks;
+        member.checks += member.decision.checks;
+        MemberStatus status;
+        status.may_lead = member.healthy;
+        status.knows_positions = member.decision.knows_positions;
+        status.standing = member.decision.standing;
+        member.status_changes += status.standing != member.status.standing;
+        member.status = status;
+    }
+    void tick() {
+        now += kTick;
+        MemberStatuses all;
+        for (const auto& [name, member] : members) {
+            if (member.connected) all[name] = member.status;
+        }
+        std::vector<std::string> candidates;
+        for (auto& [name, member] : members) {
+            step(name, member, all);
+            const bool aside = name == aside_ && now < aside_until_;
+            if (member.decision.stands && member.healthy && member.connected && !aside)
+                candidates.push_back(name);
+        }
+        known_token_ = leader.empty() ? 0 : token;
+        if (leader.empty() && !candidates.empty()) {
+            leader = candidates[random_.next() % candidates.size()];
+            ++token;
+        } else if (hand_over && members.at(leader).decision.releases) {
+            aside_ = leader;
+            aside_until_ = now + 1s;
+            end_term();
+        } else if (hand_over && !members.at(leader).decision.refusal.empty()) {
+            refusal = members.at(leader).decision.refusal;
+            hand_over.reset();
+            request.reset();
+        }
+    }
+
+    const std::size_t voters_;
+    Random random_;
+    Token known_token_ = 0;  // in the previous tick
+    std::string aside_;
+    Instant aside_until_{};
+};
+
+// "a" leads, and all have its write 100.1.
+Group written(std::size_t voters = 3) {
+    Group group(voters);
+    group.run(100ms);
+    group.write();
+    group.run(3 * kStaleness);
+    return group;
+}
+
+// Makes a write that these members do not apply.
+Position write_without(Group& group, std::initializer_list<const char*> names) {
+    for (const char* name : names)
+        group[name].replicates = false;
+    return group.write();
+}
+
+TEST(Succession, CostsAGroupWithoutPositionsNothing) {
+    Group group;
+    group.run(10s);
+    group.transfer();
+    EXPECT_EQ(group.settle(), 2 * kTick);
+    group.kill(group.leader);
+    EXPECT_LE(group.settle(), kTick);
+    for (const auto& [name, member] : group.members) {
+        EXPECT_EQ(member.checks + member.status_changes, 0);
+        EXPECT_EQ(member.decision.wake_at, Instant::max());
+    }
+}
+
+TEST(Succession, PublishesAndChecksNothingWhileALeaderServes) {
+    Group group = written();
+    group["a"].checks = 0;
+    for (int i = 0; i < 1000; ++i, group.run(kTick))
+        group.write();
+    for (const auto& [name, member] : group.members) {
+        EXPECT_EQ(member.checks + member.status_changes, 0);
+        EXPECT_FALSE(member.decision.stands);
+    }
+}
+
+TEST(Succession, TransfersAtOnceToTheMemberWithTheLastPosition) {
+    Group group = written();
+    write_without(group, {"b"});
+    group.transfer();
+    EXPECT_LT(group.settle(), 100ms);
+    EXPECT_EQ(group.leader, "c");
+    EXPECT_FALSE(group["c"].decision.gap);
+}
+
+TEST(Succession, CountsAnAbortedWriteAsTheLastOne) {
+    Group group = written();
+    group["b"].replicates = group["c"].replicates = false;
+    const Position last = group.write(true);
+    group.transfer();
+    group.run(1500ms);
+    EXPECT_EQ(group.leader, "a");
+    group["b"].applied = last;
+    group.settle();
+    EXPECT_EQ(group.leader, "b");
+}
+
+TEST(Succession, RefusesATransferWhenNoMemberCatchesUp) {
+    Group group = written();
+    const Position last = write_without(group, {"b", "c"});
+    group.transfer();
+    EXPECT_EQ(group.settle(), kStaleness + kTick);
+    EXPECT_EQ(group.leader, "a");
+    EXPECT_EQ(group.refusal,
+              "no member reported the last position 100.2 within 2000 ms (b has position 100.1). Repair the "
+              "replication, or accept the loss of writes with --to MEMBER --force");
+    group.run(100ms);
+    for (const auto& [name, member] : group.members)
+        EXPECT_FALSE(member.status.standing);
+
+    group["c"].applied = last;
+    group.transfer("b");
+    group.settle();
+    EXPECT_TRUE(group.refusal.starts_with("b did not report the last position 100.2")) << group.refusal;
+    group.transfer();
+    group.settle();
+    EXPECT_EQ(group.leader, "c");
+}
+
+TEST(Succession, BoundsTheWaitWhateverMaxStalenessIs) {
+    Group group = written();
+    group["a"].core.set_max_staleness(5min);
+    write_without(group, {"b", "c"});
+    group.transfer();
+    EXPECT_EQ(group.settle(), 5s + kTick);
+}
+
+TEST(Succession, TransfersAlthoughTheLeadersOwnCheckHangs) {
+    Group group = written();
+    group["a"].responds = false;
+    group.transfer();
+    EXPECT_LT(group.settle(), kStaleness);
+    EXPECT_NE(group.leader, "a");
+}
+
+TEST(Succession, ASuccessorKeepsStandingWhenTheFormerLeaderWithdrawsItsStatus) {
+    Succession core({"b", kLease, kStaleness, 0});
+    const Position last{100, 1};
+    const Instant now{100s};
+    MemberStatuses others;
+    others["a"].standing = Standing{.position = last, .paused = true, .heard = {100, last, {}}};
+    const Succession::Input input{.others = others, .willing = true, .reported = {last, last, true}};
+    EXPECT_TRUE(core.step(input, now).checks);
+    core.on_checked(last, now);
+    EXPECT_TRUE(core.step(input, now).stands);
+    others["a"].standing.reset();
+    EXPECT_TRUE(core.step(input, now).stands);
+}
+
+TEST(Succession, ReturnsToTheFormerLeaderWhenItsSuccessorFails) {
+    Group group = written();
+    write_without(group, {"b"});
+    group.transfer();
+    while (!group.leader.empty())
+        group.run(kTick);
+    group.kill("c");
+    group.settle();
+    EXPECT_EQ(group.leader, "a");
+}
+
+TEST(Succession, ADrainThatWaitedInVainEndsWithTheMostAdvancedMemberAndAGap) {
+    for (const HandOver kind : {HandOver::kPlanned, HandOver::kUrgent}) {
+        Group group = written();
+        const Position has = write_without(group, {"b"});
+        const Position last = write_without(group, {"c"});
+        group.run(kStaleness / 2);
+        group.drain(kind);
+        const Duration wait = (kind == HandOver::kUrgent ? kUrgentWait : kStaleness) + kLease / 10;
+        const Duration took = group.settle();
+        EXPECT_TRUE(took >= wait && took < wait + 50ms);
+        ASSERT_EQ(group.leader, "c");
+        ASSERT_TRUE(group["c"].decision.gap);
+        EXPECT_EQ(group["c"].decision.gap->position, has);
+        EXPECT_EQ(group["c"].decision.gap->known, last);
+    }
+}
+
+TEST(Succession, ADrainDoesNotWaitWhenNoOtherMemberMayLead) {
+    Group group = written();
+    group["b"].healthy = group["c"].healthy = false;
+    group.drain();
+    group.run(50ms);
+    EXPECT_EQ(group.leader, "");
+}
+
+TEST(Succession, AfterACrashWaitsATenthOfTheLeaseForPositions) {
+    for (const Duration late : {kLease / 10 - 50ms, kLease / 10 + 50ms}) {
+        Group group = written();
+        write_without(group, {"b"});
+        group.run(100ms);
+        group["c"].responds = false;
+        group.kill("a");
+        group.run(late);
+        group["c"].responds = true;
+        group.settle();
+        EXPECT_EQ(group.leader, late < kLease / 10 ? "c" : "b");
+        EXPECT_EQ(group[group.leader].decision.gap.has_value(), group.leader == "b");
+    }
+}
+
+TEST(Succession, AGapEndsWhenTheApplicationCatchesUpButNotWithNewWrites) {
+    for (const bool catches_up : {true, false}) {
+        Group group = written();
+        const Position last = write_without(group, {"b", "c"});
+        group.run(100ms);
+        group.kill("a");
+        group.settle();
+        catches_up ? group[group.leader].applied = last : group.write();
+        group.run(2s);
+        EXPECT_EQ(group[group.leader].decision.gap.has_value(), !catches_up);
+    }
+}
+
+// "b" has 100.1, "c" has 100.2, and both lack the old write 100.3 when "a" dies.
+Group all_stale(std::size_t voters = 3) {
+    Group group = written(voters);
+    write_without(group, {"b"});
+    write_without(group, {"c"});
+    group.run(kStaleness + 500ms);
+    group.kill("a");
+    group.run(2 * kLease);
+    return group;
+}
+
+TEST(Succession, NoStaleMemberStandsUntilOneCatchesUp) {
+    Group group = all_stale();
+    EXPECT_EQ(group.leader, "");
+    for (const auto& [name, member] : group.members) {
+        ASSERT_TRUE(member.decision.deadlock);
+        EXPECT_EQ(member.decision.deadlock->most_advanced, "c");
+        EXPECT_EQ(member.decision.deadlock->known, (Position{100, 3}));
+        EXPECT_LE(member.status_changes, 2);
+    }
+    group["b"].applied = {100, 3};
+    EXPECT_LE(group.settle(), 1100ms);
+    EXPECT_EQ(group.leader, "b");
+    EXPECT_FALSE(group["c"].decision.deadlock);
+}
+
+TEST(Succession, AForcedMemberLeadsAndItsPositionBecomesTheMeasure) {
+    Group group = all_stale(0);
+    group["b"].forced = true;
+    group.settle();
+    ASSERT_EQ(group.leader, "b");
+    EXPECT_TRUE(group["b"].decision.gap);
+    group.run(3 * kStaleness);
+    group.kill("b");
+    group.settle();
+    EXPECT_EQ(group.leader, "c");
+    EXPECT_FALSE(group["c"].decision.gap);
+}
+
+TEST(Succession, AForcedTransferDoesNotWait) {
+    Group group = written();
+    write_without(group, {"b", "c"});
+    group.transfer("b", true);
+    group["b"].forced = true;
+    EXPECT_LT(group.settle(), 100ms);
+    EXPECT_EQ(group.leader, "b");
+    EXPECT_TRUE(group["b"].decision.gap);
+}
+
+TEST(Succession, ARestartedSidecarLearnsFromTheOthersThatItIsStale) {
+    Group group = all_stale();
+    group.start("c", {100, 2});
+    group.run(2 * kLease);
+    group.start("b", {});
+    EXPECT_EQ(group.settle(), 20s);
+    EXPECT_TRUE(group["b"].decision.deadlock);
+}
+
+TEST(Succession, ProtectsTheFirstWriteBeforeTheNextRegularCheck) {
+    Group group;
+    group.run(100ms);
+    write_without(group, {"b"});
+    group.run(100ms);
+    group.kill("a");
+    group.run(2 * kTick);
+    EXPECT_EQ(group.leader, "");
+    group.settle();
+    EXPECT_EQ(group.leader, "c");
+}
+
+TEST(Succession, AnEmptyReplicaThatNeverReachedTheLeaderDoesNotWinAfterACrash) {
+    Group group;
+    group["b"].polls = false;
+    group.run(100ms);
+    write_without(group, {"b"});
+    group.run(3 * kStaleness);
+    group.kill("a");
+    group.settle();
+    EXPECT_EQ(group.leader, "c");
+}
+
+TEST(Succession, AnIdleGroupIsNotBehind) {
+    Group group = written();
+    group.run(1min);
+    group.kill("a");
+    EXPECT_LT(group.settle(), kLease / 10 + 50ms);
+    EXPECT_FALSE(group[group.leader].decision.gap);
+}
+
+TEST(Succession, AColdStartWaitsALeaseForTheMostAdvancedMember) {
+    Group group(0);
+    group.kill("a");
+    group.kill("c");
+    group.start("b", {100, 1});
+    group.run(kLease - 100ms);
+    group.start("c", {100, 2});
+    group.settle();
+    EXPECT_EQ(group.leader, "c");
+}
+
+TEST(Succession, ARestoreFromABackupNeedsForceOnce) {
+    Group group = written();
+    group.write();
+    group.run(3 * kStaleness);
+    for (auto& [name, member] : group.members)
+        member.applied = {100, 1};
+    group.drain(HandOver::kUrgent);
+    EXPECT_EQ(group.settle(), 20s);
+    group["a"].healthy = group["a"].forced = true;
+    group.settle();
+    group["a"].forced = false;
+    group.run(3 * kStaleness);
+    group.transfer();
+    EXPECT_LT(group.settle(), 100ms);
+    EXPECT_NE(group.leader, "a");
+}
+
+TEST(Succession, MembersCompareAgainWhenAPartitionEnds) {
+    Group group = written();
+    write_without(group, {"b"});
+    group["c"].connected = false;
+    group.kill("a");
+    EXPECT_EQ(group.settle(), 20s);
+    group["c"].connected = true;
+    group.settle();
+    EXPECT_EQ(group.leader, "c");
+}
+
+TEST(Succession, WithoutPositionsInHealthChecksRefusesTransfersButSurvivesACrash) {
+    Group group;
+    for (auto& [name, member] : group.members)
+        member.in_checks = false;
+    group.run(100ms);
+    group.write();
+    group.run(3 * kStaleness);
+    group.transfer();
+    group.settle();
+    EXPECT_NE(group.refusal.find("health checks"), std::string::npos) << group.refusal;
+    group.kill("a");
+    EXPECT_LT(group.settle(), kLease / 10 + 50ms);
+}
+
+TEST(Succession, WorksWithoutStatuses) {
+    Group group = written(0);
+    group.has_statuses = false;
+    group.transfer();
+    group.settle();
+    EXPECT_EQ(group.token, 101u);
+}
+
+// Replicas stall and recover, and sidecars restart, between transfers and crashes.
+void run_randomly(std::uint64_t seed) {
+    Random random(seed);
+    Group group(seed % 2 == 0 ? 3 : 0, seed);
+    group.run(100ms);
+    group.write();
+    group.run(2 * kStaleness);
+    for (int round = 0; round < 10; ++round) {
+        for (auto& [name, member] : group.members)
+            member.replicates = random.next() % 3 != 0;
+        const Position old = group.write();
+        const bool long_ago = random.next() % 2 == 0;
+        group.run(long_ago ? kStaleness + 400ms : 50ms);
+        const std::string leader = group.leader;
+        const std::string other = leader == "a" ? "b" : "a";
+        if (random.next() % 3 == 0) group.start(other, group[other].applied);
+        group[other].replicates = random.next() % 2 == 0;
+        const Position last = group.write(random.next() % 2 == 0);
+        Position best;
+        for (const auto& [name, member] : group.members)
+            best = name == leader ? best : std::max(best, member.applied);
+
+        if (random.next() % 2 == 0) {
+            group.transfer();
+            group.settle();
+            ASSERT_EQ(group.leader == leader, best < last);
+            ASSERT_EQ(group[group.leader].applied, last);
+            continue;
+        }
+        group.kill(leader);
+        group.settle(2s);
+        if (!group.leader.empty()) {
+            ASSERT_EQ(group[group.leader].applied, best);
+            ASSERT_TRUE(!long_ago || best >= old);
+            ASSERT_TRUE(best >= old || group[group.leader].decision.gap);
+        } else {
+            ASSERT_LT(best, old);
+        }
+        group.start(leader, last);
+        ASSERT_LT(group.settle(), 20s);
+        group.run(100ms);
+    }
+}
+
+TEST(Succession, InRandomRunsNoTransferLosesAWriteAndNoStaleMemberLeads) {
+    for (std::uint64_t seed = 1; seed <= 40 && !HasFailure(); ++seed) {
+        SCOPED_TRACE("seed " + std::to_string(seed));
+        run_randomly(seed);
+    }
+}
+
+}  // namespace
+}  // namespace outrider::leadership::succession_test

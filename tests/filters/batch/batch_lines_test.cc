@@ -1,0 +1,75 @@
+#include "filters/batch/batch_lines.h"
+
+#include <string_view>
+#include <utility>
+
+#include <gtest/gtest.h>
+
+namespace outrider::policy::batch_lines_test {
+namespace {
+
+using namespace std::string_view_literals;
+using Row = std::pair<std::string_view, std::size_t>;
+
+TEST(JoinableLines, ABodyThatCouldChangeItsNeighbourGoesAlone) {
+    const Row rows[] = {
+        {"a", 1},
+        {"a\r\nb\r\n\r\n", 2},
+        {R"({"a":"b\"c\\"})", 1},
+        {"1,\"two\nlines\"\n", 2},
+        {"1\tback\\\\\n", 1},
+        {"caf\xe9", 1},
+        {"1\tMozilla (X11; Linux)", 1},
+        {"(1,'a');\n", 0},
+        {"(1,'a') ; -- done", 0},
+        {"(1,'a'),; \n", 0},
+        {"", 0},
+        {" \r\n\n", 0},
+        {"1,\"open\n", 0},
+        {"1\tback\\", 0},
+        {"1\tback\\\n", 0},
+        {"1\tback\\\r\n", 0},
+        {"\xef\xbb\xbf{}", 0},
+        {"\x1f\x8b\x08", 0},
+        {"a\0b"sv, 0},
+    };
+    for (const auto& [body, lines] : rows)
+        EXPECT_EQ(joinable_lines(body), lines) << body;
+}
+
+TEST(JoinablePoints, EveryPointNeedsATimestamp) {
+    const Row rows[] = {
+        {"m v=1 1", 1},
+        {"m,t=a v=1,w=2i -1\nm v=2 2\n", 2},
+        {"  m   v=1   1  \n\n", 1},
+        {"# a comment\nm v=1 1", 1},
+        {R"(m\ n,t=a\ b k\ l=1 1)", 1},
+        {R"(m s="a 5 \" b=\\",t="" 1)", 1},
+        {"m v=oops 1", 1},  // the server judges values
+        {"m v=1", 0},
+        {"m v=1 ", 0},
+        {"m v=1 -", 0},
+        {"m v=1 1 1", 0},
+        {"m v=1 1.5", 0},
+        {"m v=1 1\nm v=2\n", 0},
+        {R"(m s="a 5")", 0},
+        {R"(m s="a\" 5")", 0},
+        {R"(m,t=a\ b v=1)", 0},
+        {R"(m\ n 5)", 0},
+        {"# only a comment 1", 0},
+        {"m v=1 1\r\n", 0},  // InfluxDB refuses it
+    };
+    for (const auto& [body, points] : rows)
+        EXPECT_EQ(joinable_points(body), points) << body;
+}
+
+TEST(JoinablePoints, AQuoteThatCouldSwallowTheNextLineGoesAlone) {
+    for (const std::string_view body :
+         {"m s=\"open 6", "m s=x\" 8", "m s=\"a 1\nm s=b\" 2", " m,t=\"a,u=\"b v=1 1",
+          "# a=\"b\nm s=\"c\",t=\" 1", "# a\\\nm v=1 1", "m v=1 1\\"}) {
+        EXPECT_EQ(joinable_points(body), 0u) << body;
+    }
+}
+
+}  // namespace
+}  // namespace outrider::policy::batch_lines_test

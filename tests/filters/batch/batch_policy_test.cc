@@ -1,0 +1,253 @@
+#include "filters/batch/batch_policy.h"
+
+#include <algorithm>
+#include <cstdio>
+#include <map>
+
+#include <gmock/gmock.h>
+#include <gtest/gtest.h>
+
+#include "base/random.h"
+
+namespace outrider::policy::batch_test {
+namespace {
+using namespace std::chrono_literals;
+using testing::ElementsAre;
+using testing::IsEmpty;
+using Arrival = BatchQueue::Arrival;
+using Member = BatchQueue::Member;
+
+const Instant t0{1000s};
+
+Member member(std::uint64_t id, std::uint64_t bytes = 10, std::size_t items = 1) {
+    return {.id = MemberId{id}, .bytes = {bytes}, .items = items};
+}
+void arrive(BatchQueue& queue, std::uint64_t first, std::uint64_t last, Instant now = t0) {
+    for (std::uint64_t id = first; id <= last; ++id) {
+        ASSERT_EQ(queue.arrive(member(id), now), Arrival::kQueued);
+    }
+}
+std::vector<std::uint64_t> next(BatchQueue& queue, Instant now = t0) {
+    std::vector<std::uint64_t> ids;
+    for (const MemberId id : queue.next(now))
+        ids.push_back(static_cast<std::uint64_t>(id));
+    return ids;
+}
+
+TEST(BatchQueue, WithNothingInFlightARequestLeavesAtOnce) {
+    BatchQueue queue({});
+    arrive(queue, 1, 1);
+    EXPECT_THAT(next(queue), ElementsAre(1));
+    EXPECT_THAT(next(queue), IsEmpty());
+}
+
+TEST(BatchQueue, WhileACallIsInFlightTheNextOneFills) {
+    BatchQueue queue({});
+    arrive(queue, 1, 1);
+    next(queue);
+    arrive(queue, 2, 4);
+    EXPECT_THAT(next(queue, t0 + 1h), IsEmpty());
+    EXPECT_EQ(queue.next_deadline(), std::nullopt);
+    queue.finished();
+    EXPECT_THAT(next(queue), ElementsAre(2, 3, 4));
+}
+
+TEST(BatchQueue, LingerIsABoundedWaitFromTheFirstMember) {
+    BatchQueue queue({.items_max = 3, .linger = 5ms});
+    arrive(queue, 1, 1, t0);
+    arrive(queue, 2, 2, t0 + 4ms);
+    EXPECT_THAT(next(queue, t0 + 4999us), IsEmpty());
+    EXPECT_EQ(queue.next_deadline(), t0 + 5ms);
+    EXPECT_THAT(next(queue, t0 + 5ms), ElementsAre(1, 2));
+    arrive(queue, 3, 4, t0 + 6ms);
+    queue.finished();
+    EXPECT_EQ(queue.next_deadline(), t0 + 11ms);
+    arrive(queue, 5, 5, t0 + 7ms);
+    EXPECT_EQ(queue.next_deadline(), std::nullopt) << "it is full";
+    EXPECT_THAT(next(queue, t0 + 7ms), ElementsAre(3, 4, 5));
+}
+
+TEST(BatchQueue, ACallIsBoundedByItemsAndByBytes) {
+    BatchQueue queue({.items_max = 3, .bytes_max = {100}, .in_flight_max = 10});
+    EXPECT_EQ(queue.arrive(member(1, 101), t0), Arrival::kTooLarge);
+    EXPECT_EQ(queue.arrive(member(1, 10, 4), t0), Arrival::kTooLarge);
+    arrive(queue, 1, 5);
+    for (const Member& one : {member(6, 81), member(7, 100), member(8, 1, 2), member(9, 1, 2), member(10)})
+        queue.arrive(one, t0);
+    EXPECT_THAT(next(queue), ElementsAre(1, 2, 3));
+    EXPECT_THAT(next(queue), ElementsAre(4, 5)) << "6 would make it 101 bytes";
+    EXPECT_THAT(next(queue), ElementsAre(6));
+    EXPECT_THAT(next(queue), ElementsAre(7));
+    EXPECT_THAT(next(queue), ElementsAre(8)) << "9 would make it 4 items";
+    EXPECT_THAT(next(queue), ElementsAre(9, 10));
+}
+
+TEST(BatchQueue, SoManyCallsRunAtOnceAsInFlightMaxSays) {
+    BatchQueue queue({.in_flight_max = 2});
+    for (std::uint64_t id = 1; id <= 2; ++id) {
+        arrive(queue, id, id);
+        EXPECT_THAT(next(queue), ElementsAre(id));
+    }
+    arrive(queue, 3, 5);
+    EXPECT_THAT(next(queue, t0 + 1h), IsEmpty());
+    queue.finished();
+    EXPECT_THAT(next(queue), ElementsAre(3, 4, 5));
+}
+
+TEST(BatchQueue, AtItsBoundItSaysNoAndDoesNotLinger) {
+    BatchQueue queue({.linger = 1s, .waiting_max = 2});
+    arrive(queue, 1, 2);
+    EXPECT_EQ(queue.arrive(member(3), t0), Arrival::kFull);
+    queue.leave(MemberId{1});
+    EXPECT_EQ(queue.arrive(member(3), t0), Arrival::kQueued);
+    EXPECT_THAT(next(queue), ElementsAre(2, 3));
+}
+
+TEST(BatchQueue, TheHalvesOfARefusedCallGoFirstApartAndWithoutLinger) {
+    BatchQueue queue({.linger = 1s, .in_flight_max = 10});
+    arrive(queue, 9, 9);
+    queue.return_in_halves(std::vector{member(1), member(2), member(3), member(4), member(5)});
+    EXPECT_THAT(next(queue), ElementsAre(1, 2));
+    queue.return_in_halves(std::vector{member(1), member(2)});
+    EXPECT_THAT(next(queue), ElementsAre(1));
+    EXPECT_THAT(next(queue), ElementsAre(2));
+    EXPECT_THAT(next(queue), ElementsAre(3, 4, 5));
+    EXPECT_THAT(next(queue), IsEmpty());
+    EXPECT_THAT(next(queue, t0 + 1s), ElementsAre(9));
+}
+
+TEST(BatchQueue, OneBadMemberAmong64IsAloneWithin13Calls) {
+    for (std::uint64_t bad = 1; bad <= 64; ++bad) {
+        BatchQueue queue({});
+        arrive(queue, 1, 64);
+        std::size_t calls = 0;
+        std::size_t accepted = 0;
+        for (auto call = next(queue); !call.empty(); call = next(queue)) {
+            ++calls;
+            queue.finished();
+            if (std::count(call.begin(), call.end(), bad) == 0) {
+                accepted += call.size();
+            } else if (call.size() > 1) {
+                std::vector<Member> members;
+                for (const std::uint64_t id : call)
+                    members.push_back(member(id));
+                queue.return_in_halves(members);
+            }
+        }
+        EXPECT_EQ(accepted, 63u);
+        EXPECT_EQ(calls, 13u);
+    }
+}
+
+TEST(BatchQueue, EachLeavesOnceInOrderWithinTheBounds) {
+    for (std::uint64_t seed = 1; seed <= 50; ++seed) {
+        SCOPED_TRACE(seed);
+        Random random{seed};
+        const BatchLimits limits{.items_max = 1 + random.below(8),
+                                 .bytes_max = {200},
+                                 .linger = Duration(random.below(3) * 1'000'000),
+                                 .in_flight_max = 1 + random.below(3),
+                                 .waiting_max = 30};
+        BatchQueue queue(limits);
+        std::map<MemberId, Member> waiting;
+        std::uint64_t next_id = 1;
+        MemberId last_sent{};
+        Instant now = t0;
+        for (int step = 0; step < 2'000; ++step) {
+            now += Duration(random.below(500'000));
+            const std::uint64_t what = random.below(10);
+            if (what < 6) {
+                const Member m = member(next_id++, random.below(210), 1 + random.below(3));
+                const auto arrival = queue.arrive(m, now);
+                EXPECT_EQ(arrival == Arrival::kTooLarge, m.bytes.value > 200 || m.items > limits.items_max);
+                if (arrival == Arrival::kQueued) waiting[m.id] = m;
+            } else if (what < 7 && !waiting.empty()) {
+                queue.leave(waiting.begin()->first);
+                waiting.erase(waiting.begin());
+            } else if (queue.calls_in_flight() != 0) {
+                queue.finished();
+            }
+            for (auto call = queue.next(now); !call.empty(); call = queue.next(now)) {
+                std::uint64_t bytes = 0;
+                std::size_t items = 0;
+                for (const MemberId id : call) {
+                    ASSERT_GT(id, last_sent);
+                    last_sent = id;
+                    bytes += waiting.at(id).bytes.value;
+                    items += waiting.at(id).items;
+                    waiting.erase(id);
+                }
+                ASSERT_LE(items, limits.items_max);
+                ASSERT_LE(bytes, 200u);
+            }
+            ASSERT_EQ(queue.waiting(), waiting.size());
+            ASSERT_LE(queue.calls_in_flight(), limits.in_flight_max);
+            const auto deadline = queue.next_deadline();
+            ASSERT_TRUE(!deadline || *deadline > now) << "what is due has left";
+            ASSERT_TRUE(waiting.empty() || deadline || queue.calls_in_flight() == limits.in_flight_max)
+                << "no member waits without a reason";
+        }
+    }
+}
+
+// Clients in a closed loop against an application that works on one call after the other.
+struct Rate {
+    double responses_per_second = 0;
+    double p50_ms = 0;
+};
+Rate closed_loop(std::size_t clients, BatchLimits limits, Duration fixed, Duration each) {
+    BatchQueue queue(limits);
+    std::vector<Duration> asked(clients);
+    std::vector<double> latencies;
+    Duration now{};
+    std::deque<std::pair<Duration, std::vector<MemberId>>> running;
+    Duration free_at{};
+    const auto ask = [&](MemberId client) {
+        asked[static_cast<std::size_t>(client)] = now;
+        queue.arrive({.id = client, .bytes = {100}}, t0 + now);
+    };
+    const auto send = [&] {
+        for (auto call = queue.next(t0 + now); !call.empty(); call = queue.next(t0 + now)) {
+            free_at = std::max(free_at, now) + fixed + each * static_cast<int>(call.size());
+            running.emplace_back(free_at, call);
+        }
+    };
+    for (std::size_t i = 0; i < clients; ++i) {
+        ask(MemberId{i});
+        send();
+    }
+    while (now < 10s) {
+        now = running.front().first;
+        const std::vector<MemberId> call = std::move(running.front().second);
+        running.pop_front();
+        queue.finished();
+        for (const MemberId client : call) {
+            latencies.push_back(seconds_of(now - asked[static_cast<std::size_t>(client)]) * 1e3);
+            ask(client);
+        }
+        send();
+    }
+    const auto middle = latencies.begin() + static_cast<std::ptrdiff_t>(latencies.size() / 2);
+    std::nth_element(latencies.begin(), middle, latencies.end());
+    return {.responses_per_second = static_cast<double>(latencies.size()) / seconds_of(now),
+            .p50_ms = *middle};
+}
+
+TEST(BatchSimulation, ACallThatCostsAMillisecondIsSharedByMany) {
+    const BatchLimits unbatched{.items_max = 1};
+    for (const std::size_t clients : {std::size_t{1}, std::size_t{64}, std::size_t{256}}) {
+        const Rate one = closed_loop(clients, unbatched, 1ms, 2us);
+        const Rate many = closed_loop(clients, {}, 1ms, 2us);
+        std::printf("%3zu clients: unbatched %7.0f/s p50 %6.2f ms   batched %7.0f/s p50 %6.2f ms\n", clients,
+                    one.responses_per_second, one.p50_ms, many.responses_per_second, many.p50_ms);
+        if (clients == 1) {
+            EXPECT_LE(many.p50_ms, 1.05 * one.p50_ms);
+        }
+        if (clients > 1) {
+            EXPECT_GE(many.responses_per_second, 10 * one.responses_per_second);
+        }
+    }
+}
+
+}  // namespace
+}  // namespace outrider::policy::batch_test

@@ -1,0 +1,55 @@
+// Tests how few candidates a search has. tests/proxy/snapshot/routing_test.cc tests that it misses none.
+#include "filters/routing/route_index.h"
+
+#include <string>
+#include <vector>
+
+#include <gtest/gtest.h>
+
+namespace outrider::policy::route_index_test {
+namespace {
+
+using Numbers = std::vector<std::uint32_t>;
+
+Numbers candidates(const RouteIndex& index, const std::string& host, const std::string& path) {
+    Numbers out;
+    index.first(host, path, [&](std::uint32_t route) {
+        out.push_back(route);
+        return false;
+    });
+    return out;
+}
+
+TEST(RouteIndex, OffersOneOfAThousandPathsOrHosts) {
+    RouteIndex paths;
+    RouteIndex hosts;
+    RouteIndex wildcards;
+    for (std::uint32_t i = 0; i < 1000; ++i) {
+        paths.add(i, "", "/api/v1/s" + std::to_string(i));
+        hosts.add(i, "t" + std::to_string(i) + ".example.com", "/api/");
+        wildcards.add(i, "*.t" + std::to_string(i) + ".example.com", "");
+    }
+    for (std::uint32_t i = 0; i < 1000; ++i) {
+        const std::string n = std::to_string(i);
+        EXPECT_EQ(candidates(paths, "any", "/api/v1/s" + n + "/x"), Numbers{i});
+        EXPECT_EQ(candidates(hosts, "T" + n + ".Example.com", "/api/x"), Numbers{i});
+        EXPECT_EQ(candidates(wildcards, "a.b.t" + n + ".example.com", "/x"), Numbers{i});
+    }
+    EXPECT_EQ(candidates(paths, "any", "/api/v1/other"), Numbers{});
+}
+
+TEST(RouteIndex, TheFirstRouteWinsOverTheLongest) {
+    RouteIndex index;
+    index.add(0, "", "/a/b");
+    index.add(1, "", "/a");
+    index.add(2, "h", "/a/c");
+    index.add(3, "", "");
+    const auto all = [](std::uint32_t) { return true; };
+    EXPECT_EQ(index.first("h", "/a/b", all), 0u);
+    EXPECT_EQ(index.first("h", "/a/c", all), 1u);
+    EXPECT_EQ(index.first("h", "*", all), 3u);
+    EXPECT_EQ(RouteIndex().first("h", "/", all), RouteIndex::kNone);
+}
+
+}  // namespace
+}  // namespace outrider::policy::route_index_test

@@ -1,0 +1,103 @@
+#include "proxy/health/health_detector.h"
+
+#include <string>
+
+#include <gtest/gtest.h>
+
+namespace outrider::policy::health_detector_test {
+namespace {
+using namespace std::chrono_literals;
+
+// Feeds "+" and "-", and writes what healthy() is after each: "H" or "u".
+std::string health_after(HealthDetector& detector, const std::string& results) {
+    std::string out;
+    for (const char result : results) {
+        result == '+' ? detector.on_success() : detector.on_failure();
+        out += detector.healthy() ? 'H' : 'u';
+    }
+    return out;
+}
+
+TEST(HealthDetector, IsHealthyButUnknownBeforeTheFirstResult) {
+    HealthDetector detector(HealthLimits{});
+    EXPECT_TRUE(detector.healthy());
+    EXPECT_FALSE(detector.known());
+    EXPECT_EQ(health_after(detector, "+"), "H");
+    EXPECT_TRUE(detector.known());
+}
+
+TEST(HealthDetector, CountsResultsInARow) {
+    const struct {
+        const char* results;
+        const char* healthy;
+        std::uint32_t unhealthy_after = 3;
+        std::uint32_t healthy_after = 2;
+    } rows[] = {
+        {"+---", "HHHu"},
+        {"+--+--+", "HHHHHHH"},
+        {"-", "u"},
+        {"-+", "uH"},
+        {"+----+", "HHHuuu"},
+        {"+----+-+-++", "HHHuuuuuuuH"},
+        {"-+---", "uHHHu"},
+        {"+-+", "HuH", 1, 1},
+        {"-+", "uH", 1, 1},
+        {"+---++++", "HHHuuuuH", 3, 4},
+        {"+-------------", "HHHHHHHHHHuuuu", 10, 2},
+    };
+    for (const auto& row : rows) {
+        HealthDetector detector({.unhealthy_after = row.unhealthy_after, .healthy_after = row.healthy_after});
+        EXPECT_EQ(health_after(detector, row.results), row.healthy) << row.results;
+    }
+}
+
+TEST(HealthDetector, TheFirstSuccessOfAProcessCountsAlone) {
+    HealthDetector detector({.unhealthy_after = 3, .healthy_after = 5});
+    detector.on_failure();  // the application starts later
+    detector.on_failure(true);
+    EXPECT_FALSE(detector.healthy() || detector.has_passed());
+    EXPECT_EQ(health_after(detector, "+"), "H");
+    EXPECT_TRUE(detector.has_passed());
+
+    detector.on_refused();
+    EXPECT_FALSE(detector.healthy() || detector.has_passed());
+    EXPECT_EQ(health_after(detector, "+"), "H");
+
+    // A process that hangs and comes back has to prove itself. Its successor does not.
+    EXPECT_EQ(health_after(detector, "---+"), "HHuu");
+    detector.on_failure(true);
+    EXPECT_EQ(health_after(detector, "+"), "H");
+}
+
+TEST(HealthDetector, AnEndpointThatIsOutIsAskedAfterATenthOfThatTime) {
+    EXPECT_EQ(return_wait(0s, 2s), 20ms);
+    EXPECT_EQ(return_wait(2s, 2s), 200ms);
+    EXPECT_EQ(return_wait(1h, 2s), 2s);
+    EXPECT_EQ(return_wait(0s, 10ms), 10ms);
+}
+
+TEST(HealthDetector, NewLimitsKeepTheHealthAndApplyToTheNextResult) {
+    HealthDetector detector({.unhealthy_after = 10});
+    EXPECT_EQ(health_after(detector, "+-----"), "HHHHHH");
+    detector.configure({.unhealthy_after = 3});
+    EXPECT_TRUE(detector.healthy());
+    EXPECT_EQ(health_after(detector, "-"), "u");
+    detector.configure({.healthy_after = 1});
+    EXPECT_FALSE(detector.healthy());
+    EXPECT_EQ(health_after(detector, "+"), "H");
+}
+
+TEST(HealthDetector, ProbeWaitsStayInTheirBounds) {
+    for (std::uint64_t seed = 0; seed < 1000; ++seed) {
+        Random random(seed);
+        const Duration wait = probe_wait(2s, random);
+        EXPECT_GE(wait, 1600ms) << "seed " << seed;
+        EXPECT_LE(wait, 2s) << "seed " << seed;
+        EXPECT_LE(first_probe_wait(2s, random), 100ms) << "seed " << seed;
+        EXPECT_LE(first_probe_wait(10ms, random), 10ms) << "seed " << seed;
+        EXPECT_GE(first_probe_wait(10ms, random), 0ms) << "seed " << seed;
+    }
+}
+
+}  // namespace
+}  // namespace outrider::policy::health_detector_test
