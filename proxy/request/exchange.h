@@ -18,7 +18,7 @@
 
 namespace outrider::proxy {
 
-// Linked puts an exchange into Worker::uploads() while its body arrives, or into
+// Linked puts an exchange into WorkerContext::uploads() while its body arrives, or into
 // WorkerContext::detached_exchanges().
 class Exchange final : public http::RequestHandler, public Linked, private ResponseSink, private Timer {
   public:

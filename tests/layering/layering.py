@@ -6,53 +6,75 @@ a rule.
 
 Rules:
   layer   a file includes only what its layer may include (LAYERS below)
+  cycle   no layer of LAYERS may include itself by way of others
+  pure    a file of the namespace outrider::policy includes only pure parts of base, and other such files
   uv      uv_* and <uv.h> stand only under base/uv
   nghttp2 nghttp2_* stands only under base/http2
   ssl     SSL_* stands only under base/tls
   clock   only base/uv reads a clock; everything else is handed the time
   sleep   no test sleeps
-  word    names and comments use the field's words (WORDS below)
   columns a line has at most 110 columns, unless a long string literal is the cause
   allow   an exception in ALLOWED that nothing needs any more
 """
 
+import graphlib
 import os
 import re
 import sys
 from typing import Dict, Iterator, List, NamedTuple, Sequence, Set, Tuple
 
-BASE = ("base", "base/tls", "base/uv", "base/http", "base/http1", "base/http2")
+PURE_BASE = ("base", "base/json", "base/metrics")
+BASE = (*PURE_BASE, "base/tls", "base/uv", "base/http", "base/http1", "base/http2")
 ALL = ("*",)
+
+
+def folders(parent: str, names: str) -> Tuple[str, ...]:
+    """'.' stands for the parent itself."""
+    return tuple(os.path.normpath(f"{parent}/{name}") for name in names.split())
+
+
+def in_order(layers: Sequence[str], *below: str) -> Dict[str, Sequence[str]]:
+    """Each of the layers may include those before it, and everything in `below`."""
+    return {layer: (*below, *layers[:i]) for i, layer in enumerate(layers)}
+
+
+CONFIG = folders("config", "text settings rules .")
+FILTERS = folders("filters", "retry limits routing . batch collapse")
+STORES = folders("filters/idempotency", ". shared local redis postgres")
+LEADERSHIP = folders("control/leadership", ". handover exec")
+PROXY = folders("proxy", "failure telemetry kubernetes health snapshot discovery upstream leadership gossip "
+                "rollout request layers server admin")
 
 # Layer -> the layers it may include besides itself. The longest prefix of a file's path decides, so that
 # base/uv/loop.cc is of base/uv, and base/units.h of base (which is pure: it knows nothing below it).
 LAYERS: Dict[str, Sequence[str]] = {
-    "base": (), "base/tls": ("base",), "base/uv": ("base", "base/tls"), "base/http": ("base", "base/uv"),
-    "base/http1": ("base", "base/uv", "base/http"), "base/http2": BASE, "base/wal": ("base",),
-    "base/page": ("base",),
-    "config": ("base", "base/tls"), "control/raft": ("base",), "filters/policy": ("base",),
-    "filters/idempotency/rules": ("base",),
-    "filters": (*BASE, "config", "filters/idempotency/rules", "filters/policy"),
-    "filters/idempotency": (*BASE, "base/wal", "config", "filters/idempotency/rules", "filters/policy"),
-    "proxy": (*BASE, "base/page", "base/wal", "config", "control/client", "control/kubernetes",
-              "control/leadership", "control/mesh", "control/proto", "filters", "filters/idempotency",
-              "control/rollout", "control/swim", "filters/idempotency/rules", "filters/policy"),
-    "control/mesh": BASE, "control/swim": ("base", "control/proto"), "control/proto": (),
-    "control/store": ("base",), "control/leadership": ("base", "control/proto"),
-    "control/rollout": ("base", "control/store"), "control/kubernetes": ("base",),
-    "control/api": ("base", "base/http", "control/proto", "control/store"),
-    "control/client": (*BASE, "control/proto", "control/store", "control/api", "control/rollout"),
-    "control/node": (*BASE,
-                     "base/page", "base/wal", "config", "control/api", "control/page", "control/proto",
-                     "control/raft", "control/store"),
+    "base": (), "base/json": ("base",), "base/metrics": ("base",), "base/page": ("base",),
+    "base/wal": ("base",), "base/tls": ("base",), "base/uv": (*PURE_BASE, "base/tls"),
+    "base/http": (*PURE_BASE, "base/uv"), "base/http1": (*PURE_BASE, "base/uv", "base/http"),
+    "base/http2": BASE,
+    **in_order(CONFIG, "base", "base/tls"),
+    "filters/idempotency/rules": PURE_BASE,
+    **in_order(FILTERS, *BASE, *CONFIG, "filters/idempotency/rules"),
+    **in_order(STORES, *BASE, *CONFIG, "base/wal", "filters/idempotency/rules"),
+    "control/proto": (), "control/raft": ("base",), "control/store": ("base",),
+    "control/kubernetes": ("base",), "control/mesh": BASE, "control/swim": ("base", "control/proto"),
+    **in_order(LEADERSHIP, "base", "control/proto"),
+    "control/rollout": (*PURE_BASE, "control/store"),
     "control/page": ("base", "base/page", "control/rollout"),
-    "cli": (*BASE, "base/wal", "config", "control/client", "control/node", "control/proto",
-            "filters", "filters/policy", "proxy", "cli/demo/ledger", "cli/inject", "control/rollout",
-            "control/leadership"),
-    "cli/inject": ("base", "config"),
+    "control/api": ("base", "base/http", "control/proto", "control/store"),
+    "control/client": (*BASE, *folders("control", "proto store api rollout")),
+    "control/node": (*BASE, *CONFIG, "base/page", "base/wal",
+                     *folders("control", "api page proto raft store")),
+    **in_order(PROXY, *BASE, *CONFIG, *FILTERS, *STORES, *LEADERSHIP, "base/page", "base/wal",
+               "filters/idempotency/rules", *folders("control", "client kubernetes mesh proto rollout swim")),
+    "cli": (*BASE, *CONFIG, *FILTERS, *LEADERSHIP, *PROXY, "base/wal", "cli/demo/ledger", "cli/inject",
+            *folders("control", "client node proto rollout")),
+    "cli/inject": ("base", *CONFIG),
     # The demo's application and the bench's peers are programs of their own beside the proxy.
     "cli/demo/ledger": BASE, "bench": BASE, "tests": ALL, "integration": ALL,
 }
+# The features in filters/ and proxy/ keep their pure decisions in this namespace, beside their shells.
+PURE = re.compile(r"^namespace outrider::policy\b", re.M)
 UV_FOLDER = "base/uv"
 UV_TESTS = "tests/base/uv"  # drives a loop to test what stands on it
 CLOCK_FOLDERS = ("base/uv", "tests", "integration", "bench")
@@ -63,28 +85,6 @@ ALLOWED: Dict[Tuple[str, str], str] = {
     ("tests/sim/proxy/system.cc", "uv"): "it defines libuv's functions for the simulator",
 }
 
-# A word that the code must not use -> what to write. String literals are exempt, because some are formats.
-WORDS = {
-    "answer(?:s|ed|ing)?(?! section)|unanswered": "response, respond, reply or result",
-    "rid(?:e|es|ers?|ing)|rode": "pipelined request",
-    "careful": "no_implicit_retry",
-    "safe to repeat": "retryable",
-    "verdicts?": "status, result or decision",
-    "trouble": "error or violation",
-    "give up|giv(?:es|en) up": "cancel",
-    "orphans?": "detached request",
-    "under way": "in flight",
-    "patience": "timeout or delay",
-    "lets? go": "release",
-    "founding": "bootstrap",
-    "greeting": "handshake",
-    "surroundings": "environment",
-    "farewell|fate|namesake|twin": "a word that says what happens",
-    "somebody|nobody|whoever": "the subject's name",
-    "anew": "again",
-    r"k(?: [a-z0-9]+)+ (?:most|least)(?! [a-z])": "Max or Min",
-}
-WORD = re.compile("|".join(rf"\b({word})\b" for word in WORDS))
 COLUMNS_MAX = 110
 
 EXTENSIONS = (".h", ".hh", ".hpp", ".c", ".cc", ".cpp")
@@ -138,14 +138,13 @@ def under(path: str, folder: str) -> bool:
 
 def layer_of(path: str) -> str:
     """The layer whose folder holds this path, '' when the table has none."""
-    folders = [folder for folder in LAYERS if under(path, folder)]
-    return max(folders, key=len, default="")
+    return max((folder for folder in LAYERS if under(path, folder)), key=len, default="")
 
 
 def sources(root: str) -> Iterator[str]:
-    for folder, folders, files in os.walk(root):
+    for folder, below, files in os.walk(root):
         top = folder == root
-        folders[:] = sorted(f for f in folders if f not in SKIPPED and not (top and f.startswith("build-")))
+        below[:] = sorted(f for f in below if f not in SKIPPED and not (top and f.startswith("build-")))
         for file in sorted(files):
             if file.endswith(EXTENSIONS):
                 yield os.path.relpath(os.path.join(folder, file), root).replace(os.sep, "/")
@@ -159,6 +158,24 @@ def included_path(root: str, file: str, name: str) -> str:
     return os.path.normpath(name).replace(os.sep, "/")
 
 
+def read(root: str, file: str) -> str:
+    with open(os.path.join(root, file), encoding="utf-8", errors="replace") as stream:
+        return stream.read()
+
+
+def is_pure(root: str, file: str) -> bool:
+    return os.path.exists(os.path.join(root, file)) and PURE.search(read(root, file)) is not None
+
+
+def cycle_in(layers: Dict[str, Sequence[str]]) -> List[str]:
+    """The layers of one cycle, or nothing."""
+    try:
+        graphlib.TopologicalSorter({layer: set(may) - {layer} for layer, may in layers.items()}).prepare()
+    except graphlib.CycleError as error:
+        return error.args[1]
+    return []
+
+
 def check_style(file: str, text: str) -> Iterator[Violation]:
     def drop_literal(match: "re.Match[str]") -> str:
         kept = match.lastgroup in ("comment", "separator")
@@ -167,15 +184,10 @@ def check_style(file: str, text: str) -> Iterator[Violation]:
     for number, line in enumerate(TOKEN.sub(drop_literal, text).split("\n"), 1):
         if len(line) > COLUMNS_MAX:
             yield Violation(file, number, "columns", f"the line has {len(line)} columns")
-        words = re.sub(r"_|(?<=[a-z0-9])(?=[A-Z])|(?<=[A-Z])(?=[A-Z][a-z])", " ", line).lower()
-        for match in WORD.finditer(words):
-            instead = list(WORDS.values())[match.lastindex - 1]
-            yield Violation(file, number, "word", f"uses '{match.group()}'; write {instead}")
 
 
 def check_file(root: str, file: str) -> Iterator[Violation]:
-    with open(os.path.join(root, file), encoding="utf-8", errors="replace") as stream:
-        text = stream.read()
+    text = read(root, file)
 
     def at(position: int) -> int:
         return text.count("\n", 0, position) + 1
@@ -186,17 +198,21 @@ def check_file(root: str, file: str) -> Iterator[Violation]:
         yield Violation(file, 1, "layer",
                         "this folder is no layer yet: give it a row in tests/layering/layering.py")
     may = {layer, *LAYERS.get(layer, ())}
+    pure = "*" not in may and PURE.search(text) is not None
     for match in INCLUDE.finditer(blank(text, literals=False)):
         quoted, name = match.group(1) == '"', match.group(2)
         if name == "uv.h" or (not quoted and name.startswith("uv/")):
             if not under(file, UV_FOLDER) and not under(file, UV_TESTS):
                 yield Violation(file, at(match.start(1)), "uv", f"includes {name} outside {UV_FOLDER}")
             continue
-        target = layer_of(included_path(root, file, name) if quoted else name)
+        path = included_path(root, file, name) if quoted else name
+        target = layer_of(path)
         if layer and target and target not in may and "*" not in may:
             allowed = ", ".join(sorted(may - {layer})) or "nothing else"
             yield Violation(file, at(match.start(1)), "layer",
                             f"{layer} includes {name} of {target}; it may include {allowed}")
+        elif pure and target and target not in PURE_BASE and not is_pure(root, path):
+            yield Violation(file, at(match.start(1)), "pure", f"is pure, but includes {name}, which is not")
 
     code = blank(text, literals=True)
     if not under(file, UV_FOLDER) and not under(file, UV_TESTS):
@@ -222,6 +238,8 @@ def check(root: str, allowed: Dict[Tuple[str, str], str]) -> Tuple[int, List[Vio
     files = 0
     used: Set[Tuple[str, str]] = set()
     found: List[Violation] = []
+    if cycle := cycle_in(LAYERS):
+        found.append(Violation("tests/layering/layering.py", 1, "cycle", " -> ".join(cycle)))
     for file in sources(root):
         files += 1
         for violation in check_file(root, file):

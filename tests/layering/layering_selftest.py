@@ -22,14 +22,6 @@ def rules(files: Dict[str, str], **options) -> List[str]:
 
 
 class Style(unittest.TestCase):
-    def test_an_old_word_is_caught_in_names_and_comments(self):
-        for code in ["void on_answer();", "bool MayRide();", "// Nobody waits.", "int kQueueMost = 1;"]:
-            with self.subTest(code):
-                self.assertEqual(["base/a.cc:1: word"], rules({"base/a.cc": code + "\n"}))
-
-    def test_literals_and_longer_words_pass(self):
-        self.assertEqual([], rules({"base/a.cc": 'void override_ANewOne(auto key = "answer");\n'}))
-
     def test_a_long_comment_is_caught(self):
         self.assertEqual(["base/a.cc:1: columns"], rules({"base/a.cc": "// " + "a" * 108 + "\n"}))
 
@@ -41,11 +33,11 @@ class Layers(unittest.TestCase):
             "base/uv/loop.cc": '#include "base/uv/loop.h"\n#include "base/time.h"\n#include <uv.h>\n',
             "base/http/codec.cc": '#include "base/uv/loop.h"\n#include <llhttp.h>\n', "config/load.cc":
             '#include "config/settings/settings.h"\n#include "base/units.h"\n#include <toml++/toml.h>\n',
-            "filters/policy/limit.cc": '#include "filters/policy/limit.h"\n#include "base/time.h"\n',
-            "filters/limit.cc": '#include "filters/policy/limit.h"\n#include "base/http/message.h"\n',
+            "filters/limits/limit.cc": '#include "filters/limits/limit.h"\n#include "base/time.h"\n',
+            "filters/limit.cc": '#include "filters/limits/limit.h"\n#include "base/http/message.h"\n',
             "proxy/request/router.cc": '#include "filters/chain.h"\n#include "config/settings/settings.h"\n',
-            "cli/main.cc": '#include "proxy/router.h"\n#include "cli/demo/ledger/ledger.h"\n',
-            "tests/proxy/router_test.cc": '#include "proxy/router.h"\n#include "tests/fake.h"\n',
+            "cli/main.cc": '#include "proxy/request/router.h"\n#include "cli/demo/ledger/ledger.h"\n',
+            "tests/proxy/router_test.cc": '#include "proxy/request/router.h"\n#include "tests/fake.h"\n',
         }))
 
     def test_each_arrow_that_points_up_is_caught(self):
@@ -57,26 +49,27 @@ class Layers(unittest.TestCase):
                 ("base/uv/loop.cc", "config/settings/settings.h"),
                 ("base/http/codec.cc", "filters/chain.h"),
                 ("config/load.cc", "base/uv/loop.h"),
-                ("config/load.cc", "proxy/router.h"),
-                ("filters/policy/limit.cc", "base/uv/loop.h"),
-                ("filters/policy/limit.cc", "base/http/message.h"),
-                ("filters/policy/limit.cc", "config/settings/settings.h"),
-                ("filters/policy/limit.cc", "filters/chain.h"),
-                ("filters/limit.cc", "proxy/router.h"),
+                ("config/load.cc", "proxy/request/router.h"),
+                ("filters/limits/limit.cc", "filters/chain.h"),
+                ("config/text/syntax.cc", "config/settings/settings.h"),
+                ("config/rules/route.cc", "config/load.h"),
+                ("proxy/request/call.cc", "proxy/layers/relay.h"),
+                ("proxy/server/server.cc", "proxy/admin/admin.h"),
+                ("filters/limit.cc", "proxy/request/router.h"),
                 ("proxy/request/router.cc", "cli/main.h"),
                 ("proxy/request/router.cc", "tests/fake.h"),
                 ("cli/main.cc", "tests/fake.h"),
-                ("cli/demo/ledger/ledger.cc", "proxy/router.h"),
+                ("cli/demo/ledger/ledger.cc", "proxy/request/router.h"),
         ]:
             with self.subTest(file=file, header=header):
                 self.assertEqual([f"{file}:2: layer"], rules({file: f'\n#include "{header}"\n'}))
 
     def test_an_include_in_angle_brackets_or_from_beside_is_seen_too(self):
-        self.assertEqual(["base/units.cc:1: layer"], rules({"base/units.cc": "#include <proxy/router.h>\n"}))
+        self.assertEqual(["base/units.cc:1: layer"], rules({"base/units.cc": "#include <cli/commands.h>\n"}))
         self.assertEqual(["base/units.cc:1: layer"], rules({
             "base/units.cc": '#  include "uv/loop.h"\n', "base/uv/loop.h": "#pragma once\n"}))
-        self.assertEqual(["base/units.cc:1: layer"], rules({"base/units.cc": '#include "../proxy/router.h"\n',
-                                                           "proxy/router.h": ""}))
+        self.assertEqual(["base/units.cc:1: layer"], rules({"base/units.cc": '#include "../cli/commands.h"\n',
+                                                           "cli/commands.h": ""}))
 
     def test_an_include_in_a_comment_is_none(self):
         self.assertEqual([],
@@ -84,17 +77,39 @@ class Layers(unittest.TestCase):
 
     def test_a_folder_without_a_row_is_named(self):
         self.assertEqual(["misc/new.cc:1: layer"], rules({"misc/new.cc": "int x;\n"}))
+        self.assertEqual(["proxy/loose.cc:1: layer"], rules({"proxy/loose.cc": "int x;\n"}))
+
+    def test_a_cycle_in_the_table_is_found(self):
+        self.assertEqual({"a", "b", "c"}, set(layering.cycle_in({"a": ["b"], "b": ["c"], "c": ["a"]})))
+        self.assertEqual([], layering.cycle_in({"a": ["a", "b"], "b": []}))
+
+
+class Pure(unittest.TestCase):
+    POLICY = "namespace outrider::policy {}\n"
+
+    def test_a_pure_file_includes_base_and_pure_files(self):
+        self.assertEqual([], rules({
+            "proxy/health/a.h": self.POLICY,
+            "proxy/health/a.cc": '#include "proxy/health/a.h"\n#include "base/time.h"\n' + self.POLICY}))
+
+    def test_a_pure_file_that_includes_a_shell_is_caught(self):
+        for header in ["base/uv/loop.h", "base/http/message.h", "config/load.h", "proxy/health/shell.h"]:
+            with self.subTest(header):
+                self.assertEqual(["proxy/health/a.cc:1: pure"], rules({
+                    "proxy/health/shell.h": "namespace outrider::proxy {}\n",
+                    "proxy/health/a.cc": f'#include "{header}"\n' + self.POLICY}))
 
 
 class Uv(unittest.TestCase):
     def test_uv_outside_its_folder_is_caught(self):
-        self.assertEqual(["proxy/a.cc:1: uv", "proxy/a.cc:2: uv"],
-                         rules({"proxy/a.cc": "#include <uv.h>\nuv_loop_t* loop;\n"}))
+        self.assertEqual(["proxy/server/a.cc:1: uv", "proxy/server/a.cc:2: uv"],
+                         rules({"proxy/server/a.cc": "#include <uv.h>\nuv_loop_t* loop;\n"}))
         self.assertEqual(["tests/a_test.cc:1: uv"], rules({"tests/a_test.cc": "int x = UV_EOF;\n"}))
 
     def test_uv_in_its_folder_in_a_comment_or_in_a_string_is_clean(self):
         self.assertEqual([], rules({
-            "base/uv/loop.cc": "uv_loop_t loop;\n", "proxy/a.cc": 'const char* s = "uv_run"; // uv_run\n'
+            "base/uv/loop.cc": "uv_loop_t loop;\n",
+            "proxy/server/a.cc": 'const char* s = "uv_run"; // uv_run\n'
             '/* uv_run */ auto r = R"x(uv_run)x";\nint my_uv_x;\n',
         }))
 
@@ -113,8 +128,8 @@ class Clock(unittest.TestCase):
                 "int n = 1'000 + f(2'000); auto t = time(nullptr); int m = 3'000;",
         ]:
             with self.subTest(code=code):
-                self.assertEqual(["filters/policy/a.cc:2: clock"],
-                                 rules({"filters/policy/a.cc": "\n" + code + "\n"}))
+                self.assertEqual(["filters/retry/a.cc:2: clock"],
+                                 rules({"filters/retry/a.cc": "\n" + code + "\n"}))
 
     def test_only_base_uv_tests_and_bench_may(self):
         code = "auto t = std::chrono::steady_clock::now();\n"
@@ -124,7 +139,7 @@ class Clock(unittest.TestCase):
 
     def test_what_only_looks_like_it_is_clean(self):
         self.assertEqual(
-            [], rules({"proxy/a.cc": "auto t = loop.now();\nauto u = x.time(0);\nint runtime(0);\n"}))
+            [], rules({"proxy/server/a.cc": "auto t = loop.now();\nauto u = x.time(0);\nint runtime(0);\n"}))
 
 
 class Sleep(unittest.TestCase):
