@@ -34,7 +34,7 @@ using FilterSet = std::uint32_t;
 constexpr FilterSet kAllFilters = ~FilterSet{0};
 
 struct IdempotencyKey {
-    idempotency::KeyNames names;
+    idempotency::Digest digest;  // see idempotency::sender_key_digest()
     idempotency::Digest shared;  // see idempotency::operation_digest()
     std::string_view text;       // see KeyLabel::key
 };

@@ -23,21 +23,17 @@ using policy::KeyValue;
 
 IdempotencyKey key_of(const Context& c, const config::IdempotencySettings& settings, std::string_view key) {
     std::vector<idempotency::ScopeValue> own;
-    std::vector<idempotency::ScopeValue> former;
     std::vector<idempotency::ScopeValue> shared;
     for (const config::Selector& entry : settings.scope) {
         const idempotency::ScopeValue value{c.arena->copy(config::to_string(entry)),
                                             select_verbatim(entry, c)};
-        if (entry.kind != config::Selector::Kind::kCaller) {
-            own.push_back(value);
-            former.push_back({value.name, select_former(entry, c, value.value)});
-        }
+        if (entry.kind != config::Selector::Kind::kCaller) own.push_back(value);
         // Credentials change between a request and its retry, so they do not separate operations.
         if (entry.kind != config::Selector::Kind::kCredentials) shared.push_back(value);
     }
     // The identity's range key and partition key enter the digests that the idempotency layer computes.
     const RequestIdentity identity = identity_of(c);
-    return {idempotency::key_names({identity.host, identity.caller, own, former}, c.key_route().name, key),
+    return {idempotency::sender_key_digest({identity.host, identity.caller, own}, c.key_route().name, key),
             idempotency::key_digest(shared, c.key_route().name, key), c.arena->copy(key)};
 }
 
@@ -56,8 +52,8 @@ IdempotencyKey delivery_key_of(const Context& c, const config::IdempotencySettin
             scope.push_back({c.arena->copy(config::to_string(entry)), select_verbatim(entry, c)});
     }
     const idempotency::Digest digest =
-        idempotency::key_names({identity.host, {}, scope}, c.key_route().name, key).key;
-    return {{digest}, digest, c.arena->copy(key)};
+        idempotency::sender_key_digest({identity.host, {}, scope}, c.key_route().name, key);
+    return {digest, digest, c.arena->copy(key)};
 }
 
 // A client chooses its own key, so this field counts from any sender, unlike a scope's field.

@@ -91,13 +91,13 @@ Value field_value(const Context& c, std::string_view name, Lines lines) {
 // that a retry may reorder its fields. The key's own field and fields that change on a retry are excluded;
 // otherwise the retry would execute again. Untrusted fields count too: stored digests contain them, and a
 // further credential can only keep more requests apart.
-std::optional<std::string_view> credentials(const Context& c, bool with_session = false) {
+std::optional<std::string_view> credentials(const Context& c) {
     std::vector<std::string> lines;
     for (const http::FieldRef& f : c.edits.received_fields()) {
         const std::string_view name = c.request->name(f);
         if (f.dropped || !config::identifies_caller(name) || config::varies_per_request(name)) continue;
         // A retry may carry a newer session.
-        if (!with_session && iequals(name, http::kSessionField)) continue;
+        if (iequals(name, http::kSessionField)) continue;
         // A member that forwards the request drops these fields, and a retry may pass through a member.
         const bool guarded = !c.route->leader_guard.empty() || !c.key_route().leader_guard.empty();
         if (guarded && !c.trusted() && http::is_forwarding_field(name)) continue;
@@ -174,13 +174,6 @@ Value select_verbatim(const config::Selector& selector, const Context& context) 
             break;
     }
     return context.peer_ip;
-}
-
-Value select_former(const config::Selector& selector, const Context& context, Value present) {
-    if (selector.kind == Kind::kHeader) return received_field(context, selector.name, Lines::kJoined);
-    const bool session_counted = selector.kind == Kind::kCredentials && context.route->leader_guard.empty() &&
-                                 received_field(context, http::kSessionField, Lines::kFirst);
-    return session_counted ? credentials(context, true) : present;
 }
 
 std::string_view select_key(const config::Selector& selector, const Context& context) {

@@ -27,11 +27,6 @@ std::string_view select_key(const config::Selector& selector, const Context& con
 // absent value differs from an empty one. Stored digests of idempotency keys depend on these bytes.
 std::optional<std::string_view> select_verbatim(const config::Selector& selector, const Context& context);
 
-// Returns the value that version 0.1 read where select_verbatim() gives `present`. That version believed
-// untrusted fields, so use the value only to find the idempotency keys that it stored.
-std::optional<std::string_view> select_former(const config::Selector& selector, const Context& context,
-                                              std::optional<std::string_view> present);
-
 // True if the application could read a different value than select_key(): the key is repeated, or its name
 // has another spelling. Such a request could write an account at a leader that does not own the account.
 bool key_is_ambiguous(const config::Selector& selector, const Context& context);

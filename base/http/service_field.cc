@@ -9,9 +9,6 @@ NamedService take_named_service(const RequestHead& head, std::string_view own_se
     using Match = NamedService::Match;
     NamedService named;
     for (FieldRef& f : head.all()) {
-        // A caller writes the field after its Via. An older release with trust_forwarded passes the field
-        // on, and appends its own Via. Such a field was meant for that release, not for this sidecar.
-        if (f.id == FieldId::kVia) named = {};
         if (f.id != FieldId::kOutrider) continue;
         if (iequals(head.name(f), kGoAheadField)) {
             named.has_go_ahead_field = f.dropped = true;

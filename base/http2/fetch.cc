@@ -49,20 +49,18 @@ NamedHost::NamedHost(uv::Loop& loop, std::string host, std::uint16_t port)
 void NamedHost::find(std::function<void(const Result<uv::SocketAddress>&)> found) {
     if (loop_.now() < valid_until_) return found(addresses_[next_ % addresses_.size()]);
     if (!resolver_) resolver_.emplace(loop_.raw());
-    resolver_->resolve_addresses(
-        host_, [this, done = std::move(found)](const uv::Resolution<uv::ResolvedAddresses>& result) {
-            const uv::Loop::Event event(loop_);
-            if (const auto* error = std::get_if<uv::ResolveError>(&result))
-                return done(Error{error->message});
-            const auto& resolved = std::get<uv::ResolvedAddresses>(result);
-            addresses_.clear();
-            for (const std::string& ip : resolved.ips) {
-                if (const auto address = uv::SocketAddress::parse(ip, port_)) addresses_.push_back(*address);
-            }
-            if (addresses_.empty()) return done(Error{host_ + ": no usable address"});
-            valid_until_ = loop_.now() + std::max(resolved.ttl, kNameTtlMin);
-            done(addresses_[next_ % addresses_.size()]);
-        });
+    resolver_->resolve_addresses(host_, [this, done = std::move(found)](const uv::Resolution& result) {
+        const uv::Loop::Event event(loop_);
+        if (const auto* error = std::get_if<uv::ResolveError>(&result)) return done(Error{error->message});
+        const auto& resolved = std::get<uv::ResolvedAddresses>(result);
+        addresses_.clear();
+        for (const std::string& ip : resolved.ips) {
+            if (const auto address = uv::SocketAddress::parse(ip, port_)) addresses_.push_back(*address);
+        }
+        if (addresses_.empty()) return done(Error{host_ + ": no usable address"});
+        valid_until_ = loop_.now() + std::max(resolved.ttl, kNameTtlMin);
+        done(addresses_[next_ % addresses_.size()]);
+    });
 }
 
 // The handle owns the call. Each event that reaches the sink holds one more reference, because the sink may

@@ -62,7 +62,6 @@ Loop::Loop() : timers_(read_clock()), read_buffer_(std::make_unique_for_overwrit
     loop_.data = this;
     uv_timer_init(&loop_, &timer_);
     uv_prepare_init(&loop_, &prepare_);
-    uv_idle_init(&loop_, &polling_);
     require(uv_async_init(&loop_, &async_,
                           [](uv_async_t* handle) { static_cast<Loop*>(handle->data)->run_tasks(); }) == 0,
             "an async handle can be made");
@@ -73,7 +72,6 @@ Loop::Loop() : timers_(read_clock()), read_buffer_(std::make_unique_for_overwrit
         while (!loop.turn_ends_.empty() || !loop.outbox_.streams.empty())
             loop.run_turn_ends();
         loop.arm_timer();
-        if (loop.spin_.on()) loop.sleep_or_poll();
         ++loop.turn_;
         loop.now_valid_ = false;  // the next poll may sleep
     });
@@ -87,7 +85,7 @@ Loop::~Loop() {
     }
     for (uv_handle_t* handle :
          {reinterpret_cast<uv_handle_t*>(&timer_), reinterpret_cast<uv_handle_t*>(&prepare_),
-          reinterpret_cast<uv_handle_t*>(&polling_), reinterpret_cast<uv_handle_t*>(&async_)}) {
+          reinterpret_cast<uv_handle_t*>(&async_)}) {
         uv_close(handle, nullptr);
     }
     uv_run(&loop_, UV_RUN_DEFAULT);
@@ -147,23 +145,6 @@ void Loop::arm_timer() {
             loop.timers_.advance(loop.now());
         },
         millis, 0);
-}
-
-void Loop::spin(Duration duration_max) {
-    spin_.set_duration_max(duration_max);
-    if (!spin_.on()) uv_idle_stop(&polling_);
-}
-
-// Before the poll. While an idle handle is active libuv polls with a timeout of zero.
-void Loop::sleep_or_poll() {
-    now_valid_ = false;
-    const bool polls = spin_.polls(now(), since_poll_);
-    since_poll_.events = since_poll_.completed = false;
-    if (polls) {
-        uv_idle_start(&polling_, [](uv_idle_t*) {});
-    } else {
-        uv_idle_stop(&polling_);
-    }
 }
 
 class Loop::OneShot final : public Timer {
@@ -256,7 +237,6 @@ void Loop::send_outbox() {
 }
 
 void Loop::finish_event() {
-    since_poll_.events = true;
     flush_batch();
     // A notified stream may block or break other streams, or write.
     for (std::size_t i = 0; i < to_notify_.size(); ++i) {

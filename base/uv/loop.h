@@ -11,9 +11,6 @@
 // writes in a row cost less than writes between reads: caches stay warm, and a sleeping peer wakes less
 // often. Every other write sends the outbox first, so the writes of a loop keep their order.
 //
-// Sleeping. A turn's poll sleeps until something happens. With spin(), the loop first busy-polls while a
-// response is outstanding or has just ended (base/spin_policy.h).
-//
 // Memory: each loop has one read buffer (128 KiB), one batch text and one outbox (64 KiB each). Idle
 // connections hold none of them.
 #pragma once
@@ -32,7 +29,6 @@
 #include <uv.h>
 
 #include "base/budget.h"
-#include "base/spin_policy.h"
 #include "base/time.h"
 #include "base/timer_wheel.h"
 
@@ -91,15 +87,6 @@ class Loop {
     WallTime wall() {
         if (!now_valid_) refresh_now();
         return wall_;
-    }
-
-    // Sets how long to busy-poll before sleeping when an event is expected. Zero, the default, disables that.
-    void spin(Duration duration_max);
-    // Call these two at the start and the end of each wait for a response on this loop.
-    void response_awaited() { ++since_poll_.awaited; }
-    void response_ended() {
-        --since_poll_.awaited;
-        since_poll_.completed = true;
     }
 
     // Counts the turns. What is read in a turn was there when the turn's poll returned.
@@ -178,13 +165,11 @@ class Loop {
     void run_tasks();
     void run_turn_ends();
     void arm_timer();
-    void sleep_or_poll();
 
     Budget budget_;
     uv_loop_t loop_{};
     uv_timer_t timer_{};
     uv_prepare_t prepare_{};
-    uv_idle_t polling_{};  // while active, polls never sleep
     uv_async_t async_{};
     std::optional<Instant> armed_for_;
     Instant now_{};
@@ -194,8 +179,6 @@ class Loop {
     std::int64_t wall_offset_nanos_ = 0;
     Instant wall_checked_{};
     unsigned event_depth_ = 0;
-    SpinPolicy spin_;
-    SpinPolicy::Turn since_poll_;
 
     TimerWheel timers_;
     Batch batch_;

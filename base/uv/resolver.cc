@@ -3,7 +3,6 @@
 #include <algorithm>
 #include <memory>
 #include <optional>
-#include <type_traits>
 #include <unordered_map>
 #include <unordered_set>
 #include <utility>
@@ -16,7 +15,6 @@
 
 #include "base/bytes.h"
 #include "base/check.h"
-#include "base/uv/dns_message.h"
 
 namespace outrider::uv {
 namespace {
@@ -46,8 +44,8 @@ ResolveError error_of(const std::string& name, int status) {
     return error_of(name, failure_of(status), ares_strerror(status));
 }
 
-// RFC 1035 section 2.3.4. Checked here because c-ares' versions report it differently (1.34's
-// ares_search as if the server had said so). What bytes a label holds is left to the server.
+// RFC 1035 section 2.3.4. Checked here because c-ares' versions report it differently (1.34
+// as if the server had said so). What bytes a label holds is left to the server.
 bool valid_name(const std::string& name) {
     if (name.empty() || name.size() > kDottedNameMax || name.find('\0') != std::string::npos) return false;
     std::size_t begin = 0;
@@ -129,43 +127,24 @@ class Resolver::Impl {
                  [](uv_handle_t* handle) { delete static_cast<Impl*>(handle->data); });
     }
 
-    void resolve_addresses(std::string name, std::function<void(Resolution<ResolvedAddresses>)> callback) {
+    void resolve_addresses(std::string name, std::function<void(Resolution)> callback) {
         if (const auto refused = refusal(name)) {
             deliver_later([callback = std::move(callback), error = *refused] { callback(error); });
             return;
         }
         ++lookups_;
-        auto* lookup = new AddressLookup{this, std::move(name), std::move(callback)};
+        auto* lookup = new Lookup{this, std::move(name), std::move(callback)};
         const ares_addrinfo_hints hints = address_hints();
         ares_getaddrinfo(hosts_, lookup->name.c_str(), nullptr, &hints, on_hosts, lookup);
         arm_timer();
     }
 
-    void resolve_srv(std::string name, std::function<void(Resolution<SrvRecords>)> callback) {
-        if (const auto refused = refusal(name)) {
-            deliver_later([callback = std::move(callback), error = *refused] { callback(error); });
-            return;
-        }
-        ++lookups_;
-        auto* lookup = new SrvLookup{this, std::move(name), std::move(callback)};
-        // Deprecated since c-ares 1.28 for ares_search_dnsrec, which Debian 12's 1.18 does not
-        // have.
-#pragma GCC diagnostic push
-#pragma GCC diagnostic ignored "-Wdeprecated-declarations"
-        ares_search(dns_, lookup->name.c_str(), kClassInternet, kTypeSrv, on_srv, lookup);
-#pragma GCC diagnostic pop
-        arm_timer();
-    }
-
   private:
-    template <typename T>
     struct Lookup {
         Impl* impl;
         std::string name;
-        std::function<void(Resolution<T>)> callback;
+        std::function<void(Resolution)> callback;
     };
-    using AddressLookup = Lookup<ResolvedAddresses>;
-    using SrvLookup = Lookup<SrvRecords>;
 
     // libuv's handle for one of c-ares' sockets. Frees itself when libuv has closed it.
     struct Poll {
@@ -230,13 +209,13 @@ class Resolver::Impl {
     }
 
     static void on_hosts(void* data, int status, int /*timeouts*/, ares_addrinfo* info) {
-        auto* lookup = static_cast<AddressLookup*>(data);
+        auto* lookup = static_cast<Lookup*>(data);
         if (status == ARES_SUCCESS || lookup->impl->closing_) {
             finish_addresses(lookup, status, info, kHostsTtl);
             return;
         }
         if (is_localhost(lookup->name)) {
-            const std::unique_ptr<AddressLookup> owned(lookup);
+            const std::unique_ptr<Lookup> owned(lookup);
             finish(*owned, ResolvedAddresses{{"127.0.0.1"}, kHostsTtl});
             return;
         }
@@ -254,12 +233,12 @@ class Resolver::Impl {
     }
 
     static void on_dns(void* data, int status, int /*timeouts*/, ares_addrinfo* info) {
-        finish_addresses(static_cast<AddressLookup*>(data), status, info, std::nullopt);
+        finish_addresses(static_cast<Lookup*>(data), status, info, std::nullopt);
     }
 
-    static void finish_addresses(AddressLookup* raw, int status, ares_addrinfo* info,
+    static void finish_addresses(Lookup* raw, int status, ares_addrinfo* info,
                                  std::optional<Duration> fixed_ttl) {
-        const std::unique_ptr<AddressLookup> lookup(raw);
+        const std::unique_ptr<Lookup> lookup(raw);
         const std::unique_ptr<ares_addrinfo, decltype(&ares_freeaddrinfo)> owned(info, ares_freeaddrinfo);
         if (status != ARES_SUCCESS || info == nullptr) {
             finish(*lookup, error_of(lookup->name, status));
@@ -274,22 +253,7 @@ class Resolver::Impl {
         finish(*lookup, std::move(addresses));
     }
 
-    static void on_srv(void* data, int status, int /*timeouts*/, unsigned char* bytes, int size) {
-        const std::unique_ptr<SrvLookup> lookup(static_cast<SrvLookup*>(data));
-        if (status != ARES_SUCCESS || bytes == nullptr || size < 0) {
-            finish(*lookup, error_of(lookup->name, status));
-            return;
-        }
-        Resolution<SrvRecords> records = parse_srv_response({bytes, static_cast<std::size_t>(size)});
-        if (const auto* error = std::get_if<ResolveError>(&records)) {
-            finish(*lookup, error_of(lookup->name, error->failure, error->message.c_str()));
-            return;
-        }
-        finish(*lookup, std::move(records));
-    }
-
-    template <typename T>
-    static void finish(Lookup<T>& lookup, std::type_identity_t<Resolution<T>> result) {
+    static void finish(Lookup& lookup, Resolution result) {
         Impl* impl = lookup.impl;
         --impl->lookups_;
         if (impl->closing_) return;
@@ -403,13 +367,8 @@ void Resolver::close() {
     std::exchange(impl_, nullptr)->close();
 }
 
-void Resolver::resolve_addresses(std::string name,
-                                 std::function<void(Resolution<ResolvedAddresses>)> callback) {
+void Resolver::resolve_addresses(std::string name, std::function<void(Resolution)> callback) {
     if (impl_ != nullptr) impl_->resolve_addresses(std::move(name), std::move(callback));
-}
-
-void Resolver::resolve_srv(std::string name, std::function<void(Resolution<SrvRecords>)> callback) {
-    if (impl_ != nullptr) impl_->resolve_srv(std::move(name), std::move(callback));
 }
 
 }  // namespace outrider::uv

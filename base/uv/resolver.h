@@ -1,5 +1,5 @@
-// Resolves names on a libuv loop with c-ares: addresses and SRV records together with their TTL,
-// which getaddrinfo(3) and libuv's uv_getaddrinfo cannot give, and without their threads.
+// Resolves names on a libuv loop with c-ares. It returns addresses together with their TTL, which
+// getaddrinfo(3) and libuv's uv_getaddrinfo cannot give, and needs no threads.
 //
 // Contract
 //   * One thread: the loop's. All calls and callbacks happen there.
@@ -55,10 +55,6 @@ struct ResolveError {
     std::string message;
 };
 
-// Exactly one of the two; std::get_if picks.
-template <typename T>
-using Resolution = std::variant<T, ResolveError>;
-
 // TTL of what does not come from DNS: /etc/hosts and literal addresses.
 inline constexpr Duration kHostsTtl = std::chrono::seconds(60);
 
@@ -68,42 +64,7 @@ struct ResolvedAddresses {
     Duration ttl{};  // minimum over records and CNAMEs
 };
 
-struct SrvTarget {
-    std::string host;
-    std::uint16_t port = 0;
-    // Lower values are preferred; higher ones are fallbacks (RFC 2782).
-    std::uint16_t priority = 0;
-    // This is the share within a priority. 0 means seldom, not never.
-    std::uint16_t weight = 0;
-    friend bool operator==(const SrvTarget&, const SrvTarget&) = default;
-};
-struct SrvRecords {
-    std::vector<SrvTarget> targets;  // never empty, by priority
-    Duration ttl{};
-};
-
-struct SrvEndpoint {
-    std::string ip;
-    SrvTarget target;
-    friend bool operator==(const SrvEndpoint&, const SrvEndpoint&) = default;
-};
-struct ResolvedSrv {
-    // The list is never empty. It is sorted by priority, then in the server's order.
-    std::vector<SrvEndpoint> endpoints;
-    Duration ttl{};  // minimum over all records
-};
-
-// At most this many targets of one SRV response are resolved. The least preferred ones are dropped.
-inline constexpr std::size_t kSrvTargetsMax = 1024;
-// This many targets are resolved at a time, so that the responses do not overflow a UDP socket's buffer.
-inline constexpr std::size_t kSrvLookupsAtOnce = 32;
-// Each target contributes at most its equal share of kSrvAddressesMax, or kSrvTargetAddressesMin if that is
-// more. Otherwise 1,024 targets with thousands of addresses each would be held at once. The selection does
-// not depend on the server's order.
-inline constexpr std::size_t kSrvAddressesMax = 4096;
-inline constexpr std::size_t kSrvTargetAddressesMin = 64;
-// When some targets have no address, the endpoints found are used and the ttl is at most this.
-inline constexpr Duration kPartialSrvTtl = std::chrono::seconds(10);
+using Resolution = std::variant<ResolvedAddresses, ResolveError>;
 
 class Resolver {
   public:
@@ -113,12 +74,7 @@ class Resolver {
     Resolver& operator=(const Resolver&) = delete;
 
     // /etc/hosts first, then A and AAAA together. One family alone is enough.
-    void resolve_addresses(std::string name, std::function<void(Resolution<ResolvedAddresses>)> callback);
-    // "_ledger._tcp.example.com"; targets as names.
-    void resolve_srv(std::string name, std::function<void(Resolution<SrvRecords>)> callback);
-    // resolve_srv, then resolve_addresses for each target. When no target has an address, the first
-    // target's error is the result.
-    void resolve_srv_addresses(std::string name, std::function<void(Resolution<ResolvedSrv>)> callback);
+    void resolve_addresses(std::string name, std::function<void(Resolution)> callback);
 
     // Idempotent. Calls made afterwards do nothing, and their callbacks never fire.
     void close();

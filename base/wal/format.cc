@@ -61,7 +61,8 @@ Result<SegmentHeader> decode_segment_header(std::string_view segment) {
     const auto version = load<std::uint32_t>(in + 8);
     if (version != kFormatVersion) {
         return Error{
-            fmt::format("the segment has format version {}; this version of outrider reads version {}",
+            fmt::format("the segment has format version {}; this version of outrider reads version {}. "
+                        "Start the version of outrider that wrote the segment",
                         version, kFormatVersion)};
     }
     SegmentHeader header;

@@ -277,8 +277,10 @@ Result<void> Wal::scan(Index from, const OnEntry& on_entry) const {
             const Index index = reader.next_index();
             const SegmentReader::Step step = reader.next();
             if (step.kind != SegmentReader::Kind::kRecord) return damage(segments_[i], step, index);
-            if (index >= from)
+            if (index < from) continue;
+            Result<void> taken =
                 on_entry({index, step.record.type, step.record.payload, {header->first_index, step.offset}});
+            if (!taken) return taken;
         }
     }
     return {};

@@ -81,7 +81,8 @@ struct Entry {
     std::string_view payload;
     Position position;
 };
-using OnEntry = std::function<void(const Entry&)>;
+// An error ends the reading, and is returned as it is. open() has then changed no segment.
+using OnEntry = std::function<Result<void>(const Entry&)>;
 
 // The findings of open(), for the application's log.
 struct Recovery {

@@ -73,10 +73,11 @@ Result<void> Wal::recover(const OnEntry& on_entry) {
         SegmentReader reader(header_, buffer.text, last);
         SegmentReader::Step step = reader.next();
         for (; step.kind == SegmentReader::Kind::kRecord; step = reader.next()) {
-            on_entry({header_.first_index + step.record.ordinal,
-                      step.record.type,
-                      step.record.payload,
-                      {header_.first_index, step.offset}});
+            Result<void> taken = on_entry({header_.first_index + step.record.ordinal,
+                                           step.record.type,
+                                           step.record.payload,
+                                           {header_.first_index, step.offset}});
+            if (!taken) return taken;
         }
         next_index_ = reader.next_index();
         recovery_.records += next_index_.value - header_.first_index.value;

@@ -5,7 +5,7 @@ import statistics
 from harness.report import median, middle_half, number, print_goals, ratios, table, unique
 
 REFERENCE, FLOOR = "haproxy-features", "copier"
-POOLED, PIPELINED, SPINNING = "outrider-features", "outrider-pipelined-features", "outrider-spin"
+POOLED, PIPELINED = "outrider-features", "outrider-pipelined-features"
 
 # Each row holds peer, part, workload, figure, and the maximum ratio to the reference.
 RATIOS = (
@@ -13,7 +13,6 @@ RATIOS = (
     (POOLED, "load", "1KiB/c512", ("cpu_us",), 0.60),
     (PIPELINED, "load", "1KiB/c64", ("cpu_us",), 0.55),
     (PIPELINED, "load", "1KiB/c512", ("cpu_us",), 0.40),
-    (SPINNING, "load", "1KiB/c1", ("latency_us", "p50"), 0.5),
     (POOLED, "rate", "half", ("latency_us", "p50"), 1.0),
     (POOLED, "rate", "half", ("latency_us", "p99"), 1.0),
     (PIPELINED, "rate", "half", ("latency_us", "p50"), 1.0),

@@ -34,12 +34,11 @@ def closed(size, path, connections, tiers, default=False):
 
 
 SMALL = ("core", "features")
-LONE = (*SMALL, "lone")
 WORKLOADS = [
     closed("0B", "/0", 1, ("core",)),
     closed("0B", "/0", 64, ("core",)),
     closed("0B", "/0", 512, ("core",)),
-    closed("1KiB", "/1024", 1, LONE),
+    closed("1KiB", "/1024", 1, SMALL),
     closed("1KiB", "/1024", 64, SMALL, default=True),
     closed("1KiB", "/1024", 512, SMALL, default=True),
     closed("100KiB", "/102400", 1, ("core", "large")),

@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from harness.processes import Child, free_port, wait_for_port
 
 BENCH = os.path.dirname(os.path.dirname(os.path.abspath(__file__)))
-TIERS = ("core", "features", "large", "lone", "named")
+TIERS = ("core", "features", "large", "named")
 INSTALL = {"haproxy": "apt-get install haproxy", "nginx": "apt-get install nginx",
            "outrider": "scripts/build release bench"}
 

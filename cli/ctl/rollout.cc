@@ -356,10 +356,8 @@ void add_rollout_undo(CLI::App& undo, const std::shared_ptr<RolloutCommand>& com
         ->check(whole_number(0));
     undo.add_flag("--now")->description("Has no effect: an undo never has a trial");
     undo.callback([command, &undo] {
-        command->wish = rollout::Undo::Wish{.to = command->number,
-                                            .compare = compare_texts,
-                                            .routing = config::routing_text,
-                                            .options = options_to_repeat(undo)};
+        command->wish = rollout::Undo::Wish{
+            .to = command->number, .compare = compare_texts, .options = options_to_repeat(undo)};
         *command->options->code = lead_rollout(*command);
     });
 }

@@ -32,14 +32,14 @@ void check_endpoints(TableReader& table, const ClusterSettings& s) {
 void check_balance(TableReader& table, const ClusterSettings& s) {
     if (table.invalid("balance")) return;
     const bool keyed = table.has("hash_key");
-    const bool hashes = s.balance == Balance::kRingHash || s.balance == Balance::kMaglev;
+    const bool hashes = s.balance == Balance::kMaglev;
     if (hashes && !keyed) {
         table.error("balance",
                     "a hashing balancer needs hash_key = \"header:NAME\" (or query:NAME, "
                     "cookie:NAME, path, source)");
     }
     if (keyed && !hashes) {
-        table.warning("hash_key", "has no effect: only ring-hash and maglev use it");
+        table.warning("hash_key", "has no effect: only maglev uses it");
     }
 }
 

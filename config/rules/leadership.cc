@@ -60,12 +60,6 @@ void apply_rules(TableReader& table, QuorumSettings& s) {
 }
 
 void apply_rules(TableReader& table, LeadershipSettings& s) {
-    // This is only a warning, because a running group can change its secret only in two steps.
-    if (std::ranges::count(s.secrets, "replace this by 32 or more random characters") != 0)
-        table.warning("secret",
-                      "is the example from the documentation of 0.1, so anybody can pose as a member; make a "
-                      "new one with `openssl rand -hex 32`, and change it in two rolling updates: first to "
-                      "[\"OLD\", \"NEW\"], then to \"NEW\"");
     if (s.backend == LeadershipBackend::kKubernetes) return apply_kubernetes_rules(table, s);
     table.require_key("secret", "secret = \"${LEDGER_SECRET}\"");
     if (s.backend == LeadershipBackend::kControl) {

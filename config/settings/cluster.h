@@ -96,11 +96,6 @@ inline void describe(FieldVisitor& v, HealthSettings& s) {
             {.doc = "Every sidecar checks for itself, or [one checks for its whole "
                     "service](../explanations/gossip.md#one-prober-for-all). That needs `[gossip]` and "
                     "`[node] service`."});
-    v.removed("detector",
-              "was removed; delete it. Failed checks are always counted: in place of \"phi\", write "
-              "unhealthy_after = 2");
-    v.removed("phi_threshold",
-              "was removed; write unhealthy_after = 1, 2 or 3 in place of a threshold of 1, 8 or 16");
 }
 
 struct OutlierSettings {
@@ -185,10 +180,9 @@ inline void describe(FieldVisitor& v, ChannelSettings& s) {
                     "other connections."});
 }
 
-enum class Balance : std::uint8_t { kRoundRobin, kLeastRequest, kRingHash, kMaglev };
+enum class Balance : std::uint8_t { kRoundRobin, kLeastRequest, kMaglev };
 inline constexpr Choice<Balance> kBalances[] = {{"round-robin", Balance::kRoundRobin},
                                                 {"least-request", Balance::kLeastRequest},
-                                                {"ring-hash", Balance::kRingHash},
                                                 {"maglev", Balance::kMaglev}};
 
 enum class Protocol : std::uint8_t { kHttp1, kHttp2 };
@@ -240,15 +234,13 @@ inline void describe(FieldVisitor& v, ClusterSettings& s) {
     v.field(
         "discover", s.discover, parse_discover,
         {.unset = "none",
-         .values = "`\"dns:NAME:PORT\"` `\"dns-srv:NAME\"` `\"registry:SERVICE\"` `\"gossip:SERVICE\"` "
+         .values = "`\"dns:NAME:PORT\"` `\"registry:SERVICE\"` `\"gossip:SERVICE\"` "
                    "`\"kubernetes:SERVICE[.NAMESPACE]:PORT\"`",
          .doc =
              "The ready pods of a [Kubernetes Service](../recipes/kubernetes.md#calling-another-service). Or "
              "the ready sidecars of a service, which needs `[control]` or `[gossip]`. Or endpoints "
              "from DNS, looked up again when their time to live ends or all of them refuse: every A "
-             "and AAAA address, or "
-             "host, port and weight of SRV records. SRV targets of a lower priority get requests only "
-             "while no endpoint of a higher one is usable, or in panic (`panic_percent`)."});
+             "and AAAA address."});
     v.field("protocol", s.protocol, kProtocols,
             {.doc = "The protocol of the endpoints. With `http2` the requests of a client [share a "
                     "connection](../explanations/http2.md#to-upstreams). gRPC calls always take HTTP/2."});
@@ -264,12 +256,11 @@ inline void describe(FieldVisitor& v, ClusterSettings& s) {
     v.field("balance", s.balance, kBalances,
             {.doc = "`least-request` asks two endpoints at random and takes the less busy one: the best "
                     "choice unless requests must stick. `round-robin` is even in number, not in work. "
-                    "`ring-hash` and `maglev` send the same key to the same endpoint; maglev spreads more "
-                    "evenly, the ring moves fewer keys when endpoints change."});
+                    "`maglev` sends the same key to the same endpoint."});
     v.field("hash_key", s.hash_key, parse_hash_key,
             {.unset = "none",
              .values = "`header:NAME` `query:NAME` `cookie:NAME` `path` `path:N` `source` `caller`",
-             .doc = "The value that the hashing balancers hash; they require it. `path:N` is one segment of "
+             .doc = "The value that `maglev` hashes; that balancer requires it. `path:N` is one segment of "
                     "the path, as in [`ranges`](#ranges). `source` is the client's address."});
     v.field("connect_timeout", s.connect_timeout, {1ms, 24h},
             {.doc = "The time limit for opening a connection. After that the request goes to another "

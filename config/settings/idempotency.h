@@ -177,9 +177,6 @@ inline void describe(FieldVisitor& v, IdempotencySettings& s) {
             {.values = "a URL (`http`, `https`)",
              .doc = "Your published policy for keys. Every error about a key links to it. If empty, the link "
                     "is `urn:outrider:docs:idempotency`, a name that no browser opens."});
-    v.removed("record",
-              "was replaced by not_executed; remove it. The default of not_executed suits most APIs, and a "
-              "list in the file replaces that default");
 }
 
 enum class StoreKind : std::uint8_t { kMemory, kLog, kRedis, kPostgres };

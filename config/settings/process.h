@@ -50,7 +50,6 @@ inline constexpr unsigned kWorkersMax = 256;
 struct RuntimeSettings {
     unsigned workers = 0;
     std::uint32_t max_connections = 20000;
-    Duration spin{};
     friend bool operator==(const RuntimeSettings&, const RuntimeSettings&) = default;
 };
 
@@ -65,9 +64,6 @@ inline void describe(FieldVisitor& v, RuntimeSettings& s) {
                     "longest is closed for a new one, or else one whose uploads have stalled; otherwise the "
                     "new one gets 503. Each may need a second open file for its upstream. The default adapts "
                     "to the limit of open files; a higher number of yours is reduced, with a warning."});
-    v.field("spin", s.spin, {0s, 10ms},
-            {.doc = "A worker polls this long before it sleeps, while a response is outstanding or just "
-                    "after one: [quicker responses for more CPU](#spin-quicker-responses-for-more-cpu)."});
 }
 
 struct AdminSettings {

@@ -256,9 +256,6 @@ inline void describe(FieldVisitor& v, BatchSettings& s) {
     v.field("linger", s.linger, {0s, 1s},
             {.doc = "A request waits this long for others, unless its call is full. This makes calls larger, "
                     "but every client waits longer."});
-    v.removed("split_on_failure",
-              "was replaced by atomic; write atomic = true if the server stores all of a call or nothing, "
-              "and otherwise delete the key");
 }
 
 }  // namespace outrider::config

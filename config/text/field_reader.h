@@ -22,7 +22,6 @@ class FieldReader final : public FieldVisitor {
     void field(Key key, Duration& value, Range<Duration> range, const Notes& notes) override;
     void field(Key key, Bytes& value, Range<Bytes> range, const Notes& notes) override;
     void map(Key key, const Entries& entries, MapKind kind, const Notes& notes) override;
-    void removed(Key key, std::string_view advice) override { reader_.removed(key, advice); }
     std::optional<std::string> peek(Key key) override { return reader_.peek(key); }
 
   private:

@@ -129,8 +129,6 @@ class FieldVisitor {
     virtual void field(Key key, Duration& value, Range<Duration> range, const Notes& notes) = 0;
     virtual void field(Key key, Bytes& value, Range<Bytes> range, const Notes& notes) = 0;
     virtual void map(Key key, const Entries& entries, MapKind kind, const Notes& notes) = 0;
-    // Declares a key of an earlier version. A file that has the key gets `advice` as an error.
-    virtual void removed(Key /*key*/, std::string_view /*advice*/) {}
     // Returns the string that the file has for a key on which an earlier key's default depends.
     virtual std::optional<std::string> peek(Key /*key*/) { return std::nullopt; }
 

@@ -37,6 +37,34 @@ std::string belongs_in(std::string_view key, const KeyIndex& index) {
     return out;
 }
 
+struct Removed {
+    std::string_view table;
+    std::string_view key;
+    std::string_view value;  // a prefix; empty: the whole key
+    std::string_view advice;
+};
+constexpr Removed kRemoved[] = {
+    {"runtime", "spin", "", "was removed; delete the key"},
+    {"route", "hedge", "",
+     "was removed; delete the key. To repeat a slow request, set retry.per_try_timeout"},
+    {"route", "mirror", "",
+     "was removed; delete the key. To try a new version, give it a weight in clusters"},
+    {"cluster", "balance", "ring-hash", "\"ring-hash\" was removed; write \"maglev\", and keep hash_key"},
+    {"cluster", "discover",
+     "dns-srv:", "SRV discovery was removed; write \"dns:NAME:PORT\", or list endpoints"},
+};
+
+// Returns the advice for a removed key, or for a removed value of a key. `path` is like "route[2]".
+std::optional<std::string_view> removal_advice(std::string_view path, std::string_view key,
+                                               std::string_view value = {}) {
+    if (path.ends_with(']')) path = path.substr(0, path.rfind('['));
+    for (const Removed& removed : kRemoved) {
+        const bool same_value = removed.value.empty() ? value.empty() : value.starts_with(removed.value);
+        if (removed.table == path && removed.key == key && same_value) return removed.advice;
+    }
+    return std::nullopt;
+}
+
 }  // namespace
 
 TableReader::TableReader(ReadContext& context, const Value& table, std::string path)
@@ -104,8 +132,13 @@ bool TableReader::expand(const Value& value, const std::string& path, std::strin
 
 bool TableReader::text(std::string_view key, std::string& out) {
     const Member* member = find(key);
-    return member != nullptr && expect(*member, Value::Kind::kString, "a string") &&
-           expand(member->value, path_of(key), out);
+    if (member == nullptr || !expect(*member, Value::Kind::kString, "a string") ||
+        !expand(member->value, path_of(key), out)) {
+        return false;
+    }
+    const std::optional<std::string_view> advice = removal_advice(path_, key, out);
+    if (advice) error(key, *advice);
+    return !advice;
 }
 
 bool TableReader::boolean(std::string_view key, bool& out) {
@@ -358,16 +391,15 @@ void TableReader::warning(std::string_view key, std::string_view reason) {
     context_.diagnostics.warning(context_.diagnostics.position_of(path), path, reason);
 }
 
-void TableReader::removed(std::string_view key, std::string_view advice) {
-    const auto named = [&](const Member& member) { return member.key == key; };
-    if (std::any_of(table_->members.begin(), table_->members.end(), named) && has(key)) error(key, advice);
-}
-
 void TableReader::finish() {
     std::size_t unknown = 0;
     for (const Member& member : table_->members) {
         if (std::find(known_.begin(), known_.end(), member.key) != known_.end()) continue;
         if (++unknown > kDiagnosticsMax + 1) return;  // diagnostics are capped anyway
+        if (const auto advice = removal_advice(path_, member.key)) {
+            context_.diagnostics.error(member.at, path_of(member.key), *advice);
+            continue;
+        }
         std::string near = context_.diagnostics.full() ? "" : did_you_mean(member.key, known_);
         if (context_.all_keys != nullptr) near += belongs_in(member.key, context_.all_keys());
         context_.diagnostics.error(member.at, path_of(member.key), "unknown key" + near);

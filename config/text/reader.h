@@ -127,9 +127,7 @@ class TableReader {
                      std::string_view high_text);
     void warning(std::string_view key, std::string_view reason);
 
-    // Reports a key of an earlier version, if the table has it. The key is never suggested for a typo.
-    void removed(std::string_view key, std::string_view advice);
-    // Reports every key that was not asked for.
+    // Reports every key that was not asked for. A removed key gets advice.
     void finish();
 
     const std::string& path() const { return path_; }

@@ -388,11 +388,6 @@ Result<Discover> parse_discover(std::string_view text) {
         }
         return Discover{DiscoverKind::kDns, where->host, where->port};
     }
-    if (kind == "dns-srv") {
-        Result<std::string> name = parse_host(rest);
-        if (name && !is_ip_literal(*name)) return Discover{DiscoverKind::kDnsSrv, *name, 0};
-        return Error{in_quotes(rest) + " is not the DNS name of SRV records (_http._tcp.example)"};
-    }
     if (kind == "registry" || kind == "gossip") {
         Result<std::string> service = parse_name(rest);
         if (!service) return Error{service.error()};
@@ -404,12 +399,11 @@ Result<Discover> parse_discover(std::string_view text) {
         return Discover{DiscoverKind::kKubernetes, std::string(rest), 0};
     }
     return Error{in_quotes(text) +
-                 " is not a discovery (dns:NAME:PORT, dns-srv:NAME, registry:SERVICE, gossip:SERVICE or "
+                 " is not a discovery (dns:NAME:PORT, registry:SERVICE, gossip:SERVICE or "
                  "kubernetes:SERVICE[.NAMESPACE]:PORT)"};
 }
 
 std::string to_string(const Discover& discover) {
-    if (discover.kind == DiscoverKind::kDnsSrv) return "dns-srv:" + discover.name;
     if (discover.kind == DiscoverKind::kRegistry) return "registry:" + discover.name;
     if (discover.kind == DiscoverKind::kGossip) return "gossip:" + discover.name;
     if (discover.kind == DiscoverKind::kKubernetes) return "kubernetes:" + discover.name;

@@ -42,7 +42,7 @@ struct Selector {
     friend bool operator==(const Selector&, const Selector&) = default;
 };
 
-enum class DiscoverKind : std::uint8_t { kDns, kDnsSrv, kRegistry, kGossip, kKubernetes };
+enum class DiscoverKind : std::uint8_t { kDns, kRegistry, kGossip, kKubernetes };
 
 struct Discover {
     DiscoverKind kind = DiscoverKind::kDns;

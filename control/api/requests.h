@@ -69,10 +69,6 @@ enum class Call : std::uint8_t {
     kMoveLeader,  // only in gRPC
     kHealth,      // only in gRPC
 };
-// The body of a streaming call is a sequence of messages, each with its own response.
-constexpr bool is_stream(Call call) {
-    return call == Call::kLeaseKeepAlive || call == Call::kWatch;
-}
 
 // etcd implements these calls as clients of its other services. They keep an error's text but lose its code.
 constexpr bool is_election(Call call) {

@@ -173,16 +173,15 @@ void Client::find_address(std::size_t endpoint, std::function<void(Result<uv::So
         found(std::move(literal));
         return;
     }
-    resolver_.resolve_addresses(
-        at.host, [this, endpoint, found = std::move(found)](uv::Resolution<uv::ResolvedAddresses> resolved) {
-            if (const auto* error = std::get_if<uv::ResolveError>(&resolved)) {
-                found(Error{error->message});
-                return;
-            }
-            const auto& ips = std::get<uv::ResolvedAddresses>(resolved).ips;
-            Endpoint& named = endpoints_[endpoint];
-            found(uv::SocketAddress::parse(ips[named.resolved++ % ips.size()], named.port));
-        });
+    resolver_.resolve_addresses(at.host, [this, endpoint, found = std::move(found)](uv::Resolution resolved) {
+        if (const auto* error = std::get_if<uv::ResolveError>(&resolved)) {
+            found(Error{error->message});
+            return;
+        }
+        const auto& ips = std::get<uv::ResolvedAddresses>(resolved).ips;
+        Endpoint& named = endpoints_[endpoint];
+        found(uv::SocketAddress::parse(ips[named.resolved++ % ips.size()], named.port));
+    });
 }
 
 void Client::on_pipeline_open(Pipeline& pipeline) {

@@ -256,10 +256,7 @@ void Election::count(const Message& message, std::uint32_t member) {
     tokens_.observe(message.token);
     counter_ = std::max(counter_, message.promised / kMemberSlots);
     if (message.ballot != ballot_) return;
-    // A member of version 0.1 reports no clock. Its reply counts with this member's clock, as in that
-    // version.
-    const bool older = message.wall == 0 && message.asked_at == Instant{};
-    clocks_.on_reply(member, older ? wall_ : message.wall, older ? now_ : message.asked_at, now_);
+    clocks_.on_reply(member, message.wall, message.asked_at, now_);
     if (lead_ && clocks_.token_is_behind() && !bug(Bug::kKeepsLowToken)) outdated(clocks_.time(now_), now_);
     if (!round_) return;
     const int majority = static_cast<int>(settings_.members.size()) / 2 + 1;

@@ -81,8 +81,7 @@ void Mesh::find(const std::string& name, Member& member) {
         member.address.host, [this, &name, &member](const auto& result) { on_found(name, member, result); });
 }
 
-void Mesh::on_found(const std::string& name, Member& member,
-                    const uv::Resolution<uv::ResolvedAddresses>& result) {
+void Mesh::on_found(const std::string& name, Member& member, const uv::Resolution& result) {
     member.resolving = false;
     if (const auto* error = std::get_if<uv::ResolveError>(&result)) {
         // The previous addresses are kept, because they may still work.

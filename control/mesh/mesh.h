@@ -83,8 +83,7 @@ class Mesh : private Timer {
 
     void on_timeout(Instant now) override;
     void find(const std::string& name, Member& member);
-    void on_found(const std::string& name, Member& member,
-                  const uv::Resolution<uv::ResolvedAddresses>& result);
+    void on_found(const std::string& name, Member& member, const uv::Resolution& result);
     void on_datagram(const uv::SocketAddress& from, std::string_view datagram);
     void on_duplicate(std::string_view name, Member& member, const uv::SocketAddress& from);
     void watch_for_secret_mismatch(const uv::SocketAddress& from, bool decrypted);

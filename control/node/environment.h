@@ -95,8 +95,6 @@ class NodePeers {
     // Forgets all other nodes. `members` must be the newest configuration, and committed.
     virtual void forget_others(const raft::Configuration& members) = 0;
     virtual bool knows_log_of(raft::NodeId peer) const = 0;
-    // Uses the peer's last handshake, even while the peer is disconnected.
-    virtual bool supports(raft::NodeId peer, Feature what) const = 0;
     virtual bool connected(raft::NodeId peer) const = 0;
     virtual Status status(raft::NodeId peer) const = 0;
     // Returns false if the peer is not connected. Frames leave in order, or are lost with the connection.

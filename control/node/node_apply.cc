@@ -134,9 +134,8 @@ void Node::expire_leases() {
         propose_own(store_->expiry(id));
 }
 
-// Waits until every member can decode the command, because sessions may predate a member or its version.
 void Node::age_sessions() {
-    if (!leads() || without_sessions() != nullptr) return;
+    if (!leads()) return;
     const auto millis = session_clock_.tick(loop_.now());
     if (millis && !store_->sessions().all().empty()) propose_own(store::SessionsAgeRequest{*millis});
 }

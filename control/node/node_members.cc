@@ -172,7 +172,7 @@ void Node::ask_who_is_heard() {
     outgoing_.Clear();
     outgoing_.mutable_heard_ask();
     for (const raft::Member& member : members().members) {
-        if (member.voter && peers_->supports(member.id, kFeatureHeard)) peers_->send(member.id, outgoing_);
+        if (member.voter && member.id != identity_.node) peers_->send(member.id, outgoing_);
     }
     schedule_turn();
 }
@@ -200,10 +200,7 @@ Contacts Node::contacts() const {
     for (const raft::Member& member : members().members) {
         if (!member.voter) continue;
         const NodePeers::Status status = peers_->status(member.id);
-        Contacts::Voter voter{.id = member.id,
-                              .name = status.name,
-                              .two_way = status.two_way,
-                              .can_tell = peers_->supports(member.id, kFeatureHeard)};
+        Contacts::Voter voter{.id = member.id, .name = status.name, .two_way = status.two_way};
         if (const auto told = heard_by_.find(member.id); told != heard_by_.end()) voter.hears = told->second;
         out.voters.push_back(std::move(voter));
     }

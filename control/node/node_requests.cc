@@ -20,11 +20,6 @@ api::Problem problem_of(raft::Refusal refusal) {
     }
 }
 
-bool opens_session(const RequestTable::Entry& entry) {
-    return entry.kind == RequestTable::Kind::kCommand &&
-           std::holds_alternative<store::SessionOpenRequest>(entry.command.request);
-}
-
 }  // namespace
 
 std::uint64_t Node::add(RequestTable::Entry entry) {
@@ -68,38 +63,6 @@ void Node::ask_lease(Request& request, store::LeaseId lease, bool renew) {
     add(std::move(entry));
 }
 
-// ---- sessions of clients ----------------------------------------------------------------------------------
-
-// Returns a member that may not support sessions, preferably a connected one, whose version is certain.
-const raft::Member* Node::without_sessions() const {
-    const raft::Member* found = nullptr;
-    for (const raft::Member& member : members().members) {
-        if (member.id == identity_.node || peers_->supports(member.id, kFeatureSessions)) continue;
-        if (found == nullptr || peers_->connected(member.id)) found = &member;
-    }
-    return found;
-}
-
-std::string Node::why_no_sessions(const raft::Member& member) const {
-    const std::string name = peers_->status(member.id).name;
-    if (peers_->connected(member.id))
-        return "no session can be opened: " + name +
-               " runs a version without sessions: upgrade all nodes first";
-    return "no session can be opened: " + name +
-           " is not connected, and its version may not support sessions: upgrade and start all nodes first";
-}
-
-// Returns true if the request was refused, or parked for a member that may be about to connect.
-bool Node::wait_for_sessions(std::uint64_t sequence) {
-    const raft::Member* member = without_sessions();
-    if (member == nullptr) return false;
-    if (peers_->connected(member->id))
-        refuse(sequence, {api::Code::kFailedPrecondition, why_no_sessions(*member)});
-    else
-        parked_.push_back(sequence);
-    return true;
-}
-
 // ---- dispatch ----
 
 void Node::dispatch_all() {
@@ -115,7 +78,6 @@ void Node::dispatch(std::uint64_t sequence, RequestTable::Entry& entry) {
         reads_.add({.sequence = sequence});
         return;
     }
-    if (opens_session(entry) && wait_for_sessions(sequence)) return;
     if (!leads() && !peers_->connected(core_->leader())) {
         parked_.push_back(sequence);
         return;
@@ -378,12 +340,6 @@ void Node::on_housekeeping() {
         const RequestTable::Entry* entry = requests_.find(sequence);
         const bool never_began = entry != nullptr && !entry->sent && !has_leader();
         lease_results_.erase(sequence);
-        const raft::Member* unmet =
-            entry != nullptr && !entry->sent && opens_session(*entry) ? without_sessions() : nullptr;
-        if (unmet != nullptr && has_leader()) {
-            refuse(sequence, {api::Code::kFailedPrecondition, why_no_sessions(*unmet)});
-            continue;
-        }
         refuse(sequence, never_began ? api::kNoLeader : api::kTimeout);
     }
     requests_.next_deadline();  // drops finished requests' deadlines

@@ -6,9 +6,9 @@
 
 namespace outrider::node {
 
-void Readiness::on_caught_up(Instant now, const Contacts& contacts) {
-    if (!first_caught_up_) first_caught_up_ = now;
-    if (contacts.leader != raft::kNoNode && missing_contact(now, contacts).empty()) starting_ = false;
+void Readiness::on_caught_up(const Contacts& contacts) {
+    caught_up_ = true;
+    if (contacts.leader != raft::kNoNode && missing_contact(contacts).empty()) starting_ = false;
 }
 
 std::string Readiness::obstacle(Instant now, const Contacts& contacts) const {
@@ -20,11 +20,11 @@ std::string Readiness::obstacle(Instant now, const Contacts& contacts) const {
         return electing && !starting_ ? "" : "no leader is known";
     }
     if (!starting_) return "";
-    const std::string missing = first_caught_up_ ? missing_contact(now, contacts) : "";
+    const std::string missing = caught_up_ ? missing_contact(contacts) : "";
     return missing.empty() ? "catching up with the leader" : missing;
 }
 
-std::string Readiness::missing_contact(Instant now, const Contacts& contacts) const {
+std::string Readiness::missing_contact(const Contacts& contacts) const {
     const bool leads = contacts.leader == contacts.self;
     for (const Contacts::Voter& voter : contacts.voters) {
         if (voter.two_way) continue;
@@ -32,7 +32,6 @@ std::string Readiness::missing_contact(Instant now, const Contacts& contacts) co
         for (const Contacts::Voter& witness : contacts.voters) {
             const bool asked = leads ? witness.two_way : witness.id == contacts.leader;
             if (!asked || witness.id == contacts.self) continue;
-            if (!witness.can_tell && now >= *first_caught_up_ + kUntoldWait) continue;
             if (!witness.hears) {
                 return fmt::format(
                     "waiting for a connection with {}; {} has not told whether it hears that node",

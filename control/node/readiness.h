@@ -8,8 +8,6 @@
 //     hears. A dead voter therefore delays no node, and neither does a learner.
 //   * A node that leads before it is ready cannot vouch for itself. It needs every voter that its followers
 //     hear.
-//   * A leader of an earlier version cannot tell whom it hears. The node then waits for every voter, until
-//     kUntoldWait has passed.
 //   * From then on the loss of a minority changes nothing, even if it includes the leader. The node is
 //     unready while it knows no leader and reaches no majority, or after kElectionsMax election timeouts
 //     without a leader.
@@ -29,8 +27,7 @@ struct Contacts {
     struct Voter {
         raft::NodeId id{};
         std::string name{};
-        bool two_way = false;   // true for the node itself
-        bool can_tell = false;  // its version tells whom it hears
+        bool two_way = false;  // true for the node itself
         std::optional<std::vector<raft::NodeId>> hears{};
     };
     raft::NodeId self{};
@@ -41,8 +38,6 @@ struct Contacts {
 
 class Readiness {
   public:
-    // This is twice as long as the DNS of a Kubernetes cluster usually repeats an address.
-    static constexpr Duration kUntoldWait = std::chrono::minutes(1);
     // Counts election timeouts. An election with several split votes is over by then.
     static constexpr int kElectionsMax = 10;
 
@@ -51,15 +46,15 @@ class Readiness {
     // True until the node first becomes ready.
     bool starting() const { return starting_; }
     // The starting node has just applied everything that the leader had committed.
-    void on_caught_up(Instant now, const Contacts& contacts);
+    void on_caught_up(const Contacts& contacts);
     // Returns why the node is not ready, or "" if it is ready.
     std::string obstacle(Instant now, const Contacts& contacts) const;
 
   private:
-    std::string missing_contact(Instant now, const Contacts& contacts) const;
+    std::string missing_contact(const Contacts& contacts) const;
 
     const Duration leaderless_max_;
-    std::optional<Instant> first_caught_up_;
+    bool caught_up_ = false;
     bool starting_ = true;
 };
 

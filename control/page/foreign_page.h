@@ -1,6 +1,6 @@
 // Detects the requests that a browser sends to the quorum for a foreign web page. Pure.
 //
-// A browser sends Origin with every POST and WebSocket, and so with every call of the API. After DNS
+// A browser sends Origin with every POST, and so with every call of the API. After DNS
 // rebinding the Origin agrees with the Host, but both have the attacker's name. etcd's clients may use any
 // name, so the name counts only in a request with a browser's fields. Sec-Fetch-Mode is none of those: Node's
 // fetch sends it.
@@ -18,8 +18,6 @@ struct Visit {
     std::span<const NamedField> fields{};  // dropped ones too
     // The host is an IP address, localhost or a configured name, or TLS has proved it.
     bool own_name = false;
-    bool from_loopback = false;
-    bool websocket = false;
     bool probe = false;  // /health, /ready or /live
 };
 

@@ -30,7 +30,7 @@ struct Plan {
     std::size_t canary_count = 0;  // 0: the share decides
     Duration watch = 60s;
     std::vector<std::string> without;
-    // `apply` refuses with this reason even if all sidecars accept: an older outrider judges no safeties.
+    // `apply` refuses with this reason even if all sidecars accept.
     std::string objection;
     // An undo goes on without the sidecars' keys if false ones have made those too large to read.
     bool reads_sidecars = true;

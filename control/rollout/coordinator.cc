@@ -62,10 +62,6 @@ bool Coordinator::behind_dry_run() const {
 
 void Coordinator::look() {
     if (behind_dry_run()) return;
-    // Such a sidecar goes on reporting a dry run's number, and its `ctl` would number the next version above.
-    const auto older = std::find_if(view_.sidecars.begin(), view_.sidecars.end(), [](const auto& sidecar) {
-        return sidecar.second.report->outrider.starts_with("0.1.");
-    });
     if (view_.next && view_.next->id.number == 0) {
         finish(Outcome::kFailed, "refused", std::string(kNextDamaged));
     } else if (view_.next) {
@@ -77,10 +73,6 @@ void Coordinator::look() {
         finish(Outcome::kFailed, "refused",
                fmt::format("no sidecar is registered below {}; check --service and --prefix",
                            plan_.keys.registry()));
-    } else if (plan_.dry_run && older != view_.sidecars.end()) {
-        finish(Outcome::kFailed, "refused",
-               fmt::format("{} runs outrider 0.1, which knows no dry run; upgrade it, or use `rollout diff`",
-                           older->first));
     } else {
         propose();
     }

@@ -64,7 +64,7 @@ std::map<std::string_view, ServiceValues> values_by_service(const std::string& p
     return out;
 }
 
-// Alerts come up to 5 s later than the other fields, and an older outrider reports none.
+// Alerts come up to 5 s later than the other fields.
 std::vector<Health::Alert> problems_of(const Fleet::Sidecar& sidecar, const Report& report,
                                        const Current& current) {
     std::vector<Health::Alert> out = report.health.alerts;

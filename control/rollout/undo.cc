@@ -162,9 +162,7 @@ bool Undo::take_text() {
             "version {} was never in use; `rollout history {}` prints its text for `rollout apply`", number,
             number));
     }
-    plan_.text = wish_.routing(target->text);
-    // An empty text would stand for the own files.
-    if (plan_.text.empty()) plan_.text = target->text;
+    plan_.text = target->text;
     plan_.file = number == 0 ? "each sidecar's own file" : fmt::format("version {}", number);
     return true;
 }

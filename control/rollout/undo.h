@@ -27,8 +27,6 @@ class Undo final : public Command {
         std::optional<std::uint64_t> to{};  // nothing: the previous version
         // Returns the safeties that the step from one stored text to another weakens.
         std::function<std::vector<Loss>(const std::string& before, const std::string& after)> compare{};
-        // Returns the routes and clusters of a text. An older outrider stored whole files.
-        std::function<std::string(const std::string& text)> routing{};
         std::string options{};  // repeated in a printed command
     };
 

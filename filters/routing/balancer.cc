@@ -7,148 +7,161 @@
 #include <xxhash.h>
 
 #include "base/check.h"
-#include "filters/routing/hash_balancers.h"
-#include "filters/routing/weighted_pick.h"
 
 namespace outrider::policy {
 namespace {
 
-std::vector<std::uint32_t> weights_of(const std::vector<BalancerEndpoint>& endpoints) {
-    std::vector<std::uint32_t> weights;
-    weights.reserve(endpoints.size());
-    for (const BalancerEndpoint& endpoint : endpoints) {
-        weights.push_back(endpoint.weight);
+// Draws one of the usable endpoints other than `except`, each with the same probability.
+std::optional<std::size_t> draw_usable(std::size_t count, Usable usable, Random& random,
+                                       std::optional<std::size_t> except = {}) {
+    // With half of the endpoints usable, 16 draws miss once in 65,536. With fewer, a pass is worth its cost.
+    constexpr int kDrawsBeforePass = 16;
+    if (count == 0) return std::nullopt;
+    for (int i = 0; i < kDrawsBeforePass; ++i) {
+        const std::size_t drawn = random.below(count);
+        if (drawn != except && usable(drawn)) return drawn;
     }
-    return weights;
-}
-
-// The order of one full round: each candidate as often as its weight says, evenly spaced.
-std::vector<std::uint32_t> make_schedule(const std::vector<std::uint32_t>& weights,
-                                         const std::vector<std::uint32_t>& candidates) {
-    std::uint64_t divisor = 0;
-    for (const std::uint32_t i : candidates) {
-        divisor = std::gcd(divisor, std::uint64_t{weights[i]});
+    // Reservoir sampling: the n-th candidate replaces the choice with probability 1 / n.
+    std::optional<std::size_t> chosen;
+    std::uint64_t candidates = 0;
+    for (std::size_t i = 0; i < count; ++i) {
+        if (i != except && usable(i) && random.below(++candidates) == 0) chosen = i;
     }
-    std::uint64_t total = 0;
-    for (const std::uint32_t i : candidates) {
-        total += weights[i] / divisor;
-    }
-    // Every endpoint gets at least one turn, so more endpoints than turns may exceed the bound.
-    const double scale = std::min(
-        1.0, static_cast<double>(kScheduleTurnsMax) / static_cast<double>(std::max<std::uint64_t>(total, 1)));
-    struct Turn {
-        double deadline;
-        std::uint32_t endpoint;
-    };
-    std::vector<Turn> turns;
-    for (std::size_t n = 0; n < candidates.size(); ++n) {
-        const std::uint32_t i = candidates[n];
-        const std::uint64_t reduced = weights[i] / divisor;  // without remainder
-        const double exact = static_cast<double>(reduced) * scale;
-        const auto count = std::max<std::int64_t>(1, std::llround(exact));
-        // A golden-ratio phase keeps endpoints of equal weight from bunching at the same deadlines.
-        const double phase = std::fmod(static_cast<double>(n + 1) * 0.6180339887498949, 1.0);
-        for (std::int64_t k = 0; k < count; ++k) {
-            turns.push_back({(static_cast<double>(k) + phase) / static_cast<double>(count), i});
-        }
-    }
-    std::stable_sort(turns.begin(), turns.end(),
-                     [](const Turn& a, const Turn& b) { return a.deadline < b.deadline; });
-    std::vector<std::uint32_t> schedule;
-    schedule.reserve(turns.size());
-    for (const Turn& turn : turns) {
-        schedule.push_back(turn.endpoint);
-    }
-    return schedule;
+    return chosen;
 }
 
 class RoundRobin final : public Balancer {
   public:
-    explicit RoundRobin(const std::vector<BalancerEndpoint>& endpoints)
-        : draws_(weights_of(endpoints)),
-          schedule_(make_schedule(weights_of(endpoints), draws_.candidates())) {}
+    explicit RoundRobin(std::size_t count) : count_(count) {}
 
     std::optional<std::size_t> pick(std::uint64_t /*hash*/, const std::vector<EndpointLoad>& /*load*/,
                                     Usable usable, Random& random) override {
-        if (schedule_.empty()) return std::nullopt;
-        if (!started_) {
-            started_ = true;
-            next_ = random.below(schedule_.size());
-        }
-        const std::size_t chosen = schedule_[next_];
-        if (++next_ == schedule_.size()) next_ = 0;
+        if (count_ == 0) return std::nullopt;
+        const std::size_t chosen = next_ ? *next_ : random.below(count_);
+        next_ = (chosen + 1) % count_;
         if (usable(chosen)) return chosen;
         // Taking the next turn would give one neighbour the whole share of a dead endpoint.
-        return draws_.draw_usable(usable, random);
+        return draw_usable(count_, usable, random);
     }
 
   private:
-    WeightedPick draws_;
-    std::vector<std::uint32_t> schedule_;
-    std::size_t next_ = 0;
-    bool started_ = false;
+    const std::size_t count_;
+    std::optional<std::size_t> next_;
 };
 
 class LeastRequest final : public Balancer {
   public:
-    explicit LeastRequest(const std::vector<BalancerEndpoint>& endpoints) : draws_(weights_of(endpoints)) {
-        double total = 0;
-        for (const BalancerEndpoint& endpoint : endpoints) {
-            total += endpoint.weight;
-        }
-        const auto n = static_cast<double>(std::max<std::size_t>(1, draws_.candidates().size()));
-        for (const BalancerEndpoint& endpoint : endpoints) {
-            relative_weights_.push_back(total > 0 ? endpoint.weight * n / total : 0);
-        }
-    }
+    explicit LeastRequest(std::size_t count) : count_(count) {}
 
     std::optional<std::size_t> pick(std::uint64_t /*hash*/, const std::vector<EndpointLoad>& load,
                                     Usable usable, Random& random) override {
-        if (draws_.empty()) return std::nullopt;
-        std::size_t first = draws_.draw(random);
-        if (!usable(first)) {
-            const std::optional<std::size_t> drawn = draws_.draw_usable(usable, random);
-            if (!drawn) return std::nullopt;
-            first = *drawn;
-        }
-        if (draws_.candidates().size() == 1) return first;
-        if (random.below(kExploreOneIn) == 0) return first;
-        const std::optional<std::size_t> second = other_than(first, usable, random);
+        const std::optional<std::size_t> first = draw_usable(count_, usable, random);
+        if (!first || random.below(kExploreOneIn) == 0) return first;
+        const std::optional<std::size_t> second = draw_usable(count_, usable, random, first);
         if (!second) return first;
-        require(load.size() == relative_weights_.size(), "load has one entry per endpoint");
-        const double first_cost = least_request_cost(load[first], load[*second], relative_weights_[first]);
-        const double second_cost = least_request_cost(load[*second], load[first], relative_weights_[*second]);
-        return second_cost < first_cost ? *second : first;
+        require(load.size() == count_, "load has one entry per endpoint");
+        const double first_cost = least_request_cost(load[*first], load[*second]);
+        const double second_cost = least_request_cost(load[*second], load[*first]);
+        return second_cost < first_cost ? second : first;
     }
 
   private:
-    std::optional<std::size_t> other_than(std::size_t first, Usable usable, Random& random) const {
-        const std::vector<std::uint32_t>& candidates = draws_.candidates();
-        if (candidates.size() == 2) {
-            const std::size_t other = candidates[0] == first ? candidates[1] : candidates[0];
-            return usable(other) ? std::optional(other) : std::nullopt;
-        }
-        const std::size_t second = draws_.draw(random);
-        if (second != first && usable(second)) return second;
-        return draws_.draw_usable(usable, random, first);
+    const std::size_t count_;
+};
+
+std::size_t maglev_table_size(std::size_t endpoints) {
+    if (endpoints <= kMaglevSmallEndpoints) return kMaglevTableSmall;
+    return endpoints <= kMaglevLargeEndpoints ? kMaglevTable : kMaglevTableLarge;
+}
+
+class Maglev final : public Balancer {
+  public:
+    explicit Maglev(const std::vector<std::string>& ids) : by_id_(ids.size()) {
+        require(ids.size() <= kMaglevTableLarge, "every endpoint fits into the maglev table");
+        std::iota(by_id_.begin(), by_id_.end(), 0U);
+        std::stable_sort(by_id_.begin(), by_id_.end(),
+                         [&](std::uint32_t a, std::uint32_t b) { return ids[a] < ids[b]; });
+        if (!ids.empty()) fill(ids);
     }
 
-    WeightedPick draws_;
-    std::vector<double> relative_weights_;  // weight / mean candidate weight
+    std::optional<std::size_t> pick(std::uint64_t hash, const std::vector<EndpointLoad>& /*load*/,
+                                    Usable usable, Random& random) override {
+        if (table_.empty()) return std::nullopt;
+        if (hash == 0) hash = random.next();
+        const std::size_t chosen = table_[scale64(hash, table_.size())];
+        if (usable(chosen)) return chosen;
+        return pick_other(hash, usable);
+    }
+
+  private:
+    static constexpr std::uint32_t kEmpty = 0xffffffff;
+
+    // A cursor into one endpoint's preference list: entry j is (offset + j * skip) mod M.
+    struct Preference {
+        std::uint32_t endpoint;
+        std::uint64_t slot;
+        std::uint64_t skip;
+    };
+
+    // Section 3.4, figure "Populate": in turns, each endpoint takes the first free slot of its list.
+    void fill(const std::vector<std::string>& ids) {
+        const std::uint64_t size = maglev_table_size(ids.size());
+        constexpr std::uint64_t kSkipSeed = 0x6d61676c6576;
+        std::vector<Preference> preferences;
+        for (const std::uint32_t i : by_id_) {
+            const std::string& id = ids[i];
+            preferences.push_back(
+                {.endpoint = i,
+                 .slot = XXH3_64bits(id.data(), id.size()) % size,
+                 .skip = XXH3_64bits_withSeed(id.data(), id.size(), kSkipSeed) % (size - 1) + 1});
+        }
+        table_.assign(size, kEmpty);
+        for (std::uint64_t turn = 0; turn < size; ++turn) {
+            Preference& preference = preferences[turn % preferences.size()];
+            while (table_[preference.slot] != kEmpty) {
+                preference.slot = (preference.slot + preference.skip) % size;
+            }
+            table_[preference.slot] = preference.endpoint;
+        }
+    }
+
+    // Re-hashes the key: its other slots are spread as evenly as the table, and the same key with
+    // the same endpoints usable lands on the same one. After that, the usable one with the highest
+    // score for this key (rendezvous hashing), which is exact in one pass.
+    std::optional<std::size_t> pick_other(std::uint64_t hash, Usable usable) const {
+        constexpr int kTries = 16;
+        std::uint64_t key = hash;
+        for (int i = 0; i < kTries; ++i) {
+            key = mix64(key + 0x9e3779b97f4a7c15ULL);
+            const std::size_t chosen = table_[scale64(key, table_.size())];
+            if (usable(chosen)) return chosen;
+        }
+        std::optional<std::size_t> best;
+        std::uint64_t best_score = 0;
+        for (std::size_t rank = 0; rank < by_id_.size(); ++rank) {
+            if (!usable(by_id_[rank])) continue;
+            const std::uint64_t score = mix64(key ^ mix64(rank + 1));
+            if (best && score <= best_score) continue;
+            best = by_id_[rank];
+            best_score = score;
+        }
+        return best;
+    }
+
+    std::vector<std::uint32_t> by_id_;  // indexes, sorted by id
+    std::vector<std::uint32_t> table_;
 };
 
 }  // namespace
 
-std::unique_ptr<Balancer> make_balancer(BalancerKind kind, const std::vector<BalancerEndpoint>& endpoints) {
+std::unique_ptr<Balancer> make_balancer(BalancerKind kind, const std::vector<std::string>& ids) {
     switch (kind) {
         case BalancerKind::kRoundRobin:
-            return std::make_unique<RoundRobin>(endpoints);
+            return std::make_unique<RoundRobin>(ids.size());
         case BalancerKind::kLeastRequest:
-            return std::make_unique<LeastRequest>(endpoints);
-        case BalancerKind::kRingHash:
-            return make_ring_hash(endpoints);
+            return std::make_unique<LeastRequest>(ids.size());
         case BalancerKind::kMaglev:
-            return make_maglev(endpoints);
+            return std::make_unique<Maglev>(ids);
     }
     require(false, "every BalancerKind has a balancer");
     return nullptr;
@@ -159,9 +172,9 @@ std::uint64_t key_hash(std::string_view key) {
     return hash == 0 ? 1 : hash;
 }
 
-double least_request_cost(const EndpointLoad& endpoint, const EndpointLoad& other, double relative_weight) {
+double least_request_cost(const EndpointLoad& endpoint, const EndpointLoad& other) {
     const double known = endpoint.latency_ewma_us > 0 ? endpoint.latency_ewma_us : other.latency_ewma_us;
-    return (endpoint.in_flight / relative_weight + 1) * std::max(known, kLatencyFloorUs);
+    return (endpoint.in_flight + 1.0) * std::max(known, kLatencyFloorUs);
 }
 
 double ewma_update(double old_us, double sample_us, Duration dt) {

@@ -37,7 +37,6 @@ class Usable {
           context_(std::addressof(predicate)) {}
 
     bool operator()(std::size_t i) const { return test_ == nullptr || test_(context_, i); }
-    bool is_all() const { return test_ == nullptr; }
 
   private:
     using Test = bool (*)(const void* context, std::size_t i);

@@ -53,8 +53,10 @@ def test_a_foreign_page_is_refused(node, host, origin):
 def test_clients_use_any_name(node):
     for fields in [], [("Sec-Fetch-Mode", "cors"), ("User-Agent", "node")]:
         assert send(node.port, "/v3/kv/put", "etcd.example", fields, "POST", PUT).status == 200
-    for host in "127.0.0.1:2379", "[::1]:2379", "etcd:2379":
-        assert send(node.port, "/v3/watch", host, [("Origin", f"http://{host}"), *WEBSOCKET]).status == 101
+
+
+def test_a_websocket_is_refused(node):
+    assert send(node.port, "/v3/watch", "127.0.0.1:2379", WEBSOCKET).status == 405
 
 
 @pytest.mark.parametrize("crowd", CROWDS)

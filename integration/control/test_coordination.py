@@ -13,7 +13,8 @@ import pytest
 
 from harness import not_applicable
 from harness.clock import DEADLINE
-from harness.coordination import ALL, KINDS, Stream, WebSocket, b64, compare, key, plain, put, under
+from harness.coordination import ALL, KINDS, Stream, b64, compare, key, plain, put, under
+from harness.quorum import Stream as DuplexStream
 from harness.sidecar import wait_until
 from harness.tiers import QUORUMS
 
@@ -440,42 +441,14 @@ def test_progress_can_be_asked_for(cluster, at):
     if cluster.api_version < (3, 5):  # later versions do not respond on a stream without watches
         with Stream(cluster.members[0].port, "/v3/watch", {"progress_request": {}}) as watch:
             assert int(watch.line()["header"]["revision"]) >= revision - 1
-    with WebSocket(cluster.members[0].port, "/v3/watch") as watch:
-        watch.send({"create_request": key(at)})
-        assert watch.line()["created"]
-        # etcd 3.5 responds only when the store has reached the watch's first revision.
+    if cluster.kind == "etcd":
+        return  # its gateway responds only when the request's body has ended
+    with DuplexStream(cluster.members[0].port, "/watch", {"create_request": key(at)}) as watch:
+        assert watch.next()["created"]
         revision = int(cluster.ok("/v3/kv/put", put(at + "other"), cluster.members[0])["header"]["revision"])
         watch.send({"progress_request": {}})
-        notice = watch.line()
+        notice = watch.next()
         assert notice["watch_id"] == "-1" and int(notice["header"]["revision"]) >= revision
-
-
-def test_a_watch_over_a_websocket(cluster, at):
-    revision = cluster.put(at + "a", "1")
-    with WebSocket(cluster.members[0].port, "/v3/watch") as watch:
-        watch.send({"create_request": under(at, start_revision=revision, watch_id=7)})
-        assert watch.line()["created"]
-        assert [plain(event["kv"]["value"]) for event in watch.line()["events"]] == ["1"]
-        watch.send(b"are you there?", kind=9)
-        assert watch.frame() == (10, b"are you there?")
-        large = "x" * 70_000
-        cluster.put(at + "b", large)
-        assert [plain(event["kv"]["value"]) for event in watch.line()["events"]] == [large]
-        watch.send({"create_request": key(at + "c")})
-        assert watch.line()["created"]
-        watch.send({"cancel_request": {"watch_id": 7}})
-        assert watch.line()["canceled"]
-        cluster.put(at + "c", "2")
-        assert [plain(event["kv"]["value"]) for event in watch.line()["events"]] == ["2"]
-
-
-def test_a_page_of_another_origin_may_not_watch(cluster):
-    if cluster.kind == "etcd":
-        pytest.skip(not_applicable("etcd lets it"))
-    port = cluster.members[0].port
-    WebSocket(port, "/v3/watch", "Origin: http://x\r\n").socket.close()
-    with pytest.raises(AssertionError, match="403"):
-        WebSocket(port, "/v3/watch", "Origin: http://evil.example\r\n")
 
 
 def test_compaction(cluster, at):

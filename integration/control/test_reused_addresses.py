@@ -294,12 +294,12 @@ def test_a_refusal_does_not_travel_back_along_a_chain(fleet):
         assert ledger.get(method="POST", body=b"x").status == 421 and len(server.heads) == 1
 
 
-def test_an_older_release_gets_a_large_body_and_passes_on_no_refusal(fleet):
-    """An older release sends no go-ahead, and adds Via to the response of its application."""
-    def older(exchange):
+def test_another_proxy_gets_a_large_body_and_passes_on_no_refusal(fleet):
+    """Another proxy sends no go-ahead, and adds Via to the response of its application."""
+    def proxy(exchange):
         exchange.reply(421, exchange.read_body(), [*REFUSAL, (b"Via", b"1.1 ledger-0")])
 
-    with app(script=older) as server, fleet.shop(server.port, limits={"hold": "5s"}) as shop, \
+    with app(script=proxy) as server, fleet.shop(server.port, limits={"hold": "5s"}) as shop, \
             RawClient(shop.port) as client:
         for _ in range(2):
             response = ask(client, method="POST", body=LARGE)

@@ -153,14 +153,3 @@ def test_a_suspended_sidecar_does_not_lead(service):
     wait_until(leads, DEADLINE, "the lead", POLL_INTERVAL)
 
 
-def test_the_state_of_an_older_outrider_is_read(service):
-    one, = service.start(size=1)
-    service.apply(says("one"), "--now").ends(0)
-    one.end()
-    service.quorum.members[0].kill()
-    owner, served, *_ = (one.state / "versions").read_text().splitlines()
-    version = served.removeprefix("served ")
-    (one.state / "versions").write_text(f"{owner}\n{served}\nbefore 7 {'a' * 64}\naccepted {version}\n"
-                                        f"crashed {version}\n")
-    (one.state / "trying").write_text(f"trying {version}\n")
-    assert one.start().word() == "one"

@@ -3,7 +3,6 @@ import json
 
 import pytest
 
-from harness.coordination import WebSocket
 from harness.quorum import Quorum, text
 
 VALUE = "x" * 500_000
@@ -59,15 +58,10 @@ def test_a_notice_waits_for_a_watch_that_was_created_after_the_request(node):
 def test_a_node_that_lags_reports_no_progress_below_the_start_of_a_watch(node):
     """etcd's clients would resume there, and get events twice."""
     revision = int(node.put("lagging", "")["header"]["revision"])
-    with node.stream("/watch") as stream, WebSocket(node.port, "/v3/watch") as websocket:
-        messages = create("idle", revision + 3), {"progress_request": {}}, create("other")
-        send_together(stream, *messages)
-        for message in messages:
-            websocket.send(message)
-        for read in stream.next, websocket.line:
-            assert read()["created"] and read()["created"]
+    with node.stream("/watch") as stream:
+        send_together(stream, create("idle", revision + 3), {"progress_request": {}}, create("other"))
+        assert stream.next()["created"] and stream.next()["created"]
         node.put("lagging", "")
         node.put("lagging", "")
-        for read in stream.next, websocket.line:
-            notice = read()
-            assert (notice["watch_id"], notice["header"]["revision"]) == ("-1", str(revision + 2))
+        notice = stream.next()
+        assert (notice["watch_id"], notice["header"]["revision"]) == ("-1", str(revision + 2))

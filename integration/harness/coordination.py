@@ -11,7 +11,6 @@ import os
 import re
 import shutil
 import signal
-import socket
 import subprocess
 from email.utils import parsedate_to_datetime
 
@@ -118,44 +117,6 @@ class Member(Process):
 
     def ready(self):
         return True  # Cluster.start waits for a majority
-
-
-class WebSocket:
-    """An API stream over WebSocket, with one JSON object a message. Debian's Python has no such client."""
-
-    def __init__(self, port, path, fields=""):
-        self.socket = socket.create_connection(("127.0.0.1", port), DEADLINE)
-        self.file = self.socket.makefile("rb")
-        self.socket.sendall(f"GET {path} HTTP/1.1\r\nHost: x\r\n"
-                            "Upgrade: websocket\r\nConnection: Upgrade\r\nSec-WebSocket-Version: 13\r\n"
-                            f"Sec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ==\r\n{fields}\r\n".encode())
-        head = b"".join(iter(self.file.readline, b"\r\n")).decode()
-        assert head.startswith("HTTP/1.1 101 ") and "s3pPLMBiTxaQ9kYGzzhZRbK+xOo=" in head, head
-
-    def send(self, message, kind=1):
-        data, mask = json.dumps(message).encode() if kind == 1 else message, b"\x01\x02\x03\x04"
-        size = bytes([0x80 | len(data)]) if len(data) < 126 else b"\xfe" + len(data).to_bytes(2, "big")
-        self.socket.sendall(bytes([0x80 | kind]) + size + mask
-                            + bytes(byte ^ mask[i % 4] for i, byte in enumerate(data)))
-
-    def frame(self):
-        """Returns the next frame's opcode and payload."""
-        first, size = self.file.read(2)
-        if size > 125:
-            size = int.from_bytes(self.file.read(2 if size == 126 else 8), "big")
-        return first & 15, self.file.read(size)
-
-    def line(self):
-        kind, payload = self.frame()
-        assert kind == 1, (kind, payload)
-        return json.loads(payload)["result"]
-
-    def __enter__(self):
-        return self
-
-    def __exit__(self, *_):
-        self.file.close()
-        self.socket.close()
 
 
 class Cluster:

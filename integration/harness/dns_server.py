@@ -5,24 +5,15 @@ import threading
 
 from harness.clock import DEADLINE
 
-TYPES = {1: "A", 28: "AAAA", 33: "SRV"}
-
-
-def encode_name(name):
-    return b"".join(bytes([len(label)]) + label.encode() for label in name.rstrip(".").split(".")) + b"\0"
+TYPES = {1: "A", 28: "AAAA"}
 
 
 def encode_record(kind, value):
-    if kind == "A":
-        return socket.inet_pton(socket.AF_INET, value)
-    if kind == "AAAA":
-        return socket.inet_pton(socket.AF_INET6, value)
-    priority, weight, port, target = value
-    return struct.pack("!HHH", priority, weight, port) + encode_name(target)
+    return socket.inet_pton(socket.AF_INET if kind == "A" else socket.AF_INET6, value)
 
 
 class DnsServer:
-    """`zone` maps (name, type) to (ttl, [values]). The types are "A", "AAAA" and "SRV".
+    """`zone` maps (name, type) to (ttl, [values]). The types are "A" and "AAAA".
 
     A name that exists only with another type gets an empty response, not NXDOMAIN.
     """

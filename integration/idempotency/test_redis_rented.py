@@ -133,7 +133,7 @@ def test_a_redis_that_may_forget_is_a_problem_unless_the_loss_is_accepted(progra
                 assert page["ok"] == (not risks), page
                 for risk in risks:
                     assert risk in str(page) and any(risk in line for line in logged), (page, logged)
-            # Earlier versions find the keys, and this version finds theirs.
+            # A single server needs no hash tag.
             assert not safe.ask("KEYS", "*{*") and safe.ask("EXISTS", "outrider:generation")
 
 

@@ -147,8 +147,7 @@ def test_validate_of_what_cannot_be_read(written):
 @pytest.mark.needs("strace")
 def test_validate_opens_no_socket(written):
     """Of a file that needs them all: listeners, admin, access log, DNS."""
-    written.body += cluster("named",
-                            "name.invalid:80") + cluster("srv", discover="dns-srv:_http._tcp.name.invalid")
+    written.body += cluster("named", "name.invalid:80") + cluster("found", discover="dns:name.invalid:80")
     written.write()
     if not shutil.which("strace"):
         with socket.socket() as taken:

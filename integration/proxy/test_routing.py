@@ -507,7 +507,7 @@ def test_least_request_avoids_a_slow_endpoint():
             assert held <= 18, held
 
 
-@pytest.mark.parametrize("balance", ["ring-hash", "maglev"])
+@pytest.mark.parametrize("balance", ["maglev"])
 @pytest.mark.parametrize("key,request_of", [
     ("header:X-User", lambda n: {"fields": [("X-User", f"u{n}")]}),
     ("cookie:sid", lambda n: {"fields": [("Cookie", f"a=b; sid=u{n}; c=d")]}),
@@ -553,19 +553,18 @@ def test_a_forged_address_chooses_neither_an_endpoint_nor_a_bucket(serve, four):
     assert len({response.one("x-app") for response in responses[:20]}) == 1
 
 
-@pytest.mark.parametrize("balance,moved_most", [("ring-hash", 0.45), ("maglev", 0.55)])
-def test_few_keys_move_when_an_endpoint_goes(four, balance, moved_most):
+def test_few_keys_move_when_an_endpoint_goes(four):
     def homes(sidecar):
         with sidecar.client() as client:
             return {u: ask(client, fields=[("X-User", f"u{u}")]).one("x-app") for u in range(100)}
 
-    keys = {"balance": balance, "hash_key": "header:X-User"}
+    keys = {"balance": "maglev", "hash_key": "header:X-User"}
     with Sidecar(route(cluster="app") + cluster("app", *ports(four), **keys)) as sidecar:
         before = homes(sidecar)
         assert sidecar.reload(route(cluster="app") + cluster("app", *ports(four)[:3], **keys))[0] == 200
         after = homes(sidecar)
         assert b"d" not in after.values()
-        assert sum(before[u] != after[u] for u in before) / 100 <= moved_most
+        assert sum(before[u] != after[u] for u in before) / 100 <= 0.55
         assert sidecar.reload(route(cluster="app") + cluster("app", *reversed(ports(four)), **keys))[0] == 200
         assert homes(sidecar) == before, "the order in the file does not matter"
 
@@ -671,11 +670,10 @@ def test_a_records_change_the_endpoints_after_their_ttl(namespace):
 
 
 @pytest.mark.needs("namespaces")
-@pytest.mark.parametrize("source", [{"discover": "dns:a.ledger:18080"}, {"endpoints": ["a.ledger:18080"]},
-                                    {"discover": "dns-srv:_http._tcp.ledger"}], ids=["dns", "listed", "srv"])
+@pytest.mark.parametrize("source", [{"discover": "dns:a.ledger:18080"}, {"endpoints": ["a.ledger:18080"]}],
+                         ids=["dns", "listed"])
 def test_a_name_is_resolved_again_when_all_its_endpoints_refuse(namespace, source):
-    zone = {("_http._tcp.ledger", "SRV"): (300, [(10, 1, 18080, "a.ledger")]),
-            ("a.ledger", "A"): (300, ["127.0.0.1"])}
+    zone = {("a.ledger", "A"): (300, ["127.0.0.1"])}
     body = route(cluster="app") + cluster("app", limits={"hold": "10s"}, **source)
     with DnsServer(zone) as dns, Somewhere("127.0.0.2", 18080, "two"), \
             Sidecar(body, prefix=namespace.prefix) as sidecar:
@@ -695,40 +693,6 @@ def test_early_lookups_are_bounded_and_go_on_while_the_name_is_gone(namespace):
         assert clock.now() - began > 0.7
         dns.zone["a.ledger", "A"] = (300, ["127.0.0.2"])
         wait_until(lambda: endpoints_of(sidecar) == ["127.0.0.2:18080"], 20, "the new address")
-
-
-@pytest.mark.needs("namespaces")
-def test_srv_records_bring_ports_and_weights(namespace):
-    zone = {("_http._tcp.ledger", "SRV"): (1, [(10, 1, 18081, "a.ledger"), (10, 3, 18082, "b.ledger")]),
-            ("a.ledger", "A"): (1, ["127.0.0.1"]), ("b.ledger", "A"): (1, ["127.0.0.2"])}
-    with DnsServer(zone) as dns, Somewhere("127.0.0.1", 18081, "one"), Somewhere("127.0.0.2", 18082, "two"), \
-            Somewhere("127.0.0.1", 18083, "spare"):
-        body = route(cluster="app") + cluster("app", discover="dns-srv:_http._tcp.ledger",
-                                              balance="round-robin")
-        with Sidecar(body, prefix=namespace.prefix) as sidecar:
-            assert endpoints_of(sidecar) == ["127.0.0.1:18081", "127.0.0.2:18082"]
-            seen = spread(sidecar, 80)
-            assert seen == {"one": 20, "two": 60}
-            dns.zone["_http._tcp.ledger", "SRV"] = (1, [(20, 1, 18083, "a.ledger")])
-            wait_until(lambda: endpoints_of(sidecar) == ["127.0.0.1:18083"], 20, "the other priority's turn")
-            assert spread(sidecar, 4) == {"spare": 4}
-
-
-@pytest.mark.needs("namespaces")
-def test_srv_records_of_a_lower_priority_take_over(namespace):
-    zone = {("_http._tcp.ledger", "SRV"): (1, [(10, 1, 18081, "a.ledger"), (20, 1, 18083, "a.ledger")]),
-            ("a.ledger", "A"): (1, ["127.0.0.1"])}
-    health = {"kind": "tcp", "interval": "50ms", "timeout": "50ms", "unhealthy_after": 1, "healthy_after": 1}
-    with DnsServer(zone) as dns, Somewhere("127.0.0.1", 18083, "spare"):
-        body = route(cluster="app") + cluster("app", discover="dns-srv:_http._tcp.ledger", health=health)
-        with Sidecar(body, prefix=namespace.prefix) as sidecar:
-            wait_until(lambda: sidecar.get().status == 200 and spread(sidecar, 4) == {"spare": 4}, 10,
-                       "the spare one's turn")
-            with Somewhere("127.0.0.1", 18081, "one"):
-                wait_until(lambda: spread(sidecar, 4) == {"one": 4}, 10, "the return of the preferred one")
-                assert endpoints_of(sidecar) == ["127.0.0.1:18081", "127.0.0.1:18083"]
-                assert spread(sidecar, 40) == {"one": 40}, "the preferred priority only"
-        assert dns
 
 
 @pytest.mark.needs("namespaces")

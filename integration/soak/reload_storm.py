@@ -77,9 +77,9 @@ def policies(rng, path):
 
 def some_cluster(rng, name, ports):
     """One to three endpoints; now and then one of them is dead."""
-    keys = {"balance": rng.choice(["round-robin", "least-request", "ring-hash", "maglev"]),
+    keys = {"balance": rng.choice(["round-robin", "least-request", "maglev"]),
             "connect_timeout": "300ms", "read_timeout": rng.choice(["300ms", "3s"])}
-    if keys["balance"] in ("ring-hash", "maglev"):
+    if keys["balance"] == "maglev":
         keys["hash_key"] = "path"
     if rng.random() < 0.5:
         keys["health"] = {"path": "/healthz", "interval": "30ms", "timeout": "30ms", "unhealthy_after": 1,

@@ -127,10 +127,9 @@ Json entry_json(const std::string& store, const KeyView& entry) {
 
 std::string entry_text(const KeyView& entry) {
     const idempotency::KeyLabel& label = entry.label;
-    const std::string rest = fmt::format("claimed {}, id {}", rfc3339(entry.claimed), entry.id.hex());
-    if (label.key.empty()) return fmt::format("a key of an earlier version ({})", rest);
-    return fmt::format("key {} (route {}, request {}, {})", ascii_quoted(label.key),
-                       ascii_quoted(label.route), ascii_quoted(label.request_id), rest);
+    return fmt::format("key {} (route {}, request {}, claimed {}, id {})", ascii_quoted(label.key),
+                       ascii_quoted(label.route), ascii_quoted(label.request_id), rfc3339(entry.claimed),
+                       entry.id.hex());
 }
 
 }  // namespace outrider::proxy

@@ -60,24 +60,24 @@ Result<void> check_roots(const std::vector<config::ClusterSettings>& clusters,
 }
 
 JoinedEndpoints join_endpoints(const std::vector<EndpointAddress>& literals,
-                               std::span<const std::vector<policy::BalancerEndpoint>* const> found) {
+                               std::span<const std::vector<std::string>* const> found) {
     JoinedEndpoints out{.endpoints = literals, .left_out = 0};
     std::unordered_set<std::string_view> seen;
     for (const EndpointAddress& e : literals)
         seen.insert(e.id);
     for (const auto* endpoints : found) {
-        for (const policy::BalancerEndpoint& e : *endpoints) {
-            if (!seen.insert(e.id).second) continue;
+        for (const std::string& id : *endpoints) {
+            if (!seen.insert(id).second) continue;
             if (out.endpoints.size() >= config::kEndpointsMax) {
                 ++out.left_out;
                 continue;
             }
-            const std::size_t colon = e.id.rfind(':');
-            std::string ip = e.id.substr(0, colon);
+            const std::size_t colon = id.rfind(':');
+            std::string ip = id.substr(0, colon);
             if (ip.front() == '[') ip = ip.substr(1, ip.size() - 2);
-            const auto port = static_cast<std::uint16_t>(std::stoul(e.id.substr(colon + 1)));
+            const auto port = static_cast<std::uint16_t>(std::stoul(id.substr(colon + 1)));
             if (auto address = uv::SocketAddress::parse(ip, port))
-                out.endpoints.push_back({e.id, e.weight, *address, nullptr, e.priority});
+                out.endpoints.push_back({id, *address, nullptr});
         }
     }
     return out;
@@ -109,16 +109,13 @@ class Discovery::Cluster : public std::enable_shared_from_this<Discovery::Cluste
             // An application usually listens on only one address of localhost, so both make one endpoint.
             if (auto address = uv::SocketAddress::to_connect(endpoint.host, endpoint.port)) {
                 const std::string host = address->is_localhost ? address->ip() : endpoint.host;
-                literals_.push_back(
-                    {endpoint_id(host, endpoint.port), 1, *address, nullptr, 0, endpoint.host});
+                literals_.push_back({endpoint_id(host, endpoint.port), *address, nullptr, endpoint.host});
             } else {
                 add_source(endpoint.host, endpoint.port);
             }
         }
-        if (settings_.discover && (settings_.discover->kind == config::DiscoverKind::kDns ||
-                                   settings_.discover->kind == config::DiscoverKind::kDnsSrv)) {
+        if (settings_.discover && settings_.discover->kind == config::DiscoverKind::kDns)
             add_source(settings_.discover->name, settings_.discover->port);
-        }
         take_instances();
         follow_roots();
         rebuild();
@@ -180,7 +177,7 @@ class Discovery::Cluster : public std::enable_shared_from_this<Discovery::Cluste
         if (leaders == owner_->leaders_.end()) return;
         for (const config::HostPort& leader : leaders->second) {
             if (const auto address = uv::SocketAddress::parse(leader.host, leader.port))
-                endpoints.push_back({endpoint_id(leader.host, leader.port), 1, *address, nullptr});
+                endpoints.push_back({endpoint_id(leader.host, leader.port), *address, nullptr});
         }
         if (settings_.tls == tls::Mode::kOff) return;
         std::vector<EndpointAddress> secured = endpoints;
@@ -226,10 +223,8 @@ class Discovery::Cluster : public std::enable_shared_from_this<Discovery::Cluste
     }
 
     void rebuild() {
-        std::vector<policy::BalancerEndpoint> instances;
-        for (std::string& address : roster_.endpoints())
-            instances.push_back({std::move(address), 1});
-        std::vector<const std::vector<policy::BalancerEndpoint>*> found{&instances};
+        const std::vector<std::string> instances = roster_.endpoints();
+        std::vector<const std::vector<std::string>*> found{&instances};
         for (const DnsSource& source : sources_)
             found.push_back(&source.endpoints());
         JoinedEndpoints joined = join_endpoints(literals_, found);
@@ -269,8 +264,8 @@ class Discovery::Cluster : public std::enable_shared_from_this<Discovery::Cluste
     void add_tls(std::vector<EndpointAddress>& endpoints) const {
         std::unordered_map<std::string_view, std::string_view> hosts;  // by id
         for (const DnsSource& source : sources_) {
-            for (const policy::BalancerEndpoint& e : source.endpoints())
-                hosts.emplace(e.id, source.name());
+            for (const std::string& id : source.endpoints())
+                hosts.emplace(id, source.name());
         }
         const bool is_public = settings_.tls == tls::Mode::kPublic;
         if (is_public && !roots_) tls::Context::system();  // spares workers the disk read

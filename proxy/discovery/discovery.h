@@ -1,4 +1,4 @@
-// Discovers each cluster's endpoints: literal addresses, names (A/AAAA) and SRV records (dns_source.h).
+// Discovers each cluster's endpoints: literal addresses and DNS names (dns_source.h).
 // The registry and gossip supply the instances of services, and policy::Roster decides which of those stay.
 // kubernetes::ServiceWatch supplies the pods of a Service.
 //
@@ -38,7 +38,7 @@ struct JoinedEndpoints {
     std::size_t left_out = 0;
 };
 JoinedEndpoints join_endpoints(const std::vector<EndpointAddress>& literals,
-                               std::span<const std::vector<policy::BalancerEndpoint>* const> found);
+                               std::span<const std::vector<std::string>* const> found);
 
 // Returns where callers reach this sidecar: the address of config::advertised_listener(), with [node] address
 // in place of a wildcard. Empty: no listener fits. `bound`: the listeners' addresses by name.

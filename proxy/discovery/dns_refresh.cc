@@ -8,16 +8,12 @@
 
 namespace outrider::policy {
 
-DnsRefresh::Step DnsRefresh::on_resolved(Instant now, std::vector<BalancerEndpoint> endpoints, Duration ttl,
+DnsRefresh::Step DnsRefresh::on_resolved(Instant now, std::vector<std::string> endpoints, Duration ttl,
                                          Random& random) {
     if (endpoints.empty()) return on_failure(now, random);
     failures_ = 0;
-    std::stable_sort(endpoints.begin(), endpoints.end(),
-                     [](const BalancerEndpoint& a, const BalancerEndpoint& b) { return a.id < b.id; });
-    endpoints.erase(
-        std::unique(endpoints.begin(), endpoints.end(),
-                    [](const BalancerEndpoint& a, const BalancerEndpoint& b) { return a.id == b.id; }),
-        endpoints.end());
+    std::sort(endpoints.begin(), endpoints.end());
+    endpoints.erase(std::unique(endpoints.begin(), endpoints.end()), endpoints.end());
     const bool changed = endpoints != endpoints_;
     if (changed) endpoints_ = std::move(endpoints);
     return {.next = plan(now, std::clamp(ttl, limits_.ttl_min, limits_.ttl_max), random), .changed = changed};
@@ -40,9 +36,7 @@ Instant DnsRefresh::plan(Instant now, Duration wait, Random& random) {
 }
 
 Instant DnsRefresh::next(const std::set<std::string>& unhealthy) const {
-    const auto is_unhealthy = [&](const BalancerEndpoint& endpoint) {
-        return unhealthy.contains(endpoint.id);
-    };
+    const auto is_unhealthy = [&](const std::string& id) { return unhealthy.contains(id); };
     const bool moved = !endpoints_.empty() && std::all_of(endpoints_.begin(), endpoints_.end(), is_unhealthy);
     return moved ? std::min(due_, early_) : due_;
 }

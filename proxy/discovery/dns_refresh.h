@@ -5,7 +5,8 @@
 //   * A failure never removes endpoints: the last good ones stay until a result replaces them. "Not found" is
 //     a failure too. When a name vanishes (a deployment scaled to zero, a broken zone), health checks decide.
 //   * An empty result is treated as a failure.
-//   * endpoints() is sorted by id without duplicates, so a server that rotates its records changes nothing.
+//   * endpoints() holds "ip:port", sorted and without duplicates. So a server that rotates its records
+//     changes nothing.
 //   * After a result, next - now = ttl, clamped to [ttl_min, ttl_max].
 //   * After n consecutive failures, next - now is uniform in [max(backoff_min, cap / 2), cap] with cap =
 //     min(backoff_max, 2^n * backoff_min). The defaults give 1-2 s, 2-4, 4-8, 8-16, then 15-30. The jitter
@@ -21,7 +22,6 @@
 
 #include "base/random.h"
 #include "base/time.h"
-#include "filters/routing/balancer.h"
 
 namespace outrider::policy {
 
@@ -43,14 +43,14 @@ class DnsRefresh {
         bool changed = false;  // endpoints() changed: rebuild the balancer
     };
 
-    Step on_resolved(Instant now, std::vector<BalancerEndpoint> endpoints, Duration ttl, Random& random);
+    Step on_resolved(Instant now, std::vector<std::string> endpoints, Duration ttl, Random& random);
     Step on_failure(Instant now, Random& random);
 
     // Returns when to resolve again, if these endpoints refuse connections or fail their checks.
     Instant next(const std::set<std::string>& unhealthy) const;
 
     // Returns the last good endpoints, or none before the first result.
-    const std::vector<BalancerEndpoint>& endpoints() const { return endpoints_; }
+    const std::vector<std::string>& endpoints() const { return endpoints_; }
     // Counts the failures since the last good result.
     std::uint32_t failures() const { return failures_; }
 
@@ -61,7 +61,7 @@ class DnsRefresh {
     Instant due_{};
     Instant early_{};
     unsigned early_lookups_ = 0;  // in a row
-    std::vector<BalancerEndpoint> endpoints_;
+    std::vector<std::string> endpoints_;
     std::uint32_t failures_ = 0;
 };
 

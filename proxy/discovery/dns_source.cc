@@ -27,43 +27,24 @@ void DnsSource::set_unhealthy(const std::set<std::string>& unhealthy) {
 
 void DnsSource::resolve() {
     in_flight_ = std::make_shared<bool>();
-    const auto done = [this, alive = std::weak_ptr<bool>(in_flight_)](const auto& resolution) {
-        if (!alive.expired()) on_resolution(resolution);
-    };
-    if (port_ == 0) {
-        resolver_.resolve_srv_addresses(name_, done);
-    } else {
-        resolver_.resolve_addresses(name_, done);
-    }
+    resolver_.resolve_addresses(name_,
+                                [this, alive = std::weak_ptr<bool>(in_flight_)](const auto& resolution) {
+                                    if (!alive.expired()) on_resolution(resolution);
+                                });
 }
 
-std::vector<policy::BalancerEndpoint> DnsSource::endpoints_of(const uv::ResolvedAddresses& records) const {
-    std::vector<policy::BalancerEndpoint> out;
-    for (const std::string& ip : records.ips)
-        out.push_back({config::to_string(config::HostPort{ip, port_}), 1});
-    return out;
-}
-
-// Weight 0 means seldom, not never (RFC 2782).
-std::vector<policy::BalancerEndpoint> DnsSource::endpoints_of(const uv::ResolvedSrv& records) {
-    std::vector<policy::BalancerEndpoint> out;
-    for (const uv::SrvEndpoint& e : records.endpoints) {
-        out.push_back({config::to_string(config::HostPort{e.ip, e.target.port}),
-                       std::max<std::uint32_t>(1, e.target.weight), e.target.priority});
-    }
-    return out;
-}
-
-template <typename Records>
-void DnsSource::on_resolution(const uv::Resolution<Records>& resolution) {
+void DnsSource::on_resolution(const uv::Resolution& resolution) {
     const Instant now = loop_.now();
     in_flight_.reset();
     attempted_ = true;
     policy::DnsRefresh::Step step;
-    if (const Records* const records = std::get_if<Records>(&resolution)) {
+    if (const auto* const records = std::get_if<uv::ResolvedAddresses>(&resolution)) {
         if (!failure_.empty()) log_info("cluster {}: {} is resolved again", cluster_, name_);
         failure_.clear();
-        step = refresh_.on_resolved(now, endpoints_of(*records), records->ttl, random_);
+        std::vector<std::string> ids;
+        for (const std::string& ip : records->ips)
+            ids.push_back(config::to_string(config::HostPort{ip, port_}));
+        step = refresh_.on_resolved(now, std::move(ids), records->ttl, random_);
     } else {
         const std::string& error = std::get<uv::ResolveError>(resolution).message;
         if (failure_.empty()) log_warning("cluster {}: {}", cluster_, error);

@@ -1,4 +1,4 @@
-// Keeps the endpoints of one DNS name up to date: its A and AAAA records, or its SRV records.
+// Keeps the endpoints of one DNS name up to date, from its A and AAAA records.
 // policy::DnsRefresh decides when to resolve. Runs on the main thread.
 //
 // At most one lookup is in flight. Destroying the object ends the lookups, and no callback follows.
@@ -20,8 +20,8 @@ namespace outrider::proxy {
 
 class DnsSource final : private Timer {
   public:
-    // With `port` 0, `name` has SRV records. `cluster` is for the log. `on_result` runs after each lookup,
-    // learns whether endpoints() has changed, and must not destroy the object.
+    // `cluster` is for the log. `on_result` runs after each lookup, learns whether endpoints() has changed,
+    // and must not destroy the object.
     DnsSource(uv::Loop& loop, uv::Resolver& resolver, std::string cluster, std::string name,
               std::uint16_t port, std::function<void(bool changed)> on_result);
 
@@ -29,7 +29,7 @@ class DnsSource final : private Timer {
     void set_unhealthy(const std::set<std::string>& unhealthy);
 
     const std::string& name() const { return name_; }
-    const std::vector<policy::BalancerEndpoint>& endpoints() const { return refresh_.endpoints(); }
+    const std::vector<std::string>& endpoints() const { return refresh_.endpoints(); }
     bool attempted() const { return attempted_; }
     // Empty if the last lookup succeeded.
     const std::string& failure() const { return failure_; }
@@ -37,10 +37,7 @@ class DnsSource final : private Timer {
   private:
     void on_timeout(Instant) override { resolve(); }
     void resolve();
-    template <typename Records>
-    void on_resolution(const uv::Resolution<Records>& resolution);
-    std::vector<policy::BalancerEndpoint> endpoints_of(const uv::ResolvedAddresses& records) const;
-    static std::vector<policy::BalancerEndpoint> endpoints_of(const uv::ResolvedSrv& records);
+    void on_resolution(const uv::Resolution& resolution);
 
     uv::Loop& loop_;
     uv::Resolver& resolver_;

@@ -136,7 +136,7 @@ void Gossip::resolve_seeds() {
             continue;
         }
         ++resolving_;
-        resolver_.resolve_addresses(host, [this, i](const uv::Resolution<uv::ResolvedAddresses>& result) {
+        resolver_.resolve_addresses(host, [this, i](const uv::Resolution& result) {
             --resolving_;
             // After a failure the former addresses may still be right.
             if (const auto* found = std::get_if<uv::ResolvedAddresses>(&result)) set_seeds(i, found->ips);

@@ -1,7 +1,6 @@
 // Describes an endpoint as discovery hands it to the health checker and to the workers.
 #pragma once
 
-#include <cstdint>
 #include <memory>
 #include <string>
 #include <string_view>
@@ -20,10 +19,8 @@ inline constexpr std::string_view kLeaderSuffix = "@leader";
 // An address that can be connected to, with the identity the balancers hash.
 struct EndpointAddress {
     std::string id;  // "ip:port"
-    std::uint32_t weight = 1;
     uv::SocketAddress address;
     std::shared_ptr<EndpointHealth> health;  // null until HealthChecker::attach()
-    std::uint16_t priority = 0;              // lower numbers are preferred
     std::string host{};                      // as the settings name it
     tls::Options tls{};                      // for every connection to it
     // A server with tls = "public" expects this Host: its name, and its port unless that is 443. For other

@@ -25,9 +25,6 @@ constexpr unsigned kRepeatsMax = 2;
 // A waiting request checks this often whether its partition has a usable leader.
 constexpr Duration kLeaderCheckInterval = std::chrono::milliseconds(10);
 
-// A leader of version 0.1 sends no go-ahead. A large body waits this long before it goes to such a leader.
-constexpr Duration kOlderLeaderWait = std::chrono::seconds(1);
-
 constexpr std::string_view kRefusedByLeader =
     "The leader's sidecar refused this member, because it has another secret or belongs to another service.";
 
@@ -64,7 +61,6 @@ class ForwardLayer::Hooks final : public CallHooks {
         return probes_ && !waits_in_layer();
     }
     bool knows_leader() const { return !state_.leader().empty(); }
-    bool leader_is_older() const { return state_.leader_is_older(); }
     // Call this whenever the request waits.
     void count_wait() {
         state_.hands_over() || state_.refusals.planned(now()) ? clock_.restart(now()) : clock_.run(now());
@@ -182,7 +178,6 @@ class ForwardLayer::ForwardedRequest final : public Relay {
     ForwardLayer& layer_;
     WorkerCluster& cluster_;
     const Ref<Hooks> hooks_;
-    Instant go_ahead_by_{};
     unsigned repeats_ = 0;
     bool calling_ = false;
     bool response_began_ = false;
@@ -220,18 +215,13 @@ void ForwardLayer::ForwardedRequest::call_or_wait() {
 void ForwardLayer::ForwardedRequest::time_go_ahead() {
     if (request_->body.complete()) return;
     const Duration limit = request_->read_timeout(request_->cluster());
-    go_ahead_by_ = limit == Duration(0) ? Instant::max() : loop().now() + limit;
-    loop().schedule(*this, limit == Duration(0) ? kOlderLeaderWait : std::min(limit, kOlderLeaderWait));
+    if (limit != Duration(0)) loop().schedule(*this, limit);
 }
 
 void ForwardLayer::ForwardedRequest::check_go_ahead() {
-    RequestBody& body = request_->body;
-    if (body.complete()) return;
-    const bool stopped = request_->sent && body.paused();
-    if (stopped && hooks_->leader_is_older()) return body.on_go_ahead();
-    if (loop().now() < go_ahead_by_)
-        return loop().schedule(*this, std::min(go_ahead_by_, loop().now() + kOlderLeaderWait) - loop().now());
-    stopped ? expire() : time_go_ahead();
+    if (request_->body.complete()) return;
+    if (request_->sent && request_->body.paused()) return expire();
+    time_go_ahead();
 }
 
 void ForwardLayer::ForwardedRequest::on_informational(http::ResponseHead& head) {

@@ -25,9 +25,9 @@ constexpr Duration kConflictRetryAfter = std::chrono::seconds(1);
 // A full store gets room when its oldest key expires, which may take a day. An operator can make room sooner.
 constexpr Duration kFullRetryAfterMax = std::chrono::minutes(1);
 
-idempotency::Fingerprints fingerprints_of(const filters::Context& context, std::string_view range_key,
-                                          std::string_view body) {
-    if (context.keys()->webhook()) return {idempotency::delivery_fingerprint()};
+idempotency::Digest fingerprint_of(const filters::Context& context, std::string_view range_key,
+                                   std::string_view body) {
+    if (context.keys()->webhook()) return idempotency::delivery_fingerprint();
     const http::RequestHead& head = *context.request;
     std::optional<std::string_view> content_type;
     // A field that a filter has removed counts too: the fingerprint covers what the client sent.
@@ -41,7 +41,7 @@ idempotency::Fingerprints fingerprints_of(const filters::Context& context, std::
             {slash_route->match.path, slash_route->match.path_prefix, target.substr(head.path().size())});
     // No target has a line break.
     if (!range_key.empty()) target = context.arena->join({target, "\n", range_key});
-    return idempotency::request_fingerprints(head.method_text(), target, content_type, body);
+    return idempotency::request_fingerprint(head.method_text(), target, content_type, body);
 }
 
 // Outrider checks no signature, so the replay of a delivery must show nothing but the status.
@@ -249,20 +249,15 @@ void IdempotencyLayer::IdempotentRequest::on_whole_body() {
     stage_ = Stage::kClaiming;
     held_by_store_ = Ref<IdempotentRequest>(this);
     const filters::IdempotencyKey& key = *request_->context.key;
-    const idempotency::Fingerprints prints =
-        fingerprints_of(request_->context, identity.range_key, request_->body.text());
-    const auto operation_of = [&](const idempotency::Digest& fingerprint) {
-        return idempotency::operation_digest(key.shared, fingerprint, identity.partition_key);
-    };
-    idempotency::KeyedRequest keyed{key.names.key,
-                                    prints.present,
-                                    operation_of(prints.present),
-                                    key.names.former_key,
-                                    key.shared,
-                                    {request_->key_route().settings->name, std::string(key.text),
-                                     std::string(request_->context.request_id)}};
-    if (prints.former) keyed.former_operation = operation_of(*prints.former);
-    keyed.former_fingerprint = prints.former;
+    const idempotency::Digest fingerprint =
+        fingerprint_of(request_->context, identity.range_key, request_->body.text());
+    const idempotency::KeyedRequest keyed{
+        key.digest,
+        fingerprint,
+        idempotency::operation_digest(key.shared, fingerprint, identity.partition_key),
+        key.shared,
+        {request_->key_route().settings->name, std::string(key.text),
+         std::string(request_->context.request_id)}};
     store().arrive(*this, keyed, request_->key_route().idempotency->policy, now());
 }
 
@@ -358,9 +353,6 @@ void IdempotencyLayer::IdempotentRequest::on_conflict(const idempotency::Conflic
 void IdempotencyLayer::IdempotentRequest::on_unknown(const idempotency::OutcomeUnknown& unknown) {
     if (settings().webhook())
         return refuse(KeyOutcome::kUnknown, Failure::kKeyDeliveryOpen, {}, unknown.until - now());
-    // The refusal names the digest under which an operator finds the key.
-    idempotency::KeyNames& names = request_->context.key->names;
-    if (unknown.former_key) names.key = *names.former_key;
     const bool aborted = unknown.why == idempotency::UnknownReason::kAborted;
     refuse(KeyOutcome::kUnknown, aborted ? Failure::kKeyUnknownAborted : Failure::kKeyUnknownLost);
 }
@@ -521,7 +513,7 @@ void IdempotencyLayer::IdempotentRequest::report_response(idempotency::Report re
 void IdempotencyLayer::IdempotentRequest::report(idempotency::Report result) {
     stage_ = Stage::kReport;
     held_by_store_ = Ref<IdempotentRequest>(this);
-    store().settle(*this, request_->context.key->names.key, owner_, std::move(result));
+    store().settle(*this, request_->context.key->digest, owner_, std::move(result));
 }
 
 void IdempotencyLayer::IdempotentRequest::on_settled(idempotency::Settled settled, bool durable) {

@@ -32,11 +32,11 @@ ReachWatch::ReachWatch(uv::Loop& loop, const config::LeadershipSettings& group,
       group_(group.name),
       self_(node.name),
       votes_(group.backend == config::LeadershipBackend::kMembers),
-      has_statuses_(group.backend != config::LeadershipBackend::kKubernetes),
       listener_{(votes_ ? advertised_host : published_host)(listener.host, node.address), listener.port},
       elections_(std::move(elections)),
       hooks_(std::move(hooks)),
-      reachability_({self_, group.lease, votes_, group.partitions != 0, has_statuses_}) {
+      reachability_({self_, group.lease, votes_, group.partitions != 0,
+                     group.backend != config::LeadershipBackend::kKubernetes}) {
     loop_.schedule(*this, Duration(0));
 }
 
@@ -82,7 +82,6 @@ Reachability::Elections ReachWatch::look(Addresses& leaders, Instant now) {
         if (!leader || leader->name == self_) continue;
         const std::optional<config::HostPort> address = election.backend->address_of(*leader);
         if (!address) continue;
-        election.state->set_leader_is_older(has_statuses_ && !hooks_.statuses().contains(leader->name));
         if (leaders.emplace(leader->name, *address).second) out.leaders.push_back(leader->name);
         if (responded) reachability_.on_response(leader->name, now);
     }

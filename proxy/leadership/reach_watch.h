@@ -67,7 +67,6 @@ class ReachWatch final : private Timer {
     const std::string group_;
     const std::string self_;
     const bool votes_;
-    const bool has_statuses_;
     const config::HostPort listener_;  // as told to the others
     const std::vector<Election> elections_;
     const Hooks hooks_;

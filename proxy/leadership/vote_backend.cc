@@ -146,6 +146,14 @@ class VoteBackend final : public ElectionBackend, private Timer {
         }
         const std::optional<leadership::Message> message = leadership::decode(payload);
         if (!message || message->from != from || closed_) return;
+        // Only a reply echoes `asked`. Without a clock it would count as one from 1970.
+        if (message->asked != 0 && message->wall == 0) {
+            static LogThrottle throttle;
+            if (throttle.allows(loop_.now()))
+                log_warning("refused a vote of {}, which speaks an older protocol: upgrade that member",
+                            from);
+            return;
+        }
         hosts_[message->from] = host;
         deliver(*message);
     }

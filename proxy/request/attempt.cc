@@ -56,7 +56,6 @@ void Attempt::start(const Ref<WorkerCluster>& cluster, const Ref<Endpoint>& endp
     endpoint_ = endpoint;
     uv::Loop& loop = call_.worker().loop();
     began_ = loop.now();
-    loop.response_awaited();
     latency_ = Duration(-1);
     head_sent_ = go_ahead_due_ = all_written_ = blocked_ = good_head_ = false;
     occupies_endpoint_ = options.protocol == config::Protocol::kHttp1 && options.read_timeout != Duration(0);
@@ -84,7 +83,6 @@ void Attempt::end(AttemptOutcome outcome, bool failed) {
     uv::Loop& loop = call_.worker().loop();
     loop.cancel(*this);
     loop.cancel(go_ahead_timer_);
-    loop.response_ended();
     metric_for(cluster_->metrics(), outcome).counter->add();
     if (call_.request().context.trace != nullptr) trace(outcome, failed);
     // A late response must not clear the timeouts of an endpoint that is always too slow.

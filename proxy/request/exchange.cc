@@ -83,7 +83,6 @@ void Exchange::on_request() {
     if (named.is_probe) return send_local_response(204, {});
     if (named.wants_go_ahead) request_->body.send_go_ahead();
     if (context().from_member) {
-        // A member of version 0.1 does not ask, and would pass the go-ahead on to its client.
         if (named.has_go_ahead_field) request_->body.owe_go_ahead(request_->head());
         if (const std::optional<int> status = serve_member_poll(*request_))
             return send_local_response(*status, {});
@@ -298,7 +297,7 @@ void Exchange::respond_with_problem(const Problem& problem, const Failed& failed
         document.policy = url.empty() ? std::string_view("urn:outrider:docs:idempotency") : url;
         link = "<" + std::string(document.policy) + ">; rel=\"describedby\"; type=\"text/html\"";
         fields.add("Link", link);
-        if (context().key) document.key = digest = context().key->names.key.hex();
+        if (context().key) document.key = digest = context().key->digest.hex();
     }
     const std::string body = problem_json(document);
     const std::string via = proxy_status(context().node->name, problem.proxy_status, detail);

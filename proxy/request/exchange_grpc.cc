@@ -42,7 +42,7 @@ void Exchange::fail_grpc(const Problem& problem, int status, std::string_view de
     fields.add("Proxy-Status", arena.copy(proxy_status(context().node->name, problem.proxy_status, {})));
     // Operators need the digest for /idempotency/{store}/{key}.
     if (context().key && !problem.type.empty())
-        fields.add(http::kKeyField, arena.copy(context().key->names.key.hex()));
+        fields.add(http::kKeyField, arena.copy(context().key->digest.hex()));
     if (problem.retry_after && retry_after > Duration(0)) {
         const auto wait = std::chrono::ceil<std::chrono::milliseconds>(retry_after);
         fields.add("grpc-retry-pushback-ms", arena.copy(std::to_string(wait.count())));

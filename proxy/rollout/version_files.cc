@@ -40,7 +40,7 @@ std::string VersionFiles::read(const std::string& name) const {
     return text ? std::move(*text) : std::string();
 }
 
-rollout::Saved VersionFiles::read_saved() const {
+Result<rollout::Saved> VersionFiles::read_saved() const {
     rollout::Saved out;
     const std::string list = read("versions");
     if (!list.starts_with(owner_)) {
@@ -52,8 +52,12 @@ rollout::Saved VersionFiles::read_saved() const {
     std::istringstream lines(list.substr(owner_.size()));
     std::string role;
     for (rollout::VersionId id; lines >> role >> id.number >> id.sha256;) {
-        // An older outrider wrote further roles.
-        if (role != "served" && role != "accepted") continue;
+        if (role != "served" && role != "accepted") {
+            return Error{fmt::format(
+                "node.state: {}/versions has a format that this version does not read. Start the version of "
+                "outrider that wrote the file, or delete the file to fetch the version from the quorum",
+                directory_)};
+        }
         if (id.number == 0) {
             out.never_rolled_out = true;
             continue;

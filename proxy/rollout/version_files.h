@@ -4,7 +4,8 @@
 //   trying           exists for the first minute of a start, and during a trial; it counts the crashes
 //
 // A version whose text is missing or damaged keeps its place in `versions`, so that no older one replaces it.
-// The quorum has all texts.
+// The quorum has all texts. A `versions` with any other line has another format: open() fails, and changes
+// nothing.
 #pragma once
 
 #include <functional>
@@ -28,7 +29,7 @@ class VersionFiles {
 
   private:
     std::string read(const std::string& name) const;
-    rollout::Saved read_saved() const;
+    Result<rollout::Saved> read_saved() const;
     Result<void> write(const std::string& name, const std::string& text) const;
     Result<void> write_all(const rollout::Saved& saved) const;
 

@@ -253,7 +253,6 @@ void Worker::apply(const std::shared_ptr<const Snapshot>& snapshot,
                    std::unordered_map<std::string, EndpointSet> endpoints) {
     Ref<WorkerSnapshot> next(new WorkerSnapshot);
     next->shared = snapshot;
-    loop_.spin(snapshot->settings.runtime.spin);
     std::erase_if(clusters_,
                   [](const auto& entry) { return entry.second.is_unique() && !entry.second->paused(); });
     std::unordered_set<std::string_view> configured;

@@ -79,8 +79,6 @@ class LeaderState {
     // True once former leaders have had the time for their last responses. Each change of leader resets this
     // flag, so a worker ignores a kForwarded that was sent before the change. Read this after leader().
     bool former_leaders_overdue() const { return former_leaders_overdue_.load(); }
-    // True if the leader has published no status, which marks a sidecar of version 0.1.
-    bool leader_is_older() const { return leader_is_older_.load(std::memory_order_relaxed); }
     // Records that the application knows a higher token than the one that it was sent.
     void on_newer_token(std::uint64_t token) {
         std::uint64_t known = known_.load(std::memory_order_relaxed);
@@ -103,11 +101,9 @@ class LeaderState {
     void set_leader(std::string address) {
         former_leaders_overdue_.store(false);
         responded_.store(false, std::memory_order_relaxed);
-        set_leader_is_older(false);
         leader_.store(keep(std::move(address)), std::memory_order_release);
         refusals.clear();
     }
-    void set_leader_is_older(bool older) { leader_is_older_.store(older, std::memory_order_relaxed); }
     void set_password(std::string password) {
         password_.store(keep(std::move(password)), std::memory_order_release);
     }
@@ -140,7 +136,6 @@ class LeaderState {
     std::atomic<LeaderTerm*> term_{nullptr};
     std::atomic<std::uint64_t> known_{0};
     std::atomic<bool> responded_{false};
-    std::atomic<bool> leader_is_older_{false};
     std::atomic<Duration> hold_{};
     std::atomic<bool> hands_over_{false};
     std::atomic<bool> former_leaders_overdue_{false};

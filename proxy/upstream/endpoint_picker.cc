@@ -17,8 +17,6 @@ policy::BalancerKind kind_of(config::Balance balance) {
             return policy::BalancerKind::kRoundRobin;
         case config::Balance::kLeastRequest:
             return policy::BalancerKind::kLeastRequest;
-        case config::Balance::kRingHash:
-            return policy::BalancerKind::kRingHash;
         case config::Balance::kMaglev:
             return policy::BalancerKind::kMaglev;
     }
@@ -45,9 +43,7 @@ void EndpointPicker::configure(const config::ClusterSettings& settings,
 std::vector<Ref<Endpoint>> EndpointPicker::set_endpoints(const EndpointSet& set) {
     // If a name resolves to the same endpoints again, the balancer keeps its position.
     const bool same = std::equal(endpoints_.begin(), endpoints_.end(), set->begin(), set->end(),
-                                 [](const auto& had, const auto& has) {
-                                     return had->address.id == has.id && had->address.weight == has.weight;
-                                 });
+                                 [](const auto& had, const auto& has) { return had->address.id == has.id; });
     std::vector<Ref<Endpoint>> old;
     old.swap(endpoints_);
     std::vector<policy::EndpointLoad> old_loads;
@@ -82,42 +78,27 @@ std::vector<Ref<Endpoint>> EndpointPicker::set_endpoints(const EndpointSet& set)
 }
 
 void EndpointPicker::rebuild_balancer() {
-    std::vector<policy::BalancerEndpoint> endpoints;
+    std::vector<std::string> ids;
     for (const Ref<Endpoint>& e : endpoints_)
-        endpoints.push_back({e->address.id, e->address.weight});
-    balancer_ = policy::make_balancer(kind_of(balance_), endpoints);
+        ids.push_back(e->address.id);
+    balancer_ = policy::make_balancer(kind_of(balance_), ids);
 }
 
 void EndpointPicker::refresh_usable() {
     health_seen_ = health_->version();
-    usable_.assign((endpoints_.size() + 63) / 64, 0);
-    usable_count_ = 0;
-    std::size_t healthy = 0;
-    // Only the most preferred priority that has a usable endpoint is used.
-    std::uint16_t priority = 0;
-    for (std::size_t i = 0; i < endpoints_.size(); ++i) {
-        const EndpointAddress& address = endpoints_[i]->address;
-        if (address.health && !address.health->usable()) continue;
-        ++healthy;
-        if (usable_count_ != 0 && address.priority > priority) continue;
-        if (usable_count_ != 0 && address.priority < priority) {
-            usable_.assign(usable_.size(), 0);
-            usable_count_ = 0;
+    const auto mark_usable = [this](auto accepts) {
+        usable_.assign((endpoints_.size() + 63) / 64, 0);
+        usable_count_ = 0;
+        for (std::size_t i = 0; i < endpoints_.size(); ++i) {
+            const std::shared_ptr<EndpointHealth>& health = endpoints_[i]->address.health;
+            if (health && !accepts(*health)) continue;
+            usable_[i / 64] |= std::uint64_t{1} << (i % 64);
+            ++usable_count_;
         }
-        priority = address.priority;
-        usable_[i / 64] |= std::uint64_t{1} << (i % 64);
-        ++usable_count_;
-    }
-    panic_ = policy::panic(healthy, endpoints_.size(), panic_percent_);
-    if (!panic_) return;
-    usable_.assign(usable_.size(), 0);
-    usable_count_ = 0;
-    for (std::size_t i = 0; i < endpoints_.size(); ++i) {
-        const EndpointAddress& address = endpoints_[i]->address;
-        if (address.health && address.health->misdirected()) continue;
-        usable_[i / 64] |= std::uint64_t{1} << (i % 64);
-        ++usable_count_;
-    }
+    };
+    mark_usable([](const EndpointHealth& health) { return health.usable(); });
+    panic_ = policy::panic(usable_count_, endpoints_.size(), panic_percent_);
+    if (panic_) mark_usable([](const EndpointHealth& health) { return !health.misdirected(); });
 }
 
 Ref<Endpoint> EndpointPicker::pick(std::uint64_t hash, const Endpoint* avoid) {

@@ -1,8 +1,7 @@
-// Holds one worker's endpoints of a cluster, and picks one for a request by health, priority and load.
+// Holds one worker's endpoints of a cluster, and picks one for a request by health and load.
 //
-// An endpoint is usable if it is healthy and has the most preferred priority among the healthy ones. In panic
-// (too few are healthy) all endpoints are usable, except those at which another service has refused a
-// request.
+// An endpoint is usable if it is healthy. In panic (too few are healthy) all endpoints are usable, except
+// those at which another service has refused a request.
 //
 // Invariant: all()[i]->index is i. An endpoint that has left the cluster is removed(), and never picked.
 #pragma once

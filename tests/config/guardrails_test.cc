@@ -157,12 +157,11 @@ TEST(Safeties, HashesAndLeadersPlaceKeysToo) {
     const auto hashed = [](const std::string& endpoints, const std::string& keys) {
         return route("", "cluster = 'h'") + cluster("h", endpoints, keys);
     };
-    const std::string ring = "balance = 'ring-hash'\nhash_key = 'path'";
-    for (const char* const keys :
-         {"", "balance = 'maglev'\nhash_key = 'path'", "balance = 'ring-hash'\nhash_key = 'source'"})
-        EXPECT_EQ(lost(hashed("'h:1'", ring), hashed("'h:1'", keys)), "ranges") << keys;
-    EXPECT_EQ(lost(hashed("'h:1'", ring), hashed("'h:1', 'h:2'", ring)), "");
-    EXPECT_EQ(lost(hashed("'h:1'", ""), hashed("'h:1'", ring)), "");
+    const std::string by_path = "balance = 'maglev'\nhash_key = 'path'";
+    for (const char* const keys : {"", "balance = 'maglev'\nhash_key = 'source'"})
+        EXPECT_EQ(lost(hashed("'h:1'", by_path), hashed("'h:1'", keys)), "ranges") << keys;
+    EXPECT_EQ(lost(hashed("'h:1'", by_path), hashed("'h:1', 'h:2'", by_path)), "");
+    EXPECT_EQ(lost(hashed("'h:1'", ""), hashed("'h:1'", by_path)), "");
     EXPECT_EQ(lost(route("leader_guard = 'a'"), route("leader_guard = 'b'")), "ranges");
 }
 

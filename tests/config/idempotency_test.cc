@@ -183,7 +183,6 @@ TEST(ConfigIdempotency, Values) {
              "'forwrd' is not one of: reject, forward (did you mean 'forward'?)"},
             {"on_unknown = \"rexecute\"",
              "'rexecute' is not one of: reject, reexecute, fence (did you mean 'reexecute'?)"},
-            {"record = \"all\"", "record: was replaced by not_executed"},
             {"not_executed = []", ""},
             {"not_executed = [300, \"429\", \"599+retry-after\", \"NOT_FOUND\"]", ""},
             {"not_executed = [200]", "not_executed[1]: '200' is none of"},

@@ -39,13 +39,6 @@ std::string but(std::string_view text, std::string_view by) {
     return file;
 }
 
-TEST(ConfigLeadership, APublishedSecretStillWorksButIsWarnedAbout) {
-    const LoadResult result =
-        parse_text(but("0123456789abcdef0123456789abcdef", "replace this by 32 or more random characters"));
-    EXPECT_TRUE(result.settings);
-    EXPECT_THAT(lines_of(result), testing::ElementsAre(HasSubstr("anybody can pose as a member")));
-}
-
 TEST(ConfigLeadership, TheSettingsHoldOnlyWhatTheFileSays) {
     const LoadResult result = parse_text(kRight);
     ASSERT_TRUE(result.settings) << testing::PrintToString(lines_of(result));

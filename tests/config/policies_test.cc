@@ -253,9 +253,6 @@ TEST(ConfigPolicies, ValuesOfHealth) {
                      {"timeout = \"0s\"", "0s is out of range (1ms to 1h)"},
                      {"unhealthy_after = 101", "out of range (1 to 100)"},
                      {"healthy_after = 0", "out of range (1 to 100)"},
-                     {"detector = \"phi\"", "in place of \"phi\", write unhealthy_after = 2"},
-                     {"detector = \"count\"", "health.detector: was removed; delete it"},
-                     {"phi_threshold = 8", "health.phi_threshold: was removed; write unhealthy_after = "},
                      {"prober = \"all\"", ""},
                      {"prober = \"emergent-leader\"", "health.prober: 'emergent-leader' needs [gossip]"},
                      {"prober = \"al\"", "'al' is not one of: all, emergent-leader (did you mean 'all'?)"}});

@@ -83,7 +83,6 @@ TEST(ConfigBatch, MistakesAreNamed) {
         {R"(format = "json-field", items = "/a", results = "/b", renumber = "/i")",
          "not the name of a member"},
         {R"(format = "lines", max_in_flight = 0)", "max_in_flight"},
-        {R"(format = "lines", split_on_failure = false)", "was replaced by atomic"},
     };
     for (const auto& [keys, said] : cases) {
         const LoadResult result = parse_text(batching(keys));

@@ -23,8 +23,7 @@ TEST(ConfigTls, AClusterKnowsWhomItExpects) {
                               {at + "tls = 'public'\nserver_name = 'a:443'", "without a port"},
                               {at + "tls = 'public'\nserver_name = 'spiffe://a/b'", "a SPIFFE id needs"},
                               {"endpoints = ['unix:/a']\ntls = 'public'", "needs server_name"},
-                              {"discover = 'kubernetes:b:https'\ntls = 'public'", "needs server_name"},
-                              {"discover = 'dns-srv:_a._tcp.b'\ntls = 'public'", "needs server_name"}});
+                              {"discover = 'kubernetes:b:https'\ntls = 'public'", "needs server_name"}});
 }
 
 TEST(ConfigTls, CallersComeFromCertificatesAlone) {

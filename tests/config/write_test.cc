@@ -103,7 +103,7 @@ Settings unusual_settings() {
     ClusterSettings a;
     a.name = "a";
     a.endpoints = {{"::1", 1}, {"a.example", 65535}};
-    a.balance = Balance::kRingHash;
+    a.balance = Balance::kMaglev;
     a.hash_key = Selector{Selector::Kind::kQuery, "user"};
     a.connect_timeout = 1ms;
     a.read_timeout = 0s;
@@ -111,7 +111,7 @@ Settings unusual_settings() {
     a.idle_timeout = 24h;
     ClusterSettings b;
     b.name = "b";
-    b.discover = Discover{DiscoverKind::kDnsSrv, "_http._tcp.b", 0};
+    b.discover = Discover{DiscoverKind::kDns, "b", 80};
     b.balance = Balance::kRoundRobin;
     a.health = HealthSettings{.path = "/up", .host = "a.example:81", .interval = 10ms, .timeout = 10ms};
     a.health->headers = {{"Authorization", "Bearer x"}, {"X-Forwarded-Proto", "https"}};
@@ -149,7 +149,7 @@ TEST(ConfigWrite, EveryKindOfHashKeyAndDiscoveryReadsBack) {
                               "endpoints = [\"a:1\"]\nbalance = \"maglev\"\nhash_key = \"cookie:X\"",
                               "endpoints = [\"a:1\"]\nbalance = \"maglev\"\nhash_key = \"path\"",
                               "endpoints = [\"a:1\"]\nbalance = \"maglev\"\nhash_key = \"path:17\"",
-                              "endpoints = [\"a:1\"]\nbalance = \"ring-hash\"\nhash_key = \"source\"",
+                              "endpoints = [\"a:1\"]\nbalance = \"maglev\"\nhash_key = \"source\"",
                               "discover = \"dns:a.example:80\"", "discover = \"kubernetes:a.shop:http\""}) {
         const LoadResult first = parse_text(file_with_cluster(lines));
         ASSERT_TRUE(first.settings) << lines;

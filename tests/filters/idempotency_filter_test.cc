@@ -21,7 +21,7 @@ class IdempotencyFilter : public testing::Test {
             one_.ask(*filter_, "POST /pay HTTP/1.1\r\nHost: " + host +
                                    "\r\nContent-Length: 2\r\nIdempotency-Key: 1\r\n" + fields);
         EXPECT_TRUE(std::holds_alternative<Continue>(result)) << fields;
-        return one_.context.key ? one_.context.key->names.key.hex() : "none";
+        return one_.context.key ? one_.context.key->digest.hex() : "none";
     }
 
     // The digest that all credentials share.
@@ -95,14 +95,6 @@ TEST_F(IdempotencyFilter, ADefaultPortMakesNoDifference) {
     one_.listener.trust_forwarded = true;
     EXPECT_EQ(kept("X-Forwarded-Host: H:443\r\n"), kept());
     EXPECT_EQ(kept("X-Forwarded-Host: public:443\r\n"), kept("X-Forwarded-Host: public\r\n", "h:80"));
-}
-
-TEST_F(IdempotencyFilter, OnlyAHostWithADefaultPortHasAFormerKey) {
-    kept("", "h:8080");
-    EXPECT_FALSE(one_.context.key->names.former_key);
-    kept("", "H:80");
-    const idempotency::ScopeValue as_before[] = {{"host", "h:80"}, {"credentials", std::nullopt}};
-    EXPECT_EQ(one_.context.key->names.former_key, idempotency::key_digest(as_before, one_.route.name, "1"));
 }
 
 TEST_F(IdempotencyFilter, OnlyScopeEntriesOtherThanCredentialsSeparateOperations) {

@@ -18,7 +18,6 @@
 #include "control/api/command.h"
 #include "control/api/requests.h"
 #include "control/api/responses.h"
-#include "control/api/websocket.h"
 #include "control/store/snapshot.h"
 
 namespace {
@@ -107,12 +106,5 @@ extern "C" int LLVMFuzzerTestOneInput(const std::uint8_t* data, std::size_t size
             total += (*next)->size();
         require(total + splitter.pending() == body.size(), "messages are parts of the body");
     }
-
-    api::WebSocketReader socket;
-    socket.add(body);
-    std::size_t total = 0;
-    for (auto next = socket.next(); next.ok() && *next; next = socket.next())
-        total += (*next)->payload.size();
-    require(total <= body.size(), "messages are parts of what a client sent");
     return 0;
 }

@@ -23,7 +23,6 @@ class Process::Peers final : public node::NodePeers {
     void follow(const raft::Configuration&) override {}
     void forget_others(const raft::Configuration&) override {}
     bool knows_log_of(raft::NodeId) const override { return true; }
-    bool supports(raft::NodeId, node::Feature) const override { return true; }
     bool connected(raft::NodeId peer) const override {
         const auto id = static_cast<std::uint32_t>(peer.value);
         return id != id_ && cluster_.up(id);

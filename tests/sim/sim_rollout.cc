@@ -426,7 +426,6 @@ class Service {
         note(one.name, wish ? "undoes or aborts" : "applies " + plan.text);
         if (wish) {
             wish->compare = lost_callers;
-            wish->routing = [](const std::string& text) { return text; };
             one.too_late = trial_undone_ && !wish->to;
             one.core = std::make_unique<Undo>(plan, *wish, one.lease, random_.next(), now_);
         } else {

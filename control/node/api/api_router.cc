@@ -3,7 +3,6 @@
 // A pipelined request is routed when its head arrives, but may start later. So routing reads only the head,
 // and handlers read the node's state from on_request() on.
 #include <algorithm>
-#include <optional>
 #include <string>
 #include <utility>
 #include <vector>
@@ -79,28 +78,6 @@ class ImmediateCall final : public ApiCall {
     api::HttpResponse refusal_;
 };
 
-// Returns the streaming call that the request wants to run over a WebSocket, if any.
-std::optional<api::Call> find_websocket_call(const http::RequestHead& head) {
-    if (head.method != http::Method::kGet || !head.upgrade) return std::nullopt;
-    // value_of() would not find Upgrade, because hop-by-hop fields count as dropped.
-    const auto fields = head.all();
-    const bool asked = std::any_of(fields.begin(), fields.end(), [&](const http::FieldRef& field) {
-        return field.id == http::FieldId::kUpgrade && iequals(head.value(field), "websocket");
-    });
-    const auto found = api::find_call("POST", head.path());
-    const auto* call = std::get_if<api::Call>(&found);
-    if (!asked || call == nullptr || !api::is_stream(*call)) return std::nullopt;
-    return *call;
-}
-
-std::optional<api::HttpResponse> websocket_refusal(const http::RequestHead& head) {
-    if (head.value_of("Sec-WebSocket-Key").empty() || head.value_of("Sec-WebSocket-Version") != "13") {
-        return api::refuse(api::Code::kInvalidArgument,
-                           "a WebSocket of version 13 needs Sec-WebSocket-Key and Sec-WebSocket-Version");
-    }
-    return std::nullopt;
-}
-
 bool is_own_name(const config::ControlSettings& settings, std::string_view authority) {
     if (authority.starts_with('[')) return true;  // an IPv6 address
     const std::string_view host = authority.substr(0, authority.find(':'));
@@ -122,8 +99,6 @@ bool is_for_foreign_page(const config::ControlSettings& settings, const http::Se
         {.authority = head.authority(),
          .fields = fields,
          .own_name = client.transport().secured() || is_own_name(settings, head.authority()),
-         .from_loopback = client.peer_ip().starts_with("127.") || client.peer_ip() == "::1",
-         .websocket = head.upgrade && head.method == http::Method::kGet,
          .probe = wanted == health_page || wanted == ready_page || wanted == live_page});
 }
 
@@ -176,10 +151,6 @@ ApiCall* route_request(ApiServer& server, http::ServerStream& client, bool pages
         return new ImmediateCall(
             over(json_transport),
             {404, kPlainText, "this port serves only /health /ready /live /version /metrics and /fleet\n"});
-    }
-    if (const auto call = find_websocket_call(head)) {
-        if (auto refusal = websocket_refusal(head)) return new ImmediateCall(over(json_transport), *refusal);
-        return new_call(over(websocket_transport, *call));
     }
     const auto found = (is_grpc ? api::find_grpc_call : api::find_call)(head.method_text(), head.path());
     if (const auto* refusal = std::get_if<api::HttpResponse>(&found))

@@ -36,7 +36,6 @@ class StreamCall : public ApiCall {
 
     void handle(std::string_view message);
     bool busy() const { return waiting() || client_.blocked(); }
-    std::size_t buffered() const { return messages_.pending() + transport_->buffered(); }
 
     api::MessageSplitter messages_;
     bool started_ = false;
@@ -47,7 +46,7 @@ class StreamCall : public ApiCall {
 void StreamCall::on_request() {
     started_ = true;
     server_.add_stream(*this);
-    if (transport_->upgrade() || !accept_head()) return;
+    if (!accept_head()) return;
     client_.disable_body_timeouts();
     poll_leader();
     if (client_.request_complete()) on_request_end({});
@@ -55,13 +54,13 @@ void StreamCall::on_request() {
 
 void StreamCall::on_request_body(std::span<const std::string_view> slices) {
     if (!active()) return;
-    if (!transport_->read(slices, messages_)) return end_stream();
-    if (!reserve(buffered())) return on_refused(api::kTooManyRequests);
+    for (const std::string_view slice : slices)
+        messages_.add(slice);
+    if (!reserve(messages_.pending())) return on_refused(api::kTooManyRequests);
     handle_messages();
 }
 
 void StreamCall::on_request_end(std::span<const http::Field>) {
-    if (!transport_->read_end()) return end_stream();
     input_ended_ = true;
     handle_messages();
 }
@@ -78,7 +77,7 @@ void StreamCall::handle_messages() {
         if (!*still_active) return;
     }
     handling_ = false;
-    reserve(buffered());  // the reservation only shrinks
+    reserve(messages_.pending());  // the reservation only shrinks
     if (!input_ended_) return busy() ? client_.pause_request() : client_.resume_request();
     if (busy()) return;
     if (is_grpc() && messages_.pending() != 0)

@@ -18,7 +18,7 @@ void ReadinessCheck::on_timeout(Instant) {
 }
 
 void ReadinessCheck::on_readable() {
-    readiness_.on_caught_up(loop_.now(), node_.contacts());
+    readiness_.on_caught_up(node_.contacts());
     if (!readiness_.starting()) return log_info("the node is ready");
     if (std::string now = obstacle(); now != logged_) {
         log_info("the node is not ready: {}", now);

@@ -5,12 +5,11 @@
 
 #include "base/http/date.h"
 #include "base/http/grpc.h"
-#include "control/api/websocket.h"
 
 namespace outrider::node {
 namespace {
 
-class JsonTransport : public Transport {
+class JsonTransport final : public Transport {
   public:
     using Transport::Transport;
 
@@ -73,76 +72,7 @@ class GrpcTransport final : public Transport {
     std::optional<int> status_;
 };
 
-class WebSocketTransport final : public JsonTransport {
-  public:
-    using JsonTransport::JsonTransport;
-
-    bool upgrade() override {
-        const std::string accept = api::websocket_accept(client_.request().value_of("Sec-WebSocket-Key"));
-        client_.start_response(101, http::reason_phrase(101), http::Framing::kNone, 0, accept.size() + 160,
-                               [&](http::HeadWriter& out) {
-                                   out.field("Upgrade", "websocket");
-                                   out.field("Sec-WebSocket-Accept", accept);
-                                   out.field("Date", http::http_date(loop_.wall().unix_seconds()));
-                               });
-        client_.start_tunnel();
-        return true;
-    }
-
-    bool read(std::span<const std::string_view> slices, api::MessageSplitter& messages) override {
-        for (const std::string_view slice : slices)
-            reader_.add(slice);
-        while (true) {
-            auto next = reader_.next();
-            if (!next) {
-                close_code_ = api::kWebSocketProtocolError;
-                return false;
-            }
-            if (!*next) return true;
-            const api::WebSocketMessage& message = **next;
-            if (message.kind == api::WebSocketKind::kClose) return false;
-            if (message.kind == api::WebSocketKind::kPing)
-                send_frame(api::WebSocketKind::kPong, message.payload);
-            else if (message.kind != api::WebSocketKind::kPong)
-                messages.add(message.payload);
-        }
-    }
-
-    bool read_end() override {
-        close_code_.reset();
-        return false;
-    }
-
-    std::size_t buffered() const override { return reader_.pending(); }
-
-    void write(std::string_view message) override {
-        if (message.ends_with('\n')) message.remove_suffix(1);
-        send_frame(api::WebSocketKind::kText, message);
-    }
-
-    void end(const api::HttpResponse& last) override {
-        if (last.code != api::Code::kOk) send_frame(api::WebSocketKind::kText, last.body);
-        if (close_code_) send_frame(api::WebSocketKind::kClose, *close_code_);
-        client_.finish();
-    }
-
-  private:
-    void send_frame(api::WebSocketKind kind, std::string_view payload) {
-        send_body(api::websocket_frame(kind, payload));
-    }
-
-    api::WebSocketReader reader_;
-    // A client that has closed its connection gets no Close frame.
-    std::optional<std::string_view> close_code_ = api::kWebSocketNormal;
-};
-
 }  // namespace
-
-bool Transport::read(std::span<const std::string_view> slices, api::MessageSplitter& messages) {
-    for (const std::string_view slice : slices)
-        messages.add(slice);
-    return true;
-}
 
 void Transport::send_head(int status, http::Framing body, std::uint64_t length,
                           std::string_view content_type) {
@@ -159,10 +89,6 @@ std::unique_ptr<Transport> json_transport(uv::Loop& loop, http::ServerStream& cl
 
 std::unique_ptr<Transport> grpc_transport(uv::Loop& loop, http::ServerStream& client) {
     return std::make_unique<GrpcTransport>(loop, client);
-}
-
-std::unique_ptr<Transport> websocket_transport(uv::Loop& loop, http::ServerStream& client) {
-    return std::make_unique<WebSocketTransport>(loop, client);
 }
 
 }  // namespace outrider::node

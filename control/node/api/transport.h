@@ -1,12 +1,10 @@
-// Frames one call's messages and its final status for the client's protocol: JSON over HTTP, gRPC or
-// WebSocket. A transport knows nothing about the calls, and their handlers know nothing about framing.
+// Frames one call's messages and its final status for the client's protocol: JSON over HTTP, or gRPC. A
+// transport knows nothing about the calls, and their handlers know nothing about framing.
 //
-// respond(), end() and upgrade() may close the HTTP stream, which destroys the call and its transport.
+// respond() and end() may close the HTTP stream, which destroys the call and its transport.
 #pragma once
 
-#include <cstddef>
 #include <memory>
-#include <span>
 #include <string_view>
 
 #include "base/http/server_stream.h"
@@ -24,15 +22,6 @@ class Transport {
     Transport& operator=(const Transport&) = delete;
 
     virtual api::Encoding encoding() const = 0;
-
-    // Switches protocols and returns true, if this transport needs that.
-    virtual bool upgrade() { return false; }
-    // Adds the payload of a stream's input to `messages`. Returns false if the stream must end.
-    virtual bool read(std::span<const std::string_view> slices, api::MessageSplitter& messages);
-    // Notes the end of the client's input. Returns false if the stream must end with it.
-    virtual bool read_end() { return true; }
-    // Counts the bytes that read() has received but not passed on.
-    virtual std::size_t buffered() const { return 0; }
 
     // Sends a complete response.
     virtual void respond(const api::HttpResponse& response) = 0;
@@ -54,7 +43,5 @@ class Transport {
 // Speaks like etcd's gateway: a stream is one JSON object per line.
 std::unique_ptr<Transport> json_transport(uv::Loop& loop, http::ServerStream& client);
 std::unique_ptr<Transport> grpc_transport(uv::Loop& loop, http::ServerStream& client);
-// Carries a JSON stream in text frames, for browsers and node.js. The caller has checked the handshake.
-std::unique_ptr<Transport> websocket_transport(uv::Loop& loop, http::ServerStream& client);
 
 }  // namespace outrider::node

@@ -66,10 +66,9 @@ class JoinCall final : public uv::TcpStream {
             end(Error{payload.error()});
         } else if (*payload) {
             proto::Frame frame;
-            if (!frame.ParseFromArray((**payload).data(), static_cast<int>((**payload).size())))
+            if (!frame.ParseFromArray((**payload).data(), static_cast<int>((**payload).size())) ||
+                !frame.has_join_tell())
                 end(Error{"the other end is not an outrider node"});
-            else if (!frame.has_join_tell())
-                end(Error{"that node's version does not support joining; upgrade that node first"});
             else
                 end(frame.join_tell());
         }
@@ -108,7 +107,7 @@ Result<proto::JoinTell> ask(const config::HostPort& peer, const std::string& own
     if (config::is_ip_literal(peer.host)) {
         begin(peer.host);
     } else {
-        resolver.resolve_addresses(peer.host, [&](const uv::Resolution<uv::ResolvedAddresses>& found) {
+        resolver.resolve_addresses(peer.host, [&](const uv::Resolution& found) {
             if (const auto* addresses = std::get_if<uv::ResolvedAddresses>(&found)) {
                 begin(addresses->ips.front());
                 return;

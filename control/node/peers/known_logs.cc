@@ -1,7 +1,5 @@
 #include "control/node/peers/known_logs.h"
 
-#include <utility>
-
 #include "base/check.h"
 #include "control/node/peers/frame.h"
 #include "control/node/peers/wire.h"
@@ -9,7 +7,6 @@
 namespace outrider::node {
 
 KnownLogs::LogMatch KnownLogs::match(raft::NodeId node, std::uint64_t log) const {
-    if (log == 0) return LogMatch::kNotSent;
     const std::uint64_t met = of(node);
     if (met == 0) return LogMatch::kNew;
     return met == log ? LogMatch::kKnown : LogMatch::kMismatch;
@@ -17,22 +14,12 @@ KnownLogs::LogMatch KnownLogs::match(raft::NodeId node, std::uint64_t log) const
 
 std::uint64_t KnownLogs::of(raft::NodeId node) const {
     const auto it = logs_.find(node);
-    return it == logs_.end() ? 0 : it->second.log;
-}
-
-std::uint32_t KnownLogs::features_of(raft::NodeId node) const {
-    const auto it = logs_.find(node);
-    return it == logs_.end() ? 0 : it->second.features;
-}
-
-bool KnownLogs::set_features(raft::NodeId node, std::uint32_t features) {
-    const auto it = logs_.find(node);
-    return it != logs_.end() && std::exchange(it->second.features, features) != features;
+    return it == logs_.end() ? 0 : it->second;
 }
 
 void KnownLogs::remember(raft::NodeId node, std::uint64_t log) {
     require(match(node, log) == LogMatch::kNew, "a member's log is remembered once");
-    logs_.emplace(node, Known{.log = log});
+    logs_.emplace(node, log);
 }
 
 bool KnownLogs::forget_others(const raft::Configuration& members) {
@@ -42,11 +29,10 @@ bool KnownLogs::forget_others(const raft::Configuration& members) {
 std::string encode(const KnownLogs& logs) {
     proto::KnownLogs out;
     out.set_format(kKnownLogsFormat);
-    for (const auto& [node, known] : logs.logs_) {
+    for (const auto& [node, log] : logs.logs_) {
         proto::KnownLog& entry = *out.add_logs();
         entry.set_node_id(node.value);
-        entry.set_log_id(known.log);
-        entry.set_knows(known.features);
+        entry.set_log_id(log);
     }
     std::string bytes;
     append_frame(out.SerializeAsString(), bytes);
@@ -68,10 +54,9 @@ Result<KnownLogs> parse_known_logs(std::string_view bytes) {
                      ": start it with the newer outrider that wrote it"};
     KnownLogs out;
     for (const proto::KnownLog& known : in.logs()) {
-        if (out.match({known.node_id()}, known.log_id()) != KnownLogs::LogMatch::kNew)
+        if (known.log_id() == 0 || out.of({known.node_id()}) != 0)
             return Error{"it lists a member twice, or a member without a log"};
         out.remember({known.node_id()}, known.log_id());
-        out.set_features({known.node_id()}, known.knows());
     }
     return out;
 }

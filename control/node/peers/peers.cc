@@ -103,19 +103,18 @@ void Peers::dial(raft::NodeId id) {
         return;
     }
     peer->resolving = true;
-    resolver_.resolve_addresses(peer->address.host,
-                                [this, id](const uv::Resolution<uv::ResolvedAddresses>& result) {
-                                    Peer* resolved = find(id);
-                                    if (resolved == nullptr) return;
-                                    resolved->resolving = false;
-                                    if (closing_ || resolved->link != nullptr) return;
-                                    if (const auto* error = std::get_if<uv::ResolveError>(&result)) {
-                                        dial_failed(id, error->message);
-                                        return;
-                                    }
-                                    const auto& ips = std::get<uv::ResolvedAddresses>(result).ips;
-                                    connect(*resolved, ips[resolved->failures % ips.size()]);
-                                });
+    resolver_.resolve_addresses(peer->address.host, [this, id](const uv::Resolution& result) {
+        Peer* resolved = find(id);
+        if (resolved == nullptr) return;
+        resolved->resolving = false;
+        if (closing_ || resolved->link != nullptr) return;
+        if (const auto* error = std::get_if<uv::ResolveError>(&result)) {
+            dial_failed(id, error->message);
+            return;
+        }
+        const auto& ips = std::get<uv::ResolvedAddresses>(result).ips;
+        connect(*resolved, ips[resolved->failures % ips.size()]);
+    });
 }
 
 void Peers::connect(Peer& peer, const std::string& ip) {

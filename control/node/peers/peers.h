@@ -44,6 +44,8 @@
 namespace outrider::node {
 
 inline constexpr std::uint32_t kPeerProtocol = 1;
+// A peer must announce these bits: client sessions (1) and HeardAsk (2).
+inline constexpr std::uint32_t kPeerFeatures = 3;
 inline constexpr std::size_t kQueuedBytesMax = std::size_t{64} << 20;
 inline constexpr std::size_t kStrangersMax = 64;
 inline constexpr Duration kStrangerLogInterval = std::chrono::seconds(30);
@@ -76,9 +78,6 @@ class Peers final : public NodePeers {
     void follow(const raft::Configuration& members) override;
     void forget_others(const raft::Configuration& members) override;
     bool knows_log_of(raft::NodeId peer) const override { return logs_.of(peer) != 0; }
-    bool supports(raft::NodeId peer, Feature what) const override {
-        return (logs_.features_of(peer) & what) != 0;
-    }
     bool connected(raft::NodeId peer) const override;
     Status status(raft::NodeId peer) const override;
     bool send(raft::NodeId to, const proto::Frame& frame) override;

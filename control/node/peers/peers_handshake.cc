@@ -30,7 +30,7 @@ proto::Hello Peers::hello(raft::NodeId to) const {
     out.set_api_address(self_.api_address);
     out.set_to(to.value);
     out.set_log_id(self_.log_id);
-    out.set_knows(kOwnFeatures);
+    out.set_knows(kPeerFeatures);
     return out;
 }
 
@@ -73,6 +73,10 @@ bool Peers::on_hello(Link& link, const proto::Hello& hello) {
         why = fmt::format(
             "this node speaks peer protocol {}, the other speaks {}: upgrade one version at a time",
             kPeerProtocol, hello.protocol());
+    } else if ((hello.knows() & kPeerFeatures) != kPeerFeatures || hello.log_id() == 0) {
+        why = fmt::format(
+            "node {} speaks an older peer protocol: run the same version of outrider on all nodes",
+            hello.name());
     } else if (hello.cluster_id() != self_.cluster_id) {
         why = fmt::format(
             "node {} belongs to another cluster than {} ({:016x}, not {:016x}): make control.peers and "
@@ -122,17 +126,12 @@ void Peers::admit(Link& link) {
                 return;
             case KnownLogs::LogMatch::kNew:
                 logs_.remember(id, log);
-                logs_.set_features(id, link.peer_hello().knows());
                 save_logs();
                 return;
             case KnownLogs::LogMatch::kKnown:
                 if (durable_logs_.match(id, log) != KnownLogs::LogMatch::kKnown) return;  // not yet durable
                 break;
-            case KnownLogs::LogMatch::kNotSent:
-                break;
         }
-        // The features apply immediately, even before they are durable.
-        if (logs_.set_features(id, link.peer_hello().knows())) save_logs();
     }
     if (!link.open()) opened(link, link.peer_hello());
     link.release_held();
@@ -160,8 +159,7 @@ void Peers::forget_others(const raft::Configuration& members) {
 void Peers::hold_new_member(Peer& peer) {
     Link* link = peer.link;
     if (link == nullptr || link->held()) return;
-    const auto log_match = durable_logs_.match(peer.id, link->peer_hello().log_id());
-    if (log_match == KnownLogs::LogMatch::kKnown || log_match == KnownLogs::LogMatch::kNotSent) return;
+    if (durable_logs_.match(peer.id, link->peer_hello().log_id()) == KnownLogs::LogMatch::kKnown) return;
     link->hold(proto::Hello(link->peer_hello()));
     loop_.post([this] {
         if (!closing_) admit_held();

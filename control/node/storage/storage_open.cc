@@ -64,18 +64,16 @@ Result<void> Storage::recover(std::uint64_t segment_bytes) {
             directory_, error.text())};
     }
     LogReplay replay;
-    std::string wrong;
     wal::WalOptions options;
     options.segment_bytes = segment_bytes;
-    auto log = wal::Wal::open(files_, path("wal"), options, [&](const wal::Entry& entry) {
-        if (!wrong.empty()) return;
-        if (const auto added = replay.add(entry.type, entry.payload); !added)
-            wrong =
-                fmt::format("{}/{}: offset {}: {}", path("wal"), wal::segment_name(entry.position.segment),
-                            entry.position.offset, added.error());
+    auto log = wal::Wal::open(files_, path("wal"), options, [&](const wal::Entry& entry) -> Result<void> {
+        const auto added = replay.add(entry.type, entry.payload);
+        if (added) return {};
+        return Error{fmt::format("{}/{}: offset {}: {}", path("wal"),
+                                 wal::segment_name(entry.position.segment), entry.position.offset,
+                                 added.error())};
     });
     if (!log) return Error{log.error()};
-    if (!wrong.empty()) return Error{wrong};
     log_ = std::move(*log);
     log_id_ = log_->log_id();
     auto state = replay.finish();

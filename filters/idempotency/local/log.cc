@@ -34,22 +34,20 @@ std::string with_advice_on_damage(const std::string& error, const std::string& d
 Result<std::unique_ptr<LocalLog>> LocalLog::open(wal::FileSystem& files, Options options,
                                                  const OnRecord& on_record) {
     std::unique_ptr<LocalLog> log(new LocalLog(files, std::move(options)));
-    std::string refused;
-    auto opened =
-        wal::Wal::open(files, log->options_.directory, log->wal_options(), [&](const wal::Entry& entry) {
-            if (!refused.empty()) return;
-            Result<void> taken =
-                entry.type == kRecordType
-                    ? on_record(entry.payload, entry.index.value)
-                    : Error{fmt::format("its type {} is unknown to this version", entry.type)};
-            if (!taken)
-                refused =
-                    fmt::format("record {} in {}/{}: {}; start the version of outrider that wrote the record",
-                                entry.index.value, log->options_.directory,
-                                wal::segment_name(entry.position.segment), taken.error());
-        });
+    const auto take = [&](const wal::Entry& entry) -> Result<void> {
+        const Result<void> taken =
+            entry.type == kRecordType
+                ? on_record(entry.payload, entry.index.value)
+                : Error{fmt::format("its type {} is unknown to this version", entry.type)};
+        if (taken) return {};
+        return Error{
+            fmt::format("record {} in {}/{}: {}; start the version of outrider that wrote the record, "
+                        "or give the store an empty directory once no client retries",
+                        entry.index.value, log->options_.directory, wal::segment_name(entry.position.segment),
+                        taken.error())};
+    };
+    auto opened = wal::Wal::open(files, log->options_.directory, log->wal_options(), take);
     if (!opened) return Error{with_advice_on_damage(opened.error(), log->options_.directory)};
-    if (!refused.empty()) return Error{refused};
     log->wal_ = std::move(*opened);
     log->recovery_ = log->wal_->recovery();
     log->log_id_ = log->wal_->log_id();
@@ -157,7 +155,8 @@ void LocalLog::reopen(Instant now) {
 
 Result<void> LocalLog::reopen_wal() {
     wal_.reset();  // releases its lock
-    auto opened = wal::Wal::open(files_, options_.directory, wal_options(), [](const wal::Entry&) {});
+    auto opened = wal::Wal::open(files_, options_.directory, wal_options(),
+                                 [](const wal::Entry&) { return Result<void>(); });
     if (!opened) return Error{opened.error()};
     if ((*opened)->log_id() != log_id_ || (*opened)->next_index() < confirmed_) {
         lost_ = true;

@@ -54,6 +54,8 @@ std::string quoted(std::string_view error) {
 }  // namespace
 
 RedisError classify_redis_error(std::string_view error) {
+    // The scripts raise this error, and each version of Redis wraps it differently.
+    if (error.find("OUTRIDER_FORMAT") != std::string_view::npos) return RedisError::kFormat;
     if (const auto script = error.find(kInScript);
         error.starts_with("ERR") && script != std::string_view::npos) {
         error.remove_prefix(script + kInScript.size());
@@ -138,6 +140,11 @@ std::string describe_redis_error(RedisError kind, std::string_view where, std::s
             return redis + " is busy with a script of another client that runs too long";
         case RedisError::kRefused:
             return redis + " refuses the connection: " + quoted(error);
+        case RedisError::kFormat:
+            return redis +
+                   " holds keys in a format that this version does not read: run the version of outrider "
+                   "that "
+                   "wrote them until they expire, or change the store's prefix once no client retries";
         case RedisError::kOther:
             break;
     }

@@ -31,6 +31,7 @@ enum class RedisError : std::uint8_t {
     kBusy,           // BUSY: another client's slow script
     kNoScript,       // NOSCRIPT: restart or flush; harmless
     kRefused,        // too many clients, protected mode
+    kFormat,         // a key of another format
     kOther,
 };
 

@@ -2,8 +2,8 @@
 //
 // One write sends AUTH, SELECT, INFO, CLUSTER SLOTS, SCRIPT LOAD and a probe. The server may refuse INFO and
 // CLUSTER SLOTS. The probe is an empty script with two keys that have the store's prefix and never exist:
-//   * CROSSSLOT shows that the prefix needs a hash tag, and a second probe has one. No earlier version could
-//     write to such a server, so the tag hides no key. On any other server the prefix stays as it is.
+//   * CROSSSLOT shows that the prefix needs a hash tag, and a second probe has one. Without a tag no claim
+//     succeeds on such a server, so the tag hides no key. Other servers keep the prefix as it is.
 //   * MOVED, ASK or TRYAGAIN shows that the server does not have the whole slot (redis/cluster.h).
 #pragma once
 

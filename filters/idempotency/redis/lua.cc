@@ -21,7 +21,7 @@ namespace lua {
 // ---------------------------------------------------------------------------------------------------------
 
 // read() returns a key like KeyState. Its `phase` is like phase_at() in rules.cc, and nil if the key is
-// absent. Each index_call may fail, because a Redis user may have only the permissions of an earlier version.
+// absent. Each index_call may fail, because a Redis user may lack the permissions for the index.
 constexpr std::string_view kKeys = R"lua(
 local now = tonumber(ARGV[1])
 if not now then
@@ -36,13 +36,13 @@ local function read(name)
   local v = redis.call('HMGET', prefix .. name, 'phase', 'alias_of', 'why', 'fingerprint', 'operation',
     'token', 'generation', 'again', 'resolved', 'key', 'claimed', 'renewed_until', 'lease_end', 'expires',
     'window_end', 'multipart_operation')
-  if not v[1] then return {name = name} end
+  if not v[1] or v[2] then return {name = name} end
+  if not v[15] then error('OUTRIDER_FORMAT') end
   local k = {name = name, stored_phase = v[1], why = v[3], fingerprint = v[4], token = v[6],
-    operation = v[16] or v[5], former_operation = v[16] and v[5],
-    generation = v[7], reexecution = v[8] == '1', resolved = v[9] == '1', key = v[10] or '',
-    claimed = tonumber(v[11]), lease_end = tonumber(v[12] or v[13]), attempt_end = tonumber(v[13]),
-    expires = tonumber(v[14]), window_end = tonumber(v[15] or v[14])}
-  if v[2] or now >= k.expires then return k end
+    operation = v[16] or v[5], generation = v[7], reexecution = v[8] == '1', resolved = v[9] == '1', key = v[10],
+    claimed = tonumber(v[11]), lease_end = tonumber(v[12]), attempt_end = tonumber(v[13]),
+    expires = tonumber(v[14]), window_end = tonumber(v[15])}
+  if now >= k.expires then return k end
   k.phase = v[1]
   if k.phase == 'in_flight' and now >= k.lease_end then k.phase, k.why = 'unknown', '1' end
   return k
@@ -67,10 +67,8 @@ end
 // These functions change the key of KEYS[1].
 constexpr std::string_view kChanges = R"lua(
 local function release_operation(k)
-  for _, held in ipairs({k.operation, k.former_operation}) do
-    local entry = held and prefix .. 'operation:' .. held
-    if entry and redis.call('HMGET', entry, 'key')[1] == digest then redis.call('DEL', entry) end
-  end
+  local entry = prefix .. 'operation:' .. k.operation
+  if redis.call('HMGET', entry, 'key')[1] == digest then redis.call('DEL', entry) end
 end
 local function notify(k)
   index(k)
@@ -98,16 +96,16 @@ local function make_settled(k, phase, ...)
 end
 )lua";
 
-// ARGV[2] to ARGV[12] are a Claim.
+// ARGV[2] to ARGV[11] are a Claim.
 constexpr std::string_view kClaim = R"lua(
-local token, fingerprint, operation, former_key, lease, attempt, window, on_unknown, route, key, request_id =
-  unpack(ARGV, 2, 12)
+local token, fingerprint, operation, lease, attempt, window, on_unknown, route, key, request_id =
+  unpack(ARGV, 2, 11)
 local operation_entry = prefix .. 'operation:' .. operation
 
-local function other_holder(wanted)
-  local name = redis.call('HMGET', prefix .. 'operation:' .. wanted, 'key')[1]
+local function other_holder()
+  local name = redis.call('HMGET', operation_entry, 'key')[1]
   local holder = name and name ~= digest and read(name)
-  return holder and holder.phase and holder.operation == wanted and holder
+  return holder and holder.phase and holder.operation == operation and holder
 end
 
 local function new_claim(claimed)
@@ -130,14 +128,6 @@ local function write_claim(k, generation, holds_operation)
     redis.call('HSET', operation_entry, 'key', digest)
     expire(operation_entry, k.window_end)
   end
-  if former_key ~= '' and not read(former_key).phase then
-    local alias = prefix .. former_key
-    redis.call('DEL', alias)
-    redis.call('HSET', alias, 'alias_of', digest, 'phase', 'in_flight', 'fingerprint', fingerprint,
-      'generation', generation, 'claimed', text(k.claimed), 'lease_end', text(k.expires),
-      'expires', text(k.expires))
-    expire(alias, k.expires)
-  end
   index(k)
   if key == '' then return end
   local set = label_set(key)
@@ -147,11 +137,11 @@ local function write_claim(k, generation, holds_operation)
 end
 )lua";
 
-// ARGV[13] to ARGV[15] are the generation or 0, the claim's age, and '1' for Settlement::again.
+// ARGV[12] to ARGV[14] are the generation or 0, the claim's age, and '1' for Settlement::again.
 // `open` mirrors may_settle() in rules.cc. restore() claims a free key again, unless the time of the claim
 // that `limit` names has passed. Only a response restores a void claim, because it proves an execution.
 constexpr std::string_view kOwner = R"lua(
-local generation, age, again = ARGV[13], ARGV[14], ARGV[15] == '1'
+local generation, age, again = ARGV[12], ARGV[13], ARGV[14] == '1'
 local k = read(digest)
 local own = k.phase and k.token == token and (generation == '0' or k.generation == generation)
 local open = own and k.phase ~= 'done'
@@ -162,7 +152,7 @@ local function restore(limit, has_response)
   local lost = new_claim(now - age)
   if now >= lost[limit] then return false end
   lost.expires = math.max(lost.expires, lost[limit])
-  write_claim(lost, generation, not other_holder(operation))
+  write_claim(lost, generation, not other_holder())
   k = lost
   return true
 end
@@ -182,8 +172,8 @@ local function view(k)
 end
 )lua";
 
-// update_index() moves the keys whose lease has passed, drops expired keys, and adds the keys of an earlier
-// version. It returns true if it must be called again. STEP keys take Redis a few milliseconds.
+// update_index() moves the keys whose lease has passed, drops expired keys, and adds the keys that the index
+// has missed. It returns true if it must be called again. STEP keys take Redis a few milliseconds.
 constexpr std::string_view kIndexUpdate = R"lua(
 local STEP = 100
 index_call = redis.call
@@ -204,10 +194,11 @@ local function add_missed_claims()
   local v = redis.call('HMGET', state, 'claims', 'cursor', 'missed')
   local missed = v[3] or text((redis.call('GET', KEYS[2]) or 0) - (v[1] or 0))
   if missed == '0' then return false end
-  redis.call('HDEL', state, 'cursor', 'missed')
   local cursor, names = scan_keys(v[2] or '0')
-  for _, name in ipairs(names) do
-    local k = read(name)
+  local keys = {}
+  for i, name in ipairs(names) do keys[i] = read(name) end  -- may fail, so before any write
+  redis.call('HDEL', state, 'cursor', 'missed')
+  for _, k in ipairs(keys) do
     if k.phase and k.phase ~= 'done' then index(k) end
   end
   if cursor == '0' then
@@ -230,31 +221,18 @@ end
 // ---------------------------------------------------------------------------------------------------------
 
 constexpr std::string_view kArrive = R"lua(
-local former_operation, former_fingerprint = ARGV[13], ARGV[14]
-local function same_request(k)
-  if not k.operation then return k.fingerprint == fingerprint or k.fingerprint == former_fingerprint end
-  if k.operation == former_operation then return true end
-  return k.fingerprint == fingerprint and k.operation == operation
-end
-local function judge(k)
-  if not k.phase then return nil end
-  if not same_request(k) then return {'mismatch'} end
-  if k.phase == 'in_flight' then return {'in_flight', k.lease_end - now, k.name} end
-  if k.phase == 'unknown' then
-    if on_unknown ~= 'reexecute' then
-      return {'unknown', tonumber(k.why), k.expires - now, k.name == digest and 0 or 1}
-    end
-    return now < k.attempt_end and {'in_flight', k.attempt_end - now, k.name}
-  end
-  local done = redis.call('HMGET', prefix .. k.name, 'status', 'headers', 'body')
+local k = read(digest)
+if k.phase and (k.fingerprint ~= fingerprint or k.operation ~= operation) then return {'mismatch'} end
+if k.phase == 'in_flight' then return {'in_flight', k.lease_end - now, digest} end
+if k.phase == 'unknown' then
+  if on_unknown ~= 'reexecute' then return {'unknown', tonumber(k.why), k.expires - now} end
+  if now < k.attempt_end then return {'in_flight', k.attempt_end - now, digest} end
+elseif k.phase then
+  local done = redis.call('HMGET', KEYS[1], 'status', 'headers', 'body')
   if not done[3] then return {'done', k.resolved and 0 or tonumber(done[1])} end
   return {'replay', tonumber(done[1]), done[2], done[3]}
 end
-local k = read(digest)
-local result = judge(k)
-if not k.phase and former_key ~= '' then result = judge(read(former_key)) end
-if result then return result end
-local holder = other_holder(operation) or (former_operation ~= '' and other_holder(former_operation))
+local holder = other_holder()
 if holder and holder.phase == 'in_flight' then return {'in_flight', holder.lease_end - now, holder.name} end
 if holder then return {'other_credentials'} end
 
@@ -263,14 +241,7 @@ if k.generation and generation <= tonumber(k.generation) then  -- the counter wa
   generation = k.generation + 1
   redis.call('SET', KEYS[2], text(generation))
 end
-local claim = new_claim(now)
-write_claim(claim, text(generation), true)
-if former_operation ~= '' then
-  local entry = prefix .. 'operation:' .. former_operation
-  redis.call('HSET', KEYS[1], 'operation', former_operation, 'multipart_operation', operation)
-  redis.call('HSET', entry, 'key', digest)
-  expire(entry, claim.window_end)
-end
+write_claim(new_claim(now), text(generation), true)
 if k.phase then redis.call('HSET', KEYS[1], 'again', '1', 'why', k.why) end
 index_call('HINCRBY', prefix .. 'index', 'claims', 1)
 return {'claimed', generation, k.phase and 1 or 0}
@@ -287,7 +258,7 @@ return 'renewed'
 )lua";
 
 constexpr std::string_view kCompleted = R"lua(
-local status, stored, headers, body, rejected = ARGV[16], ARGV[17] == '1', ARGV[18], ARGV[19], ARGV[20] == '1'
+local status, stored, headers, body, rejected = ARGV[15], ARGV[16] == '1', ARGV[17], ARGV[18], ARGV[19] == '1'
 local recorded = stored and 'recorded' or 'recorded_without_response'
 if not (open or own and k.resolved or restore('window_end', true)) then
   return own and again and recorded or 'late'
@@ -354,7 +325,7 @@ for _, name in ipairs(names) do
   local k = read(name)
   if k.phase and (phase == '' or k.phase == phase) and (not key or k.key == key) then
     reply[#reply + 1] = view(k)
-  elseif set == unknown then  -- an earlier version has changed the key
+  elseif set == unknown then  -- the key has changed or is gone
     index(k)
   end
 end
@@ -362,17 +333,18 @@ return reply
 )lua";
 
 constexpr std::string_view kCountUnknown = R"lua(
--- A server that takes no writes can still count what the index has.
-local function takes_no_writes(problem)
+local function says(problem, ...)
   local message = type(problem) == 'table' and problem.err or tostring(problem)
-  for _, code in ipairs({'OOM ', 'READONLY ', 'MISCONF ', 'NOREPLICAS '}) do
+  for _, code in ipairs({...}) do
     if string.find(message, code, 1, true) then return true end
   end
   return false
 end
+local updated, problem = pcall(update_index)
+if not updated and says(problem, 'OUTRIDER_FORMAT') then error('OUTRIDER_FORMAT') end
+-- A server that takes no writes can still count what the index has.
+if not updated and not says(problem, 'OOM ', 'READONLY ', 'MISCONF ', 'NOREPLICAS ') then return 'forbidden' end
 local allowed, count = pcall(function()
-  local updated, problem = pcall(update_index)
-  if not updated and not takes_no_writes(problem) then return nil end
   return redis.call('ZCOUNT', unknown, '(' .. text(now), '+inf') + redis.call('ZCOUNT', leases, '-inf', text(now))
 end)
 return allowed and count or 'forbidden'

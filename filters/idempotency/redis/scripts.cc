@@ -120,11 +120,10 @@ RedisCommand RedisScripts::begin(std::string& out, RedisScript script, ScriptBy 
 RedisCommand RedisScripts::begin(std::string& out, RedisScript script, ScriptBy by, const Claim& claim,
                                  std::size_t arguments) const {
     const KeyedRequest& request = claim.request;
-    return begin(out, script, by, request.key, 11 + arguments)
+    return begin(out, script, by, request.key, 10 + arguments)
         .number(claim.token.value)
         .word(request.fingerprint.raw())
         .word(request.operation.hex())
-        .word(request.former_key ? request.former_key->hex() : "")
         .number(micros_of(claim.policy.lease))
         .number(micros_of(claim.policy.attempt))
         .number(micros_of(claim.policy.window))
@@ -135,10 +134,7 @@ RedisCommand RedisScripts::begin(std::string& out, RedisScript script, ScriptBy 
 }
 
 void RedisScripts::arrive(std::string& out, const Claim& claim, ScriptBy by) const {
-    const KeyedRequest& request = claim.request;
-    begin(out, RedisScript::kArrive, by, claim, 2)
-        .word(request.former_operation ? request.former_operation->hex() : "")
-        .word(request.former_fingerprint ? request.former_fingerprint->raw() : "");
+    begin(out, RedisScript::kArrive, by, claim, 0);
 }
 
 void RedisScripts::renew(std::string& out, const Claim& claim, Generation generation, Duration age,
@@ -297,9 +293,8 @@ RedisResult<ClaimReply> read_arrive(const redisReply& reply) {
     }
     if (what == "other_credentials") return OtherCredentials{};
     if (what == "mismatch") return Mismatch{};
-    if (what == "unknown" && fields.has(4)) {
-        if (const auto why = why_of(fields.number(1)))
-            return Unknown{*why, fields.micros(2), fields.number(3) != 0};
+    if (what == "unknown" && fields.has(3)) {
+        if (const auto why = why_of(fields.number(1))) return Unknown{*why, fields.micros(2)};
     }
     const auto status = fields.status(1);
     if (what == "done" && status) return DoneWithoutResponse{*status};

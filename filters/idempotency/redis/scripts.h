@@ -3,19 +3,14 @@
 //
 // In Redis
 //   PREFIX<64 hex digits>  a hash: phase (in_flight | done | unknown), fingerprint (32 bytes), token,
-//                          generation, claimed, lease_end, expires, again (in flight: a reexecution),
-//                          why (unknown, or again), status, headers, body (done).
+//                          generation, operation (64 hex digits), claimed, renewed_until, lease_end, expires,
+//                          window_end, again (in flight: a reexecution), why (unknown, or again), status,
+//                          headers, body, resolved (done), and the label: route, key, request_id.
 //                          Times are microseconds of Redis's clock. Redis deletes the hash at `expires`.
-//                          Later versions added operation (64 hex digits); then renewed_until, window_end,
-//                          resolved, and the label: route, key, request_id.
-//                          A claim also writes its former key (KeyNames) as a hash with the field alias_of.
-//                          This version ignores that hash. An earlier version that shares the Redis sees a
-//                          key in flight, and does not execute the request again
+//                          Two more fields are read, but no longer written: a hash with alias_of is no key,
+//                          and multipart_operation replaces operation
 //   PREFIXoperation:<hex>  a hash with one field, key: the digest of the key that holds the operation. It
-//                          counts only while that key lives and names the operation, so an earlier version
-//                          that shares the Redis may delete keys.
-//                          A multipart request holds two operations. The key's field operation counts the
-//                          boundary, as an earlier version expects; multipart_operation does not
+//                          counts only while that key lives and names the operation
 //   PREFIXvoid:<token>     a hash that says that this claim was removed, and not lost. It is written only if
 //                          a command of the owner may still arrive: by a resolution as not executed, and by
 //                          a release after a command in doubt. It expires within a window
@@ -23,10 +18,10 @@
 //                          cluster migrates (redis/cluster.h)
 //   PREFIXgeneration       a counter, never deleted: generations grow with each claim of any key
 //   PREFIXdone:<digest>    a channel, notified when a key is settled or resolved
-// The layout is a stored format: a field's meaning never changes. So the field lease_end still says when
-// another request may take over, which the rules call attempt_end; their lease_end is renewed_until. An
-// earlier version that shares the Redis thus sees a key in flight for the whole attempt. That version cannot
-// read the status 0, so a key that was resolved as executed has the status 200 and resolved = 1.
+// The layout is a stored format: a field's meaning never changes. The field lease_end is the rules'
+// attempt_end, and their lease_end is renewed_until. A key that was resolved as executed has the status 200
+// and resolved = 1. A hash without window_end has another format: a script that meets one fails with
+// RedisError::kFormat, and leaves the hash as it is.
 //
 // The index serves operators. No rule depends on it, a claim succeeds even if Redis forbids its commands, and
 // a listing checks each member against its hash.
@@ -34,7 +29,7 @@
 //   PREFIXunknown          a sorted set: the digests of the unknown keys, by `expires`
 //   PREFIXlabel:<hex>      a sorted set for the SHA-1 of a client's key: its digests, by window_end
 //   PREFIXindex            a hash. `claims` counts the claims that the index has seen. If the generation is
-//                          ahead, an earlier version has claimed keys, and a SCAN adds them. `cursor` and
+//                          ahead, the index has missed claims, and a SCAN adds their keys. `cursor` and
 //                          `missed` are that SCAN's position and the difference at its start
 // The scripts use names that are not in KEYS; all names have the store's prefix.
 //

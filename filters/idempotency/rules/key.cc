@@ -7,9 +7,9 @@
 #include <openssl/crypto.h>
 
 #include "base/bytes.h"
-#include "base/check.h"
 #include "base/hex.h"
 #include "base/random.h"
+#include "base/sha256.h"
 #include "filters/idempotency/rules/multipart.h"
 
 namespace outrider::idempotency {
@@ -243,28 +243,37 @@ std::size_t DigestHash::operator()(const Digest& digest) const noexcept {
     return mix64(word ^ secret);
 }
 
-DigestWriter::DigestWriter(std::string_view kind) {
-    part(kind);
-}
+namespace {
 
-void DigestWriter::number(std::uint64_t value) {
-    char bytes[8];
-    for (char& byte : bytes) {
-        byte = static_cast<char>(value & 0xff);
-        value >>= 8;
+// SHA-256 over length-prefixed parts.
+class DigestWriter {
+  public:
+    explicit DigestWriter(std::string_view kind) { part(kind); }
+
+    void number(std::uint64_t value) {
+        char bytes[8];
+        for (char& byte : bytes) {
+            byte = static_cast<char>(value & 0xff);
+            value >>= 8;
+        }
+        raw({bytes, sizeof bytes});
     }
-    raw({bytes, sizeof bytes});
-}
+    void part(std::string_view bytes) {
+        number(bytes.size());
+        raw(bytes);
+    }
+    void optional_part(const std::optional<std::string_view>& bytes) {
+        raw(bytes ? "1" : "0");
+        if (bytes) part(*bytes);
+    }
+    void raw(std::string_view bytes) { sha_.add(bytes); }
+    Digest finish() { return {sha_.finish()}; }  // once; nothing may follow
 
-void DigestWriter::part(std::string_view bytes) {
-    number(bytes.size());
-    raw(bytes);
-}
+  private:
+    Sha256 sha_;
+};
 
-void DigestWriter::optional_part(const std::optional<std::string_view>& bytes) {
-    raw(bytes ? "1" : "0");
-    if (bytes) part(*bytes);
-}
+}  // namespace
 
 Digest key_digest(std::span<const ScopeValue> scope, std::string_view route, std::string_view key) {
     DigestWriter writer("outrider key 1");
@@ -305,22 +314,14 @@ std::string normal_hosts(std::string_view hosts) {
 
 }  // namespace
 
-KeyNames key_names(const Sender& sender, std::string_view route, std::string_view key) {
+Digest sender_key_digest(const Sender& sender, std::string_view route, std::string_view key) {
     const std::string host = normal_hosts(sender.host);
     std::vector<ScopeValue> scope;
     scope.reserve(sender.scope.size() + 2);
     scope.push_back({"host", host});
     scope.insert(scope.end(), sender.scope.begin(), sender.scope.end());
     if (!sender.caller.empty()) scope.push_back({"caller", sender.caller});
-    KeyNames names{key_digest(scope, route, key)};
-    const std::span<const ScopeValue> former = sender.former_scope;
-    require(former.empty() || former.size() == sender.scope.size(), "both scopes must have the same entries");
-    if (host != sender.host || !std::equal(former.begin(), former.end(), sender.scope.begin())) {
-        scope.front().value = sender.host;
-        std::copy(former.begin(), former.end(), scope.begin() + 1);
-        names.former_key = key_digest(scope, route, key);
-    }
-    return names;
+    return key_digest(scope, route, key);
 }
 
 Digest operation_digest(const Digest& shared_key, const Digest& fingerprint, std::string_view partition) {
@@ -331,28 +332,22 @@ Digest operation_digest(const Digest& shared_key, const Digest& fingerprint, std
     return writer.finish();
 }
 
-Fingerprint::Fingerprint(std::string_view method, std::string_view path_and_query,
-                         const std::optional<std::string_view>& content_type)
-    : writer_("outrider fingerprint 1") {
-    writer_.part(method);
-    writer_.part(path_and_query);
-    writer_.optional_part(content_type);
-}
-
-Fingerprints request_fingerprints(std::string_view method, std::string_view path_and_query,
-                                  const std::optional<std::string_view>& content_type,
-                                  std::string_view body) {
-    Fingerprint verbatim(method, path_and_query, content_type);
-    verbatim.body(body);
-    const std::optional<MultipartType> type = multipart_type(content_type.value_or(""));
-    if (!type) return {verbatim.finish()};
-    DigestWriter writer("outrider multipart 1");
+Digest request_fingerprint(std::string_view method, std::string_view path_and_query,
+                           const std::optional<std::string_view>& content_type, std::string_view body) {
+    if (const std::optional<MultipartType> type = multipart_type(content_type.value_or(""))) {
+        DigestWriter writer("outrider multipart 1");
+        writer.part(method);
+        writer.part(path_and_query);
+        writer.part(type->rest);
+        if (split_multipart(body, type->boundary, [&](std::string_view section) { writer.part(section); }))
+            return writer.finish();
+    }
+    DigestWriter writer("outrider fingerprint 1");
     writer.part(method);
     writer.part(path_and_query);
-    writer.part(type->rest);
-    if (!split_multipart(body, type->boundary, [&](std::string_view section) { writer.part(section); }))
-        return {verbatim.finish()};
-    return {writer.finish(), verbatim.finish()};
+    writer.optional_part(content_type);
+    writer.raw(body);
+    return writer.finish();
 }
 
 Digest delivery_fingerprint() {

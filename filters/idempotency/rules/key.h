@@ -15,7 +15,7 @@
 //   key          "outrider key 1", number of scope values, for each: name in lower case, '1' and value
 //                or '0'; route; key
 //   fingerprint  "outrider fingerprint 1", method, path and query, '1' and content type or '0'; body (no
-//                length: it comes last, in pieces)
+//                length: it comes last)
 //   multipart    "outrider multipart 1", method, path and query, the content type without its boundary's
 //                value; each section between the body's delimiters (multipart.h)
 //   delivery     "outrider delivery 1" and nothing else: the fingerprint of every webhook delivery
@@ -33,7 +33,6 @@
 #include <variant>
 
 #include "base/result.h"
-#include "base/sha256.h"
 
 namespace outrider::idempotency {
 
@@ -98,25 +97,17 @@ struct Sender {
     std::string_view host;              // lower case, ", "-separated
     std::string_view caller;            // from its certificate, or empty
     std::span<const ScopeValue> scope;  // in configured order, without "caller"
-    // The same entries as version 0.1 read them. An empty span stands for `scope`.
-    std::span<const ScopeValue> former_scope{};
 };
 
-// The names under which a store looks for a sender's key.
-struct KeyNames {
-    Digest key;
-    // Version 0.1 stored the key under this name, which has the former scope and a host's default port. It
-    // has a value only if it differs from `key`. Stores read it, and never claim it.
-    std::optional<Digest> former_key{};
-};
-KeyNames key_names(const Sender& sender, std::string_view route, std::string_view key);
+// Returns the digest under which a store keeps a sender's key. A host's default port is no part of it.
+Digest sender_key_digest(const Sender& sender, std::string_view route, std::string_view key);
 
 // Identifies what a request does, regardless of its sender. `shared_key` is the key_digest() of only those
 // scope values that separate callers fully. `partition` is the value of the partition_by header field.
 Digest operation_digest(const Digest& shared_key, const Digest& fingerprint, std::string_view partition);
 
 // What an operator needs to find a request in the application's records. It has no credentials, and no rule
-// depends on it. All three are empty for a key that an earlier version claimed.
+// depends on it.
 struct KeyLabel {
     std::string route;
     std::string key;  // as sent; see join_key()
@@ -129,61 +120,20 @@ struct KeyedRequest {
     Digest key;
     Digest fingerprint;
     Digest operation;
-    std::optional<Digest> former_key{};
     // The `shared_key` of operation_digest(). Requests that can affect each other have the same value.
     Digest shared_key{};
     KeyLabel label{};
-    // The operation under Fingerprints::former. A key of an earlier version holds this one.
-    std::optional<Digest> former_operation{};
-    // Fingerprints::former itself, because a key of version 0.1 holds no operation.
-    std::optional<Digest> former_fingerprint{};
 
     // True if a store gives both requests the same result.
     bool duplicates(const KeyedRequest& other) const {
-        return key == other.key && fingerprint == other.fingerprint && operation == other.operation &&
-               former_key == other.former_key && former_operation == other.former_operation;
+        return key == other.key && fingerprint == other.fingerprint && operation == other.operation;
     }
 };
 
-// SHA-256 over length-prefixed parts.
-class DigestWriter {
-  public:
-    explicit DigestWriter(std::string_view kind);
-
-    void number(std::uint64_t value);
-    void part(std::string_view bytes);
-    void optional_part(const std::optional<std::string_view>& bytes);
-    void raw(std::string_view bytes) { sha_.add(bytes); }
-    Digest finish() { return {sha_.finish()}; }  // once; nothing may follow
-
-  private:
-    Sha256 sha_;
-};
-
-// Hashes the parts of a request that a retry must repeat. The body may be fed in pieces of any size.
-class Fingerprint {
-  public:
-    // Pass the values as the client sent them, before any rewrite.
-    Fingerprint(std::string_view method, std::string_view path_and_query,
-                const std::optional<std::string_view>& content_type);
-
-    void body(std::string_view piece) { writer_.raw(piece); }
-    Digest finish() { return writer_.finish(); }  // once
-
-  private:
-    DigestWriter writer_;
-};
-
-struct Fingerprints {
-    Digest present;
-    // Earlier versions counted a multipart boundary. This has a value only if it differs from `present`.
-    std::optional<Digest> former{};
-};
-
-// Returns the fingerprint of a whole request. A multipart boundary is no part of it, because SDKs choose a
-// new boundary for each retry.
-Fingerprints request_fingerprints(std::string_view method, std::string_view path_and_query,
-                                  const std::optional<std::string_view>& content_type, std::string_view body);
+// Hashes the parts of a request that a retry must repeat. Pass them as the client sent them, before any
+// rewrite. A multipart boundary is no part of the fingerprint, because SDKs choose a new one for each retry.
+Digest request_fingerprint(std::string_view method, std::string_view path_and_query,
+                           const std::optional<std::string_view>& content_type, std::string_view body);
 
 // All deliveries with one key count as the same request, because signatures and counters differ among them.
 Digest delivery_fingerprint();

@@ -13,20 +13,16 @@ namespace outrider::idempotency {
 namespace {
 
 enum class Type : std::uint8_t {
-    kInFlight = 1,
-    kDone = 2,
-    kDoneNoResponse = 3,
-    kUnknown = 4,
+    kInFlight = 33,
+    kDone = 34,
+    kDoneNoResponse = 35,
+    kUnknown = 36,
     kReleased = 5,
     kForgotten = 6,
 };
 
-// The layout of `stored` is added to types 1 to 4.
-enum class Layout : std::uint8_t { kPlain = 0, kWithOperation = 16, kWithLabel = 32 };
-constexpr std::uint8_t kTypeMask = 15;
-
 constexpr std::uint8_t kRejected = 1;
-constexpr std::uint8_t kHasOperation = 2;
+constexpr std::uint8_t kHasOperation = 2;  // always set
 
 // This limit is above all that parse_duration() reads, and far below where nanoseconds overflow.
 constexpr std::int64_t kWindowMaxMicros = std::int64_t{20} * 366 * 24 * 3600 * 1'000'000;
@@ -51,16 +47,15 @@ struct Writer {
         number(static_cast<std::uint32_t>(bytes.size()));
         out += bytes;
     }
-    void stored(Type type, const StoredKey& stored) {
-        number(static_cast<std::uint8_t>(static_cast<int>(type) + static_cast<int>(Layout::kWithLabel)));
+    void stored(Type kind, const StoredKey& stored) {
+        type(kind);
         digest(stored.key);
         digest(stored.fingerprint);
         number(stored.generation.value);
         number(stored.claimed.unix_micros);
         number(stored.expires.unix_micros);
-        number(static_cast<std::uint8_t>((stored.rejected ? kRejected : 0) |
-                                         (stored.operation ? kHasOperation : 0)));
-        if (stored.operation) digest(*stored.operation);
+        number(static_cast<std::uint8_t>((stored.rejected ? kRejected : 0) | kHasOperation));
+        digest(stored.operation);
         number(stored.attempt_end.unix_micros);
         number(stored.window_end.unix_micros);
         for (const std::string_view part :
@@ -86,7 +81,6 @@ bool has_valid_times(const StoredKey& stored) {
 struct Reader {
     std::string_view rest;
     const char* problem = nullptr;
-    Layout layout = Layout::kPlain;
 
     void refuse(const char* what) {
         if (problem == nullptr) problem = what;
@@ -121,26 +115,15 @@ struct Reader {
         stored.generation = {number<std::uint64_t>()};
         stored.claimed = {number<std::int64_t>()};
         stored.expires = {number<std::int64_t>()};
-        stored.attempt_end = stored.claimed;
-        stored.window_end = stored.expires;
-        if (layout == Layout::kWithOperation) {
-            stored.operation = digest();
-            stored.rejected = flags(kRejected) != 0;
-        } else if (layout == Layout::kWithLabel) {
-            const std::uint8_t set = flags(kRejected | kHasOperation);
-            stored.rejected = (set & kRejected) != 0;
-            if ((set & kHasOperation) != 0) stored.operation = digest();
-            stored.attempt_end = {number<std::int64_t>()};
-            stored.window_end = {number<std::int64_t>()};
-            stored.label = PackedLabel{label_part(), label_part(), label_part()};
-        }
+        const auto flags = number<std::uint8_t>();
+        if ((flags & ~kRejected) != kHasOperation) refuse("has an invalid flag");
+        stored.rejected = (flags & kRejected) != 0;
+        stored.operation = digest();
+        stored.attempt_end = {number<std::int64_t>()};
+        stored.window_end = {number<std::int64_t>()};
+        stored.label = PackedLabel{label_part(), label_part(), label_part()};
         if (!has_valid_times(stored)) refuse("has invalid times");
         return stored;
-    }
-    std::uint8_t flags(std::uint8_t known) {
-        const auto set = number<std::uint8_t>();
-        if ((set & ~known) != 0) refuse("has an invalid flag");
-        return set;
     }
     std::string_view label_part() {
         const auto size = number<std::uint16_t>();
@@ -162,7 +145,7 @@ struct Reader {
 DoneRecord read_done(Reader& in, bool with_response) {
     DoneRecord record;
     record.stored = in.stored();
-    record.status = in.status(!with_response && in.layout == Layout::kWithLabel);
+    record.status = in.status(!with_response);
     if (!with_response) return record;
     const std::string_view headers = in.text();
     const std::string_view body = in.text();
@@ -243,11 +226,7 @@ void append_record(std::string& out, const Record& record) {
 Result<Record> decode_record(std::string_view bytes) {
     Reader in{bytes};
     const auto type = in.number<std::uint8_t>();
-    const auto base = static_cast<Type>(type & kTypeMask);
-    const auto layout = static_cast<Layout>(type & ~kTypeMask);
-    const bool has_layout = base <= Type::kUnknown && layout <= Layout::kWithLabel;
-    if (has_layout) in.layout = layout;
-    Record record = read_record(in, has_layout ? base : static_cast<Type>(type));
+    Record record = read_record(in, static_cast<Type>(type));
     if (!in.rest.empty()) in.refuse("has trailing bytes");
     if (in.problem != nullptr) {
         return Error{"an idempotency record of type " + std::to_string(type) + " and " +

@@ -4,8 +4,8 @@
 // and forgotten records void the older ones, and need not outlive them.
 //
 // Layout: 1 byte type, then, integers little-endian (times: 8 bytes, microseconds since 1970):
-//   stored    key 32, fingerprint 32, generation 8, claimed 8, expires 8, flags 1 (1: rejected, 2: with an
-//             operation), operation 32 if flagged, attempt_end 8, window_end 8, and the label's route, key
+//   stored    key 32, fingerprint 32, generation 8, claimed 8, expires 8, flags 1 (1: rejected, 2: always
+//             set), operation 32, attempt_end 8, window_end 8, and the label's route, key
 //             and request id, each as size 2 and bytes
 //   33  in flight          stored, token 8
 //   34  done               stored, status 2, size of headers 4, headers, size of body 4, body
@@ -15,10 +15,8 @@
 //   6   forgotten          key 32 (resolved as not executed)
 // So one record claims, or releases, a key and its operation together. Nothing follows.
 //
-// A type's layout never changes; another layout is another type. These types of earlier versions are read:
-//   1 to 4    as 33 to 36, but `stored` ends after expires
-//   17 to 20  as 1 to 4, with operation 32 and rejected 1 after expires
-// They have no label, and their attempt ended with their claim.
+// A type's layout never changes; another layout is another type. Any other type is refused. Types 1 to 4 and
+// 17 to 20 were once in use.
 //
 // Times are wall-clock times, since a record outlives its process. A forward step while the process is down
 // expires keys early. A backward step keeps them longer, but at most one window after the restart. After a
@@ -28,7 +26,6 @@
 #include <cstddef>
 #include <cstdint>
 #include <memory>
-#include <optional>
 #include <string>
 #include <string_view>
 #include <variant>
@@ -47,7 +44,7 @@ struct StoredKey {
     WallTime attempt_end;
     WallTime expires;
     WallTime window_end;
-    std::optional<Digest> operation{};
+    Digest operation{};
     bool rejected = false;
     PackedLabel label{};
 };

@@ -9,11 +9,7 @@ namespace outrider::idempotency {
 namespace {
 
 bool same_request(const KeyState& key, const KeyedRequest& request) {
-    if (!key.operation)
-        return key.fingerprint == request.fingerprint || key.fingerprint == request.former_fingerprint;
-    // An operation includes its fingerprint, so an earlier version has stored these very bytes.
-    if (key.operation == request.former_operation) return true;
-    return key.fingerprint == request.fingerprint && *key.operation == request.operation;
+    return key.fingerprint == request.fingerprint && key.operation == request.operation;
 }
 
 // Nothing wakes a request at `wake_at`, so the request must ask again by then.

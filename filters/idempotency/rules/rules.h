@@ -30,14 +30,13 @@
 //   * Only an absent or expired key yields Forward, or an unknown key with OnUnknown::kReexecute. A caller
 //     that makes each claim durable first forwards a key at most once in its window.
 //   * Before attempt_end, only its owner's release lets a key be executed again.
-//   * A different fingerprint or operation is a mismatch in every state, except for the former operation.
+//   * A different fingerprint or operation is a mismatch in every state.
 //   * A result depends on `now` only through the claim's three times and wait_timeout. It does not matter
 //     whether lapse() was called in time.
 #pragma once
 
 #include <cstdint>
 #include <memory>
-#include <optional>
 #include <string>
 #include <variant>
 
@@ -115,7 +114,7 @@ struct KeyState {
     bool rejected = false;               // done: see Completion
     std::uint16_t status = 0;            // done; 0: an operator's resolution
     Digest fingerprint;
-    std::optional<Digest> operation;  // unset in earlier versions' records
+    Digest operation;
     Owner owner;
     Instant claimed{};
     Instant lease_end{};  // in flight
@@ -126,7 +125,7 @@ struct KeyState {
     // Only a done key has a response. Null means that the response cannot be replayed.
     std::shared_ptr<const StoredResponse> response;
 
-    bool holds_operation() const { return phase != KeyPhase::kAbsent && operation && !rejected; }
+    bool holds_operation() const { return phase != KeyPhase::kAbsent && !rejected; }
     bool expired(Instant now) const { return now >= expires; }
     bool lease_passed(Instant now) const { return phase == KeyPhase::kInFlight && now >= lease_end; }
     // Returns when lapse() or the end of the window is due. The key must not be absent.
@@ -180,8 +179,7 @@ struct Conflict {  // 409
 struct Mismatch {};      // 422
 struct OutcomeUnknown {  // 409: may have taken effect
     UnknownReason why{};
-    Instant until{};          // when the key expires
-    bool former_key = false;  // stored under KeyNames::former_key
+    Instant until{};  // when the key expires
 };
 // 409: another key holds the operation. The request was sent before, by another caller or to another host.
 struct OtherCredentials {};

@@ -41,24 +41,16 @@ IdempotencyTable::IdempotencyTable(TableLimits limits, ClockAnchor anchor, std::
 // Returns nullopt if the request may claim its key.
 std::optional<ArrivalEffects> IdempotencyTable::evaluate(Entry* own, const Arrival& arrival,
                                                          const IdempotencyPolicy& policy) {
-    const KeyedRequest& request = arrival.request;
-    Entry* const known =
-        own == nullptr && request.former_key ? lookup_live(*request.former_key, arrival.now) : own;
-    if (known != nullptr && !would_forward(known->second.state, arrival, policy)) {
-        ClaimResult result = outrider::idempotency::arrive(known->second.state, arrival, policy, {}).result;
-        if (auto* unknown = std::get_if<OutcomeUnknown>(&result)) unknown->former_key = known != own;
-        return ArrivalEffects{std::nullopt, std::move(result), known->first};
+    if (own != nullptr && !would_forward(own->second.state, arrival, policy)) {
+        ClaimResult result = outrider::idempotency::arrive(own->second.state, arrival, policy, {}).result;
+        return ArrivalEffects{std::nullopt, std::move(result), own->first};
     }
-    const auto other_holder = [&](const Digest& operation) -> const Entry* {
-        const auto [first, last] = holders_.equal_range(operation);
-        const auto found = std::find_if(first, last, [&](const Entry* entry) {
-            return entry != own && !entry->second.state.expired(arrival.now);
-        });
-        return found == last ? nullptr : *found;
-    };
-    const Entry* holder = other_holder(request.operation);
-    if (holder == nullptr && request.former_operation) holder = other_holder(*request.former_operation);
-    if (holder == nullptr) return std::nullopt;
+    const auto [first, last] = holders_.equal_range(arrival.request.operation);
+    const auto found = std::find_if(first, last, [&](const Entry* entry) {
+        return entry != own && !entry->second.state.expired(arrival.now);
+    });
+    if (found == last) return std::nullopt;
+    const Entry* const holder = *found;
     return ArrivalEffects{std::nullopt, result_for_held_operation(holder->second.state, arrival, policy),
                           holder->first};
 }

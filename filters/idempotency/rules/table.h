@@ -166,7 +166,7 @@ class IdempotencyTable {
     struct ByOperation {
         using is_transparent = void;
         static const Digest& of(const Digest& operation) { return operation; }
-        static const Digest& of(const Entry* entry) { return *entry->second.state.operation; }
+        static const Digest& of(const Entry* entry) { return entry->second.state.operation; }
         std::size_t operator()(const auto& one) const { return hash(of(one)); }
         bool operator()(const auto& a, const auto& b) const { return of(a) == of(b); }
         DigestHash hash;

@@ -63,7 +63,6 @@ struct InFlight {
 struct Unknown {
     UnknownReason why{};
     Duration window_left{};
-    bool former_key = false;
 };
 struct DoneWithoutResponse {
     std::uint16_t status = 0;  // 0 if not known

@@ -41,14 +41,6 @@ TEST(ServiceField, ASidecarWithoutAServiceIsNeverMeant) {
     EXPECT_EQ(take("Outrider-Service: \r\n", "").first.match, Match::kOther);
 }
 
-TEST(ServiceField, AFieldThatAnOlderReleasePassedOnIsOnlyDropped) {
-    const std::string sent = "Via: 1.1 shop\r\nOutrider-Service: edge\r\nOutrider-Go-Ahead: ?1\r\n";
-    EXPECT_EQ(take(sent, "ledger").first.match, Match::kOther);
-    const auto [named, rest] = take(sent + "Via: 1.1 edge\r\n", "ledger");
-    EXPECT_EQ(named.match, Match::kUnnamed);
-    EXPECT_EQ(rest, "Via: 1.1 shop\r\nVia: 1.1 edge\r\n");
-}
-
 TEST(ServiceField, OnlyTheNamedServiceGivesAGoAheadAndBothFieldsAreDropped) {
     const std::string fields = "Outrider-Go-Ahead: ?1\r\nOutrider-Key: 1\r\nOutrider-Service: ledger\r\n";
     EXPECT_TRUE(take(fields, "ledger").first.wants_go_ahead);

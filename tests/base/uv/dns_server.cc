@@ -40,10 +40,6 @@ DnsRecord aaaa_record(const std::string& ip, std::uint32_t ttl_seconds) {
 DnsRecord cname_record(const std::string& target, std::uint32_t ttl_seconds) {
     return {kTypeCname, ttl_seconds, wire_name(target), ""};
 }
-DnsRecord srv_record(std::uint16_t priority, std::uint16_t weight, std::uint16_t port,
-                     const std::string& target, std::uint32_t ttl_seconds) {
-    return {kTypeSrv, ttl_seconds, u16(priority) + u16(weight) + u16(port) + wire_name(target), ""};
-}
 
 std::string wire_name(const std::string& name) {
     std::string out;

@@ -15,7 +15,6 @@ namespace outrider::test {
 inline constexpr std::uint16_t kTypeA = 1;
 inline constexpr std::uint16_t kTypeCname = 5;
 inline constexpr std::uint16_t kTypeAaaa = 28;
-inline constexpr std::uint16_t kTypeSrv = 33;
 
 struct DnsRecord {
     std::uint16_t type = 0;
@@ -26,8 +25,6 @@ struct DnsRecord {
 DnsRecord a_record(const std::string& ip, std::uint32_t ttl_seconds);
 DnsRecord aaaa_record(const std::string& ip, std::uint32_t ttl_seconds);
 DnsRecord cname_record(const std::string& target, std::uint32_t ttl_seconds);
-DnsRecord srv_record(std::uint16_t priority, std::uint16_t weight, std::uint16_t port,
-                     const std::string& target, std::uint32_t ttl_seconds);
 
 // "a.b" as labels, uncompressed; "" is the root.
 std::string wire_name(const std::string& name);

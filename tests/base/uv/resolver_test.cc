@@ -17,7 +17,6 @@ using test::DnsServer;
 using test::DnsZone;
 using test::kTypeA;
 using test::kTypeAaaa;
-using test::kTypeSrv;
 using Kind = DnsReply::Kind;
 using Strings = std::vector<std::string>;
 
@@ -43,25 +42,17 @@ class ResolverTest : public testing::Test {
         resolver_ = std::make_unique<Resolver>(&loop_, options);
     }
 
-    Resolution<ResolvedAddresses> addresses(const std::string& name) {
-        return wait<ResolvedAddresses>(
-            [&](auto callback) { resolver_->resolve_addresses(name, std::move(callback)); });
-    }
-    Resolution<SrvRecords> srv(const std::string& name) {
-        return wait<SrvRecords>([&](auto callback) { resolver_->resolve_srv(name, std::move(callback)); });
-    }
-    Resolution<ResolvedSrv> srv_addresses(const std::string& name) {
-        return wait<ResolvedSrv>(
-            [&](auto callback) { resolver_->resolve_srv_addresses(name, std::move(callback)); });
+    Resolution addresses(const std::string& name) {
+        return wait([&](auto callback) { resolver_->resolve_addresses(name, std::move(callback)); });
     }
 
     // Runs the loop until nothing is left to do: that it returns shows that an idle resolver holds
     // no loop.
-    template <typename T, typename Start>
-    Resolution<T> wait(Start start) {
-        std::optional<Resolution<T>> result;
+    template <typename Start>
+    Resolution wait(Start start) {
+        std::optional<Resolution> result;
         int calls = 0;
-        start([&](Resolution<T> got) {
+        start([&](Resolution got) {
             ++calls;
             result = std::move(got);
         });
@@ -77,8 +68,7 @@ class ResolverTest : public testing::Test {
     std::unique_ptr<Resolver> resolver_;
 };
 
-template <typename T>
-std::string outcome(const Resolution<T>& result) {
+std::string outcome(const Resolution& result) {
     const auto* error = std::get_if<ResolveError>(&result);
     return error == nullptr ? "ok" : to_string(error->failure);
 }
@@ -151,12 +141,9 @@ TEST_F(ResolverTest, FailuresAreToldApart) {
 }
 
 TEST_F(ResolverTest, SilenceIsATimeout) {
-    serve({{{"silent.test", kTypeA}, {Kind::kSilent, {}}},
-           {{"silent.test", kTypeAaaa}, {Kind::kSilent, {}}},
-           {{"_silent._tcp.test", kTypeSrv}, {Kind::kSilent, {}}}},
+    serve({{{"silent.test", kTypeA}, {Kind::kSilent, {}}}, {{"silent.test", kTypeAaaa}, {Kind::kSilent, {}}}},
           50ms);
     EXPECT_EQ(outcome(addresses("silent.test")), "timeout");
-    EXPECT_EQ(outcome(srv("_silent._tcp.test")), "timeout");
 }
 
 TEST_F(ResolverTest, NoiseInsteadOfAResponseIsAFailure) {
@@ -168,10 +155,8 @@ TEST_F(ResolverTest, NoiseInsteadOfAResponseIsAFailure) {
 
 TEST_F(ResolverTest, ATruncatedResponseIsAskedForAgainOverTcp) {
     serve({{{"large.test", kTypeA}, {Kind::kTruncated, {test::a_record("10.0.0.9", 30)}}},
-           {{"large.test", kTypeAaaa}, reply_with({})},
-           {{"_large._tcp.test", kTypeSrv}, {Kind::kTruncated, {test::srv_record(1, 1, 80, "a.test", 8)}}}});
+           {{"large.test", kTypeAaaa}, reply_with({})}});
     EXPECT_EQ(std::get<ResolvedAddresses>(addresses("large.test")).ips, Strings{"10.0.0.9"});
-    EXPECT_EQ(std::get<SrvRecords>(srv("_large._tcp.test")).ttl, 8s);
 }
 
 TEST_F(ResolverTest, NamesThatAreNoneAreNotFound) {
@@ -179,7 +164,6 @@ TEST_F(ResolverTest, NamesThatAreNoneAreNotFound) {
     for (const std::string& name : {std::string(), std::string(300, 'a'), std::string("a..b"),
                                     std::string("nul\0byte", 8), std::string(70, 'b') + ".test"}) {
         EXPECT_EQ(outcome(addresses(name)), "not found") << name;
-        EXPECT_EQ(outcome(srv(name)), "not found") << name;
     }
 }
 
@@ -188,86 +172,6 @@ TEST_F(ResolverTest, AnUnreachableOrMistypedServerIsAServerFailure) {
     EXPECT_THAT(outcome(addresses("any.test")), testing::AnyOf("server failure", "timeout"));
     use({.servers = {"not an address"}});
     EXPECT_EQ(outcome(addresses("any.test")), "server failure");
-    EXPECT_EQ(outcome(srv("_any._tcp.test")), "server failure");
-}
-
-TEST_F(ResolverTest, GivesSrvRecordsWithTheirTtl) {
-    serve(
-        {{{"_ledger._tcp.test", kTypeSrv},
-          reply_with({test::srv_record(20, 1, 81, "b.test", 60), test::srv_record(10, 3, 80, "a.test", 15)})},
-         {{"_none._tcp.test", kTypeSrv}, reply_with({test::srv_record(0, 0, 0, "", 60)})},
-         {{"_cut._tcp.test", kTypeSrv}, {Kind::kCutRecord, {}}},
-         {{"_bad._tcp.test", kTypeSrv}, reply_with({test::srv_record(0, 0, 0, "a b", 60)})}});
-    const auto result = srv("_ledger._tcp.test");
-    ASSERT_EQ(outcome(result), "ok");
-    EXPECT_EQ(std::get<SrvRecords>(result).targets,
-              (std::vector<SrvTarget>{{"a.test", 80, 10, 3}, {"b.test", 81, 20, 1}}));
-    EXPECT_EQ(std::get<SrvRecords>(result).ttl, 15s);
-    EXPECT_EQ(outcome(srv("_missing._tcp.test")), "not found");
-    EXPECT_EQ(outcome(srv("_none._tcp.test")), "not found");
-    EXPECT_EQ(outcome(srv("_cut._tcp.test")), "malformed response");
-    EXPECT_EQ(outcome(srv("_bad._tcp.test")), "malformed response");
-}
-
-TEST_F(ResolverTest, ResolvesTheTargetsOfSrvRecords) {
-    serve(
-        {{{"_ledger._tcp.test", kTypeSrv},
-          reply_with({test::srv_record(10, 3, 80, "a.test", 60), test::srv_record(20, 1, 81, "b.test", 60)})},
-         {{"a.test", kTypeA}, reply_with({test::a_record("10.0.0.1", 45), test::a_record("10.0.0.2", 45)})},
-         {{"b.test", kTypeA}, reply_with({test::a_record("10.0.0.3", 50)})},
-         {{"_part._tcp.test", kTypeSrv},
-          reply_with(
-              {test::srv_record(10, 3, 80, "gone.test", 60), test::srv_record(20, 1, 81, "b.test", 60)})},
-         {{"_lost._tcp.test", kTypeSrv}, reply_with({test::srv_record(10, 3, 80, "gone.test", 60)})}});
-    const auto whole = srv_addresses("_ledger._tcp.test");
-    ASSERT_EQ(outcome(whole), "ok");
-    const SrvTarget a = {"a.test", 80, 10, 3};
-    const SrvTarget b = {"b.test", 81, 20, 1};
-    EXPECT_EQ(std::get<ResolvedSrv>(whole).endpoints,
-              (std::vector<SrvEndpoint>{{"10.0.0.1", a}, {"10.0.0.2", a}, {"10.0.0.3", b}}));
-    EXPECT_EQ(std::get<ResolvedSrv>(whole).ttl, 45s);
-    const auto part = srv_addresses("_part._tcp.test");
-    ASSERT_EQ(outcome(part), "ok");
-    EXPECT_EQ(std::get<ResolvedSrv>(part).endpoints, (std::vector<SrvEndpoint>{{"10.0.0.3", b}}));
-    EXPECT_EQ(std::get<ResolvedSrv>(part).ttl, kPartialSrvTtl);
-    EXPECT_EQ(outcome(srv_addresses("_lost._tcp.test")), "not found");
-    EXPECT_EQ(outcome(srv_addresses("_missing._tcp.test")), "not found");
-}
-
-TEST_F(ResolverTest, ResolvesMoreTargetsThanItAsksForAtOnce) {
-    DnsZone zone;
-    std::vector<test::DnsRecord> records;
-    for (unsigned i = 0; i < 100; ++i) {
-        const std::string host = "h" + std::to_string(i) + ".test";
-        records.push_back(test::srv_record(1, 1, 80, host, 60));
-        zone[{host, kTypeA}] = reply_with({test::a_record("10.0.1." + std::to_string(i), 60)});
-    }
-    zone[{"_many._tcp.test", kTypeSrv}] = {Kind::kTruncated, records};
-    serve(std::move(zone));
-    const auto result = srv_addresses("_many._tcp.test");
-    ASSERT_EQ(outcome(result), "ok");
-    EXPECT_EQ(std::get<ResolvedSrv>(result).endpoints.size(), 100u);
-    EXPECT_EQ(std::get<ResolvedSrv>(result).endpoints[57].ip, "10.0.1.57");
-}
-
-// The selection must not depend on the records' order, or the endpoints would change at each refresh.
-TEST_F(ResolverTest, OfATargetWithTooManyAddressesSomeAreUsed) {
-    DnsZone zone;
-    std::vector<test::DnsRecord> targets;
-    for (unsigned i = 0; i < 100; ++i)
-        targets.push_back(test::srv_record(1, 1, 80, i == 0 ? "wide.test" : "none.test", 60));
-    std::vector<test::DnsRecord> wide;
-    for (unsigned i = 0; i < 200; ++i)
-        wide.push_back(test::a_record("10.0.3." + std::to_string(199 - i), 60));
-    zone[{"wide.test", kTypeA}] = {Kind::kTruncated, wide};
-    zone[{"_wide._tcp.test", kTypeSrv}] = {Kind::kTruncated, targets};
-    serve(std::move(zone));
-    const auto result = srv_addresses("_wide._tcp.test");
-    ASSERT_EQ(outcome(result), "ok");
-    const auto& endpoints = std::get<ResolvedSrv>(result).endpoints;
-    EXPECT_EQ(endpoints.size(), kSrvTargetAddressesMin);
-    EXPECT_EQ(endpoints.front().ip, "10.0.3.0");
-    EXPECT_EQ(std::get<ResolvedAddresses>(addresses("wide.test")).ips.size(), 200u);
 }
 
 TEST_F(ResolverTest, ResolvesManyLookupsAtOnce) {
@@ -279,11 +183,10 @@ TEST_F(ResolverTest, ResolvesManyLookupsAtOnce) {
     serve(std::move(zone));
     int right = 0;
     for (int i = 0; i < 100; ++i) {
-        resolver_->resolve_addresses(
-            "h" + std::to_string(i) + ".test", [&right, i](Resolution<ResolvedAddresses> result) {
-                const auto* found = std::get_if<ResolvedAddresses>(&result);
-                right += found != nullptr && found->ips == Strings{"10.0.2." + std::to_string(i)} ? 1 : 0;
-            });
+        resolver_->resolve_addresses("h" + std::to_string(i) + ".test", [&right, i](Resolution result) {
+            const auto* found = std::get_if<ResolvedAddresses>(&result);
+            right += found != nullptr && found->ips == Strings{"10.0.2." + std::to_string(i)} ? 1 : 0;
+        });
     }
     uv_run(&loop_, UV_RUN_DEFAULT);
     EXPECT_EQ(right, 100);
@@ -303,18 +206,14 @@ TEST_F(ResolverTest, ALookupAboveTheLimitFailsAtOnce) {
 }
 
 TEST_F(ResolverTest, AfterCloseNoCallbackFires) {
-    serve({{{"silent.test", kTypeA}, {Kind::kSilent, {}}},
-           {{"silent.test", kTypeAaaa}, {Kind::kSilent, {}}},
-           {{"_silent._tcp.test", kTypeSrv}, {Kind::kSilent, {}}}});
+    serve(
+        {{{"silent.test", kTypeA}, {Kind::kSilent, {}}}, {{"silent.test", kTypeAaaa}, {Kind::kSilent, {}}}});
     int calls = 0;
     resolver_->resolve_addresses("silent.test", [&](const auto&) { ++calls; });
     resolver_->resolve_addresses("localhost", [&](const auto&) { ++calls; });  // result is already queued
-    resolver_->resolve_srv("_silent._tcp.test", [&](const auto&) { ++calls; });
-    resolver_->resolve_srv_addresses("_silent._tcp.test", [&](const auto&) { ++calls; });
     resolver_->close();
     resolver_->close();
     resolver_->resolve_addresses("localhost", [&](const auto&) { ++calls; });
-    resolver_->resolve_srv("_silent._tcp.test", [&](const auto&) { ++calls; });
     uv_run(&loop_, UV_RUN_DEFAULT);
     EXPECT_EQ(calls, 0);
 }
@@ -337,7 +236,7 @@ TEST_F(ResolverTest, ACallbackMayDestroyTheResolver) {
 TEST_F(ResolverTest, ACallbackMayAskAgain) {
     serve({{{"a.test", kTypeA}, reply_with({test::a_record("10.0.0.1", 60)})}});
     int left = 5;
-    std::function<void(Resolution<ResolvedAddresses>)> again = [&](const auto&) {
+    std::function<void(Resolution)> again = [&](const auto&) {
         if (--left > 0) resolver_->resolve_addresses(left % 2 == 0 ? "a.test" : "localhost", again);
     };
     resolver_->resolve_addresses("a.test", again);

@@ -149,7 +149,8 @@ TEST(WalFormat, AHeaderSaysWhatIsWrongWithIt) {
     std::string newer = segment.bytes;
     newer[8] = 2;
     EXPECT_EQ(decode_segment_header(newer).error(),
-              "the segment has format version 2; this version of outrider reads version 1");
+              "the segment has format version 2; this version of outrider reads version 1. Start the version "
+              "of outrider that wrote the segment");
     for (std::size_t i = 0; i < kSegmentHeaderBytes; ++i) {
         std::string damaged = segment.bytes;
         damaged[i] ^= 0x10;

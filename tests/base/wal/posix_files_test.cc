@@ -30,7 +30,9 @@ class WalOnDisk : public testing::Test {
     }
     ~WalOnDisk() override { std::filesystem::remove_all(parent); }
 
-    Result<std::unique_ptr<Wal>> open(const OnEntry& on_entry = [](const Entry&) {}) const {
+    Result<std::unique_ptr<Wal>> open(const OnEntry& on_entry = [](const Entry&) {
+        return Result<void>();
+    }) const {
         return Wal::open(posix_files(), directory,
                          {.segment_bytes = 64 * 1024, .preallocate_bytes = 16 * 1024}, on_entry);
     }
@@ -156,9 +158,10 @@ TEST_F(WalOnDisk, KilledWritersLoseNothingThatTheyConfirmed) {
 
         std::uint64_t delivered = 1;
         auto log = open([&](const Entry& entry) {
-            ASSERT_EQ(entry.index.value, delivered++);
-            ASSERT_EQ(entry.payload, payload_of(entry.index.value));
-            ASSERT_EQ(entry.type, 9);
+            EXPECT_EQ(entry.index.value, delivered++);
+            EXPECT_EQ(entry.payload, payload_of(entry.index.value));
+            EXPECT_EQ(entry.type, 9);
+            return Result<void>();
         });
         ASSERT_TRUE(log) << log.error();
         ASSERT_GE(delivered, confirmed) << "round " << round;

@@ -144,12 +144,13 @@ class History {
             auto log = Wal::open(disk_, "d", options_, [&](const Entry& entry) {
                 entries.push_back(entry);
                 payloads.emplace_back(entry.payload);
+                return Result<void>();
             });
             if (disk_.dead()) {
                 if (log) log->reset();
                 disk_.power_loss();
                 if (!log) continue;
-                log = Wal::open(disk_, "d", options_, [](const Entry&) {});
+                log = Wal::open(disk_, "d", options_, [](const Entry&) { return Result<void>(); });
                 if (!log) continue;
             }
             if (!log) {

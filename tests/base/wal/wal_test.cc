@@ -26,6 +26,7 @@ Recovered open(FileSystem& files, const WalOptions& options = kSmall) {
     Recovered out;
     auto log = Wal::open(files, kDirectory, options, [&](const Entry& entry) {
         out.records.push_back(fmt::format("{}:{}:{}", entry.index.value, entry.type, entry.payload));
+        return Result<void>();
     });
     if (log) {
         out.log = std::move(*log);
@@ -182,6 +183,7 @@ TEST(Wal, TruncationLeavesExactlyTheRecordsUpToItsIndex) {
             std::vector<std::string> scanned;
             ASSERT_TRUE(log.scan({1}, [&](const Entry& entry) {
                 scanned.push_back(fmt::format("{}:{}:{}", entry.index.value, entry.type, entry.payload));
+                return Result<void>();
             }));
             EXPECT_EQ(scanned, expected);
         }
@@ -215,7 +217,10 @@ TEST(Wal, AScanBeginsWhereItIsAsked) {
         ASSERT_TRUE(put(*opened.log, kilobyte(i)));
     for (std::uint64_t from = 0; from <= 10; ++from) {
         std::vector<std::uint64_t> seen;
-        ASSERT_TRUE(opened.log->scan({from}, [&](const Entry& entry) { seen.push_back(entry.index.value); }));
+        ASSERT_TRUE(opened.log->scan({from}, [&](const Entry& entry) {
+            seen.push_back(entry.index.value);
+            return Result<void>();
+        }));
         const std::uint64_t first = std::max<std::uint64_t>(from, 1);
         ASSERT_EQ(seen.size(), 10 - first);
         EXPECT_EQ(seen.empty() ? first : seen.front(), first);
@@ -488,7 +493,25 @@ TEST_F(WalDamage, AnotherFormatVersionIsRefused) {
     disk.put(path(1), bytes);
     EXPECT_EQ(open(disk).error,
               "write-ahead log: d/00000000000000000001.wal: offset 0: the segment has format version 7; this "
-              "version of outrider reads version 1");
+              "version of outrider reads version 1. Start the version of outrider that wrote the segment");
+    EXPECT_EQ(disk.read(path(1)), bytes);
+}
+
+TEST(Wal, ARecordThatTheReaderRefusesLeavesATornEndUntruncated) {
+    VirtualDisk disk{1};
+    {
+        const Recovered opened = open(disk);
+        const Record records[] = {{1, "foreign"}};
+        ASSERT_TRUE(opened.log->append(records));
+        ASSERT_TRUE(opened.log->sync());
+    }
+    const std::string name = std::string(kDirectory) + "/" + segment_name({1});
+    const std::string bytes = disk.read(name).substr(0, kSegmentHeaderBytes + record_bytes(7)) + "torn";
+    disk.put(name, bytes);
+    const auto refuse = [](const Entry&) -> Result<void> { return Error{"another format"}; };
+    EXPECT_EQ(Wal::open(disk, kDirectory, kSmall, refuse).error(), "another format");
+    EXPECT_EQ(disk.read(name), bytes);
+    EXPECT_TRUE(open(disk).log->recovery().torn);
 }
 
 TEST_F(WalDamage, FilesOfOthersAreLeftAloneAndHalfMadeSegmentsAreDeleted) {

@@ -18,7 +18,8 @@ namespace {
 
 constexpr WalOptions kOptions{.preallocate_bytes = 0};
 
-std::unique_ptr<Wal> open(FileSystem& disk, const OnEntry& on_entry = [](const Entry&) {}) {
+std::unique_ptr<Wal> open(
+    FileSystem& disk, const OnEntry& on_entry = [](const Entry&) { return Result<void>(); }) {
     auto log = Wal::open(disk, "d", kOptions, on_entry);
     EXPECT_TRUE(log) << log.error();
     return std::move(*log);
@@ -79,6 +80,7 @@ TEST(WalThread, BatchesThatWaitShareOneSyncAndCompleteInOrder) {
     open(disk, [&](const Entry& entry) {
         EXPECT_EQ(entry.payload, delivered % 2 == 0 ? "a" : "b");
         ++delivered;
+        return Result<void>();
     });
     EXPECT_EQ(delivered, 200u);
 }
@@ -169,6 +171,7 @@ TEST(WalThread, ManyThreadsKeepTheirOrder) {
         EXPECT_LT(newest[payload[0]], payload);
         newest[payload[0]] = payload;
         ++delivered;
+        return Result<void>();
     });
     EXPECT_EQ(delivered, 4u * kEach);
 }

@@ -15,6 +15,28 @@ std::string before_smallest(std::string_view lines) {
     return std::string(lines) + "\n" + smallest_file();
 }
 
+TEST(ConfigRemoved, ARemovedKeyOrValueGetsAdvice) {
+    check(before_smallest, {{"runtime.spin = '50us'", "runtime.spin: was removed; delete the key"},
+                            {"node.spin = '50us'", "node.spin: unknown key"}});
+    const auto in_cluster = [](std::string_view lines) {
+        return smallest_file() + "\n[[cluster]]\nname = 'other'\n" + std::string(lines) + "\n";
+    };
+    check(in_cluster, {{"endpoints = ['a:80']\nbalance = 'ring-hash'\nhash_key = 'path'",
+                        ".balance: \"ring-hash\" was removed; write \"maglev\""},
+                       {"discover = 'dns-srv:_http._tcp.a'", ".discover: SRV discovery was removed; write"}});
+}
+
+TEST(ConfigRemoved, HedgeAndMirrorGetAdvice) {
+    const auto in_route = [](std::string_view lines) {
+        return smallest_file() + "\n[[route]]\nname = 'other'\nmatch = { path = '/x' }\ncluster = 'app'\n" +
+               std::string(lines) + "\n";
+    };
+    for (const std::string key : {"hedge", "mirror"}) {
+        EXPECT_THAT(lines_of(parse_text(in_route(key + " = {}"))),
+                    testing::Contains(HasSubstr("." + key + ": was removed; delete the key")));
+    }
+}
+
 TEST(ConfigValues, OfTheProcess) {
     check(before_smallest,
           {{"node.name = \"ledger-0.ledger\"", ""},
@@ -30,10 +52,6 @@ TEST(ConfigValues, OfTheProcess) {
            {"runtime.workers = -1", "-1 is out of range"},
            {"runtime.workers = 1.5", "expected an integer, found a number"},
            {"runtime.max_connections = 0", "0 is out of range (1 to 1000000)"},
-           {"runtime.spin = \"0us\"", ""},
-           {"runtime.spin = \"10ms\"", ""},
-           {"runtime.spin = \"11ms\"", "11ms is out of range (0s to 10ms)"},
-           {"runtime.spin = 50", "a unit is needed"},
            {"admin.listen = \"127.0.0.1:0\"", ""},
            {"admin.listen = \"*:9901\"", "(0.0.0.0:9901 listens on every IPv4 address)"},
            {"admin.listen = \":9901\"", "lacks the address to listen on"},
@@ -222,10 +240,8 @@ TEST(ConfigValues, OfACluster) {
            {"", "a cluster needs endpoints"},
            {"endpoints = [\"a:80\"]\ndiscover = \"dns:a:80\"", "exclude each other"},
            {"discover = \"dns:a.example:80\"", ""},
-           {"discover = \"dns-srv:_http._tcp.a.example\"", ""},
            {"discover = \"dns:a.example\"", "lacks a port"},
            {"discover = \"dns:10.0.0.1:80\"", "list it under endpoints"},
-           {"discover = \"dns-srv:a:80\"", "is not the DNS name of SRV records"},
            {"discover = \"gossip:ledger\"", "needs [gossip]"},
            {"discover = \"registry:ledger\"", "needs [control]"},
            {"discover = \"kubernetes:ledger:http\"", ""},
@@ -239,9 +255,9 @@ TEST(ConfigValues, OfACluster) {
            {"discover = \"kubernetes:ledger:0\"", "is not a port"},
            {"discover = \"kubernetes:ledger:65536\"", "is not a port"},
            {"discover = \"kubernetes:ledger:HTTP\"", "is not a port"},
-           {"discover = \"consul:ledger\"", "is not a discovery (dns:NAME:PORT, dns-srv:NAME, registry:"},
-           {"endpoints = [\"a:80\"]\nbalance = \"ring_hash\"\nhash_key = \"path\"",
-            "(did you mean 'ring-hash'?)"},
+           {"discover = \"consul:ledger\"", "is not a discovery (dns:NAME:PORT, registry:"},
+           {"endpoints = [\"a:80\"]\nbalance = \"round_robin\"\nhash_key = \"path\"",
+            "(did you mean 'round-robin'?)"},
            {"endpoints = [\"a:80\"]\nbalance = \"maglev\"\nhash_key = \"header:X-User\"", ""},
            {"endpoints = [\"a:80\"]\nbalance = \"maglev\"\nhash_key = \"header:\"", "is not a hash key"},
            {"endpoints = [\"a:80\"]\nbalance = \"maglev\"\nhash_key = \"path:2\"", ""},

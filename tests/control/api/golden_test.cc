@@ -42,7 +42,7 @@ class Member {
         const auto found = find_call(method, path);
         if (const auto* refused = std::get_if<HttpResponse>(&found)) return *refused;
         call_ = std::get<Call>(found);
-        if (is_stream(call_)) return serve_stream(body, stream);
+        if (call_ == Call::kLeaseKeepAlive || call_ == Call::kWatch) return serve_stream(body, stream);
         const auto parsed = parse_request(call_, body);
         if (const auto* refused = std::get_if<HttpResponse>(&parsed)) return *refused;
         return std::visit([this](const auto& request) { return serve(request); }, std::get<Request>(parsed));

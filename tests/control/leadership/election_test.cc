@@ -62,7 +62,6 @@ class Group {
     Instant now{100s};
     std::map<std::string, Duration> ahead;  // each wall clock
     std::map<std::string, Token> states;
-    std::set<std::string> older;  // their messages lack times
 
   private:
     WallTime wall(const std::string& name) { return {(now.time_since_epoch() + ahead[name]) / 1us}; }
@@ -76,10 +75,6 @@ class Group {
             take(member);
         for (; !in_flight.empty(); in_flight.pop_front()) {
             auto& out = in_flight.front();
-            if (older.contains(out.message.from)) {
-                out.message.wall = 0;
-                out.message.asked_at = {};
-            }
             if (out.durable) states[out.message.from] = *out.durable;
             const auto to = members_.find(out.to);
             if (to == members_.end()) continue;
@@ -230,17 +225,6 @@ TEST(Election, TwoClocksThatAgreeDoNotWaitForTheThird) {
     group.ahead["b"] = kLease / 4;
     campaign_with(group, {"a", "b"});
     ASSERT_EQ(group.await_leader(30ms), "a");
-    EXPECT_EQ(group["a"].token_doubt(), "");
-}
-
-TEST(Election, MembersOfAnOlderVersionCauseNeitherAWaitNorALowToken) {
-    Group group;
-    group.older = {"b", "c"};
-    campaign_with(group, {"a", "b", "c"});
-    ASSERT_EQ(group.await_leader(30ms), "a");
-    EXPECT_GT(time_of(group["a"].lead(group.now)->token), group.now - 30ms);
-    group.run(kLease);
-    EXPECT_EQ(group["a"].state(), State::kLeading);
     EXPECT_EQ(group["a"].token_doubt(), "");
 }
 

@@ -32,26 +32,6 @@ TEST(KnownLogs, TellAMemberThatLostItsLogFromTheOneThatWasMet) {
     EXPECT_EQ(logs.of({3}), 0U);
 }
 
-TEST(KnownLogs, AVersionThatDoesNotTellIsTakenAsEver) {
-    EXPECT_EQ(known().match({1}, 0), LogMatch::kNotSent);
-    EXPECT_EQ(known().match({3}, 0), LogMatch::kNotSent);
-}
-
-TEST(KnownLogs, WhatAMemberKnowsIsWhatItSaidLast) {
-    KnownLogs logs = known();
-    EXPECT_EQ(logs.features_of({1}), 0U);
-    EXPECT_TRUE(logs.set_features({1}, 5));
-    EXPECT_FALSE(logs.set_features({1}, 5));
-    EXPECT_EQ(logs.features_of({1}), 5U);
-    const auto parsed = parse_known_logs(encode(logs));
-    ASSERT_TRUE(parsed) << parsed.error();
-    EXPECT_EQ(*parsed, logs);
-    EXPECT_TRUE(logs.set_features({1}, 0));
-    EXPECT_EQ(logs, known());
-    EXPECT_FALSE(logs.set_features({3}, 5)) << "it was not met";
-    EXPECT_EQ(logs.features_of({3}), 0U);
-}
-
 TEST(KnownLogs, OnlyMembersAreRemembered) {
     KnownLogs logs = known();
     const raft::Configuration both{{{{1}, true, "a"}, {{2}, false, "b"}, {{3}, true, "c"}}};

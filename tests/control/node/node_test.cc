@@ -111,24 +111,6 @@ class Listener {
     std::uint16_t port_ = 0;
 };
 
-// A client's wish for a session.
-class Opening final : public Request {
-  public:
-    void on_applied(const store::Response&) override {}
-    void on_refused(const api::Problem& problem) override {
-        code = problem.code;
-        refused_.set_value(std::string(problem.text));
-    }
-    std::string refusal() {
-        std::future<std::string> text = refused_.get_future();
-        return text.wait_for(30s) == std::future_status::ready ? text.get() : "it was not refused";
-    }
-    api::Code code{};
-
-  private:
-    std::promise<std::string> refused_;
-};
-
 // The warnings from now on.
 class Logged {
   public:
@@ -212,13 +194,7 @@ class NodeAmongPeers : public testing::Test {
         hello.set_node_id(node_id_of(identity_.cluster_id, name).value);
         hello.set_name(name);
         hello.set_log_id(log);
-        hello.set_knows(kOwnFeatures);
-        return out;
-    }
-    // Of a version that knows no sessions.
-    proto::Frame hello_of_before(const std::string& name, std::uint64_t log = kTheirLog) const {
-        proto::Frame out = hello(name, log);
-        out.mutable_hello()->clear_knows();
+        hello.set_knows(kPeerFeatures);
         return out;
     }
     static proto::Frame ask_for_vote(std::uint64_t term) {
@@ -285,17 +261,6 @@ class NodeAmongPeers : public testing::Test {
         const auto logs = parse_known_logs(*bytes);
         EXPECT_TRUE(logs) << logs.error();
         return logs->of(node_id_of(identity_.cluster_id, name));
-    }
-    void open_session(Opening& opening) {
-        loop_->post([this, &opening] { node_->propose(opening, {{}, 0, store::SessionOpenRequest{}}); });
-    }
-    // Until its leader has the command.
-    static bool forwarded(Peer& leader) {
-        for (proto::Frame frame = leader.receive(); frame.body_case() != proto::Frame::BODY_NOT_SET;
-             frame = leader.receive()) {
-            if (frame.has_forward()) return true;
-        }
-        return false;
     }
     void hear(Peer& peer) {
         peer.send(ask_for_lease(7));
@@ -372,6 +337,16 @@ TEST_F(NodeAmongPeers, AStrangerCannotEndIt) {
     EXPECT_TRUE(b->receive().has_hello());
 }
 
+TEST_F(NodeAmongPeers, APeerOfAnOlderProtocolIsRefusedWithAdvice) {
+    start();
+    proto::Frame older = hello("b");
+    older.mutable_hello()->set_knows(1);
+    const auto b = Peer::dial(port_);
+    b->send(older);
+    EXPECT_THAT(b->receive().reject().reason(), testing::HasSubstr("run the same version of outrider"));
+    EXPECT_EQ(kept("b"), 0U);
+}
+
 // Anybody who reaches the port can say that he is b, and need not know b's log.
 TEST_F(NodeAmongPeers, WhoDialsAndTellsNoLogCannotEndIt) {
     start();
@@ -382,8 +357,7 @@ TEST_F(NodeAmongPeers, WhoDialsAndTellsNoLogCannotEndIt) {
     }
     for (const std::string name : {"b", "c"}) {  // c was not met before
         const auto untold = dialled_by(name, 0);
-        EXPECT_TRUE(untold->receive().has_hello());
-        untold->send(rejected(proto::Reject::LOST_LOG));
+        EXPECT_TRUE(untold->receive().has_reject());
         EXPECT_EQ(untold->receive().body_case(), proto::Frame::BODY_NOT_SET);
     }
     const auto b = dialled_by("b");
@@ -395,11 +369,11 @@ TEST_F(NodeAmongPeers, WhoDialsAndTellsNoLogCannotEndIt) {
     EXPECT_EQ(reason.get(), "for good: b refuses this node: because");
 }
 
-TEST_F(NodeAmongPeers, WhoIsDialledCanEndItWithoutTellingALog) {
+TEST_F(NodeAmongPeers, ADialledMemberCanEndIt) {
     start();
     const auto c = c_.accept();
     EXPECT_TRUE(c->receive().has_hello());
-    c->send(hello("c", 0));
+    c->send(hello("c"));
     c->send(rejected(proto::Reject::LOST_LOG));
     EXPECT_EQ(reason_of_end(), "for good: c refuses this node: because");
 }
@@ -447,63 +421,6 @@ TEST_F(NodeAmongPeers, AMemberWithAnotherLogIsRefusedAlsoAfterARestart) {
     }
     const auto b = dialled_by("b");
     EXPECT_TRUE(b->receive().has_hello());
-    const auto before = dialled_by("b", 0);  // of a version that does not tell
-    EXPECT_TRUE(before->receive().has_hello());
-}
-
-// A command that a member cannot decode would stop it at every start.
-TEST_F(NodeAmongPeers, NoSessionIsOpenedUntilEveryMemberHasSaidThatItKnowsThem) {
-    Opening with_one_to_come;
-    Opening with_one_away;
-    for (const std::uint64_t log : {std::uint64_t{0}, kTheirLog}) {  // versions that tell no log, and that do
-        Opening opening;
-        start();
-        const auto b = Peer::dial(port_);
-        b->send(hello_of_before("b", log));
-        EXPECT_TRUE(b->receive().has_hello());
-        open_session(opening);
-        EXPECT_EQ(opening.refusal(),
-                  "no session can be opened: b runs a version without sessions: upgrade all nodes first");
-        EXPECT_EQ(opening.code, api::Code::kFailedPrecondition);
-        stop();
-    }
-    start();
-    {
-        const auto b = dialled_by("b");  // upgraded
-        EXPECT_TRUE(b->receive().has_hello());
-        open_session(with_one_to_come);
-        hear(*b);
-        const auto c = dialled_by("c");
-        EXPECT_TRUE(c->receive().has_hello());
-        hear(*c);
-        send_members(*b, 1, {}, 0);
-        EXPECT_TRUE(forwarded(*b));
-    }
-    stop();
-    start();  // c is away now
-    const auto b = dialled_by("b");
-    EXPECT_TRUE(b->receive().has_hello());
-    make_members(*b, 2, {}, 0);
-    open_session(with_one_away);
-    EXPECT_TRUE(forwarded(*b));
-    stop();
-}
-
-TEST_F(NodeAmongPeers, AMemberThatDoesNotComeIsNamedToWhoWantsASession) {
-    Opening opening;
-    start();
-    const auto b = dialled_by("b");
-    EXPECT_TRUE(b->receive().has_hello());
-    const auto c = c_.accept();
-    EXPECT_TRUE(c->receive().has_hello());
-    c->send(hello("c"));
-    hear(*c);
-    make_members(*b, 1, {"z"}, 0);
-    open_session(opening);
-    EXPECT_EQ(opening.refusal(),
-              "no session can be opened: z is not connected, and its version may not support sessions: "
-              "upgrade and start all nodes first");
-    EXPECT_EQ(opening.code, api::Code::kFailedPrecondition);
 }
 
 // The node persists the log id before it responds to a Hello, because it may crash at any moment afterwards.

@@ -19,7 +19,7 @@ class StartedNode : public testing::Test {
     Contacts::Voter& c() { return contacts_.voters[2]; }
     std::string obstacle() const { return readiness_.obstacle(now_, contacts_); }
     std::string caught_up() {
-        readiness_.on_caught_up(now_, contacts_);
+        readiness_.on_caught_up(contacts_);
         return obstacle();
     }
     void become_ready() {
@@ -34,9 +34,8 @@ class StartedNode : public testing::Test {
 
     Instant now_ = Instant{} + 1h;
     Readiness readiness_{500ms};
-    Contacts contacts_{.self = kA,
-                       .leader = kB,
-                       .voters = {{kA, "a", true}, {kB, "b", true, true, Ids{kA, kB, kC}}, {kC, "c"}}};
+    Contacts contacts_{
+        .self = kA, .leader = kB, .voters = {{kA, "a", true}, {kB, "b", true, Ids{kA, kB, kC}}, {kC, "c"}}};
 };
 
 TEST_F(StartedNode, WaitsUntilItHasCaughtUp) {
@@ -94,17 +93,8 @@ TEST_F(StartedNode, ThatIsALearnerNeedsTheSameVoters) {
     EXPECT_EQ(caught_up(), "");
 }
 
-TEST_F(StartedNode, WaitsAMinuteForEveryVoterUnderALeaderOfAnEarlierVersion) {
-    b() = {kB, "b", true, false};
-    EXPECT_THAT(caught_up(), HasSubstr("with c"));
-    now_ += Readiness::kUntoldWait - 1ms;
-    EXPECT_THAT(caught_up(), HasSubstr("with c"));
-    now_ += 1ms;
-    EXPECT_EQ(caught_up(), "");
-}
-
 TEST_F(StartedNode, NeedsNoResponseIfItTalksWithEveryVoter) {
-    b() = {kB, "b", true, false};
+    b() = {kB, "b", true};
     become_ready();
 }
 

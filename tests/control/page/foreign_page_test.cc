@@ -26,14 +26,11 @@ TEST(ForeignPage, AnotherOriginIsRefusedUnderAnyName) {
 TEST(ForeignPage, ABrowserIsRefusedUnderAnUnknownName) {
     EXPECT_TRUE(refused({kSameOrigin}));
     EXPECT_TRUE(refused({kBrowser}));
-    EXPECT_TRUE(refused({kSameOrigin, kBrowser}, {.websocket = true}));
-    EXPECT_TRUE(refused({kSameOrigin}, {.from_loopback = true, .websocket = true}));
 }
 
 TEST(ForeignPage, OtherClientsMayUseAnyName) {
     EXPECT_FALSE(refused({{"sec-fetch-mode", "cors"}, {"user-agent", "node"}}));
     EXPECT_FALSE(refused({{"User-Agent", "Mozilla/5.0 (Linux) PowerShell/7.4"}}));
-    EXPECT_FALSE(refused({kSameOrigin}, {.websocket = true}));
     EXPECT_FALSE(refused({kBrowser}, {.probe = true}));
 }
 

@@ -73,7 +73,6 @@ class UndoTest : public testing::Test {
             return lost ? std::vector<Undo::Loss>{{"keys", "a route loses its keys"}}
                         : std::vector<Undo::Loss>{};
         };
-        wish.routing = [](const std::string& text) { return text.substr(0, text.find('#')); };
         Undo undo(plan_, std::move(wish), kCommand, 1, now_ = Instant{});
         while (!undo.outcome() && now_ < Instant{1min}) {
             now_ = std::max(now_, undo.wake_at()) + 1ms;
@@ -244,7 +243,7 @@ TEST_F(UndoTest, DoesNotRevertAnUndoThatOvertakesIt) {
 }
 
 TEST_F(UndoTest, PassesOverGarbageKeys) {
-    commit(1, "good#a secret of an older outrider");
+    commit(1, "good");
     commit(2, "bad");
     set(keys_.next(), R"({"version":7})");
     set(keys_.version(kNumberMax), "[");

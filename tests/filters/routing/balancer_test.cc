@@ -15,19 +15,13 @@ namespace {
 using namespace std::chrono_literals;
 
 constexpr BalancerKind kAllKinds[] = {BalancerKind::kRoundRobin, BalancerKind::kLeastRequest,
-                                      BalancerKind::kRingHash, BalancerKind::kMaglev};
-constexpr BalancerKind kHashingKinds[] = {BalancerKind::kRingHash, BalancerKind::kMaglev};
+                                      BalancerKind::kMaglev};
 
-std::vector<BalancerEndpoint> make_endpoints(const std::vector<std::uint32_t>& weights) {
-    std::vector<BalancerEndpoint> endpoints;
-    for (std::size_t i = 0; i < weights.size(); ++i) {
-        endpoints.push_back(
-            {"10.0." + std::to_string(i / 250) + "." + std::to_string(i % 250) + ":8080", weights[i]});
-    }
-    return endpoints;
-}
-std::vector<BalancerEndpoint> make_endpoints(std::size_t count) {
-    return make_endpoints(std::vector<std::uint32_t>(count, 1));
+std::vector<std::string> make_endpoints(std::size_t count) {
+    std::vector<std::string> ids;
+    for (std::size_t i = 0; i < count; ++i)
+        ids.push_back("10.0." + std::to_string(i / 250) + "." + std::to_string(i % 250) + ":8080");
+    return ids;
 }
 
 std::uint64_t hash_of_key(int key) {
@@ -48,14 +42,14 @@ std::vector<int> count_picks(Balancer& balancer, std::size_t endpoints, int pick
 }
 
 // Which endpoint id each of `keys` keys maps to.
-std::vector<std::string> map_keys(BalancerKind kind, const std::vector<BalancerEndpoint>& endpoints, int keys,
+std::vector<std::string> map_keys(BalancerKind kind, const std::vector<std::string>& endpoints, int keys,
                                   Usable usable = Usable::all()) {
     const auto balancer = make_balancer(kind, endpoints);
     Random random(1);
     std::vector<std::string> owners;
     for (int key = 0; key < keys; ++key) {
         const auto chosen = balancer->pick(hash_of_key(key), {}, usable, random);
-        owners.push_back(chosen ? endpoints.at(*chosen).id : "none");
+        owners.push_back(chosen ? endpoints.at(*chosen) : "none");
     }
     return owners;
 }
@@ -84,34 +78,15 @@ TEST(Balancer, PicksTheOnlyEndpointAlways) {
     }
 }
 
-TEST(Balancer, SpreadsEqualWeightsEvenly) {
-    // Largest deviation from the mean that each algorithm is allowed, in per cent. A ring of 160
-    // points an endpoint has a standard deviation of about 8.
-    const std::map<BalancerKind, double> bound = {{BalancerKind::kRoundRobin, 0.1},
-                                                  {BalancerKind::kLeastRequest, 6},
-                                                  {BalancerKind::kRingHash, 30},
-                                                  {BalancerKind::kMaglev, 6}};
+TEST(Balancer, SpreadsEvenly) {
+    // Largest deviation from the mean that each algorithm is allowed, in per cent.
+    const std::map<BalancerKind, double> bound = {
+        {BalancerKind::kRoundRobin, 0.1}, {BalancerKind::kLeastRequest, 6}, {BalancerKind::kMaglev, 6}};
     for (const BalancerKind kind : kAllKinds) {
         const auto balancer = make_balancer(kind, make_endpoints(10));
         for (const int count : count_picks(*balancer, 10, 100000)) {
             EXPECT_NEAR(count, 10000, 100 * bound.at(kind)) << static_cast<int>(kind);
         }
-    }
-}
-
-TEST(Balancer, FollowsWeights) {
-    const std::map<BalancerKind, double> bound = {{BalancerKind::kRoundRobin, 0.001},
-                                                  {BalancerKind::kLeastRequest, 0.01},
-                                                  {BalancerKind::kRingHash, 0.05},
-                                                  {BalancerKind::kMaglev, 0.01}};
-    const std::vector<std::uint32_t> weights = {1, 2, 0, 7};
-    for (const BalancerKind kind : kAllKinds) {
-        const auto balancer = make_balancer(kind, make_endpoints(weights));
-        const std::vector<int> counts = count_picks(*balancer, 4, 100000);
-        for (std::size_t i = 0; i < 4; ++i) {
-            EXPECT_NEAR(counts[i] / 1e5, weights[i] / 10.0, bound.at(kind)) << static_cast<int>(kind);
-        }
-        EXPECT_EQ(counts[2], 0) << "weight 0 is never picked";
     }
 }
 
@@ -140,40 +115,35 @@ TEST(Balancer, SpreadsTheShareOfAnUnusableEndpoint) {
         const auto balancer = make_balancer(kind, make_endpoints(5));
         const auto not_two = [](std::size_t i) { return i != 2; };
         const std::vector<int> counts = count_picks(*balancer, 5, 100000, not_two);
-        const double bound = kind == BalancerKind::kRingHash ? 8000 : 1500;
         EXPECT_EQ(counts[2], 0);
         for (const std::size_t i : {0u, 1u, 3u, 4u}) {
-            EXPECT_NEAR(counts[i], 25000, bound) << static_cast<int>(kind);
+            EXPECT_NEAR(counts[i], 25000, 1500) << static_cast<int>(kind);
         }
     }
 }
 
-TEST(Balancer, SpreadsByWeightWhenMostAreUnusable) {
-    std::vector<std::uint32_t> weights(200, 1);
-    weights[10] = 3;
-    const auto balancer = make_balancer(BalancerKind::kRoundRobin, make_endpoints(weights));
+TEST(Balancer, SpreadsEvenlyWhenMostAreUnusable) {
+    const auto balancer = make_balancer(BalancerKind::kRoundRobin, make_endpoints(200));
     const auto two = [](std::size_t i) { return i == 10 || i == 20; };
     const std::vector<int> counts = count_picks(*balancer, 200, 40000, two);
-    EXPECT_NEAR(counts[10], 30000, 800);
-    EXPECT_NEAR(counts[20], 10000, 800);
+    EXPECT_NEAR(counts[10], 20000, 800);
+    EXPECT_NEAR(counts[20], 20000, 800);
 }
 
 TEST(Balancer, RequestsWithoutAKeyAreSpread) {
-    for (const BalancerKind kind : kHashingKinds) {
-        const auto balancer = make_balancer(kind, make_endpoints(4));
-        Random random(5);
-        std::set<std::size_t> seen;
-        for (int i = 0; i < 200; ++i) {
-            seen.insert(balancer->pick(0, {}, Usable::all(), random).value());
-        }
-        EXPECT_EQ(seen.size(), 4u);
+    const auto balancer = make_balancer(BalancerKind::kMaglev, make_endpoints(4));
+    Random random(5);
+    std::set<std::size_t> seen;
+    for (int i = 0; i < 200; ++i) {
+        seen.insert(balancer->pick(0, {}, Usable::all(), random).value());
     }
+    EXPECT_EQ(seen.size(), 4u);
 }
 
 TEST(Balancer, SameSeedSameChoices) {
     for (const BalancerKind kind : kAllKinds) {
-        const auto a = make_balancer(kind, make_endpoints({1, 5, 3}));
-        const auto b = make_balancer(kind, make_endpoints({1, 5, 3}));
+        const auto a = make_balancer(kind, make_endpoints(3));
+        const auto b = make_balancer(kind, make_endpoints(3));
         EXPECT_EQ(count_picks(*a, 3, 1000), count_picks(*b, 3, 1000));
     }
 }
@@ -181,9 +151,8 @@ TEST(Balancer, SameSeedSameChoices) {
 TEST(Balancer, BuildsAThousandEndpointsQuickly) {
     for (const BalancerKind kind : kAllKinds) {
         const auto before = cpu_time();
-        const auto balancer = make_balancer(kind, make_endpoints(std::vector<std::uint32_t>(1000, 100)));
+        const auto balancer = make_balancer(kind, make_endpoints(1000));
         const auto took = cpu_time() - before;
-        // Some tens of ms for the ring; the bound only catches what grows faster than n log n.
         EXPECT_LT(took, 3s) << static_cast<int>(kind);
         const std::vector<int> counts = count_picks(*balancer, 1000, 100000);
         EXPECT_GT(*std::min_element(counts.begin(), counts.end()), 20);
@@ -191,23 +160,8 @@ TEST(Balancer, BuildsAThousandEndpointsQuickly) {
     }
 }
 
-TEST(RoundRobin, TurnsOfOneEndpointAreSpread) {
-    const auto balancer = make_balancer(BalancerKind::kRoundRobin, make_endpoints({5, 1, 1}));
-    Random random(1);
-    std::vector<std::size_t> turns;
-    for (int i = 0; i < 70; ++i) {
-        turns.push_back(balancer->pick(0, {}, Usable::all(), random).value());
-    }
-    EXPECT_EQ(std::count(turns.begin(), turns.end(), 0u), 50);
-    for (std::size_t i = 0; i + 5 <= turns.size(); ++i) {
-        EXPECT_LT(
-            std::count(turns.begin() + static_cast<long>(i), turns.begin() + static_cast<long>(i) + 5, 0u),
-            5);
-    }
-}
-
-TEST(RoundRobin, EqualWeightsTakeStrictTurns) {
-    const auto balancer = make_balancer(BalancerKind::kRoundRobin, make_endpoints({100, 100, 100}));
+TEST(RoundRobin, TakesStrictTurns) {
+    const auto balancer = make_balancer(BalancerKind::kRoundRobin, make_endpoints(3));
     Random random(1);
     std::vector<std::size_t> turns;
     for (int i = 0; i < 9; ++i) {
@@ -229,13 +183,6 @@ TEST(RoundRobin, WorkersStartAtDifferentTurns) {
     EXPECT_EQ(first.size(), 4u);
 }
 
-TEST(RoundRobin, HugeWeightsKeepTheirRatio) {
-    const auto balancer =
-        make_balancer(BalancerKind::kRoundRobin, make_endpoints({3'000'000'001, 1'000'000'000}));
-    const std::vector<int> counts = count_picks(*balancer, 2, 65536);
-    EXPECT_NEAR(counts[0], 49152, 2);
-}
-
 TEST(LeastRequest, PrefersTheLessLoadedOfTwo) {
     const auto balancer = make_balancer(BalancerKind::kLeastRequest, make_endpoints(2));
     Random random(1);
@@ -252,16 +199,15 @@ TEST(LeastRequest, PrefersTheLessLoadedOfTwo) {
 TEST(LeastRequest, AnUnsampledEndpointIsJudgedOnItsRequestsAlone) {
     const EndpointLoad fresh = {.in_flight = 2, .latency_ewma_us = 0};
     const EndpointLoad slow = {.in_flight = 1, .latency_ewma_us = 90000};
-    EXPECT_GT(least_request_cost(fresh, slow, 1), least_request_cost(slow, fresh, 1));
+    EXPECT_GT(least_request_cost(fresh, slow), least_request_cost(slow, fresh));
     const EndpointLoad idle = {.in_flight = 0, .latency_ewma_us = 0};
-    EXPECT_LT(least_request_cost(idle, slow, 1), least_request_cost(slow, idle, 1));
+    EXPECT_LT(least_request_cost(idle, slow), least_request_cost(slow, idle));
 }
 
 TEST(LeastRequest, CostIsTheDocumentedFormula) {
     const EndpointLoad other;
-    EXPECT_DOUBLE_EQ(least_request_cost({3, 2000}, other, 1), 8000);
-    EXPECT_DOUBLE_EQ(least_request_cost({3, 10}, other, 1), 4 * kLatencyFloorUs);
-    EXPECT_DOUBLE_EQ(least_request_cost({3, 2000}, other, 3), 4000);
+    EXPECT_DOUBLE_EQ(least_request_cost({3, 2000}, other), 8000);
+    EXPECT_DOUBLE_EQ(least_request_cost({3, 10}, other), 4 * kLatencyFloorUs);
 }
 
 // A closed loop of 64 requests against servers of which one is four times as slow.
@@ -309,36 +255,18 @@ TEST(Ewma, JumpsToAPeakAndDecaysFromIt) {
     EXPECT_GT(ewma_update(0, 0, 1s), 0) << "0 means no sample, so a sample is never 0";
 }
 
-TEST(HashBalancers, OrderOfEndpointsDoesNotMatter) {
-    for (const BalancerKind kind : kHashingKinds) {
-        std::vector<BalancerEndpoint> endpoints = make_endpoints({3, 1, 4, 1, 5, 9, 2, 6});
-        const std::vector<std::string> before = map_keys(kind, endpoints, 5000);
-        std::reverse(endpoints.begin(), endpoints.end());
-        std::swap(endpoints[1], endpoints[4]);
-        EXPECT_EQ(map_keys(kind, endpoints, 5000), before);
-    }
-}
-
-TEST(RingHash, ALeavingEndpointMovesOnlyItsOwnKeys) {
-    std::vector<BalancerEndpoint> endpoints = make_endpoints(10);
-    const std::string gone = endpoints[3].id;
-    const std::vector<std::string> before = map_keys(BalancerKind::kRingHash, endpoints, 20000);
-    endpoints.erase(endpoints.begin() + 3);
-    const std::vector<std::string> after = map_keys(BalancerKind::kRingHash, endpoints, 20000);
-    int moved = 0;
-    for (std::size_t key = 0; key < before.size(); ++key) {
-        if (before[key] != gone) {
-            EXPECT_EQ(after[key], before[key]);
-        }
-        moved += before[key] != after[key] ? 1 : 0;
-    }
-    EXPECT_NEAR(moved, 2000, 700);
+TEST(Maglev, OrderOfEndpointsDoesNotMatter) {
+    std::vector<std::string> endpoints = make_endpoints(8);
+    const std::vector<std::string> before = map_keys(BalancerKind::kMaglev, endpoints, 5000);
+    std::reverse(endpoints.begin(), endpoints.end());
+    std::swap(endpoints[1], endpoints[4]);
+    EXPECT_EQ(map_keys(BalancerKind::kMaglev, endpoints, 5000), before);
 }
 
 TEST(Maglev, ALeavingEndpointMovesFewKeysOfOthers) {
     for (const std::size_t count : {10u, 100u}) {
-        std::vector<BalancerEndpoint> endpoints = make_endpoints(count);
-        const std::string gone = endpoints[3].id;
+        std::vector<std::string> endpoints = make_endpoints(count);
+        const std::string gone = endpoints[3];
         const std::vector<std::string> before = map_keys(BalancerKind::kMaglev, endpoints, 20000);
         endpoints.erase(endpoints.begin() + 3);
         const std::vector<std::string> after = map_keys(BalancerKind::kMaglev, endpoints, 20000);
@@ -350,32 +278,17 @@ TEST(Maglev, ALeavingEndpointMovesFewKeysOfOthers) {
     }
 }
 
-TEST(HashBalancers, AnUnusableEndpointMovesOnlyItsOwnKeysAndEqualKeysStayTogether) {
-    const std::vector<BalancerEndpoint> endpoints = make_endpoints(10);
+TEST(Maglev, AnUnusableEndpointMovesOnlyItsOwnKeysAndEqualKeysStayTogether) {
+    const std::vector<std::string> endpoints = make_endpoints(10);
     const auto not_three = [](std::size_t i) { return i != 3; };
-    for (const BalancerKind kind : kHashingKinds) {
-        const std::vector<std::string> before = map_keys(kind, endpoints, 5000);
-        const std::vector<std::string> during = map_keys(kind, endpoints, 5000, not_three);
-        for (std::size_t key = 0; key < before.size(); ++key) {
-            if (before[key] != endpoints[3].id) {
-                EXPECT_EQ(during[key], before[key]);
-            }
+    const std::vector<std::string> before = map_keys(BalancerKind::kMaglev, endpoints, 5000);
+    const std::vector<std::string> during = map_keys(BalancerKind::kMaglev, endpoints, 5000, not_three);
+    for (std::size_t key = 0; key < before.size(); ++key) {
+        if (before[key] != endpoints[3]) {
+            EXPECT_EQ(during[key], before[key]);
         }
-        EXPECT_EQ(map_keys(kind, endpoints, 5000, not_three), during);
     }
-}
-
-TEST(Maglev, ALightEndpointStillHasASlot) {
-    const auto balancer = make_balancer(BalancerKind::kMaglev, make_endpoints({1, 1'000'000}));
-    EXPECT_GT(count_picks(*balancer, 2, 100000)[0], 0);
-}
-
-TEST(RingHash, TheTableIsBounded) {
-    // 2000 endpoints of weight 1000 would be 320 million points.
-    const auto balancer =
-        make_balancer(BalancerKind::kRingHash, make_endpoints(std::vector<std::uint32_t>(2000, 1000)));
-    const std::vector<int> counts = count_picks(*balancer, 2000, 100000);
-    EXPECT_GT(*std::min_element(counts.begin(), counts.end()), 0);
+    EXPECT_EQ(map_keys(BalancerKind::kMaglev, endpoints, 5000, not_three), during);
 }
 
 TEST(KeyHash, IsStableAndNeverZero) {

@@ -7,7 +7,7 @@ namespace {
 using namespace std::chrono_literals;
 
 const Instant t0{1000s};
-const std::vector<BalancerEndpoint> kTwo = {{"10.0.0.1:80", 1}, {"10.0.0.2:80", 1}};
+const std::vector<std::string> kTwo = {"10.0.0.1:80", "10.0.0.2:80"};
 
 TEST(DnsRefresh, AResultIsRefreshedAfterItsClampedTtl) {
     const struct {
@@ -112,7 +112,6 @@ TEST(DnsRefresh, RotationAndRepetitionChangeNothing) {
     refresh.on_resolved(t0, kTwo, 5s, random);
     EXPECT_FALSE(refresh.on_resolved(t0, {kTwo[1], kTwo[0], kTwo[1]}, 5s, random).changed);
     EXPECT_TRUE(refresh.on_resolved(t0, {kTwo[1]}, 5s, random).changed);
-    EXPECT_TRUE(refresh.on_resolved(t0, {{kTwo[1].id, 7}}, 5s, random).changed) << "weights count";
 }
 
 TEST(DnsRefresh, AnEmptyResultIsAFailure) {

@@ -2,7 +2,9 @@
 
 #include <cstdlib>
 #include <filesystem>
+#include <fstream>
 #include <future>
+#include <iterator>
 
 #include <gtest/gtest.h>
 
@@ -57,6 +59,20 @@ TEST_F(StateDirectory, AFailedSaveLeavesNoOlderTextToServe) {
     std::filesystem::create_directory(directory + "/versions.tmp");
     EXPECT_NE(save({numbered(4), {}, {}, 0}), "");
     EXPECT_EQ(load().current, (rollout::Version{numbered(3).id, nullptr}));
+}
+
+TEST_F(StateDirectory, AnotherFormatIsRefusedAndLeftUntouched) {
+    ASSERT_EQ(save({numbered(3), {}, {}, 0}), "");
+    const auto contents = [&] {
+        std::ifstream file(directory + "/versions");
+        return std::string(std::istreambuf_iterator<char>(file), {});
+    };
+    std::ofstream(directory + "/versions", std::ios::app) << "before 2 aa\n";
+    const std::string before = contents();
+    const Result<Saved> opened = VersionFiles().open(directory, {"", "ledger"});
+    ASSERT_FALSE(opened);
+    EXPECT_NE(opened.error().find("Start the version of outrider that wrote"), std::string::npos);
+    EXPECT_EQ(contents(), before);
 }
 
 TEST_F(StateDirectory, AForgedHashAddsNoLineAndNamesNoOtherFile) {

@@ -51,13 +51,6 @@ TEST(LeaderState, AChangeOfLeaderCallsOffAnAbortThatIsOnItsWay) {
     EXPECT_FALSE(leader_state.former_leaders_overdue());
 }
 
-TEST(LeaderState, TheNextLeaderIsNotTakenForAnOlderVersion) {
-    LeaderState leader_state("ledger", "password");
-    leader_state.set_leader_is_older(true);
-    leader_state.set_leader("127.0.0.1:8080");
-    EXPECT_FALSE(leader_state.leader_is_older());
-}
-
 TEST(Refusals, LetOneRequestProbeAndTheOthersFollowWhenNoMoreCome) {
     constexpr Instant t0{1h};
     Refusals refusals;

@@ -32,7 +32,7 @@ class ClusterLimitsTest : public ::testing::Test {
     Ref<WorkerCluster> cluster_of(unsigned worker) {
         Ref<WorkerCluster> cluster(new WorkerCluster(loop_, scratch_, random_, reserved_idle_, "app"));
         cluster->configure(entry_, worker, 100);
-        const EndpointAddress address{"10.0.0.1:80", 1, uv::SocketAddress::parse("10.0.0.1", 80).value(),
+        const EndpointAddress address{"10.0.0.1:80", uv::SocketAddress::parse("10.0.0.1", 80).value(),
                                       nullptr};
         cluster->set_endpoints(std::make_shared<std::vector<EndpointAddress>>(1, address));
         return cluster;

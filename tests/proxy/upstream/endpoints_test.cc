@@ -14,7 +14,7 @@ namespace outrider::proxy::endpoints_test {
 namespace {
 
 EndpointAddress address(const std::string& ip, std::uint16_t port = 80) {
-    return {ip + ":" + std::to_string(port), 1, uv::SocketAddress::parse(ip, port).value(), nullptr};
+    return {ip + ":" + std::to_string(port), uv::SocketAddress::parse(ip, port).value(), nullptr};
 }
 std::string ip(std::size_t i) {
     return "10." + std::to_string(i >> 16) + "." + std::to_string((i >> 8) & 255) + "." +
@@ -34,26 +34,23 @@ double seconds_since(std::clock_t begin) {
 
 TEST(JoinEndpoints, KeepsLiteralsAndTakesEachAddressOnce) {
     const std::vector<EndpointAddress> literals{address("10.0.0.1"), address("10.0.0.1")};
-    const std::vector<policy::BalancerEndpoint> a{{"10.0.0.1:80", 7}, {"10.0.0.2:80", 2}, {"[::1]:81", 3}};
-    const std::vector<policy::BalancerEndpoint> b{{"10.0.0.2:80", 9}, {"10.0.0.3:80", 1}};
-    const std::vector<policy::BalancerEndpoint>* const found[] = {&a, &b};
+    const std::vector<std::string> a{"10.0.0.1:80", "10.0.0.2:80", "[::1]:81"};
+    const std::vector<std::string> b{"10.0.0.2:80", "10.0.0.3:80"};
+    const std::vector<std::string>* const found[] = {&a, &b};
     const JoinedEndpoints joined = join_endpoints(literals, found);
-    std::vector<std::pair<std::string, std::uint32_t>> ids;
+    std::vector<std::string> ids;
     for (const EndpointAddress& e : joined.endpoints)
-        ids.emplace_back(e.id, e.weight);
-    EXPECT_EQ(ids, (std::vector<std::pair<std::string, std::uint32_t>>{{"10.0.0.1:80", 1},
-                                                                       {"10.0.0.1:80", 1},
-                                                                       {"10.0.0.2:80", 2},
-                                                                       {"[::1]:81", 3},
-                                                                       {"10.0.0.3:80", 1}}));
+        ids.push_back(e.id);
+    EXPECT_EQ(ids, (std::vector<std::string>{"10.0.0.1:80", "10.0.0.1:80", "10.0.0.2:80", "[::1]:81",
+                                             "10.0.0.3:80"}));
     EXPECT_EQ(joined.left_out, 0u);
 }
 
 TEST(JoinEndpoints, LeavesOutWhatIsTooMuch) {
-    std::vector<policy::BalancerEndpoint> many;
+    std::vector<std::string> many;
     for (std::size_t i = 0; i < 500'000; ++i)
-        many.push_back({ip(i) + ":80", 1});
-    const std::vector<policy::BalancerEndpoint>* const found[] = {&many, &many};
+        many.push_back(ip(i) + ":80");
+    const std::vector<std::string>* const found[] = {&many, &many};
     const auto begin = std::clock();
     const JoinedEndpoints joined = join_endpoints({address("192.0.2.1")}, found);
     EXPECT_LT(seconds_since(begin), 10) << "a part of a second is usual";

@@ -32,7 +32,7 @@ void Upstream::serve() {
         }
         request_ = ledger_.on_arrival(reader_);
         fault_ = draw_fault();
-        // An older release sends no go-ahead.
+        // This server sends no go-ahead.
         if (reader_.has("\noutrider-go-ahead:") && !world_.dice().chance(fault_rate_))
             socket_.peer_send("HTTP/1.1 102 Processing\r\n\r\n");
         if (reader_.has("\nexpect: 100-continue") && world_.dice().chance(0.7))
@@ -86,7 +86,7 @@ void Upstream::send_response(int status) {
     if (fault_ == Fault::kUnavailable) text += "Retry-After: 0\r\n";
     if (fault_ == Fault::kUnavailable && dice.chance(0.5))
         text += "Proxy-Status: next; error=connection_refused\r\n";
-    // An older release passes the application's field on, and adds Via.
+    // Another proxy passes the application's field on, and adds Via.
     if (status / 100 == 4) text += "Outrider-Service: refused\r\nVia: 1.1 older\r\n";
     if (closes) text += "Connection: close\r\n";
     if (in_chunks) text += "Transfer-Encoding: chunked\r\n";

@@ -352,7 +352,8 @@ TEST_F(LocalEngineTest, ARecordOfAnotherVersionIsNotGuessedAt) {
         SCOPED_TRACE(static_cast<int>(type));
         store_.settings.path = "/log" + std::to_string(type);
         {
-            auto log = wal::Wal::open(disk_, store_.settings.path, {}, [](const wal::Entry&) {});
+            auto log = wal::Wal::open(disk_, store_.settings.path, {},
+                                      [](const wal::Entry&) { return Result<void>(); });
             ASSERT_TRUE(log.ok());
             const wal::Record record{type, "\x77 what a later version wrote"};
             ASSERT_TRUE((*log)->append({&record, 1}).ok());

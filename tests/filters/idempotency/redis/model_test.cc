@@ -90,11 +90,6 @@ class Comparison {
         KeyedRequest request{digest_of(number), digest(body),
                              operation_digest(digest_of(number / 2), digest(body), partition)};
         request.label = {"route", client_key_of(number), std::to_string(random_.next())};
-        if (random_.below(6) == 0) request.former_key = digest_of((number + 2) % owners_.size());
-        // A former key decides only if it has the request's operation.
-        if (const KeyState* former = request.former_key ? table_.find(*request.former_key) : nullptr;
-            former != nullptr && random_.below(2) == 0)
-            request.operation = *former->operation;
         const IdempotencyPolicy policy{.window = std::chrono::seconds(40),
                                        .attempt = std::chrono::seconds(random_.below(4) == 0 ? 60 : 20),
                                        .lease = std::chrono::seconds(random_.below(4) == 0 ? 30 : 5),
@@ -132,7 +127,6 @@ class Comparison {
             } else if (const auto* unknown = std::get_if<OutcomeUnknown>(&expected.result)) {
                 ASSERT_EQ(std::get_if<OutcomeUnknown>(&*result)->why, unknown->why);
                 ASSERT_EQ(std::get_if<OutcomeUnknown>(&*result)->until, unknown->until);
-                ASSERT_EQ(std::get_if<OutcomeUnknown>(&*result)->former_key, unknown->former_key);
             } else if (std::holds_alternative<Conflict>(expected.result)) {
                 ASSERT_EQ(std::get_if<Conflict>(&*result)->status,
                           std::get_if<Conflict>(&expected.result)->status);

@@ -1,4 +1,4 @@
-// An operator's queries to a real Redis: listing, counting and resolving, also beside an earlier version.
+// An operator's queries to a real Redis: listing, counting and resolving.
 #include <set>
 
 #include "tests/filters/idempotency/redis/fixture.h"
@@ -51,13 +51,14 @@ struct Operator : Worker {
     int steps = 0;  // of the last listing
 };
 
-// Writes keys with the fields of the previous version, whose ids are the numbers from `first` to `last`.
-void add_earlier_keys(const RedisServer& server, const std::string& phase, int first, int last) {
+// Writes keys that the index has missed, whose ids are the numbers from `first` to `last`.
+void add_unindexed_keys(const RedisServer& server, const std::string& phase, int first, int last) {
     const std::string script = R"(
         for i = ARGV[2], ARGV[3] do
           redis.call('HSET', string.format('outrider:%064x', i), 'phase', ARGV[1], 'fingerprint', 'f',
             'token', i, 'generation', redis.call('INCR', 'outrider:generation'), 'again', 0, 'why', 0,
-            'status', 200, 'claimed', 1, 'lease_end', 2, 'expires', '7159436282983476')
+            'status', 200, 'claimed', 1, 'lease_end', 2, 'expires', '7159436282983476',
+            'renewed_until', 2, 'window_end', '7159436282983476', 'operation', 'o', 'key', 'k')
         end
         return 'OK')";
     ASSERT_EQ(server.ask({"EVAL", script, "0", phase, std::to_string(first), std::to_string(last)}), "OK");
@@ -95,12 +96,11 @@ TEST(RedisOperator, ResolvesOnlyUnknownKeys) {
     const StoreStatus status = admin.status();
     EXPECT_TRUE(status.ok) << status.problem;
     EXPECT_EQ(status.unknown, 0u);
-    // An earlier version treats the status 0 as a failure of the store, and may then forward the request.
     EXPECT_EQ(server.ask({"HGET", "outrider:" + digest("cut").hex(), "status"}), "200");
     EXPECT_EQ(admin.inspect("cut").status, 0);
 }
 
-TEST(RedisOperator, AKeyOfADeadSidecarIsUnknownAfterItsLeaseButNotForAnEarlierVersion) {
+TEST(RedisOperator, AKeyOfADeadSidecarIsUnknownAfterItsLease) {
     const RedisServer server;
     Operator admin(settings_for(server));
     {
@@ -112,32 +112,32 @@ TEST(RedisOperator, AKeyOfADeadSidecarIsUnknownAfterItsLeaseButNotForAnEarlierVe
     EXPECT_NE(admin.asked(retry, "k").as<OutcomeUnknown>(), nullptr);
     EXPECT_EQ(admin.status().unknown, 1u);
     EXPECT_EQ(admin.list_unknown(), Ids{digest("k")});
-    // That version executes the key again, or lets an operator forget it, from the field lease_end on.
+    // The stored field lease_end holds the end of the attempt.
     const KeyView view = admin.inspect("k");
     EXPECT_EQ(view.attempt_end.unix_micros - view.claimed.unix_micros, 90'000'000);
     EXPECT_EQ(server.ask({"HGET", "outrider:" + digest("k").hex(), "lease_end"}),
               std::to_string(view.attempt_end.unix_micros));
 }
 
-TEST(RedisOperator, TheKeysOfAnEarlierVersionAreScannedOnceAndInSteps) {
+TEST(RedisOperator, KeysThatTheIndexMissedAreScannedOnceAndInSteps) {
     const RedisServer server;
     Operator admin(settings_for(server));
     admin.report("new", Aborted{});
-    add_earlier_keys(server, "done", 1, 3000);
-    add_earlier_keys(server, "unknown", 3001, 3002);
-    add_earlier_keys(server, "in_flight", 3003, 3003);
+    add_unindexed_keys(server, "done", 1, 3000);
+    add_unindexed_keys(server, "unknown", 3001, 3002);
+    add_unindexed_keys(server, "in_flight", 3003, 3003);
     EXPECT_EQ(admin.list_unknown().size(), 4u);
     EXPECT_GT(admin.steps, 3);
     EXPECT_EQ(admin.list_unknown().size(), 4u);
     EXPECT_EQ(admin.steps, 1);
     EXPECT_EQ(admin.list({}).size(), 3004u);
-    // That version forgets a key, and knows nothing of the index.
+    // An eviction does not update the index.
     server.ask({"DEL", "outrider:" + digest("new").hex()});
     EXPECT_EQ(admin.list_unknown().size(), 3u);
     EXPECT_EQ(admin.status().unknown, 3u);
 }
 
-TEST(RedisOperator, ThePermissionsOfAnEarlierVersionServeRequestsAndAreAProblem) {
+TEST(RedisOperator, PermissionsWithoutTheIndexServeRequestsAndAreAProblem) {
     const RedisServer server;
     ASSERT_EQ(server.ask({"ACL",         "SETUSER",      "ada",      "on",       ">pw",
                           "~outrider:*", "&outrider:*",  "+evalsha", "+eval",    "+script|load",

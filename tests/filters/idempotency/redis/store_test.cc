@@ -186,7 +186,7 @@ TEST(RedisStore, AReleaseLeavesNothingButTheCounters) {
     EXPECT_EQ(server.ask({"DBSIZE"}), "2");
 }
 
-// An earlier version that shares the Redis deletes a key, and knows nothing of its second entry.
+// Redis may evict a key and keep the entry of its operation.
 TEST(RedisStore, AnOperationWhoseKeyIsGoneIsFree) {
     const RedisServer server;
     Worker worker(settings_for(server));

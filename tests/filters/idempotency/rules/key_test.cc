@@ -180,9 +180,8 @@ TEST(KeyDigest, IsThisOneForEver) {
     const Values scope{{"header:Authorization", "Bearer x"}, {"header:X-Tenant", kAbsent}};
     EXPECT_EQ(key_digest(scope, "payments", "k-1").hex(),
               "31bd7d6dd81eb1e19cbf00e528d547ffc00ebf6fbac615dcf684a3a0b8f50b94");
-    Fingerprint fingerprint("POST", "/v1/transfers?dry=0", "application/json");
-    fingerprint.body(R"({"amount":1})");
-    EXPECT_EQ(fingerprint.finish().hex(), "c4bab0ac790f1e1bff274c63cfe48ab9af8a7722e0d227de40e63cc54c17243d");
+    EXPECT_EQ(request_fingerprint("POST", "/v1/transfers?dry=0", "application/json", R"({"amount":1})").hex(),
+              "c4bab0ac790f1e1bff274c63cfe48ab9af8a7722e0d227de40e63cc54c17243d");
 }
 
 TEST(KeyDigest, NoTwoInputsAreTheSameBytes) {
@@ -250,29 +249,10 @@ TEST(FingerprintDigest, NoTwoRequestsAreTheSameBytes) {
         {"POST", "/a", "application/x", ""}};
     std::set<Digest> seen;
     for (const auto& row : rows) {
-        Fingerprint fingerprint(row.method, row.target, row.type);
-        fingerprint.body(row.body);
-        EXPECT_TRUE(seen.insert(fingerprint.finish()).second) << row.method << row.target << row.body;
+        EXPECT_TRUE(seen.insert(request_fingerprint(row.method, row.target, row.type, row.body)).second)
+            << row.method << row.target << row.body;
     }
     EXPECT_TRUE(seen.insert(key_digest({}, "POST", "/a")).second);
-}
-
-TEST(FingerprintDigest, ABodysPiecesDoNotMatter) {
-    const std::string body(10'000, 'x');
-    Fingerprint whole("POST", "/", "text/plain");
-    whole.body(body);
-    const Digest expected = whole.finish();
-    Random random{1};
-    for (int round = 0; round < 50; ++round) {
-        Fingerprint pieces("POST", "/", "text/plain");
-        std::string_view rest = body;
-        while (!rest.empty()) {
-            const std::size_t size = std::min<std::size_t>(rest.size(), random.below(1000));
-            pieces.body(rest.substr(0, size));
-            rest.remove_prefix(size);
-        }
-        EXPECT_EQ(pieces.finish(), expected);
-    }
 }
 
 TEST(DigestValue, PrintsReadsAndCompares) {

@@ -5,6 +5,7 @@
 
 #include <gtest/gtest.h>
 
+#include "base/sha256.h"
 #include "filters/idempotency/rules/key.h"
 
 namespace outrider::idempotency::multipart_test {
@@ -19,7 +20,7 @@ std::string filled(std::string_view text, const std::string& boundary) {
 }
 std::string print(std::string_view body, const std::string& boundary,
                   std::string_view type = "multipart/form-data; boundary=@") {
-    return request_fingerprints("POST", "/", filled(type, boundary), filled(body, boundary)).present.hex();
+    return request_fingerprint("POST", "/", filled(type, boundary), filled(body, boundary)).hex();
 }
 
 constexpr std::string_view kTwoParts = "--@|A: 1||a|--@|A: 2||b|--@--|";
@@ -54,11 +55,16 @@ TEST(MultipartFingerprint, TheBoundaryWithinAPartIsContent) {
         EXPECT_NE(print(body, "one"), print(body, "another")) << body;
 }
 
-TEST(MultipartFingerprint, AnyOtherRequestKeepsTheFingerprintOfEarlierVersions) {
+TEST(MultipartFingerprint, AnyOtherRequestIsHashedVerbatim) {
     const auto keeps = [](std::string_view body, std::string_view type) {
-        Fingerprint earlier("POST", "/", filled(type, "one"));
-        earlier.body(filled(body, "one"));
-        return print(body, "one", type) == earlier.finish().hex();
+        // The layout of "outrider fingerprint 1" in key.h.
+        const auto part = [](const std::string& text) {
+            return static_cast<char>(text.size()) + std::string(7, '\0') + text;
+        };
+        Sha256 verbatim;
+        verbatim.add(part("outrider fingerprint 1") + part("POST") + part("/") + "1" +
+                     part(filled(type, "one")) + filled(body, "one"));
+        return print(body, "one", type) == Digest{verbatim.finish()}.hex();
     };
     for (const char* type : {"text/plain; boundary=@", "multipart/mixed", "multipart/mixed; boundary=",
                              "multipart/mixed; boundary=@; boundary=b", "multipart/mixed; boundary=\"@"})

@@ -55,26 +55,6 @@ class Operations : public testing::Test {
     std::vector<std::string> log_;
 };
 
-TEST_F(Operations, AnOperationThatAnEarlierVersionNamedDifferentlyIsStillHeld) {
-    ASSERT_TRUE(gets<Forward>(from("alice", "with its boundary")));
-    respond("alice", 201);
-    KeyedRequest retry = from("bob", "without its boundary");
-    retry.former_operation = from("bob", "with its boundary").operation;
-    EXPECT_TRUE(gets<OtherCredentials>(retry));
-    now_ += 1h;
-    EXPECT_TRUE(gets<Forward>(retry));
-}
-
-TEST_F(Operations, ARequestThatAnEarlierVersionNamedDifferentlyIsReplayed) {
-    ASSERT_TRUE(gets<Forward>(from("alice", "with its boundary")));
-    respond("alice", 201);
-    KeyedRequest retry = from("alice", "without its boundary");
-    retry.former_operation = from("alice", "with another boundary").operation;
-    EXPECT_TRUE(gets<Mismatch>(retry));
-    retry.former_operation = from("alice", "with its boundary").operation;
-    EXPECT_TRUE(gets<Replay>(retry));
-}
-
 TEST_F(Operations, OtherCredentialsWaitAndAreThenRefusedUntilTheWindowEnds) {
     ASSERT_TRUE(gets<Forward>(from("alice")));
     EXPECT_TRUE(gets<Wait>(from("bob")));
@@ -151,20 +131,6 @@ TEST_F(Operations, AResolutionKeepsOrFreesTheOperation) {
     restart();
     EXPECT_TRUE(gets<OtherCredentials>(from("bob")));
     EXPECT_TRUE(gets<Forward>(from("bob", "refund")));
-}
-
-TEST_F(Operations, AKeyOfAnEarlierVersionIsFoundUnderItsFormerName) {
-    const WallTime expires{kAnchor.wall.unix_micros + 1'000'000};
-    write(UnknownRecord{
-        {digest_of("alice:80"), digest_of("pay"), {1}, kAnchor.wall, kAnchor.wall, expires, expires},
-        UnknownReason::kAborted});
-    restart();
-    KeyedRequest request = from("alice");
-    request.former_key = digest_of("alice:80");
-    ASSERT_TRUE(gets<OutcomeUnknown>(request));
-    EXPECT_TRUE(std::get<OutcomeUnknown>(last_.result).former_key);
-    now_ += 1s;
-    EXPECT_TRUE(gets<Forward>(request));
 }
 
 TEST(NotExecuted, ListsStatusesClassesAndStatusesWithRetryAfter) {

@@ -83,7 +83,7 @@ std::string eight_bytes(char lowest) {
     return lowest + std::string(7, '\0');
 }
 
-// All layouts begin with these fields: key, fingerprint, generation, claimed and expires.
+// A stored key begins with these fields: key, fingerprint, generation, claimed and expires.
 std::string common_head() {
     return std::string(32, '\xa1') + std::string(32, '\xb2') + "\x01\x02\x03\x04\x05\x06\x07\x08" +
            eight_bytes(0x10) + eight_bytes(0x20);
@@ -92,7 +92,7 @@ std::string common_head() {
 TEST(IdempotencyRecord, HasTheLayoutOfTheHeader) {
     StoredKey stored{digest_of(0xa1), digest_of(0xb2), {0x0807060504030201}, {0x10}, {0x18}, {0x20}, {0x28}};
     const std::string times = eight_bytes(0x18) + eight_bytes(0x28);
-    const std::string head = common_head() + '\0' + times + std::string(6, '\0');
+    const std::string head = common_head() + '\x02' + std::string(32, '\0') + times + std::string(6, '\0');
     EXPECT_EQ(encoded(InFlightRecord{stored, {0xff}}), "\x21" + head + eight_bytes('\xff'));
     EXPECT_EQ(encoded(DoneRecord{stored, 0x0101, response("hh", "b")}),
               "\x22" + head + std::string("\x01\x01\x02\0\0\0hh\x01\0\0\0b", 13));
@@ -108,28 +108,14 @@ TEST(IdempotencyRecord, HasTheLayoutOfTheHeader) {
                   std::string("\x01\0r\x02\0kk\0\0\x01\x01", 11));
 }
 
-TEST(IdempotencyRecord, TheLayoutsOfEarlierVersionsAreRead) {
-    const std::string bodies[] = {eight_bytes('\xff'), std::string("\x01\x01\x02\0\0\0hh\x01\0\0\0b", 13),
-                                  "\x01\x01", "\x01"};
-    for (const bool with_operation : {false, true}) {
-        StoredKey stored{digest_of(0xa1), digest_of(0xb2), {0x0807060504030201}, {0x10}, {0x10},
-                         {0x20},          {0x20}};
-        std::string head = common_head();
-        if (with_operation) {
-            stored.operation = digest_of(0xc3);
-            stored.rejected = true;
-            head += std::string(32, '\xc3') + "\x01";
-        }
-        const Record expected[] = {
-            InFlightRecord{stored, {0xff}}, DoneRecord{stored, 0x0101, response("hh", "b")},
-            DoneRecord{stored, 0x0101, nullptr}, UnknownRecord{stored, UnknownReason::kLeasePassed}};
-        for (int i = 0; i < 4; ++i) {
-            const Result<Record> read =
-                decode_record(static_cast<char>(i + (with_operation ? 17 : 1)) + head + bodies[i]);
-            ASSERT_TRUE(read.ok()) << read.error();
-            EXPECT_EQ(encoded(read.value()), encoded(expected[i]));
-        }
-    }
+TEST(IdempotencyRecord, TheLayoutsOfEarlierVersionsAreRefused) {
+    const std::string token = eight_bytes('\xff');
+    const std::string operation = std::string(32, '\xc3') + "\x01";
+    for (const std::string& bytes :
+         {"\x01" + common_head() + token, "\x11" + common_head() + operation + token})
+        EXPECT_TRUE(decode_record(bytes).error().ends_with("is of a type that this version does not know"));
+    const std::string rest = eight_bytes(0x18) + eight_bytes(0x28) + std::string(6, '\0') + token;
+    EXPECT_TRUE(decode_record("\x21" + common_head() + '\0' + rest).error().ends_with("has an invalid flag"));
 }
 
 TEST(IdempotencyRecord, ALongLabelIsCutAndStillFoundByItsKey) {
@@ -228,9 +214,7 @@ TEST(IdempotencyRecord, GarbageIsReadWithinBounds) {
         const Result<Record> read = decode_record({exact.data(), exact.size()});
         if (!read) continue;
         ++accepted;
-        // Only a record of an earlier version is written in another layout than it was read in.
-        const std::string again = encoded(read.value());
-        ASSERT_TRUE(again[0] == bytes[0] ? again == bytes : decode_record(again).ok()) << round;
+        ASSERT_EQ(encoded(read.value()), bytes) << round;
     }
     EXPECT_GT(accepted, 1000u);
 }

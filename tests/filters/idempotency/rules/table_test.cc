@@ -39,7 +39,7 @@ struct IdempotencyTableCase : testing::Test {
         return table.resolve(digest_of(key), Resolution::kNotExecuted, now);
     }
     ArrivalEffects arrive(IdempotencyTable& table, std::uint64_t key, Instant now) {
-        const KeyedRequest request{digest_of(key), digest_of(0), digest_of(key), {}, {}, label};
+        const KeyedRequest request{digest_of(key), digest_of(0), digest_of(key), {}, label};
         return table.arrive({request, {++tokens}, now, now}, policy);
     }
     Owner claim(IdempotencyTable& table, std::uint64_t key, Instant now) {
