@@ -14,7 +14,8 @@ def raise_format(file):
 
 
 def contents(directory):
-    return {file: file.read_bytes() for file in directory.rglob("*") if file.is_file() and file.name != "lock"}
+    return {file: file.read_bytes() for file in directory.rglob("*")
+            if file.is_file() and file.name != "lock"}
 
 
 @pytest.fixture

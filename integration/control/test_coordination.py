@@ -11,7 +11,6 @@ import uuid
 
 import pytest
 
-from harness import not_applicable
 from harness.clock import DEADLINE
 from harness.coordination import ALL, KINDS, Stream, b64, compare, key, plain, put, under
 from harness.quorum import Stream as DuplexStream

@@ -151,5 +151,3 @@ def test_a_suspended_sidecar_does_not_lead(service):
     assert is_suspended(one) and not leads()
     service.apply(guarded + says("two"), "--now").ends(0)
     wait_until(leads, DEADLINE, "the lead", POLL_INTERVAL)
-
-

@@ -32,11 +32,12 @@ def name_of(key):
 
 
 def put_hash(redis, name, fields):
-    assert redis.ask("HSET", name, *[word for pair in fields.items() for word in pair]) == b":%d" % len(fields)
+    words = [word for pair in fields.items() for word in pair]
+    assert redis.ask("HSET", name, *words) == b":%d" % len(fields)
 
 
 def dump_of(redis, name):
-    script = "return redis.status_reply(redis.sha1hex(redis.call('DUMP', KEYS[1])) .. redis.call('TTL', KEYS[1]))"
+    script = "return {ok = redis.sha1hex(redis.call('DUMP', KEYS[1])) .. redis.call('TTL', KEYS[1])}"
     return redis.ask("EVAL", script, "1", name)
 
 

@@ -81,11 +81,10 @@ class EngineOnDisk {
     }
     Reply ask(std::uint64_t key, std::uint32_t slot = 0) {
         const KeyLabel label{"payments", "order-" + std::to_string(key), "id"};
-        return one({{1, slot},
-                    ClaimCommand{{digest(key), digest(99), digest(key), {}, {}, label},
-                                 policy,
-                                 {++last_token},
-                                 Instant(time)}});
+        return one(
+            {{1, slot},
+             ClaimCommand{
+                 {digest(key), digest(99), digest(key), {}, label}, policy, {++last_token}, Instant(time)}});
     }
     Reply tell(std::uint64_t key, const Owner& owner, Report report) {
         return one({{1, 0}, SettleCommand{digest(key), owner, std::move(report)}});

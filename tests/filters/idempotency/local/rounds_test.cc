@@ -34,8 +34,7 @@ class LocalRoundsTest : public testing::Test {
         const KeyLabel label{"payments", "order-" + std::to_string(key), "id"};
         rounds_.apply(
             {{client, slot},
-             ClaimCommand{
-                 {digest(key), digest(1000), digest(key), {}, {}, label}, policy_, {slot + 1}, now_}});
+             ClaimCommand{{digest(key), digest(1000), digest(key), {}, label}, policy_, {slot + 1}, now_}});
     }
     // All of these keys have one operation.
     void ask_with_credentials(std::uint32_t slot, int key) {

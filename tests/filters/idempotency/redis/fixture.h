@@ -28,7 +28,7 @@ inline Digest digest(const std::string& name) {
 // "k/alice" and "k/bob" are two keys with one operation.
 inline KeyedRequest request_of(const std::string& key, const std::string& fingerprint = "f") {
     const std::string name = key.substr(0, key.find('/'));
-    return {digest(key), digest(fingerprint), digest(name), {}, {}, {"payments", name, "id of " + key}};
+    return {digest(key), digest(fingerprint), digest(name), {}, {"payments", name, "id of " + key}};
 }
 
 struct TestCall final : Claimant {
