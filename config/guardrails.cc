@@ -45,12 +45,11 @@ struct Side {
         const auto found = clusters.find(name);
         return found == clusters.end() ? none : found->second;
     }
-    // Lists the endpoints of each cluster that gets the route's requests, or copies of them.
+    // Lists the endpoints of each cluster that gets the route's requests.
     std::vector<const Endpoints*> upstreams(const Route& route) const {
         std::vector<const Endpoints*> out;
         for (const WeightedCluster& choice : route.clusters)
             out.push_back(&cluster(choice.name).endpoints);
-        if (route.mirror) out.push_back(&cluster(route.mirror->cluster).endpoints);
         return out;
     }
 

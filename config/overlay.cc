@@ -52,7 +52,6 @@ RoutesByEndpoint routes_by_endpoint(const Settings& settings) {
     for (const RouteSettings& route : settings.routes) {
         for (const WeightedCluster& choice : route.clusters)
             users[choice.name].push_back(&route);
-        if (route.mirror) users[route.mirror->cluster].push_back(&route);
     }
     RoutesByEndpoint out;
     for (const ClusterSettings& cluster : settings.clusters) {

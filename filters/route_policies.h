@@ -1,4 +1,4 @@
-// One worker's policy state for a route: the retry budget, recent latencies and the adaptive limit.
+// One worker's policy state for a route: the retry budget and the adaptive limit.
 //
 // A request keeps the RoutePolicies of the configuration under which it began. A reload reuses an object when
 // the new route has the same policy, and applies the new limits. Otherwise the object lives until its last
@@ -14,7 +14,6 @@
 #include "base/ref.h"
 #include "config/settings/settings.h"
 #include "filters/limits/concurrency_limit.h"
-#include "filters/retry/latency_window.h"
 #include "filters/retry/retry_budget.h"
 
 namespace outrider::filters {
@@ -43,11 +42,9 @@ class RetryFloor {
     Instant latest_{};  // workers' loop times differ
 };
 
-// Retries and hedges of a route share this.
-struct ExtraAttempts final : RefCounted {
+// A route's retry budget, which several configurations may share.
+struct SharedRetryBudget final : RefCounted {
     policy::RetryBudget budget{0, 0};
-    // Records the time from the start of an exchange to its response head, for percentile hedges.
-    policy::LatencyWindow latency;
 };
 
 // A route's adaptive limit with its gauges.
@@ -101,7 +98,7 @@ class ConcurrencyPermit {
 };
 
 struct RoutePolicies {
-    Ref<ExtraAttempts> extra;        // null without [route.retry] and [route.hedge]
+    Ref<SharedRetryBudget> retries;  // null without [route.retry]
     Ref<AdaptiveLimit> concurrency;  // null without [route.concurrency]
 };
 

@@ -179,7 +179,6 @@ void apply_fence_rules(TableReader& table, RouteSettings& s) {
         refuse("on_store_error = \"forward\"", "an unprotected request has no claim to mark");
     if (s.batch) refuse("batch", "one call cannot carry the claims of several requests");
     if (s.retry) refuse("retry", "each attempt needs its own claim, so let the client retry");
-    if (s.hedge) refuse("hedge", "each attempt needs its own claim");
 }
 
 void apply_rules(TableReader& table, StoreSettings& s) {

@@ -139,9 +139,7 @@ void read_header_rules(TableReader* table, HeaderRules& out) {
 void require_cluster(TableReader& route) {
     constexpr std::pair<std::string_view, std::string_view> kPurposes[] = {
         {"rewrite", "changes requests to a cluster"},
-        {"mirror", "copies requests to a cluster"},
         {"retry", "repeats requests to a cluster"},
-        {"hedge", "repeats requests to a cluster"},
         {"concurrency", "limits requests to a cluster"},
         {"idempotency", "stores the responses of a cluster"},
         {"collapse", "shares the responses of a cluster"},

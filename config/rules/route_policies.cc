@@ -25,8 +25,7 @@ void read_conditions(TableReader& retry, RetryOn& out) {
     if (twice != conditions.end()) retry.warning("on", in_quotes(*twice) + " is listed twice");
 }
 
-// Hedges use the budget too, so a route with a hedge may set one.
-void check_single_attempt(TableReader& retry, bool hedged) {
+void check_single_attempt(TableReader& retry) {
     bool wrong = false;
     const auto refuse = [&](const char* key, const char* what) {
         if (!retry.has(key)) return;
@@ -36,13 +35,13 @@ void check_single_attempt(TableReader& retry, bool hedged) {
     };
     refuse("per_try_timeout", "a timeout for each attempt");
     refuse("backoff", "a backoff");
-    if (!hedged) refuse("budget", "a budget");
-    if (!wrong && !hedged) {
+    refuse("budget", "a budget");
+    if (!wrong) {
         retry.warning("attempts", "1 allows only the first attempt, so this [route.retry] has no effect");
     }
 }
 
-void apply_retry_rules(TableReader& route, TableReader& table, Duration timeout, RetrySettings& s) {
+void apply_retry_rules(TableReader& table, Duration timeout, RetrySettings& s) {
     read_conditions(table, s.on);
     TableReader* backoff = table.child("backoff");
     if (backoff != nullptr && !backoff->invalid("base") && !backoff->invalid("max") &&
@@ -58,23 +57,7 @@ void apply_retry_rules(TableReader& route, TableReader& table, Duration timeout,
                                            " is above the route's timeout (" + outrider::to_string(timeout) +
                                            "), which ends every attempt earlier");
     }
-    if (s.attempts == 1) check_single_attempt(table, route.has("hedge"));
-}
-
-void apply_hedge_rules(TableReader& table, Duration timeout, const std::optional<RetrySettings>& retry,
-                       HedgeSettings& s) {
-    if (!table.valid("after") || s.percentile > 0) return;
-    s.fallback = HedgeSettings{}.fallback;
-    if (table.has("fallback")) {
-        table.warning("fallback", "has no effect, because after is a duration and not a percentile");
-    }
-    const auto never_starts = [&](Duration limit, const std::string& name) {
-        if (limit == 0s || s.after < limit) return;
-        table.error("after", outrider::to_string(s.after) + " is not below " + name + " (" +
-                                 outrider::to_string(limit) + "): the hedge would never start");
-    };
-    never_starts(timeout, "the route's timeout");
-    if (retry) never_starts(retry->per_try_timeout, "retry.per_try_timeout");
+    if (s.attempts == 1) check_single_attempt(table);
 }
 
 void apply_rate_limit_rules(TableReader& table, RateLimitSettings& s) {
@@ -142,8 +125,7 @@ void check_batch(TableReader& route, TableReader& table, const MatchSettings& ma
 void apply_policy_rules(TableReader& route, RouteSettings& s) {
     // The default timeout ends when the request leaves, so it limits no attempt.
     const Duration timeout = route.valid("timeout") ? s.timeout : Duration(0);
-    if (TableReader* table = route.child("retry")) apply_retry_rules(route, *table, timeout, *s.retry);
-    if (TableReader* table = route.child("hedge")) apply_hedge_rules(*table, timeout, s.retry, *s.hedge);
+    if (TableReader* table = route.child("retry")) apply_retry_rules(*table, timeout, *s.retry);
     if (TableReader* table = route.child("rate_limit")) apply_rate_limit_rules(*table, *s.rate_limit);
     if (TableReader* table = route.child("concurrency")) check_concurrency(*table, *s.concurrency);
     if (TableReader* table = route.child("fault")) check_fault(route, *table, *s.fault);

@@ -111,9 +111,6 @@ class Checks {
                 refer(path + ".ranges.from." + key_text(route.ranges->starts[k]), "cluster",
                       route.clusters[route.ranges->clusters[k]].name, clusters_);
             }
-            if (route.mirror) {
-                refer(path + ".mirror.cluster", "cluster", route.mirror->cluster, clusters_);
-            }
             if (route.idempotency) {
                 refer(path + ".idempotency.store", "store", route.idempotency->store, stores_);
             }
@@ -182,7 +179,6 @@ class Checks {
             used_listeners.insert(route.listener);
             for (const WeightedCluster& cluster : route.clusters)
                 used_clusters.insert(cluster.name);
-            if (route.mirror) used_clusters.insert(route.mirror->cluster);
         }
         for (std::size_t i = 0; i < settings_.listeners.size(); ++i) {
             if (used_listeners.count(settings_.listeners[i].name) > 0) continue;

@@ -92,7 +92,7 @@ class RouteWarnings {
         times(s);
         bodies(s);
         methods(s);
-        retries_and_hedges(s);
+        resends(s);
     }
 
   private:
@@ -143,7 +143,7 @@ class RouteWarnings {
         warning("idempotency.methods", "has no effect: match.methods excludes all of these methods");
     }
 
-    void retries_and_hedges(const IdempotencySettings& s) {
+    void resends(const IdempotencySettings& s) {
         const bool retries = route_.retry && (route_.retry->on.reset || route_.retry->on.timeout ||
                                               route_.retry->on.any_5xx || !route_.retry->on.statuses.empty());
         if (route_.upstream_deduplicates && route_.batch) {
@@ -151,7 +151,7 @@ class RouteWarnings {
                     "does not apply to batches, which carry no keys; remove it unless you need it for "
                     "requests that go alone");
         }
-        if (!retries && !route_.hedge) return;
+        if (!retries) return;
         if (route_.upstream_deduplicates && !route_.batch) {
             warning(
                 "upstream_deduplicates",
@@ -163,7 +163,7 @@ class RouteWarnings {
                         [](const std::string& method) { return method == "PUT" || method == "DELETE"; });
         if (idempotent && !route_.upstream_deduplicates) {
             warning(
-                retries ? "retry" : "hedge",
+                "retry",
                 "may send a PUT or DELETE twice although it has a key, because these methods are idempotent");
         }
     }

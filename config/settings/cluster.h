@@ -146,7 +146,7 @@ inline void describe(FieldVisitor& v, LimitSettings& s) {
             {.doc = "Requests that wait for a connection or for an endpoint. A longer queue survives longer "
                     "pauses, but some clients may have given up by then."});
     v.field("max_requests", s.max_requests, {0, 1'000'000},
-            {.doc = "Attempts in flight, retries and hedges included. This is the last protection of an "
+            {.doc = "Attempts in flight, retries included. This is the last protection of an "
                     "upstream; set it above the normal peak."});
     v.field("hold", s.hold, {0s, 5min},
             {.doc = "How long a request **waits for an endpoint** when none is usable, whatever its method. "

@@ -195,27 +195,6 @@ inline void describe(FieldVisitor& v, HeaderRules& s) {
            {.values = "header names", .doc = "Removes every line of that name."});
 }
 
-struct MirrorSettings {
-    std::string cluster;
-    double percent = 100;
-    Bytes max_lag{1024 * 1024};
-    friend bool operator==(const MirrorSettings&, const MirrorSettings&) = default;
-};
-
-inline void describe(FieldVisitor& v, MirrorSettings& s) {
-    v.field("cluster", s.cluster, parse_name,
-            {.required = "cluster = \"shadow\"",
-             .values = "a cluster's name",
-             .doc = "This cluster gets a copy of the request. Its response is discarded and never delays the "
-                    "client."});
-    v.field("percent", s.percent, {0, 100},
-            {.doc = "The share of requests that are copied; fractions are fine."});
-    v.field("max_lag", s.max_lag, {Bytes{64 * kKiB}, Bytes{64 * kMiB}},
-            {.doc = "How far the shadow may be behind with a request's body, beside what its socket holds. A "
-                    "copy that is further behind is abandoned and counted in `outrider_mirror_lost_total`. "
-                    "Memory: up to this for each copy under way, of which a worker has at most 256."});
-}
-
 struct RouteSettings {
     std::string name;
     std::string listener;
@@ -234,9 +213,7 @@ struct RouteSettings {
     RewriteSettings rewrite;
     HeaderRules request_headers;   // headers.request
     HeaderRules response_headers;  // headers.response
-    std::optional<MirrorSettings> mirror;
     std::optional<RetrySettings> retry;
-    std::optional<HedgeSettings> hedge;
     std::optional<RateLimitSettings> rate_limit;
     std::optional<ConcurrencySettings> concurrency;
     std::optional<FaultSettings> fault;
@@ -301,13 +278,13 @@ inline void describe(FieldVisitor& v, RouteSettings& s) {
                     "body, as `docker exec` needs. Some servers read that body as a second request. Needs a "
                     "cluster."});
     v.field("safe", s.safe,
-            {.doc = "The route's requests only read, whatever their method. So they may be retried and "
-                    "hedged like a GET. Set it for gRPC methods and POST queries without an effect."});
+            {.doc = "The route's requests only read, whatever their method. So they may be retried "
+                    "like a GET. Set it for gRPC methods and POST queries without an effect."});
     v.field("upstream_deduplicates", s.upstream_deduplicates,
-            {.doc = "The upstream executes each idempotency key once, so `retry` and `hedge` may [repeat a "
-                    "POST that has a key](../explanations/idempotency.md#retries-and-hedges-by-the-sidecar). "
-                    "It needs no "
-                    "store. With an upstream that ignores keys, such a request is executed twice."});
+            {.doc = "The upstream executes each idempotency key once, so `retry` may [repeat a "
+                    "POST that has a key](../explanations/idempotency.md#retries-by-the-sidecar). "
+                    "It needs no store. With an upstream that ignores keys, such a request is executed "
+                    "twice."});
     v.list(
         "callers", s.callers, tls::parse_caller_pattern, kCallersCount,
         {.unset = "everybody",
@@ -326,13 +303,7 @@ inline void describe(FieldVisitor& v, RouteSettings& s) {
              .doc = "Changes the path or the host on the way to the cluster. Needs a cluster."});
     v.group("headers", s, describe_headers,
             {.inlined = true, .doc = "Sets, adds and removes header fields."});
-    v.optional_table(
-        "mirror", s.mirror,
-        {.inlined = true, .doc = "Sends a copy of each request to another cluster. Needs a cluster."});
-    v.optional_table("retry", s.retry, {.doc = "Retries a request when an attempt fails. Needs a cluster."},
-                     s.hedge);
-    v.optional_table("hedge", s.hedge,
-                     {.doc = "Starts a second attempt when the first one is slow. Needs a cluster."});
+    v.optional_table("retry", s.retry, {.doc = "Retries a request when an attempt fails. Needs a cluster."});
     v.optional_table("rate_limit", s.rate_limit, {.doc = "Limits the requests per second."});
     v.optional_table("concurrency", s.concurrency,
                      {.doc = "Limits the requests in flight, and adapts the limit. Needs a cluster."});

@@ -12,31 +12,6 @@
 
 namespace outrider::config {
 
-// A second attempt runs in parallel with the first; the first good response wins.
-struct HedgeSettings {
-    Duration after{0};      // 0: `percentile` applies
-    double percentile = 0;  // 0: `after` applies
-    Duration fallback = 1s;
-    friend bool operator==(const HedgeSettings&, const HedgeSettings&) = default;
-};
-
-inline void describe(FieldVisitor& v, HedgeSettings& s) {
-    v.field(
-        "after", s, parse_hedge_after,
-        {.required = "after = \"p95\"",
-         .values = "`\"p50\"` to `\"p99.9\"`, or 1ms to 5m",
-         .doc = "How long the first attempt may take before the second starts. A percentile is that of the "
-                "route's own recent responses: `\"p95\"` hedges about one request in twenty, however fast "
-                "the upstream is that day; lower gains more and costs more. A fixed time is predictable, and "
-                "hedges **everything** when the upstream becomes slower than it (the budget then bounds it). "
-                "Must be below the route's `timeout` and `retry.per_try_timeout`."});
-    v.field("fallback", s.fallback, {1ms, 5min},
-            {.shown = s.after == 0s,
-             .doc = "For a percentile: used until 50 latencies are known in the last 10 to 20 s, so after a "
-                    "start and on routes with few requests. Which delay is in use is on the admin page "
-                    "`/routes` and in the metrics. Choose the time of a clearly slow response."});
-}
-
 struct RetrySettings {
     std::uint32_t attempts = 3;
     Duration per_try_timeout{0};
@@ -67,11 +42,11 @@ inline void describe_budget(FieldVisitor& v, RetrySettings& s) {
                     "routes with few requests, where the ratio allows no retries."});
 }
 
-inline void describe(FieldVisitor& v, RetrySettings& s, const std::optional<HedgeSettings>& hedge) {
+inline void describe(FieldVisitor& v, RetrySettings& s) {
     const bool retries = s.attempts > 1;
     std::vector<std::string> conditions = conditions_of(s.on);
     v.field("attempts", s.attempts, {1, 10},
-            {.doc = "All attempts, **including the first one and a hedge**: 3 allows at most two retries. "
+            {.doc = "All attempts, **including the first one**: 3 allows at most two retries. "
                     "More attempts hide longer failures, but multiply the load of an overloaded upstream. If "
                     "several hops retry, their attempts multiply."});
     v.field("per_try_timeout", s.per_try_timeout, {0s, 30 * 24h},
@@ -96,8 +71,8 @@ inline void describe(FieldVisitor& v, RetrySettings& s, const std::optional<Hedg
                     "do not come back together."});
     v.group("budget", s, describe_budget,
             {.inlined = true,
-             .shown = retries || hedge.has_value(),
-             .doc = "Limits the extra attempts of the route, **retries and hedges alike**. Above the budget "
+             .shown = retries,
+             .doc = "Limits the retries of the route. Above the budget "
                     "nothing is retried, so retries cannot turn an overload into an outage."});
     v.field(
         "max_body", s.max_body, {Bytes{0}, Bytes{kMiB}},

@@ -9,7 +9,6 @@
 
 #include "base/bytes.h"
 #include "base/units.h"
-#include "config/settings/settings.h"
 #include "config/text/diagnostics.h"
 #include "config/text/suggest.h"
 
@@ -24,10 +23,6 @@ constexpr std::size_t kPathMax = 8192;
 constexpr std::size_t kDirectoryMax = 3072;
 constexpr std::size_t kScopeNameMax = 256;
 constexpr std::uint64_t kPathSegmentMax = 100;
-constexpr double kPercentileMin = 50;
-constexpr double kPercentileMax = 99.9;
-constexpr Duration kHedgeAfterMin = 1ms;
-constexpr Duration kHedgeAfterMax = 5min;
 
 bool letter(char c) {
     return ascii_lower(c) >= 'a' && ascii_lower(c) <= 'z';
@@ -452,36 +447,6 @@ std::vector<std::string> conditions_of(const RetryOn& on) {
     for (const int status : on.statuses)
         out.push_back(std::to_string(status));
     return out;
-}
-
-Result<HedgeSettings> parse_hedge_after(std::string_view text) {
-    HedgeSettings out;
-    if (text.starts_with('p')) {
-        const char* const end = text.data() + text.size();
-        double value = 0;
-        const auto parsed = std::from_chars(text.data() + 1, end, value, std::chars_format::fixed);
-        if (parsed.ec == std::errc() && parsed.ptr == end && value >= kPercentileMin &&
-            value <= kPercentileMax) {
-            out.percentile = value;
-            return out;
-        }
-        return Error{in_quotes(text) + " is not a percentile from p50 to p99.9"};
-    }
-    const Result<Duration> after = parse_duration(text);
-    if (!after) {
-        return Error{in_quotes(text) +
-                     " is neither a percentile such as \"p95\" nor a duration such as \"20ms\""};
-    }
-    if (*after < kHedgeAfterMin || *after > kHedgeAfterMax) {
-        return Error{std::string(text) + " is out of range (" + outrider::to_string(kHedgeAfterMin) + " to " +
-                     outrider::to_string(kHedgeAfterMax) + ")"};
-    }
-    out.after = *after;
-    return out;
-}
-
-std::string to_string(const HedgeSettings& hedge) {
-    return hedge.percentile > 0 ? "p" + number_text(hedge.percentile) : outrider::to_string(hedge.after);
 }
 
 std::string number_text(double value) {

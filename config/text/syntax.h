@@ -11,8 +11,6 @@
 
 namespace outrider::config {
 
-struct HedgeSettings;
-
 // Listeners, routes and clusters are named [A-Za-z0-9_.-]{1,64}. A node's name may have 253 characters.
 Result<std::string> parse_name(std::string_view text);
 Result<std::string> parse_node_name(std::string_view text);
@@ -80,10 +78,6 @@ Result<std::string> parse_retry_condition(std::string_view text);
 // fixed order, each once.
 RetryOn retry_on(const std::vector<std::string>& conditions);
 std::vector<std::string> conditions_of(const RetryOn& on);
-
-// Accepts hedge.after, "p95" or "20ms". Sets only `after` and `percentile` of the result.
-Result<HedgeSettings> parse_hedge_after(std::string_view text);
-std::string to_string(const HedgeSettings& hedge);
 
 // Each of these grammars belongs to one key, whose declaration in config/settings/ says what is accepted.
 Result<std::string> parse_any_text(std::string_view text);

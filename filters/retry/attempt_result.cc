@@ -38,8 +38,6 @@ std::string_view to_string(ResendReason reason) {
             return "the retry budget is exhausted";
         case ResendReason::kResponseBegun:
             return "the response has begun";
-        case ResendReason::kOtherAttemptActive:
-            return "the other attempt of the hedge continues";
         case ResendReason::kHoldOver:
             return "the cluster's hold is over";
         case ResendReason::kWouldFailAgain:

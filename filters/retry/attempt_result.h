@@ -76,7 +76,6 @@ enum class ResendReason : std::uint8_t {
     kBudget,
     // Another rule refuses.
     kResponseBegun,
-    kOtherAttemptActive,
     kHoldOver,
     kWouldFailAgain,
     kAlreadyResent,

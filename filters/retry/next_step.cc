@@ -33,10 +33,6 @@ Step accept(ResendReason reason) {
     return {.action = Step::Action::kAccept, .reason = reason};
 }
 
-Step await_other() {
-    return {.action = Step::Action::kAwaitOther, .reason = ResendReason::kOtherAttemptActive};
-}
-
 Step await_probe() {
     return {.action = Step::Action::kAwaitProbe, .reason = ResendReason::kProbePending};
 }
@@ -179,13 +175,12 @@ Step after_probed_failure(const CallHistory& history, AttemptResult result, cons
     return same_endpoint && !call.hold_over ? await_probe() : step;
 }
 
-// Discards a response that the route retries, or that the other attempt of a hedge may improve on.
+// Discards a response that the route retries.
 Step after_response(const CallHistory& history, const AttemptResult& result, const CallSituation& call,
                     const std::optional<RouteRetry>& route) {
     // A retry would close the connection with the login, and get 401 on a new one.
     if (call.tied) return accept(ResendReason::kTied);
     const bool retried_status = route && status_listed(route->limits, result.status);
-    if (call.other_attempt_active && (retried_status || result.status / 100 == 5)) return await_other();
     if (!retried_status) return accept(ResendReason::kNotListed);
     if (call.late) return accept(ResendReason::kLate);
     if (result.forbids_retry) return accept(ResendReason::kPushback);
@@ -199,7 +194,6 @@ Step next_step(const CallHistory& history, const AttemptResult& result, const Ca
                const std::optional<RouteRetry>& route) {
     if (call.response_begun) return fail(ResendReason::kResponseBegun);
     if (result.end != AttemptEnd::kStatus) {
-        if (call.other_attempt_active) return await_other();
         if (call.late) return fail(ResendReason::kLate);
         return result.probe == Probe::kNone ? after_failure(history, result, call, route)
                                             : after_probed_failure(history, result, call, route);

@@ -1,6 +1,5 @@
 // Decides what a call does after an attempt has failed or got a response. Every resend of a call is decided
-// here; only a hedge, which starts beside a running attempt, is not (hedge.h). Pure: the caller owns the
-// attempts and the timer.
+// here. Pure: the caller owns the attempts and the timer.
 //
 //   the attempt                           is resent                                  costs retry budget
 //   got no connection                     until `hold` is over                       no
@@ -13,7 +12,7 @@
 //
 // Invariants:
 //   * a request that is not retryable is never resent after Delivery::kMaybeExecuted
-//   * a request is never resent without its whole body, beside an active attempt, or after its response began
+//   * a request is never resent without its whole body, or after its response began
 //   * a late request is never resent
 //   * a request that may have been executed is resent at most twice without cost to the budget
 //   * only a resend for ResendReason::kRouteRetry is charged to the budget
@@ -35,7 +34,6 @@ struct Step {
     enum class Action : std::uint8_t {
         kAccept,      // deliver the response
         kResend,      // discard it, and try again
-        kAwaitOther,  // the hedge's other attempt decides
         kAwaitProbe,  // ask again with Probe's result
         kFail,        // discard any response
     };
@@ -51,7 +49,7 @@ struct Step {
 
 // Remembers a call's attempts. The caller counts `attempts` and `delivered`, and record() keeps the rest.
 struct CallHistory {
-    std::uint32_t attempts = 0;     // started, including hedges
+    std::uint32_t attempts = 0;     // started
     std::uint32_t delivered = 0;    // may have been executed
     std::uint32_t unconnected = 0;  // got no connection
     std::uint32_t misdirected = 0;  // refused by another service
@@ -74,7 +72,6 @@ struct CallSituation {
     bool body_replayable = true;          // also true without a body
     bool tied = false;                    // needs its connection's login
     bool response_begun = false;          // a head was accepted
-    bool other_attempt_active = false;    // during a hedge
     bool hold_over = false;               // may await no endpoint
     bool late = false;                    // its client has timed out
     std::optional<Duration> time_left{};  // nullopt = no deadline

@@ -2,8 +2,7 @@
 // routes. Without it, three attempts each treble the load on an upstream at the moment it can bear it least;
 // with a ratio of 0.2 an outage of every endpoint costs the upstream 1.2 times the incoming load, whatever
 // the attempts limit. After linkerd's and Finagle's retry budget; a sliding window here instead of their
-// expiring deposits, so that the bound can be written down and checked. Hedges are extra attempts and are
-// counted by the same budget.
+// expiring deposits, so that the bound can be written down and checked.
 //
 // Guarantees, for any arrivals. An extra attempt is granted at t only if one of these holds, itself included:
 //   ratio   granted in (t - 1 s, t]  <=  ratio * requests in (t - 1 s, t]

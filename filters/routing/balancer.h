@@ -106,12 +106,6 @@ double least_request_cost(const EndpointLoad& endpoint, const EndpointLoad& othe
 inline constexpr Duration kEwmaDecay = std::chrono::seconds(10);
 double ewma_update(double old_us, double sample_us, Duration dt);
 
-// Updates the average for an attempt that was canceled after elapsed_us because a hedge won. Its latency is
-// only known to be longer. The average doubles, up to kOvertakenMax times elapsed_us, and never falls.
-// Otherwise an endpoint that loses every hedge would look idle and as fast as the hedge delay.
-inline constexpr double kOvertakenMax = 16;
-double ewma_overtaken(double old_us, double elapsed_us);
-
 // Bounds
 // ----------------------------------------------------------------------------------------------
 

@@ -95,11 +95,9 @@ def requests_at(sidecar, port):
     return endpoint_of(sidecar, port)["requests"]
 
 
-@pytest.mark.parametrize("hedged", [False, True], ids=["retry", "retry and hedge"])
-def test_kill_9_of_one_of_three(hedged):
-    hedge = {"hedge": {"after": "p95", "fallback": "500ms"}} if hedged else {}
+def test_kill_9_of_one_of_three():
     with ledgers() as group:
-        body = (route(cluster="app", retry={"budget": {"ratio": 0.2, "min_per_second": 50}}, **hedge)
+        body = (route(cluster="app", retry={"budget": {"ratio": 0.2, "min_per_second": 50}})
                 + cluster("app", *[one.port for one in group], health=HEALTH,
                           outlier={"consecutive_failures": 5, "ejection": "300ms"}))
         with Sidecar(body, workers=2) as sidecar:

@@ -32,8 +32,6 @@ def echo(exchange):
     if exchange.request.one("expect"):
         exchange.send(b"HTTP/1.1 100 Continue\r\n\r\n")
     body = exchange.read_body()
-    if exchange.request.target == b"/slow":
-        clock.sleep(0.3)
     exchange.reply(body=body, fields=[(b"Content-Type", b"application/json")])
 
 
@@ -124,7 +122,6 @@ WAYS = {
             {"routed": {"idempotency": {"store": "keys"}}, "more": STORE}),
     "batch": (b"1", post, {"routed": {"batch": BATCH}}),
     "pipelined": (b"", lambda _: request_bytes(), {"channel": {"mode": "pipelined"}}),
-    "hedged": (b"", lambda _: request_bytes("/slow"), {"routed": {"hedge": {"after": "1ms"}}}),
     "panic": (b"x", post, {"panic_percent": 100}),
     "header_rule": (b"x", post, {"routed": {"headers": {"request": {"set": {FIELD: "mail"}}}}}),
     "own_name": (b"x", lambda body: post(body, (FIELD, "shop")), {}),
@@ -140,7 +137,7 @@ def test_a_refused_request_goes_elsewhere_and_the_endpoint_stays_out(fleet, way)
             assert (response.status, response.body == body, response.interim) == (200, True, [])
         assert refusals(shop) == 1
         assert endpoints(shop)[fleet.mail.port]["reason"] == REASON
-        assert way == "hedged" or len(fleet.ledger_app.heads) == 4
+        assert len(fleet.ledger_app.heads) == 4
 
 
 def test_a_client_that_expects_100_continue_gets_only_the_one_of_the_ledger(fleet):
@@ -229,13 +226,6 @@ def test_a_health_check_finds_another_service_whatever_status_it_expects(fleet):
         wait_until(lambda: endpoints(shop)[fleet.mail.port].get("reason") == REASON, what="the check")
         wait_until(lambda: endpoints(shop)[fleet.ledger.port]["state"] == "healthy", what="the other check")
         assert [send(shop, post(b"x")).status for _ in range(2)] == [200, 200] and refusals(shop) == 0
-
-
-def test_a_mirrored_copy_names_the_service(fleet):
-    with app() as own, fleet.shop(fleet.mail.port, more=cluster("own", own.port),
-                                  routed={"cluster": "own", "mirror": {"cluster": "ledger"}}) as shop:
-        assert send(shop, post(b"x")).status == 200
-        wait_until(lambda: endpoints(shop)[fleet.mail.port].get("reason") == REASON, what="the refusal")
 
 
 @pytest.mark.slow

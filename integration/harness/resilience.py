@@ -1,4 +1,4 @@
-"""Helpers for the tests of retries, hedging, health checks and limits: faulty upstreams and idle checks.
+"""Helpers for the tests of retries, health checks and limits: faulty upstreams and idle checks.
 
 `Turns` chooses a script by the order in which attempts arrive at any endpoint. A test can thus reset the
 first attempt and serve the second, whatever the balancer picks.

@@ -174,12 +174,10 @@ def test_a_success_without_a_mark_raises_an_alert_and_is_not_executed_again(serv
 
 @pytest.mark.needs("curl")
 @pytest.mark.parametrize("idempotency", [None, {"store": "db"}, FENCE], ids=["plain", "reject", "fence"])
-def test_no_upstream_gets_a_clients_claim_and_a_mirror_gets_none(postgres, serve, idempotency):
+def test_no_upstream_gets_a_clients_claim(postgres, serve, idempotency):
     fenced = idempotency is FENCE
-    with ScriptedUpstream(books(postgres, status(201)) if fenced else status(201)) as upstream, \
-         ScriptedUpstream() as shadow:
-        sidecar = serve(upstream.port, cluster("shadow", shadow.port), idempotency,
-                        mirror={"cluster": "shadow"})
+    with ScriptedUpstream(books(postgres, status(201)) if fenced else status(201)) as upstream:
+        sidecar = serve(upstream.port, "", idempotency)
         with sidecar.client() as client:
             for fields in (FORGED, [("Connection", "Outrider-Claim")]):
                 head = request_bytes(method="POST", fields=[*fields, ("Idempotency-Key", fresh_key()),
@@ -189,9 +187,7 @@ def test_no_upstream_gets_a_clients_claim_and_a_mirror_gets_none(postgres, serve
         options = [f"-H{name}: {value}" for name, value in [*FORGED, ("Idempotency-Key", fresh_key())]]
         subprocess.run(["curl", "-fsS", "--noproxy", "*", "--http2-prior-knowledge", "-d", "x", *options,
                         f"http://127.0.0.1:{sidecar.port}/"], check=True, stdout=subprocess.DEVNULL)
-        assert shadow.wait_for(lambda: len(shadow.requests) == 3)
         assert [len(claims_of(request)) for request in upstream.requests] == [int(fenced)] * 3
-        assert [claims_of(request) for request in shadow.requests] == [[]] * 3
 
 
 def test_a_batch_carries_no_claim(serve):

@@ -13,7 +13,7 @@ from harness.keyed import (KINDS, KeyedSubject, StoreKind, assert_replay, digest
                            key_path, look, post, post_bytes, posted, problem_of, state_of, store_page,
                            waiting)
 from harness.resilience import (GENEROUS_RETRY, Gate, Turns, closes, echo, endpoints, flags_of, heads,
-                                line_of, ports, resets, status, wait_until_idle)
+                                line_of, resets, status, wait_until_idle)
 from harness.sidecar import wait_until
 from harness.upstream import ScriptedUpstream
 from harness.wire import RawClient
@@ -561,7 +561,7 @@ def test_header_rules_are_those_of_the_replay(subject):
         assert (again.body, again.one("idempotent-replayed")) == (first.body, b"true")
 
 
-# ---- retries and hedges ------------------------------------------------------------------------------------
+# ---- retries -----------------------------------------------------------------------------------------------
 
 
 @pytest.mark.parametrize("keyed", [True, False], ids=["with a key", "without a key"])
@@ -604,31 +604,6 @@ def test_retries_that_are_spent_leave_the_outcome_unknown(subject):
         assert (post(sidecar, key).status, heads(app)) == (502, 3)
         problem_of(post(sidecar, key), 409, "unknown")
         assert heads(app) == 3
-
-
-@pytest.mark.parametrize("keyed", [True, False], ids=["with a key", "without a key"])
-def test_a_slow_request_is_hedged_only_under_a_key(subject, keyed):
-    gate = Gate(numbered())
-    turns = Turns(gate, echo)
-    with endpoints(turns, turns) as group:
-        sidecar = subject.serve(*ports(group), upstream_deduplicates=True, hedge={"after": "10ms"},
-                                retry={**GENEROUS_RETRY})
-        key = fresh_key() if keyed else None
-        with posted(sidecar, key) as client:
-            wait_until(lambda: gate.waiting == 1)
-            if keyed:
-                first = client.response()
-                assert (first.body, turns.count()) == (b"amount=1", 2)
-                gate.open()
-            else:
-                for number in range(20):  # a timer of 10 ms would be over meanwhile
-                    assert post(sidecar).status == 200
-                    assert turns.count() == number + 2
-                gate.open()
-                assert client.response().body == b"execution 1"
-        assert subject.counted("outrider_hedges_total") == (1 if keyed else 0)
-        if keyed:
-            assert_replay(post(sidecar, key), first)
 
 
 # ---- reporting ---------------------------------------------------------------------------------------------

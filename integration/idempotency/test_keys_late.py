@@ -242,9 +242,8 @@ def test_a_late_refusal_of_the_stream_releases_the_key(serve):
 
 @pytest.mark.parametrize("keys", [
     {"retry": {**GENEROUS_RETRY, "attempts": 2, "per_try_timeout": "300ms"}},
-    {"retry": {**GENEROUS_RETRY, "attempts": 2}, "cluster_keys": {"read_timeout": "300ms"}},
-    {"retry": {**GENEROUS_RETRY, "on": ["reset"]}, "hedge": {"after": "100ms"}, "timeout": "1s"}],
-    ids=["per_try_timeout", "read_timeout", "hedge"])
+    {"retry": {**GENEROUS_RETRY, "attempts": 2}, "cluster_keys": {"read_timeout": "300ms"}}],
+    ids=["per_try_timeout", "read_timeout"])
 def test_the_second_attempt_may_be_the_late_one(serve, keys):
     with endpoints(Turns(silent, gate := Gate(BOOKS))) as (app,):
         sidecar = serve(app.port, upstream_deduplicates=True, **keys)
@@ -329,16 +328,6 @@ def test_a_late_attempt_gives_way_at_max_requests(serve):
         wait_until(lambda: heads(app) == 1)
         assert sidecar.get().status == 200
         problem_of(post(sidecar, key), 409, "unknown")
-
-
-def test_a_late_attempt_does_not_give_way_to_a_hedge(serve):
-    with endpoints(Turns(gate := Gate(BOOKS), silent)) as (app,):
-        sidecar = serve(app.port, hedge={"after": "1ms"}, cluster_keys={"limits": {"max_requests": 2}})
-        key = time_out(sidecar)
-        wait_until(lambda: gate.waiting == 1)
-        assert sidecar.get(fields=HASTY).status == 504
-        gate.open()
-        assert_stored(sidecar, key)
 
 
 def test_late_attempts_take_at_most_three_quarters_of_the_budget():

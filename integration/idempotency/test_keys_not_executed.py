@@ -6,7 +6,7 @@ import pytest
 from harness.clock import DEADLINE
 from harness.keyed import (KINDS, KeyedSubject, StoreKind, assert_replay, fresh_key, post, posted, problem_of,
                            state_of, waiting)
-from harness.resilience import GENEROUS_RETRY, Gate, Turns, endpoints, heads, ports, resets, silent, status
+from harness.resilience import GENEROUS_RETRY, Gate, Turns, endpoints, heads, resets, status
 from harness.sidecar import wait_until
 
 LATER = [(b"Retry-After", b"0")]
@@ -91,16 +91,6 @@ def test_no_status_releases_a_key_after_an_attempt_that_may_have_been_executed(s
     with endpoints(Turns(earlier, status(429))) as (app,):
         sidecar, key = subject.serve(app.port, upstream_deduplicates=True, retry=GENEROUS_RETRY), fresh_key()
         assert (post(sidecar, key).status, heads(app), state_of(sidecar, key)) == (429, 2, state)
-
-
-def test_the_refusal_of_a_hedge_releases_nothing(subject):
-    turns = Turns(silent, status(429))
-    with endpoints(turns, turns) as group:
-        sidecar = subject.serve(*ports(group), upstream_deduplicates=True, retry=GENEROUS_RETRY,
-                                hedge={"after": "10ms"})
-        key = fresh_key()
-        assert post(sidecar, key).status == 429
-        problem_of(post(sidecar, key), 409, "unknown")
 
 
 def test_a_rejection_after_an_attempt_that_may_have_been_executed_binds_all_credentials(subject):

@@ -29,10 +29,10 @@ def test_a_key_alone_allows_no_retry(subject, first, code):
         assert (post(sidecar, fresh_key()).status, heads(app)) == (code, 1)
 
 
-def test_a_slow_payment_is_neither_hedged_nor_cut_by_per_try_timeout(subject):
+def test_a_slow_payment_is_not_cut_by_per_try_timeout(subject):
     gate = Gate(BOOKS)
     with endpoints(gate, gate) as group:
-        sidecar = subject.serve(*ports(group), idempotency=KEYS, hedge={"after": "10ms"}, more=STORE,
+        sidecar = subject.serve(*ports(group), idempotency=KEYS, more=STORE,
                                 retry={**GENEROUS_RETRY, "per_try_timeout": "50ms"})
         with posted(sidecar, fresh_key()) as client:
             wait_until(lambda: gate.waiting == 1)
@@ -52,16 +52,14 @@ def test_upstream_deduplicates_needs_no_store_but_a_key_that_is_passed_on(subjec
         assert (post(sidecar, key).status, heads(app)) == (201 if attempts == 2 else 502, attempts)
 
 
-@pytest.mark.parametrize("repeats", [
-    {"retry": {**GENEROUS_RETRY, "attempts": 10, "per_try_timeout": "500ms"}},
-    {"retry": GENEROUS_RETRY, "hedge": {"after": "10ms"}}], ids=["retry", "hedge"])
-def test_a_callers_sidecar_repeats_a_post_against_the_services_sidecar(subject, repeats):
+def test_a_callers_sidecar_repeats_a_post_against_the_services_sidecar(subject):
     """The service's sidecar trusts the caller's deadline, so it must not end with the first attempt."""
     gate = Gate(BOOKS)
     keyed = route(cluster="app", idempotency=KEYS) + STORE
     with (endpoints(gate) as (app,),
           Sidecar(keyed + cluster("app", app.port), inbound={"trust_forwarded": True}) as service):
-        caller = subject.serve(service.port, upstream_deduplicates=True, more=STORE, **repeats)
+        caller = subject.serve(service.port, upstream_deduplicates=True, more=STORE,
+                               retry={**GENEROUS_RETRY, "attempts": 10, "per_try_timeout": "500ms"})
         with posted(caller, fresh_key()) as client:
             wait_until(lambda: gate.waiting == 1 and waiting(service) >= 1)
             gate.open()

@@ -38,8 +38,7 @@ BODY = (route("pay", match={"host": "pay.example",
               cluster="app") + route("gone", match={"path": "/gone"}, respond={"status": 410, "body": "gone"})
         + route("moved", match={"path_prefix": "/old"}, redirect={"prefix": "/new"})
         + route("split", match={"path_prefix": "/split"},
-                clusters=[{"name": "app", "weight": 9}, {"name": "dead", "weight": 0}],
-                mirror={"cluster": "dead", "percent": 0})
+                clusters=[{"name": "app", "weight": 9}, {"name": "dead", "weight": 0}])
         + route("all", cluster="app",
                 headers={"request": {"set": {"X-A": "b", "Authorization": "Bearer hunter2-set"},
                                      "add": {"X-Api-Key": "hunter2-add"}}}))

@@ -134,14 +134,6 @@ def test_two_spellings_are_not_collapsed(serve, upstream):
         assert (first.response().body, second.response().body) == (b"/a//b", b"/a/b")
 
 
-def test_a_mirror_gets_the_same_spelling(serve, upstream):
-    with app() as shadow:
-        sidecar = serve(DENY + route(cluster="app", mirror={"cluster": "shadow"}),
-                        cluster("app", upstream.port) + cluster("shadow", shadow.port))
-        assert sidecar.get("/a%2fb//c").status == 200
-        assert wait_until(lambda: shadow.heads)[0].target == b"/a%2fb//c"
-
-
 # ---- forwarding fields -------------------------------------------------------------------------------------
 
 ADDRESSES = ["X-Real-IP", "Forwarded", "True-Client-IP", "Client-IP", "X-Client-IP", "CF-Connecting-IP",

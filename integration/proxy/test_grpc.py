@@ -95,13 +95,6 @@ def test_retries_need_a_key_or_a_safe_route_and_trailers_only(subject, safe, key
         assert (got.code, len(server.calls), got.messages == [b"same"]) == (code, calls, code == 0)
 
 
-def test_a_hedge_wins_and_the_loser_is_cancelled(subject):
-    with GrpcServer(slow := Hangs(), echo) as server:
-        assert call(subject.serve(server.port, safe=True, retry=GENEROUS_RETRY, hedge={"after": "200ms"}))[
-            :2] == (0, [b"x"])
-        assert slow.ended.wait(DEADLINE)
-
-
 def test_a_cancel_reaches_the_server(subject):
     with GrpcServer(slow := Hangs(b"first")) as server, channel(subject.serve(server.port).port) as through:
         next(stream := begin(through))

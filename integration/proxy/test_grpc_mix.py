@@ -78,10 +78,10 @@ def test_no_call_takes_effect_twice():
         def settings():
             name = rng.choice("ab")
             return (route("safe", match={"path_prefix": "/safe"}, cluster=name, safe=True,
-                          retry=GENEROUS_RETRY, hedge={"after": "5ms"}, mirror={"cluster": "shadow"})
+                          retry=GENEROUS_RETRY)
                     + route("plain", match={"path_prefix": "/plain"}, cluster=name, retry=GENEROUS_RETRY)
                     + route(cluster=name, idempotency={"store": "keys"})
-                    + store.table() + cluster("shadow", narrow.port)
+                    + store.table()
                     + cluster(name, *rng.sample([wide.port, narrow.port], rng.randint(1, 2)),
                               idle_timeout=rng.choice(["2ms", "1m"]),
                               connect_timeout="20s", limits={"max_connections": rng.choice([0, 0, 2, 4])}))

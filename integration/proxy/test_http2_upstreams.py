@@ -11,7 +11,7 @@ from harness.http2_upstream import (CANCEL, INTERNAL_ERROR, MAX_CONCURRENT_STREA
 from harness.keyed import fresh_key
 from harness.resilience import (GENEROUS_RETRY, Gate, Subject, Turns, Waiting, cluster_of, endpoint_of,
                                 wait_for_state, wait_until_idle)
-from harness.sidecar import Load, Sidecar, app, cluster, request_bytes, route, wait_until
+from harness.sidecar import Load, Sidecar, cluster, request_bytes, route, wait_until
 from harness.upstream import ScriptedUpstream
 from harness.wire import Truncated, chunked
 
@@ -257,14 +257,6 @@ def test_a_request_ends_on_a_connection_that_goaway_or_a_reload_retired(serve):
         wait_until(lambda: all(one.closed for one in upstream.connections))
 
 
-def test_losers_of_hedges_are_reset(serve):
-    with Http2Upstream(Turns(silent, Stream.reply)) as upstream:
-        # Both attempts of a keep-alive client take one connection, so they arrive in order.
-        with serve(upstream, safe=True, retry=GENEROUS_RETRY, hedge={"after": "20ms"}).client() as client:
-            assert client.request(request_bytes(method="POST", body=b"payment")).status == 200
-            wait_until(lambda: upstream.streams[0].reset_with == CANCEL)
-
-
 def test_many_resets_neither_end_a_long_request_at_the_next_sidecar_nor_block_the_cluster(serve):
     with Http2Upstream(silent) as upstream, \
          Sidecar(route(cluster="app") + cluster("app", upstream.port, protocol="http2")) as far:
@@ -316,16 +308,6 @@ def test_a_client_that_does_not_read_stops_only_its_own_stream(serve):
 def test_an_upstream_without_any_stream_gets_a_bounded_number_of_connections(serve):
     with Http2Upstream(settings={MAX_CONCURRENT_STREAMS: 0}) as upstream:
         assert (serve(upstream).get().status, len(upstream.connections), upstream.streams) == (502, 5, [])
-
-
-def test_a_mirror_speaks_the_protocol_of_its_own_cluster(subject):
-    with app() as main, Http2Upstream() as shadow:
-        sidecar = subject.serve(main.port, mirror={"cluster": "shadow"},
-                                more=cluster("shadow", shadow.port, protocol="http2"))
-        assert post(sidecar).body == b"payment"
-        wait_until(lambda: subject.counted("outrider_upstream_attempts_total", cluster="shadow",
-                                           outcome="success") == 1)
-        assert shadow.streams[0].body == b"payment"
 
 
 def test_health_checks_speak_http2(serve):

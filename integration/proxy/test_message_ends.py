@@ -123,19 +123,16 @@ def test_a_body_where_none_may_be_comes_late(method, head):
         assert len(upstream.heads) == 2, "others are"
 
 
-@pytest.mark.parametrize("mirrored", [False, True])
 @pytest.mark.parametrize("method", ["GET", "HEAD", "DELETE", "OPTIONS"])
-def test_an_upstream_that_knows_no_body_of_this_method(method, mirrored):
+def test_an_upstream_that_knows_no_body_of_this_method(method):
     """It takes the body for the next request. Its response to that reaches no client."""
     def serve(sock, heads):
         for _, target in heads_of(sock, heads):
             sock.sendall(response(target) if heads[-1][:4] != b"HEAD" else b"HTTP/1.1 200 OK\r\n\r\n")
 
     smuggled = b"GET /smuggled HTTP/1.1\r\nHost: test\r\n\r\n"
-    with Upstream(serve) as upstream, Upstream(serve) as other:
-        keys = {"mirror": {"cluster": "app"}} if mirrored else {}
-        body = route(cluster="other" if mirrored else "app", **keys) + cluster("app", upstream.port)
-        with Sidecar(body + (cluster("other", other.port) if mirrored else "")) as sidecar, \
+    with Upstream(serve) as upstream:
+        with Sidecar(route(cluster="app") + cluster("app", upstream.port)) as sidecar, \
              RawClient(sidecar.port) as client:
             client.request(request_bytes("/first", method=method, body=smuggled))
             for number in range(3):

@@ -11,7 +11,7 @@ from harness.http2_upstream import Http2Upstream
 from harness.pki import WEB, TlsSidecar, TlsUpstream
 from harness.resilience import (Turns, Waiting, closes, cluster_of, echo, endpoint_of, status, wait_for_state,
                                 wait_until_idle)
-from harness.sidecar import Sidecar, ask, cluster, namespace_or_skip, request_bytes, route, wait_until
+from harness.sidecar import ask, cluster, namespace_or_skip, request_bytes, route, wait_until
 from harness.upstream import ScriptedUpstream
 
 PATIENT = {"hold": "60s"}
@@ -126,20 +126,6 @@ def test_shared_connections_close_after_a_refusal_too(protocol):
         wait_until(lambda: endpoint_of(sidecar, port_of_app.port)["connections"] == 0)
 
 
-@pytest.mark.needs("socat")
-def test_a_shadow_that_refuses_loses_its_idle_connections():
-    with ScriptedUpstream() as app, ScriptedUpstream() as shadow, Forwarder(shadow.port) as port:
-        body = route(cluster="app", mirror={"cluster": "shadow"}) + cluster("app", app.port)
-        with Sidecar(body + cluster("shadow", port.port, idle_timeout="1h")) as sidecar, \
-                sidecar.client() as client:
-            assert ask(client).status == 200
-            assert shadow.wait_for(lambda: shadow.requests)
-            port.signal(signal.SIGTERM)
-            port.wait()
-            assert sidecar.get().status == 200
-            assert shadow.connections[0].closed_by_proxy.wait(DEADLINE)
-
-
 # ---- port forwarders ---------------------------------------------------------------------------------------
 
 
@@ -219,16 +205,6 @@ def test_localhost_reaches_an_application_on_ipv6(protocol):
                         **keys) as sidecar:
         assert [sidecar.get().status, sidecar.get(method="POST", body=b"x").status] == [200, 200]
         assert [one["state"] for one in cluster_of(sidecar)["endpoints"]] == ["healthy"]
-
-
-@pytest.mark.needs("socat")
-@pytest.mark.parametrize("ipv6", [False, True])
-def test_a_mirror_on_localhost_gets_what_was_written_before_it_connected(ipv6):
-    with ScriptedUpstream() as app, ScriptedUpstream() as shadow, Forwarder(shadow.port, ipv6=ipv6) as port:
-        body = route(cluster="app", mirror={"cluster": "shadow"}) + cluster("app", app.port)
-        with Sidecar(body + cluster("shadow", f"localhost:{port.port}")) as sidecar:
-            assert sidecar.get(method="POST", body=b"x" * 5000).status == 200
-            assert shadow.wait_for(lambda: shadow.requests) and shadow.requests[0].body == b"x" * 5000
 
 
 @pytest.mark.needs("socat")

@@ -135,21 +135,18 @@ def test_a_restart_from_beginning_to_end(keep, app, send, mode):
 
 
 def test_event_streams_and_tunnels_end(keep, app, send):
-    shadow = keep(Application())
-    sidecar = keep(Sidecar(route(cluster="app", mirror={"cluster": "shadow"}) + cluster("app", app.port)
-                           + cluster("shadow", shadow.port), workers=2))
+    sidecar = keep(Sidecar(route(cluster="app") + cluster("app", app.port), workers=2))
     events, result = send(sidecar, "/events"), send(sidecar, "/events", method="POST", body=b"")
     tunnel = send(sidecar, "/tunnel", fields=[("Connection", "Upgrade"), ("Upgrade", "echo")])
     assert tunnel.wire.response_head().status == 101
     app.wait_for_request("/events", 2)
-    shadow.wait_for_request("/events", 2)
-    pause = keep(Pause(sidecar, "--cluster", "app", "--cluster", "shadow", "--timeout", "8s"))
+    pause = keep(Pause(sidecar, "--cluster", "app", "--timeout", "8s"))
     assert events.response().body == b"data: 1\n\n", "a complete response makes an EventSource reconnect"
     tunnel.assert_closed()
     with pytest.raises(Truncated):
         result.response(b"POST")
     assert pause.command_started()
-    assert all_closed(app) and all_closed(shadow)
+    assert all_closed(app)
     pause.finish()
 
 

@@ -114,9 +114,8 @@ def test_other_clusters_and_added_ones_do_not_count():
     with app() as upstream:
         # The name makes a cluster foreign, although it leads to a closed port of this machine.
         body = (route("other", match={"path": "/other"}, cluster="other")
-                + route(clusters=[{"name": "app", "weight": 1}, {"name": "idle", "weight": 0}],
-                        mirror={"cluster": "copy"})
-                + cluster("app", upstream.port) + cluster("copy", free_port()) + cluster("idle", free_port())
+                + route(clusters=[{"name": "app", "weight": 1}, {"name": "idle", "weight": 0}])
+                + cluster("app", upstream.port) + cluster("idle", free_port())
                 + cluster("other", discover=f"dns:other.localhost:{free_port()}", health={}))
         with Sidecar(body) as sidecar:
             assert reason(sidecar) == ""

@@ -45,7 +45,6 @@ def is_left_alone(app):
 RATE = {"rate_limit": {"rate": 1000}}
 POLICIES = {
     "retry": {"retry": {**GENEROUS_RETRY, "attempts": 3}},
-    "hedge": {"hedge": {"after": "20s"}},
     "concurrency": {"concurrency": {"min": 1, "max": 100}},
     "fault": {"fault": {"percent": 0, "abort": 500}},
     "rate_limit": RATE,

@@ -192,17 +192,6 @@ def test_the_connection_of_a_request_that_outlives_its_client_closes_after_the_r
             assert pay(client, "orphan").one("idempotent-replayed") == b"true"
 
 
-def test_mirrored_requests_of_two_clients_share_no_connection(serve):
-    with endpoints(numbered, numbered) as (app, shadow):
-        sidecar = serve(app.port, mirror={"cluster": "shadow"}, more=cluster("shadow", shadow.port))
-        with sidecar.client() as first, sidecar.client() as second:
-            ask(first)
-            wait_until(lambda: cluster_of(sidecar, "shadow")["endpoints"][0]["idle"] == 1)
-            ask(second)
-            assert shadow.wait_for(lambda: len(shadow.connections) == 2)
-        assert shadow.wait_for(lambda: open_connections(shadow) == [])
-
-
 # ---- NTLM and Negotiate ------------------------------------------------------------------------------------
 
 
@@ -230,23 +219,18 @@ def test_a_login_stays_with_one_of_several_weighted_clusters():
             assert {ask(alice).body for _ in range(20)} == {b"alice"}
 
 
-def test_tied_requests_are_neither_collapsed_nor_hedged(serve):
+def test_tied_requests_are_not_collapsed(serve):
     gate = Gate(with_login)
     with endpoints(lambda e: (gate if e.request.target == b"/me" else with_login)(e)) as (app,):
-        sidecar = serve(app.port, match={"path_prefix": "/"}, collapse={}, hedge={"after": "1ms"})
+        sidecar = serve(app.port, match={"path_prefix": "/"}, collapse={})
         with sidecar.client() as alice, sidecar.client() as bob:
             log_in(alice)
             log_in(bob, "bob")
             for client in (alice, bob):
                 client.send(request_bytes("/me"))
-            wait_until(lambda: gate.waiting >= 2)
-            # The hedge of this later request shows that the time for a hedge has passed.
-            with sidecar.client() as stranger:
-                stranger.send(request_bytes("/me"))
-                wait_until(lambda: gate.waiting >= 4)
-                gate.open()
-                assert [one.response().body for one in (alice, bob, stranger)] == [b"alice", b"bob", b""]
-        assert gate.waiting == 4
+            wait_until(lambda: gate.waiting == 2)
+            gate.open()
+            assert [one.response().body for one in (alice, bob)] == [b"alice", b"bob"]
 
 
 def test_tied_requests_are_not_batched(serve):

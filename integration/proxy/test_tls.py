@@ -271,15 +271,6 @@ def test_a_tunnel_passes_two_sidecars_and_each_direction_ends_by_itself(server, 
         assert client.wire.rest() == data[::-1]
 
 
-def test_a_mirror_writes_before_its_handshake_has_ended(server, rng):
-    with TlsUpstream() as shadow, \
-         TlsSidecar(route(cluster="app", mirror={"cluster": "shadow"}) + cluster("app", server.upstream.port)
-                    + cluster("shadow", shadow.port, tls="mutual"), WEB, "off") as sidecar:
-        body = rng.randbytes(300_000)
-        assert sidecar.get(method="POST", body=body).body == body
-        assert wait_until(lambda: shadow.requests)[0].body == body
-
-
 # ---- renewal and expiry ------------------------------------------------------------------------------------
 
 

@@ -96,17 +96,6 @@ def test_a_retry(serve, collector):
                "each upstream has its own attempt as the parent"
 
 
-def test_a_hedge(serve, collector):
-    turns = Turns(silent, echo)
-    with endpoints(turns, turns) as group:
-        assert serve(*ports(group), hedge={"after": "50ms"},
-                     retry={"attempts": 1, "budget": GENEROUS_RETRY["budget"]}).get("/hedge").status == 200
-        request, (first, second) = collector.of("/hedge")
-        assert [first["outrider.outcome"], second["outrider.outcome"]] == ["discarded", "success"]
-        assert not first.failed, "it was only slower"
-        assert request.begin <= first.begin < second.begin < first.end
-
-
 def test_an_idempotent_replay(serve, collector):
     store = toml_table("[store.keys]", {"kind": "memory"})
     with endpoints(echo) as (upstream,):

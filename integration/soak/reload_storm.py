@@ -56,14 +56,9 @@ def policies(rng, path):
     maybe(0.4, "retry", {"attempts": rng.choice([2, 3]), "backoff": {"base": "1ms", "max": "20ms"},
                          "budget": {"ratio": 1.0, "min_per_second": 1000},
                          "per_try_timeout": rng.choice(["0s", "150ms", "300ms"])})
-    maybe(0.4, "hedge", {"after": rng.choice(["5ms", "50ms", "p90"]),
-                         **({"fallback": "20ms"} if rng.random() < 0.5 else {})})
-    if keys.get("hedge", {}).get("after") != "p90":
-        keys.get("hedge", {}).pop("fallback", None)
     maybe(0.4, "concurrency", {"min": 1, "max": rng.choice([4, 64])})
     maybe(0.3, "rate_limit", {"rate": rng.choice([50, 100_000])})
     maybe(0.2, "fault", {"percent": 20, "delay": rng.choice(["1ms", "60ms"])})
-    maybe(0.2, "mirror", {"cluster": rng.choice(CLUSTERS), "percent": 30})
     if path == "/same":
         maybe(0.7, "collapse", {"vary": rng.choice([[], ["Accept"]])})
     if path == "/orders":

@@ -161,20 +161,6 @@ void add_policies(Json& entry, const RouteEntry& route) {
             {"retries", total(workers, [](const PolicyMetrics& c) { return c.retries; })},
             {"budget_exhausted", total(workers, [](const PolicyMetrics& c) { return c.budget_exhausted; })}};
     }
-    if (route.hedge) {
-        Json hedge = {{"after", config::to_string(*s.hedge)},
-                      {"hedges", total(workers, [](const PolicyMetrics& c) { return c.hedges; })},
-                      {"won", total(workers, [](const PolicyMetrics& c) { return c.hedges_won; })}};
-        std::int64_t wait = 0;
-        bool fallback = false;
-        for (std::size_t w = 0; w < route.hedge->wait_us.size(); ++w) {
-            wait = std::max(wait, route.hedge->wait_us[w].value());
-            fallback |= route.hedge->fallback[w].value() != 0;
-        }
-        if (wait != 0) hedge["wait_ms"] = static_cast<double>(wait) / 1000;
-        if (fallback) hedge["fallback"] = "too few recent responses for a percentile";
-        entry["hedge"] = hedge;
-    }
     if (route.rate_limiter) {
         const auto count = route.rate_limiter->count();
         entry["rate_limit"] = {
@@ -245,7 +231,6 @@ Json routes_json(const Snapshot& snapshot) {
             } else if (!to.empty()) {
                 entry["clusters"] = to;
             }
-            if (s.mirror) entry["mirror"] = {{"cluster", s.mirror->cluster}, {"percent", s.mirror->percent}};
             entry["timeout"] = to_string(s.timeout);
             add_policies(entry, route);
             entry["requests"] = route.outcomes->read().requests();

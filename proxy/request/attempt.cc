@@ -65,7 +65,7 @@ void Attempt::start(const Ref<WorkerCluster>& cluster, const Ref<Endpoint>& endp
     per_try_timeout_ = per_try_timeout;
     if (per_try_timeout_ != Duration(0)) loop.schedule(*this, per_try_timeout_);
     stream_ = &cluster_->begin(endpoint_, *this, call_.request().head(), options);
-    if (stream_->connected()) call_.attempt_ready(*this);
+    if (stream_->connected()) call_.attempt_ready();
 }
 
 void Attempt::make_late() {
@@ -115,8 +115,7 @@ void Attempt::trace(AttemptOutcome outcome, bool failed) const {
     call_.worker().traces().add(attempt_span(entry, *context.trace));
 }
 
-// The upstream's spans become children of the attempt's span, which tells retries and hedges from the first
-// attempt.
+// The upstream's spans become children of the attempt's span, which tells retries from the first attempt.
 void Attempt::sending() {
     head_sent_ = true;
     if (filters::TraceIds* const ids = call_.request().context.trace) ids->set_parent(span_);
@@ -127,7 +126,7 @@ void Attempt::await_go_ahead() {
     call_.worker().loop().schedule(go_ahead_timer_, kGoAheadWaitMax);
 }
 
-// A hedge may need the copy of a complete body. The client's next bytes may end the call.
+// A retry may need the copy of a complete body. The client's next bytes may end the call.
 void Attempt::go_ahead() {
     const uv::Loop::Event event(call_.worker().loop());
     if (RequestBody& body = call_.request().body; !body.complete()) body.on_go_ahead();
@@ -178,19 +177,19 @@ void Attempt::record_result(int status) {
 }
 
 void Attempt::on_connected() {
-    call_.attempt_ready(*this);
+    call_.attempt_ready();
 }
 void Attempt::on_response_head(http::ResponseHead& head) {
     if (!endpoint_->address.service.empty() && http::is_service_refusal(head)) {
         const std::string_view reason = http::service_refusal_reason(head);
         cluster_->record_misdirection(*endpoint_, reason);
         cancel(AttemptOutcome::kMisdirected, true);
-        return call_.attempt_misdirected(*this, reason);
+        return call_.attempt_misdirected(reason);
     }
     // Any other head shows that no refusal will come.
     if (go_ahead_timer_.scheduled()) call_.worker().loop().schedule(go_ahead_timer_, Duration(0));
     if (head.status == RequestBody::kGoAheadStatus && std::exchange(go_ahead_due_, false)) return;
-    call_.attempt_head(*this, head);
+    call_.attempt_head(head);
 }
 void Attempt::on_response_body(std::span<const std::string_view> slices) {
     call_.sink().on_body(slices, SliceLifetime::kEventEnd);
@@ -199,7 +198,7 @@ bool Attempt::on_early_response_end(std::span<const http::Field> trailers) {
     return call_.attempt_early_end(trailers);
 }
 void Attempt::on_response_end(std::span<const http::Field> trailers) {
-    call_.attempt_end(*this, trailers);
+    call_.attempt_end(trailers);
 }
 void Attempt::on_request_blocked() {
     blocked_ = true;
@@ -222,7 +221,7 @@ void Attempt::on_failed(const http::ClientFailure& failure) {
         // A reload to pooled connections removes the counter.
         const bool counted = cluster_->metrics().pipeline.returned != nullptr;
         end(counted ? AttemptOutcome::kReturned : AttemptOutcome::kCanceled, false);
-        call_.attempt_failed(*this, failure);
+        call_.attempt_failed(failure);
         return;
     }
     const ErrorClass error = classify_error(failure.error);
@@ -241,7 +240,7 @@ void Attempt::on_failed(const http::ClientFailure& failure) {
     if (failure.closed_new_connection) cluster_->probes().start(endpoint_);
     const bool refused = failure.unprocessed && failure.error == http::ClientError::kReset;
     end(refused ? AttemptOutcome::kRefused : error.outcome, !local && !refused);
-    call_.attempt_failed(*this, failure);
+    call_.attempt_failed(failure);
 }
 
 // The call decides whether the attempt of a key's owner ends.
@@ -256,7 +255,7 @@ bool Attempt::on_stalled(const http::ClientFailure& failure) {
     }
     if (at_fault(failure))
         cluster_->record_failure(*endpoint_, classify_error(failure.error).text, loop.wall());
-    call_.attempt_failed(*this, failure);
+    call_.attempt_failed(failure);
     return true;
 }
 
@@ -302,7 +301,7 @@ void Attempt::on_timeout(Instant) {
         failure.error = http::ClientError::kConnectTimeout;
         cluster_->record_connect_timeout(*endpoint_, "no connection within per_try_timeout", wall);
     }
-    call_.attempt_failed(*this, failure);
+    call_.attempt_failed(failure);
 }
 
 }  // namespace outrider::proxy

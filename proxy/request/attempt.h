@@ -30,6 +30,8 @@ class Attempt final : private http::ClientHandler, private LateAttempt, private 
 
     bool active() const { return stream_ != nullptr; }
     bool head_sent() const { return head_sent_; }
+    // True from the request's head until the attempt ends.
+    bool in_flight() const { return active() && head_sent_; }
     http::ClientStream& stream() { return *stream_; }
     const http::ClientStream& stream() const { return *stream_; }
     void pause_response() { stream_->pause_response(); }

@@ -1,17 +1,15 @@
-// A call gets one response, or one failure, from a cluster. It finds an endpoint or waits for one, makes
-// attempts, retries and hedges. It knows no client.
+// A call gets one response, or one failure, from a cluster. It finds an endpoint or waits for one, and
+// makes attempts until one succeeds or no retry is allowed. It knows no client.
 //
 // Invariants:
-//   * a call has one attempt at a time, and two while it hedges; the first head that is accepted decides
-//     which one wins
-//   * a request is sent again only as policy::next_step decides, or as a hedge (policy::hedge_after), and
-//     always with its whole body
+//   * a call has one attempt at a time, and accepts at most one response
+//   * a request is sent again only as policy::next_step decides, and always with its whole body
 //   * a call never forgets an attempt that may have been executed: a "not executed" response clears only its
 //     own attempt
 //   * body bytes in either direction are written at once, or their source is paused
 //   * a timeout does not end a sent attempt of a request that owns a key; the attempt becomes late, and no
 //     further one begins
-//   * when a call ends, it cancels its attempts, leaves the waiting list and releases its concurrency permit
+//   * when a call ends, it cancels its attempt, leaves the waiting list and releases its concurrency permit
 //
 // At level `debug` a call logs each of its decisions with the request's id.
 #pragma once
@@ -31,7 +29,6 @@
 
 namespace outrider::proxy {
 
-class Mirror;
 class WorkerContext;
 
 struct AttemptOptions {
@@ -61,35 +58,34 @@ class Call final : public ResponseSource, private RequestBody::Reader, private W
     const Endpoint* endpoint() const;
     policy::StreamKind stream_kind() const;
     // Each of these may destroy the call.
-    void on_reload() { end_if_caller_removed(winner_ != nullptr); }
+    void on_reload() { end_if_caller_removed(responded_); }
     void on_leader_change(const LeaderChange& change);
     void on_pause_ended();
     // Ends a call whose stream_kind() is not kNone, in the way that makes its client reconnect.
     void end_stream();
     void fail(Failure failure, std::string_view detail = {}, Duration retry_after = {});
 
-    // The call's attempts call these.
-    void attempt_ready(Attempt& attempt);
+    // The call's attempt calls these.
+    void attempt_ready();
     void attempt_drained();
-    void attempt_head(Attempt& attempt, http::ResponseHead& head);
+    void attempt_head(http::ResponseHead& head);
     bool attempt_early_end(std::span<const http::Field> trailers);
-    void attempt_end(Attempt& attempt, std::span<const http::Field> trailers);
+    void attempt_end(std::span<const http::Field> trailers);
     // An attempt that has timed out may still be active.
-    void attempt_failed(Attempt& attempt, const http::ClientFailure& failure);
+    void attempt_failed(const http::ClientFailure& failure);
     // A sidecar of another service has refused the attempt, which has ended.
-    void attempt_misdirected(Attempt& attempt, std::string_view reason);
+    void attempt_misdirected(std::string_view reason);
     WorkerContext& worker() const { return worker_; }
     Request& request() const { return *request_; }
     ResponseSink& sink() const { return sink_; }
 
   private:
-    // Names what the call waits for, apart from an active attempt.
+    // Names what the call waits for while it has no active attempt.
     enum class Phase : std::uint8_t {
         kNone,
         kWaiting,  // on the cluster's waiting list
         kProbing,  // for a probe connection's result
         kBackoff,  // before the next attempt
-        kHedging,  // before the hedged attempt
     };
 
     void leave() override;
@@ -100,10 +96,9 @@ class Call final : public ResponseSource, private RequestBody::Reader, private W
     void on_probe_end(bool refusing) override;
     void on_timeout(Instant now) override;
 
-    void start_mirror();
     void begin_attempt(AttemptOptions options = {});
-    void try_endpoint(Attempt& attempt, const Ref<Endpoint>& endpoint, bool fresh);
-    StreamOptions stream_options(const config::ClusterSettings& cluster) const;
+    void try_endpoint(const Ref<Endpoint>& endpoint, bool fresh);
+    StreamOptions stream_options(bool fresh) const;
     std::optional<Ref<Endpoint>> pinned_endpoint() const {
         return hooks_ ? hooks_->pinned_endpoint() : std::nullopt;
     }
@@ -114,41 +109,31 @@ class Call final : public ResponseSource, private RequestBody::Reader, private W
     bool too_late_after_pause() const;
     std::optional<Failure> forbidden() const;
     bool abort_if_revoked();
-    http::ClientStream& output(Attempt& attempt) const;
+    http::ClientStream& output();
     bool acquire_permit();
     void release_permit();
-    void arm_hedge();
-    void hedge();
     void enter(Phase phase, Duration time);
     void leave_phase();
     bool continue_late(Failure timeout);
     void release_permit_after(Failure failure);
     void leave_worker();
     void cancel(bool failed);
-    void cancel_attempts(bool failed);
-    void accept(Attempt& attempt, int status);
-    void begin_tunnel(Attempt& attempt, http::ResponseHead& head);
+    void accept(int status);
+    void begin_tunnel(http::ResponseHead& head);
 
-    void start_request(http::ClientStream& stream, const Endpoint& endpoint, std::string_view claim,
-                       bool asks_go_ahead = false) const;
-    bool keep_body_for_refusal(Attempt& attempt);
-    void finish_request(Attempt& attempt) const;
+    void write_head(bool asks_go_ahead);
+    bool keep_body_for_refusal();
+    void finish_request();
 
-    Attempt* running();
-    const Attempt* running() const { return const_cast<Call*>(this)->running(); }
-    // Returns the other attempt of a hedge, if that attempt is active.
-    Attempt* rival_of(const Attempt& attempt);
     std::size_t kept_body_max() const;
     Duration per_try_timeout() const;
-    bool can_pipeline(const Attempt& attempt) const;
+    bool can_pipeline() const;
     void not_delivered() { request_->sent = --history_.delivered != 0; }
-    void attempt_refused(Attempt& attempt, Failure why);
-    void resend_or_fail(Attempt& attempt, const http::ClientFailure& failure,
-                        const policy::AttemptResult& result);
-    bool discard_response(Attempt& attempt, const http::ResponseHead& head);
-    policy::Step decide(const Attempt& attempt, const policy::AttemptResult& result,
-                        std::string_view error = {});
-    void log_step(const Attempt& attempt, std::string_view event, const policy::Step& step) const;
+    void attempt_refused(Failure why);
+    void resend_or_fail(const http::ClientFailure& failure, const policy::AttemptResult& result);
+    bool discard_response(const http::ResponseHead& head);
+    policy::Step decide(const policy::AttemptResult& result, std::string_view error = {});
+    void log_step(std::string_view event, const policy::Step& step) const;
     void resend(const policy::Step& step);
     bool end_if_caller_removed(bool response_flows);
 
@@ -174,24 +159,20 @@ class Call final : public ResponseSource, private RequestBody::Reader, private W
     ResponseSink& sink_;
     Ref<WorkerCluster> cluster_;
     Link link_{*this};
-    Attempt first_;
-    std::optional<Attempt> second_;  // the hedged attempt
-    Attempt* winner_ = nullptr;      // whose response the sink gets
-    Attempt* probed_ = nullptr;      // failed; awaits a probe's result
-    http::ClientFailure probed_failure_;
-    Mirror* mirror_ = nullptr;           // until the request is sent
-    Instant first_attempt_at_{};         // start of the first attempt
-    Instant head_at_{};                  // when the winner's head came
-    Instant held_until_{};               // deadline for getting an endpoint
-    std::uint64_t hash_ = 0;             // picks the endpoint
-    filters::ConcurrencyPermit permit_;  // under the route's adaptive limit
+    Attempt attempt_{*this};
+    http::ClientFailure probed_failure_;  // awaits a probe's result
+    Instant head_at_{};                   // when the accepted head came
+    Instant held_until_{};                // deadline for getting an endpoint
+    std::uint64_t hash_ = 0;              // picks the endpoint
+    filters::ConcurrencyPermit permit_;   // under the route's adaptive limit
     policy::CallHistory history_;
     config::Protocol protocol_{};
     std::optional<Failure> no_connection_;  // the last connect failure
     Phase phase_ = Phase::kNone;
     bool was_held_ = false;  // was on the waiting list
     bool was_paused_ = false;
-    bool fresh_ = false;  // next attempt connects afresh
+    bool fresh_ = false;      // next attempt connects afresh
+    bool responded_ = false;  // a head was accepted
     bool tunnel_ = false;
     bool event_stream_ = false;
     bool accepts_upload_ = false;   // by the response's head

@@ -5,7 +5,6 @@
 #include "base/http/service_field.h"
 #include "filters/limits/deadline.h"
 #include "proxy/request/call.h"
-#include "proxy/request/mirror.h"
 #include "proxy/request/worker_context.h"
 #include "proxy/snapshot/routing.h"
 
@@ -44,29 +43,24 @@ std::string_view authority_for(const filters::Context& context, const EndpointAd
 
 // ---- the request ------------------------------------------------------------------------------------------
 
-void Call::attempt_ready(Attempt& attempt) {
-    if (const std::optional<Failure> why = forbidden()) {  // slow connect, or late hedge
-        attempt.cancel(AttemptOutcome::kCanceled, false);
-        if (running() != nullptr) return;
-        leave_phase();
-        fail(*why);
-        return;
-    }
+void Call::attempt_ready() {
+    // Connecting may have taken long.
+    if (const std::optional<Failure> why = forbidden()) return fail(*why);
     if (end_if_caller_removed(false)) return;
     if (!expect(!request_->body.lost(), "an attempt sends the body from its first byte"))
         return fail(Failure::kInternal);
-    attempt.sending();
+    attempt_.sending();
     request_->sent = true;
     ++history_.delivered;
-    start_request(output(attempt), *attempt.endpoint(), request_->claim, keep_body_for_refusal(attempt));
+    write_head(keep_body_for_refusal());
     RequestBody& body = request_->body;
     if (const std::string_view text = body.text(); !text.empty()) {
-        attempt.stream().write_body({&text, 1}, false);
+        attempt_.stream().write_body({&text, 1}, false);
         body.on_text_sent();
-        if (attempt.stream().queued() == 0) attempt_drained();
+        if (attempt_.stream().queued() == 0) attempt_drained();
     }
     if (body.complete()) {
-        finish_request(attempt);
+        finish_request();
     } else {
         body.resume();
     }
@@ -74,11 +68,11 @@ void Call::attempt_ready(Attempt& attempt) {
 
 // Only the first requests of a connection can meet another service, so later ones copy and wait for nothing.
 // Returns true if the body may be too large to keep, so that the attempt must ask for a go-ahead.
-bool Call::keep_body_for_refusal(Attempt& attempt) {
+bool Call::keep_body_for_refusal() {
     // The body of a batch or of a request with a key is kept anyway. The ForwardLayer has its own go-ahead.
     if (request_->no_implicit_retry || request_->route->forwards) return false;
     RequestBody& body = request_->body;
-    const bool may_be_refused = !attempt.endpoint()->address.service.empty() && !attempt.stream().reused();
+    const bool may_be_refused = !attempt_.endpoint()->address.service.empty() && !attempt_.stream().reused();
     // A body that an earlier attempt has left waiting needs a go-ahead on any connection.
     if (!may_be_refused && !body.awaits_go_ahead()) return false;
     body.await_go_ahead();
@@ -86,7 +80,7 @@ bool Call::keep_body_for_refusal(Attempt& attempt) {
     if (body.complete() ||
         (head.framing == http::Framing::kLength && head.content_length <= RequestBody::kBeforeGoAhead))
         return false;
-    attempt.await_go_ahead();
+    attempt_.await_go_ahead();
     return true;
 }
 
@@ -98,52 +92,49 @@ void Call::attempt_drained() {
 
 // The deadline fields state only a total limit, because the upstream ends its whole response at that time.
 // per_try_timeout and the default timeout end earlier, and would cut a stream that makes progress.
-void Call::start_request(http::ClientStream& stream, const Endpoint& endpoint, std::string_view claim,
-                         bool asks_go_ahead) const {
-    const std::string_view service = endpoint.address.service;
+void Call::write_head(bool asks_go_ahead) {
+    const EndpointAddress& address = attempt_.endpoint()->address;
+    const std::string_view service = address.service;
+    const std::string_view claim = request_->claim;
     const filters::Context& context = request_->context;
-    const std::string_view authority = authority_for(context, endpoint.address);
-    stream.start_request(request_->head(), context.target, authority,
-                         context.edits.added.bytes() + claim.size() + service.size() + kOwnFieldsMax,
-                         [&](http::HeadWriter& out) {
-                             for (const http::Field& f : context.edits.added.all())
-                                 out.field(f.name, f.value);
-                             if (hooks_) hooks_->write_fields(out);
-                             if (!claim.empty()) out.field(http::kClaimField, claim);
-                             // The receiver ignores this field unless it follows every Via.
-                             if (!service.empty()) out.field(http::kServiceField, service);
-                             if (asks_go_ahead) out.field(http::kGoAheadField, "?1");
-                             if (context.grpc) out.field("te", "trailers");
-                             if (!context.time_left) return;
-                             const Duration left = *request_->upstream_time_left(worker_.loop().now());
-                             if (context.grpc) out.field("grpc-timeout", grpc::timeout_text(left));
-                             out.text("Outrider-Deadline-Ms: ");
-                             out.number(policy::deadline_header_ms(left));
-                             out.text("\r\n");
-                         });
+    output().start_request(request_->head(), context.target, authority_for(context, address),
+                           context.edits.added.bytes() + claim.size() + service.size() + kOwnFieldsMax,
+                           [&](http::HeadWriter& out) {
+                               for (const http::Field& f : context.edits.added.all())
+                                   out.field(f.name, f.value);
+                               if (hooks_) hooks_->write_fields(out);
+                               if (!claim.empty()) out.field(http::kClaimField, claim);
+                               // The receiver ignores this field unless it follows every Via.
+                               if (!service.empty()) out.field(http::kServiceField, service);
+                               if (asks_go_ahead) out.field(http::kGoAheadField, "?1");
+                               if (context.grpc) out.field("te", "trailers");
+                               if (!context.time_left) return;
+                               const Duration left = *request_->upstream_time_left(worker_.loop().now());
+                               if (context.grpc) out.field("grpc-timeout", grpc::timeout_text(left));
+                               out.text("Outrider-Deadline-Ms: ");
+                               out.number(policy::deadline_header_ms(left));
+                               out.text("\r\n");
+                           });
 }
 
 // Output is batched, so the lease may end between the call's check and the system call.
-http::ClientStream& Call::output(Attempt& attempt) const {
-    if (hooks_) attempt.stream().send_before(hooks_->send_deadline());
-    return attempt.stream();
+http::ClientStream& Call::output() {
+    if (hooks_) attempt_.stream().send_before(hooks_->send_deadline());
+    return attempt_.stream();
 }
 
-void Call::finish_request(Attempt& attempt) const {
+void Call::finish_request() {
     // A gRPC request has no trailers.
-    output(attempt).finish(request_->context.grpc ? std::span<const http::Field>()
-                                                  : request_->body.trailers());
-    attempt.request_sent();
+    output().finish(request_->context.grpc ? std::span<const http::Field>() : request_->body.trailers());
+    attempt_.request_sent();
 }
 
 void Call::on_request_body(std::span<const std::string_view> slices) {
-    if (mirror_ != nullptr) mirror_->body(slices);
     if (request_->body.dropped() || abort_if_revoked()) return;
-    Attempt* const attempt = running();
     if (tunnel_) {
-        if (attempt != nullptr) output(*attempt).write_body(slices, true);
-    } else if (attempt != nullptr && attempt->head_sent()) {
-        output(*attempt).write_body(slices, true);
+        if (attempt_.active()) output().write_body(slices, true);
+    } else if (attempt_.in_flight()) {
+        output().write_body(slices, true);
         request_->body.sent(slices);
     } else {
         request_->body.append(slices);
@@ -152,45 +143,40 @@ void Call::on_request_body(std::span<const std::string_view> slices) {
 }
 
 void Call::on_request_end() {
-    if (mirror_ != nullptr) std::exchange(mirror_, nullptr)->finish();
     if (request_->body.dropped() || abort_if_revoked()) return;
-    Attempt* const attempt = running();
     if (tunnel_) {
-        if (attempt != nullptr) attempt->stream().finish({});
-    } else if (attempt != nullptr && attempt->head_sent()) {
-        finish_request(*attempt);
+        if (attempt_.active()) attempt_.stream().finish({});
+    } else if (attempt_.in_flight()) {
+        finish_request();
     }
 }
 
 std::size_t Call::request_limit() const {
-    const Attempt* const attempt = running();
     // A body that is kept for a retry is small, so it needs no larger reads.
-    return attempt != nullptr && attempt->head_sent() && !request_->body.kept()
-               ? attempt->stream().request_room()
-               : uv::TcpStream::kRead;
+    return attempt_.in_flight() && !request_->body.kept() ? attempt_.stream().request_room()
+                                                          : uv::TcpStream::kRead;
 }
 
 // ---- the response -----------------------------------------------------------------------------------------
 
-void Call::attempt_head(Attempt& attempt, http::ResponseHead& head) {
+void Call::attempt_head(http::ResponseHead& head) {
     if (abort_if_revoked()) return;
     if (head.status == 101) {
-        begin_tunnel(attempt, head);
+        begin_tunnel(head);
         return;
     }
     if (head.status < 200) {
-        if (!second_ || !second_->active()) sink_.on_informational(head);
+        sink_.on_informational(head);
         return;
     }
-    if (const auto refusal = hooks_ ? hooks_->on_head(head, *attempt.endpoint()) : std::nullopt)
-        return attempt_refused(attempt, *refusal);
-    if (!expect(winner_ == nullptr && history_.delivered != 0,
-                "a call accepts one response, to a sent request"))
+    if (const auto refusal = hooks_ ? hooks_->on_head(head, *attempt_.endpoint()) : std::nullopt)
+        return attempt_refused(*refusal);
+    if (!expect(!responded_ && history_.delivered != 0, "a call accepts one response, to a sent request"))
         return fail(Failure::kInternal);
-    attempt.record_status(effective_status(*request_, head));
+    attempt_.record_status(effective_status(*request_, head));
     // No rule discards a response below 400, so the usual response needs no decision.
-    if ((head.status >= 400 || attempt.status() >= 400) && discard_response(attempt, head)) return;
-    accept(attempt, head.status);
+    if ((head.status >= 400 || attempt_.status() >= 400) && discard_response(head)) return;
+    accept(head.status);
     accepts_upload_ = accepts_upload(head) && !request_->context.grpc;
     event_stream_ = is_event_stream(head);
     if (event_stream_ && end_if_caller_removed(true)) return;
@@ -200,36 +186,24 @@ void Call::attempt_head(Attempt& attempt, http::ResponseHead& head) {
     sink_.on_head(head);
 }
 
-// Makes this attempt the winner, and cancels the other one.
-void Call::accept(Attempt& attempt, int status) {
-    leave_phase();
-    winner_ = &attempt;
+// Makes the attempt's response the call's response. No retry follows.
+void Call::accept(int status) {
+    responded_ = true;
     request_->other_attempt_sent = history_.delivered > 1;
-    const Instant now = worker_.loop().now();
-    const bool hedge_won = &attempt != &first_;
-    if (hedge_won) metrics().hedges_won->add();
-    if (Attempt* const other = rival_of(attempt)) {
-        const Ref<Endpoint> overtaken = other->endpoint();
-        const Instant began = other->began();
-        other->cancel(AttemptOutcome::kDiscarded, false);
-        if (hedge_won) cluster_->overtaken(*overtaken, now - began, now);
-    }
-    request_->endpoint = attempt.endpoint();
-    head_at_ = now;
-    request_->upstream_time = now - attempt.began();
-    if (route().hedge) policies().extra->latency.record(now, now - first_attempt_at_);
+    head_at_ = worker_.loop().now();
+    request_->upstream_time = head_at_ - attempt_.began();
     request_->context.status = status;
     request_->body.release_copy();
 }
 
-void Call::begin_tunnel(Attempt& attempt, http::ResponseHead& head) {
+void Call::begin_tunnel(http::ResponseHead& head) {
     if (!request_->body.complete()) {  // its rest would be tunneled
-        attempt.cancel(AttemptOutcome::kProtocolError, true);
+        attempt_.cancel(AttemptOutcome::kProtocolError, true);
         fail(Failure::kUpstreamProtocol, "the upstream switched protocols before the request had ended");
         return;
     }
-    attempt.record_status(101);
-    accept(attempt, 101);
+    attempt_.record_status(101);
+    accept(101);
     tunnel_ = true;
     // The client's first bytes arrive within on_head().
     request_->body.begin_tunnel();
@@ -245,39 +219,37 @@ bool Call::attempt_early_end(std::span<const http::Field> trailers) {
     return response_ended_;
 }
 
-void Call::attempt_end(Attempt& attempt, std::span<const http::Field> trailers) {
-    if (!expect(winner_ == &attempt, "only the accepted response reaches its end"))
-        return fail(Failure::kInternal);
+void Call::attempt_end(std::span<const http::Field> trailers) {
+    if (!expect(responded_, "only the accepted response reaches its end")) return fail(Failure::kInternal);
     if (grpc_status_due_) {
         const std::optional<grpc::Code> code = grpc::code_of(trailers);
-        if (!code && speaks_grpc_) return attempt.fail_invalid_response(kNoGrpcStatus);
+        if (!code && speaks_grpc_) return attempt_.fail_invalid_response(kNoGrpcStatus);
         if (!code) {  // not a gRPC server
-            attempt.succeeded();
+            attempt_.succeeded();
             return fail(Failure::kUpstreamProtocol, kNoGrpcStatus);
         }
-        attempt.record_result(grpc::status_for(*code));
+        attempt_.record_result(grpc::status_for(*code));
     }
     leave_worker();
     request_->body.drop();
     if (tunnel_) {
         // The upstream has closed its direction, which ends the whole tunnel.
-        attempt.cancel(AttemptOutcome::kSuccess, false);
+        attempt_.cancel(AttemptOutcome::kSuccess, false);
     } else {
-        attempt.succeeded();
+        attempt_.succeeded();
     }
     release_permit();
     sink_.on_end(trailers);
 }
 
 policy::StreamKind Call::stream_kind() const {
-    const Attempt* const attempt = running();
-    if (attempt == nullptr || !attempt->head_sent()) return policy::StreamKind::kNone;
+    if (!attempt_.in_flight()) return policy::StreamKind::kNone;
     return policy::stream_kind({.tunnel = tunnel_,
                                 .event_stream = event_stream_,
                                 .get = request_->head().method == http::Method::kGet,
                                 .grpc = request_->context.grpc,
                                 .request_complete = request_->body.complete(),
-                                .response_begun = winner_ != nullptr,
+                                .response_begun = responded_,
                                 .owns_key = request_->owns_key() || request_->forwards_key});
 }
 
@@ -310,11 +282,11 @@ bool Call::end_if_caller_removed(bool response_flows) {
 }
 
 void Call::pause() {
-    if (winner_ != nullptr && winner_->active()) winner_->pause_response();
+    if (responded_ && attempt_.active()) attempt_.pause_response();
 }
 
 void Call::resume() {
-    if (winner_ != nullptr && winner_->active()) winner_->stream().resume_response();
+    if (responded_ && attempt_.active()) attempt_.stream().resume_response();
 }
 
 }  // namespace outrider::proxy

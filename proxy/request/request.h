@@ -193,9 +193,9 @@ class Request final : public RefCounted {
     RequestBody body;
     Instant began{};  // when its exchange started work
 
-    // True for a request with an idempotency key, and for a batch. Only [route.retry] and [route.hedge]
-    // resend such a request, and it uses only a connection that is known to be open. It is never sent after
-    // `attempt_end`, when the store may admit another request with the same key.
+    // True for a request with an idempotency key, and for a batch. Only [route.retry] resends such a
+    // request, and it uses only a connection that is known to be open. It is never sent after `attempt_end`,
+    // when the store may admit another request with the same key.
     bool no_implicit_retry = false;
     // Overrides retryable(). If it is unset, the method decides.
     std::optional<bool> repeatable;
@@ -222,9 +222,9 @@ class Request final : public RefCounted {
     Ref<RefCounted> stream_slot;  // see ServerStream::hold_stream_slot()
 
     // For the access log.
-    Ref<Endpoint> endpoint;  // last tried, or the winner
+    Ref<Endpoint> endpoint;  // last tried
     std::uint32_t attempts = 0;
-    // Runs from the start of the winning attempt until the response head.
+    // Runs from the start of the last attempt until the response head.
     Duration upstream_time{-1};
     // Holds the code of a gRPC call and the HTTP status that the code counts as.
     struct GrpcResult {

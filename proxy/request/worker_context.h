@@ -16,7 +16,6 @@
 #include "filters/route_policies.h"
 #include "proxy/request/call.h"
 #include "proxy/request/detached_request.h"
-#include "proxy/request/mirror.h"
 #include "proxy/request/request.h"
 #include "proxy/request/uploads.h"
 #include "proxy/snapshot/leader_state.h"
@@ -59,7 +58,6 @@ class WorkerContext {
     void request_ended() {
         in_flight_.store(in_flight_.load(std::memory_order_relaxed) - 1, std::memory_order_relaxed);
     }
-    Mirrors& mirrors() { return mirrors_; }
     struct CallMemory {
         alignas(Call) std::byte bytes[sizeof(Call)];
     };
@@ -104,7 +102,6 @@ class WorkerContext {
     Ref<WorkerSnapshot> snapshot_;
     AccessLogWriter::Worker* access_log_;
     TraceExporter::Buffer& traces_;
-    Mirrors mirrors_;
     Pool<Request> requests_;
     Pool<CallMemory> calls_;
     Pool<Exchange> exchanges_;

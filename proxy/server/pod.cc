@@ -83,7 +83,6 @@ bool is_application(const config::Settings& settings, const config::ClusterSetti
     bool on_the_side = false;
     for (const config::RouteSettings& route : settings.routes) {
         if (leads_to(route, cluster)) return true;
-        on_the_side |= route.mirror && route.mirror->cluster == cluster.name;
         on_the_side |= std::ranges::count(route.clusters, cluster.name, &config::WeightedCluster::name) != 0;
     }
     return !on_the_side;

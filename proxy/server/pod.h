@@ -27,8 +27,8 @@ Result<Pod> read_pod(const config::EnvLookup& env);
 // Returns the admin socket that OUTRIDER_SOCKET names, with or without "unix:". Empty counts as unset.
 Result<std::optional<config::HostPort>> admin_socket(const config::EnvLookup& env);
 
-// True if all endpoints are on loopback or Unix sockets. A cluster that routes name only as a mirror, or with
-// weight 0, serves no client. So it is no part of the application.
+// True if all endpoints are on loopback or Unix sockets. A cluster that routes name only with weight 0 serves
+// no client. So it is no part of the application.
 bool is_application(const config::Settings& settings, const config::ClusterSettings& cluster);
 
 // True if clients outside the pod can reach the listener.

@@ -98,12 +98,6 @@ void Server::collect_health(Samples& s) const {
                 s.gauge("concurrency_in_flight", "Requests under the adaptive limit now.",
                         total(route.concurrency->in_flight), labels);
             }
-            if (!route.hedge) continue;
-            std::int64_t wait = 0;
-            for (const Gauge& worker : route.hedge->wait_us)
-                wait = std::max(wait, worker.value());
-            s.gauge("hedge_wait_seconds", "How long the route waited last before it would have hedged.",
-                    static_cast<double>(wait) / 1e6, labels);
         }
     }
     for (const ClusterEntry& entry : snapshot_->clusters) {

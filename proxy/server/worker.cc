@@ -333,10 +333,11 @@ Ref<Layer> Worker::make_stack(const RouteEntry& route, idempotency::StoreClient*
 filters::RoutePolicies Worker::make_policies(const RouteEntry& route, const filters::RoutePolicies& had) {
     filters::RoutePolicies out;
     const config::RouteSettings& settings = *route.settings;
-    if (settings.retry || settings.hedge) {
-        out.extra = had.extra ? had.extra : Ref<filters::ExtraAttempts>(new filters::ExtraAttempts);
-        out.extra->budget.configure(settings.retry.value_or(config::RetrySettings{}).budget_ratio, 0);
-        out.extra->budget.set_floor(
+    if (settings.retry) {
+        out.retries =
+            had.retries ? had.retries : Ref<filters::SharedRetryBudget>(new filters::SharedRetryBudget);
+        out.retries->budget.configure(settings.retry->budget_ratio, 0);
+        out.retries->budget.set_floor(
             [floor = route.retry_floor](Instant now, bool granted) { return floor->take(now, granted); });
     }
     if (settings.concurrency) {
@@ -495,7 +496,6 @@ void Worker::stop(std::function<void(std::size_t)> aborted) {
         while (Exchange* const exchange = detached_exchanges_.front())
             exchange->release();
         close_stores();
-        mirrors_.cancel_all();
         for (auto& [name, cluster] : clusters_)
             cluster->close_idle();
         aborted(count);

@@ -11,9 +11,7 @@ constexpr Duration kRefusalTime = std::chrono::milliseconds(10);
 void Worker::pause(const std::string& name) {
     loop_.post([this, name] {
         const uv::Loop::Event event(loop_);
-        WorkerCluster& cluster = *clusters_.at(name);
-        cluster.set_pause(ClusterPause::kHolding);
-        mirrors_.cancel_to(cluster);
+        clusters_.at(name)->set_pause(ClusterPause::kHolding);
     });
 }
 

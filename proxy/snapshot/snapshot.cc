@@ -118,9 +118,7 @@ std::vector<PolicyMetrics> policy_metrics(Registry& registry, unsigned workers, 
     const LabelNames labels = {"listener", "route"};
     auto& retries = registry.counter("retries_total", "Attempts made again after a failure.", labels);
     auto& exhausted = registry.counter("retry_budget_exhausted_total",
-                                       "Retries and hedges left out because the budget was spent.", labels);
-    auto& hedges = registry.counter("hedges_total", "Second attempts made beside a slow first one.", labels);
-    auto& hedges_won = registry.counter("hedges_won_total", "Hedges whose response was used.", labels);
+                                       "Retries left out because the budget was spent.", labels);
     auto& limited = registry.counter("rate_limited_total", "Requests refused by the rate limit.", labels);
     auto& shed = registry.counter("shed_total", "Requests refused by the concurrency limit.", labels);
     auto& faults =
@@ -128,7 +126,6 @@ std::vector<PolicyMetrics> policy_metrics(Registry& registry, unsigned workers, 
     std::vector<PolicyMetrics> metrics;
     for (unsigned w = 0; w < workers; ++w) {
         metrics.push_back({&retries.at({listener, route}, w), &exhausted.at({listener, route}, w),
-                           &hedges.at({listener, route}, w), &hedges_won.at({listener, route}, w),
                            &limited.at({listener, route}, w), &shed.at({listener, route}, w),
                            &faults.at({listener, route, "delay"}, w),
                            &faults.at({listener, route, "abort"}, w), nullptr, nullptr});
@@ -232,7 +229,7 @@ const RouteEntry* same_route(const config::RouteSettings& route, const Snapshot*
 
 std::shared_ptr<filters::RetryFloor> retry_floor(const config::RouteSettings& route,
                                                  const Snapshot* previous) {
-    const std::uint32_t per_second = route.retry.value_or(config::RetrySettings{}).budget_min_per_second;
+    const std::uint32_t per_second = route.retry->budget_min_per_second;
     const RouteEntry* had = same_route(route, previous);
     if (had == nullptr || !had->retry_floor) return std::make_shared<filters::RetryFloor>(per_second);
     had->retry_floor->configure(per_second);
@@ -350,18 +347,8 @@ RouteEntry build_route(const Snapshot& snapshot, const config::RouteSettings& ro
     }
     if (entry.clusters.empty())
         entry.metrics.push_back(route_metrics(registry, workers, listener.name, route.name, ""));
-    if (route.mirror) {
-        entry.mirror = cluster_index(snapshot, route.mirror->cluster);
-        auto& lost =
-            registry.counter("mirror_lost_total",
-                             "Copies for a mirror that were skipped, canceled, or got no complete response.",
-                             {"listener", "route"});
-        for (unsigned w = 0; w < workers; ++w)
-            entry.mirror_lost.push_back(&lost.at({listener.name, route.name}, w));
-    }
-    if (route.retry || route.hedge || route.rate_limit || route.concurrency || route.fault)
+    if (route.retry || route.rate_limit || route.concurrency || route.fault)
         entry.policy_metrics = policy_metrics(registry, workers, listener.name, route.name);
-    if (route.hedge) entry.hedge = std::make_shared<HedgeView>(workers);
     if (route.concurrency) {
         const RouteEntry* had = same_route(route, parts.previous);
         entry.concurrency = had != nullptr && had->concurrency ? had->concurrency
@@ -372,7 +359,7 @@ RouteEntry build_route(const Snapshot& snapshot, const config::RouteSettings& ro
         }
     }
     if (route.retry) entry.retry = retry_limits(*route.retry);
-    if (route.retry || route.hedge) entry.retry_floor = retry_floor(route, parts.previous);
+    if (route.retry) entry.retry_floor = retry_floor(route, parts.previous);
     if (route.idempotency) entry.idempotency = route_idempotency(route, parts);
     if (route.collapse) {
         auto& collapsed = registry.counter("collapsed_requests_total",

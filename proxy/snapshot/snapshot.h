@@ -79,8 +79,6 @@ struct ClusterMetrics {
 struct PolicyMetrics {
     Counter* retries = nullptr;
     Counter* budget_exhausted = nullptr;
-    Counter* hedges = nullptr;
-    Counter* hedges_won = nullptr;
     Counter* rate_limited = nullptr;
     Counter* shed = nullptr;
     Counter* fault_delays = nullptr;
@@ -95,13 +93,6 @@ struct ConcurrencyView {
     explicit ConcurrencyView(unsigned workers) : limit(workers), in_flight(workers) {}
     std::vector<Gauge> limit;
     std::vector<Gauge> in_flight;
-};
-
-// Holds each worker's latest hedge delay for a route.
-struct HedgeView {
-    explicit HedgeView(unsigned workers) : wait_us(workers), fallback(workers) {}
-    std::vector<Gauge> wait_us;   // 0: not yet
-    std::vector<Gauge> fallback;  // 1: hedge.fallback was used
 };
 
 // Holds a route's [route.idempotency] state.
@@ -141,12 +132,9 @@ struct RouteEntry {
     std::vector<std::vector<RouteMetrics>> metrics;
     std::shared_ptr<RouteOutcomes> outcomes;
     std::vector<std::vector<Counter*>> range_requests;  // [range][worker]; empty without [route.ranges]
-    std::optional<std::uint32_t> mirror;
-    std::vector<Counter*> mirror_lost;          // per worker, with a mirror
-    std::vector<PolicyMetrics> policy_metrics;  // per worker, with policies
+    std::vector<PolicyMetrics> policy_metrics;          // per worker, with policies
     filters::FilterSet filters = filters::kAllFilters;
     policy::RetryLimits retry;
-    std::shared_ptr<HedgeView> hedge;  // null without [route.hedge]
     // Null without [route.concurrency]. It is kept over reloads.
     std::shared_ptr<ConcurrencyView> concurrency;
     std::shared_ptr<filters::RetryFloor> retry_floor;     // kept over reloads

@@ -147,11 +147,4 @@ void EndpointPicker::record_end(Endpoint& endpoint, Duration latency, Instant no
     }
 }
 
-void EndpointPicker::record_overtaken(Endpoint& endpoint, Duration elapsed, Instant now) {
-    if (endpoint.removed()) return;
-    double& latency_us = loads_[endpoint.index].latency_ewma_us;
-    latency_us = policy::ewma_overtaken(latency_us, static_cast<double>(elapsed.count()) / 1000.0);
-    endpoint.last_sample = now;
-}
-
 }  // namespace outrider::proxy

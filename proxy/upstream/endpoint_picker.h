@@ -51,7 +51,6 @@ class EndpointPicker {
         if (!endpoint.removed()) ++loads_[endpoint.index].in_flight;
     }
     void record_end(Endpoint& endpoint, Duration latency, Instant now);
-    void record_overtaken(Endpoint& endpoint, Duration elapsed, Instant now);
 
     ClusterHealth& health() const { return *health_; }
     const std::vector<Ref<Endpoint>>& all() const { return endpoints_; }

@@ -59,8 +59,7 @@ struct ClusterReport {
 };
 
 // An attempt that goes on for an idempotency key after its client has timed out. It counts against the
-// cluster's limits, but gives way to a request that the limits would keep out. A hedge or a mirrored copy is
-// not worth a key, and evicts nothing.
+// cluster's limits, but gives way to a request that the limits would keep out.
 class LateAttempt : public Linked {
   public:
     virtual const Ref<Endpoint>& endpoint() const = 0;
@@ -175,10 +174,6 @@ class WorkerCluster final : public ClusterCapacity {
     // Closes the connections that are older than their endpoint's last refusal: idle ones at once, and the
     // others when their requests end. Call it after each change of health.
     void close_stale_connections();
-    // Reports an attempt that was canceled because a hedge to another endpoint was faster.
-    void overtaken(Endpoint& endpoint, Duration elapsed, Instant now) {
-        picker_.record_overtaken(endpoint, elapsed, now);
-    }
 
   private:
     bool connection_available() override;

@@ -92,7 +92,6 @@ TEST(Safeties, NoOtherWayMayLeadToAnUpstreamBehindCallers) {
     };
     EXPECT_EQ(lost(with_pool("'p:1'"), with_pool("'p:1', 'localhost:3000'")), "callers");
     EXPECT_EQ(lost(with_pool("'localhost:3000'"), with_pool("'p:1', 'localhost:3000'")), "");
-    EXPECT_EQ(lost(inner + site, inner + site + "mirror.cluster = 'app'\n"), "callers");
     EXPECT_EQ(lost(inner + site, inner + site + route("match.host = 'b'\ncallers = ['b']")), "");
 }
 

@@ -244,8 +244,7 @@ TEST(ConfigIdempotency, FenceRefusesWhatSendsARequestWithoutItsOwnClaim) {
     const std::vector<Row> refused{{"require = false", "require = false"},
                                    {"on_store_error = \"forward\"", "on_store_error = \"forward\""},
                                    {"[route.batch]\nformat = \"json-array\"\npath = \"/bulk\"", "batch"},
-                                   {"[route.retry]", "retry"},
-                                   {"[route.hedge]\nafter = \"1s\"", "hedge"}};
+                                   {"[route.retry]", "retry"}};
     for (const Row& row : refused) {
         const LoadResult result = parse_text(fenced(row.lines));
         EXPECT_FALSE(result.settings) << row.lines;
@@ -303,20 +302,19 @@ TEST(ConfigIdempotency, TheRoutesTimeoutBoundsEverything) {
                        });
 }
 
-TEST(ConfigIdempotency, RetriesAndHedgesArePointedOutOnlyWhereTheyCanExecuteAKeyTwice) {
+TEST(ConfigIdempotency, RetriesArePointedOutOnlyWhereTheyCanExecuteAKeyTwice) {
     check(route_with,
           {{"retry = { on = [\"connect\"] }", "warning: route[1].retry.on: 'connect' has no effect"},
-           {"retry = {}\nhedge = { after = \"p95\" }", ""},
+           {"retry = {}", ""},
            {"retry = {}\nupstream_deduplicates = true",
             "warning: route[1].upstream_deduplicates: sends a key several times"},
            {"upstream_deduplicates = true\nmatch = { path = \"/one\" }\n"
             "batch = { format = \"ndjson\", path = \"/all\" }",
             "warning: route[1].upstream_deduplicates: does not apply to batches, which carry no keys"}});
-    check(with_memory,
-          {{"retry = {}\nidempotency = { store = \"s\", methods = [\"PUT\"] }",
-            "warning: route[1].retry: may send a PUT or DELETE twice although it has a key"},
-           {"hedge = { after = \"p95\" }\nidempotency = { store = \"s\", methods = [\"DELETE\"] }",
-            "warning: route[1].hedge: may send a PUT or DELETE twice"}});
+    check(with_memory, {{"retry = {}\nidempotency = { store = \"s\", methods = [\"PUT\"] }",
+                         "warning: route[1].retry: may send a PUT or DELETE twice although it has a key"},
+                        {"retry = {}\nidempotency = { store = \"s\", methods = [\"DELETE\"] }",
+                         "warning: route[1].retry: may send a PUT or DELETE twice"}});
 }
 
 TEST(ConfigIdempotency, ARouteNeedsAClusterAndAName) {

@@ -1,4 +1,4 @@
-// Retries, hedges, limits, faults, health and ejection: values, contradictions, what is warned about.
+// Retries, limits, faults, health and ejection: values, contradictions, what is warned about.
 #include <gmock/gmock.h>
 #include <gtest/gtest.h>
 
@@ -16,9 +16,6 @@ std::string forwarding(std::string_view lines) {
 }
 std::string retrying(std::string_view keys) {
     return forwarding("retry = { " + std::string(keys) + " }");
-}
-std::string hedging(std::string_view keys) {
-    return forwarding("hedge = { " + std::string(keys) + " }");
 }
 std::string rate_limiting(std::string_view keys) {
     return forwarding("rate_limit = { " + std::string(keys) + " }");
@@ -54,7 +51,7 @@ TEST(ConfigPolicies, EmptyTablesGiveTheDefaultsOfTheStructs) {
     EXPECT_EQ(cluster_of(with_cluster("limits = {}")).limits, LimitSettings{});
     EXPECT_EQ(cluster_of(with_cluster("channel = {}")).channel, ChannelSettings{});
     const RouteSettings plain = route_of(forwarding(""));
-    EXPECT_FALSE(plain.retry || plain.hedge || plain.rate_limit || plain.concurrency || plain.fault);
+    EXPECT_FALSE(plain.retry || plain.rate_limit || plain.concurrency || plain.fault);
     const ClusterSettings cluster = cluster_of(with_cluster(""));
     EXPECT_FALSE(cluster.health || cluster.outlier);
 }
@@ -75,9 +72,6 @@ on = ["5xx", "429", "reset"]
 backoff = { base = "1ms", max = "2ms" }
 budget = { ratio = 0.5, min_per_second = 7 }
 max_body = "1MiB"
-[route.hedge]
-after = "p99.9"
-fallback = "20ms"
 [route.rate_limit]
 rate = 2.5
 key = "header:X-Api-Key"
@@ -128,7 +122,6 @@ stall_timeout = "250ms"
     retry.budget_min_per_second = 7;
     retry.max_body = Bytes{1 << 20};
     EXPECT_EQ(routes[0].retry, retry);
-    EXPECT_EQ(routes[0].hedge, (HedgeSettings{.after = 0s, .percentile = 99.9, .fallback = 20ms}));
     EXPECT_EQ(routes[0].rate_limit,
               (RateLimitSettings{2.5, 3, Selector{Selector::Kind::kHeader, "X-Api-Key"}, 10'000}));
     EXPECT_FALSE(routes[0].concurrency || routes[1].retry);
@@ -183,27 +176,6 @@ TEST(ConfigPolicies, ValuesOfRetry) {
            {"max_body = \"0\"", ""},
            {"max_body = \"2MiB\"", "2MiB is out of range (0B to 1MiB)"},
            {"attempt = 3", "unknown key (did you mean 'attempts'?)"}});
-}
-
-TEST(ConfigPolicies, ValuesOfHedge) {
-    check(hedging,
-          {{"after = \"p50\"", ""},
-           {"after = \"p99.9\", fallback = \"5m\"", ""},
-           {"after = \"20ms\"", ""},
-           {"", "hedge.after: missing; it is required (after = \"p95\")"},
-           {"after = \"p49.9\"", "'p49.9' is not a percentile from p50 to p99.9"},
-           {"after = \"p99.95\"", "is not a percentile"},
-           {"after = \"p\"", "is not a percentile"},
-           {"after = \"pnan\"", "is not a percentile"},
-           {"after = \"p9e1\"", "is not a percentile"},
-           {"after = \"95\"", "'95' is neither a percentile such as \"p95\" nor a duration"},
-           {"after = \"0\"", "0 is out of range (1ms to 5m)"},
-           {"after = \"6m\"", "6m is out of range (1ms to 5m)"},
-           {"after = 20", "after: expected a string"},
-           {"after = \"p95\", fallback = \"0s\"", "out of range (1ms to 5m)"},
-           {"after = \"20ms\", fallback = \"1s\"", "warning: route[1].hedge.fallback: has no effect"}});
-    EXPECT_EQ(route_of(hedging("after = \"20ms\"")).hedge, (HedgeSettings{.after = 20ms}));
-    EXPECT_EQ(route_of(hedging("after = \"p95\"")).hedge, (HedgeSettings{.after = 0s, .percentile = 95}));
 }
 
 TEST(ConfigPolicies, ValuesOfRateLimit) {
@@ -295,15 +267,6 @@ TEST(ConfigPolicies, ContradictionsOnARoute) {
            {"retry = { attempts = 1, per_try_timeout = \"1s\" }",
             "per_try_timeout: a timeout for each attempt"},
            {"retry = { attempts = 1 }", "warning: route[1].retry.attempts: 1 allows only the first attempt"},
-           // Hedges draw on the budget too.
-           {"retry = { attempts = 1, budget = { ratio = 0.1 } }\nhedge = { after = \"p95\" }", ""},
-           {"timeout = \"20ms\"\nhedge = { after = \"20ms\" }",
-            "f.toml:9:19: route[1].hedge.after: 20ms is not below the route's timeout (20ms)"},
-           {"timeout = \"0s\"\nhedge = { after = \"5m\" }", ""},
-           {"timeout = \"20ms\"\nhedge = { after = \"p95\" }", ""},
-           {"hedge = { after = \"20ms\" }\nretry = { per_try_timeout = \"20ms\" }",
-            "hedge.after: 20ms is not below retry.per_try_timeout (20ms): the hedge would never start"},
-           {"hedge = { after = \"20ms\" }\nretry = { per_try_timeout = \"21ms\" }", ""},
            {"concurrency = { max = 5, min = 6 }", "concurrency.min: 6 is above max (5)"},
            {"concurrency = { max = 3 }", "concurrency.max: 3 is below min (4, the default)"},
            {"concurrency = { min = 5, max = 5 }", ""}});
@@ -312,7 +275,6 @@ TEST(ConfigPolicies, ContradictionsOnARoute) {
 TEST(ConfigPolicies, WhatAClusterIsNeededForIsRefusedWithoutOne) {
     check(responding,
           {{"retry = {}", "route[1].retry: repeats requests to a cluster; this route has no cluster"},
-           {"hedge = { after = \"p95\" }", "route[1].hedge: repeats requests to a cluster"},
            {"concurrency = {}", "route[1].concurrency: limits requests to a cluster"},
            {"upgrade_with_body = true", "route[1].upgrade_with_body: passes upgrades on to a cluster"},
            {"buffer_body = \"1MiB\"", "route[1].buffer_body: collects request bodies for a cluster"},

@@ -66,9 +66,7 @@ Settings unusual_settings() {
     forward.rewrite = {"/", "b.example:81"};
     forward.request_headers = {{{"X-S", "$${"}}, {{"X-1", "1"}, {"X-2", "2"}, {"X-2", "\u00e4"}}, {"X-R"}};
     forward.response_headers = {{}, {}, {"Server", "X-Powered-By"}};
-    forward.mirror = MirrorSettings{"b", 0.001, Bytes{64 * 1024}};
     forward.retry = unusual_retry();
-    forward.hedge = HedgeSettings{.after = 0s, .percentile = 99.9, .fallback = 1500us};
     forward.rate_limit = RateLimitSettings{0.25, 3, Selector{Selector::Kind::kHeader, "X-Api-Key"}, 17};
     forward.concurrency = ConcurrencySettings{65, 64};
     forward.fault = FaultSettings{0.125, 1234us, 418};
@@ -90,7 +88,6 @@ Settings unusual_settings() {
     single.retry->attempts = 2;
     single.retry->on = {.reset = true, .timeout = false, .any_5xx = false, .statuses = {}};
     single.retry->per_try_timeout = 21ms;
-    single.hedge = HedgeSettings{.after = 20ms};
     single.rate_limit = RateLimitSettings{1'000'000, 1, Selector{Selector::Kind::kSource, ""}, 1};
     single.fault.reset();
     RouteSettings ranges;
@@ -164,9 +161,8 @@ TEST(ConfigWrite, WhatOnlyGoesWithAnotherValueReadsBack) {
     for (const char* lines :
          {"retry = {}", "retry = { attempts = 1 }",
           "retry = { attempts = 1, on = [\"409\"], max_body = \"1B\" }",
-          "retry = { attempts = 1, budget = { ratio = 0.5 } }\nhedge = { after = \"p50\" }",
-          "hedge = { after = \"1ms\", fallback = \"3s\" }", "rate_limit = { rate = 0.001, max_keys = 3 }",
-          "rate_limit = { rate = 12345.678 }", "fault = { abort = 503 }", "fault = { delay = \"1us\" }"}) {
+          "rate_limit = { rate = 0.001, max_keys = 3 }", "rate_limit = { rate = 12345.678 }",
+          "fault = { abort = 503 }", "fault = { delay = \"1us\" }"}) {
         const LoadResult first = parse_text(file_with_route("cluster = \"app\"\n" + std::string(lines)));
         ASSERT_TRUE(first.settings) << testing::PrintToString(lines_of(first));
         const LoadResult second = parse_text(to_toml(*first.settings));

@@ -4,7 +4,7 @@
 // proxy/ledger.h lists the promises about requests and responses. This file checks that each exchange ends
 // exactly once: every connection ends, every count of work returns to zero, and no socket leaks.
 //
-// Not simulated: TLS, HTTP/2, batches, mirrors, leader routing and reloads.
+// Not simulated: TLS, HTTP/2, batches, leader routing and reloads.
 #include <algorithm>
 #include <deque>
 #include <memory>
@@ -112,7 +112,6 @@ class Simulation {
         const Sidecar::Totals totals = sidecar_.totals();
         sim::Summary::Counts out = ledger_.counts();
         out.insert(out.end(), {{"retries", totals.retries},
-                               {"hedges", totals.hedges},
                                {"failed connects", totals.connect_failures},
                                {"refused by another service", totals.misdirected},
                                {"pipelined", totals.pipelined},

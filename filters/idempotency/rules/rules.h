@@ -148,9 +148,9 @@ struct Arrival {
     Instant now{};
 };
 
-// Send the request, then report exactly one of completed(), released() and aborted(). The exchange may retry
-// and hedge. Send no byte at or after attempt_end, when another request may own the key; report released() if
-// no byte was sent before.
+// Send the request, then report exactly one of completed(), released() and aborted(). The call may retry.
+// Send no byte at or after attempt_end, when another request may own the key; report released() if no byte
+// was sent before.
 struct Forward {
     Owner owner;
     Instant attempt_end{};

@@ -124,8 +124,8 @@ respond = {}
 TEST(ConfigWarnings, UnusedEntriesAreNamed) {
     const LoadResult result = parse_text(std::string(kListeners) + R"([[route]]
 listener = "in"
-cluster = "a"
-mirror = { cluster = "b" }
+clusters = [{ name = "a" },
+            { name = "b" }]
 [[cluster]]
 name = "a"
 endpoints = ["a:80"]

@@ -150,18 +150,10 @@ TEST(ConfigValues, OfARoutesTarget) {
            {"cluster = \"app\"\nrewrite = { prefix = \"/v2\", host = \"b.example:81\" }", ""},
            {"cluster = \"app\"\nrewrite = { prefix = \"v2\" }", "must begin with '/'"},
            {"cluster = \"app\"\nrewrite = { host = \"b example\" }", "is not a host or host:port"},
-           {"cluster = \"app\"\nmirror = { cluster = \"app\", percent = 0.5 }", ""},
-           {"cluster = \"app\"\nmirror = { cluster = \"app\", percent = 101 }",
-            "101 is out of range (0 to 100)"},
-           {"cluster = \"app\"\nmirror = { cluster = \"app\", percent = nan }", "nan is out of range"},
-           {"cluster = \"app\"\nmirror = { cluster = \"app\", max_lag = \"2MiB\" }", ""},
-           {"cluster = \"app\"\nmirror = { cluster = \"app\", max_lag = \"1KiB\" }",
-            "1KiB is out of range (64KiB to 64MiB)"},
-           {"cluster = \"app\"\nmirror = { percent = 5 }", "mirror.cluster: missing"},
-           {"cluster = \"app\"\nmirror = { cluster = \"apq\" }",
-            "mirror.cluster: there is no cluster named 'apq'"},
-           {"cluster = \"app\"\nmirror = { cluster = \"shadow\" }",
-            "there is no cluster named 'shadow'; add a [[cluster]] with that name"}});
+           {"cluster = \"app\"\nfault = { abort = 503, percent = 0.5 }", ""},
+           {"cluster = \"app\"\nfault = { abort = 503, percent = 101 }", "101 is out of range (0 to 100)"},
+           {"cluster = \"app\"\nfault = { abort = 503, percent = nan }", "nan is out of range"},
+           {"cluster = \"shadow\"", "there is no cluster named 'shadow'; add a [[cluster]] with that name"}});
 }
 
 std::string responding(std::string_view lines) {
@@ -262,9 +254,7 @@ TEST(ConfigValues, OfARoutesRanges) {
         "is not a key for ranges or partitions (header:NAME, query:NAME, or path:N with N from 1 to 100)";
     check(file_with_route,
           {{ranges("header:X-Account", all), ""},
-           {ranges("query:account", "{ m = \"app\", \"\" = \"app\" }") +
-                "\nretry = {}\nmirror = { cluster = \"app\" }",
-            ""},
+           {ranges("query:account", "{ m = \"app\", \"\" = \"app\" }") + "\nretry = {}", ""},
            {ranges("path:1", all), ""},
            {ranges("path:0", all), key_wrong},
            {ranges("path:101", all), key_wrong},

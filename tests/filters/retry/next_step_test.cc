@@ -28,7 +28,6 @@ Step resends(Why why, std::optional<Duration> backoff = {}) {
 Step reconnects(Why why, std::optional<Duration> backoff = {}) {
     return {.action = Action::kResend, .reason = why, .backoff = backoff, .fresh = true};
 }
-const Step kAwaits{.action = Action::kAwaitOther, .reason = Why::kOtherAttemptActive};
 
 const Step kProbes{.action = Action::kAwaitProbe, .reason = Why::kProbePending};
 
@@ -113,7 +112,6 @@ TEST_F(NextStep, AnyRequestThatAnotherServiceRefusedIsResent) {
                          {refused, kPost, again},
                          {refused, kKeyed, again},
                          {refused, kBodyLost, fails(Why::kBodyNotReplayable)},
-                         {refused, {.other_attempt_active = true}, kAwaits},
                          {refused, {.hold_over = true}, fails(Why::kHoldOver)},
                          {refused,
                           {.hold_over = true, .other_endpoint = true},
@@ -261,18 +259,7 @@ TEST_F(NextStep, ALateRequestIsNeverResent) {
                        {kRefusedStream, late, fails(Why::kLate)},
                        {unsent(End::kConnectFailed), late, fails(Why::kLate)},
                        {status(503), late, accepts(Why::kLate)},
-                       {kReset, {.other_attempt_active = true, .late = true}, kAwaits},
                    });
-}
-
-TEST_F(NextStep, AHedgeAwaitsItsOtherAttemptAfterAFailureOrA5xx) {
-    const CallSituation hedging{.retryable = true, .other_attempt_active = true};
-    check({}, {
-                  {kReset, hedging, kAwaits},
-                  {unsent(End::kConnectFailed), hedging, kAwaits},
-                  {status(500), hedging, kAwaits},
-                  {status(404), hedging, accepts(Why::kNotListed)},
-              });
 }
 
 TEST_F(NextStep, AProxysRefusalDoesNotHideAnEarlierWrite) {
@@ -328,7 +315,7 @@ std::vector<AttemptResult> all_results() {
 
 std::vector<CallSituation> all_situations() {
     std::vector<CallSituation> situations;
-    for (unsigned bits = 0; bits < 1u << 10; ++bits) {
+    for (unsigned bits = 0; bits < 1u << 9; ++bits) {
         const auto bit = [bits](int n) { return (bits >> n & 1) != 0; };
         situations.push_back({.retryable = bit(0),
                               .read_only = bit(1),
@@ -336,11 +323,10 @@ std::vector<CallSituation> all_situations() {
                               .body_replayable = bit(3),
                               .tied = bit(4),
                               .response_begun = bit(5),
-                              .other_attempt_active = bit(6),
-                              .hold_over = bit(7),
+                              .hold_over = bit(6),
                               .endpoints = 2,
-                              .other_endpoint = bit(8),
-                              .panic = bit(9)});
+                              .other_endpoint = bit(7),
+                              .panic = bit(8)});
     }
     return situations;
 }
@@ -366,8 +352,7 @@ TEST_F(NextStep, NoInputResendsAnUnsafeRequestThatMayHaveBeenExecuted) {
                     if (step.action != Action::kResend) continue;
                     ASSERT_TRUE(call.retryable || result.delivery != Delivery::kMaybeExecuted)
                         << to_string(step.reason);
-                    ASSERT_TRUE(call.body_replayable && !call.response_begun && !call.other_attempt_active)
-                        << to_string(step.reason);
+                    ASSERT_TRUE(call.body_replayable && !call.response_begun) << to_string(step.reason);
                     reasons.insert(step.reason);
                     route_retries += step.reason == Why::kRouteRetry;
                 }

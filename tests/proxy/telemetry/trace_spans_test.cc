@@ -148,7 +148,7 @@ TEST(TraceSpans, AnAttemptIsAClientsSpanBelowTheRequest) {
                                      Pair("http.response.status_code", "503"), Pair("error.type", "503")));
     entry.status = 0;
     EXPECT_EQ(decoded(attempt_span(entry, kIds)).status().code(), Status::STATUS_CODE_UNSET)
-        << "a hedge that lost";
+        << "a canceled attempt";
     entry.failed = true;
     entry.outcome = "connect_failed";
     EXPECT_EQ(attributes(decoded(attempt_span(entry, kIds)))["error.type"], "connect_failed");

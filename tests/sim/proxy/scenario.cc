@@ -42,10 +42,6 @@ std::string route_toml(Scenario& scenario, Dice& dice) {
     scenario.upstream_deduplicates = dice.chance(0.2);
     out += setting("safe", scenario.safe) + setting("upstream_deduplicates", scenario.upstream_deduplicates);
     if (dice.chance(0.65)) out += retry_toml(scenario, dice);
-    if (dice.chance(0.35)) {
-        scenario.attempts = std::max(scenario.attempts, 2U);
-        out += "[route.hedge]\n" + text_setting("after", dice.one_of({"2ms", "30ms"}));
-    }
     scenario.collapses = dice.chance(0.2);
     if (scenario.collapses) out += "[route.collapse]\n";
     scenario.stores_keys = dice.chance(0.35);

@@ -16,7 +16,7 @@ struct Scenario {
     unsigned workers = 1;
     unsigned endpoints = 1;
     bool loopback = false;
-    unsigned attempts = 1;  // includes a hedge
+    unsigned attempts = 1;
     bool safe = false;
     bool upstream_deduplicates = false;
     bool stores_keys = false;

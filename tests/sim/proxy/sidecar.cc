@@ -78,7 +78,6 @@ Sidecar::Totals Sidecar::totals() const {
     }
     for (const proxy::PolicyMetrics& metrics : route.policy_metrics) {
         out.retries += value(metrics.retries);
-        out.hedges += value(metrics.hedges);
     }
     for (const proxy::ClusterMetrics& metrics : snapshot_->clusters.front().metrics) {
         out.connect_failures += value(metrics.connect_failed) + value(metrics.connect_timeout);

@@ -22,7 +22,6 @@ class Sidecar {
     struct Totals {
         std::uint64_t exchanges = 0;  // ended and counted
         std::uint64_t retries = 0;
-        std::uint64_t hedges = 0;
         std::uint64_t connect_failures = 0;
         std::uint64_t misdirected = 0;
         std::uint64_t pipelined = 0;
