@@ -57,7 +57,7 @@ class Deadline final : public Filter {
             for (http::FieldRef& field : c.request->all())
                 field.dropped |= is_deadline_field(c, field);  // the upstream gets one deadline
         }
-        if (c.time_left && *c.time_left == Duration(0)) return Refuse{Refusal::kDeadlinePassed, 0, {}, {}};
+        if (c.time_left && *c.time_left == Duration(0)) return Refuse{Refusal::kDeadlinePassed};
         return Continue{};
     }
 };

@@ -15,7 +15,7 @@ class Fault final : public Filter {
                 c.flags.set(Flag::kDI);
                 // An abort follows the delay, so this filter must run once more.
                 if (fault.abort != 0) --c.position;
-                return Pause{fault.delay};
+                return Delay{fault.delay};
             }
         }
         if (fault.abort == 0) return Continue{};

@@ -39,24 +39,40 @@ struct IdempotencyKey {
     std::string_view text;       // see KeyLabel::key
 };
 
-// One request and its response as the filters see them.
-struct Context {
+// The part of a context that the call of a batch takes over from one of its requests.
+struct SharedContext {
     // Fixed before the first filter runs.
     const config::ListenerSettings* listener = nullptr;
     const config::RouteSettings* route = nullptr;
     // The request uses the keys of this route, which names its path with or without a last slash.
     const config::RouteSettings* slash_route = nullptr;
-    const config::RouteSettings& key_route() const { return slash_route != nullptr ? *slash_route : *route; }
-    const std::optional<config::IdempotencySettings>& keys() const { return key_route().idempotency; }
     const config::NodeSettings* node = nullptr;
-    const config::TraceSettings* tracing = nullptr;  // null without [trace]
     std::string_view peer_ip;
     std::string_view caller;  // base/tls/caller.h; empty: anonymous
     WallTime received{};
-    Instant now{};                        // cached loop time
-    RateLimiter* rate_limiter = nullptr;  // when the route has one
     const RoutePolicies* policies = nullptr;
     Random* random = nullptr;
+
+    // The filters set these.
+    std::string_view target;     // path and query sent upstream
+    std::string_view authority;  // sent upstream as Host
+    std::string_view request_id;
+    // Null unless this request is traced. The ids live in the arena.
+    TraceIds* trace = nullptr;
+    std::optional<Duration> time_left;  // whole exchange; unset: no limit
+    // Indexes the route's clusters. A weighted choice is made later.
+    std::uint32_t choice = 0;
+};
+
+// One request and its response as the filters see them.
+struct Context : SharedContext {
+    const config::RouteSettings& key_route() const { return slash_route != nullptr ? *slash_route : *route; }
+    const std::optional<config::IdempotencySettings>& keys() const { return key_route().idempotency; }
+
+    // Fixed before the first filter runs.
+    const config::TraceSettings* tracing = nullptr;  // null without [trace]
+    Instant now{};                                   // cached loop time
+    RateLimiter* rate_limiter = nullptr;             // when the route has one
     Arena* arena = nullptr;
     // Another member of a [leadership] group forwarded this request. Its forwarding fields are trusted.
     bool from_member = false;
@@ -78,17 +94,9 @@ struct Context {
     // The request path.
     HeadEdits edits;
     http::RequestHead* request = nullptr;  // edits.head()
-    std::string_view target;               // path and query sent upstream
-    std::string_view authority;            // sent upstream as Host
-    std::string_view request_id;
-    // Null unless this request is traced. The ids live in the arena.
-    TraceIds* trace = nullptr;
-    std::optional<Duration> time_left;  // whole exchange; unset: no limit
-    FilterSet filters = kAllFilters;    // from Chain::filters_for()
-    std::size_t position = 0;           // the next filter to run
-    // Indexes the route's clusters. A weighted choice is made later.
-    std::uint32_t choice = 0;
-    std::optional<std::uint32_t> range;  // indexes [route.ranges] starts
+    FilterSet filters = kAllFilters;       // from Chain::filters_for()
+    std::size_t position = 0;              // the next filter to run
+    std::optional<std::uint32_t> range;    // indexes [route.ranges] starts
     // The value of the header field that [route.ranges] names; see RequestIdentity.
     std::string_view ranges_field;
     // The value of the partition_by header field, on a guarded route. The operation digest includes it.
@@ -134,7 +142,7 @@ struct LocalResponse {
 };
 struct Continue {};
 // The chain waits, then continues with the next filter.
-struct Pause {
+struct Delay {
     Duration time{};
 };
 // The chain waits for the whole body, in which the idempotency key is. The same filter then runs again.
@@ -151,12 +159,12 @@ enum class Refusal : std::uint8_t {
 };
 struct Refuse {
     Refusal why{};
-    int status = 0;          // kFault only
-    Duration retry_after{};  // 0 = no Retry-After
+    std::optional<int> status{};  // kFault only
+    std::optional<Duration> retry_after{};
     // Explains a missing or malformed key. The text is static or lives in the arena.
     std::string_view detail{};
 };
-using FilterStatus = std::variant<Continue, LocalResponse, Pause, NeedBody, Refuse>;
+using FilterStatus = std::variant<Continue, LocalResponse, Delay, NeedBody, Refuse>;
 
 class Filter {
   public:
@@ -178,7 +186,7 @@ class Chain {
     // Call it once, before on_request().
     void identify(Context& context) const;
     // Runs the filters from context.position until one returns a status other than Continue. Call it again
-    // after a Pause or a NeedBody.
+    // after a Delay or a NeedBody.
     FilterStatus on_request(Context& context) const;
     // Runs the filters in the opposite order.
     void on_response(Context& context) const;

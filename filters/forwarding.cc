@@ -75,7 +75,7 @@ class Forwarding final : public Filter {
                     break;
             }
         }
-        if (passes >= kPassesMax) return Refuse{Refusal::kLoop, 0, {}};
+        if (passes >= kPassesMax) return Refuse{Refusal::kLoop};
         if (!c.from_member) {
             c.edits.added.add("X-Forwarded-For",
                               forwarded_for == 0 ? c.peer_ip : joined_forwarded_for(c, forwarded_for));

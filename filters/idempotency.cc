@@ -118,12 +118,12 @@ KeyValue select_key_parts(const Context& c, const config::IdempotencySettings& s
 
 FilterStatus refuse_malformed_key(Context& c, std::string_view reason) {
     c.key_outcome = KeyOutcome::kMalformed;
-    return Refuse{Refusal::kKeyMalformed, 0, {}, c.arena->copy(reason)};
+    return Refuse{Refusal::kKeyMalformed, {}, {}, c.arena->copy(reason)};
 }
 
 FilterStatus refuse_missing_key(Context& c, std::string_view reason) {
     c.key_outcome = KeyOutcome::kMissing;
-    return Refuse{Refusal::kKeyMissing, 0, {}, c.arena->copy(reason)};
+    return Refuse{Refusal::kKeyMissing, {}, {}, c.arena->copy(reason)};
 }
 
 FilterStatus accept_key(Context& c, const config::IdempotencySettings& settings, std::string_view key) {

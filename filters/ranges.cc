@@ -16,8 +16,8 @@ class Ranges final : public Filter {
         const config::RangesSettings& ranges = *c.route->ranges;
         const std::string_view key = select_key(ranges.key, c);
         if (key.empty())
-            return Refuse{Refusal::kNoRangesKey, 0, {}, missing_key_detail(ranges.key, *c.arena)};
-        if (key_is_ambiguous(ranges.key, c)) return Refuse{Refusal::kNoRangesKey, 0, {}, kKeyIsAmbiguous};
+            return Refuse{Refusal::kNoRangesKey, {}, {}, missing_key_detail(ranges.key, *c.arena)};
+        if (key_is_ambiguous(ranges.key, c)) return Refuse{Refusal::kNoRangesKey, {}, {}, kKeyIsAmbiguous};
         if (ranges.key.kind == config::Selector::Kind::kHeader) c.ranges_field = c.arena->copy(key);
         c.range = static_cast<std::uint32_t>(policy::range_of(ranges.starts, key));
         c.choice = ranges.clusters[*c.range];

@@ -58,45 +58,6 @@ struct AdaptiveLimit final : RefCounted {
     Gauge& in_flight;
 };
 
-// A request's permit under an adaptive limit. The destructor releases it to the limit that issued it.
-class ConcurrencyPermit {
-  public:
-    ConcurrencyPermit() = default;
-    // Returns an empty permit when the limit is reached.
-    static ConcurrencyPermit take(const Ref<AdaptiveLimit>& limit, Instant now) {
-        ConcurrencyPermit permit;
-        if (limit->limit.try_acquire(now)) {
-            permit.limit_ = limit;
-            permit.since_ = now;
-            limit->in_flight.add(1);
-        }
-        limit->limit_gauge.set(limit->limit.limit());
-        return permit;
-    }
-    ConcurrencyPermit(ConcurrencyPermit&& other) noexcept = default;
-    ConcurrencyPermit& operator=(ConcurrencyPermit&& other) noexcept {
-        std::swap(limit_, other.limit_);
-        std::swap(since_, other.since_);
-        return *this;
-    }
-    // An implicit release yields no latency sample, so the time does not matter.
-    ~ConcurrencyPermit() { release(since_, Duration(0), policy::ConcurrencyLimit::Outcome::kIgnored); }
-
-    explicit operator bool() const { return static_cast<bool>(limit_); }
-    Instant since() const { return since_; }
-    void release(Instant now, Duration latency, policy::ConcurrencyLimit::Outcome outcome) {
-        if (!limit_) return;
-        limit_->limit.release(now, latency, outcome);
-        limit_->in_flight.add(-1);
-        limit_->limit_gauge.set(limit_->limit.limit());
-        limit_.reset();
-    }
-
-  private:
-    Ref<AdaptiveLimit> limit_;
-    Instant since_{};
-};
-
 struct RoutePolicies {
     Ref<SharedRetryBudget> retries;  // null without [route.retry]
     Ref<AdaptiveLimit> concurrency;  // null without [route.concurrency]

@@ -42,8 +42,7 @@ void BatchLayer::Batch::begin() {
     }
     head_owner_ = longest->request;
     request_ = layer_->worker_.new_request();
-    request_->copy_head(*head_owner_);
-    request_->no_implicit_retry = true;
+    request_->begin_batch(*head_owner_);
     write_head();
     compose();
     if (const auto left = request_->time_left(layer_->worker_.loop().now()))
@@ -85,10 +84,11 @@ std::vector<const policy::BatchItem*> BatchLayer::Batch::items() const {
 // Builds the call's body from the remaining parts. Must not be called after the body was sent.
 void BatchLayer::Batch::compose() {
     request_->repeatable = true;
-    request_->attempt_end = Instant::max();
+    request_->attempt_end.reset();
     for (const Ref<Part>& part : parts_) {
         request_->repeatable = *request_->repeatable && part->request->repeatable.value_or(false);
-        request_->attempt_end = std::min(request_->attempt_end, part->request->attempt_end);
+        if (const std::optional<Instant> end = part->request->attempt_end)
+            request_->attempt_end = std::min(request_->attempt_end.value_or(*end), *end);
     }
     request_->body.replace(policy::batch_body(layer_->format_, items()));
     http::RequestHead& head = request_->head();
@@ -168,9 +168,7 @@ Ref<BatchLayer::Batch> BatchLayer::Batch::end_call() {
 
 // Fills in the part's access-log fields.
 void BatchLayer::Batch::copy_log_fields(const Part& part) const {
-    part.request->endpoint = request_->endpoint;
-    part.request->attempts = request_->attempts;
-    part.request->upstream_time = request_->upstream_time;
+    static_cast<RequestAttempts&>(*part.request) = *request_;
 }
 
 // ---- the response -----------------------------------------------------------------------------------------

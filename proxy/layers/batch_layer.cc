@@ -96,11 +96,13 @@ void BatchLayer::on_timeout(Instant) {
 
 void BatchLayer::arm() {
     if (settings_.linger == Duration(0)) return;  // no part has a deadline
-    Instant first = Instant::max();
-    for (const auto& [key, group] : groups_)
-        first = std::min(first, group->queue.next_deadline().value_or(first));
-    if (first != Instant::max()) {
-        worker_.loop().timers().schedule(*this, first);
+    std::optional<Instant> first;
+    for (const auto& [key, group] : groups_) {
+        if (const std::optional<Instant> due = group->queue.next_deadline())
+            first = std::min(first.value_or(*due), *due);
+    }
+    if (first) {
+        worker_.loop().timers().schedule(*this, *first);
     } else {
         worker_.loop().cancel(*this);
     }

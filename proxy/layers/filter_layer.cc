@@ -66,7 +66,7 @@ class FilterLayer::StoppedRequest final : public Relay {
         if (const auto* local = std::get_if<filters::LocalResponse>(&stop))
             return sink_.on_local_response(*local);
         request_->policy_metrics().fault_delays->add();
-        layer_.worker_.loop().schedule(*this, std::get<filters::Pause>(stop).time);
+        layer_.worker_.loop().schedule(*this, std::get<filters::Delay>(stop).time);
     }
 
   private:
@@ -151,7 +151,7 @@ std::optional<FilterLayer::Stop> FilterLayer::run_filters(Request& request) {
     context.body = nullptr;
     if (const auto* need = std::get_if<filters::NeedBody>(&status)) return *need;
     if (const auto* local = std::get_if<filters::LocalResponse>(&status)) return *local;
-    if (const auto* pause = std::get_if<filters::Pause>(&status)) return *pause;
+    if (const auto* delay = std::get_if<filters::Delay>(&status)) return *delay;
     if (const auto* refusal = std::get_if<filters::Refuse>(&status)) {
         if (refusal->why == filters::Refusal::kRateLimited) request.policy_metrics().rate_limited->add();
         if (refusal->why == filters::Refusal::kFault) request.policy_metrics().fault_aborts->add();
@@ -160,7 +160,7 @@ std::optional<FilterLayer::Stop> FilterLayer::run_filters(Request& request) {
                       .retry_after = refusal->retry_after,
                       .status = refusal->status};
     }
-    // The timeout runs from the request head, so a filter's pause counts too.
+    // The timeout runs from the request head, so a filter's delay counts too.
     if (request.time_left(context.now).value_or(Duration::max()) <= Duration(0))
         return Failed{Failure::kRouteTimeout};
     return {};

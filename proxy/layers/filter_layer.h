@@ -19,11 +19,11 @@ class WorkerContext;
 class FilterLayer final : public Layer {
   public:
     FilterLayer(WorkerContext& worker, Ref<Layer> next) : worker_(worker), next_(std::move(next)) {}
-    // Runs the filters, or the remaining ones after a pause.
+    // Runs the filters, or the remaining ones after a delay.
     ResponseHandle handle(const Ref<Request>& request, ResponseSink& sink) override;
 
   private:
-    using Stop = std::variant<Failed, filters::LocalResponse, filters::Pause, filters::NeedBody>;
+    using Stop = std::variant<Failed, filters::LocalResponse, filters::Delay, filters::NeedBody>;
     class StoppedRequest;
     class BufferingRequest;
 

@@ -174,8 +174,9 @@ class IdempotencyLayer::IdempotentRequest final : public RefCounted,
     void replay_response(const idempotency::Replay& replay);
     void on_conflict(const idempotency::Conflict& conflict);
     void on_unknown(const idempotency::OutcomeUnknown& unknown);
-    void without_store(Failure failure, Duration retry_after);
-    void refuse(KeyOutcome outcome, Failure failure, std::string detail = {}, Duration retry_after = {});
+    void without_store(Failure failure, std::optional<Duration> retry_after);
+    void refuse(KeyOutcome outcome, Failure failure, std::string detail = {},
+                std::optional<Duration> retry_after = {});
     void fail_sink(const Failed& failed);
 
     // The owner's response.
@@ -288,28 +289,28 @@ void IdempotencyLayer::IdempotentRequest::on_claim_result(const idempotency::Cla
         }
         return;
     }
-    std::visit(
-        Overloaded{
-            [&](const idempotency::Forward& allowed) { forward(allowed); },
-            [&](const idempotency::Replay& replay) { replay_response(replay); },
-            [&](const idempotency::Conflict& conflict) { on_conflict(conflict); },
-            [&](const idempotency::Mismatch&) { refuse(KeyOutcome::kMismatch, Failure::kKeyReused); },
-            [&](const idempotency::OtherCredentials&) {
-                refuse(KeyOutcome::kOtherCredentials, Failure::kKeyOtherCredentials);
-            },
-            [&](const idempotency::OutcomeUnknown& unknown) { on_unknown(unknown); },
-            [&](const idempotency::StoreFull& full) {
-                without_store(Failure::kKeyStoreFull, std::min(full.room_at - now(), kFullRetryAfterMax));
-            },
-            [&](const idempotency::StoreFailed&) {
-                without_store(Failure::kKeyStoreFailed, kConflictRetryAfter);
-            },
-            [&](const idempotency::Unprotected&) { without_store(Failure::kKeyStoreFailed, Duration(0)); },
-            [&](const idempotency::Wait&) {
-                require(false, "the store must queue duplicates and never return Wait");
-            },
-        },
-        result);
+    std::visit(Overloaded{
+                   [&](const idempotency::Forward& allowed) { forward(allowed); },
+                   [&](const idempotency::Replay& replay) { replay_response(replay); },
+                   [&](const idempotency::Conflict& conflict) { on_conflict(conflict); },
+                   [&](const idempotency::Mismatch&) { refuse(KeyOutcome::kMismatch, Failure::kKeyReused); },
+                   [&](const idempotency::OtherCredentials&) {
+                       refuse(KeyOutcome::kOtherCredentials, Failure::kKeyOtherCredentials);
+                   },
+                   [&](const idempotency::OutcomeUnknown& unknown) { on_unknown(unknown); },
+                   [&](const idempotency::StoreFull& full) {
+                       without_store(Failure::kKeyStoreFull,
+                                     std::min(full.room_at - now(), kFullRetryAfterMax));
+                   },
+                   [&](const idempotency::StoreFailed&) {
+                       without_store(Failure::kKeyStoreFailed, kConflictRetryAfter);
+                   },
+                   [&](const idempotency::Unprotected&) { without_store(Failure::kKeyStoreFailed, {}); },
+                   [&](const idempotency::Wait&) {
+                       require(false, "the store must queue duplicates and never return Wait");
+                   },
+               },
+               result);
 }
 
 void IdempotencyLayer::IdempotentRequest::forward(const idempotency::Forward& allowed) {
@@ -366,7 +367,8 @@ void IdempotencyLayer::IdempotentRequest::on_unknown(const idempotency::OutcomeU
 }
 
 // on_store_error decides whether the request is refused, or is forwarded without protection.
-void IdempotencyLayer::IdempotentRequest::without_store(Failure failure, Duration retry_after) {
+void IdempotencyLayer::IdempotentRequest::without_store(Failure failure,
+                                                        std::optional<Duration> retry_after) {
     if (settings().on_store_error == config::OnStoreError::kReject) {
         refuse(KeyOutcome::kStoreError, failure, {}, retry_after);
         return;
@@ -378,7 +380,7 @@ void IdempotencyLayer::IdempotentRequest::without_store(Failure failure, Duratio
 }
 
 void IdempotencyLayer::IdempotentRequest::refuse(KeyOutcome outcome, Failure failure, std::string detail,
-                                                 Duration retry_after) {
+                                                 std::optional<Duration> retry_after) {
     stage_ = Stage::kDone;
     request_->context.key_outcome = outcome;
     fail_sink({failure, std::move(detail), retry_after, false});
@@ -593,7 +595,7 @@ void IdempotencyLayer::IdempotentRequest::leave() {
 void IdempotencyLayer::IdempotentRequest::continue_without_client() {
     inner_->resume();
     if (!request_->late) return detach(request_->time_left(now()));
-    detach(std::max(request_->attempt_end - now(), Duration(0)));
+    detach(std::max(*request_->attempt_end - now(), Duration(0)));
     // The client's connection and the operator's metrics must not wait for a hung application.
     request_->stream_slot.reset();
     if (request_->client) request_->count();

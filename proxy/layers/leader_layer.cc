@@ -227,8 +227,7 @@ void LeaderLayer::GuardedRequest::on_leader_change(const LeaderChange& change) {
 
 // An application that hangs sends no error, so only its health check distinguishes it from a slow one.
 void LeaderLayer::GuardedRequest::check_follower_read() {
-    WorkerCluster& cluster =
-        *request_->configuration->clusters[request_->route->clusters[request_->context.choice]];
+    WorkerCluster& cluster = *request_->worker_cluster();
     const Ref<Endpoint>& endpoint = request_->endpoint;
     const bool hangs = endpoint ? endpoint->address.health->unhealthy() : cluster.no_endpoint();
     if (hangs && wanted()) return leave_local_branch("the application hangs, so the leader serves the read");

@@ -57,10 +57,10 @@ void Attempt::start(const Ref<WorkerCluster>& cluster, const Ref<Endpoint>& endp
     uv::Loop& loop = call_.worker().loop();
     began_ = loop.now();
     loop.response_awaited();
-    latency_ = Duration(-1);
+    latency_.reset();
     head_sent_ = go_ahead_due_ = all_written_ = blocked_ = good_head_ = false;
     occupies_endpoint_ = options.protocol == config::Protocol::kHttp1 && options.read_timeout != Duration(0);
-    status_ = 0;
+    status_.reset();
     if (call_.request().context.trace != nullptr) span_ = filters::new_span_id(call_.worker().random());
     per_try_timeout_ = per_try_timeout;
     if (per_try_timeout_ != Duration(0)) loop.schedule(*this, per_try_timeout_);
@@ -91,8 +91,8 @@ void Attempt::end(AttemptOutcome outcome, bool failed) {
     failed |= late();
     LateAttempt::leave_list();
     if (good_head_ && !failed) cluster_->record_success(*endpoint_);
-    const bool bad_status = outcome_of({.status = status_}) == RequestOutcome::kFailure;
-    cluster_->end(*endpoint_, failed ? Duration(-1) : latency_, loop.now(), failed || bad_status);
+    const bool bad_status = status_ && outcome_of({.status = *status_}) == RequestOutcome::kFailure;
+    cluster_->end(*endpoint_, failed ? std::nullopt : latency_, loop.now(), failed || bad_status);
 }
 
 void Attempt::trace(AttemptOutcome outcome, bool failed) const {
@@ -105,7 +105,7 @@ void Attempt::trace(AttemptOutcome outcome, bool failed) const {
     entry.endpoint = endpoint_->address.id;
     entry.path = context.target;
     entry.outcome = metric_for(cluster_->metrics(), outcome).label;
-    entry.status = status_;
+    if (status_) entry.status = *status_;
     entry.failed = failed;
     // A request reads the wall clock once. With a second reading an attempt could seem to begin before its
     // request.
@@ -139,7 +139,7 @@ void Attempt::report_progress() const {
 void Attempt::request_sent() {
     all_written_ = true;
     report_progress();
-    if (per_try_timeout_ != Duration(0) && active() && status_ == 0)
+    if (per_try_timeout_ != Duration(0) && active() && !status_)
         call_.worker().loop().schedule(*this, per_try_timeout_);
 }
 
@@ -156,13 +156,14 @@ void Attempt::cancel(AttemptOutcome outcome, bool failed) {
     // A canceled request may keep its connection, but no byte may leave after attempt_end.
     if (late() && outcome == AttemptOutcome::kCanceled) outcome = AttemptOutcome::kTimeout;
     end(outcome, failed);
-    outcome == AttemptOutcome::kCanceled ? stream.cancel() : stream.abandon();
+    if (outcome == AttemptOutcome::kCanceled) return stream.cancel();
+    stream.abandon();
 }
 
 void Attempt::record_status(int status) {
     call_.worker().loop().cancel(*this);
     latency_ = call_.worker().loop().now() - began_;
-    cluster_->record_response(latency_);
+    cluster_->record_response(*latency_);
     record_result(status);
 }
 

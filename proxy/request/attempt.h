@@ -9,6 +9,8 @@
 //   * a late attempt has no timeout of its own, and no longer affects the endpoint's health
 #pragma once
 
+#include <optional>
+
 #include "base/http/client_stream.h"
 #include "base/timer_wheel.h"
 #include "filters/trace_ids.h"
@@ -59,7 +61,6 @@ class Attempt final : private http::ClientHandler, private LateAttempt, private 
     void record_status(int status);
     // Replaces the head's status with the status that the trailers of a gRPC call map to.
     void record_result(int status);
-    int status() const { return status_; }
 
   private:
     struct GoAheadTimer final : outrider::Timer {
@@ -95,7 +96,7 @@ class Attempt final : private http::ClientHandler, private LateAttempt, private 
     GoAheadTimer go_ahead_timer_{*this};
     Instant began_{};
     Duration per_try_timeout_{};
-    Duration latency_{-1};  // until the response's head
+    std::optional<Duration> latency_;  // until the response's head
     bool head_sent_ = false;
     bool go_ahead_due_ = false;  // the next 102 is ours
     bool all_written_ = false;
@@ -103,8 +104,8 @@ class Attempt final : private http::ClientHandler, private LateAttempt, private 
     bool good_head_ = false;
     // As in ClientConnection::leave(), an HTTP/1.1 endpoint counts as busy until read_timeout expires.
     bool occupies_endpoint_ = false;
-    int status_ = 0;          // of the response
-    filters::SpanId span_{};  // of a traced request's attempt
+    std::optional<int> status_;  // of the response
+    filters::SpanId span_{};     // of a traced request's attempt
 };
 
 }  // namespace outrider::proxy

@@ -35,7 +35,6 @@ Call::Call(WorkerContext& worker, const Ref<Request>& request, ResponseSink& sin
 Call::~Call() {
     link_.leave_list();
     cancel(false);
-    release_permit();
     request_->body.set_reader(nullptr);
 }
 
@@ -55,7 +54,7 @@ void Call::start() {
         Random& random = context.tie != 0 ? of_client : worker_.random();
         context.choice = static_cast<std::uint32_t>(request_->route->pick->draw(random));
     }
-    cluster_ = request_->configuration->clusters[request_->route->clusters[context.choice]];
+    cluster_ = request_->worker_cluster();
     if (const auto& key = request_->cluster().hash_key) {
         const std::string_view value = filters::select_key(*key, context);
         hash_ = value.empty() ? 0 : policy::key_hash(value);
@@ -64,15 +63,15 @@ void Call::start() {
     history_.delivered = request_->sent ? 1 : 0;
     // An earlier call has forwarded this request, so the implicit retry must not start counting again.
     if (request_->sent && hooks_ && hooks_->pinned_endpoint().has_value()) history_.attempts = 1;
-    if (!acquire_permit()) return;
-    if (hooks_) held_until_ = hooks_->hold_until().value_or(Instant{});
+    if (!admitted_by_sink()) return;
+    if (hooks_) held_until_ = hooks_->hold_until();
     const bool may_resend =
         request_->retryable() || request_->no_implicit_retry || protocol_ == config::Protocol::kHttp2;
     // The LeaderLayer has set the bound for a forwarded body.
     if (may_resend && !request_->route->forwards) request_->body.keep_up_to(kept_body_max());
     // A pipelined request starts while the previous response ends. The connection with the login becomes idle
     // only after that, so a tied request waits for the loop's next turn.
-    if (context.tie != 0 && !request_->head().http2) return enter(Phase::kBackoff, Duration(0));
+    if (context.tie != 0 && !request_->head().http2) return back_off(Duration(0));
     begin_attempt();
 }
 
@@ -111,9 +110,9 @@ Admission Call::admit(Ref<Endpoint>& endpoint) {
     return cluster_->admit(hash_, request_->endpoint.get(), protocol_, request_->downstream.get(), endpoint);
 }
 
-// A request that does not come from the waiting list must not overtake the waiters.
+// A request that does not come from the cluster's queue must not overtake the waiters.
 void Call::begin_attempt(AttemptOptions options) {
-    if (!expect(!responded_ && !attempt_.active(), "a call has one attempt at a time"))
+    if (!expect(!responded() && !attempt_.active(), "a call has one attempt at a time"))
         return fail(Failure::kInternal);
     if (const std::optional<Failure> why = forbidden()) {
         fail(*why);
@@ -140,7 +139,8 @@ void Call::begin_attempt(AttemptOptions options) {
 
 // Returns why the request must not be sent: its attempt_end has come, or its hooks forbid it.
 std::optional<Failure> Call::forbidden() const {
-    if (worker_.loop().now() >= request_->attempt_end) return Failure::kRouteTimeout;
+    if (request_->attempt_end && worker_.loop().now() >= *request_->attempt_end)
+        return Failure::kRouteTimeout;
     return hooks_ ? hooks_->check_start(request_->sent) : std::nullopt;
 }
 
@@ -153,15 +153,17 @@ bool Call::abort_if_revoked() {
 void Call::on_leader_change(const LeaderChange& change) {
     if (!hooks_) return;
     // A response that has begun ends or fails by itself, unless it is a stream.
-    const bool waits = !responded_ || tunnel_ || event_stream_ || request_->context.grpc;
+    const bool waits = !responded() || response_ == Response::kTunnel ||
+                       response_ == Response::kEventStream || request_->context.grpc;
     const policy::StreamKind kind = stream_kind();
     const bool stream =
         kind != policy::StreamKind::kNone &&
-        policy::is_lasting(kind, worker_.loop().now() - (responded_ ? head_at_ : attempt_.began()));
+        policy::is_lasting(kind, worker_.loop().now() - (responded() ? head_at_ : attempt_.began()));
     const std::optional<Failure> why =
         hooks_->check_change(change, {request_->sent, waits ? endpoint() : nullptr, stream});
     if (!why) return;
-    kind == policy::StreamKind::kSubscription && !tunnel_ ? end_stream() : fail(*why);
+    if (kind == policy::StreamKind::kSubscription && response_ != Response::kTunnel) return end_stream();
+    fail(*why);
 }
 
 void Call::try_endpoint(const Ref<Endpoint>& endpoint, bool fresh) {
@@ -172,8 +174,8 @@ void Call::try_endpoint(const Ref<Endpoint>& endpoint, bool fresh) {
     sink_.on_progress(request_->sent ? Progress::kSent : Progress::kSending);
     debug("attempt {} goes to endpoint {} of cluster {}", history_.attempts, endpoint->address.id,
           cluster_->name());
-    attempt_.start(cluster_, endpoint, stream_options(fresh),
-                   per_try_timeout());  // last: may finish the call
+    // This must come last, because it may finish the call.
+    attempt_.start(cluster_, endpoint, stream_options(fresh), per_try_timeout());
 }
 
 // Aborting a request that cannot be repeated would gain nothing, and make its outcome unknown.
@@ -200,7 +202,7 @@ const Endpoint* Call::endpoint() const {
 void Call::wait_for(Admission why) {
     const Instant now = worker_.loop().now();
     // A request that was already held must not be refused when many waiters are released at once.
-    const bool held = held_until_ != Instant{} && now < held_until_;
+    const bool held = within_hold();
     if (why == Admission::kRequestsBusy && !held) {
         cluster_->metrics().overflow_requests->add();
         fail(Failure::kTooManyRequests);
@@ -209,8 +211,8 @@ void Call::wait_for(Admission why) {
     const bool paused = held_by_pause();
     if (paused && cluster_->pause() == ClusterPause::kRefusing) return fail(Failure::kPausedTooLong);
     if (why == Admission::kNoEndpoint && !paused) {
-        if (held_until_ == Instant{}) held_until_ = now + hold();
-        if (now >= held_until_) {
+        start_hold();
+        if (!within_hold()) {
             fail(no_connection_.value_or(Failure::kNoEndpoint));
             return;
         }
@@ -224,11 +226,10 @@ void Call::wait_for(Admission why) {
           std::string_view(why == Admission::kNoEndpoint ? "an endpoint" : "capacity"), cluster_->name());
     if (!was_held_) cluster_->metrics().held->add();
     was_held_ = true;
-    // A waiting request must not take a permit from a request that has an endpoint.
-    release_permit();
-    phase_ = Phase::kWaiting;
+    wait_ = Wait::kQueue;
     sink_.on_progress(Progress::kWaiting);
-    if (!paused && (held || why == Admission::kNoEndpoint)) worker_.loop().schedule(*this, held_until_ - now);
+    if (!paused && (held || why == Admission::kNoEndpoint))
+        worker_.loop().schedule(*this, *held_until_ - now);
 }
 
 // A follower read has its own limit, and goes to the leader instead of waiting.
@@ -238,7 +239,7 @@ bool Call::obeys_pause() const {
 
 // `hold` begins again, because the application's health checks have rested.
 void Call::on_pause_ended() {
-    if (phase_ != Phase::kWaiting || !obeys_pause()) return;
+    if (wait_ != Wait::kQueue || !obeys_pause()) return;
     if (cluster_->pause() == ClusterPause::kRefusing) return fail(Failure::kPausedTooLong);
     was_paused_ = true;
     const Duration time = std::max(hold(), kHoldAfterPauseMin);
@@ -253,74 +254,64 @@ bool Call::too_late_after_pause() const {
 }
 
 void Call::on_may_start() {
-    leave_phase();
-    if (acquire_permit()) begin_attempt({.released = true});
+    stop_waiting();
+    if (admitted_by_sink()) begin_attempt({.released = true});
 }
 
-// Takes a permit under the route's adaptive limit. Without one it returns false: a held request waits until
-// `hold` is over, and any other request is shed.
-bool Call::acquire_permit() {
-    const Ref<filters::AdaptiveLimit>& concurrency = policies().concurrency;
-    if (!concurrency || permit_) return true;
-    const Instant now = worker_.loop().now();
-    permit_ = filters::ConcurrencyPermit::take(concurrency, now);
-    if (permit_) return true;
-    if (held_by_pause() || (held_until_ != Instant{} && now < held_until_)) {
+// A refused request waits if a pause or `hold` still holds it, and fails otherwise.
+bool Call::admitted_by_sink() {
+    const std::optional<Failed> refusal = sink_.check_admission();
+    if (!refusal) return true;
+    if (held_by_pause() || within_hold()) {
         wait_for(Admission::kNoEndpoint);
     } else {
-        metrics().shed->add();
-        fail(Failure::kShed, {}, concurrency->limit.retry_after());
+        fail(refusal->failure, refusal->detail, refusal->retry_after);
     }
     return false;
 }
 
-void Call::release_permit() {
-    if (!permit_) return;
-    using Outcome = policy::ConcurrencyLimit::Outcome;
-    // Only the upstream's own response counts: a local 503 for a missing endpoint says nothing about load.
-    const bool responded = responded_;
-    const int status = responded ? attempt_.status() : 0;
-    const bool overloaded = timed_out_ || (responded && (status == 503 || status == 429));
-    const Outcome outcome = overloaded                                    ? Outcome::kDropped
-                            : responded && !http::is_server_error(status) ? Outcome::kSample
-                                                                          : Outcome::kIgnored;
-    permit_.release(worker_.loop().now(), responded ? head_at_ - permit_.since() : Duration(-1), outcome);
-    if (cluster_->waiting() != 0) cluster_->release_soon();
+bool Call::within_hold() const {
+    return held_until_ && worker_.loop().now() < *held_until_;
 }
 
-void Call::enter(Phase phase, Duration time) {
-    phase_ = phase;
+// The cluster's `hold` counts from the first time that the call finds no endpoint.
+void Call::start_hold() {
+    if (!held_until_) held_until_ = worker_.loop().now() + hold();
+}
+
+void Call::back_off(Duration time) {
+    wait_ = Wait::kBackoff;
     worker_.loop().schedule(*this, time);
 }
 
-void Call::leave_phase() {
-    if (phase_ == Phase::kNone) return;
-    if (phase_ == Phase::kWaiting) cluster_->stop_waiting(*this);
-    if (phase_ == Phase::kProbing) leave_list();
-    phase_ = Phase::kNone;
+void Call::stop_waiting() {
+    if (wait_ == Wait::kNone) return;
+    if (wait_ == Wait::kQueue) cluster_->stop_waiting(*this);
+    if (wait_ == Wait::kProbe) leave_list();
+    wait_ = Wait::kNone;
     worker_.loop().cancel(*this);
 }
 
 void Call::on_timeout(Instant) {
     const uv::Loop::Event event(worker_.loop());
-    const Phase phase = phase_;
-    if (phase == Phase::kWaiting && held_by_pause()) return;
+    const Wait wait = wait_;
+    if (wait == Wait::kQueue && held_by_pause()) return;
     // `hold` is over. If an endpoint is back, the request keeps its position in the list and waits for its
     // turn.
-    if (phase == Phase::kWaiting && !cluster_->no_endpoint()) {
+    if (wait == Wait::kQueue && !cluster_->no_endpoint()) {
         cluster_->release_soon();
         return;
     }
-    leave_phase();
-    switch (phase) {
-        case Phase::kWaiting:
+    stop_waiting();
+    switch (wait) {
+        case Wait::kQueue:
             begin_attempt({.released = true});  // which fails
             break;
-        case Phase::kBackoff:
+        case Wait::kBackoff:
             begin_attempt({.fresh = std::exchange(fresh_, false)});
             break;
-        case Phase::kProbing:
-        case Phase::kNone:
+        case Wait::kProbe:
+        case Wait::kNone:
             break;
     }
 }
@@ -329,7 +320,7 @@ void Call::on_timeout(Instant) {
 
 void Call::attempt_failed(const http::ClientFailure& failure) {
     const Instant now = worker_.loop().now();
-    if (!responded_ && attempt_.head_sent()) {
+    if (!responded() && attempt_.head_sent()) {
         request_->upstream_time = now - attempt_.began();
         if (failure.unprocessed || failure.is_connect_error()) not_delivered();
     }
@@ -337,7 +328,7 @@ void Call::attempt_failed(const http::ClientFailure& failure) {
 }
 
 void Call::on_probe_end(bool refusing) {
-    leave_phase();
+    stop_waiting();
     const http::ClientFailure failure = probed_failure_;
     policy::AttemptResult result = classify_failure(failure);
     result.probe = refusing ? policy::Probe::kRefusing : policy::Probe::kAccepting;
@@ -353,7 +344,7 @@ void Call::resend_or_fail(const http::ClientFailure& failure, const policy::Atte
         attempt_.cancel(AttemptOutcome::kTimeout, true);
     }
     if (step.action == policy::Step::Action::kAwaitProbe) {
-        phase_ = Phase::kProbing;
+        wait_ = Wait::kProbe;
         probed_failure_ = failure;
         return cluster_->probes().await(attempt_.endpoint(), *this);
     }
@@ -361,7 +352,7 @@ void Call::resend_or_fail(const http::ClientFailure& failure, const policy::Atte
         if (failure.is_connect_error() || result.probe == policy::Probe::kRefusing) {
             no_connection_ =
                 result.probe == policy::Probe::kRefusing ? Failure::kConnectRefused : error.failure;
-            if (held_until_ == Instant{}) held_until_ = now + hold();
+            start_hold();
         }
         return resend(step);
     }
@@ -377,7 +368,7 @@ void Call::attempt_misdirected(std::string_view reason) {
         decide({.end = policy::AttemptEnd::kMisdirected, .delivery = policy::Delivery::kUnprocessed}, reason);
     if (step.action != policy::Step::Action::kResend) return fail(Failure::kOnlyOtherService);
     no_connection_ = Failure::kOnlyOtherService;
-    if (held_until_ == Instant{}) held_until_ = worker_.loop().now() + hold();
+    start_hold();
     resend(step);
 }
 
@@ -402,9 +393,8 @@ policy::Step Call::decide(const policy::AttemptResult& result, std::string_view 
         .no_implicit_retry = request_->no_implicit_retry,
         .body_replayable = !request_->body.lost(),
         .tied = request_->context.tie != 0,
-        .response_begun = responded_,
-        .hold_over =
-            !held_by_pause() && (held_until_ == Instant{} ? hold() == Duration(0) : now >= held_until_),
+        .response_begun = responded(),
+        .hold_over = !held_by_pause() && (held_until_ ? !within_hold() : hold() == Duration(0)),
         .late = request_->late,
         .time_left = request_->time_left(now),
         .endpoints = cluster_->all().size(),
@@ -440,7 +430,7 @@ void Call::log_step(std::string_view event, const policy::Step& step) const {
 void Call::resend(const policy::Step& step) {
     if (!step.backoff) return begin_attempt({.fresh = step.fresh});
     fresh_ = step.fresh;
-    enter(Phase::kBackoff, *step.backoff);
+    back_off(*step.backoff);
 }
 
 // The hooks have recognized a response which says that the endpoint executed nothing.
@@ -453,10 +443,11 @@ void Call::attempt_refused(Failure why) {
 // ---- ends -------------------------------------------------------------------------------------------------
 
 void Call::cancel(bool failed) {
-    leave_phase();
-    if (attempt_.in_flight() && !responded_)
+    stop_waiting();
+    if (attempt_.in_flight() && !responded())
         request_->upstream_time = worker_.loop().now() - attempt_.began();
-    if (response_ended_ && attempt_.active()) attempt_.cancel(AttemptOutcome::kSuccess, false);
+    if (upload_ == Upload::kOutlivesResponse && attempt_.active())
+        attempt_.cancel(AttemptOutcome::kSuccess, false);
     if (attempt_.active()) attempt_.cancel(AttemptOutcome::kCanceled, failed);
     request_->body.drop();
 }
@@ -466,8 +457,8 @@ void Call::cancel(bool failed) {
 void Call::expire() {
     if (attempt_.late()) return;
     uv::Loop& loop = worker_.loop();
-    if (attempt_.in_flight() && !responded_ && request_->body.complete() &&
-        loop.now() - attempt_.began() >= route().timeout / 2 && !client_set_deadline() &&
+    if (attempt_.in_flight() && !responded() && request_->body.complete() &&
+        loop.now() - attempt_.began() >= route().timeout / 2 && !request_->client_set_deadline() &&
         !attempt_.stream().behind_another())
         cluster_->record_failure(*attempt_.endpoint(), "no response within the route's timeout", loop.wall());
     if (continue_late(Failure::kRouteTimeout)) return;
@@ -477,41 +468,32 @@ void Call::expire() {
 
 // Lets the sent attempt of a key's owner go on after a timeout. Returns false if the call must fail instead.
 bool Call::continue_late(Failure timeout) {
-    if (!request_->owns_key() || !attempt_.in_flight() || tunnel_ || response_ended_) return false;
+    if (!request_->owns_key() || !attempt_.in_flight() || response_ == Response::kTunnel ||
+        upload_ == Upload::kOutlivesResponse)
+        return false;
     if (worker_.budget().above(Budget::Level::kStalled, kLateAttemptBytes) ||
         !request_->reserve_bytes(kLateAttemptBytes))
         return false;
     debug("times out; its attempt goes on, so that the response can be stored for its key");
     request_->late = true;
-    if (!responded_) request_->upstream_time = worker_.loop().now() - attempt_.began();
+    if (!responded()) request_->upstream_time = worker_.loop().now() - attempt_.began();
     attempt_.make_late();
-    release_permit_after(timeout);
     sink_.on_overdue({timeout, {}, {}, true});
     return true;
 }
 
-void Call::release_permit_after(Failure failure) {
-    timed_out_ =
-        problem_for(failure).status == 504 && !(failure == Failure::kRouteTimeout && client_set_deadline());
-    release_permit();
-}
-
 // A slow client may keep an ended call for long, and a hand-over waits until its hooks are gone.
-void Call::leave_worker() {
+void Call::unregister() {
     link_.leave_list();
     hooks_.reset();
 }
 
 // The sink may keep the call for a while, so all of the call's work stops first.
-void Call::fail(Failure failure, std::string_view detail, Duration retry_after) {
-    leave_worker();
+void Call::fail(Failure failure, std::string_view detail, std::optional<Duration> retry_after) {
+    unregister();
     cancel(false);
-    if (response_ended_) {  // only the upload is cut
-        release_permit();
-        return sink_.on_end({});
-    }
+    if (upload_ == Upload::kOutlivesResponse) return sink_.on_end({});  // only the upload is cut
     debug("fails: {}", problem_for(failure).detail);
-    release_permit_after(failure);
     sink_.on_failed({failure, std::string(detail), retry_after, request_->sent});
 }
 

@@ -9,7 +9,7 @@
 //   * body bytes in either direction are written at once, or their source is paused
 //   * a timeout does not end a sent attempt of a request that owns a key; the attempt becomes late, and no
 //     further one begins
-//   * when a call ends, it cancels its attempt, leaves the waiting list and releases its concurrency permit
+//   * when a call ends, it cancels its attempt and leaves the cluster's queue
 //
 // At level `debug` a call logs each of its decisions with the request's id.
 #pragma once
@@ -33,7 +33,7 @@ class WorkerContext;
 
 struct AttemptOptions {
     bool fresh = false;     // needs a new connection
-    bool released = false;  // comes from the waiting list
+    bool released = false;  // comes from the cluster's queue
 };
 
 class Call final : public ResponseSource, private RequestBody::Reader, private Waiter, private Timer {
@@ -58,12 +58,12 @@ class Call final : public ResponseSource, private RequestBody::Reader, private W
     const Endpoint* endpoint() const;
     policy::StreamKind stream_kind() const;
     // Each of these may destroy the call.
-    void on_reload() { end_if_caller_removed(responded_); }
+    void on_reload() { end_if_caller_removed(responded()); }
     void on_leader_change(const LeaderChange& change);
     void on_pause_ended();
     // Ends a call whose stream_kind() is not kNone, in the way that makes its client reconnect.
     void end_stream();
-    void fail(Failure failure, std::string_view detail = {}, Duration retry_after = {});
+    void fail(Failure failure, std::string_view detail = {}, std::optional<Duration> retry_after = {});
 
     // The call's attempt calls these.
     void attempt_ready();
@@ -81,12 +81,23 @@ class Call final : public ResponseSource, private RequestBody::Reader, private W
 
   private:
     // Names what the call waits for while it has no active attempt.
-    enum class Phase : std::uint8_t {
+    enum class Wait : std::uint8_t {
         kNone,
-        kWaiting,  // on the cluster's waiting list
-        kProbing,  // for a probe connection's result
+        kQueue,    // in the cluster's pending queue
+        kProbe,    // for a probe connection's result
         kBackoff,  // before the next attempt
     };
+    // Names the kind of the accepted response.
+    enum class Response : std::uint8_t {
+        kNone,  // no head was accepted yet
+        kPlain,
+        kEventStream,
+        kTunnel,
+        kGrpc,     // the trailers bring grpc-status
+        kNotGrpc,  // likewise, despite another content type
+    };
+    // Says whether the request's body may go on after the response has ended.
+    enum class Upload : std::uint8_t { kEndsWithResponse, kMayOutliveResponse, kOutlivesResponse };
 
     void leave() override;
     void on_request_body(std::span<const std::string_view> slices) override;
@@ -103,22 +114,27 @@ class Call final : public ResponseSource, private RequestBody::Reader, private W
         return hooks_ ? hooks_->pinned_endpoint() : std::nullopt;
     }
     Admission admit(Ref<Endpoint>& endpoint);
+    bool admitted_by_sink();
     void wait_for(Admission why);
+    bool within_hold() const;
+    void start_hold();
     bool obeys_pause() const;
     bool held_by_pause() const { return cluster_->paused() && obeys_pause(); }
     bool too_late_after_pause() const;
     std::optional<Failure> forbidden() const;
     bool abort_if_revoked();
     http::ClientStream& output();
-    bool acquire_permit();
-    void release_permit();
-    void enter(Phase phase, Duration time);
-    void leave_phase();
+    void back_off(Duration time);
+    void stop_waiting();
     bool continue_late(Failure timeout);
-    void release_permit_after(Failure failure);
-    void leave_worker();
+    void unregister();
     void cancel(bool failed);
-    void accept(int status);
+    Response kind_of(const http::ResponseHead& head) const;
+    void accept(Response kind, int status);
+    bool responded() const { return response_ != Response::kNone; }
+    bool awaits_grpc_status() const {
+        return response_ == Response::kGrpc || response_ == Response::kNotGrpc;
+    }
     void begin_tunnel(http::ResponseHead& head);
 
     void write_head(bool asks_go_ahead);
@@ -145,10 +161,6 @@ class Call final : public ResponseSource, private RequestBody::Reader, private W
     }
 
     Duration hold() const { return request_->cluster().limits.hold; }
-    // Any client may send grpc-timeout, so its end says nothing about the upstream's health or load.
-    bool client_set_deadline() const {
-        return request_->context.grpc && request_->context.time_left != route().timeout;
-    }
     const config::RouteSettings& route() const { return *request_->route->settings; }
     const PolicyMetrics& metrics() const { return request_->policy_metrics(); }
     const filters::RoutePolicies& policies() const { return *request_->context.policies; }
@@ -162,24 +174,17 @@ class Call final : public ResponseSource, private RequestBody::Reader, private W
     Attempt attempt_{*this};
     http::ClientFailure probed_failure_;  // awaits a probe's result
     Instant head_at_{};                   // when the accepted head came
-    Instant held_until_{};                // deadline for getting an endpoint
+    std::optional<Instant> held_until_;   // deadline for getting an endpoint
     std::uint64_t hash_ = 0;              // picks the endpoint
-    filters::ConcurrencyPermit permit_;   // under the route's adaptive limit
     policy::CallHistory history_;
     config::Protocol protocol_{};
     std::optional<Failure> no_connection_;  // the last connect failure
-    Phase phase_ = Phase::kNone;
-    bool was_held_ = false;  // was on the waiting list
-    bool was_paused_ = false;
-    bool fresh_ = false;      // next attempt connects afresh
-    bool responded_ = false;  // a head was accepted
-    bool tunnel_ = false;
-    bool event_stream_ = false;
-    bool accepts_upload_ = false;   // by the response's head
-    bool response_ended_ = false;   // the request is still leaving
-    bool speaks_grpc_ = false;      // by the response's content type
-    bool grpc_status_due_ = false;  // in the trailers
-    bool timed_out_ = false;        // no complete response in time
+    Wait wait_ = Wait::kNone;
+    Response response_ = Response::kNone;
+    Upload upload_ = Upload::kEndsWithResponse;
+    bool was_held_ = false;    // was in the cluster's queue
+    bool was_paused_ = false;  // by `outrider pause`
+    bool fresh_ = false;       // next attempt connects afresh
 };
 
 // The innermost layer. Its calls come from the worker's pool, so that a plain request allocates nothing.

@@ -131,7 +131,7 @@ void Call::finish_request() {
 
 void Call::on_request_body(std::span<const std::string_view> slices) {
     if (request_->body.dropped() || abort_if_revoked()) return;
-    if (tunnel_) {
+    if (response_ == Response::kTunnel) {
         if (attempt_.active()) output().write_body(slices, true);
     } else if (attempt_.in_flight()) {
         output().write_body(slices, true);
@@ -144,7 +144,7 @@ void Call::on_request_body(std::span<const std::string_view> slices) {
 
 void Call::on_request_end() {
     if (request_->body.dropped() || abort_if_revoked()) return;
-    if (tunnel_) {
+    if (response_ == Response::kTunnel) {
         if (attempt_.active()) attempt_.stream().finish({});
     } else if (attempt_.in_flight()) {
         finish_request();
@@ -171,24 +171,29 @@ void Call::attempt_head(http::ResponseHead& head) {
     }
     if (const auto refusal = hooks_ ? hooks_->on_head(head, *attempt_.endpoint()) : std::nullopt)
         return attempt_refused(*refusal);
-    if (!expect(!responded_ && history_.delivered != 0, "a call accepts one response, to a sent request"))
+    if (!expect(!responded() && history_.delivered != 0, "a call accepts one response, to a sent request"))
         return fail(Failure::kInternal);
-    attempt_.record_status(effective_status(*request_, head));
+    const int status = effective_status(*request_, head);
+    attempt_.record_status(status);
     // No rule discards a response below 400, so the usual response needs no decision.
-    if ((head.status >= 400 || attempt_.status() >= 400) && discard_response(head)) return;
-    accept(head.status);
-    accepts_upload_ = accepts_upload(head) && !request_->context.grpc;
-    event_stream_ = is_event_stream(head);
-    if (event_stream_ && end_if_caller_removed(true)) return;
-    grpc_status_due_ = request_->context.grpc && head.status == 200 && !grpc::code_of(head);
-    speaks_grpc_ = grpc_status_due_ && grpc::is_content_type(head.value_of(http::FieldId::kContentType));
-    if (grpc_status_due_ && head.framing == http::Framing::kNone) return;  // attempt_end() fails the call
+    if ((head.status >= 400 || status >= 400) && discard_response(head)) return;
+    accept(kind_of(head), head.status);
+    if (accepts_upload(head) && !request_->context.grpc) upload_ = Upload::kMayOutliveResponse;
+    if (response_ == Response::kEventStream && end_if_caller_removed(true)) return;
+    if (awaits_grpc_status() && head.framing == http::Framing::kNone) return;  // attempt_end() fails the call
     sink_.on_head(head);
 }
 
+Call::Response Call::kind_of(const http::ResponseHead& head) const {
+    if (request_->context.grpc && head.status == 200 && !grpc::code_of(head))
+        return grpc::is_content_type(head.value_of(http::FieldId::kContentType)) ? Response::kGrpc
+                                                                                 : Response::kNotGrpc;
+    return is_event_stream(head) ? Response::kEventStream : Response::kPlain;
+}
+
 // Makes the attempt's response the call's response. No retry follows.
-void Call::accept(int status) {
-    responded_ = true;
+void Call::accept(Response kind, int status) {
+    response_ = kind;
     request_->other_attempt_sent = history_.delivered > 1;
     head_at_ = worker_.loop().now();
     request_->upstream_time = head_at_ - attempt_.began();
@@ -203,63 +208,61 @@ void Call::begin_tunnel(http::ResponseHead& head) {
         return;
     }
     attempt_.record_status(101);
-    accept(101);
-    tunnel_ = true;
+    accept(Response::kTunnel, 101);
     // The client's first bytes arrive within on_head().
     request_->body.begin_tunnel();
-    release_permit();  // tunnels do not hold permits
     sink_.on_head(head);
 }
 
 // An application may acknowledge an upload first and read it afterwards. Returns true if the upload goes on.
 bool Call::attempt_early_end(std::span<const http::Field> trailers) {
-    if (!accepts_upload_) return false;
+    if (upload_ == Upload::kEndsWithResponse) return false;
     // A sink that has buffered the whole body waits for on_end(), which brings no trailers any more.
-    response_ended_ = sink_.on_early_end(trailers) || (request_->body.complete() && trailers.empty());
-    return response_ended_;
+    const bool goes_on = sink_.on_early_end(trailers) || (request_->body.complete() && trailers.empty());
+    if (goes_on) upload_ = Upload::kOutlivesResponse;
+    return goes_on;
 }
 
 void Call::attempt_end(std::span<const http::Field> trailers) {
-    if (!expect(responded_, "only the accepted response reaches its end")) return fail(Failure::kInternal);
-    if (grpc_status_due_) {
+    if (!expect(responded(), "only the accepted response reaches its end")) return fail(Failure::kInternal);
+    if (awaits_grpc_status()) {
         const std::optional<grpc::Code> code = grpc::code_of(trailers);
-        if (!code && speaks_grpc_) return attempt_.fail_invalid_response(kNoGrpcStatus);
+        if (!code && response_ == Response::kGrpc) return attempt_.fail_invalid_response(kNoGrpcStatus);
         if (!code) {  // not a gRPC server
             attempt_.succeeded();
             return fail(Failure::kUpstreamProtocol, kNoGrpcStatus);
         }
         attempt_.record_result(grpc::status_for(*code));
     }
-    leave_worker();
+    unregister();
     request_->body.drop();
-    if (tunnel_) {
+    if (response_ == Response::kTunnel) {
         // The upstream has closed its direction, which ends the whole tunnel.
         attempt_.cancel(AttemptOutcome::kSuccess, false);
     } else {
         attempt_.succeeded();
     }
-    release_permit();
     sink_.on_end(trailers);
 }
 
 policy::StreamKind Call::stream_kind() const {
     if (!attempt_.in_flight()) return policy::StreamKind::kNone;
-    return policy::stream_kind({.tunnel = tunnel_,
-                                .event_stream = event_stream_,
+    return policy::stream_kind({.tunnel = response_ == Response::kTunnel,
+                                .event_stream = response_ == Response::kEventStream,
                                 .get = request_->head().method == http::Method::kGet,
                                 .grpc = request_->context.grpc,
                                 .request_complete = request_->body.complete(),
-                                .response_begun = responded_,
+                                .response_begun = responded(),
                                 .owns_key = request_->owns_key() || request_->forwards_key});
 }
 
 // After a complete response, an EventSource discards a partial event and reconnects (HTML, "Server-sent
 // events"). After a broken response it may stay closed. Every other stream must look truncated.
 void Call::end_stream() {
-    if (tunnel_ || stream_kind() != policy::StreamKind::kSubscription) return fail(Failure::kStreamEnded);
-    leave_worker();
+    if (response_ == Response::kTunnel || stream_kind() != policy::StreamKind::kSubscription)
+        return fail(Failure::kStreamEnded);
+    unregister();
     cancel(false);
-    release_permit();
     sink_.on_end({});
 }
 
@@ -269,10 +272,9 @@ void Call::end_stream() {
 bool Call::end_if_caller_removed(bool response_flows) {
     if (request_->configuration == worker_.snapshot()) [[likely]]
         return false;
-    const bool is_batch = !request_->downstream;
     const bool keyed = request_->owns_key() || request_->forwards_key;
     const bool stream = response_flows || request_->context.grpc || request_->head().upgrade;
-    if (is_batch || (request_->body.complete() && (keyed || !stream))) return false;
+    if (request_->is_batch || (request_->body.complete() && (keyed || !stream))) return false;
     const ListenerEntry* const listener =
         worker_.snapshot()->shared->listener(request_->listener->settings->name);
     if (listener == nullptr || !refuses_caller(*listener, request_->head(), request_->context.caller))
@@ -282,11 +284,11 @@ bool Call::end_if_caller_removed(bool response_flows) {
 }
 
 void Call::pause() {
-    if (responded_ && attempt_.active()) attempt_.pause_response();
+    if (responded() && attempt_.active()) attempt_.pause_response();
 }
 
 void Call::resume() {
-    if (responded_ && attempt_.active()) attempt_.stream().resume_response();
+    if (responded() && attempt_.active()) attempt_.stream().resume_response();
 }
 
 }  // namespace outrider::proxy

@@ -277,7 +277,7 @@ void Exchange::fail(const Failed& failed) {
 }
 
 void Exchange::respond_with_problem(const Problem& problem, const Failed& failed) {
-    const int status = failed.status != 0 ? failed.status : problem.status;
+    const int status = failed.status.value_or(problem.status);
     const std::string_view detail = failed.detail.empty() ? problem.detail : std::string_view(failed.detail);
     const std::string_view settings = cure_for(failed.failure).settings;
     // 421 is for the sidecar that forwarded the request, not for its client.
@@ -304,7 +304,8 @@ void Exchange::respond_with_problem(const Problem& problem, const Failed& failed
     const std::string via = proxy_status(context().node->name, problem.proxy_status, detail);
     fields.add("Content-Type", "application/problem+json");
     fields.add("Proxy-Status", via);
-    const auto seconds = static_cast<std::int64_t>(std::ceil(seconds_of(failed.retry_after)));
+    const auto seconds =
+        static_cast<std::int64_t>(std::ceil(seconds_of(failed.retry_after.value_or(Duration(0)))));
     const std::string retry_text = std::to_string(std::max<std::int64_t>(1, seconds));
     if (problem.retry_after) fields.add("Retry-After", retry_text);
     send_local_response(status, body);

@@ -95,7 +95,8 @@ class Exchange final : public http::RequestHandler, public Linked, private Respo
     void begin_grpc_response(http::ResponseHead& head);
     void record_grpc_body(std::span<const std::string_view> slices);
     void record_grpc_code(std::optional<grpc::Code> code);
-    void fail_grpc(const Problem& problem, int status, std::string_view detail, Duration retry_after);
+    void fail_grpc(const Problem& problem, int status, std::string_view detail,
+                   std::optional<Duration> retry_after);
     void count_grpc(ClientOutcome& client);
 
     // Requests whose client may have left (exchange_delivery.cc).

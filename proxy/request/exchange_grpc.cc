@@ -20,7 +20,8 @@ void Exchange::record_grpc_code(std::optional<grpc::Code> code) {
     if (code) request_->grpc_result = Request::GrpcResult{*code, grpc::status_for(*code)};
 }
 
-void Exchange::fail_grpc(const Problem& problem, int status, std::string_view detail, Duration retry_after) {
+void Exchange::fail_grpc(const Problem& problem, int status, std::string_view detail,
+                         std::optional<Duration> retry_after) {
     grpc::Code code = problem.code.value_or(grpc::code_for(status));
     // Clients repeat a call that was UNAVAILABLE. A watch depends on that, but a write must not run twice.
     const bool repeatable = !request_->sent || first_message_.whole() || request_->retryable() ||
@@ -43,8 +44,8 @@ void Exchange::fail_grpc(const Problem& problem, int status, std::string_view de
     // Operators need the digest for /idempotency/{store}/{key}.
     if (context().key && !problem.type.empty())
         fields.add(http::kKeyField, arena.copy(context().key->names.key.hex()));
-    if (problem.retry_after && retry_after > Duration(0)) {
-        const auto wait = std::chrono::ceil<std::chrono::milliseconds>(retry_after);
+    if (problem.retry_after && retry_after && *retry_after > Duration(0)) {
+        const auto wait = std::chrono::ceil<std::chrono::milliseconds>(*retry_after);
         fields.add("grpc-retry-pushback-ms", arena.copy(std::to_string(wait.count())));
     }
     send_local_response(200, {}, http::Framing::kNone);

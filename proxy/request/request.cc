@@ -17,9 +17,9 @@ constexpr std::size_t kHeldHeadMax = 4096;  // head capacity kept when pooled
 // ---- the body ---------------------------------------------------------------------------------------------
 
 void RequestBody::write(std::span<const std::string_view> slices) {
-    if (reader_ != nullptr) {
-        reader_->on_request_body(slices);
-    } else if (!dropped_) {
+    if (state_.reader != nullptr) {
+        state_.reader->on_request_body(slices);
+    } else if (!state_.dropped) {
         append(slices);
         pause();
     }
@@ -27,46 +27,44 @@ void RequestBody::write(std::span<const std::string_view> slices) {
 
 void RequestBody::end(std::span<const http::Field> trailers, Arena& arena,
                       const config::RouteSettings* route) {
-    complete_ = true;
+    state_.complete = true;
     for (const http::Field& f : trailers) {
         // Some servers merge trailers into the head, where one could replace a field that the route sets.
         if (route != nullptr && filters::rules_control(route->request_headers, f.name)) continue;
         trailers_.push_back({arena.copy(f.name), arena.copy(f.value)});
     }
-    if (reader_ != nullptr) reader_->on_request_end();
+    if (state_.reader != nullptr) state_.reader->on_request_end();
 }
 
 // A request's fixed cost covers a small copy. A body without a bound was charged when it was buffered.
 bool RequestBody::may_keep(std::size_t bytes) {
-    if (awaits_go_ahead_) return bytes <= kHeldTextMax || copy_.try_set(budget_, bytes, Budget::Level::kBody);
-    if (bytes > keep_max_) return false;
-    return bytes <= kHeldTextMax || keep_max_ == SIZE_MAX ||
+    if (state_.awaits_go_ahead)
+        return bytes <= kHeldTextMax || copy_.try_set(budget_, bytes, Budget::Level::kBody);
+    if (bytes > state_.keep_max) return false;
+    return bytes <= kHeldTextMax || state_.keep_max == SIZE_MAX ||
            copy_.try_set(budget_, bytes, Budget::Level::kOptional);
 }
 
 void RequestBody::send_go_ahead() {
-    owes_go_ahead_ = false;
-    if (client_->response_started()) return;
+    state_.owes_go_ahead = false;
+    if (state_.client->response_started()) return;
     http::ResponseHead go_ahead;
     go_ahead.status = kGoAheadStatus;
-    client_->send_informational(go_ahead);
+    state_.client->send_informational(go_ahead);
 }
 
 void RequestBody::on_go_ahead() {
-    awaits_go_ahead_ = false;
-    if (!lost_) on_text_sent();
-    if (!paused_) resume();
+    state_.awaits_go_ahead = false;
+    if (!state_.lost) on_text_sent();
+    if (!state_.paused) resume();
 }
 
 void RequestBody::clear() {
     copy_.clear();
-    client_ = nullptr;
-    reader_ = nullptr;
+    state_ = {};
     trailers_.clear();
     if (text_.capacity() > kHeldTextMax) std::string().swap(text_);
     text_.clear();
-    keep_max_ = 0;
-    complete_ = paused_ = lost_ = dropped_ = awaits_go_ahead_ = owes_go_ahead_ = false;
 }
 
 // ---- the request ------------------------------------------------------------------------------------------
@@ -97,19 +95,15 @@ void Request::use_keys_of(const RouteEntry& entry) {
 void Request::restart_from(const filters::Context& earlier) {
     context = earlier;
     context.request = &context.edits.head();
-    forget_calls();
-}
-
-void Request::forget_calls() {
-    no_implicit_retry = sent = other_attempt_sent = late = false;
-    repeatable.reset();
-    claim = {};
-    attempt_end = Instant::max();
-    hooks.reset();
+    static_cast<RequestSending&>(*this) = {};
 }
 
 const config::ClusterSettings& Request::cluster() const {
     return *configuration->shared->clusters[route->clusters[context.choice]].settings;
+}
+
+const Ref<WorkerCluster>& Request::worker_cluster() const {
+    return configuration->clusters[route->clusters[context.choice]];
 }
 
 const PolicyMetrics& Request::policy_metrics() const {
@@ -127,30 +121,14 @@ void Request::release_bytes(std::size_t bytes) {
     reserved_ -= bytes;
 }
 
-void Request::copy_head(const Request& other) {
-    configuration = other.configuration;
-    listener = other.listener;
-    route = other.route;
-    began = other.began;
-    hooks = other.hooks;
-    const filters::Context& from = other.context;
-    context.listener = from.listener;
-    context.route = from.route;
-    context.node = from.node;
-    context.peer_ip = from.peer_ip;
-    context.caller = from.caller;
-    context.received = from.received;
-    context.policies = from.policies;
-    context.random = from.random;
-    context.trace = from.trace;
+void Request::begin_batch(const Request& part) {
+    static_cast<RequestRouting&>(*this) = part;
+    static_cast<filters::SharedContext&>(context) = part.context;
     context.arena = &arena;
-    context.edits = from.edits;
+    context.edits = part.context.edits;
     context.request = &context.edits.head();
-    context.target = from.target;
-    context.authority = from.authority;
-    context.choice = from.choice;
-    context.request_id = from.request_id;
-    context.time_left = from.time_left;
+    hooks = part.hooks;
+    is_batch = no_implicit_retry = true;
 }
 
 bool Request::not_executed(int status, bool retry_after, std::optional<grpc::Code> code) const {
@@ -174,24 +152,10 @@ void Request::on_unused() {
     context.clear();
     body.clear();
     arena.reset();
-    listener = nullptr;
-    route = slash_route = nullptr;
-    forget_calls();
-    is_poll = from_sidecar = forwards_key = counted_ = false;
-    ending = {};
-    partition = 0;
-    branch = Branch::kNone;
-    stream_slot.reset();
-    downstream.reset();
-    endpoint.reset();
-    attempts = 0;
-    upstream_time = Duration(-1);
-    client.reset();
-    grpc_result.reset();
-    head_ = {};
     storage_.clear_if_larger_than(kHeldHeadMax);
-    reserved_ = 0;
-    const Ref<WorkerSnapshot> last = std::move(configuration);  // owns route and listener
+    // The hooks point into the configuration, so it must go last.
+    const Ref<WorkerSnapshot> last = std::move(configuration);
+    static_cast<RequestState&>(*this) = RequestState();
     worker_.requests().give(this);
 }
 

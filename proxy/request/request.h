@@ -52,29 +52,31 @@ class RequestBody {
 
     // The client's side.
     void open(http::ServerStream& client) {
-        client_ = &client;
-        complete_ = client.request_complete();
+        state_.client = &client;
+        state_.complete = client.request_complete();
     }
-    void close() { client_ = nullptr; }
+    void close() { state_.client = nullptr; }
     void write(std::span<const std::string_view> slices);
     void end(std::span<const http::Field> trailers, Arena& arena, const config::RouteSettings* route);
-    std::size_t limit() const { return reader_ != nullptr ? reader_->request_limit() : uv::TcpStream::kRead; }
+    std::size_t limit() const {
+        return state_.reader != nullptr ? state_.reader->request_limit() : uv::TcpStream::kRead;
+    }
 
     // The reader's side. Without a reader, the body buffers incoming bytes and pauses the client.
-    void set_reader(Reader* reader) { reader_ = reader; }
-    bool complete() const { return complete_; }
+    void set_reader(Reader* reader) { state_.reader = reader; }
+    bool complete() const { return state_.complete; }
     void pause() {
-        paused_ = true;
-        if (!complete_ && client_ != nullptr) client_->pause_request();
+        state_.paused = true;
+        if (!state_.complete && state_.client != nullptr) state_.client->pause_request();
     }
     void resume() {
-        paused_ = false;
-        if (complete_ || client_ == nullptr || withheld()) return;
-        if (owes_go_ahead_) [[unlikely]]
+        state_.paused = false;
+        if (state_.complete || state_.client == nullptr || withheld()) return;
+        if (state_.owes_go_ahead) [[unlikely]]
             send_go_ahead();
-        client_->resume_request();
+        state_.client->resume_request();
     }
-    bool paused() const { return paused_ || withheld(); }
+    bool paused() const { return state_.paused || withheld(); }
     std::span<const http::Field> trailers() const { return trailers_; }
 
     // Returns the unsent bytes, and the sent bytes that are kept for a retry.
@@ -88,12 +90,12 @@ class RequestBody {
     // Replaces the client's body with the complete body of a batch.
     void replace(std::string text) {
         text_ = std::move(text);
-        complete_ = true;
+        state_.complete = true;
     }
 
     // Keeps a copy of a sent body of up to `bytes`, for a retry.
-    void keep_up_to(std::size_t bytes) { keep_max_ = bytes; }
-    bool kept() const { return keep_max_ != 0; }
+    void keep_up_to(std::size_t bytes) { state_.keep_max = bytes; }
+    bool kept() const { return state_.keep_max != 0; }
     // text() has been sent.
     void on_text_sent() {
         if (!may_keep(text_.size())) lose();
@@ -104,18 +106,18 @@ class RequestBody {
         for (const std::string_view s : slices)
             total += s.size();
         may_keep(total) ? append(slices) : lose();
-        if (withheld() && client_ != nullptr) client_->pause_request();
+        if (withheld() && state_.client != nullptr) state_.client->pause_request();
     }
     // Frees the copy of the sent bytes, because no retry follows.
     void release_copy() {
-        keep_max_ = 0;
-        awaits_go_ahead_ = false;
-        if (!complete_) return;
+        state_.keep_max = 0;
+        state_.awaits_go_ahead = false;
+        if (!state_.complete) return;
         std::string().swap(text_);
         copy_.clear();
     }
     // True if some bytes were sent and not kept, so that no retry can send this body.
-    bool lost() const { return lost_; }
+    bool lost() const { return state_.lost; }
 
     // A member that forwards a body stops after kBeforeGoAhead bytes, and keeps them. It goes on when the
     // leader says 102 (Processing). So a body of any size survives a 421, and a small one costs no round
@@ -123,49 +125,56 @@ class RequestBody {
     static constexpr std::size_t kBeforeGoAhead = 64 * 1024;
     static constexpr int kGoAheadStatus = 102;
     // The member that forwards calls these two, and so does a caller that names a service.
-    void await_go_ahead() { awaits_go_ahead_ = true; }
+    void await_go_ahead() { state_.awaits_go_ahead = true; }
     void on_go_ahead();
-    bool awaits_go_ahead() const { return awaits_go_ahead_; }
+    bool awaits_go_ahead() const { return state_.awaits_go_ahead; }
     // The leader calls this. The first resume() then sends the go-ahead, because a reader wants the body.
     void owe_go_ahead(const http::RequestHead& head) {
-        owes_go_ahead_ = head.framing != http::Framing::kLength || head.content_length > kBeforeGoAhead;
+        state_.owes_go_ahead = head.framing != http::Framing::kLength || head.content_length > kBeforeGoAhead;
     }
     void send_go_ahead();
 
     // Discards all further bytes from the client.
-    void drop() { dropped_ = true; }
+    void drop() { state_.dropped = true; }
     // Reverts drop() when another call takes over the unsent request.
-    void undrop() { dropped_ = false; }
-    bool dropped() const { return dropped_; }
+    void undrop() { state_.dropped = false; }
+    bool dropped() const { return state_.dropped; }
     // After a 101 the client's bytes come like a body, until it closes its direction.
-    void begin_tunnel() { complete_ = owes_go_ahead_ = false; }
+    void begin_tunnel() { state_.complete = state_.owes_go_ahead = false; }
 
     void clear();
 
   private:
-    bool withheld() const { return awaits_go_ahead_ && !complete_ && text_.size() > kBeforeGoAhead; }
+    bool withheld() const {
+        return state_.awaits_go_ahead && !state_.complete && text_.size() > kBeforeGoAhead;
+    }
     bool may_keep(std::size_t bytes);
     void lose() {
         copy_.clear();
-        keep_max_ = 0;
-        lost_ = true;
-        awaits_go_ahead_ = false;
+        state_.keep_max = 0;
+        state_.lost = true;
+        state_.awaits_go_ahead = false;
         std::string().swap(text_);
     }
 
+    // clear() resets all of this by one assignment.
+    struct State {
+        http::ServerStream* client = nullptr;
+        Reader* reader = nullptr;
+        std::size_t keep_max = 0;
+        bool complete = false;
+        bool paused = false;
+        bool lost = false;
+        bool dropped = false;
+        bool awaits_go_ahead = false;
+        bool owes_go_ahead = false;
+    };
+
     Budget& budget_;
     Charge copy_;
-    http::ServerStream* client_ = nullptr;
-    Reader* reader_ = nullptr;
+    State state_;
     std::vector<http::Field> trailers_;
     std::string text_;
-    std::size_t keep_max_ = 0;
-    bool complete_ = false;
-    bool paused_ = false;
-    bool lost_ = false;
-    bool dropped_ = false;
-    bool awaits_go_ahead_ = false;
-    bool owes_go_ahead_ = false;
 };
 
 // Describes the exchange from the client's point of view.
@@ -177,55 +186,22 @@ struct ClientOutcome {
     Duration took{};
 };
 
-class Request final : public RefCounted {
-  public:
-    explicit Request(WorkerContext& worker);
-    ~Request() override;
-
-    Ref<WorkerSnapshot> configuration;
+// Says where a request is routed. The call of a batch takes this over from one of its requests.
+struct RequestRouting {
+    Ref<WorkerSnapshot> configuration;  // owns the entries below
     const ListenerEntry* listener = nullptr;
     const RouteEntry* route = nullptr;        // null: none matched
     const RouteEntry* slash_route = nullptr;  // see use_keys_of()
-    Ref<Downstream> downstream;               // null for a batch
-    filters::Context context;
-    Ending ending;  // complete once `client` is set
-    Arena arena;
-    RequestBody body;
-    Instant began{};  // when its exchange started work
+    Instant began{};                          // when its exchange started work
+};
 
-    // True for a request with an idempotency key, and for a batch. Only [route.retry] resends such a
-    // request, and it uses only a connection that is known to be open. It is never sent after `attempt_end`,
-    // when the store may admit another request with the same key.
-    bool no_implicit_retry = false;
-    // Overrides retryable(). If it is unset, the method decides.
-    std::optional<bool> repeatable;
-    // The value of Outrider-Claim, in the arena. It is empty unless the route has on_unknown = "fence".
-    std::string_view claim;
-    Instant attempt_end = Instant::max();
-    // True once a client has timed out while the attempt goes on for its key. No further attempt begins.
-    bool late = false;
-    // True if an attempt may have been executed: a byte was sent, and no response has said otherwise.
-    bool sent = false;
-    // The same is true for an attempt other than the one whose response was accepted.
-    bool other_attempt_sent = false;
-    // On a guarded route, this indexes route->leader_states.
-    std::uint32_t partition = 0;
-    // Records the branch that a LeaderLayer chose.
-    enum class Branch : std::uint8_t { kNone, kLeader, kFollower, kForward };
-    Branch branch = Branch::kNone;
-    // True if the request goes to the leader's sidecar, which will claim its idempotency key.
-    bool forwards_key = false;
-    Ref<CallHooks> hooks;  // null for most requests
+// The exchange writes this.
+struct RequestClient {
+    Ref<Downstream> downstream;   // a batch has none
+    Ref<RefCounted> stream_slot;  // see ServerStream::hold_stream_slot()
     // True for another member's poll or a caller's probe, which is neither counted nor logged.
     bool is_poll = false;
-    bool from_sidecar = false;    // it named this service
-    Ref<RefCounted> stream_slot;  // see ServerStream::hold_stream_slot()
-
-    // For the access log.
-    Ref<Endpoint> endpoint;  // last tried
-    std::uint32_t attempts = 0;
-    // Runs from the start of the last attempt until the response head.
-    Duration upstream_time{-1};
+    bool from_sidecar = false;  // it named this service
     // Holds the code of a gRPC call and the HTTP status that the code counts as.
     struct GrpcResult {
         grpc::Code code;
@@ -234,6 +210,66 @@ class Request final : public RefCounted {
     std::optional<GrpcResult> grpc_result;
     // The exchange sets this when it ends. A batch has none.
     std::optional<ClientOutcome> client;
+    Ending ending;  // complete once `client` is set
+};
+
+// The LeaderLayer writes this, on a guarded route.
+struct RequestLeadership {
+    std::uint32_t partition = 0;  // indexes route->leader_states
+    enum class Branch : std::uint8_t { kNone, kLeader, kFollower, kForward };
+    Branch branch = Branch::kNone;
+    // True if the request goes to the leader's sidecar, which will claim its idempotency key.
+    bool forwards_key = false;
+};
+
+// The layers say here how a call may send the request, and the call says what it has sent.
+struct RequestSending {
+    Ref<CallHooks> hooks;  // null for most requests
+    // The value of Outrider-Claim, in the arena. It is empty unless the route has on_unknown = "fence".
+    std::string_view claim;
+    // A request that owns a key is never sent from this time on, when the store may admit another request
+    // with the same key.
+    std::optional<Instant> attempt_end;
+    // Overrides retryable(). If it is unset, the method decides.
+    std::optional<bool> repeatable;
+    bool is_batch = false;  // the BatchLayer made the request
+    // True for a request with an idempotency key, and for a batch. Only [route.retry] resends such a
+    // request, and it uses only a connection that is known to be open.
+    bool no_implicit_retry = false;
+    // True once a client has timed out while the attempt goes on for its key. No further attempt begins.
+    bool late = false;
+    // True if an attempt may have been executed: a byte was sent, and no response has said otherwise.
+    bool sent = false;
+    // The same is true for an attempt other than the one whose response was accepted.
+    bool other_attempt_sent = false;
+};
+
+// The calls write this for the access log.
+struct RequestAttempts {
+    Ref<Endpoint> endpoint;  // last tried
+    std::uint32_t attempts = 0;
+    // Runs from the start of the last sent attempt until its response head or its end.
+    std::optional<Duration> upstream_time;
+};
+
+// One assignment resets all of this when a request returns to its pool, so nothing leaks to the next client.
+struct RequestState : RequestRouting, RequestClient, RequestLeadership, RequestSending, RequestAttempts {
+  private:
+    friend class Request;
+    http::RequestHead head_;  // empty until the exchange ends
+    std::size_t reserved_ = 0;
+    bool counted_ = false;
+};
+
+// A new member belongs into a part of RequestState, unless it keeps memory for the next request.
+class Request final : public RefCounted, public RequestState {
+  public:
+    explicit Request(WorkerContext& worker);
+    ~Request() override;
+
+    filters::Context context;
+    Arena arena;
+    RequestBody body;
 
     http::RequestHead& head() { return *context.request; }
     const http::RequestHead& head() const { return *context.request; }
@@ -245,6 +281,7 @@ class Request final : public RefCounted {
     // Returns to an earlier context, and forgets all calls since. None of them may have had an effect.
     void restart_from(const filters::Context& earlier);
     const config::ClusterSettings& cluster() const;
+    const Ref<WorkerCluster>& worker_cluster() const;
     // The protocol in which the request goes to a cluster. gRPC needs HTTP/2, and an upgrade needs HTTP/1.1.
     config::Protocol protocol(const config::ClusterSettings& to) const {
         return context.grpc     ? config::Protocol::kHttp2
@@ -264,7 +301,7 @@ class Request final : public RefCounted {
     // Returns the time that the deadline fields give the upstream. The response for a key is still useful
     // after the client's timeout.
     std::optional<Duration> upstream_time_left(Instant now) const {
-        return owns_key() ? attempt_end - now : time_left(now);
+        return attempt_end ? *attempt_end - now : time_left(now);
     }
     // A gRPC server ends a call at the deadline that we sent, perhaps just before our own timer does. Servers
     // round to milliseconds.
@@ -272,8 +309,10 @@ class Request final : public RefCounted {
         return context.grpc &&
                upstream_time_left(now).value_or(Duration::max()) < std::chrono::milliseconds(2);
     }
+    // Any client may send grpc-timeout, so its end says nothing about the upstream's health or load.
+    bool client_set_deadline() const { return context.grpc && context.time_left != route->settings->timeout; }
     // The request has claimed an idempotency key, or is a batch with such a request.
-    bool owns_key() const { return attempt_end != Instant::max(); }
+    bool owns_key() const { return attempt_end.has_value(); }
     // True if this response frees the request's key. The route must have [route.idempotency].
     bool not_executed(int status, bool retry_after, std::optional<grpc::Code> code) const;
     bool is_read_only() const { return route->settings->safe || http::is_safe(head().method); }
@@ -287,9 +326,9 @@ class Request final : public RefCounted {
     bool reserve_bytes(std::size_t bytes);
     void release_bytes(std::size_t bytes);
     std::size_t reserved_bytes() const { return reserved_; }
-    // Copies head, route and deadline. The texts of the head are not copied, so `other` must outlive
-    // this request.
-    void copy_head(const Request& other);
+    // Makes this request a batch, with the head, route and deadline of `part`. The texts of the head are not
+    // copied, so `part` must outlive this request.
+    void begin_batch(const Request& part);
 
     // Counts and logs the request, once. The exchange must have ended.
     void count();
@@ -300,15 +339,11 @@ class Request final : public RefCounted {
 
   private:
     void on_unused() override;
-    void forget_calls();
     void log_line() const;
     FailedRequest as_failure() const;
 
     WorkerContext& worker_;
-    http::RequestHead head_;  // empty until the exchange ends
     http::HeadStorage storage_;
-    std::size_t reserved_ = 0;
-    bool counted_ = false;
 };
 
 }  // namespace outrider::proxy

@@ -1,10 +1,12 @@
 // The interfaces between an exchange, the layers of its route, and the call. A layer passes a request to the
 // next layer, and may store, share or replace the response:
 //
-//     Exchange <- LeaderLayer <- FilterLayer <- IdempotencyLayer <- CollapseLayer <- BatchLayer <- Call
+//     Exchange <- LeaderLayer <- FilterLayer <- IdempotencyLayer <- CollapseLayer <- BatchLayer
+//              <- ConcurrencyLayer <- Call
 #pragma once
 
 #include <memory>
+#include <optional>
 #include <span>
 #include <string>
 #include <string_view>
@@ -23,10 +25,10 @@ class Request;
 
 struct Failed {
     Failure failure{};
-    std::string detail{};            // empty: the default in problem.h
-    Duration retry_after{};          // 0 = not known
+    std::string detail{};  // empty: the default in problem.h
+    std::optional<Duration> retry_after{};
     bool may_have_executed = false;  // request bytes were possibly sent
-    int status = 0;                  // 0: the default in problem.h
+    std::optional<int> status{};     // overrides the default in problem.h
 };
 
 // How long the pieces of a body stay valid: until the current event ends, or only until the function returns.
@@ -52,8 +54,11 @@ inline bool accepts_upload(const http::ResponseHead& head) {
 // calls them last, or keeps itself alive meanwhile.
 class ResponseSink {
   public:
-    // Unlike the other functions, these three must not release the source.
+    // Unlike the other functions, these four must not release the source.
     virtual void on_progress(Progress) {}
+    // Returns why the call may not look for an endpoint now. A call asks its own sink at its start, and
+    // whenever it leaves the cluster's queue.
+    virtual std::optional<Failed> check_admission() { return {}; }
     // Reports that the request's time limit is known. Only a sink above a FilterLayer gets this call.
     virtual void on_filters_passed() {}
     // The response is complete, but its request is still being sent. Returns true if the sink has taken the

@@ -14,6 +14,7 @@
 #include "proxy/layers/batch_layer.h"
 #include "proxy/layers/buffer_layer.h"
 #include "proxy/layers/collapse_layer.h"
+#include "proxy/layers/concurrency_layer.h"
 #include "proxy/layers/filter_layer.h"
 #include "proxy/layers/forward_layer.h"
 #include "proxy/layers/idempotency_layer.h"
@@ -312,6 +313,7 @@ WorkerRoute Worker::make_route(const RouteEntry& route, const WorkerRoute& had) 
 Ref<Layer> Worker::make_stack(const RouteEntry& route, idempotency::StoreClient* store) {
     const config::RouteSettings& settings = *route.settings;
     Ref<Layer> layer(new CallLayer(*this));
+    if (settings.concurrency) layer = Ref<Layer>(new ConcurrencyLayer(loop_, std::move(layer)));
     if (route.forwards) layer = Ref<Layer>(new ForwardLayer(*this, std::move(layer)));
     const bool buffers = settings.buffer_body.value != 0;
     if (buffers && route.to_leader == nullptr) layer = Ref<Layer>(new BufferLayer(std::move(layer)));

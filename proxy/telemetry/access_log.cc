@@ -319,10 +319,10 @@ std::size_t format(const AccessEntry& e, char* out, std::size_t cap) {
     line.key(" duration_ms=", ",\"duration_ms\":");
     line.milliseconds(e.duration);
     line.key(" upstream_ms=", ",\"upstream_ms\":");
-    if (e.upstream_duration.count() < 0) {
+    if (!e.upstream_duration) {
         line.none();
     } else {
-        line.milliseconds(e.upstream_duration);
+        line.milliseconds(*e.upstream_duration);
     }
     line.key(" attempts=", ",\"attempts\":");
     line.number(e.attempts);

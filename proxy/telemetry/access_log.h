@@ -10,6 +10,7 @@
 
 #include <cstddef>
 #include <cstdint>
+#include <optional>
 #include <string_view>
 
 #include "base/time.h"
@@ -33,9 +34,9 @@ struct AccessEntry {
     std::uint64_t bytes_out = 0;  // of the response's body
     // The log has durations in milliseconds with three decimals, truncated to the microsecond.
     Duration duration{0};
-    Duration upstream_duration{-1};  // negative: nothing sent upstream
-    std::uint32_t attempts = 0;      // sent to the upstream
-    std::string_view endpoint;       // host:port of the last attempt
+    std::optional<Duration> upstream_duration;  // unset: nothing sent upstream
+    std::uint32_t attempts = 0;                 // sent to the upstream
+    std::string_view endpoint;                  // host:port of the last attempt
     std::string_view request_id;
     // Is first, replayed, waited, conflict, mismatch, missing or store_error; empty without the filter.
     std::string_view idempotency;

@@ -134,14 +134,14 @@ Ref<Endpoint> EndpointPicker::pick(std::uint64_t hash, const Endpoint* avoid) {
     return index ? endpoints_[*index] : Ref<Endpoint>();
 }
 
-void EndpointPicker::record_end(Endpoint& endpoint, Duration latency, Instant now) {
+void EndpointPicker::record_end(Endpoint& endpoint, std::optional<Duration> latency, Instant now) {
     if (endpoint.removed()) return;
     policy::EndpointLoad& current = loads_[endpoint.index];
     if (current.in_flight > 0) --current.in_flight;
     // With one endpoint there is nothing to compare.
-    if (latency >= Duration(0) && endpoints_.size() > 1) {
+    if (latency && endpoints_.size() > 1) {
         current.latency_ewma_us =
-            policy::ewma_update(current.latency_ewma_us, static_cast<double>(latency.count()) / 1000.0,
+            policy::ewma_update(current.latency_ewma_us, static_cast<double>(latency->count()) / 1000.0,
                                 now - endpoint.last_sample);
         endpoint.last_sample = now;
     }

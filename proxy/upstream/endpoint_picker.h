@@ -10,6 +10,7 @@
 #include <cstddef>
 #include <cstdint>
 #include <memory>
+#include <optional>
 #include <vector>
 
 #include "base/random.h"
@@ -46,11 +47,11 @@ class EndpointPicker {
     }
     bool panic() const { return panic_; }
 
-    // These keep the load that the balancer compares. A negative `latency` means that no response came.
+    // These keep the load that the balancer compares. `latency` is unset if no response came.
     void record_begin(const Endpoint& endpoint) {
         if (!endpoint.removed()) ++loads_[endpoint.index].in_flight;
     }
-    void record_end(Endpoint& endpoint, Duration latency, Instant now);
+    void record_end(Endpoint& endpoint, std::optional<Duration> latency, Instant now);
 
     ClusterHealth& health() const { return *health_; }
     const std::vector<Ref<Endpoint>>& all() const { return endpoints_; }

@@ -190,7 +190,7 @@ http::ClientStream& WorkerCluster::begin(const Ref<Endpoint>& endpoint, http::Cl
     return http1_.begin(endpoint, handler, head, options);
 }
 
-void WorkerCluster::end(Endpoint& endpoint, Duration latency, Instant now, bool failed) {
+void WorkerCluster::end(Endpoint& endpoint, std::optional<Duration> latency, Instant now, bool failed) {
     if (failed) ++endpoint.failures;
     requests_.decrement();
     metrics().in_flight->add(-1);

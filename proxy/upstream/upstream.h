@@ -12,6 +12,7 @@
 
 #include <cstddef>
 #include <cstdint>
+#include <optional>
 #include <string>
 #include <string_view>
 #include <vector>
@@ -117,8 +118,8 @@ class WorkerCluster final : public ClusterCapacity {
     // shared.
     http::ClientStream& begin(const Ref<Endpoint>& endpoint, http::ClientHandler& handler,
                               const http::RequestHead& head, const StreamOptions& options);
-    // `latency`: until the response's head; negative when there was none.
-    void end(Endpoint& endpoint, Duration latency, Instant now, bool failed);
+    // `latency`: until the response's head, if one came.
+    void end(Endpoint& endpoint, std::optional<Duration> latency, Instant now, bool failed);
     // The attempt must leave the list when it ends.
     void add_late(LateAttempt& attempt) {
         late_.push_back(attempt);

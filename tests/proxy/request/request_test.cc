@@ -1,0 +1,81 @@
+#include "proxy/request/request.h"
+
+#include <gtest/gtest.h>
+
+#include <atomic>
+
+#include "proxy/request/worker_context.h"
+
+namespace outrider::proxy::request_test {
+namespace {
+
+class TestWorker final : public WorkerContext {
+  public:
+    TestWorker(const std::atomic<std::size_t>& idle_max, TraceExporter::Buffer& traces)
+        : WorkerContext(0, idle_max, nullptr, traces) {}
+};
+
+class PooledRequest : public testing::Test {
+  protected:
+    std::atomic<std::size_t> idle_max_{0};
+    uv::Loop main_;
+    TraceExporter traces_{main_, 1};
+    TestWorker worker_{idle_max_, traces_.buffer(0)};
+};
+
+// Changes at least one member of each part of a request.
+void use(Request& request) {
+    request.began = Instant{} + std::chrono::seconds(1);
+    request.is_poll = true;
+    request.partition = 3;
+    request.claim = request.arena.copy("claim");
+    request.attempt_end = request.began;
+    request.sent = true;
+    request.attempts = 2;
+    request.upstream_time = Duration(1);
+    request.own_head().content_length = 4;
+    request.context.caller = "alice";
+    request.context.grpc = true;
+    request.context.edits.added.add("A", "b");
+    request.context.response_fields.add("Set-Cookie", "secret");
+    request.body.replace("body");
+    request.body.drop();
+    ASSERT_TRUE(request.reserve_bytes(10));
+}
+
+TEST_F(PooledRequest, AReusedRequestEqualsAFreshOne) {
+    use(*worker_.new_request());
+    const Ref<Request> reused = worker_.new_request();
+    EXPECT_EQ(reused->began, Instant{});
+    EXPECT_FALSE(reused->is_poll || reused->sent || reused->owns_key() || reused->upstream_time);
+    EXPECT_EQ(reused->partition, 0u);
+    EXPECT_EQ(reused->claim, "");
+    EXPECT_EQ(reused->attempts, 0u);
+    EXPECT_EQ(reused->own_head().content_length, 0u);
+    EXPECT_EQ(reused->context.caller, "");
+    EXPECT_FALSE(reused->context.grpc);
+    EXPECT_TRUE(reused->context.edits.added.all().empty());
+    EXPECT_TRUE(reused->context.response_fields.all().empty());
+    EXPECT_EQ(reused->body.text(), "");
+    EXPECT_FALSE(reused->body.complete() || reused->body.dropped());
+    EXPECT_EQ(reused->reserved_bytes(), 0u);
+}
+
+TEST_F(PooledRequest, ABatchInheritsTheRoutingOfItsPartAndNothingThatThePartHasSent) {
+    const RouteEntry slash_route{};
+    const Ref<Request> part = worker_.new_request();
+    use(*part);
+    part->slash_route = &slash_route;
+    const Ref<Request> batch = worker_.new_request();
+    batch->begin_batch(*part);
+    EXPECT_TRUE(batch->is_batch);
+    EXPECT_EQ(batch->began, part->began);
+    EXPECT_EQ(&batch->key_route(), &slash_route);
+    EXPECT_EQ(batch->context.caller, "alice");
+    EXPECT_FALSE(batch->sent || batch->owns_key());
+    EXPECT_EQ(batch->claim, "");
+    EXPECT_TRUE(batch->context.response_fields.all().empty());
+}
+
+}  // namespace
+}  // namespace outrider::proxy::request_test
