@@ -1,4 +1,4 @@
-// One worker's policy state for a route: the retry budget, recent latencies and the adaptive limit.
+// One worker's policy state for a route: the retry budget and the adaptive limit.
 //
 // A request keeps the RoutePolicies of the configuration under which it began. A reload reuses an object when
 // the new route has the same policy, and applies the new limits. Otherwise the object lives until its last
@@ -14,7 +14,6 @@
 #include "base/ref.h"
 #include "config/settings/settings.h"
 #include "filters/limits/concurrency_limit.h"
-#include "filters/retry/latency_window.h"
 #include "filters/retry/retry_budget.h"
 
 namespace outrider::filters {
@@ -43,11 +42,9 @@ class RetryFloor {
     Instant latest_{};  // workers' loop times differ
 };
 
-// Retries and hedges of a route share this.
-struct ExtraAttempts final : RefCounted {
+// A route's retry budget, which several configurations may share.
+struct SharedRetryBudget final : RefCounted {
     policy::RetryBudget budget{0, 0};
-    // Records the time from the start of an exchange to its response head, for percentile hedges.
-    policy::LatencyWindow latency;
 };
 
 // A route's adaptive limit with its gauges.
@@ -61,47 +58,8 @@ struct AdaptiveLimit final : RefCounted {
     Gauge& in_flight;
 };
 
-// A request's permit under an adaptive limit. The destructor releases it to the limit that issued it.
-class ConcurrencyPermit {
-  public:
-    ConcurrencyPermit() = default;
-    // Returns an empty permit when the limit is reached.
-    static ConcurrencyPermit take(const Ref<AdaptiveLimit>& limit, Instant now) {
-        ConcurrencyPermit permit;
-        if (limit->limit.try_acquire(now)) {
-            permit.limit_ = limit;
-            permit.since_ = now;
-            limit->in_flight.add(1);
-        }
-        limit->limit_gauge.set(limit->limit.limit());
-        return permit;
-    }
-    ConcurrencyPermit(ConcurrencyPermit&& other) noexcept = default;
-    ConcurrencyPermit& operator=(ConcurrencyPermit&& other) noexcept {
-        std::swap(limit_, other.limit_);
-        std::swap(since_, other.since_);
-        return *this;
-    }
-    // An implicit release yields no latency sample, so the time does not matter.
-    ~ConcurrencyPermit() { release(since_, Duration(0), policy::ConcurrencyLimit::Outcome::kIgnored); }
-
-    explicit operator bool() const { return static_cast<bool>(limit_); }
-    Instant since() const { return since_; }
-    void release(Instant now, Duration latency, policy::ConcurrencyLimit::Outcome outcome) {
-        if (!limit_) return;
-        limit_->limit.release(now, latency, outcome);
-        limit_->in_flight.add(-1);
-        limit_->limit_gauge.set(limit_->limit.limit());
-        limit_.reset();
-    }
-
-  private:
-    Ref<AdaptiveLimit> limit_;
-    Instant since_{};
-};
-
 struct RoutePolicies {
-    Ref<ExtraAttempts> extra;        // null without [route.retry] and [route.hedge]
+    Ref<SharedRetryBudget> retries;  // null without [route.retry]
     Ref<AdaptiveLimit> concurrency;  // null without [route.concurrency]
 };
 

@@ -56,15 +56,15 @@ void Attempt::start(const Ref<WorkerCluster>& cluster, const Ref<Endpoint>& endp
     endpoint_ = endpoint;
     uv::Loop& loop = call_.worker().loop();
     began_ = loop.now();
-    latency_ = Duration(-1);
+    latency_.reset();
     head_sent_ = go_ahead_due_ = all_written_ = blocked_ = good_head_ = false;
     occupies_endpoint_ = options.protocol == config::Protocol::kHttp1 && options.read_timeout != Duration(0);
-    status_ = 0;
+    status_.reset();
     if (call_.request().context.trace != nullptr) span_ = filters::new_span_id(call_.worker().random());
     per_try_timeout_ = per_try_timeout;
     if (per_try_timeout_ != Duration(0)) loop.schedule(*this, per_try_timeout_);
     stream_ = &cluster_->begin(endpoint_, *this, call_.request().head(), options);
-    if (stream_->connected()) call_.attempt_ready(*this);
+    if (stream_->connected()) call_.attempt_ready();
 }
 
 void Attempt::make_late() {
@@ -89,8 +89,8 @@ void Attempt::end(AttemptOutcome outcome, bool failed) {
     failed |= late();
     LateAttempt::leave_list();
     if (good_head_ && !failed) cluster_->record_success(*endpoint_);
-    const bool bad_status = outcome_of({.status = status_}) == RequestOutcome::kFailure;
-    cluster_->end(*endpoint_, failed ? Duration(-1) : latency_, loop.now(), failed || bad_status);
+    const bool bad_status = status_ && outcome_of({.status = *status_}) == RequestOutcome::kFailure;
+    cluster_->end(*endpoint_, failed ? std::nullopt : latency_, loop.now(), failed || bad_status);
 }
 
 void Attempt::trace(AttemptOutcome outcome, bool failed) const {
@@ -103,7 +103,7 @@ void Attempt::trace(AttemptOutcome outcome, bool failed) const {
     entry.endpoint = endpoint_->address.id;
     entry.path = context.target;
     entry.outcome = metric_for(cluster_->metrics(), outcome).label;
-    entry.status = status_;
+    if (status_) entry.status = *status_;
     entry.failed = failed;
     // A request reads the wall clock once. With a second reading an attempt could seem to begin before its
     // request.
@@ -113,8 +113,7 @@ void Attempt::trace(AttemptOutcome outcome, bool failed) const {
     call_.worker().traces().add(attempt_span(entry, *context.trace));
 }
 
-// The upstream's spans become children of the attempt's span, which tells retries and hedges from the first
-// attempt.
+// The upstream's spans become children of the attempt's span, which tells retries from the first attempt.
 void Attempt::sending() {
     head_sent_ = true;
     if (filters::TraceIds* const ids = call_.request().context.trace) ids->set_parent(span_);
@@ -125,7 +124,7 @@ void Attempt::await_go_ahead() {
     call_.worker().loop().schedule(go_ahead_timer_, kGoAheadWaitMax);
 }
 
-// A hedge may need the copy of a complete body. The client's next bytes may end the call.
+// A retry may need the copy of a complete body. The client's next bytes may end the call.
 void Attempt::go_ahead() {
     const uv::Loop::Event event(call_.worker().loop());
     if (RequestBody& body = call_.request().body; !body.complete()) body.on_go_ahead();
@@ -138,7 +137,7 @@ void Attempt::report_progress() const {
 void Attempt::request_sent() {
     all_written_ = true;
     report_progress();
-    if (per_try_timeout_ != Duration(0) && active() && status_ == 0)
+    if (per_try_timeout_ != Duration(0) && active() && !status_)
         call_.worker().loop().schedule(*this, per_try_timeout_);
 }
 
@@ -155,13 +154,14 @@ void Attempt::cancel(AttemptOutcome outcome, bool failed) {
     // A canceled request may keep its connection, but no byte may leave after attempt_end.
     if (late() && outcome == AttemptOutcome::kCanceled) outcome = AttemptOutcome::kTimeout;
     end(outcome, failed);
-    outcome == AttemptOutcome::kCanceled ? stream.cancel() : stream.abandon();
+    if (outcome == AttemptOutcome::kCanceled) return stream.cancel();
+    stream.abandon();
 }
 
 void Attempt::record_status(int status) {
     call_.worker().loop().cancel(*this);
     latency_ = call_.worker().loop().now() - began_;
-    cluster_->record_response(latency_);
+    cluster_->record_response(*latency_);
     record_result(status);
 }
 
@@ -176,19 +176,19 @@ void Attempt::record_result(int status) {
 }
 
 void Attempt::on_connected() {
-    call_.attempt_ready(*this);
+    call_.attempt_ready();
 }
 void Attempt::on_response_head(http::ResponseHead& head) {
     if (!endpoint_->address.service.empty() && http::is_service_refusal(head)) {
         const std::string_view reason = http::service_refusal_reason(head);
         cluster_->record_misdirection(*endpoint_, reason);
         cancel(AttemptOutcome::kMisdirected, true);
-        return call_.attempt_misdirected(*this, reason);
+        return call_.attempt_misdirected(reason);
     }
     // Any other head shows that no refusal will come.
     if (go_ahead_timer_.scheduled()) call_.worker().loop().schedule(go_ahead_timer_, Duration(0));
     if (head.status == RequestBody::kGoAheadStatus && std::exchange(go_ahead_due_, false)) return;
-    call_.attempt_head(*this, head);
+    call_.attempt_head(head);
 }
 void Attempt::on_response_body(std::span<const std::string_view> slices) {
     call_.sink().on_body(slices, SliceLifetime::kEventEnd);
@@ -197,7 +197,7 @@ bool Attempt::on_early_response_end(std::span<const http::Field> trailers) {
     return call_.attempt_early_end(trailers);
 }
 void Attempt::on_response_end(std::span<const http::Field> trailers) {
-    call_.attempt_end(*this, trailers);
+    call_.attempt_end(trailers);
 }
 void Attempt::on_request_blocked() {
     blocked_ = true;
@@ -220,7 +220,7 @@ void Attempt::on_failed(const http::ClientFailure& failure) {
         // A reload to pooled connections removes the counter.
         const bool counted = cluster_->metrics().pipeline.returned != nullptr;
         end(counted ? AttemptOutcome::kReturned : AttemptOutcome::kCanceled, false);
-        call_.attempt_failed(*this, failure);
+        call_.attempt_failed(failure);
         return;
     }
     const ErrorClass error = classify_error(failure.error);
@@ -239,7 +239,7 @@ void Attempt::on_failed(const http::ClientFailure& failure) {
     if (failure.closed_new_connection) cluster_->probes().start(endpoint_);
     const bool refused = failure.unprocessed && failure.error == http::ClientError::kReset;
     end(refused ? AttemptOutcome::kRefused : error.outcome, !local && !refused);
-    call_.attempt_failed(*this, failure);
+    call_.attempt_failed(failure);
 }
 
 // The call decides whether the attempt of a key's owner ends.
@@ -254,7 +254,7 @@ bool Attempt::on_stalled(const http::ClientFailure& failure) {
     }
     if (at_fault(failure))
         cluster_->record_failure(*endpoint_, classify_error(failure.error).text, loop.wall());
-    call_.attempt_failed(*this, failure);
+    call_.attempt_failed(failure);
     return true;
 }
 
@@ -300,7 +300,7 @@ void Attempt::on_timeout(Instant) {
         failure.error = http::ClientError::kConnectTimeout;
         cluster_->record_connect_timeout(*endpoint_, "no connection within per_try_timeout", wall);
     }
-    call_.attempt_failed(*this, failure);
+    call_.attempt_failed(failure);
 }
 
 }  // namespace outrider::proxy

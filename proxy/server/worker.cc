@@ -14,6 +14,7 @@
 #include "proxy/layers/batch_layer.h"
 #include "proxy/layers/buffer_layer.h"
 #include "proxy/layers/collapse_layer.h"
+#include "proxy/layers/concurrency_layer.h"
 #include "proxy/layers/filter_layer.h"
 #include "proxy/layers/forward_layer.h"
 #include "proxy/layers/idempotency_layer.h"
@@ -311,6 +312,7 @@ WorkerRoute Worker::make_route(const RouteEntry& route, const WorkerRoute& had) 
 Ref<Layer> Worker::make_stack(const RouteEntry& route, idempotency::StoreClient* store) {
     const config::RouteSettings& settings = *route.settings;
     Ref<Layer> layer(new CallLayer(*this));
+    if (settings.concurrency) layer = Ref<Layer>(new ConcurrencyLayer(loop_, std::move(layer)));
     if (route.forwards) layer = Ref<Layer>(new ForwardLayer(*this, std::move(layer)));
     const bool buffers = settings.buffer_body.value != 0;
     if (buffers && route.to_leader == nullptr) layer = Ref<Layer>(new BufferLayer(std::move(layer)));
@@ -332,10 +334,11 @@ Ref<Layer> Worker::make_stack(const RouteEntry& route, idempotency::StoreClient*
 filters::RoutePolicies Worker::make_policies(const RouteEntry& route, const filters::RoutePolicies& had) {
     filters::RoutePolicies out;
     const config::RouteSettings& settings = *route.settings;
-    if (settings.retry || settings.hedge) {
-        out.extra = had.extra ? had.extra : Ref<filters::ExtraAttempts>(new filters::ExtraAttempts);
-        out.extra->budget.configure(settings.retry.value_or(config::RetrySettings{}).budget_ratio, 0);
-        out.extra->budget.set_floor(
+    if (settings.retry) {
+        out.retries =
+            had.retries ? had.retries : Ref<filters::SharedRetryBudget>(new filters::SharedRetryBudget);
+        out.retries->budget.configure(settings.retry->budget_ratio, 0);
+        out.retries->budget.set_floor(
             [floor = route.retry_floor](Instant now, bool granted) { return floor->take(now, granted); });
     }
     if (settings.concurrency) {
@@ -494,7 +497,6 @@ void Worker::stop(std::function<void(std::size_t)> aborted) {
         while (Exchange* const exchange = detached_exchanges_.front())
             exchange->release();
         close_stores();
-        mirrors_.cancel_all();
         for (auto& [name, cluster] : clusters_)
             cluster->close_idle();
         aborted(count);
