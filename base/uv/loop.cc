@@ -70,7 +70,7 @@ Loop::Loop() : timers_(read_clock()), read_buffer_(std::make_unique_for_overwrit
     uv_prepare_start(&prepare_, [](uv_prepare_t* handle) {
         auto& loop = *static_cast<Loop*>(handle->data);
         // A stream that the hooks blocked or broke is notified afterwards, and may add hooks again.
-        while (!loop.turn_ends_.empty() || !loop.outbox_.streams.empty())
+        while (!loop.turn_ends_.empty() || !loop.outbox_.streams.empty() || !loop.to_delete_.empty())
             loop.run_turn_ends();
         loop.arm_timer();
         if (loop.spin_.on()) loop.sleep_or_poll();
@@ -80,6 +80,7 @@ Loop::Loop() : timers_(read_clock()), read_buffer_(std::make_unique_for_overwrit
 }
 
 Loop::~Loop() {
+    delete_deferred();
     {
         // The lock is held because the posting thread, and all that the tasks use, may be gone.
         const std::lock_guard lock(tasks_mutex_);
@@ -257,8 +258,23 @@ void Loop::send_outbox() {
 
 void Loop::finish_event() {
     since_poll_.events = true;
-    flush_batch();
-    // A notified stream may block or break other streams, or write.
+    // Deletion comes first, so that a client with a response finds its request gone from all gauges.
+    do {
+        delete_deferred();
+        flush_batch();
+        notify_streams();
+    } while (!to_delete_.empty());
+}
+
+void Loop::delete_deferred() {
+    while (DeferredDeletable::Link* const link = to_delete_.front()) {
+        link->leave_list();
+        link->object.destroy();
+    }
+}
+
+// A notified stream may block or break other streams, or write.
+void Loop::notify_streams() {
     for (std::size_t i = 0; i < to_notify_.size(); ++i) {
         TcpStream* stream = to_notify_[i];
         if (stream == nullptr) continue;

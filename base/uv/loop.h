@@ -7,6 +7,10 @@
 // buffer go out together without being copied. Every callback from libuv runs inside a Loop::Event; when it
 // ends, the batch is flushed and the streams that were blocked or broken by it are told.
 //
+// Deferred deletion. An object that may end inside one of its own callbacks stops its work at once, and
+// passes itself to defer_delete(). The loop frees the object when the event ends, so no caller's frame can
+// dangle.
+//
 // The outbox. A stream may let a small batch wait for the turn's end (TcpStream::defer_small_writes). Many
 // writes in a row cost less than writes between reads: caches stay warm, and a sleeping peer wakes less
 // often. Every other write sends the outbox first, so the writes of a loop keep their order.
@@ -32,6 +36,7 @@
 #include <uv.h>
 
 #include "base/budget.h"
+#include "base/list.h"
 #include "base/spin_policy.h"
 #include "base/time.h"
 #include "base/timer_wheel.h"
@@ -56,6 +61,27 @@ class TurnEnd {
   private:
     friend class Loop;
     Loop* added_to_ = nullptr;
+};
+
+// An object that its loop frees after the current event derives from this; see Loop::defer_delete().
+class DeferredDeletable {
+  public:
+    // Puts the object into the list that owns it. That is the loop's list, unless the object still has work.
+    struct Link final : Linked {
+        explicit Link(DeferredDeletable& of) : object(of) {}
+        DeferredDeletable& object;
+    };
+
+  protected:
+    virtual ~DeferredDeletable() = default;
+    Link& owner_link() { return owner_link_; }
+
+  private:
+    friend class Loop;
+    // A pooled object overrides this to return to its pool.
+    virtual void destroy() { delete this; }
+
+    Link owner_link_{*this};
 };
 
 // The process's clock of MonotonicTimeline; the only place besides Loop that reads it.
@@ -117,6 +143,12 @@ class Loop {
     // nothing. A hook that is added while hooks run still runs in this turn, even if it adds itself.
     void add_turn_end(TurnEnd& hook);
 
+    // Takes `object` over, and frees it when the current event ends. Outside an event, that happens before
+    // the loop sleeps or is destroyed. This never allocates. The object's timers must be cancelled already.
+    void defer_delete(DeferredDeletable& object) { to_delete_.push_back(object.owner_link_); }
+    // Frees the deferred objects now. None of them may have a function on the stack.
+    void delete_deferred();
+
     // Runs `f` after `delay` on this loop, once. For rare things; connections have their own Timer.
     void after(Duration delay, std::function<void()> f);
 
@@ -171,6 +203,7 @@ class Loop {
 
     void refresh_now();
     void finish_event();
+    void notify_streams();
     void flush_batch();
     void send_outbox();
     void notify_later(TcpStream& stream);
@@ -201,6 +234,7 @@ class Loop {
     Batch batch_;
     Outbox outbox_;
     std::vector<TcpStream*> to_notify_;
+    List<DeferredDeletable::Link> to_delete_;
     std::unordered_map<Timer*, std::unique_ptr<Timer>> one_shots_;
     std::unique_ptr<char[]> read_buffer_;
     std::unique_ptr<TlsLoopState> tls_state_;  // created on first use

@@ -23,24 +23,31 @@ bool has_field(std::span<const std::pair<std::string, std::string>> fields, std:
                        [&](const auto& one) { return iequals(one.first, name); });
 }
 
+Instant ends_by(const Request& request) {
+    return request.context.time_left ? request.began + *request.context.time_left : Instant::max();
+}
+
 }  // namespace
 
-BatchLayer::Batch::Batch(const Ref<BatchLayer>& layer, const Ref<Group>& group, std::vector<Ref<Part>> parts)
-    : layer_(layer), group_(group), parts_(std::move(parts)), held_by_call_(this) {}
-
-BatchLayer::Batch::~Batch() = default;
+BatchLayer::Batch::Batch(const Ref<BatchLayer>& layer, const Ref<Group>& group,
+                         std::span<const policy::MemberId> ids)
+    : layer_(layer), group_(group) {
+    slots_.reserve(ids.size());
+    for (const policy::MemberId id : ids) {
+        Part* const part = group->waiting.extract(id).mapped();
+        part->enter(*this);
+        slots_.push_back({part, part->request, std::move(part->item)});
+    }
+}
 
 // ---- the request ------------------------------------------------------------------------------------------
 
 void BatchLayer::Batch::begin() {
-    const Ref<Batch> self(this);
-    layer_->metrics_.size->observe(parts_.size());
-    const Part* longest = parts_.front().get();
-    for (const Ref<Part>& part : parts_) {
-        part->enter(self);
-        if (part->ends_by() > longest->ends_by()) longest = part.get();
+    layer_->metrics_.size->observe(slots_.size());
+    head_owner_ = slots_.front().request;
+    for (const Slot& slot : slots_) {
+        if (ends_by(*slot.request) > ends_by(*head_owner_)) head_owner_ = slot.request;
     }
-    head_owner_ = longest->request;
     request_ = layer_->worker_.new_request();
     request_->copy_head(*head_owner_);
     request_->no_implicit_retry = true;
@@ -76,9 +83,9 @@ void BatchLayer::Batch::write_head() {
 
 std::vector<const policy::BatchItem*> BatchLayer::Batch::items() const {
     std::vector<const policy::BatchItem*> all;
-    all.reserve(parts_.size());
-    for (const Ref<Part>& part : parts_)
-        all.push_back(&part->item);
+    all.reserve(slots_.size());
+    for (const Slot& slot : slots_)
+        all.push_back(&slot.item);
     return all;
 }
 
@@ -86,9 +93,9 @@ std::vector<const policy::BatchItem*> BatchLayer::Batch::items() const {
 void BatchLayer::Batch::compose() {
     request_->repeatable = true;
     request_->attempt_end = Instant::max();
-    for (const Ref<Part>& part : parts_) {
-        request_->repeatable = *request_->repeatable && part->request->repeatable.value_or(false);
-        request_->attempt_end = std::min(request_->attempt_end, part->request->attempt_end);
+    for (const Slot& slot : slots_) {
+        request_->repeatable = *request_->repeatable && slot.request->repeatable.value_or(false);
+        request_->attempt_end = std::min(request_->attempt_end, slot.request->attempt_end);
     }
     request_->body.replace(policy::batch_body(layer_->format_, items()));
     http::RequestHead& head = request_->head();
@@ -98,24 +105,24 @@ void BatchLayer::Batch::compose() {
 
 void BatchLayer::Batch::on_progress(Progress progress) {
     if (in_flight_) group_->set_stalled(progress == Progress::kWaiting);
-    for (const Ref<Part>& part : parts_)
-        if (part->has_sink()) part->sink().on_progress(progress);
+    for (const Slot& slot : slots_)
+        if (slot.part != nullptr) slot.part->sink().on_progress(progress);
 }
 
 // ---- parts that leave, and the call's end -----------------------------------------------------------------
 
 void BatchLayer::Batch::abandon(const Part& part) {
+    std::ranges::find(slots_, &part, &Slot::part)->part = nullptr;
     if (!call_) return;
-    copy_log_fields(part);
-    // The part that left may have reported an unknown outcome to its store.
-    if (request_->sent) request_->repeatable = false;
-    const auto wanted = [](const Ref<Part>& one) { return one->has_sink(); };
-    if (std::none_of(parts_.begin(), parts_.end(), wanted)) {
-        const Ref<Batch> self = end_call();
-        return;
-    }
-    if (!request_->sent) {
-        std::erase_if(parts_, [&](const Ref<Part>& one) { return !wanted(one); });
+    copy_log_fields(*part.request);
+    const auto has_left = [](const Slot& slot) { return slot.part == nullptr; };
+    if (std::ranges::all_of(slots_, has_left)) return end_call();
+    if (request_->sent) {
+        // The part that left may have reported an unknown outcome to its store.
+        request_->repeatable = false;
+        part.request->outlives_client = true;
+    } else {
+        std::erase_if(slots_, has_left);
         compose();
     }
     expire_unless_awaited();
@@ -124,16 +131,14 @@ void BatchLayer::Batch::abandon(const Part& part) {
 // A retry that is scheduled already still goes out with this part. The part's key is in flight, and its
 // outcome would otherwise stay unknown.
 void BatchLayer::Batch::time_out(Part& part, const Failed& failed) {
-    const Ref<Batch> self(this);
     request_->late = true;
-    copy_log_fields(part);
+    copy_log_fields(*part.request);
     part.sink().on_overdue(failed);
     if (call_) expire_unless_awaited();
 }
 
 void BatchLayer::Batch::expire_unless_awaited() {
-    if (std::none_of(parts_.begin(), parts_.end(), [](const Ref<Part>& one) { return one->awaited(); }))
-        layer_->worker_.loop().schedule(*this, Duration(0));
+    if (std::ranges::none_of(slots_, &Slot::awaited)) layer_->worker_.loop().schedule(*this, Duration(0));
 }
 
 void BatchLayer::Batch::on_timeout(Instant) {
@@ -142,10 +147,14 @@ void BatchLayer::Batch::on_timeout(Instant) {
 }
 
 void BatchLayer::Batch::on_overdue(const Failed& failed) {
-    const Ref<Batch> self(this);
     leave_queue();
-    for (const Ref<Part>& part : parts_) {
-        if (part->awaited()) part->request->owns_key() ? time_out(*part, failed) : part->fail(failed);
+    for (const Slot& slot : slots_) {
+        if (!slot.awaited()) continue;
+        if (slot.request->owns_key()) {
+            time_out(*slot.part, failed);
+        } else {
+            slot.part->fail(failed);
+        }
     }
 }
 
@@ -157,20 +166,20 @@ void BatchLayer::Batch::leave_queue() {
     layer_->changed(group_);
 }
 
-Ref<BatchLayer::Batch> BatchLayer::Batch::end_call() {
+void BatchLayer::Batch::end_call() {
     layer_->worker_.loop().cancel(*this);
     call_.reset();
     leave_queue();
-    for (const Ref<Part>& part : parts_)
-        copy_log_fields(*part);
-    return std::move(held_by_call_);
+    for (const Slot& slot : slots_)
+        copy_log_fields(*slot.request);
+    layer_->worker_.loop().defer_delete(*this);
 }
 
-// Fills in the part's access-log fields.
-void BatchLayer::Batch::copy_log_fields(const Part& part) const {
-    part.request->endpoint = request_->endpoint;
-    part.request->attempts = request_->attempts;
-    part.request->upstream_time = request_->upstream_time;
+// Fills in a part's access-log fields.
+void BatchLayer::Batch::copy_log_fields(Request& to) const {
+    to.endpoint = request_->endpoint;
+    to.attempts = request_->attempts;
+    to.upstream_time = request_->upstream_time;
 }
 
 // ---- the response -----------------------------------------------------------------------------------------
@@ -187,21 +196,19 @@ void BatchLayer::Batch::resume() {
 }
 
 bool BatchLayer::Batch::blocked() const {
-    return passes_through() && parts_.front()->has_sink() && parts_.front()->sink().blocked();
+    return passes_through() && only_part().sink().blocked();
 }
 
 std::size_t BatchLayer::Batch::response_limit() const {
-    Part& first = *parts_.front();
-    return passes_through() && first.has_sink() ? first.sink().response_limit() : uv::TcpStream::kRead;
+    return passes_through() ? only_part().sink().response_limit() : uv::TcpStream::kRead;
 }
 
 void BatchLayer::Batch::on_head(http::ResponseHead& head) {
     status_ = head.status;
     if (passes_through()) {
-        const Ref<Batch> self(this);
-        copy_log_fields(*parts_.front());
-        parts_.front()->note_other_attempts();
-        return parts_.front()->sink().on_head(head);
+        copy_log_fields(*only_part().request);
+        only_part().note_other_attempts();
+        return only_part().sink().on_head(head);
     }
     content_encoding_ = head.value_of("Content-Encoding");
     for (const http::FieldRef& f : head.all()) {
@@ -212,12 +219,11 @@ void BatchLayer::Batch::on_head(http::ResponseHead& head) {
 }
 
 void BatchLayer::Batch::on_body(std::span<const std::string_view> slices, SliceLifetime valid) {
-    const Ref<Batch> self(this);
-    if (passes_through()) return parts_.front()->sink().on_body(slices, valid);
+    if (passes_through()) return only_part().sink().on_body(slices, valid);
     for (const std::string_view s : slices) {
         const bool fits = response_body_.size() + s.size() <= kResponseMax;
-        if (!fits && parts_.size() > 1 && request_->route->settings->safe) {
-            (void)end_call();
+        if (!fits && slots_.size() > 1 && request_->route->settings->safe) {
+            end_call();
             return send_halves();
         }
         if (!fits || !request_->reserve_bytes(s.size())) {
@@ -232,20 +238,15 @@ void BatchLayer::Batch::on_body(std::span<const std::string_view> slices, SliceL
 }
 
 void BatchLayer::Batch::on_failed(const Failed& failed) {
-    const Ref<Batch> self = end_call();
+    end_call();
     fail_all(failed);
 }
 
 void BatchLayer::Batch::on_end(std::span<const http::Field> trailers) {
-    if (passes_through()) {
-        const Ref<Batch> self(this);
-        // The trailers belong to the call, so the call ends last.
-        parts_.front()->end_response(trailers);
-        (void)end_call();
-        return;
-    }
-    const Ref<Batch> self = end_call();
-    status_ / 100 == 2 ? split_response() : on_refused();
+    end_call();
+    if (passes_through()) return only_part().end_response(trailers);
+    if (status_ / 100 != 2) return on_refused();
+    split_response();
 }
 
 // Formats a head as http::serialize_head() does. A part's own fields replace those of the call, and so does a
@@ -268,18 +269,18 @@ std::string BatchLayer::Batch::head_text(int status, std::string_view content_ty
 
 void BatchLayer::Batch::deliver_to_all(std::string_view content_type, std::string_view body) {
     const std::string head = head_text(status_, content_type, {});
-    for (const Ref<Part>& part : parts_)
-        if (part->has_sink()) part->deliver(status_, head, body);
+    for (const Slot& slot : slots_)
+        if (slot.part != nullptr) slot.part->deliver(status_, head, body);
 }
 
 void BatchLayer::Batch::fail_all(const Failed& failed) {
-    for (const Ref<Part>& part : parts_)
-        if (part->has_sink()) part->fail_later(failed);
+    for (const Slot& slot : slots_)
+        if (slot.part != nullptr) slot.part->fail_later(failed);
 }
 
 // Handles a status other than 2xx. The body may quote any item, so only a part that was alone may see it.
 void BatchLayer::Batch::on_refused() {
-    if (parts_.size() == 1) {
+    if (slots_.size() == 1) {
         if (!content_encoding_.empty()) fields_.emplace_back("Content-Encoding", content_encoding_);
         return deliver_to_all({}, response_body_);
     }
@@ -307,13 +308,14 @@ void BatchLayer::Batch::on_refused() {
 void BatchLayer::Batch::send_halves() {
     not_executed_ = !request_->other_attempt_sent;
     std::vector<policy::BatchQueue::Member> members;
-    for (const Ref<Part>& part : parts_) {
-        if (part->awaited()) {
-            members.push_back(part->member());
-            part->wait_again();
-        } else if (part->has_sink()) {
+    for (Slot& slot : slots_) {
+        if (slot.awaited()) {
+            slot.part->item = std::move(slot.item);
+            members.push_back(slot.part->member());
+            slot.part->wait_again();
+        } else if (slot.part != nullptr) {
             // No call begins for a late part, and the status may be another part's fault.
-            part->fail_later({Failure::kRouteTimeout});
+            slot.part->fail_later({Failure::kRouteTimeout});
         }
     }
     group_->queue.return_in_halves(members);
@@ -327,10 +329,10 @@ void BatchLayer::Batch::split_response() {
     if (status_ == 204 && positional && !settings.envelope) return deliver_to_all({}, {});
     const auto split = layer_->splitter_.split(items(), response_body_);
     if (!split) return fail_all({Failure::kBatchResponse, split.error(), {}, true});
-    for (std::size_t i = 0; i < parts_.size(); ++i) {
-        Part& part = *parts_[i];
+    for (std::size_t i = 0; i < slots_.size(); ++i) {
+        if (slots_[i].part == nullptr) continue;
+        Part& part = *slots_[i].part;
         const policy::BatchSplitter::Part& result = split->parts[i];
-        if (!part.has_sink()) continue;
         if (!result.error.empty()) {
             part.fail({Failure::kBatchResponse, result.error, {}, true});
             continue;

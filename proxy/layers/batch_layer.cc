@@ -80,9 +80,10 @@ void BatchLayer::Group::set_stalled(bool now) {
 }
 
 void BatchLayer::on_turn_end() {
-    const Ref<BatchLayer> self(this);
-    for (const Ref<Part>& part : std::exchange(failing_, {}))
-        if (part->has_sink()) part->fail_now();
+    while (Part* const part = failing_.front()) {
+        part->leave_list();
+        part->fail_now();
+    }
     for (const Ref<Group>& group : std::exchange(changed_, {}))
         send_from(group);
     arm();
@@ -111,12 +112,7 @@ void BatchLayer::send_from(const Ref<Group>& group) {
     policy::BatchQueue& queue = group->queue;
     for (auto ids = queue.next(worker_.loop().now()); !ids.empty(); ids = queue.next(worker_.loop().now())) {
         metrics_.waiting->add(-static_cast<std::int64_t>(ids.size()));
-        std::vector<Ref<Part>> parts;
-        parts.reserve(ids.size());
-        for (const policy::MemberId id : ids)
-            parts.emplace_back(group->waiting.extract(id).mapped());
-        const Ref<Batch> batch(new Batch(Ref<BatchLayer>(this), group, std::move(parts)));
-        batch->begin();
+        (new Batch(Ref<BatchLayer>(this), group, ids))->begin();
     }
     if (!group->changed && queue.waiting() == 0 && queue.calls_in_flight() == 0) groups_.erase(group->key);
 }
@@ -124,14 +120,11 @@ void BatchLayer::send_from(const Ref<Group>& group) {
 // ---- a part -----------------------------------------------------------------------------------------------
 
 BatchLayer::Part::Part(BatchLayer& layer, const Ref<Request>& from, ResponseSink& sink)
-    : request(from),
+    : ResponseSource(layer.worker_.loop(), sink),
+      request(from),
       layer_(&layer),
-      sink_(&sink),
-      held_by_sink_(this),
       body_in_(*this, from, sink, layer.settings_.max_bytes.value),
       id_(policy::MemberId{layer.next_id_++}) {}
-
-BatchLayer::Part::~Part() = default;
 
 policy::BatchQueue::Member BatchLayer::Part::member() const {
     return {id_, item.bytes_in_call(layer_->format_), item.count};
@@ -153,7 +146,7 @@ void BatchLayer::Part::on_whole_body() {
 
 void BatchLayer::Part::send_alone() {
     item = {};
-    own_ = layer_->next_->handle(request, *sink_);
+    own_ = layer_->next_->handle(request, sink());
     own_->start();
 }
 
@@ -175,27 +168,26 @@ void BatchLayer::Part::queue(std::string_view rest) {
 void BatchLayer::Part::begin_waiting() {
     layer_->metrics_.waiting->add(1);
     group_->waiting.emplace(id_, this);
-    sink_->on_progress(group_->stalled ? Progress::kWaiting : Progress::kSending);
+    sink().on_progress(group_->stalled ? Progress::kWaiting : Progress::kSending);
 }
 
-void BatchLayer::Part::enter(const Ref<Batch>& batch) {
-    batch_ = batch;
+void BatchLayer::Part::enter(Batch& batch) {
+    batch_ = &batch;
     request->context.flags.set(filters::Flag::kBT);
 }
 
 void BatchLayer::Part::withdraw() {
+    leave_list();
+    body_in_.stop();
     if (group_ && group_->waiting.erase(id_) != 0) {
         group_->queue.leave(id_);
         layer_->metrics_.waiting->add(-1);
         layer_->changed(group_);
     }
-    if (const Ref<Batch> batch = std::move(batch_)) batch->abandon(*this);
+    if (Batch* const batch = std::exchange(batch_, nullptr)) batch->abandon(*this);
 }
 
-void BatchLayer::Part::leave() {
-    const Ref<Part> self = std::move(held_by_sink_);
-    sink_ = nullptr;
-    body_in_.stop();
+void BatchLayer::Part::cancel() {
     own_.reset();
     withdraw();
 }
@@ -215,18 +207,16 @@ void BatchLayer::Part::expire() {
         own_->expire();
     } else if (batch_ && batch_->sent() && request->owns_key()) {
         batch_->time_out(*this, {Failure::kRouteTimeout, {}, {}, true});
-    } else if (sink_ != nullptr) {
+    } else {
         fail({Failure::kRouteTimeout});
     }
 }
 
 // An earlier call with this part may have been executed, even if a later call was never sent.
 void BatchLayer::Part::fail(Failed failed) {
-    const Ref<Part> self(this);
     failed.may_have_executed |= sent_ || (batch_ && batch_->sent());
-    ResponseSink* const sink = std::exchange(sink_, nullptr);
     withdraw();
-    sink->on_failed(failed);
+    take_sink().on_failed(failed);
 }
 
 void BatchLayer::Part::note_other_attempts() {
@@ -234,31 +224,30 @@ void BatchLayer::Part::note_other_attempts() {
 }
 
 void BatchLayer::Part::deliver(int status, const std::string& head, std::string_view body) {
-    const Ref<Part> self(this);
     note_other_attempts();
     leave_call();
     http::StoredHead kept;
     if (!kept.parse(head, status))
         return fail(
             {Failure::kBatchResponse, "The head of this request's response is not valid HTTP.", {}, true});
-    deliver_stored(*std::exchange(sink_, nullptr), kept, body, has_no_body(*request, status));
+    deliver_stored(*this, kept, body, has_no_body(*request, status));
 }
 
 void BatchLayer::Part::end_response(std::span<const http::Field> trailers) {
     leave_call();
-    std::exchange(sink_, nullptr)->on_end(trailers);
+    take_sink().on_end(trailers);
 }
 
 // Leaves the finished call, but remembers whether that call may have been executed.
 void BatchLayer::Part::leave_call() {
     sent_ |= batch_->sent();
-    batch_.reset();
+    batch_ = nullptr;
 }
 
 void BatchLayer::Part::fail_later(const Failed& failed) {
     leave_call();
     failure_ = failed;
-    layer_->failing_.emplace_back(this);
+    layer_->failing_.push_back(*this);
     layer_->worker_.loop().add_turn_end(*layer_);
 }
 

@@ -17,6 +17,7 @@
 #include <unordered_map>
 #include <vector>
 
+#include "base/list.h"
 #include "base/timer_wheel.h"
 #include "base/uv/loop.h"
 #include "config/settings/settings.h"
@@ -65,7 +66,7 @@ class BatchLayer final : public Layer, private uv::TurnEnd, private Timer {
     std::uint64_t next_id_ = 1;
     // The end of the turn looks at these groups, and fails these parts.
     std::vector<Ref<Group>> changed_;
-    std::vector<Ref<Part>> failing_;
+    List<Part> failing_;
 };
 
 }  // namespace outrider::proxy

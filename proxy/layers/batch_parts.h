@@ -23,27 +23,18 @@ struct BatchLayer::Group final : RefCounted {
 };
 
 // Represents one client request that is in a batch or waits for one.
-class BatchLayer::Part final : public RefCounted, public ResponseSource, private WholeBody::Owner {
+class BatchLayer::Part final : public ResponseSource, public Linked, private WholeBody::Owner {
   public:
     Part(BatchLayer& layer, const Ref<Request>& from, ResponseSink& sink);
-    ~Part() override;
 
     void start() override { body_in_.start(); }
     void pause() override;
     void resume() override;
     void expire() override;
 
-    bool has_sink() const { return sink_ != nullptr; }
-    // True while a client waits for this part's response.
-    bool awaited() const { return has_sink() && !request->late; }
-    ResponseSink& sink() { return *sink_; }
     policy::BatchQueue::Member member() const;
-    Instant ends_by() const {
-        const filters::Context& context = request->context;
-        return context.time_left ? request->began + *context.time_left : Instant::max();
-    }
 
-    void enter(const Ref<Batch>& batch);
+    void enter(Batch& batch);
     // Must precede the response's head.
     void note_other_attempts();
     // These five end the part's time in its call. `head` has the format of http::serialize_head().
@@ -56,10 +47,10 @@ class BatchLayer::Part final : public RefCounted, public ResponseSource, private
     void fail_now() { fail(failure_); }
 
     const Ref<Request> request;
-    policy::BatchItem item;
+    policy::BatchItem item;  // moves into its batch
 
   private:
-    void leave() override;
+    void cancel() override;
     void on_whole_body() override;
     void on_body_refused(bool too_large) override;
     void leave_call();
@@ -70,12 +61,10 @@ class BatchLayer::Part final : public RefCounted, public ResponseSource, private
     void withdraw();
 
     const Ref<BatchLayer> layer_;
-    ResponseSink* sink_;  // null once released or finished
-    Ref<Part> held_by_sink_;
     WholeBody body_in_;
     const policy::MemberId id_;
     Ref<Group> group_;
-    Ref<Batch> batch_;
+    Batch* batch_ = nullptr;
     // A part that does not fit a batch goes on as an ordinary request.
     ResponseHandle own_;
     // True if an earlier call that contained this part may have been executed.
@@ -84,11 +73,11 @@ class BatchLayer::Part final : public RefCounted, public ResponseSource, private
 };
 
 // Holds one upstream call and its buffered response. If the call has one part and the format of a request,
-// the response passes through unchanged instead.
-class BatchLayer::Batch final : public RefCounted, private ResponseSink, private Timer {
+// the response passes through unchanged instead. The batch is freed after the event in which its call ends,
+// or in which its last part leaves.
+class BatchLayer::Batch final : private uv::DeferredDeletable, private ResponseSink, private Timer {
   public:
-    Batch(const Ref<BatchLayer>& layer, const Ref<Group>& group, std::vector<Ref<Part>> parts);
-    ~Batch() override;
+    Batch(const Ref<BatchLayer>& layer, const Ref<Group>& group, std::span<const policy::MemberId> ids);
 
     void begin();
     void abandon(const Part& part);
@@ -100,6 +89,15 @@ class BatchLayer::Batch final : public RefCounted, private ResponseSink, private
     bool other_attempt_sent() const { return request_->other_attempt_sent; }
 
   private:
+    // Holds one request's share of the call. After the call was sent, a slot stays when its part leaves.
+    struct Slot {
+        Part* part;  // null: it has left
+        Ref<Request> request;
+        policy::BatchItem item;
+        // True while a client waits for this part's response.
+        bool awaited() const { return part != nullptr && !request->late; }
+    };
+
     void on_progress(Progress progress) override;
     void on_informational(http::ResponseHead&) override {}
     void on_head(http::ResponseHead& head) override;
@@ -111,15 +109,16 @@ class BatchLayer::Batch final : public RefCounted, private ResponseSink, private
     std::size_t response_limit() const override;
     void on_timeout(Instant now) override;
 
-    bool passes_through() const { return parts_.size() == 1 && layer_->settings_.keeps_format(); }
+    bool passes_through() const { return slots_.size() == 1 && layer_->settings_.keeps_format(); }
+    Part& only_part() const { return *slots_.front().part; }
     std::vector<const policy::BatchItem*> items() const;
     void write_head();
     void compose();
     void expire_unless_awaited();
     void leave_queue();
-    void copy_log_fields(const Part& part) const;
-    // Returns a reference that keeps the batch alive until the caller is done.
-    Ref<Batch> end_call();
+    void copy_log_fields(Request& to) const;
+    // The caller must then end the time in this call of each part that is left.
+    void end_call();
 
     using Fields = std::vector<std::pair<std::string, std::string>>;
     std::string head_text(int status, std::string_view content_type, const Fields& own) const;
@@ -131,8 +130,7 @@ class BatchLayer::Batch final : public RefCounted, private ResponseSink, private
 
     const Ref<BatchLayer> layer_;
     const Ref<Group> group_;
-    std::vector<Ref<Part>> parts_;
-    Ref<Batch> held_by_call_;
+    std::vector<Slot> slots_;
     // The call's head refers to fields that filters added to this request.
     Ref<Request> head_owner_;
     Ref<Request> request_;

@@ -2,10 +2,10 @@
 
 #include <algorithm>
 
-#include "base/check.h"
 #include "base/http/stored_head.h"
 #include "filters/collapse/collapse_policy.h"
 #include "proxy/layers/shared_body.h"
+#include "proxy/layers/stored_response.h"
 #include "proxy/request/request.h"
 #include "proxy/request/worker_context.h"
 
@@ -26,12 +26,10 @@ bool affects_only_first(Failure failure) {
 }  // namespace
 
 // Tracks one sink's position in the shared response.
-class CollapseLayer::Reader final : public RefCounted, public ResponseSource {
+class CollapseLayer::Reader final : public ResponseSource, public Linked {
   public:
     Reader(CollapseLayer& layer, const Ref<Request>& request, ResponseSink& sink)
-        : layer_(&layer), request_(request), sink_(&sink), held_by_sink_(this) {}
-
-    ~Reader() override;
+        : ResponseSource(layer.worker_.loop(), sink), layer_(&layer), request_(request) {}
 
     void start() override;
     void pause() override;
@@ -44,40 +42,36 @@ class CollapseLayer::Reader final : public RefCounted, public ResponseSource {
     void run_deferred();
     void begin(const Group& group, bool first);
     void read();
-    void end(std::span<const http::Field> trailers);
     void fail(const Failed& failed);
-    bool has_sink() const { return sink_ != nullptr; }
-    ResponseSink& sink() { return *sink_; }
+    void leave_group();
     const Ref<Request>& request() const { return request_; }
     std::uint64_t position() const { return position_; }
 
   private:
-    void leave() override;
-    void leave_group();
+    void cancel() override;
     void send_alone();
 
     const Ref<CollapseLayer> layer_;
     const Ref<Request> request_;
-    ResponseSink* sink_;  // null once released or finished
-    Ref<Reader> held_by_sink_;
-    Ref<Group> group_;
+    Group* group_ = nullptr;
     ResponseHandle own_;  // a call of its own
     std::uint64_t position_ = 0;
     DeferredAction action_{};
     Failed failed_;
 };
 
-// Holds the shared call and its buffered response.
-class CollapseLayer::Group final : public RefCounted, private ResponseSink, private Timer {
+// Holds the shared call and its buffered response. The readers own the group together: the last one to
+// leave cancels the call, and the group is freed after the event.
+class CollapseLayer::Group final : private uv::DeferredDeletable, private ResponseSink, private Timer {
   public:
     Group(const Ref<CollapseLayer>& layer, std::string key) : layer_(layer), key_(std::move(key)) {}
     ~Group() override { layer_->worker_.release_bytes(held_); }
 
     // Starts the call with the first reader's request.
-    void start_call(const Ref<Reader>& first);
-    void join(const Ref<Reader>& reader) {
-        readers_.push_back(reader);
-        reader->sink().on_progress(progress_);
+    void start_call(Reader& first);
+    void join(Reader& reader) {
+        readers_.push_back(&reader);
+        reader.sink().on_progress(progress_);
     }
     void leave(Reader& reader);
     bool full() const { return readers_.size() >= kReadersMax; }
@@ -102,8 +96,8 @@ class CollapseLayer::Group final : public RefCounted, private ResponseSink, priv
   private:
     void on_progress(Progress progress) override {
         progress_ = progress;
-        for (const Ref<Reader>& reader : readers_)
-            if (reader->has_sink()) reader->sink().on_progress(progress);
+        for (Reader* const reader : readers_)
+            reader->sink().on_progress(progress);
     }
     void on_informational(http::ResponseHead& head) override;
     void on_head(http::ResponseHead& head) override;
@@ -124,7 +118,7 @@ class CollapseLayer::Group final : public RefCounted, private ResponseSink, priv
     const std::string key_;
     ResponseHandle call_;
     Reader* first_ = nullptr;  // null: it has left
-    std::vector<Ref<Reader>> readers_;
+    std::vector<Reader*> readers_;
     Progress progress_ = Progress::kSending;
     bool open_ = true;     // accepts new readers
     bool alone_ = false;   // only for the first reader
@@ -152,19 +146,14 @@ ResponseHandle CollapseLayer::handle(const Ref<Request>& request, ResponseSink& 
     return ResponseHandle(new Reader(*this, request, sink));
 }
 
-void CollapseLayer::defer(const Ref<Reader>& reader) {
-    deferred_.push_back(reader);
-    worker_.loop().add_turn_end(*this);
-}
-
 void CollapseLayer::on_turn_end() {
-    for (const Ref<Reader>& reader : std::exchange(deferred_, {}))  // they keep the layer
+    while (Reader* const reader = deferred_.front()) {
+        reader->leave_list();
         if (reader->has_sink()) reader->run_deferred();
+    }
 }
 
 // ---- a reader ---------------------------------------------------------------------------------------------
-
-CollapseLayer::Reader::~Reader() = default;
 
 void CollapseLayer::Reader::start() {
     const std::string key(request_->context.collapse_key);
@@ -173,20 +162,17 @@ void CollapseLayer::Reader::start() {
         send_alone();
         return;
     }
-    const Ref<Reader> self(this);
     if (found != layer_->open_.end()) {
-        group_ = Ref<Group>(found->second);
-        group_->join(self);
-        return;
+        group_ = found->second;
+        return group_->join(*this);
     }
-    group_ = Ref<Group>(new Group(layer_, key));
-    layer_->open_.emplace(key, group_.get());
-    const Ref<Group> group = group_;
-    group->start_call(self);
+    group_ = new Group(layer_, key);
+    layer_->open_.emplace(key, group_);
+    group_->start_call(*this);
 }
 
 void CollapseLayer::Reader::send_alone() {
-    own_ = layer_->next_->handle(request_, *sink_);
+    own_ = layer_->next_->handle(request_, sink());
     own_->start();
 }
 
@@ -203,9 +189,7 @@ void CollapseLayer::Reader::resume() {
         own_->resume();
     } else if (group_ && group_->streams_to(*this)) {
         group_->call().resume();
-    } else if (group_) {
-        const Ref<Reader> self(this);
-        const Ref<Group> group = group_;
+    } else if (Group* const group = group_) {
         read();
         group->trim();
         group->pace();
@@ -217,37 +201,31 @@ void CollapseLayer::Reader::expire() {
         own_->expire();
     } else if (group_ && group_->calls_for(*this)) {
         group_->call().expire();
-    } else if (sink_ != nullptr) {
+    } else {
         fail({Failure::kRouteTimeout, {}, {}, false});
     }
 }
 
-void CollapseLayer::Reader::end(std::span<const http::Field> trailers) {
-    std::exchange(sink_, nullptr)->on_end(trailers);
-}
-
 void CollapseLayer::Reader::fail(const Failed& failed) {
-    const Ref<Reader> self(this);
-    ResponseSink* const sink = std::exchange(sink_, nullptr);
     leave_group();
-    sink->on_failed(failed);
+    take_sink().on_failed(failed);
 }
 
-void CollapseLayer::Reader::leave() {
-    const Ref<Reader> self = std::move(held_by_sink_);
-    sink_ = nullptr;
+void CollapseLayer::Reader::cancel() {
+    leave_list();
     own_.reset();
     leave_group();
 }
 
 void CollapseLayer::Reader::leave_group() {
-    if (const Ref<Group> group = std::move(group_)) group->leave(*this);
+    if (Group* const group = std::exchange(group_, nullptr)) group->leave(*this);
 }
 
 void CollapseLayer::Reader::defer(DeferredAction action, const Failed& failed) {
     action_ = action;
     failed_ = failed;
-    layer_->defer(Ref<Reader>(this));
+    layer_->deferred_.push_back(*this);
+    loop().add_turn_end(*layer_);
 }
 
 void CollapseLayer::Reader::run_deferred() {
@@ -257,7 +235,6 @@ void CollapseLayer::Reader::run_deferred() {
     };
     switch (action_) {
         case DeferredAction::kSendAlone:
-            leave_group();
             send_alone();
             break;
         case DeferredAction::kRestart:
@@ -280,33 +257,33 @@ void CollapseLayer::Reader::begin(const Group& group, bool first) {
         layer_->collapsed_.add();
     }
     http::StoredHead kept;
-    require(kept.parse(group.head(), group.status()), "a head that was just stored must parse");
+    if (!kept.parse(group.head(), group.status())) return fail(unstorable_head());
     kept.head().framing = group.framing();
     kept.head().content_length = group.length();
-    sink_->on_head(kept.head());
+    sink().on_head(kept.head());
 }
 
-// Delivers as much as the client accepts. The end comes last, because the sink may then release this reader.
+// Delivers as much as the client accepts.
 void CollapseLayer::Reader::read() {
-    const Ref<Group> group = group_;
-    if (!group || sink_ == nullptr) return;
+    const Group* const group = group_;
+    if (group == nullptr) return;
     const SharedBody& body = group->body();
     if (position_ < body.begin()) return;  // will be aborted
-    while (sink_ != nullptr && position_ < body.end() && !sink_->blocked()) {
+    while (has_sink() && position_ < body.end() && !sink().blocked()) {
         const std::string_view piece = body.from(position_, kPiece);
         position_ += piece.size();
-        sink_->on_body({&piece, 1}, SliceLifetime::kReturn);
+        sink().on_body({&piece, 1}, SliceLifetime::kReturn);
         if (position_ < body.end()) layer_->worker_.loop().flush();  // to detect backpressure
     }
-    if (sink_ != nullptr && group->ended() && position_ == body.end()) end(group->trailers());
+    if (group->ended() && position_ == body.end()) take_sink().on_end(group->trailers());
 }
 
 // ---- the group --------------------------------------------------------------------------------------------
 
-void CollapseLayer::Group::start_call(const Ref<Reader>& first) {
-    first_ = first.get();
-    readers_.push_back(first);
-    call_ = layer_->next_->handle(first->request(), *this);
+void CollapseLayer::Group::start_call(Reader& first) {
+    first_ = &first;
+    readers_.push_back(first_);
+    call_ = layer_->next_->handle(first.request(), *this);
     call_->start();
 }
 
@@ -315,16 +292,18 @@ void CollapseLayer::Group::close() {
 }
 
 void CollapseLayer::Group::leave(Reader& reader) {
-    std::erase_if(readers_, [&](const Ref<Reader>& r) { return r.get() == &reader; });
+    std::erase(readers_, &reader);
     const bool was_first = first_ == &reader;
     if (was_first) first_ = nullptr;
     if (readers_.empty()) {
         close();
         call_.reset();
-        return;
+        layer_->worker_.loop().cancel(*this);
+        return layer_->worker_.loop().defer_delete(*this);
     }
     if (!call_) return;
     if (was_first) {
+        reader.request()->outlives_client = true;
         if (const auto left = reader.request()->time_left(layer_->worker_.loop().now()))
             layer_->worker_.loop().schedule(*this, *left);
     }
@@ -335,7 +314,6 @@ void CollapseLayer::Group::leave(Reader& reader) {
 }
 
 void CollapseLayer::Group::on_timeout(Instant) {
-    const Ref<Group> self(this);
     const uv::Loop::Event event(layer_->worker_.loop());
     if (call_) call_->expire();
 }
@@ -354,17 +332,14 @@ bool CollapseLayer::Group::may_share(http::ResponseHead& head) const {
 }
 
 void CollapseLayer::Group::on_head(http::ResponseHead& head) {
-    const Ref<Group> self(this);
     close();
     if (!may_share(head) || (readers_.size() == 1 && first_ != nullptr)) {
-        for (const Ref<Reader>& reader : readers_) {
-            if (reader.get() != first_) reader->defer(Reader::DeferredAction::kSendAlone);
+        for (Reader* const reader : std::vector(readers_)) {
+            if (reader == first_) continue;
+            reader->leave_group();
+            reader->defer(Reader::DeferredAction::kSendAlone);
         }
-        if (first_ == nullptr) {
-            call_.reset();
-            return;
-        }
-        std::erase_if(readers_, [&](const Ref<Reader>& r) { return r.get() != first_; });
+        if (first_ == nullptr) return;
         alone_ = true;
         first_->sink().on_head(head);
         return;
@@ -377,9 +352,8 @@ void CollapseLayer::Group::on_head(http::ResponseHead& head) {
     status_ = head.status;
     framing_ = head.framing;
     length_ = head.content_length;
-    const std::vector<Ref<Reader>> readers = readers_;
-    for (const Ref<Reader>& reader : readers)
-        if (reader->has_sink()) reader->begin(*this, reader.get() == first_);
+    for (Reader* const reader : std::vector(readers_))
+        if (reader->has_sink()) reader->begin(*this, reader == first_);
 }
 
 void CollapseLayer::Group::on_body(std::span<const std::string_view> slices, SliceLifetime valid) {
@@ -387,11 +361,9 @@ void CollapseLayer::Group::on_body(std::span<const std::string_view> slices, Sli
         first_->sink().on_body(slices, valid);
         return;
     }
-    const Ref<Group> self(this);
     for (const std::string_view s : slices)
         body_.append(s);
-    const std::vector<Ref<Reader>> readers = readers_;
-    for (const Ref<Reader>& reader : readers)
+    for (Reader* const reader : std::vector(readers_))
         reader->read();
     trim();
     pace();
@@ -399,10 +371,9 @@ void CollapseLayer::Group::on_body(std::span<const std::string_view> slices, Sli
 
 void CollapseLayer::Group::on_end(std::span<const http::Field> trailers) {
     if (alone_) {
-        first_->end(trailers);
+        first_->take_sink().on_end(trailers);
         return;
     }
-    const Ref<Group> self(this);
     ended_ = true;
     std::size_t size = 0;
     for (const http::Field& f : trailers)
@@ -417,18 +388,16 @@ void CollapseLayer::Group::on_end(std::span<const http::Field> trailers) {
         trailers_.push_back({name, keep(f.value)});
     }
     call_.reset();
-    const std::vector<Ref<Reader>> readers = readers_;
-    for (const Ref<Reader>& reader : readers)
+    for (Reader* const reader : std::vector(readers_))
         reader->read();
 }
 
 void CollapseLayer::Group::on_failed(const Failed& failed) {
-    const Ref<Group> self(this);
     close();
     call_.reset();
     Reader* const first = first_;
-    for (const Ref<Reader>& reader : readers_) {
-        if (reader.get() != first)
+    for (Reader* const reader : readers_) {
+        if (reader != first)
             reader->defer(!shared_ && affects_only_first(failed.failure) ? Reader::DeferredAction::kRestart
                                                                          : Reader::DeferredAction::kFail,
                           failed);
@@ -449,7 +418,7 @@ void CollapseLayer::Group::account_bytes() {
 // Drops the bytes that all readers have consumed, and aborts the readers that lag too far.
 void CollapseLayer::Group::trim() {
     std::uint64_t taken = body_.end();
-    for (const Ref<Reader>& reader : readers_)
+    for (Reader* const reader : readers_)
         taken = std::min(taken, reader->position());
     body_.drop_before(taken);
     account_bytes();
@@ -457,7 +426,7 @@ void CollapseLayer::Group::trim() {
     if (body_.size() <= kKeptMax && !no_room) return;
     body_.drop_before(no_room ? body_.end() : body_.end() - kKeptMax);
     account_bytes();
-    for (const Ref<Reader>& reader : readers_) {
+    for (Reader* const reader : readers_) {
         if (reader->position() < body_.begin()) reader->defer(Reader::DeferredAction::kAbortLagging);
     }
 }
@@ -465,12 +434,13 @@ void CollapseLayer::Group::trim() {
 void CollapseLayer::Group::pace() {
     if (!call_) return;
     const bool behind =
-        !readers_.empty() && std::all_of(readers_.begin(), readers_.end(), [&](const Ref<Reader>& reader) {
+        !readers_.empty() && std::all_of(readers_.begin(), readers_.end(), [&](Reader* const reader) {
             return body_.end() - reader->position() >= kPauseLag;
         });
     if (behind == paused_) return;
     paused_ = behind;
-    behind ? call_->pause() : call_->resume();
+    if (behind) return call_->pause();
+    call_->resume();
 }
 
 }  // namespace outrider::proxy

@@ -12,6 +12,7 @@
 #include <unordered_map>
 #include <vector>
 
+#include "base/list.h"
 #include "base/metrics/metrics.h"
 #include "base/uv/loop.h"
 #include "proxy/request/response.h"
@@ -36,16 +37,15 @@ class CollapseLayer final : public Layer, private uv::TurnEnd {
     class Reader;
     class Group;
     void on_turn_end() override;
-    // A reader restarts or fails at the end of the turn, never inside a callback of another reader's
-    // connection.
-    void defer(const Ref<Reader>& reader);
 
     WorkerContext& worker_;
     const std::vector<std::string> vary_;
     Counter& collapsed_;
     const Ref<Layer> next_;
     std::unordered_map<std::string, Group*> open_;  // groups that take readers
-    std::vector<Ref<Reader>> deferred_;
+    // These readers restart or fail at the end of the turn, never inside a callback of another reader's
+    // connection.
+    List<Reader> deferred_;
 };
 
 }  // namespace outrider::proxy

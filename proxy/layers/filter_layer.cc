@@ -60,24 +60,21 @@ class FilterLayer::StoppedRequest final : public Relay {
         : Relay(request, sink), layer_(layer), stop_(std::move(stop)) {}
 
     void start() override {
-        // The sink may release this source while it still reads the result.
-        const Stop stop = std::move(stop_);
-        if (const auto* failed = std::get_if<Failed>(&stop)) return sink_.on_failed(*failed);
-        if (const auto* local = std::get_if<filters::LocalResponse>(&stop))
-            return sink_.on_local_response(*local);
+        if (const auto* failed = std::get_if<Failed>(&stop_)) return sink().on_failed(*failed);
+        if (const auto* local = std::get_if<filters::LocalResponse>(&stop_))
+            return sink().on_local_response(*local);
         request_->policy_metrics().fault_delays->add();
-        layer_.worker_.loop().schedule(*this, std::get<filters::Pause>(stop).time);
+        layer_.worker_.loop().schedule(*this, std::get<filters::Pause>(stop_).time);
     }
 
   private:
-    void stop_waiting() override { layer_.worker_.loop().cancel(*this); }
     void on_timeout(Instant) override {
         const uv::Loop::Event event(layer_.worker_.loop());
         start_inner(layer_);
     }
 
     FilterLayer& layer_;
-    Stop stop_;
+    const Stop stop_;
 };
 
 // Buffers a body that may hold the idempotency key. The later filters and the layers then know whether the
@@ -112,10 +109,10 @@ class FilterLayer::BufferingRequest final : public Relay, private WholeBody::Own
         stop_waiting();
         request_->context.key_outcome =
             too_large ? filters::KeyOutcome::kTooLarge : filters::KeyOutcome::kStoreError;
-        if (!too_large) return sink_.on_failed({Failure::kKeyBodiesHeld});
-        sink_.on_failed({Failure::kKeyBodyTooLarge,
-                         "The body is larger than " + outrider::to_string(size_max()) +
-                             ", this route's limit for a body that may hold an idempotency key."});
+        if (!too_large) return sink().on_failed({Failure::kKeyBodiesHeld});
+        sink().on_failed({Failure::kKeyBodyTooLarge,
+                          "The body is larger than " + outrider::to_string(size_max()) +
+                              ", this route's limit for a body that may hold an idempotency key."});
     }
     void stop_waiting() override {
         layer_.worker_.loop().cancel(*this);

@@ -145,7 +145,6 @@ class ForwardLayer::ForwardedRequest final : public Relay {
           layer_(layer),
           cluster_(*request->configuration->clusters[request->route->clusters.front()]),
           hooks_(new Hooks(*request, cluster_)) {}
-    ~ForwardedRequest() override { stop_waiting(); }
 
     void start() override {
         request_->hooks = Ref<CallHooks>(hooks_.get());
@@ -155,13 +154,13 @@ class ForwardLayer::ForwardedRequest final : public Relay {
   private:
     void on_progress(Progress progress) override {
         if (progress == Progress::kWaiting) hooks_->count_wait();
-        sink_.on_progress(progress);
+        sink().on_progress(progress);
     }
     void on_informational(http::ResponseHead& head) override;
     void on_head(http::ResponseHead& head) override {
         response_began_ = true;
         stop_waiting();
-        sink_.on_head(head);
+        sink().on_head(head);
     }
     void on_failed(const Failed& failed) override;
     void on_timeout(Instant) override {
@@ -177,7 +176,6 @@ class ForwardLayer::ForwardedRequest final : public Relay {
     void check_go_ahead();
     bool goes_on_after(Failure failure);
     void fail(Failure failure, std::string_view detail = {});
-    uv::Loop& loop() const { return layer_.worker_.loop(); }
 
     ForwardLayer& layer_;
     WorkerCluster& cluster_;
@@ -211,7 +209,7 @@ void ForwardLayer::ForwardedRequest::call_or_wait() {
         }
         waiting_ = true;
         if (request_->attempts == 0) cluster_.metrics().held->add();
-        sink_.on_progress(Progress::kWaiting);
+        sink().on_progress(Progress::kWaiting);
     }
     loop().schedule(*this, std::min(left, kLeaderCheckInterval));
 }
@@ -236,7 +234,7 @@ void ForwardLayer::ForwardedRequest::check_go_ahead() {
 
 void ForwardLayer::ForwardedRequest::on_informational(http::ResponseHead& head) {
     if (head.status != RequestBody::kGoAheadStatus || request_->head().framing == http::Framing::kNone)
-        return sink_.on_informational(head);
+        return sink().on_informational(head);
     stop_waiting();
     hooks_->on_accepted();
     request_->body.on_go_ahead();
@@ -271,7 +269,7 @@ void ForwardLayer::ForwardedRequest::fail(Failure failure, std::string_view deta
     const bool kept = failure == Failure::kRouteTimeout || failure == Failure::kHeadTooLarge ||
                       (is_tls_failure(failure) && !sent);
     const Failure for_client = kept ? failure : sent ? Failure::kLeaderLost : Failure::kNoLeader;
-    sink_.on_failed({for_client, std::string(for_client == failure ? detail : ""), {}, sent});
+    sink().on_failed({for_client, std::string(for_client == failure ? detail : ""), {}, sent});
 }
 
 }  // namespace outrider::proxy

@@ -11,6 +11,7 @@
 #include "base/units.h"
 #include "filters/idempotency/rules/not_executed.h"
 #include "filters/request_identity.h"
+#include "proxy/layers/relay.h"
 #include "proxy/layers/stored_response.h"
 #include "proxy/layers/whole_body.h"
 #include "proxy/request/worker_context.h"
@@ -123,28 +124,18 @@ void count_unmarked(const Request& request, WorkerContext& worker) {
 
 }  // namespace
 
-// Represents one request with a key. The sink and the store each keep it alive as long as they need it.
-class IdempotencyLayer::IdempotentRequest final : public RefCounted,
-                                                  public ResponseSource,
-                                                  private ResponseSink,
+// Represents one request with a key. If it is cancelled while the store needs it, the worker's list of
+// detached requests owns it until the store's last callback.
+class IdempotencyLayer::IdempotentRequest final : public Relay,
                                                   private WholeBody::Owner,
-                                                  private idempotency::Claimant,
-                                                  private DetachedRequest {
+                                                  private idempotency::Claimant {
   public:
     IdempotentRequest(IdempotencyLayer& layer, const Ref<Request>& request, ResponseSink& sink)
-        : DetachedRequest(layer.worker_),
-          layer_(&layer),
-          request_(request),
-          sink_(&sink),
-          held_by_sink_(this),
-          body_in_(*this, request, sink, settings().max_request.value) {}
+        : Relay(request, sink), layer_(layer), body_in_(*this, request, sink, settings().max_request.value) {}
 
     void start() override { body_in_.start(); }
     void pause() override {
-        if (inner_ && sink_ != nullptr) inner_->pause();
-    }
-    void resume() override {
-        if (inner_) inner_->resume();
+        if (has_sink() && !ended_) Relay::pause();
     }
     void expire() override;
 
@@ -161,10 +152,10 @@ class IdempotencyLayer::IdempotentRequest final : public RefCounted,
     }
     idempotency::StoreClient& store() const {
         const RouteEntry* const slash_route = request_->slash_route;
-        return *(slash_route != nullptr ? request_->configuration->routes[slash_route->index].store
-                                        : layer_->store_);
+        return *(slash_route != nullptr ? request_->configuration->routes[slash_route->index].store.get()
+                                        : layer_.store_);
     }
-    Instant now() const { return layer_->worker_.loop().now(); }
+    Instant now() const { return loop().now(); }
 
     // The claim.
     void on_whole_body() override;
@@ -176,17 +167,16 @@ class IdempotencyLayer::IdempotentRequest final : public RefCounted,
     void on_unknown(const idempotency::OutcomeUnknown& unknown);
     void without_store(Failure failure, Duration retry_after);
     void refuse(KeyOutcome outcome, Failure failure, std::string detail = {}, Duration retry_after = {});
-    void fail_sink(const Failed& failed);
+    void fail_sink(const Failed& failed) { take_sink().on_failed(failed); }
 
     // The owner's response.
-    void on_informational(http::ResponseHead& head) override {
-        if (sink_ != nullptr) sink_->on_informational(head);
-    }
+    void on_progress(Progress) override {}
+    bool on_early_end(std::span<const http::Field>) override { return false; }
     void on_head(http::ResponseHead& head) override;
     void on_body(std::span<const std::string_view> slices, SliceLifetime valid) override;
     void on_end(std::span<const http::Field> trailers) override;
     void on_failed(const Failed& failed) override;
-    bool blocked() const override { return streaming_ && sink_ != nullptr && sink_->blocked(); }
+    bool blocked() const override { return streaming_ && sink().blocked(); }
     std::size_t response_limit() const override { return uv::TcpStream::kRead; }
     void stream();
     void stream_body(std::span<const std::string_view> slices);
@@ -200,24 +190,18 @@ class IdempotencyLayer::IdempotentRequest final : public RefCounted,
 
     // Timeouts, and clients that leave.
     void on_overdue(const Failed& failed) override;
-    void leave() override;
+    void cancel() override;
+    void stop_waiting() override { body_in_.stop(); }
+    void abandon_claim();
     void continue_without_client();
-    void on_detached_timeout() override;
-    void on_worker_stop() override {
-        leave_list();
-        held_by_store_.reset();
-    }
+    void on_timeout(Instant now) override;
+    void end_without_client();
 
-    const Ref<IdempotencyLayer> layer_;
-    const Ref<Request> request_;
-    ResponseSink* sink_;  // null once released or finished
-    Ref<IdempotentRequest> held_by_sink_;
-    // This is set from the claim until the store's last callback.
-    Ref<IdempotentRequest> held_by_store_;
+    IdempotencyLayer& layer_;
     WholeBody body_in_;
     Stage stage_ = Stage::kBody;
     idempotency::Owner owner_;
-    ResponseHandle inner_;  // set after the claim result
+    bool claim_abandoned_ = false;
 
     // These hold the response until it has ended and the store has the report.
     int status_ = 0;
@@ -247,7 +231,6 @@ ResponseHandle IdempotencyLayer::handle(const Ref<Request>& request, ResponseSin
 void IdempotencyLayer::IdempotentRequest::on_whole_body() {
     const filters::RequestIdentity identity = filters::identity_of(request_->context);
     stage_ = Stage::kClaiming;
-    held_by_store_ = Ref<IdempotentRequest>(this);
     const filters::IdempotencyKey& key = *request_->context.key;
     const idempotency::Fingerprints prints =
         fingerprints_of(request_->context, identity.range_key, request_->body.text());
@@ -277,16 +260,14 @@ void IdempotencyLayer::IdempotentRequest::on_body_refused(bool too_large) {
 }
 
 void IdempotencyLayer::IdempotentRequest::on_claim_result(const idempotency::ClaimResult& result) {
-    const Ref<IdempotentRequest> self = std::move(held_by_store_);
     stage_ = Stage::kDone;
     if (debug_log_enabled())
         log_debug("request {}: idempotency key: {}", request_->context.request_id, claim_text(result));
-    if (sink_ == nullptr) {
-        if (const auto* forward = std::get_if<idempotency::Forward>(&result)) {
-            owner_ = forward->owner;
-            report(idempotency::Released{});
-        }
-        return;
+    if (!has_sink()) {
+        const auto* const unused = std::get_if<idempotency::Forward>(&result);
+        if (unused == nullptr) return end_without_client();
+        owner_ = unused->owner;
+        return report(idempotency::Released{});
     }
     std::visit(
         Overloaded{
@@ -314,14 +295,12 @@ void IdempotencyLayer::IdempotentRequest::on_claim_result(const idempotency::Cla
 
 void IdempotencyLayer::IdempotentRequest::forward(const idempotency::Forward& allowed) {
     stage_ = Stage::kOwner;
-    held_by_store_ = Ref<IdempotentRequest>(this);
     owner_ = allowed.owner;
     request_->context.key_outcome = KeyOutcome::kFirst;
     request_->no_implicit_retry = true;
     request_->claim = request_->arena.copy(allowed.fence);
     request_->attempt_end = allowed.attempt_end;
-    inner_ = layer_->next_->handle(request_, *this);
-    inner_->start();
+    start_inner(*layer_.next_);
 }
 
 void IdempotencyLayer::IdempotentRequest::replay_response(const idempotency::Replay& replay) {
@@ -335,9 +314,7 @@ void IdempotencyLayer::IdempotentRequest::replay_response(const idempotency::Rep
     request_->context.response_fields.add("Idempotent-Replayed", "true");
     for (http::FieldRef& f : kept.head().all())
         f.dropped |= iequals(kept.head().name(f), "Idempotent-Replayed");
-    const std::shared_ptr<const idempotency::StoredResponse> response = replay.response;
-    deliver_stored(*std::exchange(sink_, nullptr), kept, response->body,
-                   has_no_body(*request_, replay.status));
+    deliver_stored(*this, kept, replay.response->body, has_no_body(*request_, replay.status));
 }
 
 void IdempotencyLayer::IdempotentRequest::on_conflict(const idempotency::Conflict& conflict) {
@@ -373,7 +350,7 @@ void IdempotencyLayer::IdempotentRequest::without_store(Failure failure, Duratio
     }
     request_->context.key_outcome = KeyOutcome::kUnprotected;
     request_->context.flags.set(filters::Flag::kIS);
-    inner_ = layer_->next_->handle(request_, *sink_);
+    inner_ = layer_.next_->handle(request_, sink());
     inner_->start();
 }
 
@@ -382,10 +359,6 @@ void IdempotencyLayer::IdempotentRequest::refuse(KeyOutcome outcome, Failure fai
     stage_ = Stage::kDone;
     request_->context.key_outcome = outcome;
     fail_sink({failure, std::move(detail), retry_after, false});
-}
-
-void IdempotencyLayer::IdempotentRequest::fail_sink(const Failed& failed) {
-    std::exchange(sink_, nullptr)->on_failed(failed);
 }
 
 // ---- the owner's response ---------------------------------------------------------------------------------
@@ -415,7 +388,6 @@ void IdempotencyLayer::IdempotentRequest::on_head(http::ResponseHead& head) {
 }
 
 void IdempotencyLayer::IdempotentRequest::on_body(std::span<const std::string_view> slices, SliceLifetime) {
-    const Ref<IdempotentRequest> self(this);
     if (!streaming_) {
         std::size_t more = 0;
         for (const std::string_view s : slices)
@@ -436,12 +408,12 @@ void IdempotencyLayer::IdempotentRequest::stream() {
     streaming_ = true;
     const std::string body = std::exchange(body_, {});
     request_->release_bytes(body.size());
-    if (sink_ == nullptr) return;
+    if (!has_sink()) return;
     http::StoredHead kept;
-    require(kept.parse(head_, status_), "a head that was just stored must parse");
+    if (!kept.parse(head_, status_)) return fail_sink(unstorable_head());
     kept.head().framing = length_ ? http::Framing::kLength : http::Framing::kUntilClose;
     kept.head().content_length = length_.value_or(0);
-    sink_->on_head(kept.head());
+    sink().on_head(kept.head());
     const std::string_view piece = body;
     stream_body({&piece, 1});
 }
@@ -453,7 +425,7 @@ void IdempotencyLayer::IdempotentRequest::stream_body(std::span<const std::strin
         const char before = last_.value_or('\0');
         const std::string_view pieces[] = {{&before, last_ ? 1U : 0U}, s.substr(0, s.size() - 1)};
         last_ = s.back();
-        if (sink_ != nullptr) sink_->on_body(pieces, SliceLifetime::kReturn);
+        sink().on_body(pieces, SliceLifetime::kReturn);
     }
 }
 
@@ -482,8 +454,9 @@ void IdempotencyLayer::IdempotentRequest::on_failed(const Failed& failed) {
     failed_ = failed;
     ended_ = true;
     if (stage_ == Stage::kOwner)
-        failed.may_have_executed ? report(idempotency::Aborted{}) : report(idempotency::Released{});
-    if (streaming_ && sink_ != nullptr) return fail_sink(failed);
+        report(failed.may_have_executed ? idempotency::Report(idempotency::Aborted{})
+                                        : idempotency::Released{});
+    if (streaming_) return fail_sink(failed);
     finish_if_ready();
 }
 
@@ -514,42 +487,38 @@ idempotency::Report IdempotencyLayer::IdempotentRequest::report_at_end() const {
 }
 
 void IdempotencyLayer::IdempotentRequest::report_response(idempotency::Report result) {
-    if (request_->late) request_->key_route().idempotency->late_responses[layer_->worker_.index()]->add();
+    if (request_->late) request_->key_route().idempotency->late_responses[layer_.worker_.index()]->add();
     report(std::move(result));
 }
 
 void IdempotencyLayer::IdempotentRequest::report(idempotency::Report result) {
     stage_ = Stage::kReport;
-    held_by_store_ = Ref<IdempotentRequest>(this);
     store().settle(*this, request_->context.key->names.key, owner_, std::move(result));
 }
 
 void IdempotencyLayer::IdempotentRequest::on_settled(idempotency::Settled settled, bool durable) {
-    const Ref<IdempotentRequest> self = std::move(held_by_store_);
     stage_ = Stage::kDone;
     if (!durable) request_->context.flags.set(filters::Flag::kIS);
-    if (settled == idempotency::Settled::kUnmarked) count_unmarked(*request_, layer_->worker_);
-    // The client has left, so the rest of the response is not needed.
-    if (sink_ == nullptr) return inner_.reset();
+    if (settled == idempotency::Settled::kUnmarked) count_unmarked(*request_, layer_.worker_);
+    if (!has_sink()) return end_without_client();
     finish_if_ready();
 }
 
 // Sends what was withheld from the client, once the response has ended and the store has the report.
 void IdempotencyLayer::IdempotentRequest::finish_if_ready() {
-    if (!ended_ || stage_ != Stage::kDone || sink_ == nullptr) return;
-    const Ref<IdempotentRequest> self(this);
+    if (!ended_ || stage_ != Stage::kDone || !has_sink()) return;
     if (failed_) {
         fail_sink(*failed_);
     } else if (streaming_) {
         if (last_) {
             const std::string_view last(&*last_, 1);
-            sink_->on_body({&last, 1}, SliceLifetime::kReturn);
+            sink().on_body({&last, 1}, SliceLifetime::kReturn);
         }
-        if (sink_ != nullptr) std::exchange(sink_, nullptr)->on_end(trailers_);
+        take_sink().on_end(trailers_);
     } else {
         http::StoredHead kept;
-        require(kept.parse(record_->headers, status_), "a head that was just stored must parse");
-        deliver_stored(*std::exchange(sink_, nullptr), kept, record_->body, has_no_body(*request_, status_));
+        if (!kept.parse(record_->headers, status_)) return fail_sink(unstorable_head());
+        deliver_stored(*this, kept, record_->body, has_no_body(*request_, status_));
     }
 }
 
@@ -558,8 +527,7 @@ void IdempotencyLayer::IdempotentRequest::finish_if_ready() {
 void IdempotencyLayer::IdempotentRequest::expire() {
     if (request_->late || ended_) return;
     if (inner_) return inner_->expire();
-    if (sink_ == nullptr) return;
-    if (stage_ == Stage::kClaiming) store().leave(*this);
+    abandon_claim();
     fail_sink({Failure::kRouteTimeout, {}, {}, false});
 }
 
@@ -572,38 +540,47 @@ void IdempotencyLayer::IdempotentRequest::on_overdue(const Failed& failed) {
     // The key stays in flight, so the store has nothing to record before the client gets its error.
     request_->late = true;
     continue_without_client();
-    if (sink_ != nullptr) fail_sink(failed);
+    fail_sink(failed);
 }
 
-void IdempotencyLayer::IdempotentRequest::leave() {
-    const Ref<IdempotentRequest> self = std::move(held_by_sink_);
-    const bool was_finished = std::exchange(sink_, nullptr) == nullptr;
-    body_in_.stop();
-    if (!held_by_store_) {
-        inner_.reset();
-        return;
-    }
+void IdempotencyLayer::IdempotentRequest::cancel() {
+    if (stage_ == Stage::kBody || stage_ == Stage::kDone) return Relay::cancel();
     // The operation continues without its client.
+    request_->outlives_client = true;
+    layer_.worker_.detached_requests().push_back(owner_link());
     if (stage_ == Stage::kOwner) return continue_without_client();
-    detach(std::nullopt);
-    if (stage_ == Stage::kClaiming && !was_finished) store().leave(*this);
+    abandon_claim();
+}
+
+void IdempotencyLayer::IdempotentRequest::abandon_claim() {
+    if (stage_ == Stage::kClaiming && !std::exchange(claim_abandoned_, true)) store().leave(*this);
 }
 
 // Sets the timer for the request's timeout, or for attempt_end if the request is late.
 void IdempotencyLayer::IdempotentRequest::continue_without_client() {
     inner_->resume();
-    if (!request_->late) return detach(request_->time_left(now()));
-    detach(std::max(request_->attempt_end - now(), Duration(0)));
+    if (!request_->late) {
+        if (const auto left = request_->time_left(now())) loop().schedule(*this, *left);
+        return;
+    }
+    loop().schedule(*this, std::max(request_->attempt_end - now(), Duration(0)));
     // The client's connection and the operator's metrics must not wait for a hung application.
     request_->stream_slot.reset();
     if (request_->client) request_->count();
 }
 
-void IdempotencyLayer::IdempotentRequest::on_detached_timeout() {
+void IdempotencyLayer::IdempotentRequest::on_timeout(Instant) {
     if (stage_ != Stage::kOwner) return;
     if (!request_->late) return inner_->expire();
     inner_.reset();
     report(idempotency::Aborted{});
+}
+
+// The store has made its last callback, and nobody needs the rest of the response.
+void IdempotencyLayer::IdempotentRequest::end_without_client() {
+    Relay::cancel();
+    // A sink that has its error may still hold the handle, and is then the owner.
+    if (owner_link().in_list()) loop().defer_delete(*this);
 }
 
 }  // namespace outrider::proxy

@@ -147,17 +147,21 @@ class LeaderLayer::GuardedRequest final : public Relay, private LeaderObserver {
     void start() override;
 
   private:
+    void cancel() override {
+        leave_list();
+        Relay::cancel();
+    }
     void on_head(http::ResponseHead& head) override;
     void on_end(std::span<const http::Field> trailers) override;
     void on_local_response(const filters::LocalResponse& response) override {
         leave_list();
         stop_waiting();
-        sink_.on_local_response(response);
+        sink().on_local_response(response);
     }
     void on_failed(const Failed& failed) override;
     void on_leader_change(const LeaderChange& change) override;
     void on_timeout(Instant now) override;
-    void stop_waiting() override { layer_.worker_.loop().cancel(*this); }
+    void stop_waiting() override { loop().cancel(*this); }
 
     void serve_locally(Request::Branch branch, const LeaseGuard& guard);
     void check_follower_read();
@@ -188,7 +192,7 @@ void LeaderLayer::GuardedRequest::start() {
     const RouteEntry& route = *request_->route;
     if (route.partition_by != nullptr) {
         if (filters::key_is_ambiguous(*route.partition_by, context))
-            return sink_.on_failed({Failure::kNoRangesKey, std::string(filters::kKeyIsAmbiguous)});
+            return sink().on_failed({Failure::kNoRangesKey, std::string(filters::kKeyIsAmbiguous)});
         const std::string_view key = filters::select_key(*route.partition_by, context);
         request_->partition = static_cast<std::uint32_t>(policy::key_hash(key) % route.leader_states.size());
         if (route.partition_by->kind == config::Selector::Kind::kHeader)
@@ -213,7 +217,7 @@ void LeaderLayer::GuardedRequest::serve_locally(Request::Branch branch, const Le
     unfiltered_ = request_->context;
     request_->branch = branch;
     request_->hooks = Ref<CallHooks>(new LocalHooks(*request_, state(), guard));
-    if (min_position_) layer_.worker_.loop().schedule(*this, kFollowerCheckInterval);
+    if (min_position_) loop().schedule(*this, kFollowerCheckInterval);
     if (!request_->body.complete()) layer_.worker_.leader_observers().push_back(*this);
     start_inner(*layer_.local_);
 }
@@ -232,7 +236,7 @@ void LeaderLayer::GuardedRequest::check_follower_read() {
     const Ref<Endpoint>& endpoint = request_->endpoint;
     const bool hangs = endpoint ? endpoint->address.health->unhealthy() : cluster.no_endpoint();
     if (hangs && wanted()) return leave_local_branch("the application hangs, so the leader serves the read");
-    layer_.worker_.loop().schedule(*this, kFollowerCheckInterval);
+    loop().schedule(*this, kFollowerCheckInterval);
 }
 
 // The member that forwarded the request looks for the leader again.
@@ -244,7 +248,7 @@ void LeaderLayer::GuardedRequest::refuse_member(std::string_view why) {
     request_->hooks.reset();
     if (why.empty()) why = state().hands_over() ? kMemberHandsOver : kMemberAside;
     request_->context.response_fields.add(http::kMemberField, why);
-    sink_.on_failed({Failure::kMisdirected});
+    sink().on_failed({Failure::kMisdirected});
 }
 
 // The position that the application reports becomes the client's session.
@@ -260,14 +264,14 @@ void LeaderLayer::GuardedRequest::on_head(http::ResponseHead& head) {
     }
     response_began_ = true;
     stop_waiting();
-    sink_.on_head(head);
+    sink().on_head(head);
 }
 
 // A hand-over does not wait until a slow client has read a complete response.
 void LeaderLayer::GuardedRequest::on_end(std::span<const http::Field> trailers) {
     leave_list();
     request_->hooks.reset();
-    sink_.on_end(trailers);
+    sink().on_end(trailers);
 }
 
 void LeaderLayer::GuardedRequest::on_failed(const Failed& failed) {
@@ -290,8 +294,8 @@ void LeaderLayer::GuardedRequest::on_failed(const Failed& failed) {
     }
     // The last call sent nothing, but an earlier batch with this request did.
     if (lead_lost && failed.may_have_executed && !request_->is_read_only())
-        return sink_.on_failed({.failure = Failure::kLeaderLost, .may_have_executed = true});
-    sink_.on_failed(failed);
+        return sink().on_failed({.failure = Failure::kLeaderLost, .may_have_executed = true});
+    sink().on_failed(failed);
 }
 
 // The request has had no effect, so the forward branch starts as if the local one had never run.
@@ -302,11 +306,11 @@ void LeaderLayer::GuardedRequest::leave_local_branch(std::string_view why) {
     unfiltered_.reset();
     enter_forward_branch();
     // The local branch is still on the stack, so the next call starts in a later event.
-    layer_.worker_.loop().schedule(*this, Duration(0));
+    loop().schedule(*this, Duration(0));
 }
 
 void LeaderLayer::GuardedRequest::on_timeout(Instant) {
-    const uv::Loop::Event event(layer_.worker_.loop());
+    const uv::Loop::Event event(loop());
     unfiltered_ ? check_follower_read() : start_inner(*layer_.forward_);
 }
 

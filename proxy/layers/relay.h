@@ -10,7 +10,8 @@ namespace outrider::proxy {
 
 class Relay : public ResponseSource, protected ResponseSink, protected Timer {
   public:
-    Relay(const Ref<Request>& request, ResponseSink& sink) : request_(request), sink_(sink) {}
+    Relay(const Ref<Request>& request, ResponseSink& sink)
+        : ResponseSource(request->loop(), sink), request_(request) {}
 
     void pause() override {
         if (inner_) inner_->pause();
@@ -21,42 +22,52 @@ class Relay : public ResponseSource, protected ResponseSink, protected Timer {
     void expire() override;
 
   protected:
-    // Passes the request to `layer`. The sink may release this relay before the function returns.
+    // Passes the request to `layer`, which may deliver the whole response at once.
     void start_inner(Layer& layer);
     // Releases the inner source, and keeps the body for the next one.
     void release_inner();
+    // Stops the timer, the wait and the inner source. An override must call this.
+    void cancel() override;
 
-    void on_filters_passed() override { sink_.on_filters_passed(); }
+    void on_filters_passed() override { sink().on_filters_passed(); }
     void on_local_response(const filters::LocalResponse& response) override {
-        sink_.on_local_response(response);
+        sink().on_local_response(response);
     }
-    void on_progress(Progress progress) override { sink_.on_progress(progress); }
-    void on_informational(http::ResponseHead& head) override { sink_.on_informational(head); }
-    void on_head(http::ResponseHead& head) override { sink_.on_head(head); }
+    void on_progress(Progress progress) override { sink().on_progress(progress); }
+    void on_informational(http::ResponseHead& head) override { sink().on_informational(head); }
+    void on_head(http::ResponseHead& head) override { sink().on_head(head); }
     void on_body(std::span<const std::string_view> slices, SliceLifetime valid) override {
-        sink_.on_body(slices, valid);
+        sink().on_body(slices, valid);
     }
-    bool on_early_end(std::span<const http::Field> trailers) override { return sink_.on_early_end(trailers); }
-    void on_end(std::span<const http::Field> trailers) override { sink_.on_end(trailers); }
-    void on_failed(const Failed& failed) override { sink_.on_failed(failed); }
-    bool blocked() const override { return sink_.blocked(); }
-    std::size_t response_limit() const override { return sink_.response_limit(); }
+    bool on_early_end(std::span<const http::Field> trailers) override {
+        return sink().on_early_end(trailers);
+    }
+    void on_end(std::span<const http::Field> trailers) override { sink().on_end(trailers); }
+    void on_failed(const Failed& failed) override { sink().on_failed(failed); }
+    void on_overdue(const Failed& failed) override { sink().on_overdue(failed); }
+    bool blocked() const override { return sink().blocked(); }
+    std::size_t response_limit() const override { return sink().response_limit(); }
 
     const Ref<Request> request_;
-    ResponseSink& sink_;
+    ResponseHandle inner_;
 
   private:
-    void leave() override { delete this; }
-    // Called when the request times out without an inner source. It must cancel the timer.
-    virtual void stop_waiting() = 0;
-
-    ResponseHandle inner_;
+    // Ends whatever the relay waits for besides its timer. Called on a cancel, and when the request times out
+    // without an inner source.
+    virtual void stop_waiting() {}
 };
 
 inline void Relay::expire() {
     if (inner_) return inner_->expire();
+    loop().cancel(*this);
     stop_waiting();
     on_failed({Failure::kRouteTimeout, {}, {}, request_->sent});
+}
+
+inline void Relay::cancel() {
+    loop().cancel(*this);
+    stop_waiting();
+    inner_.reset();
 }
 
 inline void Relay::start_inner(Layer& layer) {

@@ -2,7 +2,7 @@
 
 namespace outrider::proxy {
 
-void deliver_stored(ResponseSink& sink, http::StoredHead& kept, std::string_view body, bool bodiless) {
+void deliver_stored(ResponseSource& source, http::StoredHead& kept, std::string_view body, bool bodiless) {
     http::ResponseHead& head = kept.head();
     for (http::FieldRef& f : head.all())
         f.dropped |= f.id == http::FieldId::kContentLength && !bodiless;
@@ -13,9 +13,9 @@ void deliver_stored(ResponseSink& sink, http::StoredHead& kept, std::string_view
         head.framing = http::Framing::kNone;  // Trailers-Only
     }
     head.content_length = body.size();
-    sink.on_head(head);
-    sink.on_body({&body, 1}, SliceLifetime::kReturn);
-    sink.on_end(kept.trailers());
+    source.sink().on_head(head);
+    source.sink().on_body({&body, 1}, SliceLifetime::kReturn);
+    source.take_sink().on_end(kept.trailers());
 }
 
 }  // namespace outrider::proxy

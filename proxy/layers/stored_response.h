@@ -15,7 +15,12 @@ inline bool has_no_body(const Request& request, int status) {
     return request.head().method == http::Method::kHead || status == 204 || status == 304;
 }
 
-// `head` and `body` must stay valid until this returns, even if the sink releases its source.
-void deliver_stored(ResponseSink& sink, http::StoredHead& head, std::string_view body, bool bodiless);
+// Fails a request whose response head has no stored form, for example because it has too many fields.
+inline Failed unstorable_head() {
+    return {Failure::kUpstreamProtocol, "The head of the response cannot be stored or shared.", {}, true};
+}
+
+// Delivers a whole response to the sink of `source`.
+void deliver_stored(ResponseSource& source, http::StoredHead& head, std::string_view body, bool bodiless);
 
 }  // namespace outrider::proxy

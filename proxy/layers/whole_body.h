@@ -13,7 +13,7 @@ class WholeBody final : private RequestBody::Reader {
   public:
     class Owner {
       public:
-        // The owner gets exactly one of these calls, and may delete the WholeBody in it. A body is refused
+        // The owner gets exactly one of these calls. A body is refused
         // when it exceeds `max`, or when the workers already buffer too many bytes. The request keeps every
         // byte that has arrived, so the owner may still send it.
         virtual void on_whole_body() = 0;
@@ -25,11 +25,11 @@ class WholeBody final : private RequestBody::Reader {
     // `sink` gets "100 Continue" if the client expects it, because no upstream is involved yet.
     WholeBody(Owner& owner, const Ref<Request>& request, ResponseSink& sink, std::size_t max)
         : owner_(owner), request_(request), sink_(sink), max_(max) {}
-    ~WholeBody() { stop(); }
 
     void start();
     // Unlike start(), this buffers the first `max` bytes of a body that announces a greater length.
     void collect();
+    // The owner calls this when it is cancelled.
     void stop();
 
   private:

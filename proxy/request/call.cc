@@ -35,9 +35,13 @@ ResponseHandle CallLayer::handle(const Ref<Request>& request, ResponseSink& sink
 }
 
 Call::Call(WorkerContext& worker, const Ref<Request>& request, ResponseSink& sink)
-    : worker_(worker), request_(request), hooks_(request->hooks), sink_(sink), first_(*this) {}
+    : ResponseSource(worker.loop(), sink),
+      worker_(worker),
+      request_(request),
+      hooks_(request->hooks),
+      first_(*this) {}
 
-Call::~Call() {
+void Call::cancel() {
     link_.leave_list();
     if (mirror_ != nullptr) mirror_->drop();
     cancel(false);
@@ -45,7 +49,7 @@ Call::~Call() {
     request_->body.set_reader(nullptr);
 }
 
-void Call::leave() {
+void Call::destroy() {
     WorkerContext& worker = worker_;
     this->~Call();
     worker.calls().give(reinterpret_cast<WorkerContext::CallMemory*>(this));
@@ -190,7 +194,7 @@ void Call::try_endpoint(Attempt& attempt, const Ref<Endpoint>& endpoint, bool fr
         first_attempt_at_ = worker_.loop().now();
         if (policies().extra) policies().extra->budget.on_request(first_attempt_at_);
     }
-    sink_.on_progress(request_->sent ? Progress::kSent : Progress::kSending);
+    sink().on_progress(request_->sent ? Progress::kSent : Progress::kSending);
     StreamOptions options = stream_options(request_->cluster());
     // A tied client would lose its login with the old connection.
     if (request_->no_implicit_retry && request_->context.tie == 0) options.idle_max = kIdleMaxWithoutRetry;
@@ -266,7 +270,7 @@ void Call::wait_for(Admission why) {
     // A waiting request must not take a permit from a request that has an endpoint.
     release_permit();
     phase_ = Phase::kWaiting;
-    sink_.on_progress(Progress::kWaiting);
+    sink().on_progress(Progress::kWaiting);
     if (!paused && (held || why == Admission::kNoEndpoint)) worker_.loop().schedule(*this, held_until_ - now);
 }
 
@@ -591,7 +595,7 @@ bool Call::continue_late(Failure timeout) {
         attempt->head_sent() ? attempt->make_late() : attempt->cancel(AttemptOutcome::kCanceled, true);
     }
     release_permit_after(timeout);
-    sink_.on_overdue({timeout, {}, {}, true});
+    sink().on_overdue({timeout, {}, {}, true});
     return true;
 }
 
@@ -613,11 +617,11 @@ void Call::fail(Failure failure, std::string_view detail, Duration retry_after) 
     cancel(false);
     if (response_ended_) {  // only the upload is cut
         release_permit();
-        return sink_.on_end({});
+        return sink().on_end({});
     }
     debug("fails: {}", problem_for(failure).detail);
     release_permit_after(failure);
-    sink_.on_failed({failure, std::string(detail), retry_after, request_->sent});
+    sink().on_failed({failure, std::string(detail), retry_after, request_->sent});
 }
 
 }  // namespace outrider::proxy

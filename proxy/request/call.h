@@ -42,7 +42,6 @@ struct AttemptOptions {
 class Call final : public ResponseSource, private RequestBody::Reader, private Waiter, private Timer {
   public:
     Call(WorkerContext& worker, const Ref<Request>& request, ResponseSink& sink);
-    ~Call() override;
 
     void start() override;
     void pause() override;
@@ -60,7 +59,7 @@ class Call final : public ResponseSource, private RequestBody::Reader, private W
     // Returns null unless an attempt is active.
     const Endpoint* endpoint() const;
     policy::StreamKind stream_kind() const;
-    // Each of these may destroy the call.
+    // Each of these may end the call.
     void on_reload() { end_if_caller_removed(winner_ != nullptr); }
     void on_leader_change(const LeaderChange& change);
     void on_pause_ended();
@@ -80,7 +79,6 @@ class Call final : public ResponseSource, private RequestBody::Reader, private W
     void attempt_misdirected(Attempt& attempt, std::string_view reason);
     WorkerContext& worker() const { return worker_; }
     Request& request() const { return *request_; }
-    ResponseSink& sink() const { return sink_; }
 
   private:
     // Names what the call waits for, apart from an active attempt.
@@ -92,7 +90,8 @@ class Call final : public ResponseSource, private RequestBody::Reader, private W
         kHedging,  // before the hedged attempt
     };
 
-    void leave() override;
+    void cancel() override;
+    void destroy() override;
     void on_request_body(std::span<const std::string_view> slices) override;
     void on_request_end() override;
     std::size_t request_limit() const override;
@@ -171,7 +170,6 @@ class Call final : public ResponseSource, private RequestBody::Reader, private W
     WorkerContext& worker_;
     const Ref<Request> request_;
     Ref<CallHooks> hooks_;  // may be null
-    ResponseSink& sink_;
     Ref<WorkerCluster> cluster_;
     Link link_{*this};
     Attempt first_;

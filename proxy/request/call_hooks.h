@@ -20,7 +20,7 @@ struct LeaderChange;
 // WorkerContext::leader_observers().
 class LeaderObserver : public Linked {
   public:
-    // May destroy the observer.
+    // May cancel the observer.
     virtual void on_leader_change(const LeaderChange& change) = 0;
 
   protected:

@@ -179,7 +179,7 @@ void Call::attempt_head(Attempt& attempt, http::ResponseHead& head) {
         return;
     }
     if (head.status < 200) {
-        if (!second_ || !second_->active()) sink_.on_informational(head);
+        if (!second_ || !second_->active()) sink().on_informational(head);
         return;
     }
     if (const auto refusal = hooks_ ? hooks_->on_head(head, *attempt.endpoint()) : std::nullopt)
@@ -197,7 +197,7 @@ void Call::attempt_head(Attempt& attempt, http::ResponseHead& head) {
     grpc_status_due_ = request_->context.grpc && head.status == 200 && !grpc::code_of(head);
     speaks_grpc_ = grpc_status_due_ && grpc::is_content_type(head.value_of(http::FieldId::kContentType));
     if (grpc_status_due_ && head.framing == http::Framing::kNone) return;  // attempt_end() fails the call
-    sink_.on_head(head);
+    sink().on_head(head);
 }
 
 // Makes this attempt the winner, and cancels the other one.
@@ -234,14 +234,14 @@ void Call::begin_tunnel(Attempt& attempt, http::ResponseHead& head) {
     // The client's first bytes arrive within on_head().
     request_->body.begin_tunnel();
     release_permit();  // tunnels do not hold permits
-    sink_.on_head(head);
+    sink().on_head(head);
 }
 
 // An application may acknowledge an upload first and read it afterwards. Returns true if the upload goes on.
 bool Call::attempt_early_end(std::span<const http::Field> trailers) {
     if (!accepts_upload_) return false;
     // A sink that has buffered the whole body waits for on_end(), which brings no trailers any more.
-    response_ended_ = sink_.on_early_end(trailers) || (request_->body.complete() && trailers.empty());
+    response_ended_ = sink().on_early_end(trailers) || (request_->body.complete() && trailers.empty());
     return response_ended_;
 }
 
@@ -266,7 +266,7 @@ void Call::attempt_end(Attempt& attempt, std::span<const http::Field> trailers) 
         attempt.succeeded();
     }
     release_permit();
-    sink_.on_end(trailers);
+    sink().on_end(trailers);
 }
 
 policy::StreamKind Call::stream_kind() const {
@@ -288,7 +288,7 @@ void Call::end_stream() {
     leave_worker();
     cancel(false);
     release_permit();
-    sink_.on_end({});
+    sink().on_end({});
 }
 
 // Ends a call in which a caller could go on sending or receiving after a reload has removed that caller. A

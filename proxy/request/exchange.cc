@@ -251,7 +251,7 @@ void Exchange::on_end(std::span<const http::Field> trailers) {
     if (delivery_.keeps_receiving && !client_->request_complete() && !head.http2 && head.keep_alive)
         return discard_upload(trailers);
     if (context().grpc) record_grpc_code(grpc::code_of(trailers));
-    client_->finish(trailers);  // last: may release this exchange
+    client_->finish(trailers);
 }
 
 void Exchange::on_failed(const Failed& failed) {
@@ -408,10 +408,13 @@ void Exchange::on_closed() {
     record_ending(client);
     request_->body.close();
     if (!must_deliver()) response_.reset();
-    if (response_ || !request_.is_unique()) {  // the request outlives its client
-        if (!request_->late) request_->stream_slot = client_->hold_stream_slot();
-        client_->release_head(request_->own_head(), request_->own_storage());
+    if (!response_ && !request_->outlives_client) {
+        request_->count();
+    } else if (!request_->late) {
+        request_->stream_slot = client_->hold_stream_slot();
     }
+    // The stream is reused at once, but the request lives at least until the event ends.
+    client_->release_head(request_->own_head(), request_->own_storage());
     client_ = nullptr;
     if (!response_) return release();
     worker_.detached_exchanges().push_back(*this);
@@ -423,6 +426,10 @@ void Exchange::release() {
     worker_.loop().cancel(drop_timer_);
     leave_list();
     response_.reset();
+    worker_.loop().defer_delete(*this);
+}
+
+void Exchange::destroy() {
     request_.reset();
     worker_.exchanges().give(this);
 }

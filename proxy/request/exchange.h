@@ -4,8 +4,8 @@
 // When the client closes its connection after a whole request, the exchange is detached: it outlives its
 // stream until the request is delivered (exchange_delivery.cc).
 //
-// Invariant: every exchange produces exactly one access-log line and one count. Both are made when the last
-// reference to its Request is released, which may be later. They do not wait for a late attempt.
+// Invariant: every exchange produces exactly one access-log line and one count. Both are made when its stream
+// closes, or when a request that outlives its client ends. They do not wait for a late attempt.
 #pragma once
 
 #include <optional>
@@ -20,14 +20,18 @@ namespace outrider::proxy {
 
 // Linked puts an exchange into Worker::uploads() while its body arrives, or into
 // WorkerContext::detached_exchanges().
-class Exchange final : public http::RequestHandler, public Linked, private ResponseSink, private Timer {
+class Exchange final : public http::RequestHandler,
+                       public Linked,
+                       private uv::DeferredDeletable,
+                       private ResponseSink,
+                       private Timer {
   public:
     explicit Exchange(WorkerContext& worker) : worker_(worker) {}
 
     // `listener` belongs to `configuration`.
     void begin(http::ServerStream& client, Ref<Downstream> downstream,
                const Ref<WorkerSnapshot>& configuration, const ListenerEntry& listener);
-    // Ends an exchange whose stream is over, and gives it back to the pool.
+    // Ends an exchange whose stream is over. It returns to the pool after the event.
     void release();
 
     // These are for Uploads (uploads.cc). The exchange must not be detached.
@@ -40,6 +44,8 @@ class Exchange final : public http::RequestHandler, public Linked, private Respo
     void evict();
 
   private:
+    void destroy() override;
+
     // The client's side.
     void on_request() override;
     void on_request_body(std::span<const std::string_view> slices) override;

@@ -47,7 +47,7 @@ bool Exchange::must_deliver() const {
            (!client_->response_started() || delivery_.ended_early) && drop_time() > worker_.loop().now();
 }
 
-// The timer makes sure that no source is destroyed from within its own call to this exchange.
+// Even a drop that is due waits for the timer, because on_progress() must not release the source.
 void Exchange::schedule_drop() {
     worker_.loop().timers().schedule(drop_timer_, drop_time());
 }
@@ -63,7 +63,7 @@ void Exchange::drop() {
     if (detached()) return release();
     if (client_->response_started()) return;
     context().flags.set(filters::Flag::kDC);
-    client_->abort();  // last: this exchange is gone
+    client_->abort();
 }
 
 }  // namespace outrider::proxy

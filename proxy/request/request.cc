@@ -74,6 +74,10 @@ void RequestBody::clear() {
 Request::Request(WorkerContext& worker) : body(worker.budget()), worker_(worker) {}
 Request::~Request() = default;
 
+uv::Loop& Request::loop() const {
+    return worker_.loop();
+}
+
 void Request::set_route(const RouteEntry& entry) {
     route = &entry;
     slash_route = nullptr;
@@ -177,7 +181,7 @@ void Request::on_unused() {
     listener = nullptr;
     route = slash_route = nullptr;
     forget_calls();
-    is_poll = from_sidecar = forwards_key = counted_ = false;
+    is_poll = from_sidecar = forwards_key = outlives_client = counted_ = false;
     ending = {};
     partition = 0;
     branch = Branch::kNone;

@@ -1,6 +1,7 @@
 // A request holds its head, the filters' results, its body and the fields of its access-log line. The
-// exchange, the layers and the call share it by reference count. The line is written when the last reference
-// is released, unless the request is late.
+// exchange, the layers and the call share it by reference count. The line is written when the exchange ends.
+// For a request that outlives its client, it is written when the last reference is released, unless that
+// request is late.
 //
 // Invariant: a request keeps the configuration under which it began. Nothing that it needs comes from a newer
 // one.
@@ -220,6 +221,9 @@ class Request final : public RefCounted {
     bool is_poll = false;
     bool from_sidecar = false;    // it named this service
     Ref<RefCounted> stream_slot;  // see ServerStream::hold_stream_slot()
+    // A layer sets this when a store or a shared call goes on with the request after its source was
+    // cancelled.
+    bool outlives_client = false;
 
     // For the access log.
     Ref<Endpoint> endpoint;  // last tried, or the winner
@@ -235,6 +239,7 @@ class Request final : public RefCounted {
     // The exchange sets this when it ends. A batch has none.
     std::optional<ClientOutcome> client;
 
+    uv::Loop& loop() const;
     http::RequestHead& head() { return *context.request; }
     const http::RequestHead& head() const { return *context.request; }
     void set_route(const RouteEntry& entry);

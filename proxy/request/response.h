@@ -2,6 +2,13 @@
 // next layer, and may store, share or replace the response:
 //
 //     Exchange <- LeaderLayer <- FilterLayer <- IdempotencyLayer <- CollapseLayer <- BatchLayer <- Call
+//
+// The rule for lifetimes: an object on the request path is cancelled at once, and freed after the event.
+//   * A sink may release its ResponseHandle at any time, also inside a call from that source.
+//   * The release cancels the source. From then on its sink() ignores everything.
+//   * The source's memory, and its Request, stay valid until the event ends (uv::Loop::defer_delete).
+//   * So cancel() does all that others can observe: it stops timers, leaves lists, returns permits and
+//     releases inner sources. A destructor only frees memory.
 #pragma once
 
 #include <memory>
@@ -11,6 +18,7 @@
 
 #include "base/http/message.h"
 #include "base/ref.h"
+#include "base/uv/loop.h"
 #include "proxy/failure/problem.h"
 
 namespace outrider::filters {
@@ -47,9 +55,6 @@ inline bool accepts_upload(const http::ResponseHead& head) {
 
 // A sink receives one response: informational heads, one head, the body, and exactly one of on_end() and
 // on_failed(). A failure may come before or after the head.
-//
-// A sink may release its source inside each of these functions, which may delete the source. So a source
-// calls them last, or keeps itself alive meanwhile.
 class ResponseSink {
   public:
     // Unlike the other functions, these three must not release the source.
@@ -81,7 +86,7 @@ class ResponseSink {
 };
 
 // A source delivers one response to one sink.
-class ResponseSource {
+class ResponseSource : public uv::DeferredDeletable {
   public:
     // May deliver the whole response before it returns.
     virtual void start() = 0;
@@ -91,25 +96,44 @@ class ResponseSource {
     // a store has recorded the failure.
     virtual void expire() = 0;
 
-    struct Leave {
-        void operator()(ResponseSource* source) const { source->leave(); }
+    // Returns a sink that ignores everything after a cancel or take_sink(). Do not keep the result.
+    ResponseSink& sink() const { return sink_ != nullptr ? *sink_ : null_sink(); }
+    bool has_sink() const { return sink_ != nullptr; }
+    // Returns the sink for its last call.
+    ResponseSink& take_sink() {
+        ResponseSink& last = sink();
+        sink_ = nullptr;
+        return last;
+    }
+
+    struct Cancel {
+        void operator()(ResponseSource* source) const {
+            source->sink_ = nullptr;
+            source->loop_.defer_delete(*source);
+            source->cancel();
+        }
     };
 
   protected:
-    virtual ~ResponseSource() = default;
+    ResponseSource(uv::Loop& loop, ResponseSink& sink) : loop_(loop), sink_(&sink) {}
+    uv::Loop& loop() const { return loop_; }
 
   private:
-    // Called once, when the sink releases its handle before or after the end. The source deletes itself as
-    // soon as no store and no other sink needs it.
-    virtual void leave() = 0;
+    // Called once, when the sink releases its handle before or after the end. A source that must go on moves
+    // its owner_link() to WorkerContext::detached_requests(), and is then not freed.
+    virtual void cancel() = 0;
+    static ResponseSink& null_sink();
+
+    uv::Loop& loop_;
+    ResponseSink* sink_;
 };
 // The sink owns its source.
-using ResponseHandle = std::unique_ptr<ResponseSource, ResponseSource::Leave>;
+using ResponseHandle = std::unique_ptr<ResponseSource, ResponseSource::Cancel>;
 
 // A layer implements one feature of a route. There is one object for each route, worker and configuration.
 class Layer : public RefCounted {
   public:
-    // The sink must outlive the source that this returns. Nothing is sent or delivered before start().
+    // The sink must release the result before it dies. Nothing is sent or delivered before start().
     virtual ResponseHandle handle(const Ref<Request>& request, ResponseSink& sink) = 0;
 };
 

@@ -42,6 +42,7 @@ void Uploads::on_timeout(Instant) {
         }
         record_evicted(1);
         stalled->evict();
+        loop_.delete_deferred();  // returns its bytes to the budget
     }
     loop_.schedule(*this, std::chrono::milliseconds(1));
 }

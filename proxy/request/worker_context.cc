@@ -1,5 +1,6 @@
 #include "proxy/request/worker_context.h"
 
+#include "base/uv/acceptor.h"
 #include "proxy/request/exchange.h"
 
 namespace outrider::proxy {

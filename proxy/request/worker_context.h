@@ -15,7 +15,6 @@
 #include "filters/filter.h"
 #include "filters/route_policies.h"
 #include "proxy/request/call.h"
-#include "proxy/request/detached_request.h"
 #include "proxy/request/mirror.h"
 #include "proxy/request/request.h"
 #include "proxy/request/uploads.h"
@@ -32,8 +31,8 @@ class Exchange;
 // A route as one worker serves it.
 struct WorkerRoute {
     filters::RoutePolicies policies;
-    Ref<Layer> stack;                           // the outermost layer
-    idempotency::StoreClient* store = nullptr;  // null without keys
+    std::shared_ptr<idempotency::StoreClient> store;  // null without keys
+    Ref<Layer> stack;                                 // the outermost layer
 };
 
 // A snapshot as one worker uses it. Its reference count needs no atomics, and its names are resolved to this
@@ -69,8 +68,8 @@ class WorkerContext {
     Pool<Request>& requests() { return requests_; }
     Pool<CallMemory>& calls() { return calls_; }
     Pool<Exchange>& exchanges() { return exchanges_; }
-    // Sources that continue without their client.
-    List<DetachedRequest>& detached_requests() { return detached_requests_; }
+    // Owns the cancelled sources that still wait for their store.
+    List<uv::DeferredDeletable::Link>& detached_requests() { return detached_requests_; }
     // Exchanges that still deliver their request after the client connection has closed.
     List<Exchange>& detached_exchanges() { return detached_exchanges_; }
     List<Call::Link>& open_calls() { return open_calls_; }
@@ -108,7 +107,7 @@ class WorkerContext {
     Pool<Request> requests_;
     Pool<CallMemory> calls_;
     Pool<Exchange> exchanges_;
-    List<DetachedRequest> detached_requests_;
+    List<uv::DeferredDeletable::Link> detached_requests_;
     List<Exchange> detached_exchanges_;
     List<Call::Link> open_calls_;
     List<LeaderObserver> leader_observers_;

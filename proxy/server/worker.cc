@@ -214,6 +214,7 @@ Worker::Worker(unsigned index, Placement& placement, AccessLogWriter::Worker* ac
 
 Worker::~Worker() {
     join();
+    loop_.delete_deferred();  // while the pools exist
 }
 
 void Worker::start() {
@@ -303,7 +304,7 @@ WorkerRoute Worker::make_route(const RouteEntry& route, const WorkerRoute& had) 
     WorkerRoute out;
     out.policies = make_policies(route, had.policies);
     if (route.idempotency) out.store = store_client(route.settings->idempotency->store, *route.idempotency);
-    out.stack = make_stack(route, out.store);
+    out.stack = make_stack(route, out.store.get());
     return out;
 }
 
@@ -369,13 +370,14 @@ void Worker::abort_guarded(const std::string& group, AbortScope which) {
     });
 }
 
-idempotency::StoreClient* Worker::store_client(const std::string& name, const RouteIdempotency& route) {
+std::shared_ptr<idempotency::StoreClient> Worker::store_client(const std::string& name,
+                                                               const RouteIdempotency& route) {
     Connected& connected = stores_[name];
     if (!connected.client) {
         connected.store = route.store;
         connected.client = route.store->connect(loop_, route.store_metrics[index_]);
     }
-    return connected.client.get();
+    return connected.client;
 }
 
 void Worker::publish_endpoints(const std::string& cluster, EndpointSet endpoints) {
@@ -510,8 +512,9 @@ void Worker::stop(std::function<void(std::size_t)> aborted) {
 void Worker::close_stores() {
     for (auto& [name, connected] : stores_)
         connected.client->close();
-    while (DetachedRequest* const detached = detached_requests_.front())
-        detached->on_worker_stop();
+    while (uv::DeferredDeletable::Link* const detached = detached_requests_.front())
+        loop_.defer_delete(detached->object);
+    loop_.delete_deferred();  // cancels their calls
 }
 
 void Worker::report(std::function<void(WorkerReport)> done) {

@@ -89,7 +89,8 @@ class Worker final : public WorkerContext {
     WorkerRoute make_route(const RouteEntry& route, const WorkerRoute& had);
     Ref<Layer> make_stack(const RouteEntry& route, idempotency::StoreClient* store);
     filters::RoutePolicies make_policies(const RouteEntry& route, const filters::RoutePolicies& had);
-    idempotency::StoreClient* store_client(const std::string& name, const RouteIdempotency& route);
+    std::shared_ptr<idempotency::StoreClient> store_client(const std::string& name,
+                                                           const RouteIdempotency& route);
     void close_stores();
     void on_accept(Listener& listener, int fd);
     void serve(const std::string& listener, int fd, bool full);
@@ -102,7 +103,7 @@ class Worker final : public WorkerContext {
     std::unordered_map<std::string, std::unique_ptr<Listener>> listeners_;
     struct Connected {
         std::shared_ptr<idempotency::Store> store;
-        std::unique_ptr<idempotency::StoreClient> client;
+        std::shared_ptr<idempotency::StoreClient> client;
     };
     std::unordered_map<std::string, Connected> stores_;  // by name; never removed
     std::atomic<unsigned> listening_sockets_{0};

@@ -47,7 +47,6 @@ void PendingQueue::unreserve() {
 }
 
 void PendingQueue::release() {
-    const Ref<ClusterCapacity> keep_alive(&capacity_);
     // When the last endpoint goes, all waiters are released once. They rejoin the queue in order, or are
     // refused.
     const bool release_all = waiting_for_connection_ != 0 && capacity_.no_endpoint();

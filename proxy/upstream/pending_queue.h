@@ -32,8 +32,7 @@ class Waiter : public Linked {
     bool for_connection_ = false;  // an endpoint was usable
 };
 
-// Tells a queue whether a waiter could start. The queue holds a reference while it releases waiters, because
-// a waiter that ends may drop the last other one.
+// Tells a queue whether a waiter could start.
 class ClusterCapacity : public RefCounted {
   public:
     virtual bool no_endpoint() = 0;

@@ -37,7 +37,7 @@ class Upstream final : public Layer {
 class Upstream::Response final : public ResponseSource {
   public:
     Response(Upstream& upstream, const Ref<Request>& from, ResponseSink& to)
-        : request(from), sink(to), upstream_(upstream) {}
+        : ResponseSource(from->loop(), to), request(from), upstream_(upstream) {}
     void start() override {
         ++upstream_.started;
         upstream_.running.push_back(this);
@@ -49,23 +49,19 @@ class Upstream::Response final : public ResponseSource {
         if (late_) return;
         // A call lacks the budget for some late attempts.
         late_ = request->owns_key() && ++upstream_.timeouts % 4 != 0;
-        if (late_) return sink.on_overdue({Failure::kRouteTimeout, {}, {}, true});
+        if (late_) return sink().on_overdue({Failure::kRouteTimeout, {}, {}, true});
         over();
-        sink.on_failed({Failure::kRouteTimeout, {}, {}, true});
+        sink().on_failed({Failure::kRouteTimeout, {}, {}, true});
     }
     void over() { std::erase(upstream_.running, this); }
 
     const Ref<Request> request;
-    ResponseSink& sink;
     bool paused = false;
     bool begun = false;
     std::string sent_body;
 
   private:
-    void leave() override {
-        over();
-        delete this;
-    }
+    void cancel() override { over(); }
     Upstream& upstream_;
     bool late_ = false;
 };
@@ -303,7 +299,7 @@ class Layers : public testing::Test, private Timer {
         if (!response.begun) {
             if (random_.below(6) == 0) {
                 response.over();
-                response.sink.on_failed({Failure::kUpstreamReset, {}, {}, random_.below(2) == 0});
+                response.sink().on_failed({Failure::kUpstreamReset, {}, {}, random_.below(2) == 0});
                 return;
             }
             response.begun = true;
@@ -312,22 +308,22 @@ class Layers : public testing::Test, private Timer {
             constexpr int kStatuses[] = {200, 200, 200, 200, 200, 429, 429, 503, 400};
             head.status = kStatuses[random_.below(std::size(kStatuses))];
             head.framing = http::Framing::kUntilClose;
-            response.sink.on_head(head);
+            response.sink().on_head(head);
             return;
         }
         switch (random_.below(response.sent_body.size() > 40 ? 2 : 8)) {
             case 0:
                 response.over();
-                response.sink.on_end({});
+                response.sink().on_end({});
                 break;
             case 1:
                 response.over();
-                response.sink.on_failed({Failure::kUpstreamIncomplete, {}, {}, true});
+                response.sink().on_failed({Failure::kUpstreamIncomplete, {}, {}, true});
                 break;
             default: {
                 response.sent_body += "0123456789";
                 const std::string_view piece = "0123456789";
-                response.sink.on_body({&piece, 1}, SliceLifetime::kEventEnd);
+                response.sink().on_body({&piece, 1}, SliceLifetime::kEventEnd);
             }
         }
     }
