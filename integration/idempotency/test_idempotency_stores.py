@@ -16,7 +16,7 @@ from harness.keyed import (StoreKind, assert_replay, forget, fresh_key, key_path
                            keyed_route, listed, post, post_bytes, posted, problem_of, sidecar_with, state_of,
                            store_page, wait_for_store, waiting)
 from harness.resilience import Gate, endpoints, heads
-from harness.sidecar import Sidecar, cluster, wait_until
+from harness.sidecar import Sidecar, cluster, route, wait_until
 from harness.wire import RawClient
 
 pytestmark = pytest.mark.threads
@@ -445,6 +445,68 @@ def test_a_reload_may_add_a_store():
         assert {one["store"] for one in sidecar.json("/idempotency")["stores"]} == {"keys", "more"}
         assert sidecar.reload(keyed_body(app.port) + store.table() + more)[0] == 200
         assert_replay(post(sidecar, key), first)
+
+
+def remove_store(sidecar, app):
+    assert sidecar.reload(route("all", cluster="app") + cluster("app", app.port))[0] == 200
+    assert sidecar.json("/idempotency")["stores"] == []
+
+
+def wait_until_closed(sidecar):
+    wait_until(lambda: "store keys: closed" in sidecar.log(), 20, "the close of the store")
+
+
+def test_a_removed_store_closes_after_its_last_request_and_reopens_with_its_keys(store):
+    gate = Gate(numbered())
+    with endpoints(gate) as (app,), sidecar_with(store, keyed_body(app.port)) as sidecar:
+        with_store = sidecar.body
+        with posted(sidecar, key := fresh_key()) as client:
+            wait_until(lambda: gate.waiting == 1)
+            remove_store(sidecar, app)
+            code, response = sidecar.reload(keyed_body(app.port) + store.table(max_waiting=7))
+            assert code != 200 and "is still in use" in str(response)
+            gate.open()
+            first = client.response()
+        wait_until_closed(sidecar)
+        if store.redis:
+            wait_until(lambda: store.redis.ask("CLIENT", "KILL", "TYPE", "normal") == b":0")
+            assert store.redis.ask("CLIENT", "KILL", "TYPE", "pubsub") == b":0"
+        # A log opens only if its former store has released the lock.
+        assert sidecar.reload(with_store)[0] == 200
+        if store.shared:
+            wait_for_store(sidecar)
+        assert_replay(post(sidecar, key), first)
+
+
+@pytest.mark.parametrize("kind", ["memory", *DURABLE])
+def test_a_store_that_is_added_again_while_it_drains_keeps_its_keys(kind):
+    gate = Gate(numbered())
+    with StoreKind(kind) as store, endpoints(gate) as (app,), \
+         sidecar_with(store, keyed_body(app.port)) as sidecar:
+        with_store = sidecar.body
+        with posted(sidecar, key := fresh_key()) as client:
+            wait_until(lambda: gate.waiting == 1)
+            remove_store(sidecar, app)
+            assert sidecar.reload(with_store)[0] == 200
+            gate.open()
+            first = client.response()
+        if store.shared:
+            wait_for_store(sidecar)
+        assert_replay(post(sidecar, key), first)
+        assert "store keys: closed" not in sidecar.log()
+
+
+def test_a_removed_redis_raises_no_alert():
+    with StoreKind("redis") as store, endpoints(numbered()) as (app,), \
+         sidecar_with(store, keyed_body(app.port)) as sidecar:
+        def alerts():
+            return [one for one in sidecar.json("/overview")["alerts"] if "store" in one["what"]]
+
+        store.redis.kill()
+        wait_until(alerts, 30, "the alert of the failed store")
+        remove_store(sidecar, app)
+        wait_until_closed(sidecar)
+        assert not alerts()
 
 
 # ---- the end -----------------------------------------------------------------------------------------------

@@ -9,6 +9,7 @@
 #include <sys/stat.h>
 
 #include "base/bytes.h"
+#include "base/callback_scope.h"
 #include "base/cgi_name.h"
 #include "base/log.h"
 #include "proxy/admin/admin_reply.h"
@@ -27,7 +28,7 @@ constexpr std::uint64_t kBodyMax = 64 * 1024;
 
 // ---- connections ----
 
-class Admin::AdminExchange final : public http::RequestHandler {
+class Admin::AdminExchange final : public http::RequestHandler, private uv::DeferredDeletable {
   public:
     AdminExchange(Admin& admin, http::ServerStream& client, bool status_only)
         : admin_(admin), client_(client), status_only_(status_only) {}
@@ -59,10 +60,10 @@ class Admin::AdminExchange final : public http::RequestHandler {
             send(admin_problem(status, reason));
         }
     }
-    void on_aborted(http::AbortReason) override { *alive_ = false; }
+    void on_aborted(http::AbortReason) override { replies_.cancel(); }
     void on_closed() override {
-        *alive_ = false;
-        delete this;
+        replies_.cancel();
+        admin_.server_.loop().defer_delete(*this);
     }
 
     // Dropped fields count: a client that writes `Connection: Origin` has still sent an Origin.
@@ -108,9 +109,8 @@ class Admin::AdminExchange final : public http::RequestHandler {
                                          {},
                                          std::move(body_),
                                          from_operator()};
-        admin_.handle(admin_request, status_only_, [this, alive = alive_](const AdminReply& reply) {
-            if (*alive) send(reply);
-        });
+        admin_.handle(admin_request, status_only_,
+                      replies_.wrap([this](const AdminReply& reply) { send(reply); }));
     }
 
     void send(const AdminReply& reply) {
@@ -134,7 +134,7 @@ class Admin::AdminExchange final : public http::RequestHandler {
     http::ServerStream& client_;
     const bool status_only_;
     std::string body_;
-    const std::shared_ptr<bool> alive_ = std::make_shared<bool>(true);
+    CallbackScope replies_;
 };
 
 class Admin::Port final : public http2::Server {

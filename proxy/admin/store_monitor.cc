@@ -30,7 +30,10 @@ struct StoreMonitor::Polled {
     void on_unknown_keys(std::vector<idempotency::KeyView> keys);
     void on_silence();
 
+    bool has_report() const { return has_status && !store.expired(); }
+
     StoreReport report;
+    std::weak_ptr<idempotency::Store> store;
     std::optional<Instant> asked_at{};  // until the status comes
     bool listing = false;
     bool has_status = false;
@@ -78,9 +81,13 @@ void StoreMonitor::Polled::on_silence() {
 }
 
 void StoreMonitor::poll(const Stores& stores, Instant now) {
+    std::erase_if(stores_, [&](const auto& entry) {
+        return entry.second->store.expired() || !stores.find(entry.first);
+    });
     for (const std::string& name : stores.names()) {
+        const std::shared_ptr<idempotency::Store> store = stores.find(name);
         std::shared_ptr<Polled>& polled = stores_[name];
-        if (!polled) polled = std::make_shared<Polled>(Polled{{name}});
+        if (!polled) polled = std::make_shared<Polled>(Polled{{name}, store});
         if (polled->asked_at) {
             if (now - *polled->asked_at >= Polled::kSilenceMax) polled->on_silence();
             continue;
@@ -91,9 +98,8 @@ void StoreMonitor::poll(const Stores& stores, Instant now) {
             if (page) return polled->on_unknown_keys(std::move(page->keys));
             polled->list_at = now;
         };
-        const std::shared_ptr<idempotency::Store> store = stores.find(name);
-        store->status([polled, now, on_page, weak = std::weak_ptr(store)](idempotency::StoreStatus status) {
-            const auto open = weak.lock();
+        store->status([polled, now, on_page](idempotency::StoreStatus status) {
+            const auto open = polled->store.lock();
             polled->asked_at.reset();
             if (!open || !polled->on_status(std::move(status), now)) return;
             search_keys(open, {{idempotency::KeyPhase::kUnknown, {}, {}}}, on_page);
@@ -104,14 +110,14 @@ void StoreMonitor::poll(const Stores& stores, Instant now) {
 std::vector<StoreReport> StoreMonitor::reports() const {
     std::vector<StoreReport> out;
     for (const auto& [name, polled] : stores_) {
-        if (polled->has_status) out.push_back(polled->report);
+        if (polled->has_report()) out.push_back(polled->report);
     }
     return out;
 }
 
 void StoreMonitor::collect(Samples& samples) const {
     for (const auto& [name, polled] : stores_) {
-        if (!polled->has_status) continue;
+        if (!polled->has_report()) continue;
         const idempotency::StoreStatus& status = polled->report.status;
         const Samples::Labels labels{{"store", name}};
         if (status.unknown) {

@@ -34,7 +34,7 @@ struct StoreReport {
 class StoreMonitor {
   public:
     void poll(const Stores& stores, Instant now);
-    // Leaves out the stores whose first poll has not ended.
+    // Leaves out the stores whose first poll has not ended, and those that are closed.
     std::vector<StoreReport> reports() const;
     void collect(Samples& samples) const;
 

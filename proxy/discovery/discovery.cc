@@ -95,7 +95,7 @@ std::string advertised_address(const config::Settings& settings,
     return endpoint_id(ip == "0.0.0.0" || ip == "::" ? settings.node.address : ip, open->second.port());
 }
 
-class Discovery::Cluster : public std::enable_shared_from_this<Discovery::Cluster> {
+class Discovery::Cluster final : private Timer {
   public:
     Cluster(Discovery& owner, config::ClusterSettings settings)
         : owner_(&owner), settings_(std::move(settings)) {}
@@ -122,7 +122,7 @@ class Discovery::Cluster : public std::enable_shared_from_this<Discovery::Cluste
         take_instances();
         follow_roots();
         rebuild();
-        if (inherited_ && !inherited_->empty()) warn_if_still_inherited();
+        if (inherited_ && !inherited_->empty()) owner_->loop_.schedule(*this, std::chrono::seconds(2));
     }
 
     // Until its own sources resolve, the cluster uses the endpoints from the previous configuration.
@@ -215,14 +215,12 @@ class Discovery::Cluster : public std::enable_shared_from_this<Discovery::Cluste
     }
 
     // Without this warning a mistyped name would show only at the next start.
-    void warn_if_still_inherited() {
-        owner_->loop_.after(std::chrono::seconds(2), [self = shared_from_this()] {
-            if (self->owner_ == nullptr || !self->inherited_) return;
-            log_warning(
-                "cluster {}: the new configuration finds no endpoint, so requests still go to the former "
-                "endpoints; check the names in `discover` and `endpoints`",
-                self->settings_.name);
-        });
+    void on_timeout(Instant) override {
+        if (owner_ == nullptr || !inherited_) return;
+        log_warning(
+            "cluster {}: the new configuration finds no endpoint, so requests still go to the former "
+            "endpoints; check the names in `discover` and `endpoints`",
+            settings_.name);
     }
 
     void rebuild() {

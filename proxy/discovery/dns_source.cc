@@ -26,10 +26,8 @@ void DnsSource::set_unhealthy(const std::set<std::string>& unhealthy) {
 }
 
 void DnsSource::resolve() {
-    in_flight_ = std::make_shared<bool>();
-    const auto done = [this, alive = std::weak_ptr<bool>(in_flight_)](const auto& resolution) {
-        if (!alive.expired()) on_resolution(resolution);
-    };
+    in_flight_ = true;
+    const auto done = lookups_.wrap([this](const auto& resolution) { on_resolution(resolution); });
     if (port_ == 0) {
         resolver_.resolve_srv_addresses(name_, done);
     } else {
@@ -57,7 +55,7 @@ std::vector<policy::BalancerEndpoint> DnsSource::endpoints_of(const uv::Resolved
 template <typename Records>
 void DnsSource::on_resolution(const uv::Resolution<Records>& resolution) {
     const Instant now = loop_.now();
-    in_flight_.reset();
+    in_flight_ = false;
     attempted_ = true;
     policy::DnsRefresh::Step step;
     if (const Records* const records = std::get_if<Records>(&resolution)) {

@@ -6,11 +6,11 @@
 
 #include <cstdint>
 #include <functional>
-#include <memory>
 #include <set>
 #include <string>
 #include <vector>
 
+#include "base/callback_scope.h"
 #include "base/random.h"
 #include "base/uv/loop.h"
 #include "base/uv/resolver.h"
@@ -50,7 +50,8 @@ class DnsSource final : private Timer {
     const std::function<void(bool)> on_result_;
     Random random_;
     policy::DnsRefresh refresh_;
-    std::shared_ptr<bool> in_flight_;  // null between lookups
+    CallbackScope lookups_;
+    bool in_flight_ = false;
     bool attempted_ = false;
     std::string failure_;
 };

@@ -320,9 +320,7 @@ void Gossip::fetch_text(const std::string& sha256, std::function<void(Text)> don
 
 void Gossip::fetch_text_until(Instant until, const std::string& sha256, std::function<void(Text)> done) {
     const auto again = [=, this] {
-        loop_.after(kNeighbourPause, [=, this, alive = std::weak_ptr(alive_)] {
-            if (alive.lock()) fetch_text_until(until, sha256, done);
-        });
+        loop_.after(kNeighbourPause, retries_.wrap([=, this] { fetch_text_until(until, sha256, done); }));
     };
     // A starting sidecar usually hears from the quorum a moment before it has joined gossip.
     if (joining_until_ && swim_->self().joined == 0 && loop_.now() + kNeighbourTimeout < until)

@@ -11,6 +11,7 @@
 #include <set>
 #include <string>
 
+#include "base/callback_scope.h"
 #include "base/metrics/metrics.h"
 #include "control/mesh/port.h"
 #include "control/swim/swim.h"
@@ -76,7 +77,7 @@ class Gossip final : private Timer {
     uv::Resolver resolver_;
     Random random_;
     std::optional<swim::Swim> swim_;  // empty before open()
-    const std::shared_ptr<bool> alive_ = std::make_shared<bool>(true);
+    CallbackScope retries_;
 
     std::vector<std::vector<std::string>> seeds_;  // for each entry of `join`
     std::set<std::size_t> unresolved_;             // entries without a DNS result

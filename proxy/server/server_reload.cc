@@ -163,7 +163,7 @@ ReloadResult Server::use(config::LoadResult& loaded) {
         result.messages.push_back(why);
         return result;
     };
-    // The stores open last, because a store never closes again.
+    // The stores open last, because that also removes stores, and cannot be undone.
     auto opened = listeners_.open(loaded.settings->listeners);
     if (!opened) return refuse(opened.error());
     if (const auto ok = stores_->open(loaded.settings->stores); !ok) return refuse(ok.error());

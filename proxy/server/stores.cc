@@ -1,5 +1,8 @@
 #include "proxy/server/stores.h"
 
+#include <algorithm>
+
+#include "base/log.h"
 #include "filters/idempotency/open_store.h"
 
 namespace outrider::proxy {
@@ -8,6 +11,11 @@ Result<void> Stores::check(const std::vector<config::StoreSettings>& wanted) con
     for (const config::StoreSettings& settings : wanted) {
         const auto it = stores_.find(settings.name);
         if (it == stores_.end() || it->second.settings == settings) continue;
+        if (it->second.removed) {
+            return Error{"store." + settings.name +
+                         ": the removed store of this name is still in use; reload when the log says that it "
+                         "is closed"};
+        }
         // Another store changes this one's default, if both share a memory limit.
         const Bytes before = it->second.settings.max_memory;
         const std::string which = before == settings.max_memory
@@ -33,12 +41,28 @@ Result<void> Stores::open(const std::vector<config::StoreSettings>& wanted) {
         opened[settings.name] = {settings, std::move(*store)};
     }
     stores_.merge(opened);
+    for (auto& entry : stores_)
+        entry.second.removed = std::ranges::count(wanted, entry.first, &config::StoreSettings::name) == 0;
+    if (stores_.size() > wanted.size()) loop_.schedule(*this, kCloseCheckInterval);
     return {};
+}
+
+void Stores::on_timeout(Instant) {
+    for (auto it = stores_.begin(); it != stores_.end();) {
+        if (it->second.removed && it->second.store.use_count() == 1) {
+            const std::string name = it->first;
+            it = stores_.erase(it);
+            log_info("store {}: closed, because the configuration no longer has it", name);
+            continue;
+        }
+        if (it->second.removed) loop_.schedule(*this, kCloseCheckInterval);
+        ++it;
+    }
 }
 
 std::shared_ptr<idempotency::Store> Stores::find(const std::string& name) const {
     const auto it = stores_.find(name);
-    return it == stores_.end() ? nullptr : it->second.store;
+    return it == stores_.end() || it->second.removed ? nullptr : it->second.store;
 }
 
 std::uint64_t Stores::backlog() const {
@@ -51,7 +75,7 @@ std::uint64_t Stores::backlog() const {
 std::vector<std::string> Stores::names() const {
     std::vector<std::string> out;
     for (const auto& [name, entry] : stores_)
-        out.push_back(name);
+        if (!entry.removed) out.push_back(name);
     return out;
 }
 

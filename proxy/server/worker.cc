@@ -20,6 +20,7 @@
 #include "proxy/layers/leader_layer.h"
 #include "proxy/request/exchange.h"
 #include "proxy/server/placement.h"
+#include "proxy/server/stores.h"
 
 namespace outrider::proxy {
 
@@ -280,6 +281,9 @@ void Worker::apply(const std::shared_ptr<const Snapshot>& snapshot,
                 had[{route.settings->listener, route.settings->name}] = &snapshot_->routes[route.index];
         }
     }
+    for (auto& [name, connected] : stores_)
+        connected.in_snapshot = false;
+    if (!stores_.empty()) loop_.schedule(*this, Duration(0));
     next->routes.resize(snapshot->route_count());
     for (const ListenerEntry& listener : snapshot->listeners) {
         for (const RouteEntry& route : listener.routes) {
@@ -377,7 +381,17 @@ std::shared_ptr<idempotency::StoreClient> Worker::store_client(const std::string
         connected.store = route.store;
         connected.client = route.store->connect(loop_, route.store_metrics[index_]);
     }
+    connected.in_snapshot = true;
     return connected.client;
+}
+
+// A client stays until it has stored its backlog, because those keys would otherwise become unknown.
+void Worker::on_timeout(Instant) {
+    std::erase_if(stores_, [](const auto& entry) {
+        return entry.second.client.use_count() == 1 && entry.second.store->backlog() == 0;
+    });
+    if (std::ranges::any_of(stores_, [](const auto& entry) { return !entry.second.in_snapshot; }))
+        loop_.schedule(*this, Stores::kCloseCheckInterval);
 }
 
 void Worker::publish_endpoints(const std::string& cluster, EndpointSet endpoints) {

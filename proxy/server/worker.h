@@ -41,12 +41,12 @@ struct WorkerReport {
     std::vector<ClusterReport> clusters;
 };
 
-class Worker final : public WorkerContext {
+class Worker final : public WorkerContext, private Timer {
   public:
     // `access_log` is null when the log is off; it and `traces` outlive the worker.
     Worker(unsigned index, Placement& placement, AccessLogWriter::Worker* access_log,
            TraceExporter::Buffer& traces);
-    ~Worker();
+    ~Worker() override;
 
     // --- main thread
     void start();
@@ -91,6 +91,8 @@ class Worker final : public WorkerContext {
     filters::RoutePolicies make_policies(const RouteEntry& route, const filters::RoutePolicies& had);
     std::shared_ptr<idempotency::StoreClient> store_client(const std::string& name,
                                                            const RouteIdempotency& route);
+    // Closes the store clients that no route uses any more.
+    void on_timeout(Instant now) override;
     void close_stores();
     void on_accept(Listener& listener, int fd);
     void serve(const std::string& listener, int fd, bool full);
@@ -103,9 +105,10 @@ class Worker final : public WorkerContext {
     std::unordered_map<std::string, std::unique_ptr<Listener>> listeners_;
     struct Connected {
         std::shared_ptr<idempotency::Store> store;
-        std::shared_ptr<idempotency::StoreClient> client;
+        std::shared_ptr<idempotency::StoreClient> client;  // shared with the routes
+        bool in_snapshot = false;                          // the newest one uses it
     };
-    std::unordered_map<std::string, Connected> stores_;  // by name; never removed
+    std::unordered_map<std::string, Connected> stores_;  // by name
     std::atomic<unsigned> listening_sockets_{0};
     bool draining_ = false;
     bool stopped_ = false;  // handed-over connections are closed

@@ -48,20 +48,19 @@ std::chrono::seconds timeout_per_host(const config::StoreSettings& settings) {
                     std::chrono::seconds(2));
 }
 
-struct Connector::Attempt : std::enable_shared_from_this<Attempt> {
+// The Connector, its thread and the posted result share this.
+struct Connector::Attempt {
     std::mutex mutex;
     uv::Loop* loop = nullptr;  // null: abandoned
     Done done;                 // the loop's thread only
     std::optional<Result<Handle>> result;
 
-    void finish(Result<Handle> connected) {
-        const std::lock_guard lock(mutex);
-        if (loop == nullptr) return;
-        result.emplace(std::move(connected));
-        loop->post([self = shared_from_this()] {
-            if (self->loop == nullptr) return;
-            const uv::Loop::Event event(*self->loop);
-            std::exchange(self->done, nullptr)(std::move(*self->result));
+    static void finish(const std::shared_ptr<Attempt>& attempt, Result<Handle> connected) {
+        const std::lock_guard lock(attempt->mutex);
+        if (attempt->loop == nullptr) return;
+        attempt->result.emplace(std::move(connected));
+        attempt->loop->post([attempt] {
+            if (attempt->loop != nullptr) std::exchange(attempt->done, nullptr)(std::move(*attempt->result));
         });
     }
 };
@@ -73,10 +72,10 @@ Connector::Connector(uv::Loop& loop, const config::StoreSettings& settings, Done
     try {
         std::thread([attempt = attempt_, url = settings.postgres_url.text,
                      timeout = timeout_per_host(settings)] {
-            attempt->finish(connect_blocking(url, timeout));
+            Attempt::finish(attempt, connect_blocking(url, timeout));
         }).detach();
     } catch (const std::system_error& error) {
-        attempt_->finish(Error{std::string("cannot start a thread: ") + error.what()});
+        Attempt::finish(attempt_, Error{std::string("cannot start a thread: ") + error.what()});
     }
 }
 

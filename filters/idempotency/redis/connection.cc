@@ -44,7 +44,9 @@ std::string RedisAddress::text() const {
 }
 
 // The stream outlives its connection until libuv has closed the socket.
-class RedisConnection::Stream final : public uv::TcpStream, private uv::TurnEnd {
+class RedisConnection::Stream final : public uv::TcpStream,
+                                      private uv::TurnEnd,
+                                      private uv::DeferredDeletable {
   public:
     Stream(uv::Loop& on, Listener& listener, bool plain)
         : TcpStream(on), listener_(&listener), plain_(plain) {}
@@ -91,7 +93,7 @@ class RedisConnection::Stream final : public uv::TcpStream, private uv::TurnEnd 
         if (failure) return broken(std::string("TLS failed: ") + failure.reason);
         ended(uv::error_text(error));
     }
-    void on_closed() override { delete this; }
+    void on_closed() override { loop().defer_delete(*this); }
 
     Listener* listener_;  // null: notified or gone
     const bool plain_;

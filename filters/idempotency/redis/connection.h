@@ -81,7 +81,7 @@ class RedisConnection {
     class Stream;
     explicit RedisConnection(Stream* stream) : stream_(stream) {}
 
-    Stream* const stream_;  // deletes itself when closed
+    Stream* const stream_;  // the loop frees it
 };
 
 }  // namespace outrider::idempotency

@@ -32,7 +32,7 @@ SharedClient::~SharedClient() {
 
 void SharedClient::close() {
     if (backend_ == nullptr) return;
-    *alive_ = false;
+    posted_.cancel();
     pending_.clear();
     claims_.reset();
     duplicates_.reset();
@@ -160,12 +160,6 @@ void SharedClient::leave(Claimant& claimant) {
 void SharedClient::settle(Claimant& claimant, const Digest&, const Owner& owner, Report report) {
     if (backend_ == nullptr || claims_->settle(claimant, owner.token, std::move(report))) return;
     later([&claimant] { claimant.on_settled(Settled::kTooLate, true); });
-}
-
-void SharedClient::later(std::function<void()> task) {
-    loop_.post([alive = alive_, task = std::move(task)] {
-        if (*alive) task();
-    });
 }
 
 }  // namespace outrider::idempotency

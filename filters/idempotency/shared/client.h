@@ -16,7 +16,9 @@
 #include <memory>
 #include <optional>
 #include <unordered_map>
+#include <utility>
 
+#include "base/callback_scope.h"
 #include "base/random.h"
 #include "config/settings/settings.h"
 #include "filters/idempotency/shared/backend.h"
@@ -59,7 +61,7 @@ class SharedClient final : public StoreClient,
     void claimed(Command& command, const ClaimReply& reply);
     void in_flight(const PendingClaimRef& pending, const InFlight& found);
     void failed(const Command& command, const ClaimResult& result);
-    void later(std::function<void()> task);
+    void later(std::function<void()> task) { loop_.post(posted_.wrap(std::move(task))); }
 
     void on_backend_up() override;
     void on_backend_down() override;
@@ -73,7 +75,7 @@ class SharedClient final : public StoreClient,
     StoreMetrics metrics_;
     Random random_;
     bool connected_ = false;
-    std::shared_ptr<bool> alive_ = std::make_shared<bool>(true);        // checked by posted tasks
+    CallbackScope posted_;
     std::unordered_map<const PendingClaim*, PendingClaimRef> pending_;  // awaiting a result
     // These three are empty after close().
     std::unique_ptr<Backend> backend_;
