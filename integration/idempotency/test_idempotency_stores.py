@@ -453,7 +453,7 @@ def remove_store(sidecar, app):
 
 
 def wait_until_closed(sidecar):
-    wait_until(lambda: "store keys: closed" in sidecar.log(), 20, "the close of the store")
+    wait_until(lambda: "store keys: closed" in sidecar.log(limit=None), 20, "the close of the store")
 
 
 def test_a_removed_store_closes_after_its_last_request_and_reopens_with_its_keys(store):
@@ -469,8 +469,8 @@ def test_a_removed_store_closes_after_its_last_request_and_reopens_with_its_keys
             first = client.response()
         wait_until_closed(sidecar)
         if store.redis:
-            wait_until(lambda: store.redis.ask("CLIENT", "KILL", "TYPE", "normal") == b":0")
-            assert store.redis.ask("CLIENT", "KILL", "TYPE", "pubsub") == b":0"
+            clients = "return tonumber(string.match(redis.call('INFO'), 'connected_clients:(%d+)'))"
+            wait_until(lambda: store.redis.ask("EVAL", clients, "0") == b":1")
         # A log opens only if its former store has released the lock.
         assert sidecar.reload(with_store)[0] == 200
         if store.shared:
@@ -493,7 +493,7 @@ def test_a_store_that_is_added_again_while_it_drains_keeps_its_keys(kind):
         if store.shared:
             wait_for_store(sidecar)
         assert_replay(post(sidecar, key), first)
-        assert "store keys: closed" not in sidecar.log()
+        assert "store keys: closed" not in sidecar.log(limit=None)
 
 
 def test_a_removed_redis_raises_no_alert():

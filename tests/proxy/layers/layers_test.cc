@@ -304,8 +304,8 @@ class Layers : public testing::Test, private Timer {
             }
             response.begun = true;
             http::ResponseHead head;
-            // A 429 releases its key before its body has come.
-            constexpr int kStatuses[] = {200, 200, 200, 200, 200, 429, 429, 503, 400};
+            // A 429 releases its key before its body has come. A head with status 1000 has no stored form.
+            constexpr int kStatuses[] = {200, 200, 200, 200, 200, 429, 429, 503, 400, 1000};
             head.status = kStatuses[random_.below(std::size(kStatuses))];
             head.framing = http::Framing::kUntilClose;
             response.sink().on_head(head);
