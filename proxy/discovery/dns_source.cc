@@ -26,16 +26,13 @@ void DnsSource::set_unhealthy(const std::set<std::string>& unhealthy) {
 }
 
 void DnsSource::resolve() {
-    in_flight_ = std::make_shared<bool>();
-    resolver_.resolve_addresses(name_,
-                                [this, alive = std::weak_ptr<bool>(in_flight_)](const auto& resolution) {
-                                    if (!alive.expired()) on_resolution(resolution);
-                                });
+    in_flight_ = true;
+    resolver_.resolve_addresses(name_, lookups_.wrap([this](const auto& resolution) { on_resolution(resolution); }));
 }
 
 void DnsSource::on_resolution(const uv::Resolution& resolution) {
     const Instant now = loop_.now();
-    in_flight_.reset();
+    in_flight_ = false;
     attempted_ = true;
     policy::DnsRefresh::Step step;
     if (const auto* const records = std::get_if<uv::ResolvedAddresses>(&resolution)) {

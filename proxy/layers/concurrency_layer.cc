@@ -11,7 +11,6 @@ class ConcurrencyLayer::LimitedRequest final : public Relay {
   public:
     LimitedRequest(ConcurrencyLayer& layer, const Ref<Request>& request, ResponseSink& sink)
         : Relay(request, sink), layer_(layer), adaptive_(*request->context.policies->concurrency) {}
-    ~LimitedRequest() override { release_permit(); }
 
     void start() override { start_inner(*layer_.calls_); }
 
@@ -29,32 +28,35 @@ class ConcurrencyLayer::LimitedRequest final : public Relay {
     void on_progress(Progress progress) override {
         // A waiting request must not take a permit from a request that has an endpoint.
         if (progress == Progress::kWaiting) release_permit();
-        sink_.on_progress(progress);
+        sink().on_progress(progress);
     }
     void on_head(http::ResponseHead& head) override {
         if (permit_since_) latency_ = now() - *permit_since_;
         record_status(effective_status(*request_, head));
         if (head.status == 101) release_permit();
-        sink_.on_head(head);
+        sink().on_head(head);
     }
     void on_end(std::span<const http::Field> trailers) override {
         if (const auto code = request_->context.grpc ? grpc::code_of(trailers) : std::nullopt)
             record_status(grpc::status_for(*code));
         release_permit();
-        sink_.on_end(trailers);
+        sink().on_end(trailers);
     }
     void on_failed(const Failed& failed) override {
         if (failed.failure == Failure::kShed) request_->policy_metrics().shed->add();
         release_permit_after(failed.failure);
-        sink_.on_failed(failed);
+        sink().on_failed(failed);
     }
     void on_overdue(const Failed& failed) override {
         release_permit_after(failed.failure);
-        sink_.on_overdue(failed);
+        sink().on_overdue(failed);
     }
     // The call starts at once, so this relay needs no timer.
     void on_timeout(Instant) override {}
-    void stop_waiting() override {}
+    void cancel() override {
+        Relay::cancel();
+        release_permit();
+    }
 
     void record_status(int status) {
         outcome_ = status == 503 || status == 429  ? Outcome::kDropped
@@ -75,7 +77,7 @@ class ConcurrencyLayer::LimitedRequest final : public Relay {
         adaptive_.limit_gauge.set(adaptive_.limit.limit());
         request_->worker_cluster()->release_soon();
     }
-    Instant now() const { return layer_.loop_.now(); }
+    Instant now() const { return loop().now(); }
 
     ConcurrencyLayer& layer_;
     filters::AdaptiveLimit& adaptive_;     // the request's configuration owns it

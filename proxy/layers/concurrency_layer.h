@@ -6,7 +6,6 @@
 
 #include <utility>
 
-#include "base/uv/loop.h"
 #include "proxy/request/response.h"
 
 namespace outrider::proxy {
@@ -14,13 +13,12 @@ namespace outrider::proxy {
 class ConcurrencyLayer final : public Layer {
   public:
     // `calls` must be the CallLayer, because a call asks only its own sink for admission.
-    ConcurrencyLayer(uv::Loop& loop, Ref<Layer> calls) : loop_(loop), calls_(std::move(calls)) {}
+    explicit ConcurrencyLayer(Ref<Layer> calls) : calls_(std::move(calls)) {}
     ResponseHandle handle(const Ref<Request>& request, ResponseSink& sink) override;
 
   private:
     class LimitedRequest;
 
-    uv::Loop& loop_;
     Ref<Layer> calls_;
 };
 

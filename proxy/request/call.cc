@@ -30,15 +30,15 @@ ResponseHandle CallLayer::handle(const Ref<Request>& request, ResponseSink& sink
 }
 
 Call::Call(WorkerContext& worker, const Ref<Request>& request, ResponseSink& sink)
-    : worker_(worker), request_(request), hooks_(request->hooks), sink_(sink) {}
+    : ResponseSource(worker.loop(), sink), worker_(worker), request_(request), hooks_(request->hooks) {}
 
-Call::~Call() {
+void Call::cancel() {
     link_.leave_list();
     cancel(false);
     request_->body.set_reader(nullptr);
 }
 
-void Call::leave() {
+void Call::destroy() {
     WorkerContext& worker = worker_;
     this->~Call();
     worker.calls().give(reinterpret_cast<WorkerContext::CallMemory*>(this));
@@ -171,10 +171,9 @@ void Call::try_endpoint(const Ref<Endpoint>& endpoint, bool fresh) {
     ++request_->attempts;
     if (history_.attempts++ == 0 && policies().retries)
         policies().retries->budget.on_request(worker_.loop().now());
-    sink_.on_progress(request_->sent ? Progress::kSent : Progress::kSending);
+    sink().on_progress(request_->sent ? Progress::kSent : Progress::kSending);
     debug("attempt {} goes to endpoint {} of cluster {}", history_.attempts, endpoint->address.id,
           cluster_->name());
-    // This must come last, because it may finish the call.
     attempt_.start(cluster_, endpoint, stream_options(fresh), per_try_timeout());
 }
 
@@ -227,7 +226,7 @@ void Call::wait_for(Admission why) {
     if (!was_held_) cluster_->metrics().held->add();
     was_held_ = true;
     wait_ = Wait::kQueue;
-    sink_.on_progress(Progress::kWaiting);
+    sink().on_progress(Progress::kWaiting);
     if (!paused && (held || why == Admission::kNoEndpoint))
         worker_.loop().schedule(*this, *held_until_ - now);
 }
@@ -260,7 +259,7 @@ void Call::on_may_start() {
 
 // A refused request waits if a pause or `hold` still holds it, and fails otherwise.
 bool Call::admitted_by_sink() {
-    const std::optional<Failed> refusal = sink_.check_admission();
+    const std::optional<Failed> refusal = sink().check_admission();
     if (!refusal) return true;
     if (held_by_pause() || within_hold()) {
         wait_for(Admission::kNoEndpoint);
@@ -478,7 +477,7 @@ bool Call::continue_late(Failure timeout) {
     request_->late = true;
     if (!responded()) request_->upstream_time = worker_.loop().now() - attempt_.began();
     attempt_.make_late();
-    sink_.on_overdue({timeout, {}, {}, true});
+    sink().on_overdue({timeout, {}, {}, true});
     return true;
 }
 
@@ -492,9 +491,9 @@ void Call::unregister() {
 void Call::fail(Failure failure, std::string_view detail, std::optional<Duration> retry_after) {
     unregister();
     cancel(false);
-    if (upload_ == Upload::kOutlivesResponse) return sink_.on_end({});  // only the upload is cut
+    if (upload_ == Upload::kOutlivesResponse) return sink().on_end({});  // only the upload is cut
     debug("fails: {}", problem_for(failure).detail);
-    sink_.on_failed({failure, std::string(detail), retry_after, request_->sent});
+    sink().on_failed({failure, std::string(detail), retry_after, request_->sent});
 }
 
 }  // namespace outrider::proxy

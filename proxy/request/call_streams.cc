@@ -166,7 +166,7 @@ void Call::attempt_head(http::ResponseHead& head) {
         return;
     }
     if (head.status < 200) {
-        sink_.on_informational(head);
+        sink().on_informational(head);
         return;
     }
     if (const auto refusal = hooks_ ? hooks_->on_head(head, *attempt_.endpoint()) : std::nullopt)
@@ -181,7 +181,7 @@ void Call::attempt_head(http::ResponseHead& head) {
     if (accepts_upload(head) && !request_->context.grpc) upload_ = Upload::kMayOutliveResponse;
     if (response_ == Response::kEventStream && end_if_caller_removed(true)) return;
     if (awaits_grpc_status() && head.framing == http::Framing::kNone) return;  // attempt_end() fails the call
-    sink_.on_head(head);
+    sink().on_head(head);
 }
 
 Call::Response Call::kind_of(const http::ResponseHead& head) const {
@@ -211,14 +211,14 @@ void Call::begin_tunnel(http::ResponseHead& head) {
     accept(Response::kTunnel, 101);
     // The client's first bytes arrive within on_head().
     request_->body.begin_tunnel();
-    sink_.on_head(head);
+    sink().on_head(head);
 }
 
 // An application may acknowledge an upload first and read it afterwards. Returns true if the upload goes on.
 bool Call::attempt_early_end(std::span<const http::Field> trailers) {
     if (upload_ == Upload::kEndsWithResponse) return false;
     // A sink that has buffered the whole body waits for on_end(), which brings no trailers any more.
-    const bool goes_on = sink_.on_early_end(trailers) || (request_->body.complete() && trailers.empty());
+    const bool goes_on = sink().on_early_end(trailers) || (request_->body.complete() && trailers.empty());
     if (goes_on) upload_ = Upload::kOutlivesResponse;
     return goes_on;
 }
@@ -242,7 +242,7 @@ void Call::attempt_end(std::span<const http::Field> trailers) {
     } else {
         attempt_.succeeded();
     }
-    sink_.on_end(trailers);
+    sink().on_end(trailers);
 }
 
 policy::StreamKind Call::stream_kind() const {
@@ -263,7 +263,7 @@ void Call::end_stream() {
         return fail(Failure::kStreamEnded);
     unregister();
     cancel(false);
-    sink_.on_end({});
+    sink().on_end({});
 }
 
 // Ends a call in which a caller could go on sending or receiving after a reload has removed that caller. A

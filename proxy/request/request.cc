@@ -72,6 +72,10 @@ void RequestBody::clear() {
 Request::Request(WorkerContext& worker) : body(worker.budget()), worker_(worker) {}
 Request::~Request() = default;
 
+uv::Loop& Request::loop() const {
+    return worker_.loop();
+}
+
 void Request::set_route(const RouteEntry& entry) {
     route = &entry;
     slash_route = nullptr;

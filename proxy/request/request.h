@@ -1,6 +1,7 @@
 // A request holds its head, the filters' results, its body and the fields of its access-log line. The
-// exchange, the layers and the call share it by reference count. The line is written when the last reference
-// is released, unless the request is late.
+// exchange, the layers and the call share it by reference count. The line is written when the exchange ends.
+// For a request that outlives its client, it is written when the last reference is released, unless that
+// request is late.
 //
 // Invariant: a request keeps the configuration under which it began. Nothing that it needs comes from a newer
 // one.
@@ -236,6 +237,8 @@ struct RequestSending {
     // True for a request with an idempotency key, and for a batch. Only [route.retry] resends such a
     // request, and it uses only a connection that is known to be open.
     bool no_implicit_retry = false;
+    // True if a store or a shared call goes on with the request after its source was cancelled.
+    bool outlives_client = false;
     // True once a client has timed out while the attempt goes on for its key. No further attempt begins.
     bool late = false;
     // True if an attempt may have been executed: a byte was sent, and no response has said otherwise.
@@ -271,6 +274,7 @@ class Request final : public RefCounted, public RequestState {
     Arena arena;
     RequestBody body;
 
+    uv::Loop& loop() const;
     http::RequestHead& head() { return *context.request; }
     const http::RequestHead& head() const { return *context.request; }
     void set_route(const RouteEntry& entry);

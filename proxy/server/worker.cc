@@ -21,6 +21,7 @@
 #include "proxy/layers/leader_layer.h"
 #include "proxy/request/exchange.h"
 #include "proxy/server/placement.h"
+#include "proxy/server/stores.h"
 
 namespace outrider::proxy {
 
@@ -215,6 +216,7 @@ Worker::Worker(unsigned index, Placement& placement, AccessLogWriter::Worker* ac
 
 Worker::~Worker() {
     join();
+    loop_.delete_deferred();  // while the pools exist
 }
 
 void Worker::start() {
@@ -279,6 +281,9 @@ void Worker::apply(const std::shared_ptr<const Snapshot>& snapshot,
                 had[{route.settings->listener, route.settings->name}] = &snapshot_->routes[route.index];
         }
     }
+    for (auto& [name, connected] : stores_)
+        connected.in_snapshot = false;
+    if (!stores_.empty()) loop_.schedule(*this, Duration(0));
     next->routes.resize(snapshot->route_count());
     for (const ListenerEntry& listener : snapshot->listeners) {
         for (const RouteEntry& route : listener.routes) {
@@ -303,7 +308,7 @@ WorkerRoute Worker::make_route(const RouteEntry& route, const WorkerRoute& had) 
     WorkerRoute out;
     out.policies = make_policies(route, had.policies);
     if (route.idempotency) out.store = store_client(route.settings->idempotency->store, *route.idempotency);
-    out.stack = make_stack(route, out.store);
+    out.stack = make_stack(route, out.store.get());
     return out;
 }
 
@@ -312,7 +317,7 @@ WorkerRoute Worker::make_route(const RouteEntry& route, const WorkerRoute& had) 
 Ref<Layer> Worker::make_stack(const RouteEntry& route, idempotency::StoreClient* store) {
     const config::RouteSettings& settings = *route.settings;
     Ref<Layer> layer(new CallLayer(*this));
-    if (settings.concurrency) layer = Ref<Layer>(new ConcurrencyLayer(loop_, std::move(layer)));
+    if (settings.concurrency) layer = Ref<Layer>(new ConcurrencyLayer(std::move(layer)));
     if (route.forwards) layer = Ref<Layer>(new ForwardLayer(*this, std::move(layer)));
     const bool buffers = settings.buffer_body.value != 0;
     if (buffers && route.to_leader == nullptr) layer = Ref<Layer>(new BufferLayer(std::move(layer)));
@@ -371,13 +376,24 @@ void Worker::abort_guarded(const std::string& group, AbortScope which) {
     });
 }
 
-idempotency::StoreClient* Worker::store_client(const std::string& name, const RouteIdempotency& route) {
+std::shared_ptr<idempotency::StoreClient> Worker::store_client(const std::string& name,
+                                                               const RouteIdempotency& route) {
     Connected& connected = stores_[name];
     if (!connected.client) {
         connected.store = route.store;
         connected.client = route.store->connect(loop_, route.store_metrics[index_]);
     }
-    return connected.client.get();
+    connected.in_snapshot = true;
+    return connected.client;
+}
+
+// A client stays until it has stored its backlog, because those keys would otherwise become unknown.
+void Worker::on_timeout(Instant) {
+    std::erase_if(stores_, [](const auto& entry) {
+        return entry.second.client.use_count() == 1 && entry.second.store->backlog() == 0;
+    });
+    if (std::ranges::any_of(stores_, [](const auto& entry) { return !entry.second.in_snapshot; }))
+        loop_.schedule(*this, Stores::kCloseCheckInterval);
 }
 
 void Worker::publish_endpoints(const std::string& cluster, EndpointSet endpoints) {
@@ -511,8 +527,9 @@ void Worker::stop(std::function<void(std::size_t)> aborted) {
 void Worker::close_stores() {
     for (auto& [name, connected] : stores_)
         connected.client->close();
-    while (DetachedRequest* const detached = detached_requests_.front())
-        detached->on_worker_stop();
+    while (uv::DeferredDeletable::Link* const detached = detached_requests_.front())
+        loop_.defer_delete(detached->object);
+    loop_.delete_deferred();  // cancels their calls
 }
 
 void Worker::report(std::function<void(WorkerReport)> done) {
