@@ -25,6 +25,7 @@
 #include "config/schema.h"
 #include "config/text/source.h"
 #include "control/node/control_process.h"
+#include "proxy/admin/admin.h"
 #include "proxy/server/server.h"
 
 namespace outrider::cli {
@@ -58,7 +59,8 @@ Result<void> check_store_roots(const std::vector<config::StoreSettings>& stores)
 
 int serve(std::string config_path, std::optional<std::string> text) {
     proxy::Server server(std::move(config_path), std::move(text));
-    const std::vector<std::string> problems = server.start();
+    const std::vector<std::string> problems =
+        server.start([&server] { return std::make_unique<proxy::Admin>(server); });
     if (!problems.empty()) {
         for (const std::string& p : problems)
             std::fprintf(stderr, "%s\n", p.c_str());

@@ -1,12 +1,14 @@
 #include "cli/inject/plan.h"
 
 #include <algorithm>
+#include <utility>
 
 #include <fmt/format.h>
 
 #include "cli/inject/ports.h"
 #include "cli/inject/sidecar_file.h"
 #include "cli/inject/wrapping.h"
+#include "config/rules/reachable_clusters.h"
 #include "config/text/syntax.h"
 
 namespace outrider::cli {
@@ -113,16 +115,15 @@ struct InboundPath {
 // Prefers a listener with a route to the application, and then one on `port`.
 InboundPath inbound_path(const config::Settings& settings, std::uint16_t port) {
     InboundPath best;
+    const std::vector<config::ReachableCluster> reachable = config::reachable_clusters(settings);
     for (const config::ListenerSettings& listener : settings.listeners) {
         if (is_on_this_pod(listener.listen)) continue;
         InboundPath path{listener.listen.port};
-        for (const config::RouteSettings& route : settings.routes) {
-            if (route.listener != listener.name || route.clusters.empty()) continue;
-            const auto cluster = std::ranges::find(settings.clusters, route.clusters.front().name,
-                                                   &config::ClusterSettings::name);
+        const config::RouteSettings* previous = nullptr;
+        for (const auto& [route, cluster] : reachable) {
+            if (route->listener != listener.name || std::exchange(previous, route) == route) continue;
             // The last route is the most general one.
-            if (cluster != settings.clusters.end() && cluster->endpoints.size() == 1 &&
-                is_on_this_pod(cluster->endpoints.front()))
+            if (cluster->endpoints.size() == 1 && is_on_this_pod(cluster->endpoints.front()))
                 path.application = cluster->endpoints.front();
         }
         const auto rank = [port](const InboundPath& one) {

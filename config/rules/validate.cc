@@ -18,8 +18,7 @@
 namespace outrider::config {
 namespace {
 
-constexpr std::size_t kShadowWorkMax = 100'000'000;  // comparisons; under a second
-constexpr std::size_t kSuggestedMax = 20;            // names that get a suggestion
+constexpr std::size_t kSuggestedMax = 20;  // names that get a suggestion
 
 class Checks {
   public:

@@ -126,6 +126,46 @@ def test_other_clusters_and_added_ones_do_not_count():
             assert reason(sidecar) == ""
 
 
+def blue_and_green(way, **keys):
+    """Returns routes that send every request to the cluster green, and none to blue."""
+    if way == "weight 0":
+        return route(clusters=[{"name": "blue", "weight": 0}, {"name": "green", "weight": 1}], **keys)
+    shadowed = route("old", match={"path": "/old"}, cluster="blue", **keys) if way == "shadowed" else ""
+    return route(cluster="green", **keys) + shadowed
+
+
+@pytest.mark.parametrize("way", ["no route", "weight 0", "shadowed"])
+def test_an_unreachable_cluster_changes_neither_readiness_nor_a_pause(way):
+    with app() as green:
+        clusters = cluster("green", green.port) + cluster("blue", free_port(), limits={"hold": "0s"})
+        with Sidecar(blue_and_green(way) + clusters) as sidecar:
+            assert reason(sidecar) == ""
+            assert sidecar.json("/pause", "POST")["clusters"] == ["green"]
+
+
+def test_each_cluster_of_a_range_counts_for_readiness():
+    ranges = {"key": "path:1", "from": {"": "low", "m": "high"}}
+    with app() as low:
+        body = route(ranges=ranges) + cluster("low", low.port) + cluster("high", free_port())
+        with Sidecar(body) as sidecar:
+            assert "(cluster high" in reason(sidecar)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("way", ["weight 0", "shadowed"])
+def test_an_unreachable_cluster_does_not_prevent_leadership(way):
+    members = three_members()
+    with app() as green:
+        body = (blue_and_green(way, leader_guard="app") + cluster("green", green.port, health={})
+                + cluster("blue", free_port(), health={}))
+        with member("app-0", members, body) as first, member("app-1", members, body) as second:
+            wait_until(lambda: 200 in (one.admin("/leader/app").status for one in (first, second)), DEADLINE,
+                       "a leader", 0.05)
+            assert first.get().status == 200
+            assert not any(alert["failing"] and "blue" in alert["what"]
+                           for alert in first.json("/overview")["alerts"])
+
+
 @pytest.mark.slow
 @pytest.mark.parametrize("in_pod", [False, True])
 def test_a_member_must_have_heard_another_one_once(monkeypatch, in_pod):

@@ -207,6 +207,10 @@ bool Admin::listens_on(const uv::SocketAddress& address) const {
                                [&](const auto& port) { return port->address().text() == address.text(); });
 }
 
+std::vector<Alert> Admin::alerts() {
+    return overview_->alerts();
+}
+
 bool Admin::is_own_name(std::string_view authority) const {
     if (authority.empty()) return true;  // HTTP/1.0 without Host: no browser
     const bool bracketed = authority.front() == '[';

@@ -26,6 +26,7 @@
 #include "base/http2/server.h"
 #include "base/result.h"
 #include "config/settings/settings.h"
+#include "proxy/server/admin_interface.h"
 
 namespace outrider::proxy {
 
@@ -56,19 +57,18 @@ inline constexpr const char* kOperatorsOnly =
     "a change needs the Unix socket, or loopback and the field Outrider-Admin: 1; it is taken neither from "
     "web pages nor through a proxy";
 
-class Admin {
+class Admin final : public AdminInterface {
   public:
     explicit Admin(Server& server);
-    ~Admin();
+    ~Admin() override;
 
-    Result<void> listen(const config::AdminSettings& settings);
-    void close();
-    std::string address_text() const;
-    bool listens_on(const uv::SocketAddress& address) const;  // before close()
+    Result<void> listen(const config::AdminSettings& settings) override;
+    void close() override;
+    std::string address_text() const override;
+    bool listens_on(const uv::SocketAddress& address) const override;
+    std::vector<Alert> alerts() override;
     // True for an IP address, localhost, or this node's configured name or address. A port is ignored.
     bool is_own_name(std::string_view authority) const;
-
-    Overview& monitor() { return *overview_; }
 
     // Responds through `done`, at once or later.
     using Done = std::function<void(AdminReply)>;
@@ -82,6 +82,7 @@ class Admin {
 
     // These handlers return their reply.
     AdminReply help(const AdminRequest& request);
+    AdminReply ready(const AdminRequest& request);
     AdminReply live(const AdminRequest& request);
     AdminReply metrics(const AdminRequest& request);
     AdminReply config(const AdminRequest& request);
@@ -105,7 +106,6 @@ class Admin {
     AdminReply restore_health(const AdminRequest& request);
     AdminReply shutdown(const AdminRequest& request);
     // These handlers may wait for a worker, a store or another member.
-    void ready(const AdminRequest& request, const Done& done);
     void overview(const AdminRequest& request, const Done& done);
     void clusters(const AdminRequest& request, const Done& done);
     void stores(const AdminRequest& request, const Done& done);

@@ -24,14 +24,15 @@ namespace outrider::proxy {
 
 using namespace std::chrono_literals;
 
-void Admin::ready(const AdminRequest& request, const Done& done) {
+AdminReply Admin::ready(const AdminRequest& request) {
     using Scope = policy::Readiness::Scope;
     const Scope scope = query_parameter(request.query, "sidecar").empty() ? Scope::kAll : Scope::kSidecar;
-    const auto respond = [this, scope, done] {
-        const std::string reason = server_.not_ready_reason(scope);
-        done(reason.empty() ? text_reply(200, "ready\n") : text_reply(503, "not ready: " + reason + "\n"));
-    };
-    scope == Scope::kAll && !server_.draining() ? server_.watch_application(respond) : respond();
+    if (scope == Scope::kAll && !server_.draining()) {
+        server_.watch_application();
+        server_.look_for_application();
+    }
+    const std::string reason = server_.not_ready_reason(scope);
+    return reason.empty() ? text_reply(200, "ready\n") : text_reply(503, "not ready: " + reason + "\n");
 }
 
 AdminReply Admin::live(const AdminRequest&) {

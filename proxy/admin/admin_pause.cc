@@ -54,6 +54,8 @@ AdminReply Admin::begin_pause(const AdminRequest& request) {
                                       " and for at most " + std::to_string(left.count()) +
                                       " s more; if the application is down, start it without a pause");
     }
+    // A paused cluster gets no probe, so this result speaks for it until the pause ends.
+    server_.look_for_application();
     return pause_reply(server_, &pauses.begin(*chosen, *timeout));
 }
 

@@ -69,7 +69,8 @@ void check_cluster(std::vector<Alert>& out, const Server& server, const ClusterE
         }
     }
     if (usable == 0) {
-        endpoints.failing = true;
+        // A cluster that no route reaches fails no request.
+        endpoints.failing = server.snapshot().reachable_names.contains(name) || name.ends_with(kLeaderSuffix);
         endpoints.what = "Cluster " + name + ": no endpoint is usable";
         endpoints.action = statuses.empty()
                                ? "Look at the cluster's endpoints in the configuration, and at their source."

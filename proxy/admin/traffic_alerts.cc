@@ -5,8 +5,6 @@
 
 #include <fmt/format.h>
 
-#include "proxy/failure/hint.h"
-
 namespace outrider::proxy {
 
 namespace {
@@ -52,9 +50,9 @@ std::vector<std::string> cause_lines(const Causes& causes) {
 
 std::string action_for(const Ending& ending) {
     if (!ending.error) return "Open the route: its newest failures say who failed and why.";
-    const Cure cure = cure_for(*ending.error);
-    return cure.settings.empty() ? std::string(cure.advice)
-                                 : fmt::format("{} See {}.", cure.advice, cure.settings);
+    const Hint& hint = problem_for(*ending.error).hint;
+    return hint.settings.empty() ? std::string(hint.advice)
+                                 : fmt::format("{} See {}.", hint.advice, hint.settings);
 }
 
 std::string subject_of(const RouteMinute& route) {

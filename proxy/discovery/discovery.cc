@@ -472,15 +472,18 @@ std::unordered_map<std::string, EndpointSet> Discovery::endpoints() const {
     return out;
 }
 
-bool Discovery::settled() const {
-    return std::all_of(clusters_.begin(), clusters_.end(),
-                       [](const auto& entry) { return entry.second->settled(); });
+bool Discovery::settled(const std::set<std::string>& clusters) const {
+    return std::all_of(clusters_.begin(), clusters_.end(), [&](const auto& entry) {
+        return !clusters.contains(entry.first) || entry.second->settled();
+    });
 }
 
-std::vector<policy::Readiness::Dependency> Discovery::dependencies() const {
+std::vector<policy::Readiness::Dependency> Discovery::dependencies(
+    const std::set<std::string>& clusters) const {
     using State = policy::Readiness::Dependency::State;
     std::vector<policy::Readiness::Dependency> out;
     for (const config::ClusterSettings& cluster : configured_) {
+        if (!clusters.contains(cluster.name)) continue;
         const auto running = clusters_.find(cluster.name);
         const Service* const from = running == clusters_.end() ? nullptr : running->second->service();
         // Until its first result or failure, settled() speaks for a source.

@@ -61,11 +61,11 @@ class Discovery {
     void configure(const std::vector<config::ClusterSettings>& clusters);
     // Never null for a configured cluster; may be empty while nothing has been resolved.
     std::unordered_map<std::string, EndpointSet> endpoints() const;
-    // True when every name has been looked up at least once, successfully or not.
-    bool settled() const;
-    // Lists the clusters whose registry, gossip or API server has failed before its first result. A new
+    // True when every name of these clusters has been looked up at least once, successfully or not.
+    bool settled(const std::set<std::string>& clusters) const;
+    // Lists those clusters whose registry, gossip or API server has failed before its first result. A new
     // sidecar is not ready with them: it would fail the calls that older sidecars still deliver.
-    std::vector<policy::Readiness::Dependency> dependencies() const;
+    std::vector<policy::Readiness::Dependency> dependencies(const std::set<std::string>& clusters) const;
     // The last failure of a cluster's names; empty when there is none.
     std::string failure(const std::string& cluster) const;
 

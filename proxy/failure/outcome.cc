@@ -1,7 +1,6 @@
 #include "proxy/failure/outcome.h"
 
 #include "base/grpc_code_names.h"
-#include "proxy/failure/hint.h"
 
 namespace outrider::proxy {
 
@@ -9,7 +8,7 @@ RequestOutcome outcome_of(const Ending& ending) {
     using enum RequestOutcome;
     // A tunnel has no regular end: either side may reset it, or let it idle out.
     if (ending.status == 101) return kSuccess;
-    if (ending.error) return cure_for(*ending.error).excused ? kRejection : kFailure;
+    if (ending.error) return problem_for(*ending.error).hint.excused ? kRejection : kFailure;
     if (http::is_server_error(ending.status)) return kFailure;
     if (ending.status >= 400 || ending.status == 0 || ending.client != Ending::Client::kStayed)
         return kRejection;
@@ -25,7 +24,7 @@ std::string describe(const Ending& ending) {
             : "gRPC " + std::string(grpc::kCodeNames[static_cast<std::size_t>(ending.code)]);
     if (ending.error) {
         return (ending.cut ? "a response was cut: " : status + " by outrider: ") +
-               std::string(cure_for(*ending.error).cause);
+               std::string(problem_for(*ending.error).hint.cause);
     }
     if (!http::is_server_error(ending.status)) {
         if (ending.client == Ending::Client::kGaveUp) return "the client gave up waiting for the response";
@@ -37,7 +36,7 @@ std::string describe(const Ending& ending) {
 }
 
 std::string explain(const Ending& ending) {
-    const std::string settings(ending.error ? cure_for(*ending.error).settings : "");
+    const std::string settings(ending.error ? problem_for(*ending.error).hint.settings : "");
     return settings.empty() ? describe(ending) : describe(ending) + " (see " + settings + ")";
 }
 

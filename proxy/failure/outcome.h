@@ -46,7 +46,7 @@ RequestOutcome outcome_of(const Ending& ending);
 
 // Returns a phrase such as "429 by outrider: the rate limit was exceeded". It has no text from outside.
 std::string describe(const Ending& ending);
-// Adds the settings that cure outrider's own error to describe().
+// Adds the settings that help with outrider's own error to describe().
 std::string explain(const Ending& ending);
 
 }  // namespace outrider::proxy

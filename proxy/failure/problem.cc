@@ -1,6 +1,7 @@
 #include "proxy/failure/problem.h"
 
 #include <algorithm>
+#include <iterator>
 
 #include "base/bytes.h"
 #include "base/http/message.h"
@@ -9,260 +10,279 @@ namespace outrider::proxy {
 
 using filters::Flag;
 
-Problem problem_for(Failure failure) {
-    switch (failure) {
-        case Failure::kNoRoute:
-            return {404, "destination_not_found", "No route matches this request.", Flag::kNR};
-        case Failure::kNoVersion:
-            return {503, "proxy_configuration_error",
-                    "This sidecar cannot serve its service's version; `outrider ctl fleet` says why. "
-                    "Nothing was done; send the request again.",
-                    Flag::kUH, true};
-        case Failure::kBadRequest:
-        case Failure::kClientTooSlow:
-        case Failure::kAmbiguousPath:
-        case Failure::kTlsRequired:
-        case Failure::kBodyTooLarge:
-        case Failure::kFieldsTooLarge:
-        case Failure::kTargetTooLong:
-            return {400, "http_request_error", "The request is not valid HTTP.", Flag::kDPE};
-        case Failure::kConnectMethod:
-            return {501, "http_request_error", "The proxy does not support CONNECT.", Flag::kDPE};
-        case Failure::kNoRangesKey:
-            return {400, "http_request_error",
-                    "The request lacks the key by which this route chooses a cluster.", Flag::kDPE};
-        case Failure::kNoEndpoint:
-            return {503, "destination_unavailable",
-                    "The cluster has no usable endpoint: none is known, or all are unhealthy or ejected.",
-                    Flag::kUH, true};
-        case Failure::kConnectRefused:
-            return {502, "connection_refused", "The upstream refused the connection.", Flag::kUF};
-        case Failure::kNoResources:
-            return {503, "connection_limit_reached",
-                    "The proxy has no file descriptor, port or memory for a connection to the upstream.",
-                    Flag::kOM, true};
-        case Failure::kConnectTimeout:
-            return {504, "connection_timeout", "The upstream did not accept the connection in time.",
-                    Flag::kUF};
-        case Failure::kTlsProtocol:
-            return {502, "tls_protocol_error", "The TLS handshake with the upstream failed.", Flag::kUF};
-        case Failure::kTlsCertificate:
-            return {502, "tls_certificate_error", "The upstream's certificate was refused.", Flag::kUF};
-        case Failure::kTlsAlert:
-            return {502, "tls_alert_received", "The upstream refused the TLS handshake.", Flag::kUF};
-        case Failure::kCallerNotAllowed:
-            return {403, "http_request_denied", "This route does not allow the caller.", {}};
-        case Failure::kUpstreamReset:
-            return {502, "connection_terminated", "The upstream closed the connection before responding.",
-                    Flag::kUC};
-        case Failure::kUpstreamIncomplete:
-            return {502, "http_response_incomplete", "The upstream's response broke off.", Flag::kUC};
-        case Failure::kUpstreamProtocol:
-            return {502, "http_protocol_error", "The upstream's response is not valid HTTP.", Flag::kUPE};
-        case Failure::kUpstreamTimeout:
-            return {504, "connection_read_timeout", "The upstream did not respond in time.", Flag::kUT};
-        case Failure::kRouteTimeout:
-            return {504, "http_response_timeout",
-                    "The exchange did not end within the route's timeout or the caller's deadline.",
-                    Flag::kUT};
-        case Failure::kTooManyConnections:
-            return {503, "connection_limit_reached", "Too many connections.", Flag::kOM, true};
-        case Failure::kTooManyRequests:
-            return {503, "connection_limit_reached", "The cluster's limit of requests in flight is reached.",
-                    Flag::kUO, true};
-        case Failure::kTooManyPending:
-            return {503, "connection_limit_reached", "Too many requests wait for the cluster already.",
-                    Flag::kUO, true};
-        case Failure::kRateLimited:
-            return {429, "http_request_denied", "The rate limit of this route is exceeded.", Flag::kRL, true};
-        case Failure::kShed:
-            return {503, "connection_limit_reached",
-                    "The route's adaptive limit of requests in flight is reached.", Flag::kUO, true};
-        case Failure::kFaultInjected:
-            return {503, "http_request_denied", "A fault that the configuration injects.", Flag::kFI};
-        case Failure::kDeadlinePassed:
-            return {504, "http_response_timeout", "The caller's deadline had passed already.", Flag::kUT};
-        case Failure::kLoop:
-            return {502, "proxy_loop_detected",
-                    "The request has passed this proxy many times: a route loops back to it.", Flag::kDPE};
-        case Failure::kWriteTimeout:
-            return {504, "connection_write_timeout", "The upstream did not take the request in time.",
-                    Flag::kUT};
-        case Failure::kHeadTooLarge:
-            return {431, "http_request_error", "The header fields are larger than the upstream accepts.",
-                    Flag::kDPE};
-        case Failure::kRetryRefused:
-            return {502, "connection_terminated",
-                    "An attempt may have taken effect, and the next attempt was not executed.", Flag::kUC};
-        case Failure::kInternal:
-            return {500,
-                    "proxy_internal_error",
-                    "The request met a bug in outrider; its log has the details.",
-                    {}};
-        case Failure::kStreamEnded:
-            return {503,
-                    "connection_terminated",
-                    "The proxy ended this stream for a restart; connect again.",
-                    {}};
-        case Failure::kPausedTooLong:
-            return {503, "destination_unavailable",
-                    "The application's restart takes too long. Nothing was done; send the request again.",
-                    Flag::kUH, true};
-        case Failure::kOtherService:
-            return {
-                421,
-                "http_request_denied",
-                "Outrider-Service names another service than this sidecar's node.service. Nothing was done.",
-                {}};
-        case Failure::kOnlyOtherService:
-            return {503, "destination_unavailable",
-                    "The endpoint's sidecar belongs to another service, or requires TLS. Nothing was done. "
-                    "If this lasts, correct node.address of the called service, or cluster.tls.",
-                    Flag::kUH, true};
-        case Failure::kMisdirected:
-            return {421, "destination_unavailable", "This member of the group does not lead.", Flag::kNL};
-        case Failure::kWrongMember:
-            return {421, "http_request_denied",
-                    "The Outrider-Member field matches no leadership group of this listener.", Flag::kDPE};
-        case Failure::kNotLeading:
-        case Failure::kNoLeader:
-            return {503, "destination_unavailable",
-                    "No member of the group leads. Nothing was done; send the request again.", Flag::kNL,
-                    true};
-        case Failure::kLeaderLost:
-            return {502, "connection_terminated",
-                    "The leader was lost while it worked on the request, which may have taken effect.",
-                    Flag::kLL};
-        case Failure::kReaderBehind:  // only aborts a started response
-            return {504, "connection_write_timeout", "The client read a shared response too slowly.",
-                    Flag::kDPE};
-        case Failure::kBatchMember:
-            return {400, "http_request_error", "The body cannot be a part of a batch.", {}};
-        case Failure::kBatchMemberTooLarge:
-            return {413, "http_request_error", "The body is larger than a batch may be.", {}};
-        case Failure::kBatchFull:
-            return {503, "connection_limit_reached", "Too many requests wait for a batch already.", Flag::kUO,
-                    true};
-        case Failure::kBatchResponse:
-            return {502, "http_protocol_error", "The response to the batch cannot be split.", Flag::kUPE};
-        case Failure::kBatchRefused:
-            return {502, "http_protocol_error",
-                    "The server refused a batch of several requests, and may have stored a part of it. This "
-                    "request may have taken effect, and was not sent again.",
-                    Flag::kUPE};
-        case Failure::kKeyMissing:
-            return {400,
-                    "http_request_error",
-                    "This route requires an idempotency key.",
-                    Flag::kDPE,
-                    false,
-                    "urn:outrider:idempotency:missing"};
-        case Failure::kKeyMalformed:
-            return {400,
-                    "http_request_error",
-                    "The idempotency key is malformed.",
-                    Flag::kDPE,
-                    false,
-                    "urn:outrider:idempotency:malformed"};
-        case Failure::kKeyReused:
-            return {422,
-                    "http_request_error",
-                    "The idempotency key was used with another request (method, target, content type, body "
-                    "or partition). "
-                    "That request may have taken effect: look it up before you use a new key.",
-                    Flag::kIM,
-                    false,
-                    "urn:outrider:idempotency:reused"};
-        case Failure::kKeyOtherCredentials:
-            return {409,
-                    "http_request_error",
-                    "This request was already sent with this idempotency key, but with other credentials, by "
-                    "another caller or to another host. The first copy may have taken effect; this one was "
-                    "not executed. Look the operation up; do "
-                    "not use a new key.",
-                    Flag::kIC,
-                    false,
-                    "urn:outrider:idempotency:other-credentials",
-                    grpc::Code::kFailedPrecondition};
-        case Failure::kKeyInFlight:
-            return {409,
-                    "http_request_error",
-                    "The first request with this idempotency key is in flight. Retry with the same key.",
-                    Flag::kIC,
-                    true,
-                    "urn:outrider:idempotency:in-flight"};
-        case Failure::kKeyWaitedTooLong:
-            return {409,
-                    "http_request_error",
-                    "The first request with this idempotency key is still in flight, and the wait for its "
-                    "response has ended. Retry with the same key.",
-                    Flag::kIC,
-                    true,
-                    "urn:outrider:idempotency:in-flight"};
-        case Failure::kKeyDeliveryOpen:
-            // Some senders take a 409 as final and drop the event. All of them retry a 503.
-            return {503,
-                    "destination_unavailable",
-                    "An earlier delivery with this key is in flight, or was cut. Deliver the event again.",
-                    Flag::kIC,
-                    true,
-                    "urn:outrider:idempotency:in-flight"};
-        case Failure::kKeyDone:
-            return {409,
-                    "http_request_error",
-                    "The first request with this key completed; its response was not stored.",
-                    Flag::kIC,
-                    false,
-                    "urn:outrider:idempotency:done",
-                    grpc::Code::kFailedPrecondition};
-        case Failure::kKeyUnknownAborted:
-            return {409,
-                    "http_request_error",
-                    "Whether the first request with this idempotency key took effect is not known: the "
-                    "exchange with the application broke off. Look the operation up; do not use a new key. "
-                    "The operator can record the outcome with `outrider keys resolve`.",
-                    Flag::kIC,
-                    false,
-                    "urn:outrider:idempotency:unknown",
-                    grpc::Code::kFailedPrecondition};
-        case Failure::kKeyUnknownLost:
-            return {409,
-                    "http_request_error",
-                    "Whether the first request with this idempotency key took effect is not known: its "
-                    "sidecar was lost before the response, or the application did not mark its transaction. "
-                    "Look the operation up; do not use a new key. "
-                    "The operator can record the outcome with `outrider keys resolve`.",
-                    Flag::kIC,
-                    false,
-                    "urn:outrider:idempotency:unknown",
-                    grpc::Code::kFailedPrecondition};
-        case Failure::kKeyBodyTooLarge:
-            return {413,
-                    "http_request_error",
-                    "The body is larger than a request with an idempotency key may have.",
-                    Flag::kDPE,
-                    false,
-                    "urn:outrider:idempotency:too-large"};
-        case Failure::kKeyBodiesHeld:
-            return {503,
-                    "connection_limit_reached",
-                    "Too many bytes of requests with idempotency keys are held already.",
-                    Flag::kOM,
-                    true,
-                    "urn:outrider:idempotency:busy"};
-        case Failure::kKeyStoreFull:
-            return {
-                503,  "destination_unavailable",       "The store of idempotency keys is full.", Flag::kIS,
-                true, "urn:outrider:idempotency:store"};
-        case Failure::kKeyStoreFailed:
-            return {503,
-                    "destination_unavailable",
-                    "The store of idempotency keys is not available. Retry with the same key.",
-                    Flag::kIS,
-                    true,
-                    "urn:outrider:idempotency:store"};
+namespace {
+namespace table {
+using enum Failure;
+
+// These two say whether the response has Retry-After.
+constexpr bool kRetry = true;
+constexpr bool kFinal = false;
+
+constexpr std::string_view kReadItsLog = "Read the application's log.";
+constexpr std::string_view kRaiseLimit = "Add capacity, or raise the limit.";
+constexpr std::string_view kRaiseTimeout = "Find out why the application is slow, or raise the timeout.";
+constexpr std::string_view kRaiseSize = "If such requests are genuine, raise the limit.";
+constexpr std::string_view kCheckTls = "Compare the TLS settings of both ends.";
+constexpr std::string_view kListLeaders = "Run `outrider ctl leadership list`.";
+constexpr std::string_view kResolveKeys = "Run `outrider keys list --state unknown`, and resolve the keys.";
+
+constexpr Hint hint(std::string_view cause, std::string_view settings, std::string_view advice) {
+    return {cause, settings, advice, false};
+}
+
+constexpr Hint excused(std::string_view cause, std::string_view settings = {}) {
+    return {cause, settings, {}, true};
+}
+
+constexpr Problem row(Failure failure, int status, std::string_view proxy_status, filters::Flags flags,
+                      bool retry_after, std::string_view detail, Hint its_hint, std::string_view type = {},
+                      std::optional<grpc::Code> code = {}) {
+    return {failure, status, proxy_status, detail, flags, retry_after, type, code, its_hint};
+}
+
+// tests/docs/reference.py turns this table into docs/reference/reasons.md.
+constexpr Problem kProblems[] = {
+    row(kNoRoute, 404, "destination_not_found", Flag::kNR, kFinal, "No route matches this request.",
+        hint("no route matched", "route.match", "Compare the requests with the routes.")),
+    row(kNoVersion, 503, "proxy_configuration_error", Flag::kUH, kRetry,
+        "This sidecar cannot serve its service's version; `outrider ctl fleet` says why. Nothing was done; "
+        "send the request again.",
+        hint("the sidecar cannot serve its service's version", {}, "`outrider ctl fleet` says why.")),
+    row(kBadRequest, 400, "http_request_error", Flag::kDPE, kFinal, "The request is not valid HTTP.",
+        excused("the request is not valid HTTP")),
+    row(kClientTooSlow, 400, "http_request_error", Flag::kDPE, kFinal, "The request is not valid HTTP.",
+        excused("the client sent its request too slowly",
+                "listener.header_timeout, listener.body_idle_timeout, listener.min_body_rate")),
+    row(kAmbiguousPath, 400, "http_request_error", Flag::kDPE, kFinal, "The request is not valid HTTP.",
+        hint("the path has several readings", "listener.normalize_path",
+             "If such requests are genuine, choose how paths are read.")),
+    row(kTlsRequired, 400, "http_request_error", Flag::kDPE, kFinal, "The request is not valid HTTP.",
+        hint("the client did not use the TLS that the listener requires", "listener.tls", kCheckTls)),
+    row(kBodyTooLarge, 400, "http_request_error", Flag::kDPE, kFinal, "The request is not valid HTTP.",
+        hint("the body is too large", "listener.max_body_bytes", kRaiseSize)),
+    row(kFieldsTooLarge, 400, "http_request_error", Flag::kDPE, kFinal, "The request is not valid HTTP.",
+        hint("the header fields are too large or too many", "listener.max_header_bytes, listener.max_headers",
+             kRaiseSize)),
+    row(kTargetTooLong, 400, "http_request_error", Flag::kDPE, kFinal, "The request is not valid HTTP.",
+        hint("the target is too long", "listener.max_target_bytes", kRaiseSize)),
+    row(kConnectMethod, 501, "http_request_error", Flag::kDPE, kFinal, "The proxy does not support CONNECT.",
+        excused("CONNECT is not supported")),
+    row(kNoRangesKey, 400, "http_request_error", Flag::kDPE, kFinal,
+        "The request lacks the key by which this route chooses a cluster.",
+        hint("the request lacks the key that chooses its shard", "route.ranges.key",
+             "Compare the key with what the clients send.")),
+    row(kNoEndpoint, 503, "destination_unavailable", Flag::kUH, kRetry,
+        "The cluster has no usable endpoint: none is known, or all are unhealthy or ejected.",
+        hint("no endpoint was usable", "cluster.endpoints, cluster.discover, cluster.health",
+             "Look at the cluster's endpoints.")),
+    row(kConnectRefused, 502, "connection_refused", Flag::kUF, kFinal, "The upstream refused the connection.",
+        hint("connection refused", "cluster.endpoints",
+             "Start the application, or correct the endpoint's address.")),
+    row(kNoResources, 503, "connection_limit_reached", Flag::kOM, kRetry,
+        "The proxy has no file descriptor, port or memory for a connection to the upstream.",
+        hint("no file descriptor, port or memory was left", "cluster.limits.max_connections",
+             "Raise the process's limit of open files, or open fewer connections.")),
+    row(kConnectTimeout, 504, "connection_timeout", Flag::kUF, kFinal,
+        "The upstream did not accept the connection in time.",
+        hint("no connection in time", "cluster.connect_timeout",
+             "Look at the network to the endpoint, or raise the timeout.")),
+    row(kTlsProtocol, 502, "tls_protocol_error", Flag::kUF, kFinal,
+        "The TLS handshake with the upstream failed.",
+        hint("the TLS handshake with the endpoint failed", "cluster.tls", kCheckTls)),
+    row(kTlsCertificate, 502, "tls_certificate_error", Flag::kUF, kFinal,
+        "The upstream's certificate was refused.",
+        hint("the endpoint's certificate was refused", "cluster.server_name, cluster.ca, tls.ca", kCheckTls)),
+    row(kTlsAlert, 502, "tls_alert_received", Flag::kUF, kFinal, "The upstream refused the TLS handshake.",
+        hint("the endpoint refused the TLS handshake", "cluster.tls, tls.certificate", kCheckTls)),
+    row(kCallerNotAllowed, 403, "http_request_denied", {}, kFinal, "This route does not allow the caller.",
+        hint("the caller is not allowed", "route.callers", "If the caller is genuine, allow it.")),
+    row(kUpstreamReset, 502, "connection_terminated", Flag::kUC, kFinal,
+        "The upstream closed the connection before responding.",
+        hint("the endpoint closed the connection", {}, kReadItsLog)),
+    row(kUpstreamIncomplete, 502, "http_response_incomplete", Flag::kUC, kFinal,
+        "The upstream's response broke off.", hint("the endpoint's response broke off", {}, kReadItsLog)),
+    row(kUpstreamProtocol, 502, "http_protocol_error", Flag::kUPE, kFinal,
+        "The upstream's response is not valid HTTP.",
+        hint("the endpoint broke the protocol", "cluster.protocol, cluster.tls",
+             "Compare the cluster's protocol with what the endpoint speaks.")),
+    row(kUpstreamTimeout, 504, "connection_read_timeout", Flag::kUT, kFinal,
+        "The upstream did not respond in time.",
+        hint("the endpoint did not respond in time", "cluster.read_timeout, route.retry.per_try_timeout",
+             kRaiseTimeout)),
+    row(kRouteTimeout, 504, "http_response_timeout", Flag::kUT, kFinal,
+        "The exchange did not end within the route's timeout or the caller's deadline.",
+        hint("the route's timeout or the caller's deadline passed", "route.timeout", kRaiseTimeout)),
+    row(kTooManyConnections, 503, "connection_limit_reached", Flag::kOM, kRetry, "Too many connections.",
+        hint("too many connections or waiting bytes", "runtime.max_connections", kRaiseLimit)),
+    row(kTooManyRequests, 503, "connection_limit_reached", Flag::kUO, kRetry,
+        "The cluster's limit of requests in flight is reached.",
+        hint("too many requests were in flight", "cluster.limits.max_requests", kRaiseLimit)),
+    row(kTooManyPending, 503, "connection_limit_reached", Flag::kUO, kRetry,
+        "Too many requests wait for the cluster already.",
+        hint("too many requests waited", "cluster.limits.max_pending", kRaiseLimit)),
+    row(kRateLimited, 429, "http_request_denied", Flag::kRL, kRetry,
+        "The rate limit of this route is exceeded.",
+        hint("the rate limit was exceeded", "route.rate_limit.rate, route.rate_limit.burst",
+             "Slow the clients down, or raise the limit.")),
+    row(kShed, 503, "connection_limit_reached", Flag::kUO, kRetry,
+        "The route's adaptive limit of requests in flight is reached.",
+        hint("the adaptive limit was reached", "route.concurrency.min, route.concurrency.max", kRaiseLimit)),
+    row(kFaultInjected, 503, "http_request_denied", Flag::kFI, kFinal,
+        "A fault that the configuration injects.",
+        hint("a fault was injected", "route.fault", "Remove the fault when the experiment is over.")),
+    row(kDeadlinePassed, 504, "http_response_timeout", Flag::kUT, kFinal,
+        "The caller's deadline had passed already.",
+        hint("the caller's deadline had passed", {}, "Look for the delay before this sidecar.")),
+    row(kLoop, 502, "proxy_loop_detected", Flag::kDPE, kFinal,
+        "The request has passed this proxy many times: a route loops back to it.",
+        hint("the request went in a loop", "cluster.endpoints",
+             "Point the cluster at the application, not at a listener of this sidecar.")),
+    row(kWriteTimeout, 504, "connection_write_timeout", Flag::kUT, kFinal,
+        "The upstream did not take the request in time.",
+        hint("the endpoint did not read the request in time", "cluster.read_timeout", kRaiseTimeout)),
+    row(kHeadTooLarge, 431, "http_request_error", Flag::kDPE, kFinal,
+        "The header fields are larger than the upstream accepts.",
+        hint("the header fields are too large for the endpoint", {}, "Raise the endpoint's own limit.")),
+    row(kRetryRefused, 502, "connection_terminated", Flag::kUC, kFinal,
+        "An attempt may have taken effect, and the next attempt was not executed.",
+        hint("an attempt failed, and the retry was refused", {}, kReadItsLog)),
+    row(kInternal, 500, "proxy_internal_error", {}, kFinal,
+        "The request met a bug in outrider; its log has the details.",
+        hint("a bug in outrider", {}, "Report the error in outrider's log.")),
+    row(kStreamEnded, 503, "connection_terminated", {}, kFinal,
+        "The proxy ended this stream for a restart; connect again.",
+        excused("a drain or a pause ended the stream")),
+    row(kPausedTooLong, 503, "destination_unavailable", Flag::kUH, kRetry,
+        "The application's restart takes too long. Nothing was done; send the request again.",
+        hint("the application's restart took too long", {}, "Look at the command of `outrider pause`.")),
+    row(kOtherService, 421, "http_request_denied", {}, kFinal,
+        "Outrider-Service names another service than this sidecar's node.service. Nothing was done.",
+        excused("the request was meant for another service", "node.service")),
+    row(kOnlyOtherService, 503, "destination_unavailable", Flag::kUH, kRetry,
+        "The endpoint's sidecar belongs to another service, or requires TLS. Nothing was done. If this "
+        "lasts, correct node.address of the called service, or cluster.tls.",
+        hint("the endpoint was of another service, or required TLS", "node.address, cluster.tls",
+             "If this lasts, correct node.address of the called service, or cluster.tls.")),
+    row(kNotLeading, 503, "destination_unavailable", Flag::kNL, kRetry,
+        "No member of the group leads. Nothing was done; send the request again.",
+        hint("no leader was known", "leadership.NAME.hold", kListLeaders)),
+    row(kMisdirected, 421, "destination_unavailable", Flag::kNL, kFinal,
+        "This member of the group does not lead.",
+        excused("a member forwarded to this sidecar, which does not lead")),
+    row(kWrongMember, 421, "http_request_denied", Flag::kDPE, kFinal,
+        "The Outrider-Member field matches no leadership group of this listener.",
+        hint("a member of another group, or with another secret, called", "leadership.NAME.secret",
+             "Give all members the same group and secret.")),
+    row(kNoLeader, 503, "destination_unavailable", Flag::kNL, kRetry,
+        "No member of the group leads. Nothing was done; send the request again.",
+        hint("no leader was known", "leadership.NAME.hold", kListLeaders)),
+    row(kLeaderLost, 502, "connection_terminated", Flag::kLL, kFinal,
+        "The leader was lost while it worked on the request, which may have taken effect.",
+        hint("the leader was lost", {}, kListLeaders)),
+    // This failure only aborts a response that has started.
+    row(kReaderBehind, 504, "connection_write_timeout", Flag::kDPE, kFinal,
+        "The client read a shared response too slowly.",
+        excused("the client read a shared response too slowly", "route.collapse")),
+    row(kBatchMember, 400, "http_request_error", {}, kFinal, "The body cannot be a part of a batch.",
+        hint("the body does not fit the batch's format", "route.batch.format",
+             "Compare the format with what the clients send.")),
+    row(kBatchMemberTooLarge, 413, "http_request_error", {}, kFinal,
+        "The body is larger than a batch may be.",
+        hint("the body is larger than a batch", "route.batch.max_bytes", kRaiseSize)),
+    row(kBatchFull, 503, "connection_limit_reached", Flag::kUO, kRetry,
+        "Too many requests wait for a batch already.",
+        hint("too many requests waited for a batch", "route.batch.max_items, route.batch.max_in_flight",
+             "Add capacity, or send more or larger batches.")),
+    row(kBatchResponse, 502, "http_protocol_error", Flag::kUPE, kFinal,
+        "The response to the batch cannot be split.",
+        hint("the response to the batch cannot be split", "route.batch.format, route.batch.results",
+             "Compare the format with what the application sends. The items may have taken effect.")),
+    row(kBatchRefused, 502, "http_protocol_error", Flag::kUPE, kFinal,
+        "The server refused a batch of several requests, and may have stored a part of it. This request may "
+        "have taken effect, and was not sent again.",
+        hint("the server refused a batch, and may have stored a part of it", "route.batch",
+             "Find the client that sends bad items. If a setting could spare the other clients, the 502's "
+             "body names it and its condition.")),
+    row(kKeyMissing, 400, "http_request_error", Flag::kDPE, kFinal, "This route requires an idempotency key.",
+        hint("the idempotency key is missing", "route.idempotency.require, route.idempotency.key",
+             "Make the clients send a key."),
+        "urn:outrider:idempotency:missing"),
+    row(kKeyMalformed, 400, "http_request_error", Flag::kDPE, kFinal, "The idempotency key is malformed.",
+        hint("the idempotency key is malformed", "route.idempotency.syntax, route.idempotency.key",
+             "Compare the route's key with what the clients send."),
+        "urn:outrider:idempotency:malformed"),
+    row(kKeyReused, 422, "http_request_error", Flag::kIM, kFinal,
+        "The idempotency key was used with another request (method, target, content type, body or "
+        "partition). That request may have taken effect: look it up before you use a new key.",
+        excused("the idempotency key was used with another request"), "urn:outrider:idempotency:reused"),
+    row(kKeyOtherCredentials, 409, "http_request_error", Flag::kIC, kFinal,
+        "This request was already sent with this idempotency key, but with other credentials, by another "
+        "caller or to another host. The first copy may have taken effect; this one was not executed. Look "
+        "the operation up; do not use a new key.",
+        excused("the idempotency key was used with other credentials", "route.idempotency.scope"),
+        "urn:outrider:idempotency:other-credentials", grpc::Code::kFailedPrecondition),
+    row(kKeyInFlight, 409, "http_request_error", Flag::kIC, kRetry,
+        "The first request with this idempotency key is in flight. Retry with the same key.",
+        excused("the first request with the key was in flight", "route.idempotency.in_flight"),
+        "urn:outrider:idempotency:in-flight"),
+    row(kKeyWaitedTooLong, 409, "http_request_error", Flag::kIC, kRetry,
+        "The first request with this idempotency key is still in flight, and the wait for its response has "
+        "ended. Retry with the same key.",
+        excused("the first request with the key took too long", "route.idempotency.wait_timeout"),
+        "urn:outrider:idempotency:in-flight"),
+    // Some senders take a 409 as final and drop the event. All of them retry a 503.
+    row(kKeyDeliveryOpen, 503, "destination_unavailable", Flag::kIC, kRetry,
+        "An earlier delivery with this key is in flight, or was cut. Deliver the event again.",
+        excused("an earlier delivery with the key was still open", "route.idempotency.in_flight"),
+        "urn:outrider:idempotency:in-flight"),
+    row(kKeyDone, 409, "http_request_error", Flag::kIC, kFinal,
+        "The first request with this key completed; its response was not stored.",
+        excused("the key's response was not stored", "route.idempotency.max_response"),
+        "urn:outrider:idempotency:done", grpc::Code::kFailedPrecondition),
+    row(kKeyUnknownAborted, 409, "http_request_error", Flag::kIC, kFinal,
+        "Whether the first request with this idempotency key took effect is not known: the exchange with the "
+        "application broke off. Look the operation up; do not use a new key. The operator can record the "
+        "outcome with `outrider keys resolve`.",
+        hint("the key's outcome is unknown", "route.idempotency.on_unknown", kResolveKeys),
+        "urn:outrider:idempotency:unknown", grpc::Code::kFailedPrecondition),
+    row(kKeyUnknownLost, 409, "http_request_error", Flag::kIC, kFinal,
+        "Whether the first request with this idempotency key took effect is not known: its sidecar was lost "
+        "before the response, or the application did not mark its transaction. Look the operation up; do not "
+        "use a new key. The operator can record the outcome with `outrider keys resolve`.",
+        hint("the key's outcome is unknown", "route.idempotency.on_unknown", kResolveKeys),
+        "urn:outrider:idempotency:unknown", grpc::Code::kFailedPrecondition),
+    row(kKeyBodyTooLarge, 413, "http_request_error", Flag::kDPE, kFinal,
+        "The body is larger than a request with an idempotency key may have.",
+        hint("the body is too large for a key", "route.idempotency.max_request", kRaiseSize),
+        "urn:outrider:idempotency:too-large"),
+    row(kKeyBodiesHeld, 503, "connection_limit_reached", Flag::kOM, kRetry,
+        "Too many bytes of requests with idempotency keys are held already.",
+        hint("too many bytes of requests with keys were held", "route.idempotency.max_request",
+             "Give the sidecar more memory, or accept only smaller bodies."),
+        "urn:outrider:idempotency:busy"),
+    row(kKeyStoreFull, 503, "destination_unavailable", Flag::kIS, kRetry,
+        "The store of idempotency keys is full.",
+        hint("the store of keys is full", "store.NAME.max_memory, route.idempotency.window",
+             "Enlarge the store, or shorten the window."),
+        "urn:outrider:idempotency:store"),
+    row(kKeyStoreFailed, 503, "destination_unavailable", Flag::kIS, kRetry,
+        "The store of idempotency keys is not available. Retry with the same key.",
+        hint("the store of keys failed", "route.idempotency.on_store_error", "Repair the store."),
+        "urn:outrider:idempotency:store"),
+};
+
+constexpr bool has_each_failure_in_order() {
+    for (std::size_t i = 0; i < std::size(kProblems); ++i) {
+        if (kProblems[i].failure != static_cast<Failure>(i)) return false;
     }
-    return {};
+    return std::size(kProblems) == kFailureCount;
+}
+static_assert(has_each_failure_in_order());
+}  // namespace table
+}  // namespace
+
+const Problem& problem_for(Failure failure) {
+    return table::kProblems[static_cast<std::size_t>(failure)];
 }
 
 Failure failure_for_bad_request(int status) {
@@ -279,7 +299,7 @@ bool proxy_asks_for_retry(const http::ResponseHead& head) {
 }
 
 bool says_not_executed(Failure failure) {
-    const Problem problem = problem_for(failure);
+    const Problem& problem = problem_for(failure);
     // UF marks the failures to connect.
     return problem.retry_after || problem.flags.has(Flag::kUF) || failure == Failure::kHeadTooLarge;
 }

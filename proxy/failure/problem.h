@@ -1,8 +1,10 @@
-// Maps every locally generated failure, in ONE place, to its status, Proxy-Status error (RFC 9209), log flag
-// and detail.
+// Maps every locally generated failure, in ONE place, to its status, Proxy-Status error (RFC 9209), log flag,
+// detail and hint.
 #pragma once
 
+#include <cstddef>
 #include <cstdint>
+#include <optional>
 #include <string>
 #include <string_view>
 
@@ -79,8 +81,9 @@ enum class Failure : std::uint8_t {
     kKeyBodyTooLarge,
     kKeyBodiesHeld,  // too many bytes are held
     kKeyStoreFull,
-    kKeyStoreFailed,
+    kKeyStoreFailed,  // stays the last one
 };
+inline constexpr std::size_t kFailureCount = static_cast<std::size_t>(Failure::kKeyStoreFailed) + 1;
 
 // Returns the failure for the status with which a parser has refused a request.
 Failure failure_for_bad_request(int status);
@@ -96,7 +99,19 @@ bool says_not_executed(Failure failure);
 // True for a response that the next proxy has written itself (RFC 9209), and that has Retry-After.
 bool proxy_asks_for_retry(const http::ResponseHead& head);
 
+// Says whose fault a failure is, and which settings help.
+struct Hint {
+    std::string_view cause;  // completes "503 by outrider: "
+    // Holds keys of the configuration, such as "route.rate_limit.rate", separated by ", ". It is empty only
+    // if no setting has a part in the error.
+    std::string_view settings{};
+    std::string_view advice{};  // for the operator
+    // True if the client caused the error, or if the error is a normal step that the client handles.
+    bool excused = false;
+};
+
 struct Problem {
+    Failure failure;
     int status = 500;
     std::string_view proxy_status;  // RFC 9209 section 2.3
     std::string_view detail;        // one sentence for people
@@ -104,9 +119,10 @@ struct Problem {
     bool retry_after = false;
     std::string_view type{};           // a URI; idempotency keys only
     std::optional<grpc::Code> code{};  // default: derived from the status
+    Hint hint;
 };
 
-Problem problem_for(Failure failure);
+const Problem& problem_for(Failure failure);
 
 // The body of a failure: application/problem+json (RFC 9457). Empty members are left out.
 struct ProblemDocument {
@@ -118,7 +134,7 @@ struct ProblemDocument {
     std::string_view key;     // as /idempotency/{store}/{key} takes it
     // Adds the member "error". Stripe's Node library takes any JSON body without it for a success.
     bool with_error = false;
-    std::string_view settings{};  // see cure.h
+    std::string_view settings{};  // see Hint
 };
 std::string problem_json(const ProblemDocument& document);
 

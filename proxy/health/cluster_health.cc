@@ -4,9 +4,9 @@
 #include <string_view>
 #include <unordered_map>
 #include <unordered_set>
+#include <utility>
 
 #include "base/log.h"
-#include "proxy/health/endpoint_address.h"
 
 namespace outrider::proxy {
 
@@ -127,6 +127,31 @@ void ClusterHealth::record_refused_check(EndpointHealth& endpoint) {
     on_changed_(name_);
 }
 
+std::uint32_t ClusterHealth::request_probe(const EndpointAddress& endpoint) {
+    std::unique_lock lock(mutex_);
+    const std::uint32_t ended = endpoint.health->probes_ended();
+    if (std::exchange(endpoint.health->probe_requested_, true)) return ended;
+    probe_requests_.push_back(endpoint);
+    lock.unlock();
+    on_changed_(name_);
+    return ended;
+}
+
+std::vector<EndpointAddress> ClusterHealth::take_probe_requests() {
+    const std::lock_guard lock(mutex_);
+    return std::exchange(probe_requests_, {});
+}
+
+void ClusterHealth::end_probe(EndpointHealth& endpoint, bool refused) {
+    {
+        const std::lock_guard lock(mutex_);
+        endpoint.probe_requested_ = false;
+        endpoint.probe_refused_ = refused;
+        ++endpoint.probes_ended_;
+    }
+    on_changed_(name_);
+}
+
 void ClusterHealth::avoid(const std::vector<std::string>& marked, Instant now) {
     // No other member can serve a leader's partitions, so avoiding the leader would only fail their requests.
     if (name_.ends_with(kLeaderSuffix)) return;
@@ -148,7 +173,11 @@ void ClusterHealth::avoid(const std::vector<std::string>& marked, Instant now) {
             const bool avoided = chosen.contains(id);
             if (avoided == member->avoided()) continue;
             log_info("cluster {}: {} is {}", name_, id, avoided ? "avoided" : "no longer avoided");
-            avoided ? member->set(EndpointHealth::kAvoided) : member->clear(EndpointHealth::kAvoided);
+            if (avoided) {
+                member->set(EndpointHealth::kAvoided);
+            } else {
+                member->clear(EndpointHealth::kAvoided);
+            }
             any = true;
         }
         if (!any) return;

@@ -26,6 +26,7 @@
 
 #include "base/time.h"
 #include "config/settings/settings.h"
+#include "proxy/health/endpoint_address.h"
 #include "proxy/health/outlier.h"
 
 namespace outrider::proxy {
@@ -46,6 +47,9 @@ class EndpointHealth {
     // stopped listening, and may keep it from exiting. So they must not be reused, even after the endpoint's
     // return.
     std::uint32_t generation() const { return generation_.load(std::memory_order_relaxed); }
+    // Counts the probes of ClusterHealth::request_probe() that have ended, and gives the last one's result.
+    std::uint32_t probes_ended() const { return probes_ended_.load(); }
+    bool probe_refused() const { return probe_refused_.load(); }
 
   private:
     friend class ClusterHealth;
@@ -64,7 +68,10 @@ class EndpointHealth {
     std::atomic<std::uint32_t> streak_{0};  // failures in a row
     std::atomic<std::uint32_t> generation_{0};
     std::atomic<bool> probation_{false};  // unejected, no response yet
+    std::atomic<std::uint32_t> probes_ended_{0};
+    std::atomic<bool> probe_refused_{false};
     // Under the cluster's lock.
+    bool probe_requested_ = false;
     std::string id_;
     policy::OutlierHandle outlier_{};
     std::string unhealthy_reason_;
@@ -100,6 +107,8 @@ class ClusterHealth {
     void record_start_failure(EndpointHealth& endpoint, std::string reason);
     // A check was refused, and the previous one was not.
     void record_refused_check(EndpointHealth& endpoint);
+    std::vector<EndpointAddress> take_probe_requests();
+    void end_probe(EndpointHealth& endpoint, bool refused);
     // Takes the endpoints that operators have marked, oldest first. Call it again when endpoints or their
     // health change.
     void avoid(const std::vector<std::string>& marked, Instant now);
@@ -139,6 +148,9 @@ class ClusterHealth {
     // A sidecar of another service has refused a request. Unlike other refusals, this one also counts in
     // panic.
     void on_misdirected(EndpointHealth& endpoint, std::string_view reason, Instant now, WallTime wall);
+    // Asks the health checker to probe an endpoint that has closed a new connection, unless it does so
+    // already. Returns probes_ended() as it is until that probe ends. on_changed announces the end.
+    std::uint32_t request_probe(const EndpointAddress& endpoint);
 
   private:
     void eject(EndpointHealth& endpoint, std::uint32_t streak, std::string_view reason, Instant now,
@@ -163,6 +175,7 @@ class ClusterHealth {
     // True if requests can wait until a new endpoint has passed a check.
     bool new_may_wait_ = false;
     std::vector<std::shared_ptr<EndpointHealth>> members_;
+    std::vector<EndpointAddress> probe_requests_;  // at most one for each endpoint
 };
 
 }  // namespace outrider::proxy

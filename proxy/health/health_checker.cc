@@ -1,11 +1,14 @@
 #include "proxy/health/health_checker.h"
 
 #include <algorithm>
+#include <optional>
 #include <utility>
 
 #include "base/log.h"
 #include "base/uv/acceptor.h"
+#include "filters/retry/attempt_result.h"
 #include "proxy/health/health_detector.h"
+#include "proxy/health/port_probe.h"
 
 namespace outrider::proxy {
 
@@ -79,14 +82,10 @@ class HealthChecker::Cluster final : private Timer {
     Cluster(HealthChecker& checker, const config::ClusterSettings& settings)
         : checker_(checker),
           name_(settings.name),
-          health_(std::make_shared<ClusterHealth>(
-              settings.name, [&loop = checker.loop_, alive = std::weak_ptr<bool>(checker.alive_),
-                              &checker](const std::string& name) {
-                  // Any thread may call this; the main loop outlives the workers.
-                  loop.post([alive, &checker, name] {
-                      if (alive.lock()) checker.changed(name);
-                  });
-              })) {
+          health_(std::make_shared<ClusterHealth>(settings.name, [&checker](const std::string& name) {
+              // Any thread may call this; the checker outlives the workers.
+              checker.loop_.post([&checker, name] { checker.changed(name); });
+          })) {
         configure(settings);
     }
 
@@ -94,6 +93,7 @@ class HealthChecker::Cluster final : private Timer {
         checked_ = settings.health.has_value();
         settings_ = settings.health.value_or(tcp_check_settings());
         protocol = settings.protocol;
+        connect_timeout_ = settings.connect_timeout;
         signature =
             fmt::format("{} {} {} {} {} {} {} {} {} {} {} {}", name_, static_cast<int>(settings_.kind),
                         settings_.path, settings_.host, settings_.service, settings_.timeout.count(),
@@ -138,6 +138,8 @@ class HealthChecker::Cluster final : private Timer {
         if (!checked_) check_members();
         for (const auto& [id, check] : checks_)
             check->notice_refusal();
+        for (const EndpointAddress& endpoint : health_->take_probe_requests())
+            probe_closing(endpoint);
         arm();
     }
 
@@ -146,7 +148,31 @@ class HealthChecker::Cluster final : private Timer {
             check->on_prober_results(results);
     }
 
+    void probe_ports() {
+        if (checked_ || !members_) return;
+        bool all_refuse = true;
+        for (const EndpointAddress& endpoint : *members_) {
+            const std::optional<bool> result = is_listening(endpoint.address);
+            if (result == true) {
+                listens = true;
+                return;
+            }
+            all_refuse &= result.has_value();
+        }
+        if (all_refuse) listens = false;
+    }
+
+    // Each call begins a probe of one endpoint, in turn.
+    bool poll_restart() {
+        if (members_ && !members_->empty()) probe_restart((*members_)[restart_turn_++ % members_->size()]);
+        for (auto& [id, restart] : restarts_) {
+            if (restart.responded || restart.port.poll(checker_.loop_.now())) return true;
+        }
+        return false;
+    }
+
     void on_pause_changed() {
+        restarts_.clear();
         for (const auto& [id, check] : checks_)
             check->on_pause_changed();
     }
@@ -168,9 +194,48 @@ class HealthChecker::Cluster final : private Timer {
     // Names all settings that decide whether a check passes. A shared result counts only for the same check.
     std::string signature;
     config::Protocol protocol{};
+    std::optional<bool> listens;  // by the last conclusive probe_ports()
 
   private:
+    struct Restart {
+        http::Fetch check;
+        bool check_passed = false;
+        bool responded = false;
+        HalfCloseProbe port;
+    };
+
     void on_timeout(Instant) override { arm(); }
+
+    void probe_restart(const EndpointAddress& endpoint) {
+        Restart& restart = restarts_[endpoint.id];
+        if (restart.check.in_flight()) return;
+        if (settings_.kind == config::HealthKind::kTcp || restart.check_passed)
+            return restart.port.start(endpoint.address, checker_.loop_.now() + connect_timeout_);
+        // A check on another port says nothing about the endpoint's own port.
+        const bool decides = !checks_other_port(settings_, endpoint);
+        restart.check =
+            start_probe(checker_.loop_, settings_, endpoint, protocol,
+                        [&restart, decides](ProbeResult result, const std::string&, const std::string&) {
+                            restart.check_passed = result == ProbeResult::kPassed;
+                            restart.responded = restart.check_passed && decides;
+                        });
+    }
+
+    // A refusing endpoint is marked before the waiting requests learn the result.
+    void probe_closing(const EndpointAddress& endpoint) {
+        const auto done = [this, health = endpoint.health](const http::FetchResult& result) {
+            const char* const refusal = result.failure ? refusal_reason(*result.failure) : nullptr;
+            if (refusal != nullptr)
+                health_->on_refused(*health, refusal, checker_.loop_.now(), checker_.loop_.wall());
+            health_->end_probe(*health, refusal != nullptr);
+            closing_probes_.erase(health.get());
+        };
+        // The target has no TLS options, because a handshake would send bytes.
+        closing_probes_[endpoint.health.get()] = http::fetch(
+            checker_.loop_, {.server = endpoint.address},
+            {.connect_timeout = connect_timeout_, .connect_only = true, .stay_open = policy::kProbeTime},
+            {.on_done = done});
+    }
 
     // Checks all endpoints with [cluster.health], and otherwise only those that refused a connection.
     void check_members() {
@@ -192,7 +257,11 @@ class HealthChecker::Cluster final : private Timer {
     std::shared_ptr<ClusterHealth> health_;
     bool checked_ = false;  // the cluster has [cluster.health]
     config::HealthSettings settings_;
+    Duration connect_timeout_{};
     EndpointSet members_;
+    std::map<const EndpointHealth*, http::Fetch> closing_probes_;
+    std::map<std::string, Restart> restarts_;  // by endpoint id
+    std::size_t restart_turn_ = 0;
     std::unordered_map<std::string, std::unique_ptr<Check>> checks_;  // by endpoint id
 };
 
@@ -364,13 +433,11 @@ HealthChecker::HealthChecker(uv::Loop& loop, std::function<void(const std::strin
     : loop_(loop),
       on_changed_(std::move(on_changed)),
       on_applied_(std::move(on_applied)),
-      random_(uv::random_seed()),
-      alive_(std::make_shared<bool>(true)) {}
+      random_(uv::random_seed()) {}
 
 HealthChecker::~HealthChecker() = default;
 
 void HealthChecker::close() {
-    alive_.reset();
     clusters_.clear();
 }
 
@@ -410,12 +477,43 @@ void HealthChecker::probe(const std::string& cluster, const ProbeDone& done,
         out.push_back(start_probe(loop_, it->second->settings(), endpoint, it->second->protocol, done));
 }
 
-void HealthChecker::probe_ports(const std::string& cluster, const ProbeDone& done,
-                                std::vector<http::Fetch>& out) const {
+void HealthChecker::probe_ports(const std::string& cluster) {
     const auto it = clusters_.find(cluster);
-    if (it == clusters_.end() || !it->second->members()) return;
-    for (const EndpointAddress& endpoint : *it->second->members())
-        out.push_back(start_probe(loop_, tcp_check_settings(), endpoint, it->second->protocol, done));
+    if (it != clusters_.end() && !paused_.contains(cluster)) it->second->probe_ports();
+}
+
+policy::Readiness::Dependency HealthChecker::dependency(const config::ClusterSettings& settings,
+                                                        bool watched) const {
+    using State = policy::Readiness::Dependency::State;
+    const auto it = clusters_.find(settings.name);
+    if (it == clusters_.end()) return {"cluster " + settings.name, State::kUnwatched};
+    const Cluster& cluster = *it->second;
+    const std::vector<EndpointStatus> statuses = cluster.health()->statuses();
+    State state = State::kDown;
+    std::string why;
+    Duration hold = settings.limits.hold;
+    if (std::ranges::none_of(statuses, &EndpointStatus::usable)) {
+        if (!statuses.empty()) why = statuses.front().reason;
+    } else if (cluster.checked()) {
+        // With hold = "0s" an endpoint is usable before its first check.
+        if (cluster.count.passed != 0) state = State::kUp;
+    } else if (!cluster.listens.has_value()) {
+        if (!watched) state = State::kUnwatched;
+    } else if (*cluster.listens) {
+        state = State::kUp;
+    } else {
+        why = "connection refused";
+    }
+    // A single probe cannot tell for how long the application has been down.
+    if (!watched && !cluster.checked() && cluster.listens == false) hold = Duration(0);
+    if (state == State::kDown && paused_.contains(settings.name)) state = State::kPaused;
+    return {"cluster " + settings.name, state, hold,
+            "the application does not respond at " + config::to_string(settings.endpoints.front()) +
+                " (cluster " + settings.name + (why.empty() ? "" : ": " + why) + ")"};
+}
+
+bool HealthChecker::poll_restart(const std::string& cluster) {
+    return clusters_.at(cluster)->poll_restart();
 }
 
 std::set<std::string> HealthChecker::unhealthy(const std::string& cluster) const {
@@ -439,8 +537,9 @@ void HealthChecker::avoid(std::vector<std::string> marked) {
         cluster->health()->avoid(marked_, loop_.now());
 }
 
-bool HealthChecker::settled() const {
-    return std::all_of(clusters_.begin(), clusters_.end(), [](const auto& c) { return c.second->settled(); });
+bool HealthChecker::settled(const std::set<std::string>& clusters) const {
+    return std::ranges::all_of(
+        clusters_, [&](const auto& c) { return !clusters.contains(c.first) || c.second->settled(); });
 }
 
 void HealthChecker::set_paused(const std::string& cluster, bool paused) {

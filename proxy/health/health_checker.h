@@ -7,6 +7,12 @@
 // the cluster's own check, or else a TCP connection. So no request is spent on finding out. That
 // connection must stay open for policy::kProbeTime, because a port forwarder accepts without its application.
 //
+// From one request, such a forwarder looks like an application that failed on this request. So an endpoint
+// that has closed a new connection gets one probe connection, which sends nothing. An application has no
+// reason to close it. The endpoint stays usable meanwhile, so one failing request delays no other.
+//
+// Without [cluster.health], a probe's timeout takes no endpoint out: a busy application may accept late.
+//
 // probe.h says when a check passes. Each check opens its own connection, so it also tests whether the
 // endpoint accepts. A check of another `port` cannot test that, so after a refusal a TCP connection to the
 // endpoint's own port precedes it.
@@ -29,6 +35,7 @@
 #include "proxy/health/cluster_health.h"
 #include "proxy/health/endpoint_address.h"
 #include "proxy/health/probe.h"
+#include "proxy/health/readiness.h"
 
 namespace outrider::proxy {
 
@@ -55,16 +62,21 @@ class HealthChecker {
     // Sends the cluster's check to each endpoint now, and adds the checks to `out`. Their results do not
     // affect health. Does nothing without [cluster.health].
     void probe(const std::string& cluster, const ProbeDone& done, std::vector<http::Fetch>& out) const;
-    // Does the same with a TCP connection, whether the cluster has [cluster.health] or not.
-    void probe_ports(const std::string& cluster, const ProbeDone& done, std::vector<http::Fetch>& out) const;
+    // Finds out whether a local cluster without [cluster.health] listens, unless it is paused. The result
+    // counts only for dependency().
+    void probe_ports(const std::string& cluster);
+    // Describes a cluster of the application for readiness. `watched` says that probe_ports() runs regularly.
+    policy::Readiness::Dependency dependency(const config::ClusterSettings& cluster, bool watched) const;
+    // Returns true when an endpoint of a paused cluster responds. Call it every few milliseconds after the
+    // restart. An http or grpc check of the endpoint's own port decides, or else a HalfCloseProbe.
+    bool poll_restart(const std::string& cluster);
     // Lists the endpoints that refused a connection or failed their checks.
     std::set<std::string> unhealthy(const std::string& cluster) const;
-    // True when every endpoint of the clusters with [cluster.health] has been checked once.
-    bool settled() const;
+    // True when every endpoint of these clusters has been checked once, if it has [cluster.health].
+    bool settled(const std::set<std::string>& clusters) const;
     // A paused cluster is not checked, so its endpoints keep their health. Afterwards they are checked at
     // once.
     void set_paused(const std::string& cluster, bool paused);
-    bool paused(const std::string& cluster) const { return paused_.contains(cluster); }
     // Takes all clusters whose program does not run (standby = "cold"). They are neither usable nor checked.
     // A cluster that leaves the set is probed in quick succession, and its first success decides.
     void set_cold(std::set<std::string> clusters);
@@ -83,7 +95,7 @@ class HealthChecker {
     // Takes all endpoints that operators have marked, oldest first.
     void avoid(std::vector<std::string> marked);
 
-    // Cancels all checks in flight. The loop must run one more turn afterwards.
+    // Cancels all checks in flight. The loop must run one more turn, and stop before the checker's end.
     void close();
 
   private:
@@ -100,7 +112,6 @@ class HealthChecker {
     std::set<std::string> cold_;
     Random random_;
     std::unordered_map<std::string, std::unique_ptr<Cluster>> clusters_;
-    std::shared_ptr<bool> alive_;
 };
 
 }  // namespace outrider::proxy

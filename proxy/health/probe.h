@@ -1,7 +1,7 @@
 // Sends one health check to one endpoint, and judges the response. It runs on the main thread.
 //
 // A probe must pass within `timeout`, which includes connecting. Kind tcp needs an established connection.
-// An unhealthy endpoint must also keep that connection open (probe_connections.h).
+// An unhealthy endpoint must also keep that connection open (health_checker.h).
 // Kind http needs a status of expect_status, and a body that ends within 64 KiB and contains expect_body.
 // Kind grpc needs the status SERVING.
 //

@@ -107,23 +107,17 @@ void LeaderPoll::close() {
 }
 
 void LeaderPoll::configure(
-    const config::Settings& settings,
+    const Snapshot& snapshot,
     const std::function<std::shared_ptr<LeaderState>(const std::string&)>& leader_state) {
+    const config::Settings& settings = snapshot.settings;
     for (const config::LeadershipSettings& group : settings.leadership) {
-        std::shared_ptr<LeaderState> state = leader_state(group.name);
-        std::set<std::string> clusters;
-        tls::Mode listener = tls::Mode::kOff;
-        for (const config::RouteSettings& route : settings.routes) {
-            if (route.leader_guard != group.name) continue;
-            listener = config::listener_tls(settings, route);
-            for (const config::WeightedCluster& choice : route.clusters)
-                clusters.insert(choice.name);
-        }
-        if (clusters.empty()) continue;  // it guards no route
+        const auto route =
+            std::ranges::find(settings.routes, group.name, &config::RouteSettings::leader_guard);
+        if (route == settings.routes.end()) continue;
         std::unique_ptr<Group>& known = groups_[leader_cluster(group.name)];
-        if (!known) known = std::make_unique<Group>(*this, std::move(state));
-        known->use_tls(listener, config::member_tls(settings));
-        known->configure(group, std::move(clusters));
+        if (!known) known = std::make_unique<Group>(*this, leader_state(group.name));
+        known->use_tls(config::listener_tls(settings, *route), config::member_tls(settings));
+        known->configure(group, snapshot.guarded_clusters(group.name));
     }
 }
 

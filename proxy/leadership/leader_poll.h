@@ -27,7 +27,7 @@ class LeaderPoll {
     ~LeaderPoll();
 
     // `leader_state` returns a group's LeaderState, or null.
-    void configure(const config::Settings& settings,
+    void configure(const Snapshot& snapshot,
                    const std::function<std::shared_ptr<LeaderState>(const std::string& group)>& leader_state);
     // Takes the Outrider-Applied field of a health check's response.
     void on_applied(const std::string& cluster, const std::string& applied);

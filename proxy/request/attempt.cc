@@ -238,7 +238,7 @@ void Attempt::on_failed(const http::ClientFailure& failure) {
         cluster_->record_failure(*endpoint_, error.text, wall);
     }
     // Even if this request cannot be resent, the probe's result makes later requests wait.
-    if (failure.closed_new_connection) cluster_->probes().start(endpoint_);
+    if (failure.closed_new_connection) cluster_->request_probe(*endpoint_);
     const bool refused = failure.unprocessed && failure.error == http::ClientError::kReset;
     end(refused ? AttemptOutcome::kRefused : error.outcome, !local && !refused);
     call_.attempt_failed(*this, failure);

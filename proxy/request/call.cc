@@ -437,7 +437,7 @@ void Call::resend_or_fail(Attempt& attempt, const http::ClientFailure& failure,
         phase_ = Phase::kProbing;
         probed_ = &attempt;
         probed_failure_ = failure;
-        return cluster_->probes().await(attempt.endpoint(), *this);
+        return cluster_->await_probe(*attempt.endpoint(), *this);
     }
     if (step.action == policy::Step::Action::kResend) {
         if (failure.is_connect_error() || result.probe == policy::Probe::kRefusing) {

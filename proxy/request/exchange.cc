@@ -11,7 +11,6 @@
 #include "base/log.h"
 #include "base/log_throttle.h"
 #include "filters/limits/deadline.h"
-#include "proxy/failure/hint.h"
 #include "proxy/request/members.h"
 #include "proxy/request/worker_context.h"
 #include "proxy/snapshot/routing.h"
@@ -265,7 +264,7 @@ void Exchange::on_failed(const Failed& failed) {
 }
 
 void Exchange::fail(const Failed& failed) {
-    const Problem problem = problem_for(failed.failure);
+    const Problem& problem = problem_for(failed.failure);
     context().flags |= problem.flags;
     if (detached()) return discard_response();
     // An error in the rest of an upload does not change a response that the client already has.
@@ -279,7 +278,7 @@ void Exchange::fail(const Failed& failed) {
 void Exchange::respond_with_problem(const Problem& problem, const Failed& failed) {
     const int status = failed.status != 0 ? failed.status : problem.status;
     const std::string_view detail = failed.detail.empty() ? problem.detail : std::string_view(failed.detail);
-    const std::string_view settings = cure_for(failed.failure).settings;
+    const std::string_view settings = problem_for(failed.failure).hint.settings;
     // 421 is for the sidecar that forwarded the request, not for its client.
     if (context().grpc && status != 421) {
         std::string message(detail);

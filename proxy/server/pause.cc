@@ -22,10 +22,8 @@ namespace {
 constexpr Duration kPauseTick = std::chrono::milliseconds(20);
 constexpr std::size_t kRecentPausesMax = 16;
 
-const config::ClusterSettings* configured_cluster(const Snapshot& snapshot, const std::string& name) {
-    const std::vector<config::ClusterSettings>& all = snapshot.settings.clusters;
-    const auto found = std::ranges::find(all, name, &config::ClusterSettings::name);
-    return found != all.end() ? &*found : nullptr;
+bool is_configured(const Snapshot& snapshot, const std::string& cluster) {
+    return std::ranges::count(snapshot.settings.clusters, cluster, &config::ClusterSettings::name) != 0;
 }
 }  // namespace
 
@@ -41,14 +39,10 @@ Pauses::Pauses(uv::Loop& loop, const std::vector<std::unique_ptr<Worker>>& worke
 // could neither finish its requests nor start.
 Result<std::vector<std::string>> Pauses::choose_clusters(std::vector<std::string> names) const {
     for (const std::string& name : names) {
-        if (configured_cluster(snapshot_(), name) == nullptr) return Error{"no cluster is named " + name};
+        if (!is_configured(snapshot_(), name)) return Error{"no cluster is named " + name};
     }
     if (!names.empty()) return names;
-    std::set<std::string> routed;
-    for (const config::RouteSettings& route : snapshot_().settings.routes) {
-        for (const config::WeightedCluster& cluster : route.clusters)
-            routed.insert(cluster.name);
-    }
+    const std::set<std::string>& routed = snapshot_().reachable_names;
     const auto endpoints = discovery_.endpoints();
     for (const std::string& name : routed) {
         const std::vector<EndpointAddress>& all = *endpoints.at(name);
@@ -162,28 +156,18 @@ void Pauses::ask_workers() {
 
 void Pauses::resume_responding_clusters() {
     std::vector<std::string>& clusters = recent_.back().clusters;
-    for (const std::string& cluster : std::exchange(clusters, {}))
-        responds(cluster) ? resume(cluster, false) : clusters.push_back(cluster);
+    for (const std::string& cluster : std::exchange(clusters, {})) {
+        // The command may have reloaded the sidecar, and removed the cluster.
+        if (!is_configured(snapshot_(), cluster) || health_.poll_restart(cluster)) {
+            resume(cluster, false);
+        } else {
+            clusters.push_back(cluster);
+        }
+    }
     if (clusters.empty()) step(PauseEvent::kResponded);
 }
 
-// Each tick probes one endpoint, in turn. The command may have reloaded the sidecar, so the endpoints and the
-// settings are the newest ones.
-bool Pauses::responds(const std::string& cluster) {
-    const config::ClusterSettings* const settings = configured_cluster(snapshot_(), cluster);
-    if (settings == nullptr) return true;
-    Probes& probes = probes_[cluster];
-    if (std::ranges::any_of(probes.by_endpoint, [](const auto& entry) { return entry.second.responded(); }))
-        return true;
-    if (const EndpointSet endpoints = discovery_.endpoints().at(cluster); !endpoints->empty()) {
-        const EndpointAddress& next = (*endpoints)[probes.started++ % endpoints->size()];
-        probes.by_endpoint[next.id].try_once(loop_, *settings, next);
-    }
-    return false;
-}
-
 void Pauses::resume(const std::string& cluster, bool refuse_held) {
-    probes_.erase(cluster);
     health_.set_paused(cluster, false);
     for (const auto& worker : workers_)
         worker->resume(cluster, refuse_held);

@@ -10,7 +10,6 @@
 #include <cstdint>
 #include <deque>
 #include <functional>
-#include <map>
 #include <memory>
 #include <string>
 #include <vector>
@@ -18,7 +17,6 @@
 #include "base/result.h"
 #include "base/timer_wheel.h"
 #include "base/uv/loop.h"
-#include "proxy/health/return_probe.h"
 #include "proxy/request/pause_policy.h"
 
 namespace outrider::proxy {
@@ -26,6 +24,7 @@ namespace outrider::proxy {
 class Discovery;
 class HealthChecker;
 class Worker;
+struct Snapshot;
 
 class Pauses final : private Timer {
   public:
@@ -55,17 +54,11 @@ class Pauses final : private Timer {
     void close();
 
   private:
-    struct Probes {
-        std::map<std::string, ReturnProbe> by_endpoint;
-        std::size_t started = 0;
-    };
-
     void on_timeout(Instant now) override;
     void step(policy::PauseEvent event);
     void log_state() const;
     void ask_workers();
     void resume_responding_clusters();
-    bool responds(const std::string& cluster);
     void resume(const std::string& cluster, bool refuse_held);
 
     uv::Loop& loop_;
@@ -75,9 +68,8 @@ class Pauses final : private Timer {
     const std::function<const Snapshot&()> snapshot_;
     // Holds the newest pause last. A client may ask for its result after the next pause has begun.
     std::deque<Pause> recent_;
-    std::size_t workers_asked_ = 0;         // their counts are outstanding
-    std::size_t in_flight_ = 0;             // sum of those counts
-    std::map<std::string, Probes> probes_;  // by cluster
+    std::size_t workers_asked_ = 0;  // their counts are outstanding
+    std::size_t in_flight_ = 0;      // sum of those counts
 };
 
 }  // namespace outrider::proxy

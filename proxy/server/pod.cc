@@ -17,11 +17,6 @@ bool is_inside_pod(const config::HostPort& endpoint) {
            endpoint.host == "0.0.0.0" || endpoint.host == "::";
 }
 
-bool leads_to(const config::RouteSettings& route, const config::ClusterSettings& cluster) {
-    return std::ranges::any_of(route.clusters,
-                               [&](const auto& one) { return one.name == cluster.name && one.weight != 0; });
-}
-
 std::string port_problem(const Pod& pod, const config::Settings& settings) {
     if (pod.port == 0) return {};
     const config::ListenerSettings* first = nullptr;
@@ -76,31 +71,20 @@ Result<Pod> read_pod(const config::EnvLookup& env) {
     return pod;
 }
 
-bool is_application(const config::Settings& settings, const config::ClusterSettings& cluster) {
-    if (cluster.discover || cluster.endpoints.empty() ||
-        !std::ranges::all_of(cluster.endpoints, is_inside_pod))
-        return false;
-    bool on_the_side = false;
-    for (const config::RouteSettings& route : settings.routes) {
-        if (leads_to(route, cluster)) return true;
-        on_the_side |= route.mirror && route.mirror->cluster == cluster.name;
-        on_the_side |= std::ranges::count(route.clusters, cluster.name, &config::WeightedCluster::name) != 0;
-    }
-    return !on_the_side;
+bool is_local(const config::ClusterSettings& cluster) {
+    return !cluster.discover && !cluster.endpoints.empty() &&
+           std::ranges::all_of(cluster.endpoints, is_inside_pod);
 }
 
 bool is_inbound(const config::ListenerSettings& listener) {
     return !config::is_unix_socket(listener.listen.host) && !config::is_loopback(listener.listen.host);
 }
 
-bool has_outgoing_route(const config::Settings& settings, const config::ListenerSettings& listener) {
-    for (const config::RouteSettings& route : settings.routes) {
-        if (route.listener != listener.name) continue;
-        for (const config::ClusterSettings& cluster : settings.clusters) {
-            if (leads_to(route, cluster) && !is_application(settings, cluster)) return true;
-        }
-    }
-    return false;
+bool has_outgoing_route(const std::vector<config::ReachableCluster>& reachable,
+                        const config::ListenerSettings& listener) {
+    return std::ranges::any_of(reachable, [&](const config::ReachableCluster& one) {
+        return one.route->listener == listener.name && !is_local(*one.cluster);
+    });
 }
 
 std::string pod_problem(const Pod& pod, const config::Settings& settings) {

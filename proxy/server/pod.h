@@ -10,6 +10,7 @@
 
 #include "base/result.h"
 #include "config/load.h"
+#include "config/rules/reachable_clusters.h"
 #include "config/settings/settings.h"
 
 namespace outrider::proxy {
@@ -27,14 +28,15 @@ Result<Pod> read_pod(const config::EnvLookup& env);
 // Returns the admin socket that OUTRIDER_SOCKET names, with or without "unix:". Empty counts as unset.
 Result<std::optional<config::HostPort>> admin_socket(const config::EnvLookup& env);
 
-// True if all endpoints are on loopback or Unix sockets. A cluster that routes name only as a mirror, or with
-// weight 0, serves no client. So it is no part of the application.
-bool is_application(const config::Settings& settings, const config::ClusterSettings& cluster);
+// True if all endpoints are on loopback or Unix sockets. The application is each such cluster that a route
+// can reach.
+bool is_local(const config::ClusterSettings& cluster);
 
 // True if clients outside the pod can reach the listener.
 bool is_inbound(const config::ListenerSettings& listener);
 // True if a route of the listener leads elsewhere than to the application, which may then be its client.
-bool has_outgoing_route(const config::Settings& settings, const config::ListenerSettings& listener);
+bool has_outgoing_route(const std::vector<config::ReachableCluster>& reachable,
+                        const config::ListenerSettings& listener);
 
 // Explains what the pod expects and the file lacks: the port of its Services, its guard or its shared store.
 // Empty if nothing is missing. A file without inbound listeners needs no port and no guarded route.

@@ -11,10 +11,9 @@
 #include "base/process_limits.h"
 #include "config/resources.h"
 #include "config/text/source.h"
-#include "proxy/admin/admin.h"
 #include "proxy/gossip/gossip.h"
+#include "proxy/leadership/leader_health.h"
 #include "proxy/rollout/rollouts.h"
-#include "proxy/server/application_watch.h"
 #include "proxy/snapshot/leader_cluster.h"
 
 namespace outrider::proxy {
@@ -44,6 +43,19 @@ client::ClientOptions quorum_options(const config::Settings& settings,
     return out;
 }
 
+// Returns the clusters on which readiness depends.
+std::vector<const config::ClusterSettings*> application_of(const Snapshot& snapshot) {
+    const config::Settings& settings = snapshot.settings;
+    std::vector<const config::ClusterSettings*> out;
+    // A cold standby runs no program, so its wrapper stands for the whole application.
+    if (std::ranges::count(settings.leadership, config::Standby::kCold, &config::LeadershipSettings::standby))
+        return out;
+    for (const config::ClusterSettings& cluster : settings.clusters) {
+        if (snapshot.reachable_names.contains(cluster.name) && is_local(cluster)) out.push_back(&cluster);
+    }
+    return out;
+}
+
 }  // namespace
 
 Server::Server(std::string config_path, std::optional<std::string> text)
@@ -58,7 +70,7 @@ Server::~Server() = default;
 
 // ---- start ------------------------------------------------------------------------------------------------
 
-std::vector<std::string> Server::start() {
+std::vector<std::string> Server::start(const std::function<std::unique_ptr<AdminInterface>()>& make_admin) {
     std::signal(SIGPIPE, SIG_IGN);
     config::LoadResult loaded = load_own_file(own_text_);
     std::vector<std::string> problems;
@@ -95,6 +107,7 @@ std::vector<std::string> Server::start() {
     if (auto ok = open_leadership(settings); !ok) return {ok.error()};
     if (auto ok = open_rollouts(settings); !ok) return {ok.error()};
     if (auto ok = open_gossip(settings); !ok) return {ok.error()};
+    admin_ = make_admin();
     if (auto ok = open_admin(settings.admin); !ok) return {ok.error()};
     register_metrics();
     trim_memory();
@@ -137,12 +150,12 @@ void Server::make_upstream_parts() {
                 worker->health_changed(cluster);
             discovery_->health_changed(cluster);
             check_leaders_health();
-            if (application_->watches(cluster)) observe_readiness();
+            if (std::ranges::count(application_, cluster, &config::ClusterSettings::name) != 0)
+                observe_readiness();
         },
         [this](const std::string& cluster, const std::string& applied) {
             leader_poll_.on_applied(cluster, applied);
         });
-    application_ = std::make_unique<ApplicationWatch>(loop_, *health_, [this] { observe_readiness(); });
     discovery_ = std::make_unique<Discovery>(loop_, *health_, certificates_.identity(),
                                              [this](const std::string& cluster, const EndpointSet& set) {
                                                  leader_poll_.on_endpoints(cluster, set);
@@ -194,7 +207,6 @@ void Server::warn_of_unused_sockets() const {
 
 // Without a file the user did not choose the admin port, so a second sidecar on this machine takes another.
 Result<void> Server::open_admin(const config::AdminSettings& settings) {
-    admin_ = std::make_unique<Admin>(*this);
     Result<void> first = admin_->listen(settings);
     if (first || !fixed_text_ || settings != config::AdminSettings{}) return first;
     if (auto ok = admin_->listen({{settings.listen.host, 0}, std::nullopt}); !ok) return ok;
@@ -263,7 +275,7 @@ std::shared_ptr<const Snapshot> Server::make_snapshot(config::LoadResult& loaded
 
 void Server::activate(std::shared_ptr<const Snapshot> snapshot) {
     snapshot_ = std::move(snapshot);
-    application_->configure(*snapshot_);
+    application_ = application_of(*snapshot_);
     if (const std::string problem = pod_problem(pod_, snapshot_->settings); !problem.empty())
         log_error("{}", problem);
     for (const std::string& warning : store_warnings(pod_, snapshot_->settings))
@@ -277,7 +289,7 @@ void Server::activate(std::shared_ptr<const Snapshot> snapshot) {
     certificates_.follow(snapshot_->settings.tls);
     traces_->configure(snapshot_->settings);
     leadership_->configure(snapshot_->settings);
-    leader_poll_.configure(snapshot_->settings, [this](const std::string& group) {
+    leader_poll_.configure(*snapshot_, [this](const std::string& group) {
         const auto leader_states = leadership_->leader_states(group);
         return leader_states.empty() ? nullptr : leader_states.front();
     });
@@ -304,19 +316,6 @@ Result<void> Server::open_gossip(const config::Settings& settings) {
 
 // ---- leadership -------------------------------------------------------------------------------------------
 
-namespace {
-bool is_cold(const config::Settings& settings, const std::string& group) {
-    return std::ranges::any_of(settings.leadership, [&](const config::LeadershipSettings& one) {
-        return one.name == group && one.standby == config::Standby::kCold;
-    });
-}
-
-bool awaits_first_check(const std::vector<EndpointStatus>& endpoints) {
-    return std::ranges::all_of(endpoints,
-                               [](const auto& one) { return std::string_view(one.state) == "new"; });
-}
-}  // namespace
-
 Result<void> Server::open_leadership(const config::Settings& settings) {
     leadership_ = std::make_unique<Leadership>(
         loop_, Leadership::Hooks{
@@ -327,9 +326,11 @@ Result<void> Server::open_leadership(const config::Settings& settings) {
                        for (auto& worker : workers_)
                            worker->abort_guarded(group, which);
                    },
-
                    [this] { mark_cold_clusters(); }, std::bind_front(&LeaderPoll::probe, &leader_poll_),
-                   std::bind_front(&Server::probe_application, this)});
+                   [this](const std::string& group, const ProbeDone& done) {
+                       if (!snapshot_) return std::vector<http::Fetch>();
+                       return probe_application(*snapshot_, *health_, group, done);
+                   }});
     std::map<std::string, config::HostPort> listeners;
     for (const config::RouteSettings& route : settings.routes) {
         if (route.leader_guard.empty()) continue;
@@ -343,77 +344,19 @@ Result<void> Server::open_leadership(const config::Settings& settings) {
     return leadership_->start(settings, listeners, quorum_.get());
 }
 
-std::vector<http::Fetch> Server::probe_application(const std::string& group, const ProbeDone& done) const {
-    std::vector<http::Fetch> out;
-    if (!snapshot_) return out;
-    std::set<std::string> clusters;
-    for (const config::RouteSettings& route : snapshot_->settings.routes) {
-        for (const config::WeightedCluster& choice : route.clusters) {
-            if (route.leader_guard == group && clusters.insert(choice.name).second)
-                health_->probe(choice.name, done, out);
-        }
-    }
-    return out;
-}
-
-// An application that is not healthy must not lead.
 void Server::check_leaders_health() {
-    if (!snapshot_ || snapshot_->settings.leadership.empty()) return;
-    std::map<std::string, bool> healthy;
-    std::map<std::string, bool> programs;  // of cold groups with routes
-    std::map<std::string, std::string> start_failures;
-    std::set<std::string> unchecked;
-    for (const config::LeadershipSettings& group : snapshot_->settings.leadership)
-        healthy[group.name] = true;
-    for (const ListenerEntry& listener : snapshot_->listeners) {
-        for (const RouteEntry& route : listener.routes) {
-            const std::string& group = route.settings->leader_guard;
-            if (group.empty()) continue;
-            // A member without a version serves no request.
-            healthy[group] &= !suspended_ && (!rollouts_ || rollouts_->participant().started());
-            // No follower could reach a leader without a valid certificate.
-            const tls::Mode mode = listener.settings->tls;
-            healthy[group] &=
-                mode == tls::Mode::kOff || mode == tls::Mode::kOptional || certificates_.valid();
-            // A cold member may lead without a running application.
-            bool& all = (is_cold(snapshot_->settings, group) ? programs : healthy)
-                            .try_emplace(group, true)
-                            .first->second;
-            for (const std::uint32_t cluster : route.clusters) {
-                const auto statuses = snapshot_->clusters[cluster].health->statuses();
-                all &= std::any_of(statuses.begin(), statuses.end(), [](const auto& v) { return v.usable; });
-                if (awaits_first_check(statuses)) unchecked.insert(group);
-                for (const EndpointStatus& status : statuses) {
-                    if (!status.start_failure.empty()) start_failures[group] = status.start_failure;
-                }
-            }
-        }
-    }
-    for (const auto& [group, is_healthy] : healthy)
-        leadership_->set_healthy(group, is_healthy);
-    for (const auto& [group, is_healthy] : programs) {
-        // A cluster or an endpoint that a reload has just added must not stop a running program.
-        if (!unchecked.contains(group))
-            leadership_->set_program_healthy(group, is_healthy, start_failures[group]);
-    }
+    if (!snapshot_) return;
+    report_leader_health(*leadership_, *snapshot_, *health_,
+                         {.has_version = !suspended_ && (!rollouts_ || rollouts_->participant().started()),
+                          .has_certificate = certificates_.valid()});
 }
 
-// While a cold member runs no program, whatever responds at its endpoints is another process.
 void Server::mark_cold_clusters() {
     if (!snapshot_) return;
-    std::set<std::string> cold;
-    const auto mark = [&](const config::Settings& settings) {
-        for (const config::RouteSettings& route : settings.routes) {
-            if (!is_cold(settings, route.leader_guard) || leadership_->wants_checks(route.leader_guard))
-                continue;
-            for (const config::WeightedCluster& cluster : route.clusters)
-                cold.insert(cluster.name);
-        }
-    };
-    mark(snapshot_->settings);
+    std::set<std::string> cold = cold_clusters(*leadership_, snapshot_->settings);
     // A cluster that a reload has removed stays configured while an old snapshot is in use.
     for (const auto& old : old_snapshots_) {
-        if (const auto snapshot = old.lock()) mark(snapshot->settings);
+        if (const auto snapshot = old.lock()) cold.merge(cold_clusters(*leadership_, snapshot->settings));
     }
     health_->set_cold(std::move(cold));
 }
@@ -442,6 +385,7 @@ int Server::run() {
         worker->join();
     if (access_log_) access_log_->stop();
     workers_.clear();
+    application_.clear();
     snapshot_.reset();
     leadership_.reset();
     stores_.reset();  // flushes pending writes
@@ -462,8 +406,8 @@ void Server::on_signal(int signum) {
             break;
         case SIGTERM:
             // The first SIGTERM drains, even if /drain has begun already (a preStop hook).
-            sigterm_seen_ ? shutdown_now() : begin_drain();
-            sigterm_seen_ = true;
+            if (std::exchange(sigterm_seen_, true)) return shutdown_now();
+            begin_drain();
             break;
         default:
             shutdown_now();
@@ -497,9 +441,14 @@ void Server::begin_drain(Drain::Scope scope) {
 void Server::close_inbound() {
     for (const config::ListenerSettings& listener : snapshot_->settings.listeners) {
         if (!is_inbound(listener)) continue;
-        const bool shared = has_outgoing_route(snapshot_->settings, listener);
-        for (auto& worker : workers_)
-            shared ? worker->drain_connections(listener.name) : worker->unlisten(listener.name);
+        const bool shared = has_outgoing_route(snapshot_->reachable, listener);
+        for (auto& worker : workers_) {
+            if (shared) {
+                worker->drain_connections(listener.name);
+            } else {
+                worker->unlisten(listener.name);
+            }
+        }
     }
 }
 
@@ -535,7 +484,6 @@ void Server::finish(Duration span_flush_timeout) {
     if (finishing_) return;
     finishing_ = true;
     pauses_->close();
-    application_->close();
     if (rollouts_) rollouts_->leave();
     auto left = std::make_shared<std::size_t>(workers_.size());
     auto total = std::make_shared<std::size_t>(0);

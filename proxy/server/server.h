@@ -3,6 +3,7 @@
 // start() -> run() until a signal or /shutdown ends it. Everything here happens on the main thread.
 #pragma once
 
+#include <functional>
 #include <memory>
 #include <optional>
 #include <string>
@@ -22,6 +23,7 @@
 #include "proxy/health/readiness.h"
 #include "proxy/leadership/leader_poll.h"
 #include "proxy/leadership/leadership.h"
+#include "proxy/server/admin_interface.h"
 #include "proxy/server/descriptor_budget.h"
 #include "proxy/server/drain.h"
 #include "proxy/server/listener_set.h"
@@ -39,8 +41,6 @@ struct Version;
 
 namespace outrider::proxy {
 
-class Admin;
-class ApplicationWatch;
 class Gossip;
 class Rollouts;
 
@@ -58,7 +58,8 @@ class Server {
     ~Server();
 
     // Reads the configuration, opens every socket and starts the workers. Returns the errors, one line each.
-    std::vector<std::string> start();
+    // `make_admin` runs once the server's parts exist.
+    std::vector<std::string> start(const std::function<std::unique_ptr<AdminInterface>()>& make_admin);
     // Serves until shutdown, and returns the process's exit code.
     int run();
 
@@ -69,10 +70,11 @@ class Server {
     void set_health_override(bool failing);
     // Empty when ready, else the reason why not.
     std::string not_ready_reason(policy::Readiness::Scope scope = policy::Readiness::Scope::kAll) const;
-    // Call this before showing not_ready_reason(). A running application notices nothing.
+    // Probes the ports of an application without a health check, which notices nothing. Call this before
+    // showing not_ready_reason().
     void look_for_application();
-    // Calls `then` once not_ready_reason() covers an application without a health check, perhaps at once.
-    void watch_application(std::function<void()> then = {});
+    // Makes the server look for the application regularly, and log each change of readiness.
+    void watch_application();
     // Reads the file, and says how it differs from the configuration in use. Empty if it does not.
     std::string file_difference() const;
     // Lists the settings that a reload has changed, and that take effect only at the next start.
@@ -136,7 +138,6 @@ class Server {
     std::shared_ptr<const Snapshot> make_snapshot(config::LoadResult& loaded);
     void activate(std::shared_ptr<const Snapshot> snapshot);
     Result<void> open_leadership(const config::Settings& settings);
-    std::vector<http::Fetch> probe_application(const std::string& group, const ProbeDone& done) const;
     Result<void> open_gossip(const config::Settings& settings);
     Result<void> open_admin(const config::AdminSettings& settings);
     void begin_accepting();
@@ -147,6 +148,8 @@ class Server {
     std::string refusal_reason() const;
     std::string starting_reason() const;
     policy::Readiness::Facts readiness_facts() const;
+    std::vector<policy::Readiness::Dependency> application_state() const;
+    void poll_application();
     bool ready_for_callers();
     void observe_readiness();
     // Compares a text with the configuration in use, as far as the served version leaves it in force.
@@ -180,7 +183,6 @@ class Server {
     ListenerSet listeners_{loop_, workers_, inherited_, pod_};
     DescriptorBudget descriptors_;
     std::unique_ptr<HealthChecker> health_;
-    std::unique_ptr<ApplicationWatch> application_;
     std::unique_ptr<Stores> stores_;
     std::unique_ptr<client::Client> quorum_;  // null without [control]
     std::unique_ptr<Leadership> leadership_;
@@ -188,7 +190,7 @@ class Server {
     std::unique_ptr<Discovery> discovery_;
     std::unique_ptr<Pauses> pauses_;
     std::unique_ptr<Gossip> gossip_;
-    std::unique_ptr<Admin> admin_;
+    std::unique_ptr<AdminInterface> admin_;
     std::unique_ptr<Rollouts> rollouts_;
     std::unique_ptr<uv::Signals> signals_;
     std::optional<uv::RotationSignal> rotation_;
@@ -204,6 +206,8 @@ class Server {
     std::optional<Rejection> rejection_;
     bool sigterm_seen_ = false;
     mutable policy::Readiness readiness_;
+    std::vector<const config::ClusterSettings*> application_;  // in snapshot_
+    bool watches_application_ = false;
     std::string logged_reason_;
     // Remembers the last result of would_change_settings(), which parses the whole file.
     mutable struct {

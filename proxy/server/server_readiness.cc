@@ -1,12 +1,20 @@
 // Gathers the facts from which policy::Readiness decides whether the sidecar should receive traffic.
+#include <algorithm>
+#include <utility>
+
 #include "base/log.h"
 #include "proxy/rollout/rollouts.h"
-#include "proxy/server/application_watch.h"
 #include "proxy/server/server.h"
 
 namespace outrider::proxy {
 
 using policy::Readiness;
+
+namespace {
+constexpr Duration kWatchInterval = std::chrono::seconds(1);
+// A refused connection costs little, and a quick probe keeps a short restart short.
+constexpr Duration kWatchIntervalWhileDown = std::chrono::milliseconds(100);
+}  // namespace
 
 // The first keyed requests must not be refused only because the connections to their store are still being
 // made.
@@ -28,17 +36,18 @@ std::string Server::refusal_reason() const {
 }
 
 std::string Server::starting_reason() const {
-    if (!discovery_->settled())
+    if (!discovery_->settled(snapshot_->reachable_names))
         return "waiting for the first DNS responses, EndpointSlices, the registry or gossip";
     if (!stores_settled()) return "waiting for the stores of idempotency keys";
-    if (!health_->settled()) return "waiting for the first health checks";
+    if (!health_->settled(snapshot_->reachable_names)) return "waiting for the first health checks";
     return leadership_->waits_for();
 }
 
 Readiness::Facts Server::readiness_facts() const {
-    Readiness::Facts facts{.refusal = refusal_reason(), .dependencies = application_->dependencies()};
+    Readiness::Facts facts{.refusal = refusal_reason(), .dependencies = application_state()};
     if (!readiness_.started()) facts.starting = starting_reason();
-    std::ranges::move(discovery_->dependencies(), std::back_inserter(facts.dependencies));
+    std::ranges::move(discovery_->dependencies(snapshot_->reachable_names),
+                      std::back_inserter(facts.dependencies));
     for (const ReachWatch::Finding& finding : leadership_->reach_findings()) {
         if (finding.unready && facts.cut_off.empty()) facts.cut_off = finding.what + ". " + finding.action;
     }
@@ -69,25 +78,41 @@ std::string Server::not_ready_reason(Readiness::Scope scope) const {
     return readiness_.reason(scope);
 }
 
-void Server::watch_application(std::function<void()> then) {
-    application_->start(std::move(then));
+std::vector<Readiness::Dependency> Server::application_state() const {
+    std::vector<Readiness::Dependency> out;
+    for (const config::ClusterSettings* const cluster : application_)
+        out.push_back(health_->dependency(*cluster, watches_application_));
+    return out;
 }
 
 void Server::look_for_application() {
-    application_->look();
+    for (const config::ClusterSettings* const cluster : application_)
+        health_->probe_ports(cluster->name);
 }
 
-// Gossip and the registry ask often, so they need not wait for the first probe.
+void Server::watch_application() {
+    if (!std::exchange(watches_application_, true)) poll_application();
+}
+
+void Server::poll_application() {
+    if (finishing_) return;
+    look_for_application();
+    observe_readiness();
+    const bool down = std::ranges::count(application_state(), Readiness::Dependency::State::kDown,
+                                         &Readiness::Dependency::state) != 0;
+    loop_.after(down ? kWatchIntervalWhileDown : kWatchInterval, [this] { poll_application(); });
+}
+
 bool Server::ready_for_callers() {
     watch_application();
-    return application_->probed() && not_ready_reason().empty();
+    return not_ready_reason().empty();
 }
 
 void Server::observe_readiness() {
     if (!snapshot_ || finishing_) return;
     const std::string reason = not_ready_reason();
     // A drain has its own message.
-    if (!application_->probed() || draining() || reason == logged_reason_) return;
+    if (!watches_application_ || draining() || reason == logged_reason_) return;
     logged_reason_ = reason;
     log_info("{}", reason.empty() ? "ready" : "not ready: " + reason);
 }

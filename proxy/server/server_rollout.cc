@@ -4,11 +4,9 @@
 #include "config/guardrails.h"
 #include "config/overlay.h"
 #include "config/text/source.h"
-#include "proxy/admin/overview.h"
 #include "proxy/rollout/health.h"
 #include "proxy/rollout/rollouts.h"
 #include "proxy/rollout/route_layout.h"
-#include "proxy/server/application_watch.h"
 #include "proxy/server/server.h"
 
 namespace outrider::proxy {
@@ -95,9 +93,7 @@ Result<void> Server::open_rollouts(const config::Settings& settings) {
                                                ready_for_callers(), draining(),
                                                totals_of(*snapshot_->outcomes, layout)};
     };
-    hooks.health = [this] {
-        return health_of(application_->dependencies(), leadership_->view(), admin_->monitor().alerts());
-    };
+    hooks.health = [this] { return health_of(application_state(), leadership_->view(), admin_->alerts()); };
     rollouts_ = std::make_unique<Rollouts>(*quorum_, *discovery_, settings, std::move(hooks));
     return rollouts_->open(settings.node.state);
 }

@@ -392,6 +392,7 @@ void Worker::health_changed(const std::string& cluster) {
         const uv::Loop::Event event(loop_);
         it->second->close_stale_connections();
         it->second->supervise_streams();
+        it->second->release_probe_waiters();
         it->second->release_waiting();
     });
 }

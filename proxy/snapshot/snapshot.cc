@@ -473,6 +473,14 @@ const ListenerEntry* Snapshot::listener(const std::string& name) const {
     return nullptr;
 }
 
+std::set<std::string> Snapshot::guarded_clusters(const std::string& group) const {
+    std::set<std::string> out;
+    for (const auto& [route, cluster] : reachable) {
+        if (route->leader_guard == group) out.insert(cluster->name);
+    }
+    return out;
+}
+
 std::shared_ptr<const Snapshot> build_snapshot(config::Settings settings, std::uint64_t generation,
                                                const SnapshotParts& parts) {
     Registry& registry = parts.registry;
@@ -480,6 +488,9 @@ std::shared_ptr<const Snapshot> build_snapshot(config::Settings settings, std::u
     auto snapshot = std::make_shared<Snapshot>();
     snapshot->generation = generation;
     snapshot->settings = std::move(settings);
+    snapshot->reachable = config::reachable_clusters(snapshot->settings);
+    for (const config::ReachableCluster& one : snapshot->reachable)
+        snapshot->reachable_names.insert(one.cluster->name);
     snapshot->suspended = parts.suspended;
     snapshot->clusters = build_clusters(snapshot->settings.clusters, parts);
     snapshot->leader_clusters = leader_clusters(snapshot->settings);

@@ -10,12 +10,14 @@
 #include <functional>
 #include <memory>
 #include <optional>
+#include <set>
 #include <string>
 #include <vector>
 
 #include "base/http1/server_connection.h"
 #include "base/metrics/metrics.h"
 #include "base/uv/tcp_stream.h"
+#include "config/rules/reachable_clusters.h"
 #include "config/settings/settings.h"
 #include "filters/filter.h"
 #include "filters/idempotency/rules/rules.h"
@@ -211,6 +213,8 @@ struct Http2Metrics {
 struct Snapshot {
     std::uint64_t generation = 0;
     config::Settings settings;
+    std::vector<config::ReachableCluster> reachable;
+    std::set<std::string> reachable_names;  // of those clusters
     // The entries for forwarding to leaders point to these, which are no part of the configuration.
     std::deque<config::RouteSettings> forwarding_routes;
     std::vector<config::ClusterSettings> leader_clusters;
@@ -223,6 +227,8 @@ struct Snapshot {
 
     std::size_t route_count() const { return settings.routes.size() + forwarding_routes.size(); }
     const ListenerEntry* listener(const std::string& name) const;
+    // Names the clusters that the group's guarded routes can reach.
+    std::set<std::string> guarded_clusters(const std::string& group) const;
 };
 
 struct SnapshotParts {

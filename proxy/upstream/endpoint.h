@@ -29,7 +29,8 @@ class Endpoint final : public RefCounted {
     std::uint64_t requests = 0;
     std::uint64_t failures = 0;
     Instant last_sample{};
-    std::uint32_t generation = 0;  // follows EndpointHealth::generation()
+    std::uint32_t generation = 0;    // follows EndpointHealth::generation()
+    std::uint32_t probes_ended = 0;  // before the last requested probe
 
     // Each pool keeps its state for this endpoint in one of these, which no other class changes.
     struct Http1 {

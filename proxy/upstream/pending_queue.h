@@ -8,6 +8,7 @@
 
 #include <cstddef>
 #include <cstdint>
+#include <memory>
 
 #include "base/list.h"
 #include "base/ref.h"
@@ -24,12 +25,15 @@ class Waiter : public Linked {
     virtual ~Waiter() = default;
 
     virtual void on_may_start() = 0;
-    // Ends a wait in ProbeConnections. `refusing`: the endpoint has closed or refused the probe connection.
+    // Ends WorkerCluster::await_probe(). `refusing`: the endpoint has closed or refused the probe.
     virtual void on_probe_end(bool /*refusing*/) {}
 
   private:
     friend class PendingQueue;
-    bool for_connection_ = false;  // an endpoint was usable
+    friend class WorkerCluster;
+    std::shared_ptr<const EndpointHealth> probed_health_;
+    std::uint32_t probes_ended_ = 0;  // before the awaited probe
+    bool for_connection_ = false;     // an endpoint was usable
 };
 
 // Tells a queue whether a waiter could start. The queue holds a reference while it releases waiters, because

@@ -77,13 +77,33 @@ void WorkerCluster::close_stale_connections() {
     }
 }
 
+void WorkerCluster::await_probe(const Endpoint& endpoint, Waiter& waiter) {
+    waiter.probed_health_ = endpoint.address.health;
+    waiter.probes_ended_ = endpoint.probes_ended;
+    probe_waiters_.push_back(waiter);
+}
+
+void WorkerCluster::release_probe_waiters() {
+    // A released waiter may end other waiters, or wait again.
+    List<Waiter> waiters;
+    while (Waiter* const waiter = probe_waiters_.front())
+        waiters.push_back(*waiter);
+    while (Waiter* const waiter = waiters.front()) {
+        if (waiter->probed_health_->probes_ended() == waiter->probes_ended_) {
+            probe_waiters_.push_back(*waiter);
+        } else {
+            waiter->leave_list();
+            waiter->on_probe_end(waiter->probed_health_->probe_refused());
+        }
+    }
+}
+
 void WorkerCluster::supervise_streams() const {
     for (const Ref<Endpoint>& endpoint : all())
         Http2Pool::supervise(*endpoint);
 }
 
 void WorkerCluster::close_idle() {
-    probes_.close_idle();
     http1_.close_canceled();
     for (const Ref<Endpoint>& endpoint : all())
         close_connections(*endpoint);

@@ -3,7 +3,6 @@
 //   * EndpointPicker chooses the endpoint
 //   * PendingQueue holds the requests that find no endpoint or no connection
 //   * Http1Pool, PipelinePool and Http2Pool provide the connections, from common slots (PoolContext)
-//   * ProbeConnections finds out whether an endpoint that closes new connections is refusing
 //
 // Invariants:
 //   * each begin() is followed by one end()
@@ -22,7 +21,6 @@
 #include "proxy/upstream/http2_pool.h"
 #include "proxy/upstream/pending_queue.h"
 #include "proxy/upstream/pipeline_pool.h"
-#include "proxy/upstream/probe_connections.h"
 
 namespace outrider::proxy {
 
@@ -171,7 +169,14 @@ class WorkerCluster final : public ClusterCapacity {
         if (endpoint.address.health)
             picker_.health().on_misdirected(*endpoint.address.health, reason, loop().now(), loop().wall());
     }
-    ProbeConnections& probes() { return probes_; }
+    // Asks the health checker whether an endpoint that has closed a new connection is refusing connections.
+    void request_probe(Endpoint& endpoint) {
+        endpoint.probes_ended = picker_.health().request_probe(endpoint.address);
+    }
+    // The waiter gets on_probe_end() after the requested probe. It withdraws with leave_list().
+    void await_probe(const Endpoint& endpoint, Waiter& waiter);
+    // Releases the waiters whose probe has ended. Call it after each change of health.
+    void release_probe_waiters();
     // Closes the connections that are older than their endpoint's last refusal: idle ones at once, and the
     // others when their requests end. Call it after each change of health.
     void close_stale_connections();
@@ -197,7 +202,7 @@ class WorkerCluster final : public ClusterCapacity {
     Http1Pool http1_;
     PipelinePool pipelines_;
     Http2Pool http2_;
-    ProbeConnections probes_{context_};
+    List<Waiter> probe_waiters_;
     SharedCount requests_;    // in flight
     List<LateAttempt> late_;  // oldest first
     ClusterPause pause_ = ClusterPause::kNone;

@@ -45,13 +45,15 @@ def commands(outrider, words=()):
     return page + "".join(commands(outrider, (*words, name)) for name, _ in subcommands)
 
 
-def returned(source):
-    """Maps each failure in a switch to the expression that the switch returns for it."""
+def failures(source):
+    """Yields the name of each row in the table of failures, its hint, and its other arguments."""
     source = re.sub(r"(^|\s)//.*", "", source)
     for name, value in re.findall(rf"constexpr std::string_view (k\w+) =\s*({STRINGS});", source):
         source = re.sub(rf"\b{name}\b", lambda _: value, source)
-    cases = re.findall(rf'((?:case (?:Failure::)?k\w+:\s*)+)return ((?:{STRINGS}|[^";])*);', source)
-    return {name: value for labels, value in cases for name in re.findall(r"\bk\w+", labels)}
+    arguments = r'((?:"(?:[^"\\]|\\.)*"|[^"()])*)'
+    for name, before, hint, after in re.findall(rf"row\(\s*(k\w+),{arguments}\({arguments}\){arguments}\)",
+                                                source):
+        yield name, hint, before + after
 
 
 def texts(expression):
@@ -62,13 +64,11 @@ def texts(expression):
 
 def reasons(root):
     source = (root / "proxy/failure/problem.cc").read_text()
-    problems, cures = returned(source), returned((root / "proxy/failure/hint.cc").read_text())
-    assert problems and problems.keys() == cures.keys(), problems.keys() ^ cures.keys()
     from_parser = re.findall(r"status == (\d+)\) return Failure::(\w+)", source)
     statuses = {name: status for status, name in from_parser}
     rows = set()
-    for name, problem in problems.items():
-        cause, settings, advice = (texts(cures[name]) + ["", ""])[:3]
+    for name, hint, problem in failures(source):
+        cause, settings, advice = (texts(hint) + ["", ""])[:3]
         error = " ".join(f"`{text}`" for text in texts(problem) if re.fullmatch(r"[a-z_]+|urn:\S+", text))
         settings = ", ".join(f"`{setting}`" for setting in settings.split(", ") if setting)
         rows.add((statuses.get(name) or re.search(r"\d+", problem)[0], error,

@@ -7,7 +7,6 @@
 
 #include "config/schema.h"
 #include "proxy/admin/traffic_alerts.h"
-#include "proxy/failure/hint.h"
 
 namespace outrider::proxy::outcome_test {
 namespace {
@@ -75,28 +74,26 @@ bool is_setting(std::string path) {
            table->second.find("\n| `" + path.substr(dot + 1) + "`") != std::string::npos;
 }
 
-TEST(Cure, EveryErrorHasOneAndNamesOnlySettingsThatExist) {
+TEST(Hint, EveryErrorHasOneAndNamesOnlySettingsThatExist) {
     ASSERT_FALSE(is_setting("route.rate_limit.speed"));
-    int errors = 0;
-    for (int value = 0; value <= UINT8_MAX; ++value) {
+    for (std::size_t value = 0; value < kFailureCount; ++value) {
         const auto failure = static_cast<Failure>(value);
-        const Problem problem = problem_for(failure);
-        if (problem.detail.empty()) continue;
-        ++errors;
+        const Problem& problem = problem_for(failure);
+        EXPECT_FALSE(problem.detail.empty());
         SCOPED_TRACE(problem.detail);
-        const Cure cure = cure_for(failure);
-        EXPECT_FALSE(cure.cause.empty());
-        EXPECT_TRUE(cure.excused || !cure.advice.empty());
+        const Hint& hint = problem_for(failure).hint;
+        EXPECT_FALSE(hint.cause.empty());
+        EXPECT_TRUE(hint.excused || !hint.advice.empty());
         // These errors refuse a request by a rule or a limit.
         const bool refusal = problem.status < 500 || problem.proxy_status == "connection_limit_reached";
         // Only the endpoint can raise its own limit.
-        EXPECT_TRUE(!refusal || cure.excused || !cure.settings.empty() || failure == Failure::kHeadTooLarge);
-        const std::string settings(cure.settings);
+        EXPECT_TRUE(!refusal || hint.excused || !hint.settings.empty() || failure == Failure::kHeadTooLarge);
+        const std::string settings(hint.settings);
         const std::regex key("[^, ]+");
         for (std::sregex_iterator it(settings.begin(), settings.end(), key), end; it != end; ++it)
             EXPECT_TRUE(is_setting(it->str())) << it->str();
     }
-    EXPECT_GT(errors, 55);
+    EXPECT_GT(kFailureCount, 55u);
 }
 
 TEST(RouteOutcomes, SumsItsWorkersAndBoundsTheKindsOfEndings) {

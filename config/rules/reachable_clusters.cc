@@ -1,0 +1,32 @@
+#include "config/rules/reachable_clusters.h"
+
+#include <algorithm>
+#include <string_view>
+#include <unordered_map>
+
+#include "config/rules/shadowed_routes.h"
+
+namespace outrider::config {
+
+std::vector<ReachableCluster> reachable_clusters(const Settings& settings) {
+    std::unordered_map<std::string_view, const ClusterSettings*> clusters;
+    for (const ClusterSettings& cluster : settings.clusters)
+        clusters.emplace(cluster.name, &cluster);
+    std::vector<ReachableCluster> out;
+    std::unordered_map<std::string_view, std::vector<const MatchSettings*>> by_listener;
+    std::size_t work = 0;
+    for (const RouteSettings& route : settings.routes) {
+        std::vector<const MatchSettings*>& earlier = by_listener[route.listener];
+        const auto shadows_route = [&](const MatchSettings* one) { return shadows(*one, route.match, work); };
+        if (work <= kShadowWorkMax && std::ranges::any_of(earlier, shadows_route)) continue;
+        earlier.push_back(&route.match);
+        // The list also has the clusters of [route.ranges], each with weight 1.
+        for (const WeightedCluster& choice : route.clusters) {
+            const auto found = clusters.find(choice.name);
+            if (choice.weight != 0 && found != clusters.end()) out.push_back({&route, found->second});
+        }
+    }
+    return out;
+}
+
+}  // namespace outrider::config

@@ -1,0 +1,105 @@
+#include "proxy/health/port_probe.h"
+
+#include <cerrno>
+#include <utility>
+
+#include <netinet/in.h>
+#include <netinet/tcp.h>
+#include <poll.h>
+#include <sys/socket.h>
+#include <unistd.h>
+
+#include "filters/retry/attempt_result.h"
+
+namespace outrider::proxy {
+
+namespace {
+// Linux usually completes a handshake on loopback within connect().
+constexpr int kHandshakeMillisMax = 5;
+
+bool connect_has_ended(int fd, int wait_millis) {
+    pollfd entry{fd, POLLOUT, 0};
+    return ::poll(&entry, 1, wait_millis) == 1;
+}
+
+// Returns 0 if a socket listens, else an error number. As in HAProxy's checks, the handshake's last ACK is
+// delayed, and a reset takes its place. So the connection never enters the accept queue.
+int half_open(int fd, const uv::SocketAddress& address) {
+    int error = 0;
+    const linger reset{1, 0};
+    const int off = 0;
+    ::setsockopt(fd, IPPROTO_TCP, TCP_QUICKACK, &off, sizeof off);
+    ::setsockopt(fd, SOL_SOCKET, SO_LINGER, &reset, sizeof reset);
+    if (::connect(fd, address.raw(), address.size()) == 0) return 0;
+    // A Unix stream socket refuses a datagram socket with this error, and its owner notices nothing.
+    if (errno == EPROTOTYPE) return 0;
+    if (errno != EINPROGRESS) return errno;
+    if (!connect_has_ended(fd, kHandshakeMillisMax)) return ETIMEDOUT;
+    socklen_t size = sizeof error;
+    ::getsockopt(fd, SOL_SOCKET, SO_ERROR, &error, &size);
+    return error;
+}
+
+uv::SocketAddress ipv6_loopback(const uv::SocketAddress& address) {
+    return *uv::SocketAddress::parse("::1", address.port());
+}
+}  // namespace
+
+std::optional<bool> is_listening(const uv::SocketAddress& address) {
+    const int type = address.is_unix() ? SOCK_DGRAM : SOCK_STREAM;
+    const int fd = ::socket(address.raw()->sa_family, type | SOCK_NONBLOCK | SOCK_CLOEXEC, 0);
+    const int error = fd < 0 ? errno : half_open(fd, address);
+    if (fd >= 0) ::close(fd);
+    if (error == 0) return true;
+    if (error == ETIMEDOUT || error == EMFILE || error == ENFILE || error == ENOBUFS) return std::nullopt;
+    if (address.is_localhost) return is_listening(ipv6_loopback(address));
+    return false;
+}
+
+void HalfCloseProbe::start(const uv::SocketAddress& address, Instant connect_deadline) {
+    if (fd_ >= 0) return;
+    const uv::SocketAddress to = address.is_localhost && ipv6_ ? ipv6_loopback(address) : address;
+    stage_ = Stage::kConnecting;
+    deadline_ = connect_deadline;
+    fd_ = ::socket(to.raw()->sa_family, SOCK_STREAM | SOCK_NONBLOCK | SOCK_CLOEXEC, 0);
+    if (fd_ >= 0 && (::connect(fd_, to.raw(), to.size()) == 0 || errno == EINPROGRESS)) return;
+    close();
+}
+
+bool HalfCloseProbe::poll(Instant now) {
+    if (fd_ < 0) return false;
+    if (stage_ == Stage::kConnecting && !connect_has_ended(fd_, 0)) {
+        if (now >= deadline_) close();
+        return false;
+    }
+    char byte = 0;
+    const ssize_t size = ::recv(fd_, &byte, 1, 0);
+    if (size >= 0 || errno != EAGAIN) {
+        // An HTTP/2 server sends its preface before any request. A listener that closes resets the
+        // connections in its queue, and refuses the next one. So only a server resets two in a row.
+        const bool passed = size > 0 || (stage_ == Stage::kFinSent && (size == 0 || was_reset_));
+        close();
+        was_reset_ = stage_ == Stage::kFinSent;
+        return passed;
+    }
+    if (stage_ == Stage::kConnecting) {
+        stage_ = Stage::kSilent;
+        deadline_ = now + policy::kProbeTime;
+    } else if (now >= deadline_ && stage_ == Stage::kSilent) {
+        ::shutdown(fd_, SHUT_WR);
+        stage_ = Stage::kFinSent;
+        deadline_ = now + close_timeout_;
+    } else if (now >= deadline_) {
+        close_timeout_ *= 2;
+        close();
+    }
+    return false;
+}
+
+void HalfCloseProbe::close() {
+    if (fd_ >= 0) ::close(std::exchange(fd_, -1));
+    if (stage_ == Stage::kConnecting) ipv6_ = !ipv6_;
+    was_reset_ = false;
+}
+
+}  // namespace outrider::proxy

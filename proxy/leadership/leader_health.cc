@@ -1,0 +1,69 @@
+#include "proxy/leadership/leader_health.h"
+
+#include <algorithm>
+#include <string_view>
+
+namespace outrider::proxy {
+
+namespace {
+bool may_serve_group(const Snapshot& snapshot, const std::string& group, MemberCondition member) {
+    const auto& routes = snapshot.settings.routes;
+    const auto route = std::ranges::find(routes, group, &config::RouteSettings::leader_guard);
+    if (route == routes.end()) return true;
+    // No follower could reach a leader without a valid certificate. A group's routes share one listener.
+    const tls::Mode mode = snapshot.listener(route->listener)->settings->tls;
+    return member.has_version &&
+           (mode == tls::Mode::kOff || mode == tls::Mode::kOptional || member.has_certificate);
+}
+
+bool is_unchecked(const EndpointStatus& status) {
+    return std::string_view(status.state) == "new";
+}
+}  // namespace
+
+void report_leader_health(Leadership& leadership, const Snapshot& snapshot, const HealthChecker& health,
+                          MemberCondition member) {
+    for (const config::LeadershipSettings& group : snapshot.settings.leadership) {
+        bool usable = true;
+        bool checked = true;
+        std::string start_failure;
+        for (const std::string& cluster : snapshot.guarded_clusters(group.name)) {
+            const std::vector<EndpointStatus> statuses = health.health(cluster)->statuses();
+            usable &= std::ranges::any_of(statuses, &EndpointStatus::usable);
+            checked &= !std::ranges::all_of(statuses, is_unchecked);
+            for (const EndpointStatus& status : statuses) {
+                if (!status.start_failure.empty()) start_failure = status.start_failure;
+            }
+        }
+        // A cold member may lead without a running application.
+        const bool cold = group.standby == config::Standby::kCold;
+        leadership.set_healthy(group.name, may_serve_group(snapshot, group.name, member) && (cold || usable));
+        const bool routed = std::ranges::count(snapshot.settings.routes, group.name,
+                                               &config::RouteSettings::leader_guard) != 0;
+        // A cluster or an endpoint that a reload has just added must not stop a running program.
+        if (cold && routed && checked) leadership.set_program_healthy(group.name, usable, start_failure);
+    }
+}
+
+std::vector<http::Fetch> probe_application(const Snapshot& snapshot, const HealthChecker& health,
+                                           const std::string& group, const ProbeDone& done) {
+    std::vector<http::Fetch> out;
+    for (const std::string& cluster : snapshot.guarded_clusters(group))
+        health.probe(cluster, done, out);
+    return out;
+}
+
+std::set<std::string> cold_clusters(const Leadership& leadership, const config::Settings& settings) {
+    std::set<std::string> out;
+    for (const config::LeadershipSettings& group : settings.leadership) {
+        if (group.standby != config::Standby::kCold || leadership.wants_checks(group.name)) continue;
+        for (const config::RouteSettings& route : settings.routes) {
+            if (route.leader_guard != group.name) continue;
+            for (const config::WeightedCluster& cluster : route.clusters)
+                out.insert(cluster.name);
+        }
+    }
+    return out;
+}
+
+}  // namespace outrider::proxy
