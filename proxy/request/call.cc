@@ -345,7 +345,7 @@ void Call::resend_or_fail(const http::ClientFailure& failure, const policy::Atte
     if (step.action == policy::Step::Action::kAwaitProbe) {
         wait_ = Wait::kProbe;
         probed_failure_ = failure;
-        return cluster_->probes().await(attempt_.endpoint(), *this);
+        return cluster_->await_probe(*attempt_.endpoint(), *this);
     }
     if (step.action == policy::Step::Action::kResend) {
         if (failure.is_connect_error() || result.probe == policy::Probe::kRefusing) {
