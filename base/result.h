@@ -4,18 +4,47 @@
 // caught by require() in check.h. std::expected is not in this toolchain's C++20, hence this small type.
 #pragma once
 
+#include <cstdint>
+#include <ostream>
 #include <string>
+#include <string_view>
+#include <system_error>
 #include <utility>
 #include <variant>
+
+#include <fmt/core.h>
 
 #include "base/check.h"
 
 namespace outrider {
 
-// A failure, as a sentence a person can act on ("cannot listen on 0.0.0.0:80: permission denied").
+// The message is a sentence that a person can act on ("cannot listen on 0.0.0.0:80: permission denied").
+// Programs branch on the code, never on the message. So pass an error on as it is, or with_context().
 struct Error {
+    // Add a code only when a caller must tell that failure from the others.
+    enum class Code : std::uint8_t {
+        kOther,
+        kSystem,    // a system call failed
+        kNotFound,  // a server lacks the object
+        kDamaged,   // stored data is corrupt
+    };
+
     std::string message;
+    Code code = Code::kOther;
+
+    // Returns "context: message" with the same code.
+    Error with_context(std::string_view context) const {
+        return {std::string(context) + ": " + message, code};
+    }
+
+    friend bool operator==(const Error&, const Error&) = default;
+    friend std::ostream& operator<<(std::ostream& out, const Error& error) { return out << error.message; }
 };
+
+// Returns "what: No such file or directory" for an errno value. uv::os_error() takes libuv's numbers.
+inline Error errno_error(std::string_view what, int number) {
+    return Error{std::generic_category().message(number), Error::Code::kSystem}.with_context(what);
+}
 
 template <typename T>
 class [[nodiscard]] Result {
@@ -43,9 +72,9 @@ class [[nodiscard]] Result {
     T* operator->() { return &value(); }
     const T* operator->() const { return &value(); }
 
-    const std::string& error() const {
+    const Error& error() const {
         require(!ok(), "Result::error() of a successful result");
-        return std::get_if<1>(&state_)->message;
+        return *std::get_if<1>(&state_);
     }
 
   private:
@@ -60,9 +89,9 @@ class [[nodiscard]] Result<void> {
 
     bool ok() const { return ok_; }
     explicit operator bool() const { return ok_; }
-    const std::string& error() const {
+    const Error& error() const {
         require(!ok_, "Result::error() of a successful result");
-        return error_.message;
+        return error_;
     }
 
   private:
@@ -70,4 +99,18 @@ class [[nodiscard]] Result<void> {
     bool ok_ = true;
 };
 
+// Returns an empty string for a success, as CLI11's checks do.
+template <typename T>
+std::string error_message(const Result<T>& result) {
+    return result ? std::string() : result.error().message;
+}
+
 }  // namespace outrider
+
+template <>
+struct fmt::formatter<outrider::Error> {
+    constexpr auto parse(format_parse_context& context) { return context.begin(); }
+    auto format(const outrider::Error& error, format_context& context) const {
+        return fmt::format_to(context.out(), "{}", error.message);
+    }
+};

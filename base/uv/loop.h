@@ -32,6 +32,7 @@
 #include <uv.h>
 
 #include "base/budget.h"
+#include "base/result.h"
 #include "base/spin_policy.h"
 #include "base/time.h"
 #include "base/timer_wheel.h"
@@ -214,6 +215,10 @@ class Loop {
 
 // An operating-system error number as a short text ("connection refused").
 std::string error_text(int uv_error);
+// Returns "what: connection refused".
+inline Error os_error(std::string_view what, int uv_error) {
+    return Error{error_text(uv_error), Error::Code::kSystem}.with_context(what);
+}
 // Returns true if this process lacks a descriptor, port or memory. Such an error says nothing about the peer.
 bool is_resource_shortage(int uv_error);
 // Describes a connection's end, with "it" meaning the peer; 0 means EOF. Depending on timing, one close
