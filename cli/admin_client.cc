@@ -16,8 +16,7 @@ namespace {
 constexpr std::size_t kBodyMax = 32 << 20;
 
 std::string check_address(const std::string& text) {
-    const auto address = admin_address({text, {}});
-    return address ? std::string() : address.error();
+    return error_message(admin_address({text, {}}));
 }
 
 }  // namespace
@@ -47,7 +46,7 @@ Result<config::HostPort> admin_address(const AdminTarget& target) {
     }
     if (!target.config_path.empty()) return config::load_admin_address(target.config_path);
     const auto socket = proxy::admin_socket(config::process_environment());
-    if (!socket) return Error{socket.error()};
+    if (!socket) return socket.error();
     return socket->value_or(config::AdminSettings().listen);
 }
 

@@ -22,14 +22,14 @@ constexpr Duration kStopPoll = std::chrono::milliseconds(20);
 Result<Child> start(const std::vector<std::string>& command, bool read_stdout) {
     std::array<int, 2> pipe{-1, -1};
     if (read_stdout && ::pipe2(pipe.data(), O_CLOEXEC) != 0)
-        return Error{"cannot create a pipe: " + uv::error_text(-errno)};
+        return uv::os_error("cannot create a pipe", -errno);
     std::vector<char*> argv;
     for (const std::string& word : command)
         argv.push_back(const_cast<char*>(word.c_str()));
     argv.push_back(nullptr);
     const pid_t parent = ::getpid();
     const pid_t pid = ::fork();
-    if (pid < 0) return Error{"cannot start a process: " + uv::error_text(-errno)};
+    if (pid < 0) return uv::os_error("cannot start a process", -errno);
     if (pid == 0) {
         // Only the parent gets Ctrl-C, so that it can stop the children in order.
         ::setpgid(0, 0);

@@ -51,7 +51,7 @@ Result<void> check_store_roots(const std::vector<config::StoreSettings>& stores)
     for (const config::StoreSettings& store : stores) {
         if (store.ca.empty()) continue;
         if (const auto roots = uv::read_identity({"", "", store.ca}); !roots)
-            return Error{"store " + store.name + ": " + roots.error()};
+            return roots.error().with_context("store " + store.name);
     }
     return {};
 }
@@ -106,7 +106,7 @@ int run_shorthand(const config::Shorthand& options, bool print_only) {
     if (error) return failed("cannot find the current directory: " + error.message());
     const Result<std::string> text = config::file_for(options, directory, config::process_environment());
     if (!text) {
-        failed(text.error());
+        failed(text.error().message);
         return 2;
     }
     if (!print_only) {
@@ -130,7 +130,8 @@ int run_control(const std::string& config_path) {
     for (const auto& d : loaded.diagnostics)
         std::fprintf(stderr, "%s\n", config::to_string(d).c_str());
     if (!loaded.settings) return 1;
-    if (const auto level = set_log_level(loaded.settings->log_level); !level) return failed(level.error());
+    if (const auto level = set_log_level(loaded.settings->log_level); !level)
+        return failed(level.error().message);
     return node::run_control(*loaded.settings);
 }
 
@@ -168,17 +169,17 @@ int validate(const std::string& config_path) {
     if (!valid) return 1;
     // This is only a warning, because a build machine has no certificates.
     if (const auto identity = uv::read_identity(files.value_or(tls::Files{})); !identity)
-        std::fprintf(stderr, "%s: warning: tls: %s\n", config_path.c_str(), identity.error().c_str());
-    if (!roots) std::fprintf(stderr, "%s: warning: %s\n", config_path.c_str(), roots.error().c_str());
+        std::fprintf(stderr, "%s: warning: tls: %s\n", config_path.c_str(), identity.error().message.c_str());
+    if (!roots) std::fprintf(stderr, "%s: warning: %s\n", config_path.c_str(), roots.error().message.c_str());
     std::printf("OK\n");
     return 0;
 }
 
 int inject_manifests(const std::string& path, const InjectOptions& options) {
     const auto text = config::read_file(path == "-" ? "/dev/stdin" : path);
-    if (!text) return failed(path + " " + text.error());
+    if (!text) return failed(path + " " + text.error().message);
     const auto injected = inject(*text, options);
-    if (!injected) return failed(path + ":" + injected.error());
+    if (!injected) return failed(path + ":" + injected.error().message);
     for (const std::string& note : injected->notes)
         std::fprintf(stderr, "outrider: %s\n", note.c_str());
     const bool written =
@@ -188,18 +189,18 @@ int inject_manifests(const std::string& path, const InjectOptions& options) {
 
 int probe(const AdminTarget& target, const std::string& path, Duration timeout) {
     const auto address = admin_address(target);
-    if (!address) return failed(address.error());
+    if (!address) return failed(address.error().message);
     const auto response = admin_call(*address, "GET", path, timeout);
-    if (!response) return failed(unreachable_message(*address, response.error()));
+    if (!response) return failed(unreachable_message(*address, response.error().message));
     std::fputs(response->body.c_str(), response->status == 200 ? stdout : stderr);
     return response->status == 200 ? 0 : 1;
 }
 
 int drain(const AdminTarget& target, bool inbound, Duration timeout, Duration wait) {
     const auto address = admin_address(target);
-    if (!address) return failed(address.error());
+    if (!address) return failed(address.error().message);
     const auto response = admin_call(*address, "POST", inbound ? "/drain?inbound" : "/drain", timeout);
-    if (!response) return failed(unreachable_message(*address, response.error()));
+    if (!response) return failed(unreachable_message(*address, response.error().message));
     if (response->status != 200) return failed("drain refused: " + response->body);
     for (Instant end = uv::read_clock() + wait; wait > 0s && uv::read_clock() < end;) {
         // On an inherited admin socket, the next process responds.
@@ -215,12 +216,12 @@ int reload(const AdminTarget& target, Duration timeout) {
     if (!target.config_path.empty() && print_errors(config::load_file(target.config_path)))
         return failed("the sidecar was not asked to reload");
     const auto address = admin_address(target);
-    if (!address) return failed(address.error());
+    if (!address) return failed(address.error().message);
     const auto response = admin_call(*address, "POST", "/reload", timeout);
     if (!response) {
         const char* const hint =
             target.config_path.empty() ? "" : "; a change of [admin] in the file needs a restart";
-        return failed(unreachable_message(*address, response.error()) + hint);
+        return failed(unreachable_message(*address, response.error().message) + hint);
     }
     const auto result = nlohmann::json::parse(response->body, nullptr, false);
     if (!result.contains("messages")) return failed("reload refused: " + response->body);
@@ -234,13 +235,13 @@ int reload(const AdminTarget& target, Duration timeout) {
 
 int wait_and_exec(const AdminTarget& target, Duration timeout, const std::vector<std::string>& command) {
     const auto address = admin_address(target);
-    if (!address) return failed(address.error());
+    if (!address) return failed(address.error().message);
     const Instant end = uv::read_clock() + timeout;
     std::string last = "never asked";
     for (;;) {
         const auto response = admin_call(*address, "GET", "/ready?sidecar", 1s);
         if (response && response->status == 200) break;
-        last = response ? response->body : response.error();
+        last = response ? response->body : response.error().message;
         if (uv::read_clock() >= end) {
             return failed("the sidecar at " + config::to_string(*address) + " is not ready after " +
                           to_string(timeout) + ": " + last);

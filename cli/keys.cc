@@ -67,10 +67,10 @@ class KeysClient {
   public:
     static Result<KeysClient> connect(const KeysOptions& options) {
         const auto address = admin_address(options.target);
-        if (!address) return Error{address.error()};
+        if (!address) return address.error();
         KeysClient client(*address, *parse_duration(options.timeout));
         const auto response = client.call("GET", "/idempotency");
-        if (!response) return Error{response.error()};
+        if (!response) return response.error();
         if (response->status != 200) return Error{response->detail()};
         for (const KeyEntry& store : response->body.value("stores", KeyEntry::array())) {
             const std::string name = store.value("store", "");
@@ -95,7 +95,7 @@ class KeysClient {
         std::string cursor;
         do {
             const auto page = call("GET", path + url_component(cursor));
-            if (!page) return Error{page.error()};
+            if (!page) return page.error();
             if (page->status != 200) return Error{"store " + store + ": " + page->detail()};
             for (const KeyEntry& entry : page->body.value("keys", KeyEntry::array())) {
                 if (seen.insert(entry.value("id", "")).second) on_entry(entry);
@@ -111,7 +111,7 @@ class KeysClient {
         std::vector<KeyEntry> matches;
         for (const std::string& store : stores_) {
             const auto found = call("GET", "/idempotency/" + store + "/" + url_component(key));
-            if (!found) return Error{found.error()};
+            if (!found) return found.error();
             if (found->status == 200) {
                 matches.push_back(found->body);
             } else if (found->status == 409) {
@@ -130,7 +130,7 @@ class KeysClient {
         const auto response =
             call("POST", "/idempotency/" + entry.value("store", "") + "/" + entry.value("id", "") +
                              "/resolve?outcome=" + (executed ? "executed" : "not-executed"));
-        if (!response) return Error{response.error()};
+        if (!response) return response.error();
         if (response->status != 200) return Error{response->detail()};
         return {};
     }
@@ -150,7 +150,8 @@ class KeysClient {
 
     Result<Response> call(const std::string& method, const std::string& path) const {
         const auto response = admin_call(address_, method, path, timeout_);
-        if (!response) return Error{unreachable_message(address_, response.error())};
+        if (!response)
+            return Error{unreachable_message(address_, response.error().message), response.error().code};
         KeyEntry body = KeyEntry::parse(response->body, nullptr, false);
         if (!body.is_object()) return Error{"the sidecar's response to " + path + " is not a JSON object"};
         return Response{response->status, std::move(body)};
@@ -230,7 +231,7 @@ int list_entries(const KeysClient& client, const KeysOptions& options) {
             empty = false;
             printer.add(one);
         });
-        if (!listed) code = keys_failed(listed.error() + "; the list is incomplete");
+        if (!listed) code = keys_failed(listed.error().message + "; the list is incomplete");
     }
     if (!printer.finish()) return failed(kOutputLost);
     if (code == 0 && empty && options.state == "unknown" && client.has_shared_store()) {
@@ -244,7 +245,7 @@ int list_entries(const KeysClient& client, const KeysOptions& options) {
 
 int show_entries(const KeysClient& client, const KeysOptions& options) {
     const auto matches = client.find(options.keys.front());
-    if (!matches) return keys_failed(matches.error());
+    if (!matches) return keys_failed(matches.error().message);
     if (matches->empty()) return no_entry(options.keys.front());
     if (options.json) return print_entries(stdout, true, *matches) ? 0 : failed(kOutputLost);
     const char* separator = "";
@@ -264,7 +265,7 @@ int resolve_entries(const KeysClient& client, const KeysOptions& options) {
     int code = 0;
     for (const std::string& key : options.keys) {
         const auto matches = client.find(key);
-        if (!matches) return keys_failed(matches.error() + "; nothing was changed");
+        if (!matches) return keys_failed(matches.error().message + "; nothing was changed");
         if (matches->empty()) {
             code = no_entry(key);
         } else if (matches->size() > 1) {
@@ -279,7 +280,7 @@ int resolve_entries(const KeysClient& client, const KeysOptions& options) {
     if (ambiguous) return failed("nothing was changed; name one entry by its id, or add --store");
     for (const auto& [key, entry] : chosen) {
         if (const auto resolved = client.resolve(entry, options.executed); !resolved) {
-            code = keys_failed(key + ": " + resolved.error());
+            code = keys_failed(key + ": " + resolved.error().message);
             continue;
         }
         std::printf(
@@ -314,13 +315,10 @@ void add_keys(CLI::App& app, int& code) {
         command->add_option("--store", options->store, "Look in this store only");
         command
             ->add_option("--timeout", options->timeout, "Wait at most this long for a response (default 60s)")
-            ->check([](const std::string& text) {
-                const auto time = parse_duration(text);
-                return time ? std::string() : time.error();
-            });
+            ->check([](const std::string& text) { return error_message(parse_duration(text)); });
         command->callback([options, run, &code] {
             const auto client = KeysClient::connect(*options);
-            code = client ? run(*client, *options) : keys_failed(client.error());
+            code = client ? run(*client, *options) : keys_failed(client.error().message);
         });
         return command;
     };

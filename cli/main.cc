@@ -33,21 +33,19 @@ namespace cli = outrider::cli;
 
 // Checks a duration for CLI11.
 std::string check_duration(const std::string& text) {
-    const auto parsed = outrider::parse_duration(text);
-    return parsed ? std::string() : parsed.error();
+    return outrider::error_message(outrider::parse_duration(text));
 }
 
 std::string check_exec_timeout(const std::string& text) {
     const auto parsed = outrider::parse_duration(text);
-    if (!parsed) return parsed.error();
+    if (!parsed) return parsed.error().message;
     const bool fits =
         *parsed >= std::chrono::milliseconds(1) && *parsed <= outrider::leadership::kExecDurationMax;
     return fits ? "" : "must be between 1ms and 1h";
 }
 
 std::string check_name(const std::string& text) {
-    const auto parsed = outrider::config::parse_name(text);
-    return parsed ? std::string() : parsed.error();
+    return outrider::error_message(outrider::config::parse_name(text));
 }
 
 // The message omits the text, which may be a store's URL with its password.

@@ -83,7 +83,8 @@ class RemotePause {
   private:
     Result<void> post(const std::string& path) {
         const auto response = admin_call(admin_, "POST", path, policy::Pause::kLease);
-        if (!response) return Error{unreachable_message(admin_, response.error())};
+        if (!response)
+            return Error{unreachable_message(admin_, response.error().message), response.error().code};
         const auto json = nlohmann::json::parse(response->body, nullptr, false);
         const std::string status = "the sidecar responded with status " + std::to_string(response->status);
         if (!json.is_object()) return Error{status};
@@ -134,7 +135,7 @@ Result<pid_t> spawn_command(const std::vector<std::string>& command, const Block
 // Returns the command's exit code as a shell reports it, or 1 if the pause did not last until its end.
 int run_paused(RemotePause& remote, const std::vector<std::string>& command, const BlockedSignals& signals) {
     const Result<pid_t> pid = spawn_command(command, signals);
-    if (!pid) return failed(pid.error());
+    if (!pid) return failed(pid.error().message);
     int status = 0;
     int code = 0;
     while (::waitpid(*pid, &status, WNOHANG) == 0) {
@@ -183,19 +184,19 @@ Result<void> wait_for_resume(RemotePause& remote, Instant deadline, const Blocke
 int pause_and_run(const AdminTarget& target, const std::vector<std::string>& clusters, Duration timeout,
                   const std::vector<std::string>& command) {
     const auto address = admin_address(target);
-    if (!address) return failed(address.error());
+    if (!address) return failed(address.error().message);
     const BlockedSignals signals;
     RemotePause remote(*address);
     if (const auto begun = remote.begin(clusters, timeout); !begun)
-        return failed("cannot pause: " + begun.error());
+        return failed("cannot pause: " + begun.error().message);
     const Instant deadline = uv::read_clock() + timeout;
     if (const auto turn = wait_for_turn(remote, signals); !turn) {
         (void)remote.release();
-        return failed(turn.error() + "; the command did not run");
+        return failed(turn.error().message + "; the command did not run");
     }
     const int code = run_paused(remote, command, signals);
     const auto resumed = wait_for_resume(remote, deadline, signals);
-    const int resume_code = resumed ? 0 : failed(resumed.error());
+    const int resume_code = resumed ? 0 : failed(resumed.error().message);
     return code != 0 ? code : resume_code;
 }
 

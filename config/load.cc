@@ -78,7 +78,7 @@ LoadResult load_file(const std::string& path) {
     Result<std::string> text = read_file(path);
     if (!text) {
         Diagnostics diagnostics(path);
-        diagnostics.error({}, "", text.error());
+        diagnostics.error({}, "", text.error().message);
         return {.settings = std::nullopt, .diagnostics = diagnostics.take()};
     }
     return parse(*text, path, process_environment(), host_name(), memory_limit());
@@ -86,7 +86,7 @@ LoadResult load_file(const std::string& path) {
 
 Result<HostPort> load_admin_address(const std::string& path) {
     const Result<std::string> text = read_file(path);
-    if (!text) return Error{path + ": " + text.error()};
+    if (!text) return text.error().with_context(path);
     Diagnostics diagnostics(path);
     const Value document = is_text(*text, diagnostics) ? parse_document(*text, diagnostics) : Value();
     const EnvLookup env = process_environment();

@@ -24,7 +24,7 @@ void read_peers(TableReader& control, ControlSettings& out) {
         HostPort address;
         if (!peers.parsed(name, address, parse_host_port)) return;
         if (const auto ok = parse_name(name); !ok) {
-            peers.error(name, ok.error());
+            peers.error(name, ok.error().message);
             return;
         }
         for (const auto& [other, taken] : out.peers) {
@@ -78,7 +78,7 @@ void read_node_tls(TableReader& control, const std::optional<tls::Files>& files,
     constexpr std::size_t kServicesMax = 4096;
     control.for_each_key("services", kServicesMax, [&](TableReader& services, const std::string& name) {
         services.list(name, out.services[name], tls::parse_caller_pattern, kCallersCount);
-        if (const auto ok = parse_node_name(name); !ok) services.error(name, ok.error());
+        if (const auto ok = parse_node_name(name); !ok) services.error(name, ok.error().message);
     });
     if (control.has("services") && out.services.empty())
         control.error("services",
@@ -175,7 +175,7 @@ ControlLoadResult load_control_file(const std::string& path) {
     const Result<std::string> text = read_file(path);
     if (!text) {
         Diagnostics diagnostics(path);
-        diagnostics.error({}, "", text.error());
+        diagnostics.error({}, "", text.error().message);
         return {.settings = std::nullopt, .diagnostics = diagnostics.take()};
     }
     return parse_control(*text, path, process_environment(), host_name(), memory_limit());

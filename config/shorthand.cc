@@ -41,7 +41,7 @@ Result<TypedAddress> parse_http_url(std::string_view scheme, std::string_view re
             "with `rewrite`"};
     }
     const Result<HostPort> address = parse_host_port_or(rest, https ? 443 : 80);
-    if (!address) return Error{address.error()};
+    if (!address) return address.error();
     return TypedAddress{*address, https};
 }
 
@@ -64,7 +64,7 @@ Result<TypedAddress> parse_typed(std::string_view text, Result<HostPort> (*gramm
     if (const std::size_t end = text.find("://"); end != std::string_view::npos)
         return parse_http_url(text.substr(0, end), text.substr(end + 3));
     const Result<HostPort> address = grammar(text);
-    if (!address) return Error{address.error()};
+    if (!address) return address.error();
     return TypedAddress{*address};
 }
 
@@ -80,7 +80,7 @@ Result<TypedAddress> parse_upstream(std::string_view text, const std::string& di
 Result<HostPort> parse_own_address(std::string_view text, const std::string& directory) {
     const Result<TypedAddress> typed =
         parse_typed(spell_out(text, "127.0.0.1", "0.0.0.0", directory), parse_listen_or_unix);
-    if (!typed) return Error{typed.error()};
+    if (!typed) return typed.error();
     if (typed->https)
         return Error{"https needs a certificate, which only a file can name; see --print-config"};
     return parse_listen_or_unix(to_string(typed->address));
@@ -99,8 +99,7 @@ Result<std::string> store_for(const std::string& keys, const std::string& direct
         return Error{"a ${NAME} is malformed, or its environment variable is not set"};
     // libpq's keyword=value form has a password too, so it must not become a directory either.
     if (is_for_postgres(expanded.text)) {
-        if (const Result<PostgresUrl> url = parse_postgres_url(expanded.text); !url)
-            return Error{url.error()};
+        if (const Result<PostgresUrl> url = parse_postgres_url(expanded.text); !url) return url.error();
         return "kind = \"postgres\"\nurl  = " + toml_string(keys) + "\n";
     }
     // A colon before the first slash ends a scheme (RFC 3986 section 4.2). So a mistyped URL never becomes a
@@ -109,11 +108,11 @@ Result<std::string> store_for(const std::string& keys, const std::string& direct
         if (!iequals(std::string_view(expanded.text).substr(0, 5), "redis")) {
             return Error{"expected a directory, or a postgres://, redis:// or rediss:// URL"};
         }
-        if (const Result<RedisUrl> url = parse_redis_url(expanded.text); !url) return Error{url.error()};
+        if (const Result<RedisUrl> url = parse_redis_url(expanded.text); !url) return url.error();
         return "kind = \"redis\"\nurl  = " + toml_string(keys) + "\n";
     }
     const Result<std::string> path = parse_directory(absolute_path(expanded.text, directory));
-    if (!path) return Error{path.error()};
+    if (!path) return path.error();
     return "kind = \"log\"\npath = " + string_literal(*path) + "\n";
 }
 
@@ -121,10 +120,10 @@ Result<std::string> store_for(const std::string& keys, const std::string& direct
 
 Result<std::string> file_for(const Shorthand& options, const std::string& directory, const EnvLookup& env) {
     const Result<TypedAddress> to = parse_upstream(options.to, directory);
-    if (!to) return Error{"--to: " + to.error()};
+    if (!to) return to.error().with_context("--to");
     const Result<HostPort> listen = parse_own_address(
         options.listen.empty() ? kDefaultListen : std::string_view(options.listen), directory);
-    if (!listen) return Error{"--listen: " + listen.error()};
+    if (!listen) return listen.error().with_context("--listen");
     if (reaches(to->address, *listen)) {
         return Error{"--to: outrider itself would listen on " + to_string(*listen) +
                      "; choose another address with --listen"};
@@ -141,12 +140,12 @@ Result<std::string> file_for(const Shorthand& options, const std::string& direct
     if (to->https) text += "tls       = \"public\"\n";
     if (!options.keys.empty()) {
         const Result<std::string> store = store_for(options.keys, directory, env);
-        if (!store) return Error{"--keys: " + store.error()};
+        if (!store) return store.error().with_context("--keys");
         text += "\n[store.keys]\n" + *store;
     }
     if (!options.admin.empty()) {
         const Result<HostPort> admin = parse_own_address(options.admin, directory);
-        if (!admin) return Error{"--admin: " + admin.error()};
+        if (!admin) return admin.error().with_context("--admin");
         text += "\n[admin]\nlisten = " + string_literal(to_string(*admin)) + "\n";
     }
     return text;

@@ -79,7 +79,7 @@ class Fetch::Call final : public std::enable_shared_from_this<Call>, private Cli
             ->find([weak = weak_from_this()](const Result<uv::SocketAddress>& found) {
                 const std::shared_ptr<Call> self = weak.lock();
                 if (!self || self->ended_) return;
-                found ? self->connect(*found) : self->fail(FetchFailure::Kind::kDns, found.error());
+                found ? self->connect(*found) : self->fail(FetchFailure::Kind::kDns, found.error().message);
             });
     }
     void cancel() {

@@ -15,14 +15,14 @@ http::ServerLimits page_limits(Duration idle_timeout) {
 
 Result<void> Server::listen(const uv::SocketAddress& address, uv::Descriptors from) {
     const auto fd = uv::open_listening_socket(address, false);
-    if (!fd) return Error{fd.error()};
+    if (!fd) return fd.error();
     acceptor_ = new uv::Acceptor(loop_, *fd, [this](int accepted) { serve(accepted); }, from);
     return {};
 }
 
 Result<void> Server::listen_inherited(int fd, uv::Descriptors from) {
     const auto copy = uv::share_socket(fd);
-    if (!copy) return Error{copy.error()};
+    if (!copy) return copy.error();
     acceptor_ = new uv::Acceptor(
         loop_, *copy, [this](int accepted) { serve(accepted); }, from, uv::SocketOrigin::kInherited);
     return {};

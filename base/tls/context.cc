@@ -129,7 +129,7 @@ Result<std::shared_ptr<const Context>> Context::make(const Files& texts, WallTim
     if (!texts.certificate.empty()) used = context->use_certificate(texts, now);
     if (used && !texts.ca.empty()) used = context->use_roots(texts.ca);
     ERR_clear_error();
-    if (!used) return Error{used.error()};
+    if (!used) return used.error();
     return std::shared_ptr<const Context>(std::move(context));
 }
 

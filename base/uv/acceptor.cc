@@ -129,7 +129,7 @@ SocketAddress fit_to_machine(const SocketAddress& address) {
 Result<void> check_can_listen(const SocketAddress& address) {
     const int error = address.is_unix() ? unix_bind_error(address) : tcp_bind_error(address);
     if (error == 0) return {};
-    return Error{"cannot listen on " + address.text() + ": " + error_text(-error)};
+    return os_error("cannot listen on " + address.text(), -error);
 }
 
 void set_client_options(int fd) {
@@ -151,11 +151,11 @@ Result<int> open_listening_socket(const SocketAddress& wanted, bool reuse_port, 
     const auto failed = [&](const char* what, int fd) {
         const int error = errno;
         if (fd >= 0) ::close(fd);
-        return Error{std::string("cannot ") + what + " " + address.text() + ": " + error_text(-error)};
+        return os_error(std::string("cannot ") + what + " " + address.text(), -error);
     };
     // SO_REUSEPORT would silently share the port with another process of the same user.
     if (reuse_port && check_in_use && !address.is_unix() && address.port() != 0) {
-        if (auto ok = check_can_listen(address); !ok) return Error{ok.error()};
+        if (auto ok = check_can_listen(address); !ok) return ok.error();
     }
     const int fd = ::socket(address.storage.ss_family, SOCK_STREAM | SOCK_NONBLOCK | SOCK_CLOEXEC, 0);
     if (fd < 0) return failed("open a socket for", fd);
@@ -177,7 +177,7 @@ Result<int> open_listening_socket(const SocketAddress& wanted, bool reuse_port, 
 
 Result<int> share_socket(int fd) {
     const int copy = ::fcntl(fd, F_DUPFD_CLOEXEC, 0);
-    if (copy < 0) return Error{"cannot share a listening socket: " + error_text(-errno)};
+    if (copy < 0) return os_error("cannot share a listening socket", -errno);
     return copy;
 }
 

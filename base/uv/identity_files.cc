@@ -46,7 +46,7 @@ Result<tls::Files> read_pems(const tls::Files& paths) {
     Result<void> read = read_pem("certificate", paths.certificate, texts.certificate);
     if (read) read = read_pem("key", paths.key, texts.key);
     if (read) read = read_pem("ca", paths.ca, texts.ca);
-    if (!read) return Error{read.error()};
+    if (!read) return read.error();
     return texts;
 }
 
@@ -85,9 +85,9 @@ std::string json_of(const tls::Certificate& c) {
 
 Result<std::shared_ptr<const tls::Identity>> read_identity(const tls::Files& paths) {
     const Result<tls::Files> texts = read_pems(paths);
-    if (!texts) return Error{texts.error()};
+    if (!texts) return texts.error();
     const auto context = tls::Context::make(*texts, read_wall_clock());
-    if (!context) return Error{context.error()};
+    if (!context) return context.error();
     const auto identity = std::make_shared<tls::Identity>();
     identity->renew(*context);
     return std::shared_ptr<const tls::Identity>(identity);
@@ -112,20 +112,20 @@ void IdentityFiles::reload() {
     Result<void> renewed = renew();
     valid_ = !missing() && loop_.wall().unix_micros < identity_->context()->expiry().unix_micros;
     if (renewed && !valid_) renewed = Error{"the certificate has expired"};
-    if (!renewed && renewed.error() != problem_) {
+    if (!renewed && renewed.error().message != problem_) {
         log_warning("{}: {}; {}", owner_, renewed.error(),
                     missing() ? "TLS connections are closed until the files are usable"
                               : "the old certificates stay in use");
     }
-    problem_ = renewed ? "" : renewed.error();
+    problem_ = renewed ? "" : renewed.error().message;
 }
 
 Result<void> IdentityFiles::renew() {
     Result<tls::Files> texts = read_pems(*paths_);
-    if (!texts) return Error{texts.error()};
+    if (!texts) return texts.error();
     if (*texts != texts_) {
         const auto context = tls::Context::make(*texts, loop_.wall());
-        if (!context) return Error{context.error()};
+        if (!context) return context.error();
         texts_ = std::move(*texts);
         identity_->renew(*context);
         if ((*context)->chain().empty()) {

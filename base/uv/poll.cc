@@ -28,7 +28,7 @@ Result<std::unique_ptr<Poll>> Poll::open(Loop& loop, int fd, Handler& handler) {
     auto* const handle = new Handle;
     if (const int error = uv_poll_init(loop.raw(), &handle->poll, fd); error != 0) {
         delete handle;
-        return Error{"cannot watch a socket: " + error_text(error)};
+        return os_error("cannot watch a socket", error);
     }
     handle->poll.data = handle;
     handle->loop = &loop;

@@ -128,7 +128,7 @@ Result<void> TcpStream::adopt(int fd) {
     init_handle();
     if (const int error = uv_tcp_open(&tcp_, fd); error != 0) {
         ::close(fd);
-        return Error{"cannot use an accepted socket: " + error_text(error)};
+        return os_error("cannot use an accepted socket", error);
     }
     // Small responses must not wait for the peer's delayed acknowledgement.
     uv_tcp_nodelay(&tcp_, 1);
@@ -140,7 +140,7 @@ Result<void> TcpStream::take_over(TcpStream& from) {
     loop_.flush();
     if (from.blocked()) return Error{"cannot take over a connection whose peer does not read"};
     const int copy = ::fcntl(from.fd(), F_DUPFD_CLOEXEC, 0);
-    if (copy < 0) return Error{"cannot take over a connection: " + error_text(-errno)};
+    if (copy < 0) return os_error("cannot take over a connection", -errno);
     if (auto adopted = adopt(copy); !adopted) return adopted;
     bytes_written_ = from.bytes_written_;
     tls_ = std::move(from.tls_);

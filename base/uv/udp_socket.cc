@@ -75,7 +75,7 @@ Result<std::unique_ptr<UdpSocket>> UdpSocket::open(Loop& loop, std::uint16_t por
     } else {
         handle->close();
     }
-    return Error{"cannot listen on UDP port " + std::to_string(port) + ": " + error_text(error)};
+    return os_error("cannot listen on UDP port " + std::to_string(port), error);
 }
 
 UdpSocket::~UdpSocket() {

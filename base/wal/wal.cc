@@ -69,7 +69,7 @@ File::Count Wal::write_ahead(File& file, std::uint64_t offset, std::string_view 
 }
 
 Result<Index> Wal::append(std::span<const Record> records) {
-    if (auto usable = refuse_if_failed(); !usable) return Error{usable.error()};
+    if (auto usable = refuse_if_failed(); !usable) return usable.error();
     std::uint64_t total = 0;
     for (const Record& record : records) {
         if (record.payload.size() > kPayloadBytesMax)
@@ -82,7 +82,7 @@ Result<Index> Wal::append(std::span<const Record> records) {
             fmt::format("write-ahead log: a batch of {} bytes is larger than {}", total, kBatchBytesMax)};
     if (records.empty()) return next_index_;
     if (end_ + total > options_.segment_bytes) {
-        if (auto rotated = rotate(); !rotated) return Error{rotated.error()};
+        if (auto rotated = rotate(); !rotated) return rotated.error();
     }
 
     // Copied into one piece: cheaper for small records than three pieces each, and one pass for the check.
@@ -186,7 +186,7 @@ Result<void> Wal::create_segment(Index first_index) {
     }
     if (!written) {
         static_cast<void>(files_.remove(temporary));  // open() does it otherwise
-        return Error{fmt::format("write-ahead log: cannot create {}: {}", name, written.error())};
+        return written.error().with_context(fmt::format("write-ahead log: cannot create {}", name));
     }
     file_ = std::move(opened.file);
     header_ = header;
@@ -226,14 +226,14 @@ Result<void> Wal::truncate_after(Index index) {
         const Segment newest = segments_.back();
         if (auto removed = remove_segment(newest); !removed) {
             // The file that is open may be gone from the directory.
-            if (!failed_) failed_ = removed.error();
+            if (!failed_) failed_ = removed.error().message;
             return removed;
         }
         segments_.pop_back();
     }
     if (other_segment) file_.reset();
     if (auto cut = cut_active(index); !cut) {
-        if (!failed_) failed_ = cut.error();
+        if (!failed_) failed_ = cut.error().message;
         return cut;
     }
     return {};
@@ -245,7 +245,7 @@ Result<void> Wal::cut_active(Index index) {
     Buffer buffer;
     std::unique_ptr<File> file;
     auto header = load(active, buffer, file);
-    if (!header) return Error{header.error()};
+    if (!header) return header.error();
     SegmentReader reader(*header, buffer.text, true);
     std::uint64_t cut = kSegmentHeaderBytes;
     while (reader.next_index() <= index) {
@@ -270,7 +270,7 @@ Result<void> Wal::scan(Index from, const OnEntry& on_entry) const {
         if (!last && segments_[i + 1].first_index <= from) continue;
         std::unique_ptr<File> file;
         auto header = load(segments_[i], buffer, file);
-        if (!header) return Error{header.error()};
+        if (!header) return header.error();
         SegmentReader reader(*header, buffer.text, last);
         const Index stop = last ? next_index_ : segments_[i + 1].first_index;
         while (reader.next_index() < stop) {

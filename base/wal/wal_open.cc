@@ -33,7 +33,7 @@ Result<std::unique_ptr<Wal>> Wal::open(FileSystem& files, const std::string& dir
         return Error{fmt::format("write-ahead log: {} is in use by {}; two must not share a log", directory,
                                  locked.holder)};
     log->lock_ = std::move(locked.lock);
-    if (auto recovered = log->recover(on_entry); !recovered) return Error{recovered.error()};
+    if (auto recovered = log->recover(on_entry); !recovered) return recovered.error();
     return log;
 }
 
@@ -64,7 +64,7 @@ Result<void> Wal::recover(const OnEntry& on_entry) {
     for (std::size_t i = 0; i < segments_.size(); ++i) {
         const bool last = i + 1 == segments_.size();
         auto header = load(segments_[i], buffer, file_);
-        if (!header) return Error{header.error()};
+        if (!header) return header.error();
         segments_[i].bytes = buffer.text.size();
         if (auto placed = check_place(i, *header); !placed) return placed;
         header_ = *header;
@@ -140,7 +140,7 @@ Result<SegmentHeader> Wal::load(const Segment& segment, Buffer& buffer, std::uni
     if (read.error) return error(fmt::format("read at offset {} of", read.bytes), name, read.error);
     buffer.text = {buffer.bytes.get(), read.bytes};
     auto header = decode_segment_header(buffer.text);
-    if (!header) return Error{fmt::format("write-ahead log: {}: offset 0: {}", name, header.error())};
+    if (!header) return header.error().with_context(fmt::format("write-ahead log: {}: offset 0", name));
     if (header->first_index != segment.first_index)
         return Error{fmt::format(
             "write-ahead log: {}: offset 32: the segment begins with record {}, not as its name says", name,

@@ -100,7 +100,7 @@ void WalThread::commit(std::vector<Item>& items, std::size_t begin, std::size_t 
         items[i].batch.records(records_);
     Result<Index> first = log_->append(records_);
     if (first && options_.sync) {
-        if (auto synced = log_->sync(); !synced) first = Error{synced.error()};
+        if (auto synced = log_->sync(); !synced) first = synced.error();
     }
     for (std::size_t i = begin; i < end; ++i) {
         if (items[i].on_done) items[i].on_done(first);

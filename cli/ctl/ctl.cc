@@ -55,7 +55,7 @@ tls::Options CtlOptions::tls_options() const {
         throw CLI::ValidationError(
             "--cert and --key need each other, and --cacert; $OUTRIDER_KEY counts only if it names a file");
     const auto identity = uv::read_identity(files);
-    if (!identity) throw CLI::ValidationError(identity.error());
+    if (!identity) throw CLI::ValidationError(identity.error().message);
     // The log says why a handshake failed. It belongs on stderr.
     static std::once_flag once;
     std::call_once(once, init_log);
@@ -92,13 +92,12 @@ void add_ctl(CLI::App& app, int& code) {
                 return std::string("an endpoint takes no user name or password; use --cert and --key");
             CtlOptions given;
             given.endpoints = text;
-            const auto checked = client::check_endpoints(given.endpoint_list());
-            return checked ? std::string() : checked.error();
+            return error_message(client::check_endpoints(given.endpoint_list()));
         });
     ctl->add_option("--timeout", options->timeout, "Give up after this long (default 8s)")
         ->check([](const std::string& text) {
             const auto parsed = parse_duration(text);
-            if (!parsed) return parsed.error();
+            if (!parsed) return parsed.error().message;
             return *parsed > Duration(0) ? std::string() : "a timeout is above 0";
         });
     ctl->add_flag("--json", options->json, "Print the API's responses, one JSON object a line");

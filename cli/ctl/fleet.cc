@@ -93,7 +93,7 @@ int show_fleet(const FleetCommand& command) {
         print_fleet(run, fleet);
     };
     const auto on_keys = [&](const Result<rollout::TxnResult>& reply) {
-        if (!reply) return run.fail(reply.error());
+        if (!reply) return run.fail(reply.error().message);
         fleet = rollout::fleet_of(command.prefix, *reply);
         if (fleet.services.empty() && !command.service.empty())
             return run.fail(
@@ -112,10 +112,7 @@ void add_ctl_fleet(CLI::App& ctl, const CtlOptionsPtr& options) {
         ctl.add_subcommand("fleet", "Every service and sidecar: who leads, what is wrong, who vanished");
     fleet->fallthrough();
     fleet->add_option("service", command->service, "Show only this service")
-        ->check([](const std::string& text) {
-            const Result<std::string> right = config::parse_node_name(text);
-            return right ? std::string() : right.error();
-        });
+        ->check([](const std::string& text) { return error_message(config::parse_node_name(text)); });
     fleet->add_option("--prefix", command->prefix, "The sidecars' control.prefix (default outrider/)");
     fleet->callback([command] { *command->options->code = show_fleet(*command); });
 }

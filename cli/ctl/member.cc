@@ -49,7 +49,7 @@ int run_on_member(const CtlOptionsPtr& options, const std::string& text,
         run.execute(v3::MemberListRequest(), [&](const v3::MemberListResponse& list) {
             const auto id = find_member(list, text);
             if (!id) {
-                run.fail(id.error());
+                run.fail(id.error().message);
                 return;
             }
             run.show(request_for(*id),

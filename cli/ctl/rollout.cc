@@ -86,12 +86,13 @@ class RolloutRun final : private Timer {
             print(line);
         if (const auto outcome = command_->outcome()) return end(*outcome == Command::Outcome::kDone ? 0 : 1);
         if (const auto txn = command_->poll(run_.loop().now())) {
-            client::transact(
-                run_.client(), *txn, kRolloutCallTimeout, [this](const Result<rollout::TxnResult>& reply) {
-                    const Instant now = run_.loop().now();
-                    reply ? command_->on_response(now, *reply) : command_->on_failure(now, reply.error());
-                    step();
-                });
+            client::transact(run_.client(), *txn, kRolloutCallTimeout,
+                             [this](const Result<rollout::TxnResult>& reply) {
+                                 const Instant now = run_.loop().now();
+                                 reply ? command_->on_response(now, *reply)
+                                       : command_->on_failure(now, reply.error().message);
+                                 step();
+                             });
         }
         if (const Instant at = command_->wake_at(); at != Instant::max())
             run_.loop().timers().schedule(*this, at);
@@ -128,7 +129,7 @@ void read_view(CtlRun& run, const rollout::Keys& keys, std::vector<store::Op> re
                std::function<void(const rollout::View&)> done) {
     client::transact(run.client(), {{}, std::move(reads), {}}, {},
                      [&run, keys, done = std::move(done)](const Result<rollout::TxnResult>& reply) {
-                         reply ? done(keys.view_of(*reply)) : run.fail(reply.error());
+                         reply ? done(keys.view_of(*reply)) : run.fail(reply.error().message);
                      });
 }
 
@@ -342,7 +343,7 @@ void add_rollout_apply(CLI::App& apply, const std::shared_ptr<RolloutCommand>& c
         "The share or number of sidecars that try the version (default 10%)");
     const auto take_watch = [command](const std::string& text) {
         const Result<Duration> time = parse_duration(text);
-        if (!time) throw CLI::ValidationError("--watch", time.error());
+        if (!time) throw CLI::ValidationError("--watch", time.error().message);
         command->plan.watch = *time;
     };
     apply.add_option_function<std::string>("--watch", take_watch, "How long the trial lasts (default 60s)");
@@ -380,10 +381,7 @@ void add_ctl_rollout(CLI::App& ctl, const CtlOptionsPtr& options) {
         one->add_option("--service", plan.keys.service, "The sidecars' node.service (or $OUTRIDER_SERVICE)")
             ->envname("OUTRIDER_SERVICE")
             ->required()
-            ->check([](const std::string& text) {
-                const Result<std::string> right = config::parse_node_name(text);
-                return right ? std::string() : right.error();
-            });
+            ->check([](const std::string& text) { return error_message(config::parse_node_name(text)); });
         one->add_option("--prefix", plan.keys.prefix, "The sidecars' control.prefix (default outrider/)");
         return one;
     };

@@ -75,7 +75,7 @@ int read_version(const std::string& path, const std::string& service, config::Ve
         return code;
     };
     const Result<std::string> file = config::read_file(path);
-    if (!file) return complain(path + " " + file.error(), 2);
+    if (!file) return complain(path + " " + file.error().message, 2);
     if (file->size() > rollout::kTextBytesMax) return complain(path + " is larger than 512 KiB", 1);
     out = config::version_from(path, *file, service);
     for (const config::Diagnostic& mistake : out.mistakes)
@@ -89,7 +89,7 @@ void print_diff(CtlRun& run, rollout::Plan& plan, const config::VersionText& ver
     const auto read = [&run, keys](const std::string& key, std::function<void(rollout::View)> then) {
         client::transact(run.client(), {{}, {rollout::get(key)}, {}}, {},
                          [&run, keys, then = std::move(then)](const Result<rollout::TxnResult>& reply) {
-                             reply ? then(keys.view_of(*reply)) : run.fail(reply.error());
+                             reply ? then(keys.view_of(*reply)) : run.fail(reply.error().message);
                          });
     };
     read(keys.current(), [=, &run, &plan, &version](const rollout::View& first) {

@@ -35,14 +35,14 @@ int sidecar_failed(const std::string& reason) {
 std::optional<Json> call_sidecar(const SidecarCommand& command, const char* method, const std::string& path) {
     const auto address = admin_address(command.target);
     if (!address) {
-        sidecar_failed(address.error());
+        sidecar_failed(address.error().message);
         return std::nullopt;
     }
     const auto response = admin_call(*address, method, path, command.options->timeout_value());
     const Json body = response ? Json::parse(response->body, nullptr, false) : Json();
     if (body.is_object() && response->status == 200) return body;
-    sidecar_failed(!response
-                       ? "no sidecar responds at " + config::to_string(*address) + ": " + response.error()
+    sidecar_failed(!response ? "no sidecar responds at " + config::to_string(*address) + ": " +
+                                   response.error().message
                    : body.is_object() ? body.value("detail", response->body)
                                       : response->body);
     return std::nullopt;
@@ -166,10 +166,7 @@ void add_ctl_gossip(CLI::App& ctl, const CtlOptionsPtr& options) {
             [command, avoids = one == avoid] { *command->options->code = mark_endpoint(*command, avoids); });
     }
     avoid->add_option("--for", command->avoid_for, "How long, up to 30d (default 1h)")
-        ->check([](const std::string& text) {
-            const auto time = parse_duration(text);
-            return time ? std::string() : time.error();
-        });
+        ->check([](const std::string& text) { return error_message(parse_duration(text)); });
 }
 
 void add_ctl_leadership(CLI::App& ctl, const CtlOptionsPtr& options) {
@@ -186,10 +183,7 @@ void add_ctl_leadership(CLI::App& ctl, const CtlOptionsPtr& options) {
         leadership->add_subcommand("transfer", "Move the lead to another member, and wait for the result");
     transfer->fallthrough()->add_option("group", command->group, "The group's name")->required();
     transfer->add_option("--to", command->to, "The member that shall lead (default: any other)")
-        ->check([](const std::string& text) {
-            const auto name = config::parse_node_name(text);
-            return name ? std::string() : name.error();
-        });
+        ->check([](const std::string& text) { return error_message(config::parse_node_name(text)); });
     transfer->add_flag("--force", command->force,
                        "Let the member of --to lead even if it lacks acknowledged writes");
     transfer->callback([command, &ctl] {

@@ -56,7 +56,7 @@ class BackupReceiver {
     bool take_line(std::string_view line) {
         auto piece = node::parse_backup_line(line);
         if (!piece) {
-            parse_error_ = piece.error();
+            parse_error_ = piece.error().message;
             return false;
         }
         any_ = true;
@@ -93,7 +93,7 @@ struct Download {
 Download download(const std::string& endpoint, const std::string& name, Duration timeout,
                   tls::Options secure) {
     const auto where = config::parse_host_port(endpoint);
-    if (!where) return {where.error(), {}};
+    if (!where) return {where.error().message, {}};
     if (secure.server_name.empty()) secure.server_name = where->host;
     auto opened = wal::posix_files().open(name, wal::FileSystem::OpenMode::kCreate);
     if (opened.error) return {{}, fmt::format("cannot create {}: {}", name, opened.error.text())};
@@ -109,7 +109,7 @@ Download download(const std::string& endpoint, const std::string& name, Duration
                   {.tls = secure, .on_body = [&](std::string_view piece) { return receiver.take(piece); }});
     if (!receiver.write_error().empty()) return {{}, receiver.write_error()};
     if (!receiver.parse_error().empty()) return {receiver.parse_error(), {}};
-    if (!response) return {response.error(), {}};
+    if (!response) return {response.error().message, {}};
     if (response->status != 200) return {refusal_text(*response), {}};
     if (!receiver.complete()) return {"the backup ended too early", {}};
     if (const wal::IoError error = opened.file->sync_data())
@@ -193,7 +193,7 @@ Result<config::ControlSettings> settings_of(const SnapshotRestore& restore) {
 
 int snapshot_save(const SnapshotSave& save, bool json) {
     const auto target = target_of(save.file, save.force);
-    if (!target) return ctl_failed("snapshot save: " + target.error());
+    if (!target) return ctl_failed("snapshot save: " + target.error().message);
     const std::string part = *target + ".part";
     const auto fail_save = [&part](const std::string& reason) {
         std::remove(part.c_str());
@@ -210,7 +210,7 @@ int snapshot_save(const SnapshotSave& save, bool json) {
     if (!saved) return fail_save(problems);
     wal::FileSystem& files = wal::posix_files();
     const auto status = node::read_backup(files, part);
-    if (!status) return fail_save(status.error());
+    if (!status) return fail_save(status.error().message);
     if (const wal::IoError error = files.rename(part, *target))
         return fail_save(fmt::format("cannot rename {}: {}", part, error.text()));
     if (const wal::IoError error = files.sync_directory(folder_of(*target)))
@@ -221,21 +221,21 @@ int snapshot_save(const SnapshotSave& save, bool json) {
 
 int snapshot_status(const std::string& file, bool json) {
     const auto status = node::read_backup(wal::posix_files(), file);
-    if (!status) return ctl_failed(status.error());
+    if (!status) return ctl_failed(status.error().message);
     print(file, *status, json);
     return 0;
 }
 
 int snapshot_restore(const SnapshotRestore& restore, bool json) {
     const auto settings = settings_of(restore);
-    if (!settings) return ctl_failed("snapshot restore: " + settings.error());
+    if (!settings) return ctl_failed("snapshot restore: " + settings.error().message);
     std::error_code ignored;
     const auto there = std::filesystem::symlink_status(settings->data, ignored);
     if (std::filesystem::exists(there) && !std::filesystem::is_directory(there))
         return ctl_failed("snapshot restore: " + settings->data + " exists and is not a directory");
     const auto status =
         node::restore_backup(wal::posix_files(), restore.file, *settings, restore.bump_revision);
-    if (!status) return ctl_failed("snapshot restore: " + status.error());
+    if (!status) return ctl_failed("snapshot restore: " + status.error().message);
     print(restore.file, *status, json);
     if (!json)
         fmt::print("restored to {}, at revision {}; start every node of the new cluster\n", settings->data,

@@ -135,14 +135,14 @@ int demo(const DemoOptions& options) {
     Child ledger;
     Child sidecar;
     if (auto started = start({kSelf, "ledger", "--quiet", "--listen", "127.0.0.1:0"}, true); !started) {
-        demo_failed(started.error());
+        demo_failed(started.error().message);
     } else if (ledger = *started; const auto address = first_address(ledger.out)) {
         const std::uint16_t port = free_port(options.port);
         const std::uint16_t admin = free_port(options.admin_port);
         const fs::path config = folder / "sidecar.toml";
         std::ofstream(config) << sidecar_config(port, admin, *address, folder);
         if (auto run = start({kSelf, "run", "-c", config.string()}, false); !run) {
-            demo_failed(run.error());
+            demo_failed(run.error().message);
         } else if (sidecar = *run; !becomes_ready(admin, sidecar)) {
             if (interrupted == 0) demo_failed("the sidecar did not become ready");
         } else {

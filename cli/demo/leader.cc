@@ -168,7 +168,7 @@ class LeaderDemo {
 bool LeaderDemo::start_sidecar(Member& member) {
     const auto started = start({kSelf, "run", "-c", member.config}, false);
     if (started) member.sidecar = *started;
-    return started || demo_failed(started.error()) == 0;
+    return started || demo_failed(started.error().message) == 0;
 }
 
 bool LeaderDemo::start_all() {
@@ -186,7 +186,7 @@ bool LeaderDemo::start_all() {
         const auto ledger = start({kSelf, "ledger", "--quiet", "--listen", "127.0.0.1:0", "--initial",
                                    "1000000000", "--journal", journal_.string(), "--shared"},
                                   true);
-        if (!ledger) return demo_failed(ledger.error()) == 0;
+        if (!ledger) return demo_failed(ledger.error().message) == 0;
         member.ledger = *ledger;
         const auto address = first_address(ledger->out);
         if (!address) return demo_failed("a ledger did not start") == 0;

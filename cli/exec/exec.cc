@@ -123,7 +123,7 @@ class WrapperShell final : uv::Poll::Handler, Timer {
 
     int run() {
         const auto poll = uv::Poll::open(loop_, signals_, *this);
-        if (!poll) return failed("cannot receive signals: " + poll.error());
+        if (!poll) return failed("cannot receive signals: " + poll.error().message);
         (*poll)->watch(true, false);
         step();
         loop_.run();
@@ -242,7 +242,7 @@ class WrapperShell final : uv::Poll::Handler, Timer {
         if (auto started = Program::start(options_.command, token, core_.kill_at())) {
             program_ = std::move(*started);
         } else {
-            say(name() + " could not start: " + started.error());
+            say(name() + " could not start: " + started.error().message);
             core_.on_gone();
         }
     }
@@ -288,7 +288,7 @@ int exec_while_leading(const ExecOptions& options) {
     const int signals = take_signals();
     if (signals < 0) return failed("cannot receive signals: " + uv::error_text(-errno));
     const auto admin = admin_address(options.admin);
-    if (!admin) return failed(admin.error());
+    if (!admin) return failed(admin.error().message);
     if (const int code = check_program(options.command.front()); code != 0) return code;
     if (!can_list_descendants())
         return failed("cannot watch the program's processes: mount /proc for this PID namespace");

@@ -164,9 +164,9 @@ Result<Injected> inject(const std::string& text, const InjectOptions& options) {
     require(options.image.empty() || is_image(options.image), "inject() needs a valid image name");
     if (text.size() > kTextMax) return Error{"1:1: the file is larger than 4 MiB"};
     const Result<std::vector<YamlDocument>> given = read_yaml(text);
-    if (!given) return Error{given.error()};
+    if (!given) return given.error();
     Injector injector(text, *given);
-    if (const Result<void> done = injector.run(options); !done) return Error{done.error()};
+    if (const Result<void> done = injector.run(options); !done) return done.error();
     const std::vector<Json> wanted = documents_of(*given, injector.manifests());
 
     // JSON has no further documents, so one object and its new ones become a List.
@@ -177,7 +177,7 @@ Result<Injected> inject(const std::string& text, const InjectOptions& options) {
                       options);
     }
     Result<std::string> changed = rewrite_yaml(text, wanted);
-    if (!changed) return Error{changed.error()};
+    if (!changed) return changed.error();
     return Injected{std::move(*changed), std::move(injector.notes)};
 }
 

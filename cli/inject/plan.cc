@@ -159,7 +159,7 @@ Result<void> follow_own_file(const Workload& workload, InjectPlan& plan) {
         choose_sidecar_ports(workload, plan);
         loaded = load_sidecar_file(workload, plan);
     }
-    if (!loaded) return Error{"does not load (" + loaded.error() + ")"};
+    if (!loaded) return Error{"does not load (" + loaded.error().message + ")", loaded.error().code};
     plan.settings = std::move(*loaded);
     const std::uint16_t port = inbound_path(*plan.settings, plan.port).port;
     plan.inbound = port != 0;
@@ -194,7 +194,7 @@ void plan_with_own_file(const Workload& workload, InjectPlan& plan, bool needs_m
         throw InjectRefusal{fmt::format(
             "{} {}, and inject does not change it. For --leader, --exec or --keys-secret it needs these "
             "lines:\n{}",
-            file_title(plan), known ? "lacks a setting" : known.error(), lines_for_options(plan))};
+            file_title(plan), known ? "lacks a setting" : known.error().message, lines_for_options(plan))};
     }
     if (known) return;
     if (has_options && needs_more) {
@@ -224,7 +224,7 @@ void plan_with_written_file(const Workload& workload, InjectPlan& plan) {
     plan.file = write_sidecar_file(workload, plan);
     Result<config::Settings> loaded = load_sidecar_file(workload, plan);
     if (!loaded)
-        throw InjectRefusal{"the sidecar's file would be invalid (" + loaded.error() +
+        throw InjectRefusal{"the sidecar's file would be invalid (" + loaded.error().message +
                             "); correct the manifest, or use --config"};
     plan.settings = std::move(*loaded);
 }

@@ -231,7 +231,7 @@ Result<std::string> rewrite_yaml(const std::string& text, const std::vector<Json
     std::size_t first_change = 0;
     for (int pass = 0; pass < kPassesMax; ++pass) {
         const Result<std::vector<YamlDocument>> read = read_yaml(current);
-        if (!read && pass == 0) return Error{read.error()};
+        if (!read && pass == 0) return read.error();
         if (!read || read->size() > documents.size()) break;
         const auto differs =
             std::mismatch(read->begin(), read->end(), documents.begin(), [](const auto& a, const Json& b) {

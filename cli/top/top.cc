@@ -34,10 +34,10 @@ Result<std::vector<ScreenLine>> lines_from(const config::HostPort& address,
                                            const Result<HttpResponse>& response,
                                            std::optional<std::size_t> columns) {
     const std::string failure = "no overview from " + config::to_string(address) + ": ";
-    if (!response) return Error{failure + response.error()};
+    if (!response) return Error{failure + response.error().message, response.error().code};
     if (response->status != 200) return Error{failure + "status " + std::to_string(response->status)};
     auto lines = overview_lines(response->body, columns);
-    if (!lines) return Error{failure + lines.error()};
+    if (!lines) return Error{failure + lines.error().message, lines.error().code};
     return lines;
 }
 
@@ -82,7 +82,7 @@ class LiveView {
         if (!response_)
             return fit_lines({{"waiting for " + config::to_string(address_), Tone::kSoft}}, size_.columns);
         auto lines = lines_from(address_, *response_, size_.columns);
-        return lines ? std::move(*lines) : fit_lines({{lines.error(), Tone::kBad}}, size_.columns);
+        return lines ? std::move(*lines) : fit_lines({{lines.error().message, Tone::kBad}}, size_.columns);
     }
 
     void draw() {
@@ -119,7 +119,7 @@ class LiveView {
 
 int top(const AdminTarget& target, bool once) {
     const auto address = admin_address(target);
-    if (!address) return failed(address.error());
+    if (!address) return failed(address.error().message);
     const std::optional<TerminalSize> size = terminal_size();
     if (size && !once) {
         LiveView(*address).run();
@@ -127,7 +127,7 @@ int top(const AdminTarget& target, bool once) {
     }
     const auto lines = lines_from(*address, admin_call(*address, "GET", kOverviewPath, kOverviewTimeout),
                                   size ? std::optional(size->columns) : std::nullopt);
-    if (!lines) return failed(lines.error());
+    if (!lines) return failed(lines.error().message);
     for (const ScreenLine& line : *lines)
         std::puts(line.text.c_str());
     return 0;

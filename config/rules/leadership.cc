@@ -12,7 +12,8 @@ constexpr std::size_t kMembersMax = 5;
 
 void read_group_members(TableReader& table, std::vector<LeadershipSettings::Member>& out) {
     table.for_each_key("members", kMembersMax, [&](TableReader& members, const std::string& node) {
-        if (const Result<std::string> valid = parse_name(node); !valid) members.error(node, valid.error());
+        if (const Result<std::string> valid = parse_name(node); !valid)
+            members.error(node, valid.error().message);
         LeadershipSettings::Member member{node, {}};
         members.parsed(node, member.address, parse_host_port);
         out.push_back(std::move(member));

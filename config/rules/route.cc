@@ -21,7 +21,7 @@ void read_match_headers(TableReader& match, MatchSettings& out) {
         headers.parsed(key, header.value, parse_header_value);
         const Result<std::string> name = parse_header_name(key);
         if (!name) {
-            headers.error(key, name.error());
+            headers.error(key, name.error().message);
             return;
         }
         if (std::any_of(out.headers.begin(), out.headers.end(),
@@ -170,7 +170,7 @@ void read_header_lines(TableReader& rules, std::string_view key, bool several,
             values.push_back(std::move(value));
         }
         if (const Result<std::string> allowed = parse_rule_header(name); !allowed) {
-            table.error(name, allowed.error());
+            table.error(name, allowed.error().message);
         }
         if (std::any_of(names.begin(), names.end(),
                         [&](const std::string& other) { return iequals(other, name); })) {
@@ -179,7 +179,7 @@ void read_header_lines(TableReader& rules, std::string_view key, bool several,
         names.push_back(name);
         for (const std::string& raw : values) {
             Result<std::string> value = parse_header_value(raw);
-            if (!value) table.error(name, value.error());
+            if (!value) table.error(name, value.error().message);
             out.emplace_back(name, raw);
         }
     });

@@ -177,7 +177,7 @@ Result<QuorumEndpoint> parse_quorum_endpoint(std::string_view text) {
         if (text.ends_with('/')) text.remove_suffix(1);
     }
     const Result<HostPort> address = parse_host_port(text);
-    if (!address) return Error{address.error()};
+    if (!address) return address.error();
     return QuorumEndpoint{*address, https};
 }
 

@@ -58,7 +58,7 @@ void FieldReader::on_text(Key key, const std::string&, Parse parse, const Notes&
         std::string text;
         if (!reader_.text(key, text)) return false;
         const Result<void> parsed = parse(text);
-        if (!parsed) reader_.error(key, parsed.error());
+        if (!parsed) reader_.error(key, parsed.error().message);
         return static_cast<bool>(parsed);
     });
 }
@@ -110,7 +110,8 @@ void FieldReader::read_named(Key key, const Tables& all) {
             outer.error(name, all.unnamed);
             return;
         }
-        if (const Result<std::string> valid = parse_name(name); !valid) outer.error(name, valid.error());
+        if (const Result<std::string> valid = parse_name(name); !valid)
+            outer.error(name, valid.error().message);
         if (auto inner = outer.table(name)) read_table(key, all, std::move(*inner), name);
     });
 }

@@ -151,7 +151,7 @@ class FieldVisitor {
     void field(Key key, Member& value, Grammar<T> grammar, const Notes& notes) {
         const auto parse = [&](std::string_view text) -> Result<void> {
             Result<T> parsed = grammar(text);
-            if (!parsed) return Error{parsed.error()};
+            if (!parsed) return parsed.error();
             value = std::move(*parsed);
             return {};
         };
@@ -168,7 +168,7 @@ class FieldVisitor {
         std::vector<T> read;
         const auto append = [&](std::string_view text) -> Result<void> {
             Result<T> parsed = grammar(text);
-            if (!parsed) return Error{parsed.error()};
+            if (!parsed) return parsed.error();
             read.push_back(std::move(*parsed));
             return {};
         };

@@ -28,7 +28,7 @@ Result<std::string> parse_any_text(std::string_view text) {
 
 Result<std::vector<WeightedCluster>> parse_single_cluster(std::string_view text) {
     Result<std::string> name = parse_name(text);
-    if (!name) return Error{name.error()};
+    if (!name) return name.error();
     return std::vector<WeightedCluster>{{std::move(*name)}};
 }
 

@@ -124,7 +124,7 @@ bool TableReader::duration(std::string_view key, Duration& out, Range<Duration> 
     }
     const Result<Duration> value = parse_duration(raw);
     if (!value) {
-        error(key, value.error());
+        error(key, value.error().message);
         return false;
     }
     if (value.value() < range.min || value.value() > range.max) {
@@ -145,7 +145,7 @@ bool TableReader::size(std::string_view key, Bytes& out, Range<Bytes> range) {
     }
     const Result<Bytes> value = parse_bytes(raw);
     if (!value) {
-        error(key, value.error());
+        error(key, value.error().message);
         return false;
     }
     if (value.value() < range.min || value.value() > range.max) {
@@ -241,7 +241,7 @@ bool TableReader::for_each_text(std::string_view key, Range<std::size_t> count, 
             continue;
         }
         if (const Result<void> taken = take(raw); !taken) {
-            context_.diagnostics.error(element.at, path, taken.error());
+            context_.diagnostics.error(element.at, path, taken.error().message);
             all_valid = false;
         }
     }

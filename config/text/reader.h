@@ -75,7 +75,7 @@ class TableReader {
         if (!text(key, raw)) return false;
         Result<T> value = parse(raw);
         if (!value) {
-            error(key, value.error());
+            error(key, value.error().message);
             return false;
         }
         out = std::move(*value);
@@ -88,7 +88,7 @@ class TableReader {
               Range<std::size_t> count) {
         return for_each_text(key, count, Integers::kRefused, [&](std::string_view raw) -> Result<void> {
             Result<T> value = parse(raw);
-            if (!value) return Error{value.error()};
+            if (!value) return value.error();
             out.push_back(std::move(*value));
             return {};
         });

@@ -77,9 +77,9 @@ Result<void> read_credentials(std::string_view text, RedisUrl& out) {
             "there is a user without a password; write user:password@, or :password@ without a user"};
     }
     Result<std::string> user = decode(text.substr(0, colon));
-    if (!user) return Error{user.error()};
+    if (!user) return user.error();
     Result<std::string> password = decode(text.substr(colon + 1));
-    if (!password) return Error{password.error()};
+    if (!password) return password.error();
     if (password->empty())
         return Error{"the password before the '@' is empty; without one leave out the '@' too"};
     out.user = std::move(*user);
@@ -152,7 +152,7 @@ Result<RedisUrl> parse_redis_url(std::string_view text) {
     }
     text.remove_prefix(scheme.size());
     if (const std::size_t at = text.rfind('@'); at != std::string_view::npos) {
-        if (Result<void> read = read_credentials(text.substr(0, at), out); !read) return Error{read.error()};
+        if (Result<void> read = read_credentials(text.substr(0, at), out); !read) return read.error();
         text.remove_prefix(at + 1);
     }
     if (text.find_first_of("?#") != std::string_view::npos) {
@@ -160,10 +160,10 @@ Result<RedisUrl> parse_redis_url(std::string_view text) {
             "the URL has a '?' or '#'; it takes neither query nor fragment (in a password: %3F, %23)"};
     }
     const std::size_t slash = text.find('/');
-    if (Result<void> read = read_hosts(text.substr(0, slash), out); !read) return Error{read.error()};
+    if (Result<void> read = read_hosts(text.substr(0, slash), out); !read) return read.error();
     const std::string_view path =
         slash == std::string_view::npos ? std::string_view() : text.substr(slash + 1);
-    if (Result<void> read = read_path(path, out); !read) return Error{read.error()};
+    if (Result<void> read = read_path(path, out); !read) return read.error();
     return out;
 }
 

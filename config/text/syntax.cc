@@ -310,7 +310,7 @@ Result<Selector> parse_key_part(std::string_view text) {
     }
     if (part->kind != kHeader) return *part;
     const Result<std::string> name = parse_key_header(part->name);
-    if (!name) return Error{name.error()};
+    if (!name) return name.error();
     return *part;
 }
 
@@ -382,7 +382,7 @@ Result<Discover> parse_discover(std::string_view text) {
         colon == std::string_view::npos ? std::string_view() : text.substr(colon + 1);
     if (kind == "dns") {
         Result<HostPort> where = parse_host_port(rest);
-        if (!where) return Error{where.error()};
+        if (!where) return where.error();
         if (is_ip_literal(where->host)) {
             return Error{in_quotes(rest) + " is an address, not a DNS name; list it under endpoints"};
         }
@@ -395,12 +395,11 @@ Result<Discover> parse_discover(std::string_view text) {
     }
     if (kind == "registry" || kind == "gossip") {
         Result<std::string> service = parse_name(rest);
-        if (!service) return Error{service.error()};
+        if (!service) return service.error();
         return Discover{kind == "gossip" ? DiscoverKind::kGossip : DiscoverKind::kRegistry, *service, 0};
     }
     if (kind == "kubernetes") {
-        if (const Result<ServicePort> target = parse_service_port(rest); !target)
-            return Error{target.error()};
+        if (const Result<ServicePort> target = parse_service_port(rest); !target) return target.error();
         return Discover{DiscoverKind::kKubernetes, std::string(rest), 0};
     }
     return Error{in_quotes(text) +

@@ -110,7 +110,7 @@ Result<std::size_t> grpc_size(std::string_view bytes) {
 
 Result<void> read_grpc(std::string_view bytes, google::protobuf::Message& message) {
     const Result<std::size_t> size = grpc_size(bytes);
-    if (!size) return Error{size.error()};
+    if (!size) return size.error();
     if (*size == 0 || *size != bytes.size()) return Error{"this call takes exactly one message"};
     bytes.remove_prefix(grpc::kPrefixSize);
 #if GOOGLE_PROTOBUF_VERSION < 4022000
@@ -141,7 +141,7 @@ Result<std::string> first_object(std::string_view body) {
     MessageSplitter splitter;
     splitter.add(body);
     auto object = splitter.next();
-    if (!object) return Error{object.error()};
+    if (!object) return object.error();
     if (!*object) return Error{"the JSON object is not closed: unexpected end of the request"};
     return std::move(**object);
 }
@@ -187,11 +187,11 @@ template <typename Message>
 Result<Message> parse(Encoded body) {
     Message message;
     if (body.encoding == Encoding::kGrpc) {
-        if (const auto read = read_grpc(body.bytes, message); !read) return Error{read.error()};
+        if (const auto read = read_grpc(body.bytes, message); !read) return read.error();
         return message;
     }
     Result<std::string> object = first_object(body.bytes);
-    if (!object) return Error{object.error()};
+    if (!object) return object.error();
     if (object->empty()) return message;
     auto status = read_json(*object, message);
     // Go's base64 decoder, and so etcd, skips line breaks. Protobuf's decoder does not.
@@ -209,7 +209,7 @@ using Parsed = std::variant<Request, HttpResponse>;
 template <typename Message, typename Convert>
 Parsed parse_as(Encoded body, Convert&& convert) {
     const Result<Message> message = parse<Message>(body);
-    if (!message) return refuse(Code::kInvalidArgument, message.error());
+    if (!message) return refuse(Code::kInvalidArgument, message.error().message);
     return Request(convert(*message));
 }
 
@@ -286,7 +286,7 @@ Parsed parse_lease_call(Call call, Encoded body) {
 template <typename Message, typename Change>
 Parsed parse_leaders_change(Encoded body, Change&& change) {
     const Result<Message> message = parse<Message>(body);
-    if (!message) return refuse(Code::kInvalidArgument, message.error());
+    if (!message) return refuse(Code::kInvalidArgument, message.error().message);
     if (!message->has_leader()) return refuse(Code::kUnknown, "\"leader\" field must be provided");
     const v3::LeaderKey& leader = message->leader();
     return Request(if_created_at(leader.key(), {leader.rev()}, {change(*message)}));
@@ -438,7 +438,7 @@ std::variant<Request, HttpResponse> parse_request(Call call, std::string_view by
 Result<std::optional<std::string>> MessageSplitter::next(Encoding encoding) {
     const std::string_view rest = std::string_view(pending_).substr(consumed_);
     const Result<std::size_t> size = encoding == Encoding::kGrpc ? grpc_size(rest) : object_size(rest);
-    if (!size) return Error{size.error()};
+    if (!size) return size.error();
     if (*size == 0) return std::optional<std::string>();
     consumed_ += *size;
     return std::optional(std::string(rest.substr(0, *size)));

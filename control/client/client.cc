@@ -42,7 +42,7 @@ Result<void> check_endpoints(const std::vector<std::string>& endpoints) {
     if (endpoints.size() > kEndpointsMax)
         return Error{"more than " + std::to_string(kEndpointsMax) + " endpoints"};
     for (const std::string& text : endpoints) {
-        if (const auto split = split_endpoint(text); !split) return Error{split.error()};
+        if (const auto split = split_endpoint(text); !split) return split.error();
     }
     return {};
 }

@@ -91,7 +91,7 @@ void Watch::on_read(const Reply<v3::RangeResponse>& reply) {
         cursor_.on_read(reply.body, [call = on_update_](const WatchUpdate& update) { (*call)(update); });
     if (alive.expired()) return;
     if (!taken) {
-        retry_later(reply.endpoint + ": " + taken.error());
+        retry_later(reply.endpoint + ": " + taken.error().message);
         return;
     }
     step();
@@ -120,7 +120,7 @@ void Watch::open_stream() {
 void Watch::connect(const Result<uv::SocketAddress>& address) {
     if (!address) {
         client_.picker().failed(endpoint_, client_.loop().now());
-        retry_later(address.error());
+        retry_later(address.error().message);
         return;
     }
     phase_ = Phase::kStreaming;
@@ -147,7 +147,7 @@ http::FetchStep Watch::on_stream_bytes(StreamReader& reader, std::string_view by
     for (const std::weak_ptr<bool> alive = alive_; !alive.expired() && stream_.in_flight();) {
         const auto line = reader.next();
         if (line && !*line) return http::FetchStep::kContinue;
-        line ? on_stream_line(**line) : on_stream_closed(line.error());
+        line ? on_stream_line(**line) : on_stream_closed(line.error().message);
     }
     return http::FetchStep::kStop;
 }
@@ -189,7 +189,7 @@ void Watch::on_stream_line(std::string_view text) {
         });
     if (alive.expired()) return;
     if (!taken) {
-        on_stream_closed(taken.error());
+        on_stream_closed(taken.error().message);
         return;
     }
     created_ |= line.result().created();

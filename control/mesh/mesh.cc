@@ -49,7 +49,7 @@ Result<void> Mesh::open() {
     auto socket = uv::UdpSocket::open(loop_, port_, receive, own_ip_);
     // Behind a NAT, the address belongs to another machine.
     if (!socket && !own_ip_.empty()) socket = uv::UdpSocket::open(loop_, port_, receive);
-    if (!socket) return Error{socket.error()};
+    if (!socket) return socket.error();
     socket_ = std::move(*socket);
     resolver_ = std::make_unique<uv::Resolver>(loop_.raw());
     on_timeout(loop_.now());

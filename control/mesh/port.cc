@@ -91,14 +91,14 @@ Port::~Port() {
 
 Result<std::uint16_t> Port::open(const uv::SocketAddress& address) {
     const Result<int> fd = uv::open_listening_socket(address, false);
-    if (!fd) return Error{fd.error()};
+    if (!fd) return fd.error();
     acceptor_ = new uv::Acceptor(
         loop_, *fd, [this](int accepted) { add_connection(nullptr, kCallTimeout).accept(accepted); });
     auto socket = uv::UdpSocket::open(
         loop_, acceptor_->address().port(),
         [this](const uv::SocketAddress& from, std::string_view datagram) { on_datagram(from, datagram); },
         address.ip());
-    if (!socket) return Error{socket.error()};
+    if (!socket) return socket.error();
     socket_ = std::move(*socket);
     return socket_->port();
 }

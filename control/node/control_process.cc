@@ -82,9 +82,9 @@ class Process {
 Result<void> addresses_are_free(const config::ControlNodeSettings& settings) {
     const auto try_one = [](const char* key, const config::HostPort& address) -> Result<void> {
         const auto at = uv::SocketAddress::to_listen(address.host, address.port);
-        if (!at) return Error{fmt::format("{}: {}", key, at.error())};
+        if (!at) return at.error().with_context(key);
         const auto fd = uv::open_listening_socket(*at, false);
-        if (!fd) return Error{fmt::format("{}: {}", key, fd.error())};
+        if (!fd) return fd.error().with_context(key);
         ::close(*fd);
         return {};
     };
@@ -100,14 +100,14 @@ Result<std::unique_ptr<Storage>> Process::open_storage() {
     Storage::Found& found = (*storage)->found();
     if (!found.state.identity) {
         // Check before the identity is written, because the next attempt may use other addresses.
-        if (auto free = addresses_are_free(settings_); !free) return Error{free.error()};
+        if (auto free = addresses_are_free(settings_); !free) return free.error();
         Identity identity = bootstrap_identity(control);
         if (control.join) {
             auto joined = ask_to_join(control, settings_.tls);
-            if (!joined) return Error{joined.error()};
+            if (!joined) return joined.error();
             identity = std::move(*joined);
         }
-        if (auto begun = (*storage)->begin(identity); !begun) return Error{begun.error()};
+        if (auto begun = (*storage)->begin(identity); !begun) return begun.error();
         log_info("created a new data directory for node {} ({:016x}) of the cluster {:016x}, {}",
                  identity.name, identity.node.value, identity.cluster_id,
                  control.join
@@ -120,7 +120,7 @@ Result<std::unique_ptr<Storage>> Process::open_storage() {
         if (entry.configuration != nullptr) known = entry.configuration;
     }
     if (auto checked = check_identity(control, *found.state.identity, *known); !checked)
-        return Error{checked.error()};
+        return checked.error();
     if (found.recovery.torn)
         log_warning(
             "a crash left an incomplete record at the end of {}: removed {} bytes from offset {} on ({})",
@@ -136,7 +136,7 @@ Result<void> Process::start() {
     std::signal(SIGPIPE, SIG_IGN);  // hang-ups become write errors
     uv::raise_open_files();
     auto storage = open_storage();
-    if (!storage) return Error{storage.error()};
+    if (!storage) return storage.error();
     certificates_.follow(settings_.tls);
     NodeMetrics node_metrics;
     node_metrics.apply_seconds =
@@ -261,7 +261,7 @@ void Process::stop_node() {
 int run_control(const config::ControlNodeSettings& settings) {
     auto process = std::make_unique<Process>(settings);
     if (const auto started = process->start(); !started) {
-        std::fprintf(stderr, "outrider: %s\n", started.error().c_str());
+        std::fprintf(stderr, "outrider: %s\n", started.error().message.c_str());
         std::fflush(nullptr);
         flush_log();
         std::_Exit(1);  // threads may already be running

@@ -57,7 +57,7 @@ void Node::apply_command(raft::Entry& entry) {
     if (!waiting) {
         auto command = api::decode_command(*entry.command.data);
         if (!command) {
-            fail("entry " + std::to_string(entry.index.value) + ": " + command.error() +
+            fail("entry " + std::to_string(entry.index.value) + ": " + command.error().message +
                  ". Upgrade this node to the version of the others");
             return;
         }

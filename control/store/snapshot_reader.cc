@@ -55,7 +55,7 @@ Result<void> SnapshotReader::add(std::string_view bytes) {
         }
     }
     pending_.erase(0, done);
-    if (!result.ok()) error_ = result.error();
+    if (!result.ok()) error_ = result.error().message;
     return result;
 }
 

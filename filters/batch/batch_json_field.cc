@@ -154,7 +154,7 @@ Result<BatchSplitter::Parts> BatchSplitter::split_field(std::string_view held,
     for (const BatchItem* item : items)
         count += item->count;
     const auto results = read_results(array, found.text, count, shape_.renumber);
-    if (!results) return Error{results.error()};
+    if (!results) return results.error();
 
     auto [before, after] = frame_of(object, held, found.text);
     Parts parts;

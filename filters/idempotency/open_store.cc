@@ -17,7 +17,7 @@ Result<std::shared_ptr<Store>> open_store(const config::StoreSettings& settings,
     LocalStore::Options options;
     options.metrics = metrics;
     auto opened = LocalStore::open(settings, main_loop, options);
-    if (!opened) return Error{opened.error()};
+    if (!opened) return opened.error();
     return std::shared_ptr<Store>(std::move(*opened));
 }
 

@@ -165,13 +165,13 @@ Admin::~Admin() = default;
 Result<void> Admin::listen(const config::AdminSettings& settings) {
     const auto open = [&](const config::HostPort& where, bool status_only) -> Result<void> {
         const auto address = uv::SocketAddress::to_listen(where.host, where.port);
-        if (!address) return Error{"admin: " + address.error()};
+        if (!address) return address.error().with_context("admin");
         auto port = std::make_unique<Port>(*this, status_only);
         const uv::InheritedSocket* const inherited = server_.inherited_sockets().find(*address);
         const Result<void> ok = inherited != nullptr
                                     ? port->listen_inherited(inherited->fd, uv::Descriptors::kReserved)
                                     : port->listen(*address, uv::Descriptors::kReserved);
-        if (!ok) return Error{"admin: " + ok.error()};
+        if (!ok) return ok.error().with_context("admin");
         ports_.push_back(std::move(port));
         return {};
     };
@@ -183,7 +183,7 @@ Result<void> Admin::listen(const config::AdminSettings& settings) {
     const std::optional<config::HostPort>& socket = server_.pod().socket;
     if (!socket) return {};
     if (*socket != settings.listen) {
-        if (auto ok = open(*socket, false); !ok) return Error{"OUTRIDER_SOCKET: " + ok.error()};
+        if (auto ok = open(*socket, false); !ok) return ok.error().with_context("OUTRIDER_SOCKET");
         if (config::is_unix_socket(settings.listen.host)) return {};
     }
     const std::string path = uv::SocketAddress::to_listen(socket->host, 0)->path();

@@ -54,7 +54,7 @@ void with_entry(Server& server, const AdminRequest& request, const Admin::Done& 
     const auto route = percent_decoded(query_parameter(request.query, "route"));
     if (!key || !route) return done(admin_problem(400, kBadEscape));
     find_entries(store, *key, *route, [=](const Result<KeyPage>& matches) {
-        if (!matches) return done(admin_problem(503, matches.error()));
+        if (!matches) return done(admin_problem(503, matches.error().message));
         if (matches->keys.empty()) return done(if_absent);
         if (matches->keys.size() > 1) return done(ambiguous_reply(name, *matches));
         action(matches->keys.front());
@@ -103,7 +103,7 @@ void resolve_entry(Server& server, const AdminRequest& request, Resolution resol
                 // The store may have applied a change that it could not confirm.
                 log_warning("store {}: an operator's attempt to resolve {} as {} was not confirmed: {}", name,
                             entry_text(entry), outcome_name(resolution), resolved.error());
-                return done(admin_problem(503, resolved.error()));
+                return done(admin_problem(503, resolved.error().message));
             }
             if (*resolved == Resolved::kResolved) {
                 log_info("store {}: an operator resolved {} as {}", name, entry_text(entry),
@@ -144,7 +144,7 @@ void Admin::list_keys(const AdminRequest& request, const Done& done) {
     if (!cursor) return done(admin_problem(400, kBadEscape));
     search_keys(store, {.query = {phase, std::nullopt, *cursor}, .steps_max = kPageStepsMax},
                 [name, done](const Result<KeyPage>& page) {
-                    if (!page) return done(admin_problem(503, page.error()));
+                    if (!page) return done(admin_problem(503, page.error().message));
                     Json out = {{"keys", entries_json(name, *page)}};
                     if (!page->cursor.empty()) out["cursor"] = page->cursor;
                     done(json_reply(out));

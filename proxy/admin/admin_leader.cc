@@ -80,10 +80,10 @@ Result<leadership::TransferCommand> transfer_command(const AdminRequest& request
         return Error{"unknown parameter; a transfer takes only ?to, ?force and ?wait"};
     const std::string to = query_parameter(request.query, "to");
     if (const auto name = config::parse_node_name(to); !to.empty() && !name)
-        return Error{"?to: " + name.error()};
+        return name.error().with_context("?to");
     const Result<bool> force = query_switch(request, "force"), waits = query_switch(request, "wait");
-    if (!force) return Error{force.error()};
-    if (!waits) return Error{waits.error()};
+    if (!force) return force.error();
+    if (!waits) return waits.error();
     // The former leader would win again, because it is the most advanced member.
     if (*force && to.empty()) return Error{"a forced transfer must name the successor, with --to or ?to="};
     return leadership::TransferCommand{to, *force, *waits};
@@ -127,7 +127,7 @@ AdminReply Admin::leaders(const AdminRequest&) {
 
 AdminReply Admin::leader(const AdminRequest& request) {
     const auto group = find_group(server_.leadership(), request);
-    if (!group) return admin_problem(404, group.error());
+    if (!group) return admin_problem(404, group.error().message);
     if (!has_only(request.query, {"for"}))
         return admin_problem(400, "unknown parameter; this path takes only ?for");
     Json out = group_json(*group);
@@ -165,9 +165,9 @@ AdminReply Admin::wrapper_report(const AdminRequest& request) {
 
 void Admin::transfer_lead(const AdminRequest& request, const Done& done) {
     const auto group = find_group(server_.leadership(), request);
-    if (!group) return done(admin_problem(404, group.error()));
+    if (!group) return done(admin_problem(404, group.error().message));
     const auto command = transfer_command(request);
-    if (!command) return done(admin_problem(400, command.error()));
+    if (!command) return done(admin_problem(400, command.error().message));
     const bool cold = std::ranges::any_of(server_.snapshot().settings.leadership, [&](const auto& one) {
         return one.name == group->group && one.standby == config::Standby::kCold;
     });

@@ -410,7 +410,7 @@ AdminReply Admin::restore_health(const AdminRequest&) {
 
 AdminReply Admin::logging(const AdminRequest& request) {
     const std::string level = query_parameter(request.query, "level");
-    if (auto set = set_log_level(level); !set) return admin_problem(400, set.error());
+    if (auto set = set_log_level(level); !set) return admin_problem(400, set.error().message);
     return json_reply({{"level", log_level()}});
 }
 

@@ -45,7 +45,7 @@ AdminReply Admin::begin_pause(const AdminRequest& request) {
         return admin_problem(400, "the timeout must be a duration above 0 and up to 1h, for example 60s");
     Pauses& pauses = server_.pauses();
     const auto chosen = pauses.choose_clusters(distinct_names(query_parameter(request.query, "cluster")));
-    if (!chosen) return admin_problem(400, chosen.error());
+    if (!chosen) return admin_problem(400, chosen.error().message);
     if (server_.draining()) return admin_problem(409, "the sidecar is draining");
     if (const Pauses::Pause* const other = pauses.current()) {
         const auto left =

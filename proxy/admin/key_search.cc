@@ -60,7 +60,7 @@ void find_entries(const std::shared_ptr<idempotency::Store>& store, const std::s
     const auto id = idempotency::parse_digest(name);
     if (!id) return take_step(by_key);
     store->inspect(*id, [by_key, id](Result<KeyView> entry) {
-        if (!entry) return by_key->done(Error{entry.error()});
+        if (!entry) return by_key->done(entry.error());
         if (entry->phase == KeyPhase::kAbsent) return take_step(by_key);
         entry->id = *id;
         by_key->done(KeyPage{{std::move(*entry)}, {}});

@@ -54,7 +54,7 @@ Result<void> check_roots(const std::vector<config::ClusterSettings>& clusters,
     for (const config::ClusterSettings& cluster : clusters) {
         if (cluster.ca.empty() || !known.insert(cluster.ca).second) continue;
         if (const auto roots = uv::read_identity({"", "", cluster.ca}); !roots)
-            return Error{"cluster " + cluster.name + ": " + roots.error()};
+            return roots.error().with_context("cluster " + cluster.name);
     }
     return {};
 }
@@ -323,7 +323,7 @@ Result<void> Discovery::check(const std::vector<config::ClusterSettings>& cluste
     for (const config::ClusterSettings& cluster : clusters) {
         if (!cluster.discover || cluster.discover->kind != config::DiscoverKind::kKubernetes) continue;
         if (const auto api = kubernetes::Api::open(loop_); !api)
-            return Error{"cluster " + cluster.name + ": " + api.error()};
+            return api.error().with_context("cluster " + cluster.name);
         break;
     }
     return {};

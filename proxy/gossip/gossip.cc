@@ -34,7 +34,7 @@ static_assert(swim::kDatagramBytesMax <= mesh::Envelopes::kBodyMax);
 
 Result<uv::SocketAddress> member_address(const std::string& text) {
     const Result<config::HostPort> address = config::parse_host_port(text);
-    if (!address) return Error{address.error()};
+    if (!address) return address.error();
     return uv::SocketAddress::parse(address->host, address->port);
 }
 
@@ -73,9 +73,9 @@ Result<void> Gossip::open() {
     const bool everywhere = host == "0.0.0.0" || host == "::";
     if (everywhere && node_.address.find(':') != std::string::npos) host = "::";
     const auto address = uv::SocketAddress::to_listen(host, settings_.listen.port);
-    if (!address) return Error{"gossip: " + address.error()};
+    if (!address) return address.error().with_context("gossip");
     const Result<std::uint16_t> port = port_.open(*address);
-    if (!port) return Error{"gossip: " + port.error()};
+    if (!port) return port.error().with_context("gossip");
     const config::HostPort own{everywhere ? node_.address : address->ip(), *port};
     swim_.emplace(swim::Member{.id = swim::id_of(port_.id()),
                                .name = node_.name,

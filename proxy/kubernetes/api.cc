@@ -24,7 +24,7 @@ constexpr Duration kWatchSilenceMax = std::chrono::seconds(90);
 // Reads a file that holds one word, which is then safe in a request's head.
 Result<std::string> read_word(const std::string& path) {
     Result<std::string> text = config::read_file(path);
-    if (!text) return Error{path + " " + text.error()};
+    if (!text) return Error{path + " " + text.error().message, text.error().code};
     if (text->ends_with('\n')) text->pop_back();
     if (text->empty() || !std::all_of(text->begin(), text->end(), [](char c) { return c > ' ' && c <= '~'; }))
         return Error{path + " does not hold one word"};
@@ -50,12 +50,13 @@ Result<std::shared_ptr<Api>> Api::open(uv::Loop& loop) {
     const std::string directory = variable("OUTRIDER_SERVICE_ACCOUNT_DIR").value_or(kAccountDirectory);
     const std::shared_ptr<Api> api(new Api(loop, directory, host, static_cast<std::uint16_t>(port)));
     const Result<std::string> own = read_word(directory + "/namespace");
-    const Result<void> read = own ? api->read_credentials() : Error{own.error()};
+    const Result<void> read = own ? api->read_credentials() : own.error();
     if (!read)
         return Error{
             fmt::format("cannot read the pod's service account ({}). Set automountServiceAccountToken: "
                         "true, or mount a projected token into the sidecar",
-                        read.error())};
+                        read.error()),
+            read.error().code};
     api->namespace_ = *own;
     return api;
 }
@@ -70,15 +71,15 @@ Api::Api(uv::Loop& loop, std::string directory, const std::string& host, std::ui
 
 Result<void> Api::read_credentials() {
     const Result<std::string> token = read_word(directory_ + "/token");
-    if (!token) return Error{token.error()};
+    if (!token) return token.error();
     token_ = *token;
     const std::string path = directory_ + "/ca.crt";
     const Result<std::string> text = config::read_file(path);
-    if (!text) return Error{path + " " + text.error()};
+    if (!text) return Error{path + " " + text.error().message, text.error().code};
     if (text->empty()) return Error{path + " is empty"};
     if (*text == roots_text_) return {};
     const auto context = tls::Context::make({"", "", *text}, loop_.wall());
-    if (!context) return Error{path + ": " + context.error()};
+    if (!context) return context.error().with_context(path);
     roots_->renew(*context);
     roots_text_ = *text;
     return {};

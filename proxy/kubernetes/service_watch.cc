@@ -52,7 +52,7 @@ void ServiceWatch::on_timeout(Instant) {
 void ServiceWatch::list() {
     if (!api_) {
         auto api = Api::open(loop_);
-        if (!api) return retry(api.error());
+        if (!api) return retry(api.error().message);
         api_ = std::move(*api);
         if (resource_.ns.empty()) resource_.ns = api_->own_namespace();
     }

@@ -326,7 +326,7 @@ void BatchLayer::Batch::split_response() {
         settings.format == config::BatchFormat::kJsonArray || settings.format == config::BatchFormat::kNdjson;
     if (status_ == 204 && positional && !settings.envelope) return deliver_to_all({}, {});
     const auto split = layer_->splitter_.split(items(), response_body_);
-    if (!split) return fail_all({Failure::kBatchResponse, split.error(), {}, true});
+    if (!split) return fail_all({Failure::kBatchResponse, split.error().message, {}, true});
     for (std::size_t i = 0; i < parts_.size(); ++i) {
         Part& part = *parts_[i];
         const policy::BatchSplitter::Part& result = split->parts[i];

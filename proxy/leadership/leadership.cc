@@ -55,7 +55,7 @@ Result<void> Leadership::start(const config::Settings& settings,
             std::unique_ptr<ElectionBackend> backend;
             if (votes(group)) {
                 const Result<std::uint64_t> known = files_.read(group.name);
-                if (!known) return Error{known.error()};
+                if (!known) return known.error();
                 backend = make_vote_backend(std::move(context), files_, *known);
             } else if (group.backend == config::LeadershipBackend::kKubernetes) {
                 backend = make_lease_backend(std::move(context));
@@ -63,7 +63,7 @@ Result<void> Leadership::start(const config::Settings& settings,
                 backend = make_quorum_backend(std::move(context), *quorum, keys + partition + "/", campaigns);
             }
             if (auto opened = made->open(std::move(backend)); !opened)
-                return Error{"leadership." + group.name + ": " + opened.error()};
+                return opened.error().with_context("leadership." + group.name);
         }
         if (routed) watch_reach(group, settings.node, listener->second);
         if (group.partitions == 0) continue;

@@ -50,7 +50,7 @@ class LeaseBackend final : public ElectionBackend, private Timer {
 
     Result<void> open() override {
         Result<std::shared_ptr<kubernetes::Api>> api = kubernetes::Api::open(loop_);
-        if (!api) return Error{api.error()};
+        if (!api) return api.error();
         api_ = std::move(*api);
         leases_ = {"coordination.k8s.io", "leases", api_->own_namespace(), group_,
                    "get, watch, create, update"};

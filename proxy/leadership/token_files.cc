@@ -17,7 +17,7 @@ constexpr std::size_t kTokenFileMax = 32;
 Result<void> TokenFiles::open(const std::string& directory) {
     directory_ = directory;
     auto lock = wal::lock_directory(wal::posix_files(), directory_, "lock");
-    if (!lock) return Error{"node.state: " + lock.error()};
+    if (!lock) return lock.error().with_context("node.state");
     lock_ = std::move(*lock);
     writer_ = std::make_unique<TaskThread>();
     return {};
@@ -28,7 +28,7 @@ Result<std::uint64_t> TokenFiles::read(const std::string& group) const {
     const auto opened = wal::posix_files().open(name, wal::FileSystem::OpenMode::kExisting);
     if (opened.error.code == ENOENT) return std::uint64_t{0};
     const Result<std::string> text = wal::read_file(wal::posix_files(), name, kTokenFileMax);
-    if (!text) return Error{text.error()};
+    if (!text) return text.error();
     std::uint64_t token = 0;
     const char* const end = text->data() + text->size();
     const auto [at, error] = std::from_chars(text->data(), end, token);

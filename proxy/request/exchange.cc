@@ -138,7 +138,7 @@ std::optional<Failed> Exchange::check_path() {
     const Result<void> settled = settle_path(*request_->listener, request_->head(), request_->arena);
     if (!settled) {
         if (!request_->head().http2) client_->close_after();  // as for every invalid request
-        return Failed{Failure::kAmbiguousPath, settled.error()};
+        return Failed{Failure::kAmbiguousPath, settled.error().message};
     }
     context().target = request_->head().path_and_query();
     return {};

@@ -40,7 +40,7 @@ Rollouts::Rollouts(client::Client& quorum, Discovery& discovery, const config::S
 
 Result<void> Rollouts::open(const std::string& state) {
     Result<rollout::Saved> found = files_.open(state, keys_);
-    if (!found) return Error{found.error()};
+    if (!found) return found.error();
     if (state.empty())
         log_warning(
             "node.state is not set, so a restart forgets the service's version, and no crashes are counted");
@@ -165,7 +165,7 @@ void Rollouts::carry_out(const Participant::SendTxn& ask) {
         if (closed_) return;
         rollout::Presence& presence = participant_->presence();
         reply ? presence.on_response(loop_.now(), *reply) : presence.on_failure(loop_.now());
-        if (!reply || !presence.in_doubt()) set_failure(reply ? "" : reply.error());
+        if (!reply || !presence.in_doubt()) set_failure(reply ? "" : reply.error().message);
         if (const auto older = presence.take_predecessor(); !older->process.empty()) {
             log_info("took the name {} from an older process at {}", name_,
                      config::printable(older->address));

@@ -29,7 +29,7 @@ Result<rollout::Saved> VersionFiles::open(const std::string& directory, const ro
     directory_ = directory;
     owner_ = keys.rollouts() + "\n";
     auto lock = wal::lock_directory(wal::posix_files(), directory_, "versions.lock");
-    if (!lock) return Error{"node.state: " + lock.error()};
+    if (!lock) return lock.error().with_context("node.state");
     lock_ = std::move(*lock);
     writer_ = std::make_unique<TaskThread>();
     return read_saved();
@@ -111,7 +111,7 @@ void VersionFiles::save(rollout::Saved saved, std::function<void(std::string)> d
     if (!writer_) return done("");
     writer_->submit([this, saved = std::move(saved), done = std::move(done)] {
         const Result<void> written = write_all(saved);
-        const std::string error = written ? "" : "node.state: " + written.error();
+        const std::string error = written ? "" : "node.state: " + written.error().message;
         if (!error.empty()) log_error("{}", error);
         done(error);
     });

@@ -97,10 +97,10 @@ Result<void> ListenerSet::check(const Wanted& wanted) const {
     for (const config::ListenerSettings& settings : wanted) {
         if (has(settings)) continue;
         const auto address = address_of(settings, wanted);
-        if (!address) return listener_error(settings, address.error());
+        if (!address) return listener_error(settings, address.error().message);
         if (owns(*address) || inherited_.find(*address) != nullptr) continue;
         if (auto ok = uv::check_can_listen(*address); !ok)
-            return listener_error(settings, ok.error() + inherited_port_hint(inherited_, *address));
+            return listener_error(settings, ok.error().message + inherited_port_hint(inherited_, *address));
     }
     return {};
 }
@@ -109,7 +109,7 @@ Result<ListenerSet::Listener> ListenerSet::open_one(const config::ListenerSettin
                                                     const Wanted& wanted,
                                                     const std::vector<Listener>& opened) const {
     const auto address = address_of(settings, wanted);
-    if (!address) return Error{address.error()};
+    if (!address) return address.error();
     const bool ours = owns(*address) || std::ranges::any_of(opened, [&](const Listener& other) {
                           return overlap(other.address, *address);
                       });
@@ -123,7 +123,8 @@ Result<ListenerSet::Listener> ListenerSet::open_one(const config::ListenerSettin
                         : address->is_unix() && i != 0
                             ? uv::share_socket(listener.sockets.front().fd())
                             : uv::open_listening_socket(listener.address, true, i == 0 && !ours);
-        if (!fd) return Error{fd.error() + inherited_port_hint(inherited_, *address)};
+        if (!fd)
+            return Error{fd.error().message + inherited_port_hint(inherited_, *address), fd.error().code};
         listener.sockets.emplace_back(*fd);
         if (i == 0) listener.address = uv::local_address(*fd);
     }
@@ -131,12 +132,12 @@ Result<ListenerSet::Listener> ListenerSet::open_one(const config::ListenerSettin
 }
 
 Result<std::vector<ListenerSet::Listener>> ListenerSet::open(const Wanted& wanted) const {
-    if (auto ok = check_inherited(wanted); !ok) return Error{ok.error()};
+    if (auto ok = check_inherited(wanted); !ok) return ok.error();
     std::vector<Listener> opened;
     for (const config::ListenerSettings& settings : wanted) {
         if (has(settings)) continue;
         Result<Listener> listener = open_one(settings, wanted, opened);
-        if (!listener) return listener_error(settings, listener.error());
+        if (!listener) return listener_error(settings, listener.error().message);
         opened.push_back(std::move(*listener));
     }
     return opened;

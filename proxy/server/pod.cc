@@ -57,13 +57,13 @@ Result<std::optional<config::HostPort>> admin_socket(const config::EnvLookup& en
     const std::string path = env("OUTRIDER_SOCKET").value_or("");
     if (path.empty()) return std::optional<config::HostPort>();
     const auto address = config::parse_endpoint(config::is_unix_socket(path) ? path : "unix:" + path);
-    if (!address) return Error{"OUTRIDER_SOCKET: " + address.error()};
+    if (!address) return address.error().with_context("OUTRIDER_SOCKET");
     return std::optional(*address);
 }
 
 Result<Pod> read_pod(const config::EnvLookup& env) {
     const auto socket = admin_socket(env);
-    if (!socket) return Error{socket.error()};
+    if (!socket) return socket.error();
     Pod pod{.in_kubernetes = env("KUBERNETES_SERVICE_HOST") || env("POD_NAME"),
             .ipv6 = env("POD_IP").value_or("").find(':') != std::string::npos,
             .socket = *socket};

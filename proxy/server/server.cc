@@ -72,30 +72,30 @@ std::vector<std::string> Server::start() {
     }
     if (!loaded.settings) return problems;
     const config::Settings& settings = *loaded.settings;
-    if (auto level = set_log_level(settings.log.level); !level) return {level.error()};
+    if (auto level = set_log_level(settings.log.level); !level) return {level.error().message};
     const Result<Pod> pod = read_pod(config::process_environment());
-    if (!pod) return {pod.error()};
+    if (!pod) return {pod.error().message};
     pod_ = *pod;
     started_at_ = loop_.now();
-    if (auto ok = inherited_.take(); !ok) return {ok.error()};
+    if (auto ok = inherited_.take(); !ok) return {ok.error().message};
     for (const uv::InheritedSocket& one : inherited_.all())
         log_info("inherited a socket on {}", one.address.text());
     certificates_.follow(settings.tls);
-    if (auto ok = check_roots(settings.clusters); !ok) return {ok.error()};
+    if (auto ok = check_roots(settings.clusters); !ok) return {ok.error().message};
     const unsigned workers = config::worker_count(settings.runtime, processor_count());
-    if (auto opened = open_access_log(settings.log, workers); !opened) return {opened.error()};
+    if (auto opened = open_access_log(settings.log, workers); !opened) return {opened.error().message};
     make_workers(workers);
     auto opened = listeners_.open(settings.listeners);
-    if (!opened) return {opened.error()};
+    if (!opened) return {opened.error().message};
     listeners_.apply(settings.listeners, std::move(*opened));
     make_upstream_parts();
-    if (auto ok = discovery_->check(settings.clusters); !ok) return {ok.error()};
+    if (auto ok = discovery_->check(settings.clusters); !ok) return {ok.error().message};
     stores_ = std::make_unique<Stores>(loop_, *metrics_);
-    if (auto ok = stores_->open(settings.stores); !ok) return {ok.error()};
-    if (auto ok = open_leadership(settings); !ok) return {ok.error()};
-    if (auto ok = open_rollouts(settings); !ok) return {ok.error()};
-    if (auto ok = open_gossip(settings); !ok) return {ok.error()};
-    if (auto ok = open_admin(settings.admin); !ok) return {ok.error()};
+    if (auto ok = stores_->open(settings.stores); !ok) return {ok.error().message};
+    if (auto ok = open_leadership(settings); !ok) return {ok.error().message};
+    if (auto ok = open_rollouts(settings); !ok) return {ok.error().message};
+    if (auto ok = open_gossip(settings); !ok) return {ok.error().message};
+    if (auto ok = open_admin(settings.admin); !ok) return {ok.error().message};
     register_metrics();
     trim_memory();
     started_with_ = settings;
@@ -211,7 +211,7 @@ Result<void> Server::open_access_log(const config::LogSettings& settings, unsign
     options.workers = workers;
     options.queue_buffers_max = config::access_log_bytes_max(memory_limit()).value / options.buffer_bytes;
     auto opened = AccessLogWriter::open(options);
-    if (!opened) return Error{opened.error()};
+    if (!opened) return opened.error();
     access_log_ = std::move(*opened);
     return {};
 }

@@ -107,7 +107,7 @@ std::string Server::file_difference() const {
     std::error_code ignored;
     if (fixed_text_ || std::filesystem::is_other(config_path_, ignored)) return {};
     const Result<std::string> text = config::read_file(config_path_);
-    if (!text) return text.error();
+    if (!text) return text.error().message;
     return would_change_settings(*text) ? "differs from the configuration in use" : "";
 }
 
@@ -126,7 +126,7 @@ Result<void> Server::check_parts(const config::Settings& next) const {
     // A mistyped path must not take a serving sidecar out.
     if (next.tls && next.tls != snapshot_->settings.tls) {
         if (const auto identity = uv::read_identity(*next.tls); !identity)
-            return Error{"tls: " + identity.error()};
+            return identity.error().with_context("tls");
     }
     // The sidecar would become unready, and a rollout would do that to all replicas.
     if (std::string why = pod_problem(pod_, next);
@@ -146,7 +146,7 @@ ReloadResult Server::check(const config::LoadResult& loaded) const {
     if (!loaded.settings) return result;
     if (const auto ok = check_parts(*loaded.settings); !ok) {
         result.messages.push_back(
-            config::variables_of(own_text_, config::process_environment()).conceal(ok.error()));
+            config::variables_of(own_text_, config::process_environment()).conceal(ok.error().message));
         return result;
     }
     result.ok = true;
@@ -165,8 +165,8 @@ ReloadResult Server::use(config::LoadResult& loaded) {
     };
     // The stores open last, because a store never closes again.
     auto opened = listeners_.open(loaded.settings->listeners);
-    if (!opened) return refuse(opened.error());
-    if (const auto ok = stores_->open(loaded.settings->stores); !ok) return refuse(ok.error());
+    if (!opened) return refuse(opened.error().message);
+    if (const auto ok = stores_->open(loaded.settings->stores); !ok) return refuse(ok.error().message);
     for (const std::string& m : result.messages)
         log_warning("reload: {}", m);
     activate(make_snapshot(loaded));

@@ -139,7 +139,7 @@ config::LoadResult Server::load_own_file(std::string& text) const {
     using Severity = config::Diagnostic::Severity;
     Result<std::string> read =
         fixed_text_ ? Result<std::string>(*fixed_text_) : config::read_file(config_path_);
-    if (!read) return {std::nullopt, {{Severity::kError, config_path_, 0, 0, "", read.error()}}};
+    if (!read) return {std::nullopt, {{Severity::kError, config_path_, 0, 0, "", read.error().message}}};
     text = std::move(*read);
     const rollout::Version version = rollouts_ ? rollouts_->participant().serving() : rollout::Version{};
     config::LoadResult loaded = load_version({config_path_, text}, version);

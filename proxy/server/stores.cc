@@ -29,7 +29,7 @@ Result<void> Stores::open(const std::vector<config::StoreSettings>& wanted) {
         if (settings.kind == config::StoreKind::kLog)
             metrics.wal_sync = idempotency::wal_sync_histogram(metrics_, settings.name, shard);
         auto store = idempotency::open_store(settings, loop_, metrics);
-        if (!store) return Error{store.error()};  // it names the store
+        if (!store) return store.error();  // it names the store
         opened[settings.name] = {settings, std::move(*store)};
     }
     stores_.merge(opened);

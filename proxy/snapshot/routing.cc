@@ -142,7 +142,7 @@ Result<void> settle_path(const ListenerEntry& listener, http::RequestHead& head,
     if (!listener.matches_escapes && is_plain_path(path)) return {};
     const Result<std::string> chosen =
         listener.paths == PathHandling::kNormalized ? normal_path(path) : unambiguous_path(listener, head);
-    if (!chosen) return Error{chosen.error()};
+    if (!chosen) return chosen.error();
     if (*chosen != path) head.replace_path(arena.join({*chosen, head.path_and_query().substr(path.size())}));
     return {};
 }

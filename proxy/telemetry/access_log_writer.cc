@@ -84,7 +84,7 @@ Result<std::unique_ptr<AccessLogWriter>> AccessLogWriter::open(Options options) 
     require(options.buffer_bytes >= 2 * kAccessLineMax, "a buffer must hold two lines");
     options.queue_buffers_max = queue_bound(options);
     const Result<int> fd = open_target(options);
-    if (!fd) return Error{fd.error()};
+    if (!fd) return fd.error();
     std::unique_ptr<AccessLogWriter> writer(new AccessLogWriter(std::move(options), *fd));
     writer->start();
     return writer;
@@ -148,7 +148,7 @@ bool AccessLogWriter::exchange(Buffer& full, bool even_when_full) {
 Result<void> AccessLogWriter::reopen() {
     if (options_.target == "stdout") return {};
     const Result<int> fd = open_target(options_);
-    if (!fd) return Error{fd.error()};
+    if (!fd) return fd.error();
     {
         const std::lock_guard lock(mutex_);
         if (reopened_fd_ >= 0) ::close(reopened_fd_);

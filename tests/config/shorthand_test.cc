@@ -104,8 +104,8 @@ TEST(ConfigShorthand, NamesTheWrongOptionAndNoPassword) {
     for (const auto& [options, words] : cases) {
         const Result<std::string> text = file_for(options, "/srv", shorthand_environment);
         ASSERT_FALSE(text.ok()) << *text;
-        EXPECT_NE(text.error().find(words), std::string::npos) << text.error();
-        EXPECT_EQ(text.error().find("sesame"), std::string::npos) << text.error();
+        EXPECT_NE(text.error().message.find(words), std::string::npos) << text.error();
+        EXPECT_EQ(text.error().message.find("sesame"), std::string::npos) << text.error();
     }
 }
 

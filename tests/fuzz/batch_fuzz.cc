@@ -89,7 +89,7 @@ void check_response(BatchFormat format, std::size_t members, std::string_view re
     const std::vector<const BatchItem*> items(members, &item);
     const auto parts = splitter.split(items, response);
     if (!parts) {
-        require(!parts.error().empty(), "a failure has a sentence");
+        require(!parts.error().message.empty(), "a failure has a sentence");
         return;
     }
     require(parts->parts.size() == members, "each member has its part");

@@ -15,7 +15,7 @@ extern "C" int LLVMFuzzerTestOneInput(const std::uint8_t* data, std::size_t size
     const cli::InjectOptions& options = choices[size % std::size(choices)];
     const auto once = cli::inject(text, options);
     if (!once) {
-        require(once.error().find(": ") != std::string::npos, "an error has a place and a reason");
+        require(once.error().message.find(": ") != std::string::npos, "an error has a place and a reason");
         return 0;
     }
     for (const cli::InjectOptions& again : {options, cli::InjectOptions{}}) {

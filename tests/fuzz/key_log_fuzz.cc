@@ -55,7 +55,7 @@ extern "C" int LLVMFuzzerTestOneInput(const std::uint8_t* data, std::size_t size
         input.remove_prefix(2 + bytes.size());
         const Result<Record> record = decode_record(bytes);
         if (!record) {
-            require(!record.error().empty(), "a refusal has a reason");
+            require(!record.error().message.empty(), "a refusal has a reason");
             continue;
         }
         check_rewritten(record.value());

@@ -29,7 +29,7 @@ std::vector<std::string> read(std::string_view bytes, std::size_t piece, std::st
         for (;;) {
             const auto payload = reader.next();
             if (!payload) {
-                error = payload.error();
+                error = payload.error().message;
                 return out;
             }
             if (!*payload) break;
@@ -44,7 +44,7 @@ void use(const std::string& payload) {
     if (!frame.ParseFromString(payload) || !frame.has_raft()) return;
     const auto message = from_proto(*frame.mutable_raft(), {1}, {2});
     if (!message) {
-        require(!message.error().empty(), "a refusal has a reason");
+        require(!message.error().message.empty(), "a refusal has a reason");
         return;
     }
     control::node::RaftMessage out;

@@ -42,7 +42,7 @@ extern "C" int LLVMFuzzerTestOneInput(const std::uint8_t* data, std::size_t size
         const std::string_view payload = input.substr(0, want);
         input.remove_prefix(payload.size());
         if (const auto added = replay.add(type, payload); !added) {
-            require(!added.error().empty(), "a refusal has a reason");
+            require(!added.error().message.empty(), "a refusal has a reason");
             return 0;
         }
     }

@@ -54,7 +54,7 @@ std::unique_ptr<Store> restore(std::string_view bytes) {
     SnapshotReader reader;
     for (std::size_t at = 0; at < bytes.size(); at += 1000) {
         if (const auto added = reader.add(bytes.substr(at, 1000)); !added) {
-            require(!added.error().empty(), "a refusal has a reason");
+            require(!added.error().message.empty(), "a refusal has a reason");
             return nullptr;
         }
     }

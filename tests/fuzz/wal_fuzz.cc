@@ -118,7 +118,7 @@ extern "C" int LLVMFuzzerTestOneInput(const std::uint8_t* data, std::size_t size
 
     const auto header = decode_segment_header(bytes);
     if (!header) {
-        require(!header.error().empty(), "a refusal has a reason");
+        require(!header.error().message.empty(), "a refusal has a reason");
         return 0;
     }
     std::string again(kSegmentHeaderBytes, '\0');

@@ -27,7 +27,7 @@ void Chronicle::committed(const raft::Entry& entry) {
     if (index <= store_.applied_index()) return;
     if (entry.type == raft::EntryType::kCommand) {
         const auto command = api::decode_command(*entry.command.data);
-        if (!command.ok()) return broken("an entry is no command: " + command.error());
+        if (!command.ok()) return broken("an entry is no command: " + command.error().message);
         take(*command, store_.apply(index, *command));
     } else {
         store_.skip(index);

@@ -112,8 +112,7 @@ Result<uv::SocketAddress> parse_listen(const std::string& text) {
 }
 
 std::string check_duration(const std::string& text) {
-    const auto parsed = parse_duration(text);
-    return parsed ? std::string() : parsed.error();
+    return error_message(parse_duration(text));
 }
 
 void describe(CLI::App& app, Options& options) {

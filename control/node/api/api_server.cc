@@ -122,10 +122,10 @@ ApiServer::~ApiServer() {
 
 Result<void> ApiServer::listen(const config::HostPort& address, const char* key, bool pages_only) {
     const auto at = uv::SocketAddress::to_listen(address.host, address.port);
-    if (!at) return Error{std::string(key) + ": " + at.error()};
+    if (!at) return at.error().with_context(std::string(key));
     ports_.push_back(std::make_unique<Port>(*this, pages_only));
     const auto from = pages_only ? uv::Descriptors::kReserved : uv::Descriptors::kShared;
-    if (auto ok = ports_.back()->listen(*at, from); !ok) return Error{std::string(key) + ": " + ok.error()};
+    if (auto ok = ports_.back()->listen(*at, from); !ok) return ok.error().with_context(std::string(key));
     return {};
 }
 

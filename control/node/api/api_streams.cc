@@ -72,7 +72,7 @@ void StreamCall::handle_messages() {
     const ActiveFlag still_active = active_flag();
     while (!busy()) {
         const auto message = messages_.next(transport_->encoding());
-        if (!message) return on_refused({api::Code::kInvalidArgument, message.error()});
+        if (!message) return on_refused({api::Code::kInvalidArgument, message.error().message});
         if (!*message) break;
         handle(**message);
         if (!*still_active) return;

@@ -63,7 +63,7 @@ class JoinCall final : public uv::TcpStream {
         reader_.add(data);
         auto payload = reader_.next();
         if (!payload) {
-            end(Error{payload.error()});
+            end(payload.error());
         } else if (*payload) {
             proto::Frame frame;
             if (!frame.ParseFromArray((**payload).data(), static_cast<int>((**payload).size())))
@@ -149,7 +149,7 @@ Result<Identity> ask_to_join(const config::ControlSettings& settings,
             if (!reply && peer_tls.falls_back()) reply = ask(peer, own_address, {});
             std::string problem;
             if (!reply) {
-                problem = name + ": " + reply.error();
+                problem = name + ": " + reply.error().message;
             } else if (reply->cluster() != settings.cluster) {
                 return Error{"control.cluster: the cluster of " + name + " is named \"" + reply->cluster() +
                              "\", but control.cluster is \"" + settings.cluster + "\""};

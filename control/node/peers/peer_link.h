@@ -132,7 +132,7 @@ class Peers::Link final : public uv::TcpStream {
             auto payload = reader_.next();
             if (!payload) {
                 end_on_garbage(like_tls ? "the peer speaks TLS, and control.tls is \"off\""
-                                        : payload.error());
+                                        : payload.error().message);
                 return;
             }
             if (!*payload) return;

@@ -38,9 +38,9 @@ Peers::~Peers() = default;
 Result<void> Peers::listen(PeersHandler& handler) {
     handler_ = &handler;
     const auto at = uv::SocketAddress::to_listen(at_.host, at_.port);
-    if (!at) return Error{"control.peer_listen: " + at.error()};
+    if (!at) return at.error().with_context("control.peer_listen");
     const auto fd = uv::open_listening_socket(*at, false);
-    if (!fd) return Error{"control.peer_listen: " + fd.error()};
+    if (!fd) return fd.error().with_context("control.peer_listen");
     acceptor_ = new uv::Acceptor(loop_, *fd, [this](int accepted) { accept(accepted); });
     return {};
 }
@@ -121,7 +121,7 @@ void Peers::dial(raft::NodeId id) {
 void Peers::connect(Peer& peer, const std::string& ip) {
     const auto address = uv::SocketAddress::parse(ip, peer.address.port);
     if (!address) {
-        dial_failed(peer.id, address.error());
+        dial_failed(peer.id, address.error().message);
         return;
     }
     auto* link = new Link(*this, peer.id);

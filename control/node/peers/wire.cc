@@ -77,7 +77,7 @@ Result<Body> append_request(proto::AppendRequest& in) {
     out.entries.reserve(static_cast<std::size_t>(in.entries_size()));
     for (proto::Entry& entry : *in.mutable_entries()) {
         auto one = from_proto(entry);
-        if (!one) return Error{one.error()};
+        if (!one) return one.error();
         out.entries.push_back(std::move(*one));
     }
     return Body(std::move(out));
@@ -85,7 +85,7 @@ Result<Body> append_request(proto::AppendRequest& in) {
 
 Result<Body> snapshot_chunk(proto::SnapshotChunk& in) {
     auto meta = from_proto(in.meta());
-    if (!meta) return Error{meta.error()};
+    if (!meta) return meta.error();
     SnapshotChunk out;
     out.meta = std::move(*meta);
     out.offset = in.offset();
@@ -198,7 +198,7 @@ Result<Entry> from_proto(proto::Entry& in) {
                        std::make_shared<const std::string>(std::move(*in.mutable_data()))};
     } else if (out.type == EntryType::kConfiguration) {
         auto configuration = from_proto(in.configuration());
-        if (!configuration) return Error{configuration.error()};
+        if (!configuration) return configuration.error();
         out.configuration = std::move(*configuration);
     }
     return out;
@@ -206,13 +206,13 @@ Result<Entry> from_proto(proto::Entry& in) {
 
 Result<SnapshotMeta> from_proto(const proto::SnapshotMeta& in) {
     auto configuration = from_proto(in.configuration());
-    if (!configuration) return Error{configuration.error()};
+    if (!configuration) return configuration.error();
     return SnapshotMeta{{in.index()}, {in.term()}, std::move(*configuration)};
 }
 
 Result<Message> from_proto(proto::RaftMessage& in, NodeId from, NodeId to) {
     auto body = body_from(in);
-    if (!body) return Error{body.error()};
+    if (!body) return body.error();
     return Message{from, to, {in.term()}, std::move(*body)};
 }
 

@@ -44,7 +44,7 @@ Result<Loaded> load(wal::FileSystem& files, const std::string& name) {
         // A backup that was taken by gRPC begins with zeros (api_backup.cc).
         const std::size_t zeros = at == 0 ? std::min(room.find_first_not_of('\0'), room.size()) : 0;
         if (const auto added = parser.add(std::string_view(room).substr(zeros)); !added)
-            return Error{fmt::format("{}: damaged, or not a backup: {}", name, added.error())};
+            return added.error().with_context(fmt::format("{}: damaged, or not a backup", name));
     }
     room.resize(Sha256::kBytes);
     if (const wal::File::Count count = opened.file->read_at(end, room);
@@ -55,7 +55,7 @@ Result<Loaded> load(wal::FileSystem& files, const std::string& name) {
                     [](unsigned char a, char b) { return a == static_cast<unsigned char>(b); }))
         return Error{name + ": damaged or incomplete: the SHA-256 does not match"};
     auto snapshot = parser.finish();
-    if (!snapshot) return Error{fmt::format("{}: {}", name, snapshot.error())};
+    if (!snapshot) return snapshot.error().with_context(name);
     return Loaded{std::move(*snapshot), made, size.bytes};
 }
 
@@ -113,7 +113,7 @@ Result<BackupPiece> parse_backup_line(std::string_view line) {
 
 Result<BackupStatus> read_backup(wal::FileSystem& files, const std::string& file) {
     const auto loaded = load(files, file);
-    if (!loaded) return Error{loaded.error()};
+    if (!loaded) return loaded.error();
     return status_of(*loaded);
 }
 
@@ -123,13 +123,13 @@ Result<BackupStatus> restore_backup(wal::FileSystem& files, const std::string& f
     if (auto absent = must_be_absent(files, settings.data,
                                      "a restore creates a new data directory; move the old one away");
         !absent)
-        return Error{absent.error()};
+        return absent.error();
     if (auto absent =
             must_be_absent(files, building, "an earlier restore did not finish; delete this directory");
         !absent)
-        return Error{absent.error()};
+        return absent.error();
     auto loaded = load(files, file);
-    if (!loaded) return Error{loaded.error()};
+    if (!loaded) return loaded.error();
     const BackupStatus status = status_of(*loaded);
     if (status.revision > INT64_MAX - kRevisionBumpMax)
         return Error{fmt::format("{}: the revision {} is too high to continue from", file, status.revision)};
@@ -139,11 +139,11 @@ Result<BackupStatus> restore_backup(wal::FileSystem& files, const std::string& f
     raft::SnapshotMeta meta = loaded->snapshot.head.meta;
     meta.configuration = identity.founders;
     auto storage = Storage::open(files, building, settings.segment_bytes.value);
-    if (!storage) return Error{storage.error()};
+    if (!storage) return storage.error();
     const SnapshotHead head{identity.cluster_id, meta};
     if (auto written = write_snapshot_file(files, building, head, *loaded->snapshot.store); !written)
-        return Error{written.error()};
-    if (auto begun = (*storage)->begin(identity, &meta); !begun) return Error{begun.error()};
+        return written.error();
+    if (auto begun = (*storage)->begin(identity, &meta); !begun) return begun.error();
     storage->reset();
     if (const wal::IoError error = files.rename(building, settings.data))
         return failed("rename", building, error);

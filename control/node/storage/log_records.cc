@@ -98,7 +98,7 @@ Result<void> LogReplay::add_identity(std::string_view payload) {
                      ", but this version reads formats up to " + std::to_string(kDataFormat) +
                      ": start it with the newer outrider that wrote it"};
     auto founders = from_proto(in.founders());
-    if (!founders) return Error{founders.error()};
+    if (!founders) return founders.error();
     identity_ = Identity{in.cluster_id(), {in.node_id()}, in.name(), in.cluster(), std::move(*founders)};
     return {};
 }
@@ -106,7 +106,7 @@ Result<void> LogReplay::add_identity(std::string_view payload) {
 Result<void> LogReplay::add_entry(std::string_view payload) {
     if (!parse(payload, scratch_)) return malformed("entry");
     auto entry = from_proto(scratch_);
-    if (!entry) return Error{entry.error()};
+    if (!entry) return entry.error();
     while (!entries_.empty() && entries_.back().index >= entry->index)
         entries_.pop_back();
     if (!entries_.empty() && entries_.back().index + 1 != entry->index)
@@ -123,7 +123,7 @@ Result<void> LogReplay::add_snapshot(std::string_view payload) {
     proto::SnapshotRecord in;
     if (!parse(payload, in)) return malformed("snapshot's record");
     auto meta = from_proto(in.meta());
-    if (!meta) return Error{meta.error()};
+    if (!meta) return meta.error();
     if (in.installed()) entries_.clear();
     snapshot_ = std::move(*meta);
     return {};

@@ -80,7 +80,7 @@ Result<bool> SnapshotParser::read_head() {
         !message.ParseFromArray(pending_.data() + kFixedBytes, static_cast<int>(size)))
         return Error{"the header is damaged"};
     auto meta = from_proto(message.meta());
-    if (!meta) return Error{meta.error()};
+    if (!meta) return meta.error();
     head_ = SnapshotHead{message.cluster_id(), std::move(*meta)};
     pending_.erase(0, end + 8);
     return true;
@@ -95,12 +95,12 @@ Result<void> SnapshotParser::add(std::string_view bytes) {
         pending_.append(bytes);
         const auto read = read_head();
         if (!read) {
-            added = Error{read.error()};
+            added = read.error();
         } else if (*read) {
             added = reader_.add(std::exchange(pending_, {}));
         }
     }
-    if (!added) error_ = added.error();
+    if (!added) error_ = added.error().message;
     return added;
 }
 
@@ -108,7 +108,7 @@ Result<SnapshotParser::Snapshot> SnapshotParser::finish() {
     if (!error_.empty()) return Error{error_};
     if (!head_) return Error{"the file ends inside its header"};
     auto store = reader_.finish();
-    if (!store) return Error{store.error()};
+    if (!store) return store.error();
     if ((*store)->applied_index() != head_->meta.index.value)
         return Error{"the header names another entry than the state does"};
     return Snapshot{std::move(*head_), std::move(*store)};

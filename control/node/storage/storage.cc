@@ -61,7 +61,7 @@ void Storage::write(raft::Effects& effects) {
         log_thread_->append(std::move(batch), [this, id = *effects.write, cut = effects.truncate_after,
                                                before_entries, first_entry](const Result<wal::Index>& first) {
             if (!first) {
-                report_failure(first.error());
+                report_failure(first.error().message);
                 return;
             }
             note_written(*first, cut, before_entries, first_entry);
@@ -93,20 +93,21 @@ void Storage::write_by_task(raft::Effects& effects) {
     const bool taken = log_thread_->submit([this, moved, batch](wal::Wal& log) {
         if (failed_) return;
         if (moved->chunk) {
-            if (auto stored = store_chunk(*moved->chunk); !stored) return report_failure(stored.error());
+            if (auto stored = store_chunk(*moved->chunk); !stored)
+                return report_failure(stored.error().message);
         }
         std::unique_ptr<store::Store> installed;
         if (moved->install) {
             auto store = install(*moved->install);
-            if (!store) return report_failure(store.error());
+            if (!store) return report_failure(store.error().message);
             installed = std::move(*store);
         }
         if (!batch->empty()) {
             std::vector<wal::Record> records;
             batch->records(records);
             const auto appended = log.append(records);
-            if (!appended) return report_failure(appended.error());
-            if (auto synced = log.sync(); !synced) return report_failure(synced.error());
+            if (!appended) return report_failure(appended.error().message);
+            if (auto synced = log.sync(); !synced) return report_failure(synced.error().message);
             disk_bytes_ = log.disk_bytes();
             if (moved->install) {
                 const std::string mark =
@@ -141,7 +142,7 @@ Result<void> Storage::store_chunk(const raft::StoreChunk& chunk) {
 Result<std::unique_ptr<store::Store>> Storage::install(const raft::SnapshotMeta& meta) {
     require(incoming_ != nullptr, "a snapshot is installed when its chunks are here");
     auto snapshot = read_snapshot_file(files_, incoming_path());
-    if (!snapshot) return Error{"the leader's snapshot: " + snapshot.error()};
+    if (!snapshot) return snapshot.error().with_context("the leader's snapshot");
     if (snapshot->head.meta.index != meta.index || snapshot->head.cluster_id != identity_.cluster_id)
         return Error{"the leader sent another snapshot than it announced"};
     const std::string name = path(snapshot_name(meta.index));
@@ -151,7 +152,7 @@ Result<std::unique_ptr<store::Store>> Storage::install(const raft::SnapshotMeta&
     if (const wal::IoError error = files_.sync_directory(directory_))
         return failed("sync", directory_, error);
     if (auto placed = sync_and_rename(files_, *incoming_, directory_, incoming_path(), name); !placed)
-        return Error{placed.error()};
+        return placed.error();
     incoming_.reset();
     return std::move(snapshot->store);
 }
@@ -183,7 +184,7 @@ void Storage::save_known_logs(const KnownLogs& logs, std::function<void()> done)
     file_thread_->submit([this, bytes = encode(logs), done = std::move(done)]() mutable {
         if (failed_) return;
         if (auto written = write_file(files_, directory_, kPeers, bytes); !written)
-            return report_failure(written.error());
+            return report_failure(written.error().message);
         post_(std::move(done));
     });
 }
@@ -227,7 +228,7 @@ void Storage::begin_save(store::Store& store, raft::SnapshotMeta meta, OnBackup 
         saver->file = std::move(opened.file);
         const std::string head = encode(SnapshotHead{identity_.cluster_id, saver->meta});
         if (auto written = write_all(*saver->file, name, 0, head); !written)
-            return abort_save(saver, written.error());
+            return abort_save(saver, written.error().message);
         saver->at = head.size();
     });
     save_more();
@@ -243,11 +244,11 @@ void Storage::save_more() {
             if (failed_ || saver->file == nullptr) return;
             if (!last && !saver->cancelled) {
                 if (auto written = write_all(*saver->file, saver->name + ".tmp", saver->at, *frame); !written)
-                    return abort_save(saver, written.error());
+                    return abort_save(saver, written.error().message);
                 saver->at += frame->size();
             }
             const auto placed = last ? put_saved(*saver) : Result<bool>(false);
-            if (!placed) return report_failure(placed.error());
+            if (!placed) return report_failure(placed.error().message);
             post_([this, saver, done = *placed] {
                 --saver->ahead;
                 if (saver != saver_) return;
@@ -284,7 +285,7 @@ Result<bool> Storage::put_saved(Saver& saver) {
         return true;
     }
     if (auto done = sync_and_rename(files_, *saver.file, directory_, name, saver.name); !done)
-        return Error{done.error()};
+        return done.error();
     return true;
 }
 
@@ -311,7 +312,7 @@ void Storage::compact(const raft::SnapshotMeta& saved, raft::LogIndex first_kept
         log_thread_->submit([this, saved, first_kept, hard_state = encode(hard_state_)](wal::Wal& log) {
             if (failed_) return;
             if (auto released = release(log, saved, first_kept, hard_state); !released)
-                report_failure(released.error());
+                report_failure(released.error().message);
         });
     if (!taken) report_failure("the disk is too slow: more than 1 GiB waits to be written");
 }
@@ -325,7 +326,7 @@ Result<void> Storage::release(wal::Wal& log, const raft::SnapshotMeta& saved, ra
         wal::Record{static_cast<std::uint8_t>(RecordType::kHardState), hard_state},
         wal::Record{static_cast<std::uint8_t>(RecordType::kSnapshot), snapshot}};
     const auto appended = log.append(records);
-    if (!appended) return Error{appended.error()};
+    if (!appended) return appended.error();
     if (auto synced = log.sync(); !synced) return synced;
     while (marks_.size() > 1 && marks_[1].entry <= first_kept)
         marks_.pop_front();

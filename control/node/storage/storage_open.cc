@@ -24,11 +24,11 @@ Result<SnapshotParser::Snapshot> read_snapshot_file(wal::FileSystem& files, cons
         if (count.error) return failed("read", name, count.error);
         if (count.bytes == 0) break;
         if (const auto added = parser.add(std::string_view(room).substr(0, count.bytes)); !added)
-            return Error{fmt::format("{}: {}", name, added.error())};
+            return added.error().with_context(name);
         at += count.bytes;
     }
     auto snapshot = parser.finish();
-    if (!snapshot) return Error{fmt::format("{}: {}", name, snapshot.error())};
+    if (!snapshot) return snapshot.error().with_context(name);
     return snapshot;
 }
 
@@ -52,7 +52,7 @@ Result<void> write_snapshot_file(wal::FileSystem& files, const std::string& dire
 Result<std::unique_ptr<Storage>> Storage::open(wal::FileSystem& files, const std::string& directory,
                                                std::uint64_t segment_bytes) {
     std::unique_ptr<Storage> storage(new Storage(files, directory));
-    if (auto recovered = storage->recover(segment_bytes); !recovered) return Error{recovered.error()};
+    if (auto recovered = storage->recover(segment_bytes); !recovered) return recovered.error();
     return storage;
 }
 
@@ -74,12 +74,12 @@ Result<void> Storage::recover(std::uint64_t segment_bytes) {
                 fmt::format("{}/{}: offset {}: {}", path("wal"), wal::segment_name(entry.position.segment),
                             entry.position.offset, added.error());
     });
-    if (!log) return Error{log.error()};
+    if (!log) return log.error();
     if (!wrong.empty()) return Error{wrong};
     log_ = std::move(*log);
     log_id_ = log_->log_id();
     auto state = replay.finish();
-    if (!state) return Error{fmt::format("{}: {}", path("wal"), state.error())};
+    if (!state) return state.error().with_context(path("wal"));
     found_.state = std::move(*state);
     found_.recovery = log_->recovery();
     // The WAL positions of entries are unknown until the next snapshot, so the whole log is kept until then.
@@ -127,13 +127,14 @@ Result<void> Storage::read_peers() {
             "Restore the log, or remove the node from the cluster and add it again with an empty directory",
             directory_, path("wal"), path(kPeers))};
     auto bytes = read_file(files_, path(kPeers), kKnownLogsBytesMax);
-    if (!bytes) return Error{bytes.error()};
+    if (!bytes) return bytes.error();
     auto logs = parse_known_logs(*bytes);
     if (!logs)
         return Error{
             fmt::format("{}: {}. This file records which log each member had. Delete the file only if no "
                         "other member has lost its data",
-                        path(kPeers), logs.error())};
+                        path(kPeers), logs.error()),
+            logs.error().code};
     found_.known_logs = std::move(*logs);
     return {};
 }
@@ -145,7 +146,7 @@ Result<void> Storage::load_snapshot() {
         return {};
     }
     auto snapshot = read_snapshot_file(files_, path(snapshot_name(meta.index)));
-    if (!snapshot) return Error{snapshot.error()};
+    if (!snapshot) return snapshot.error();
     const SnapshotHead& head = snapshot->head;
     if (head.meta.index != meta.index || head.meta.term != meta.term ||
         head.cluster_id != found_.state.identity->cluster_id)
@@ -188,7 +189,7 @@ Result<void> Storage::begin(const Identity& identity, const raft::SnapshotMeta* 
         second = encode(*snapshot, true);
         records.push_back({static_cast<std::uint8_t>(RecordType::kSnapshot), second});
     }
-    if (const auto appended = log_->append(records); !appended) return Error{appended.error()};
+    if (const auto appended = log_->append(records); !appended) return appended.error();
     if (auto synced = log_->sync(); !synced) return synced;
     disk_bytes_ = log_->disk_bytes();
     found_.state.identity = identity;

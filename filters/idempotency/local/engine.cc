@@ -76,7 +76,7 @@ Result<std::unique_ptr<LocalEngine>> LocalEngine::open(const config::StoreSettin
     }
     require(settings.kind == config::StoreKind::kLog, "a local store must be of kind memory or log");
     if (auto opened = engine->open_log(); !opened)
-        return Error{fmt::format("store {}: {}", settings.name, opened.error())};
+        return opened.error().with_context(fmt::format("store {}", settings.name));
     return engine;
 }
 
@@ -120,10 +120,10 @@ Result<void> LocalEngine::open_log() {
     if (const wal::IoError failure = env_.files->make_directory(settings_.path))
         return Error{fmt::format("cannot use {}: {}{}", settings_.path, failure.text(), hint(failure))};
     auto locked = take_lock("store.lock");
-    if (!locked) return Error{locked.error()};
+    if (!locked) return locked.error();
     lock_ = std::move(*locked);
     // Waits for the log's own lock too: a predecessor may hold it slightly longer than store.lock.
-    if (auto free = take_lock("lock"); !free) return Error{free.error()};
+    if (auto free = take_lock("lock"); !free) return free.error();
     make_rounds();
     // The log is read one whole segment at a time.
     const std::uint64_t segment_bytes = env_.memory_limit ? largest_segment(*env_.files, settings_.path) : 0;
@@ -141,7 +141,7 @@ Result<void> LocalEngine::open_log() {
                                      if (!has_memory_for(segment_bytes)) return {};
                                      return rounds_->recover(bytes, position, started_);
                                  });
-    if (!opened) return Error{opened.error()};
+    if (!opened) return opened.error();
     if (!has_memory_for(segment_bytes)) return too_large_for_memory();
     log_ = std::move(*opened);
     if (rounds_->bytes() > settings_.max_memory.value) {
@@ -206,7 +206,7 @@ Result<void> LocalEngine::commit() {
         return {};
     }
     rounds_->failed(log_->failed());
-    return Error{first.error()};
+    return first.error();
 }
 
 Result<Resolved> LocalEngine::resolve(const Digest& key, Resolution resolution, std::vector<Reply>& replies) {
@@ -219,8 +219,7 @@ Result<Resolved> LocalEngine::resolve(const Digest& key, Resolution resolution, 
     }
     rounds_->take_replies(replies);
     if (resolved == Resolved::kResolved && !written)
-        return Error{
-            fmt::format("the key is still unknown, because the log cannot be written: {}", written.error())};
+        return written.error().with_context("the key is still unknown, because the log cannot be written");
     return resolved;
 }
 

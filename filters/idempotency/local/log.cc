@@ -48,7 +48,9 @@ Result<std::unique_ptr<LocalLog>> LocalLog::open(wal::FileSystem& files, Options
                                 entry.index.value, log->options_.directory,
                                 wal::segment_name(entry.position.segment), taken.error());
         });
-    if (!opened) return Error{with_advice_on_damage(opened.error(), log->options_.directory)};
+    if (!opened)
+        return Error{with_advice_on_damage(opened.error().message, log->options_.directory),
+                     opened.error().code};
     if (!refused.empty()) return Error{refused};
     log->wal_ = std::move(*opened);
     log->recovery_ = log->wal_->recovery();
@@ -69,13 +71,13 @@ Result<std::uint64_t> LocalLog::write(std::span<const std::string_view> records)
         list.push_back({kRecordType, record});
     const Result<wal::Index> first = wal_->append(list);
     if (!first) {
-        write_failed(first.error());
-        return Error{first.error()};
+        write_failed(first.error().message);
+        return first.error();
     }
     if (options_.sync) {
         if (const auto synced = sync(); !synced) {
-            write_failed(synced.error());
-            return Error{synced.error()};
+            write_failed(synced.error().message);
+            return synced.error();
         }
     }
     written();
@@ -114,7 +116,7 @@ void LocalLog::written() {
 
 void LocalLog::finish() {
     if (failed()) return;
-    if (const auto synced = sync(); !synced) write_failed(synced.error());
+    if (const auto synced = sync(); !synced) write_failed(synced.error().message);
 }
 
 std::optional<Instant> LocalLog::next_due() const {
@@ -139,8 +141,8 @@ void LocalLog::maintain(std::optional<std::uint64_t> low_water) {
 void LocalLog::reopen(Instant now) {
     if (const auto opened = reopen_wal(); !opened) {
         if (options_.errors != nullptr) options_.errors->add();
-        if (problem_ != opened.error()) log_error("store {}: {}", options_.store, opened.error());
-        problem_ = opened.error();
+        if (problem_ != opened.error().message) log_error("store {}: {}", options_.store, opened.error());
+        problem_ = opened.error().message;
         wal_.reset();
         reopen_after_ = std::min(2 * reopen_after_, kReopenMax);
         reopen_at_ = now + reopen_after_;
@@ -158,7 +160,7 @@ void LocalLog::reopen(Instant now) {
 Result<void> LocalLog::reopen_wal() {
     wal_.reset();  // releases its lock
     auto opened = wal::Wal::open(files_, options_.directory, wal_options(), [](const wal::Entry&) {});
-    if (!opened) return Error{opened.error()};
+    if (!opened) return opened.error();
     if ((*opened)->log_id() != log_id_ || (*opened)->next_index() < confirmed_) {
         lost_ = true;
         return Error{
@@ -184,11 +186,11 @@ void LocalLog::trim(std::optional<std::uint64_t> low_water, Instant now) {
         trim_problem_.clear();
         return;
     }
-    if (wal_->failed()) return write_failed(trimmed.error());
+    if (wal_->failed()) return write_failed(trimmed.error().message);
     if (options_.errors != nullptr) options_.errors->add();
     if (trim_problem_.empty())
         log_error("store {}: {}; will retry every second", options_.store, trimmed.error());
-    trim_problem_ = trimmed.error();
+    trim_problem_ = trimmed.error().message;
     trim_at_ = now + kTrimRetryInterval;
 }
 

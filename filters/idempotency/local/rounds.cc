@@ -47,7 +47,7 @@ LocalRounds::LocalRounds(const RoundLimits& limits, ClockAnchor anchor, std::uin
 
 Result<void> LocalRounds::recover(std::string_view bytes, std::uint64_t position, Instant now) {
     const Result<Record> record = decode_record(bytes);
-    if (!record) return Error{record.error()};
+    if (!record) return record.error();
     table_.recover(*record, position, now);
     next_position_ = position + 1;
     return {};

@@ -43,7 +43,7 @@ Result<std::unique_ptr<LocalStore>> LocalStore::open(const config::StoreSettings
                                                .metrics = options.metrics,
                                                .memory_limit = memory_limit(),
                                                .memory_in_use = memory_in_use()});
-    if (!engine) return Error{engine.error()};
+    if (!engine) return engine.error();
     if (const LocalLog* log = (*engine)->log()) {
         const StoreStatus status = (*engine)->status();
         log_info("store {}: {} keys from {} records in {} read in {} ms", settings.name,

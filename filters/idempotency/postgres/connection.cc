@@ -102,11 +102,11 @@ void Connection::connect() {
 
 void Connection::on_connect_result(Result<Handle> connected) {
     connector_.reset();
-    if (!connected) return disconnect(connect_problem(connected.error()), false);
+    if (!connected) return disconnect(connect_problem(connected.error().message), false);
     handle_ = std::move(*connected);
     where_ = std::string(PQhost(handle_.get())) + " port " + PQport(handle_.get());
     auto poll = uv::Poll::open(loop_, PQsocket(handle_.get()), *this);
-    if (!poll) return disconnect(connect_problem(poll.error()), false);
+    if (!poll) return disconnect(connect_problem(poll.error().message), false);
     poll_ = std::move(*poll);
     send_batch();
 }

@@ -24,7 +24,7 @@ constexpr std::uint32_t kDeleteRowsMax = 200;
 StoreStatus status_of(const StoreState& state, const Result<Survey>& survey) {
     StoreStatus status;
     status.kind = "postgres";
-    status.problem = survey ? state.problems.current() : survey.error();
+    status.problem = survey ? state.problems.current() : survey.error().message;
     status.ok = status.problem.empty();
     status.waiting = state.counts.waiting;
     status.clients = state.counts.clients;

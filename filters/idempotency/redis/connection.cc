@@ -142,7 +142,7 @@ void RedisConnection::Stream::dispatch(RedisReply reply) {
 Result<std::unique_ptr<RedisConnection>> RedisConnection::open(uv::Loop& loop, const RedisAddress& to,
                                                                const tls::Options& tls, Listener& listener) {
     const auto address = uv::SocketAddress::parse(to.ip, to.port);
-    if (!address) return Error{address.error()};
+    if (!address) return address.error();
     std::unique_ptr<RedisConnection> connection(
         new RedisConnection(new Stream(loop, listener, tls.mode == tls::Mode::kOff)));
     if (const int error = connection->stream_->connect(*address); error != 0)

@@ -60,10 +60,11 @@ void RedisLink::find() {
     if (entries.empty()) entries.push_back(*choice.master);
     server_ = redirect_ ? redirect_->server : entries[failures_ % entries.size()];
     if (!settings_.url.sentinel) where_ = to_string(server_);
-    finder_.find(
-        server_, [this, round = failures_ / entries.size()](Result<std::vector<RedisAddress>> found) {
-            found ? connect((*found)[round % found->size()]) : fail(RedisError::kUnreachable, found.error());
-        });
+    finder_.find(server_,
+                 [this, round = failures_ / entries.size()](Result<std::vector<RedisAddress>> found) {
+                     found ? connect((*found)[round % found->size()])
+                           : fail(RedisError::kUnreachable, found.error().message);
+                 });
 }
 
 // A former master accepts writes for some seconds more, and then discards them.
@@ -77,7 +78,7 @@ void RedisLink::connect(const RedisAddress& to) {
     state_ = State::kConnecting;
     where_ = to.text();
     auto connection = RedisConnection::open(loop_, to, master_.tls_for(settings_, server_), *this);
-    if (!connection) return fail(RedisError::kUnreachable, connection.error());
+    if (!connection) return fail(RedisError::kUnreachable, connection.error().message);
     connection_ = std::move(connection.value());
     handshake_.emplace(settings_, server_,
                        RedisHandshake::Options{.load_scripts = use_ == Use::kCommands,

@@ -107,10 +107,10 @@ class RedisSentinels::Sentinel final : private RedisConnection::Listener, privat
     }
     void connect() {
         finder_.find(host_, [this](const Result<std::vector<RedisAddress>>& found) {
-            if (!found) return fail(found.error());
+            if (!found) return fail(found.error().message);
             address_ = (*found)[connects_++ % found->size()];
             auto opened = RedisConnection::open(owner_.loop_, address_, tls_options(), *this);
-            if (!opened) return fail(opened.error());
+            if (!opened) return fail(opened.error().message);
             connection_ = std::move(opened.value());
         });
     }
@@ -159,7 +159,7 @@ class RedisSentinels::Sentinel final : private RedisConnection::Listener, privat
             return;
         }
         const Result<config::HostPort> address = read_address(reply);
-        if (!address) return fail(address.error());
+        if (!address) return fail(address.error().message);
         info_->master = *address;
         announcements_.keep_open(owner_.loop_, address_, tls_options());
         finish({.info = info_});

@@ -190,7 +190,7 @@ KeyField read_idempotency_key(std::span<const std::string_view> lines, KeySyntax
     // The draft's section 2.1: clients must not send more than one.
     if (lines.size() > 1) return MalformedKey{"there is more than one line with an idempotency key"};
     Result<std::string> key = parse_idempotency_key(lines.front(), syntax);
-    if (!key) return MalformedKey{key.error()};
+    if (!key) return MalformedKey{key.error().message};
     return ValidKey{std::move(*key)};
 }
 

@@ -95,7 +95,7 @@ TEST_F(UdpSocketTest, MayGoInItsOwnCallback) {
 TEST_F(UdpSocketTest, AUsedPortIsAnError) {
     const auto second = UdpSocket::open(run_.loop(), a_->port(), [](const auto&, auto) {});
     ASSERT_FALSE(second);
-    EXPECT_EQ(second.error(),
+    EXPECT_EQ(second.error().message,
               "cannot listen on UDP port " + std::to_string(a_->port()) + ": address already in use");
     run_.settle();
 }

@@ -143,12 +143,13 @@ TEST(WalFormat, SegmentNamesSortAsTheirIndexes) {
 
 TEST(WalFormat, AHeaderSaysWhatIsWrongWithIt) {
     const Segment segment;
-    EXPECT_EQ(decode_segment_header(segment.bytes.substr(0, 47)).error(), "the segment's header is cut");
-    EXPECT_EQ(decode_segment_header(std::string(48, '\0')).error(),
+    EXPECT_EQ(decode_segment_header(segment.bytes.substr(0, 47)).error().message,
+              "the segment's header is cut");
+    EXPECT_EQ(decode_segment_header(std::string(48, '\0')).error().message,
               "this is not a write-ahead log's segment");
     std::string newer = segment.bytes;
     newer[8] = 2;
-    EXPECT_EQ(decode_segment_header(newer).error(),
+    EXPECT_EQ(decode_segment_header(newer).error().message,
               "the segment has format version 2; this version of outrider reads version 1");
     for (std::size_t i = 0; i < kSegmentHeaderBytes; ++i) {
         std::string damaged = segment.bytes;

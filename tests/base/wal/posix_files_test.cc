@@ -104,11 +104,11 @@ TEST_F(WalOnDisk, ASecondProcessIsToldWhoHasIt) {
         "write-ahead log: {} is in use by process {}; two must not share a log", directory, ::getpid());
     const Child child([this](int out) {
         const auto second = open();
-        const std::string said = second ? "opened" : second.error();
+        const std::string said = second ? "opened" : second.error().message;
         static_cast<void>(::write(out, said.data(), said.size()));
     });
     EXPECT_EQ(child.rest(), expected);
-    EXPECT_EQ(open().error(), expected) << "nor twice in one process";
+    EXPECT_EQ(open().error().message, expected) << "nor twice in one process";
     log->reset();
     EXPECT_TRUE(open());
 }
@@ -121,9 +121,10 @@ TEST_F(WalOnDisk, MissingFoldersAboveItAreMade) {
 TEST_F(WalOnDisk, ADirectoryThatCannotBeUsedIsNamed) {
     directory = parent + "/file";
     ::close(::creat(directory.c_str(), 0600));
-    EXPECT_EQ(open().error(), fmt::format("write-ahead log: cannot use {}: Not a directory", directory));
+    EXPECT_EQ(open().error().message,
+              fmt::format("write-ahead log: cannot use {}: Not a directory", directory));
     directory = "/proc/self";
-    EXPECT_NE(open().error().find("cannot lock /proc/self/lock: "), std::string::npos);
+    EXPECT_NE(open().error().message.find("cannot lock /proc/self/lock: "), std::string::npos);
 }
 
 TEST_F(WalOnDisk, KilledWritersLoseNothingThatTheyConfirmed) {

@@ -30,7 +30,7 @@ Recovered open(FileSystem& files, const WalOptions& options = kSmall) {
     if (log) {
         out.log = std::move(*log);
     } else {
-        out.error = log.error();
+        out.error = log.error().message;
     }
     return out;
 }
@@ -201,7 +201,7 @@ TEST(Wal, TruncationKeepsToTheLog) {
     ASSERT_TRUE(opened.log->release({5}));
     EXPECT_TRUE(opened.log->truncate_after({100}));
     EXPECT_EQ(opened.log->next_index(), Index{10});
-    EXPECT_EQ(opened.log->truncate_after({3}).error(),
+    EXPECT_EQ(opened.log->truncate_after({3}).error().message,
               "write-ahead log: cannot truncate after record 3: the log begins with 5");
     EXPECT_FALSE(opened.log->failed());
     EXPECT_TRUE(opened.log->truncate_after({4}));
@@ -233,7 +233,7 @@ TEST(Wal, AFullDiskTakesNothingOfABatchAndWorksAgainWithSpace) {
         for (int i = 0; i < 3; ++i) {
             const auto refused = opened.log->append(batch);
             ASSERT_FALSE(refused);
-            EXPECT_EQ(refused.error(),
+            EXPECT_EQ(refused.error().message,
                       "write-ahead log: cannot append to d/00000000000000000001.wal: "
                       "No space left on device");
             EXPECT_FALSE(opened.log->failed());
@@ -257,7 +257,7 @@ TEST(Wal, AFullDiskThatHasNoRoomForASegmentLeavesTheOldOne) {
     disk.capacity = disk.used() + 20;
     const auto refused = put(*opened.log, kilobyte(5));
     ASSERT_FALSE(refused);
-    EXPECT_EQ(refused.error(),
+    EXPECT_EQ(refused.error().message,
               "write-ahead log: cannot create d/00000000000000000005.wal: No space left on device");
     EXPECT_FALSE(opened.log->failed());
     EXPECT_EQ(segments(disk).size(), 1u) << "nothing half made is left";
@@ -297,17 +297,17 @@ TEST(Wal, AfterAFailedSyncNothingIsConfirmedUntilItIsOpenedAgain) {
     disk.faults.sync_error = 1;
     const auto failed = opened.log->sync();
     ASSERT_FALSE(failed);
-    EXPECT_EQ(failed.error(),
+    EXPECT_EQ(failed.error().message,
               "write-ahead log: cannot sync d/00000000000000000001.wal: Input/output error; "
               "nothing more is accepted until the log is reopened");
     disk.faults = {};
     EXPECT_TRUE(opened.log->failed());
     EXPECT_EQ(opened.log->durable_index(), Index{2});
-    EXPECT_EQ(opened.log->sync().error(), failed.error());
-    EXPECT_EQ(put(*opened.log, "more").error(), failed.error());
-    EXPECT_EQ(opened.log->rotate().error(), failed.error());
-    EXPECT_EQ(opened.log->release({9}).error(), failed.error());
-    EXPECT_EQ(opened.log->truncate_after({1}).error(), failed.error());
+    EXPECT_EQ(opened.log->sync().error().message, failed.error().message);
+    EXPECT_EQ(put(*opened.log, "more").error().message, failed.error().message);
+    EXPECT_EQ(opened.log->rotate().error().message, failed.error().message);
+    EXPECT_EQ(opened.log->release({9}).error().message, failed.error().message);
+    EXPECT_EQ(opened.log->truncate_after({1}).error().message, failed.error().message);
     opened.log.reset();
     const Recovered again = open(disk);
     ASSERT_TRUE(again.log) << again.error;

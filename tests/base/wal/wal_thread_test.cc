@@ -127,11 +127,11 @@ TEST(WalThread, AfterAFailedSyncEveryBatchGetsItsError) {
         ASSERT_TRUE(thread.submit([&](Wal&) { disk.faults.sync_error = 1; }));
         for (int i = 0; i < 3; ++i)
             ASSERT_TRUE(thread.append(batch_of("x"), [&](const Result<Index>& first) {
-                errors.push_back(first ? "confirmed" : first.error());
+                errors.push_back(first ? "confirmed" : first.error().message);
             }));
         ASSERT_TRUE(thread.submit([&](Wal&) { disk.faults.sync_error = 0; }));
         ASSERT_TRUE(thread.append(batch_of("x"), [&](const Result<Index>& first) {
-            errors.push_back(first ? "confirmed" : first.error());
+            errors.push_back(first ? "confirmed" : first.error().message);
         }));
     }
     EXPECT_EQ(errors, std::vector<std::string>(

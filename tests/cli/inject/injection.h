@@ -52,14 +52,14 @@ inline Json yaml(const std::string& text) {
 
 inline std::string refusal(const std::string& text, const InjectOptions& options = {}) {
     const Result<Injected> result = inject(text, options);
-    return result ? "no refusal" : result.error();
+    return result ? "no refusal" : result.error().message;
 }
 
 // Injects, and checks what holds for each input: the file loads, and another injection changes nothing.
 struct Output {
     explicit Output(const std::string& input, const InjectOptions& options = {}) {
         const Result<Injected> result = inject(input, options);
-        if (!result) throw std::runtime_error(result.error());
+        if (!result) throw std::runtime_error(result.error().message);
         text = result->text;
         for (const std::string& note : result->notes)
             notes += note + "\n";
@@ -71,7 +71,7 @@ struct Output {
         }
         for (const InjectOptions& again : {options, InjectOptions{}}) {
             const Result<Injected> twice = inject(text, again);
-            EXPECT_EQ(twice ? twice->text : twice.error(), text);
+            EXPECT_EQ(twice ? twice->text : twice.error().message, text);
         }
         if (!file().empty()) load();
     }

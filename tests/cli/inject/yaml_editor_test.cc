@@ -17,7 +17,7 @@ std::string rewritten(const std::string& text, const std::string& wanted) {
     for (const YamlDocument& document : *read)
         documents.push_back(document.value);
     const Result<std::string> result = rewrite_yaml(text, documents);
-    return result ? *result : result.error();
+    return result ? *result : result.error().message;
 }
 
 TEST(YamlEditor, ChangesOnlyTheValueThatDiffers) {
@@ -67,13 +67,14 @@ TEST(YamlEditor, RefusesWhatItCannotWrite) {
 }
 
 TEST(YamlReader, BoundsDepthAndAliases) {
-    EXPECT_NE(read_yaml(std::string(200, '[')).error().find("nested more than 100"), std::string::npos);
+    EXPECT_NE(read_yaml(std::string(200, '[')).error().message.find("nested more than 100"),
+              std::string::npos);
     std::string text = "a0: &a0 " + std::string(1000, 'x') + "\n";
     for (int i = 1; i < 30; ++i) {
         const std::string last = "*a" + std::to_string(i - 1);
         text += "a" + std::to_string(i) + ": &a" + std::to_string(i) + " [" + last + ", " + last + "]\n";
     }
-    EXPECT_NE(read_yaml(text).error().find("aliases repeat too many"), std::string::npos);
+    EXPECT_NE(read_yaml(text).error().message.find("aliases repeat too many"), std::string::npos);
 }
 
 void change_at_random(Json& value, std::mt19937& random) {

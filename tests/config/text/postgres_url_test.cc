@@ -53,8 +53,8 @@ TEST(PostgresUrl, RefusesAMalformedStringWithoutQuotingIt) {
     for (const auto& [text, words] : cases) {
         const Result<PostgresUrl> url = parse_postgres_url(text);
         ASSERT_FALSE(url.ok()) << text;
-        EXPECT_THAT(url.error(), HasSubstr(words)) << text;
-        EXPECT_THAT(url.error(), Not(HasSubstr("sesame")));
+        EXPECT_THAT(url.error().message, HasSubstr(words)) << text;
+        EXPECT_THAT(url.error().message, Not(HasSubstr("sesame")));
     }
 }
 

@@ -115,17 +115,19 @@ TEST(RedisUrl, WhatIsWrongIsSaidWithoutTheUrl) {
     for (const Row& row : rows) {
         const Result<RedisUrl> url = parse_redis_url(row.lines);
         ASSERT_FALSE(url) << row.lines;
-        EXPECT_THAT(url.error(), HasSubstr(row.expected)) << row.lines;
-        EXPECT_THAT(url.error(), Not(HasSubstr("leak"))) << row.lines;
+        EXPECT_THAT(url.error().message, HasSubstr(row.expected)) << row.lines;
+        EXPECT_THAT(url.error().message, Not(HasSubstr("leak"))) << row.lines;
         const std::vector<std::string> lines = lines_of(parse_text(in_redis(row.lines)));
-        ASSERT_THAT(lines, ElementsAre(HasSubstr("f.toml:15:7: store.s.url: " + url.error()))) << row.lines;
+        ASSERT_THAT(lines, ElementsAre(HasSubstr("f.toml:15:7: store.s.url: " + url.error().message)))
+            << row.lines;
         EXPECT_THAT(lines[0], Not(HasSubstr("leak")));
     }
     std::string many = "redis-sentinel://s0";
     for (int i = 1; i < 16; ++i)
         many += ",s" + std::to_string(i);
     EXPECT_TRUE(parse_redis_url(many + "/m"));
-    EXPECT_THAT(parse_redis_url(many + ",s16/m").error(), HasSubstr("there are more than 16 sentinels"));
+    EXPECT_THAT(parse_redis_url(many + ",s16/m").error().message,
+                HasSubstr("there are more than 16 sentinels"));
 }
 
 TEST(RedisUrl, DecidesWhichKeysOfTheConnectionApply) {

@@ -23,7 +23,7 @@ std::string error_of(const std::string& bytes) {
     WebSocketReader reader;
     reader.add(bytes);
     const auto next = reader.next();
-    return next.ok() ? "" : next.error();
+    return next.ok() ? "" : next.error().message;
 }
 
 TEST(WebSocket, AcceptsTheKeyOfTheRfcsExample) {

@@ -147,7 +147,7 @@ TEST_F(MeshTest, AUsedPortIsAnError) {
     Mesh second(run_.loop(), {"a", members_, {kSecret}}, [](auto, auto, auto) {});
     const auto opened = second.open();
     ASSERT_FALSE(opened);
-    EXPECT_THAT(opened.error(), HasSubstr("cannot listen on UDP port"));
+    EXPECT_THAT(opened.error().message, HasSubstr("cannot listen on UDP port"));
 }
 
 TEST_F(MeshTest, APayloadMayCloseItsReceiver) {

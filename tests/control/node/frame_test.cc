@@ -14,7 +14,7 @@ std::vector<std::string> read_all(FrameReader& reader, std::string_view bytes, s
         reader.add(now);
         for (;;) {
             const auto payload = reader.next();
-            if (!payload) return {"error: " + payload.error()};
+            if (!payload) return {"error: " + payload.error().message};
             if (!*payload) break;
             out.emplace_back(**payload);
         }

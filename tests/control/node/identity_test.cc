@@ -17,7 +17,7 @@ config::ControlSettings settings(const std::string& name) {
 std::string refused(const config::ControlSettings& with, const Identity& identity,
                     const raft::Configuration& known) {
     const auto checked = check_identity(with, identity, known);
-    return checked ? "" : checked.error();
+    return checked ? "" : checked.error().message;
 }
 
 TEST(Identity, FoundersAgreeOnEverybodysId) {

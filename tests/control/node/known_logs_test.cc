@@ -20,7 +20,7 @@ KnownLogs known() {
 
 std::string wrong(const std::string& bytes) {
     const auto parsed = parse_known_logs(bytes);
-    return parsed ? "" : parsed.error();
+    return parsed ? "" : parsed.error().message;
 }
 
 TEST(KnownLogs, TellAMemberThatLostItsLogFromTheOneThatWasMet) {

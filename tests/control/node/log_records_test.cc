@@ -37,7 +37,7 @@ class Replay : public testing::Test {
     }
     std::string finished() {
         auto state = replay_.finish();
-        if (!state) return state.error();
+        if (!state) return state.error().message;
         std::string out = "snapshot " + std::to_string(state->snapshot.index.value) + " term " +
                           std::to_string(state->hard_state.term.value) + ":";
         for (const Entry& entry : state->entries)
@@ -112,7 +112,7 @@ TEST_F(Replay, AGapIsAnError) {
     entries(1, 1, 3);
     const auto added = add_entry(1, 6);
     ASSERT_FALSE(added.ok());
-    EXPECT_THAT(added.error(), testing::HasSubstr("entries 4 to 5 are missing"));
+    EXPECT_THAT(added.error().message, testing::HasSubstr("entries 4 to 5 are missing"));
 }
 
 TEST_F(Replay, AGapBehindTheSnapshotIsAnError) {
@@ -129,7 +129,7 @@ TEST_F(Replay, RefusesANewerFormatAndSaysWhatToDo) {
     const auto added =
         replay_.add(static_cast<std::uint8_t>(RecordType::kIdentity), newer.SerializeAsString());
     ASSERT_FALSE(added.ok());
-    EXPECT_THAT(added.error(), testing::HasSubstr("start it with the newer outrider"));
+    EXPECT_THAT(added.error().message, testing::HasSubstr("start it with the newer outrider"));
     EXPECT_FALSE(replay_.add(99, "").ok());
 }
 

@@ -244,7 +244,7 @@ TEST_F(StorageTest, ASecondProcessIsRefused) {
     open();
     const auto second = Storage::open(disk_, "data", 1 << 20);
     ASSERT_FALSE(second.ok());
-    EXPECT_THAT(second.error(), testing::HasSubstr("in use"));
+    EXPECT_THAT(second.error().message, testing::HasSubstr("in use"));
 }
 
 TEST_F(StorageTest, ASnapshotTakesThePlaceOfTheLogBeforeIt) {
@@ -458,7 +458,7 @@ TEST_F(StorageTest, ALogThatLostWhatItsSnapshotHoldsIsNotTaken) {
     for (int i = 0; i < 2; ++i) {  // and it stays there, however often it is tried
         const auto opened = Storage::open(disk_, "data", 4096);
         ASSERT_FALSE(opened);
-        EXPECT_THAT(opened.error(), testing::HasSubstr("is missing, but " + snapshot_name({50})));
+        EXPECT_THAT(opened.error().message, testing::HasSubstr("is missing, but " + snapshot_name({50})));
     }
 }
 
@@ -548,7 +548,7 @@ TEST_F(StorageTest, APeersFileWithoutALogIsRefused) {
     for (int i = 0; i < 2; ++i) {
         const auto opened = Storage::open(disk_, "data", 1 << 20);
         ASSERT_FALSE(opened);
-        EXPECT_THAT(opened.error(), testing::HasSubstr("is missing, but data/peers exists"));
+        EXPECT_THAT(opened.error().message, testing::HasSubstr("is missing, but data/peers exists"));
     }
 }
 
@@ -558,7 +558,8 @@ TEST_F(StorageTest, ADamagedFileOfWhomItMetIsTold) {
     disk_.put("data/peers", "x");
     const auto opened = Storage::open(disk_, "data", 1 << 20);
     ASSERT_FALSE(opened);
-    EXPECT_THAT(opened.error(), testing::StartsWith("data/peers: its length or its checksum is wrong"));
+    EXPECT_THAT(opened.error().message,
+                testing::StartsWith("data/peers: its length or its checksum is wrong"));
 }
 
 TEST_F(StorageTest, ABackupIsRestoredAsAnotherCluster) {
@@ -580,7 +581,7 @@ TEST_F(StorageTest, ABackupIsRestoredAsAnotherCluster) {
     config::ControlSettings settings;
     settings.name = "a";
     settings.data = "restored";
-    EXPECT_THAT(read_backup(disk_, "backup").error(), testing::HasSubstr("SHA-256"));
+    EXPECT_THAT(read_backup(disk_, "backup").error().message, testing::HasSubstr("SHA-256"));
     EXPECT_FALSE(restore_backup(disk_, "backup", settings, 0).ok());
 }
 

@@ -19,11 +19,11 @@ void fill(Driver& apply) {
 std::string error_of(const std::string& bytes) {
     SnapshotReader reader;
     if (const auto added = reader.add(bytes); !added) {
-        EXPECT_EQ(reader.add("").error(), added.error()) << "an error stays";
-        return added.error();
+        EXPECT_EQ(reader.add("").error().message, added.error().message) << "an error stays";
+        return added.error().message;
     }
     auto store = reader.finish();
-    return store ? "" : store.error();
+    return store ? "" : store.error().message;
 }
 
 TEST(Snapshot, BringsEverythingBack) {

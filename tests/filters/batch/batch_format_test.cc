@@ -42,7 +42,7 @@ struct Call {
     // "status body" of each part, or "error: …".
     std::vector<std::string> parts(std::string_view response, bool envelope = false) {
         const auto result = split(response, envelope);
-        if (!result) return {"whole: " + result.error()};
+        if (!result) return {"whole: " + result.error().message};
         std::vector<std::string> out;
         for (const auto& part : result->parts) {
             out.push_back(part.error.empty() ? std::to_string(part.status) + " " + part.joined()
@@ -227,7 +227,7 @@ TEST(BatchSplitter, AnArrayThatDoesNotFitFailsTheCall) {
     EXPECT_THAT(call.parts("[1,\"\xff\"]"), ElementsAre(HasSubstr("UTF-8")));
     BatchSplitter small({kArray}, {.response_bytes_max = {8}});
     EXPECT_TRUE(small.split(call.pointers, "[100,20]").ok());
-    EXPECT_THAT(small.split(call.pointers, "[100,200]").error(), HasSubstr("too large"));
+    EXPECT_THAT(small.split(call.pointers, "[100,200]").error().message, HasSubstr("too large"));
 }
 
 TEST(BatchSplitter, LineIBelongsToRequestIAndABadLineIsItsOwn) {

@@ -167,7 +167,7 @@ TEST_F(AccessLogWriterTest, KeepsTheOldFileWhenTheNewOneCannotBeOpened) {
     std::filesystem::create_directory(path_);
     const auto reopened = writer->reopen();
     ASSERT_FALSE(reopened.ok());
-    EXPECT_THAT(reopened.error(), HasSubstr("cannot open the access log"));
+    EXPECT_THAT(reopened.error().message, HasSubstr("cannot open the access log"));
     append(*writer, 0, 1);
     writer->stop();
     EXPECT_EQ(lines_of(read_file(path_ + ".1")).size(), 1u);
@@ -176,7 +176,7 @@ TEST_F(AccessLogWriterTest, KeepsTheOldFileWhenTheNewOneCannotBeOpened) {
 TEST_F(AccessLogWriterTest, SaysWhyATargetCannotBeOpened) {
     const auto writer = AccessLogWriter::open({.target = folder_ + "/missing/access.log"});
     ASSERT_FALSE(writer.ok());
-    EXPECT_THAT(writer.error(), EndsWith("/missing/access.log: No such file or directory"));
+    EXPECT_THAT(writer.error().message, EndsWith("/missing/access.log: No such file or directory"));
 }
 
 // open(2) of a FIFO without a reader waits for one, and would hold the main loop at start and at SIGUSR1.
@@ -184,7 +184,7 @@ TEST_F(AccessLogWriterTest, AFifoWithoutAReaderIsAnErrorAtOnce) {
     ASSERT_EQ(::mkfifo(path_.c_str(), 0600), 0);
     const auto refused = AccessLogWriter::open(to_file());
     ASSERT_FALSE(refused.ok());
-    EXPECT_THAT(refused.error(), HasSubstr("/access.log: nothing reads from it"));
+    EXPECT_THAT(refused.error().message, HasSubstr("/access.log: nothing reads from it"));
 
     const int reader = ::open(path_.c_str(), O_RDONLY | O_NONBLOCK | O_CLOEXEC);
     ASSERT_GE(reader, 0);

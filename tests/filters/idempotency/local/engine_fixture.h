@@ -56,7 +56,7 @@ class EngineOnDisk {
                                          .pause = [this](Duration d) { paused += d; },
                                          .metrics = {.errors = &errors},
                                          .memory_limit = memory_limit});
-        if (!opened) return opened.error();
+        if (!opened) return opened.error().message;
         engine = std::move(*opened);
         return {};
     }

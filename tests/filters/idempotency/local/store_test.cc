@@ -71,7 +71,7 @@ class LocalStoreTest : public testing::Test {
 
     std::string open() {
         auto opened = LocalStore::open(settings_, run_.loop(), options_);
-        if (!opened) return opened.error();
+        if (!opened) return opened.error().message;
         store_ = std::move(*opened);
         client_ = store_->connect(run_.loop(), metrics_);
         return {};
@@ -271,7 +271,8 @@ TEST_F(LocalStoreRealTime, ASecondStoreOnTheDirectoryIsRefusedUntilTheFirstIsGon
     ASSERT_EQ(open(), "");
     auto second = LocalStore::open(settings_, run_.loop(), {.lock_timeout = 40ms});
     ASSERT_FALSE(second.ok());
-    EXPECT_NE(second.error().find("is another outrider using it?"), std::string::npos) << second.error();
+    EXPECT_NE(second.error().message.find("is another outrider using it?"), std::string::npos)
+        << second.error();
     close();
     EXPECT_TRUE(LocalStore::open(settings_, run_.loop(), {.lock_timeout = 40ms}).ok());
 }

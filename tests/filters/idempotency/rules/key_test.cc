@@ -16,7 +16,7 @@ constexpr std::nullopt_t kAbsent = std::nullopt;
 
 std::string parsed(std::string_view value, KeySyntax syntax) {
     const Result<std::string> key = parse_idempotency_key(value, syntax);
-    return key ? *key : "refused: " + key.error();
+    return key ? *key : "refused: " + key.error().message;
 }
 
 TEST(IdempotencyKey, AQuotedStringIsTakenInBothSyntaxes) {

@@ -156,16 +156,16 @@ TEST(IdempotencyRecord, EveryCutAndEveryAdditionIsRefused) {
         }
         EXPECT_FALSE(decode_record(bytes + '\0').ok());
     }
-    EXPECT_EQ(decode_record(encoded(one_of_each()[7]).substr(0, 40)).error(),
+    EXPECT_EQ(decode_record(encoded(one_of_each()[7]).substr(0, 40)).error().message,
               "an idempotency record of type 5 and 40 bytes is cut short");
-    EXPECT_EQ(decode_record(encoded(one_of_each()[8]) + "x").error(),
+    EXPECT_EQ(decode_record(encoded(one_of_each()[8]) + "x").error().message,
               "an idempotency record of type 6 and 34 bytes has trailing bytes");
 }
 
 TEST(IdempotencyRecord, WhatCannotBeIsRefused) {
     const auto error = [](const Record& record) {
         const Result<Record> read = decode_record(encoded(record));
-        return read.ok() ? std::string() : read.error().substr(read.error().find("bytes"));
+        return read.ok() ? std::string() : read.error().message.substr(read.error().message.find("bytes"));
     };
     const std::string times = "bytes has invalid times";
     const auto with_times = [](std::int64_t claimed, std::int64_t expires) {
@@ -194,7 +194,7 @@ TEST(IdempotencyRecord, WhatCannotBeIsRefused) {
     std::string other = encoded(one_of_each()[8]);
     for (const int type : {0, 7, 16, 21, 32, 37, 49, 255}) {
         other[0] = static_cast<char>(type);
-        EXPECT_EQ(decode_record(other).error(),
+        EXPECT_EQ(decode_record(other).error().message,
                   "an idempotency record of type " + std::to_string(type) +
                       " and 33 bytes is of a type that this version does not know");
     }
