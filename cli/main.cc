@@ -308,7 +308,11 @@ int main(int argc, char** argv) {
         return 2;
     } catch (const CLI::ExcludesError& e) {
         // The value of an unknown option is taken for the file, which hides the real mistake.
-        app.remaining_size(true) == 0 ? app.exit(e) : app.exit(CLI::ExtrasError(app.remaining(true)));
+        if (app.remaining_size(true) == 0) {
+            app.exit(e);
+        } else {
+            app.exit(CLI::ExtrasError(app.remaining(true)));
+        }
         return 2;
     } catch (const CLI::ExtrasError& e) {
         const std::vector<std::string> unknown = unknown_options(app, arguments);

@@ -83,7 +83,11 @@ class RequestId final : public Filter {
         }
         if (c.tracing == nullptr) return Continue{};
         const std::string_view incoming = c.request->value_of(http::FieldId::kTraceparent);
-        is_traceparent(incoming) ? continue_trace(c, incoming) : begin_trace(c);
+        if (is_traceparent(incoming)) {
+            continue_trace(c, incoming);
+        } else {
+            begin_trace(c);
+        }
         return Continue{};
     }
 

@@ -69,7 +69,11 @@ bool StoredHead::parse(std::string_view text, int status) {
         field.value_size = static_cast<std::uint32_t>(value.size());
         field.id = field_id(name);
         if (is_framing_field(field.id)) return false;
-        in_trailers ? trailers_.push_back({name, value}) : fields_.push_back(field);
+        if (in_trailers) {
+            trailers_.push_back({name, value});
+        } else {
+            fields_.push_back(field);
+        }
         at = end + kLineEnd.size();
     }
     head_.fields = fields_.data();

@@ -94,7 +94,11 @@ class ClientConnection : public uv::TcpStream, public Http1ClientStream, public 
     }
     void commit(std::size_t size) override { TcpStream::commit(size); }
     void write(std::string_view data, bool stable) override {
-        stable ? write_stable(data) : write_copy(data);
+        if (stable) {
+            write_stable(data);
+        } else {
+            write_copy(data);
+        }
         if (response_begun_) arm_timeout();
     }
     void on_connected() override;

@@ -70,8 +70,13 @@ void PipelinedConnection::on_turn_end() {
     const std::size_t count = alone ? 1 : queue_.size();
     const std::size_t size = alone ? queue_.front().end - written_ : outgoing_.size();
     const bool was_idle = begun_ == 0;
-    if (was_idle)
-        timeouts_.read == Duration(0) ? loop().cancel(*this) : loop().schedule(*this, timeouts_.read);
+    if (was_idle) {
+        if (timeouts_.read == Duration(0)) {
+            loop().cancel(*this);
+        } else {
+            loop().schedule(*this, timeouts_.read);
+        }
+    }
     write_stable(std::string_view(outgoing_).substr(0, size));
     loop().flush();
     if (gone_) return;
@@ -149,7 +154,11 @@ void PipelinedConnection::arm_timeout() {
 
 void PipelinedConnection::restart_stall_timer() {
     const bool due = begun_ > 0 && timeouts_.stall != Duration(0);
-    due ? loop().schedule(stall_timer_, timeouts_.stall) : loop().cancel(stall_timer_);
+    if (due) {
+        loop().schedule(stall_timer_, timeouts_.stall);
+    } else {
+        loop().cancel(stall_timer_);
+    }
 }
 
 void PipelinedConnection::on_read(std::string_view data) {

@@ -513,14 +513,22 @@ void ServerConnection::input_ended() {
         return;
     }
     if (!receiving_) {
-        front_ == nullptr ? linger() : front_->handler_->on_client_ended();
+        if (front_ == nullptr) {
+            linger();
+        } else {
+            front_->handler_->on_client_ended();
+        }
         return;
     }
     constexpr auto kGone = AbortReason::kClientGone;
     if (back_ == front_) {
         const bool reset = truncation_undetectable();
         abort_all(kGone);
-        reset ? close(true) : linger();
+        if (reset) {
+            close(true);
+        } else {
+            linger();
+        }
         return;
     }
     receiving_ = waiting_start_ = body_paused_ = false;
@@ -589,7 +597,11 @@ void ServerConnection::on_drained() {
 
 void ServerConnection::on_closed() {
     if (const tls::Failure failure = tls_failure()) handler_.count_tls(failure.kind);
-    replaced_ ? delete this : handler_.on_connection_closed(*this);
+    if (replaced_) {
+        delete this;
+    } else {
+        handler_.on_connection_closed(*this);
+    }
 }
 
 // ---- deadlines --------------------------------------------------------------------------------------------

@@ -36,7 +36,11 @@ char* Http1ServerStream::reserve(std::size_t size) {
 }
 
 void Http1ServerStream::commit(std::size_t size) {
-    front_ ? connection_->commit(size) : held_.resize(held_reserved_at_ + size);
+    if (front_) {
+        connection_->commit(size);
+    } else {
+        held_.resize(held_reserved_at_ + size);
+    }
 }
 
 void Http1ServerStream::write(std::string_view data, bool stable) {
@@ -44,7 +48,11 @@ void Http1ServerStream::write(std::string_view data, bool stable) {
     if (!front_) {
         held_.append(data);
     } else {
-        stable ? connection_->write_stable(data) : connection_->write_copy(data);
+        if (stable) {
+            connection_->write_stable(data);
+        } else {
+            connection_->write_copy(data);
+        }
     }
 }
 

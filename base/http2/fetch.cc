@@ -79,7 +79,11 @@ class Fetch::Call final : public std::enable_shared_from_this<Call>, private Cli
             ->find([weak = weak_from_this()](const Result<uv::SocketAddress>& found) {
                 const std::shared_ptr<Call> self = weak.lock();
                 if (!self || self->ended_) return;
-                found ? self->connect(*found) : self->fail(FetchFailure::Kind::kDns, found.error().message);
+                if (found) {
+                    self->connect(*found);
+                } else {
+                    self->fail(FetchFailure::Kind::kDns, found.error().message);
+                }
             });
     }
     void cancel() {
@@ -110,8 +114,10 @@ class Fetch::Call final : public std::enable_shared_from_this<Call>, private Cli
     }
 
     void on_connected() override {
-        if (request_.connect_only)
-            return request_.stay_open == Duration(0) ? finish() : loop_.schedule(*this, request_.stay_open);
+        if (request_.connect_only) {
+            if (request_.stay_open == Duration(0)) return finish();
+            return loop_.schedule(*this, request_.stay_open);
+        }
         RequestHead head;
         head.bytes = request_.method.data();
         head.bytes_size = head.method_size = static_cast<std::uint16_t>(request_.method.size());

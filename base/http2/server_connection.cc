@@ -224,7 +224,11 @@ void ServerConnection::on_error(int) {
 // Closes without another byte.
 void ServerConnection::drop(http::AbortReason reason) {
     killed_ = reason;
-    ended() ? close(blocked() || reason == http::AbortReason::kReadTimeout) : end();
+    if (ended()) {
+        close(blocked() || reason == http::AbortReason::kReadTimeout);
+    } else {
+        end();
+    }
 }
 
 void ServerConnection::on_ended() {

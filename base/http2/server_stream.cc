@@ -288,8 +288,11 @@ Instant ServerStream::check_body(Instant now) {
     if (disabled.request_idle) rule.idle_max.reset();
     if (disabled.request_rate) rule.rate_min = 0;
     if (const auto next = body_rate_.check(now, request_bytes_, rule)) return *next;
-    response_started_ ? abort_with(http::AbortReason::kBodyTimeout)
-                      : reject(408, "the request body came too slowly");
+    if (response_started_) {
+        abort_with(http::AbortReason::kBodyTimeout);
+    } else {
+        reject(408, "the request body came too slowly");
+    }
     return Instant::max();
 }
 

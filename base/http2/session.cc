@@ -227,7 +227,11 @@ void Session::flush() {
     settling_ = true;
     on_flushed();
     settling_ = false;
-    ended_ ? settle() : on_settled();
+    if (ended_) {
+        settle();
+    } else {
+        on_settled();
+    }
 }
 
 void Session::send() {

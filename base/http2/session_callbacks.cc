@@ -244,7 +244,11 @@ struct Session::Callbacks {
         Stream::Wire& wire = stream.wire();
         const std::string_view payload(wire.body_out.data() + wire.is.body_begin, size);
         session.write_copy(text_of(head, kFrameHeadSize));
-        size <= kCopiedMax ? session.write_copy(payload) : session.write_stable(payload);
+        if (size <= kCopiedMax) {
+            session.write_copy(payload);
+        } else {
+            session.write_stable(payload);
+        }
         wire.is.body_begin += size;
         wire.is.payload_sent += size;
         ++session.useful_frames_;

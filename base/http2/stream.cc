@@ -35,7 +35,11 @@ void Stream::dispatch_events(std::vector<http::Field>& trailers) {
             bytes += slice.size();
         is.withheld += bytes;
         on_stream_body(wire_.body_in, bytes);
-        is.window_held ? is.session->count_window(*this) : release_window();
+        if (is.window_held) {
+            is.session->count_window(*this);
+        } else {
+            release_window();
+        }
     }
     wire_.body_in.clear();
     if (wire_.body_in.capacity() > kSlicesKept) std::vector<std::string_view>().swap(wire_.body_in);

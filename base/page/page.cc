@@ -12,7 +12,11 @@ std::string escaped(std::string_view text) {
     std::string out;
     for (const char c : printable_lines(text)) {
         const std::size_t special = kSpecial.find(c);
-        special == std::string_view::npos ? out += c : out += kEntities[special];
+        if (special == std::string_view::npos) {
+            out += c;
+        } else {
+            out += kEntities[special];
+        }
     }
     return out;
 }

@@ -39,7 +39,11 @@ void TlsLoopState::run() {
     for (;;) {
         const auto next = admission.next(loop_.turn(), loop_.now());
         if (next.handshake == nullptr) break;
-        next.evicted ? next.handshake->evict() : next.handshake->resume();
+        if (next.evicted) {
+            next.handshake->evict();
+        } else {
+            next.handshake->resume();
+        }
         loop_.flush();  // the next one overwrites `plain`
     }
     posted_ = false;
@@ -75,8 +79,8 @@ void TcpStream::Secure::on_bytes(std::string_view data) {
             state_ = State::kHandshaking;
             [[fallthrough]];
         case State::kHandshaking:
-            return end_ == tls::End::kServer && !session_ ? collect_hello(data)
-                                                          : request_handshake_step(data);
+            if (end_ == tls::End::kServer && !session_) return collect_hello(data);
+            return request_handshake_step(data);
         case State::kOpen:
             if (session_->peer_closed() || session_->failure()) {
                 stream_->poll_input(false);
@@ -171,7 +175,11 @@ void TcpStream::Secure::open(std::string_view rest) {
     send_early_output();
     const std::string_view plain = decrypt(rest);
     undelivered_ = plain.size();
-    end_ == tls::End::kClient ? stream_->on_connected() : stream_->on_secured();
+    if (end_ == tls::End::kClient) {
+        stream_->on_connected();
+    } else {
+        stream_->on_secured();
+    }
     undelivered_ = 0;
     if (stream_->closing_) return;
     if (!stream_->reading_) stream_->poll_input(false);
@@ -280,7 +288,11 @@ Duration TcpStream::Secure::until_notice() const {
 
 void TcpStream::Secure::on_timeout(Instant) {
     const Duration wait = until_notice();
-    wait == Duration(0) ? stream_->on_peer_expiring() : stream_->loop_.schedule(*this, wait);
+    if (wait == Duration(0)) {
+        stream_->on_peer_expiring();
+    } else {
+        stream_->loop_.schedule(*this, wait);
+    }
 }
 
 // ---- what the stream's owner asks -------------------------------------------------------------------------

@@ -222,14 +222,22 @@ int TcpStream::notify_connected() {
                                    delete done;
                                    if (stream->closing_) return;
                                    const Loop::Event event(stream->loop_);
-                                   status < 0 ? stream->on_error(status) : stream->socket_connected();
+                                   if (status < 0) {
+                                       stream->on_error(status);
+                                   } else {
+                                       stream->socket_connected();
+                                   }
                                });
     if (error != 0) delete request;
     return error;
 }
 
 void TcpStream::socket_connected() {
-    tls_ ? tls_->on_connected() : on_connected();
+    if (tls_) {
+        tls_->on_connected();
+    } else {
+        on_connected();
+    }
 }
 
 void TcpStream::start_reading() {
@@ -271,7 +279,11 @@ void TcpStream::read_done(uv_stream_t* handle, ssize_t size, const uv_buf_t* buf
         // The tail of a large body is a smaller read, so `large_` stays set down to a quarter of kRead.
         stream->large_ = static_cast<std::size_t>(size) >= (stream->large_ ? kRead / 4 : kRead);
         const std::string_view data(buffer->base, static_cast<std::size_t>(size));
-        stream->tls_ ? stream->tls_->on_bytes(data) : stream->on_read(data);
+        if (stream->tls_) {
+            stream->tls_->on_bytes(data);
+        } else {
+            stream->on_read(data);
+        }
         return;
     }
     if (size == UV_EOF) {
@@ -289,7 +301,11 @@ void TcpStream::read_done(uv_stream_t* handle, ssize_t size, const uv_buf_t* buf
 void TcpStream::notify_end(int error) {
     reading_ = false;
     if (tls_) error = tls_->on_end(error);
-    error == 0 ? on_eof() : on_error(error);
+    if (error == 0) {
+        on_eof();
+    } else {
+        on_error(error);
+    }
 }
 
 void TcpStream::claim_batch() {
@@ -366,7 +382,11 @@ void TcpStream::send_before(Instant deadline) {
 
 void TcpStream::send_batch(std::span<uv_buf_t> pieces, std::size_t bytes) {
     if (closing_ || bytes == 0 || write_error_ != 0) return;
-    tls_ ? tls_->send(pieces) : send_to_socket(pieces, bytes);
+    if (tls_) {
+        tls_->send(pieces);
+    } else {
+        send_to_socket(pieces, bytes);
+    }
 }
 
 void TcpStream::send_to_socket(std::span<uv_buf_t> pieces, std::size_t bytes) {

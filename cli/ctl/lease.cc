@@ -95,7 +95,11 @@ class KeepAliveRun {
             return;
         }
         if (!keeper_) keeper_.emplace(sent, ttl);
-        reply.ok() ? keeper_->renewal_acked(sent, ttl, now) : keeper_->renewal_failed(now);
+        if (reply.ok()) {
+            keeper_->renewal_acked(sent, ttl, now);
+        } else {
+            keeper_->renewal_failed(now);
+        }
         if (reply.ok()) {
             run_.print(run_.json() ? client::to_json(reply.body) + "\n"
                                    : "lease " + lease_text(id_) + " renewed for " +

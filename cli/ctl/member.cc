@@ -204,7 +204,11 @@ class StatusRun {
     };
 
     void show() {
-        run_.json() ? show_json() : show_table();
+        if (run_.json()) {
+            show_json();
+        } else {
+            show_table();
+        }
         int failed = 0;
         for (std::size_t i = 0; i < endpoints_.size(); ++i) {
             if (results_[i].reply.ok()) continue;

@@ -78,7 +78,11 @@ class RolloutRun final : private Timer {
     }
     void on_timeout(Instant) override {
         const uv::Loop::Event event(run_.loop());
-        command_ ? step() : run_.fail("the quorum granted no lease in time; nothing has changed");
+        if (command_) {
+            step();
+        } else {
+            run_.fail("the quorum granted no lease in time; nothing has changed");
+        }
     }
 
     void step() {
@@ -89,8 +93,11 @@ class RolloutRun final : private Timer {
             client::transact(run_.client(), *txn, kRolloutCallTimeout,
                              [this](const Result<rollout::TxnResult>& reply) {
                                  const Instant now = run_.loop().now();
-                                 reply ? command_->on_response(now, *reply)
-                                       : command_->on_failure(now, reply.error().message);
+                                 if (reply) {
+                                     command_->on_response(now, *reply);
+                                 } else {
+                                     command_->on_failure(now, reply.error().message);
+                                 }
                                  step();
                              });
         }
@@ -129,7 +136,11 @@ void read_view(CtlRun& run, const rollout::Keys& keys, std::vector<store::Op> re
                std::function<void(const rollout::View&)> done) {
     client::transact(run.client(), {{}, std::move(reads), {}}, {},
                      [&run, keys, done = std::move(done)](const Result<rollout::TxnResult>& reply) {
-                         reply ? done(keys.view_of(*reply)) : run.fail(reply.error().message);
+                         if (reply) {
+                             done(keys.view_of(*reply));
+                         } else {
+                             run.fail(reply.error().message);
+                         }
                      });
 }
 
@@ -155,7 +166,11 @@ int lead_rollout(RolloutCommand& command) {
     // A lease retries for ever and reports no reason, so a read first checks that the quorum is reachable.
     return run.run([&] {
         read_view(run, keys, {rollout::get(keys.current())}, [&](const rollout::View&) {
-            command.wish ? probe_sidecars(run, keys, 2, lead) : lead(true);
+            if (command.wish) {
+                probe_sidecars(run, keys, 2, lead);
+            } else {
+                lead(true);
+            }
         });
     });
 }
@@ -313,7 +328,11 @@ int show_rollouts(const RolloutCommand& command, bool history) {
     CtlRun run(*command.options);
     return run.run([&] {
         read_view(run, keys, reads, [&](const rollout::View& view) {
-            history ? print_history(run, view, command.number) : print_status(run, keys.service, view);
+            if (history) {
+                print_history(run, view, command.number);
+            } else {
+                print_status(run, keys.service, view);
+            }
             run.finish();
         });
     });

@@ -89,7 +89,11 @@ void print_diff(CtlRun& run, rollout::Plan& plan, const config::VersionText& ver
     const auto read = [&run, keys](const std::string& key, std::function<void(rollout::View)> then) {
         client::transact(run.client(), {{}, {rollout::get(key)}, {}}, {},
                          [&run, keys, then = std::move(then)](const Result<rollout::TxnResult>& reply) {
-                             reply ? then(keys.view_of(*reply)) : run.fail(reply.error().message);
+                             if (reply) {
+                                 then(keys.view_of(*reply));
+                             } else {
+                                 run.fail(reply.error().message);
+                             }
                          });
     };
     read(keys.current(), [=, &run, &plan, &version](const rollout::View& first) {

@@ -92,7 +92,11 @@ std::string Variables::conceal(std::string_view text) const {
                 name = variable;
             }
         }
-        longest == 0 ? out.append(1, text[at]) : out.append("${").append(name).append("}");
+        if (longest == 0) {
+            out.append(1, text[at]);
+        } else {
+            out.append("${").append(name).append("}");
+        }
         at += std::max<std::size_t>(longest, 1);
     }
     return out;

@@ -88,7 +88,11 @@ void Lease::on_granted(Instant sent, const Reply<v3::LeaseGrantResponse>& reply)
     }
     const bool never =
         is_code(reply.code, api::Code::kInvalidArgument) || is_code(reply.code, api::Code::kOutOfRange);
-    never ? lose(reply.reason) : retry_later(reply.reason);
+    if (never) {
+        lose(reply.reason);
+    } else {
+        retry_later(reply.reason);
+    }
 }
 
 // If the grant was retried, `sent` is the time of the first copy.
@@ -163,7 +167,11 @@ void Lease::arm() {
 void Lease::on_timeout(Instant now) {
     const uv::Loop::Event event(client_.loop());
     if (!keeper_) {
-        exists_ ? renew() : grant();
+        if (exists_) {
+            renew();
+        } else {
+            grant();
+        }
         return;
     }
     if (keeper_->observe(now) != LeaseKeeper::State::kHeld) {

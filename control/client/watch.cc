@@ -40,7 +40,11 @@ void Watch::on_timeout(Instant) {
             step();
             break;
         case Phase::kStreaming:
-            created_ ? check() : on_stream_closed("the watch was not confirmed in time");
+            if (created_) {
+                check();
+            } else {
+                on_stream_closed("the watch was not confirmed in time");
+            }
             break;
         case Phase::kReading:
         case Phase::kResolving:
@@ -147,7 +151,11 @@ http::FetchStep Watch::on_stream_bytes(StreamReader& reader, std::string_view by
     for (const std::weak_ptr<bool> alive = alive_; !alive.expired() && stream_.in_flight();) {
         const auto line = reader.next();
         if (line && !*line) return http::FetchStep::kContinue;
-        line ? on_stream_line(**line) : on_stream_closed(line.error().message);
+        if (line) {
+            on_stream_line(**line);
+        } else {
+            on_stream_closed(line.error().message);
+        }
     }
     return http::FetchStep::kStop;
 }

@@ -92,7 +92,13 @@ void Election::advance(Instant now, WallTime wall) {
     if (round_ && (now >= round_->ends || (!round_->proposed && !wants_rounds()))) abort_round();
     if (round_ && round_->waits_until) propose_if_ready();
     // A member has promised a higher ballot. The round may find a majority without it until the next resend.
-    if (round_ && now >= round_->resend_at) round_->outbid ? abort_round() : send_request();
+    if (round_ && now >= round_->resend_at) {
+        if (round_->outbid) {
+            abort_round();
+        } else {
+            send_request();
+        }
+    }
     if (!round_ && now >= try_at_ && wants_rounds()) begin_round();
 }
 
@@ -166,7 +172,11 @@ void Election::vote(const Message& message) {
 void Election::yield() {
     if (lead_ || bug(Bug::kNeverYields) || (yields_until_ && !bug(Bug::kAlwaysYields))) return;
     yields_until_ = now_ + settings_.lease / 2;
-    round_ ? abort_round() : try_after(0ms, kTryWithin);
+    if (round_) {
+        abort_round();
+    } else {
+        try_after(0ms, kTryWithin);
+    }
 }
 
 // A majority has promised this sender its ballot, so it probably leads.

@@ -120,8 +120,8 @@ void KeyElection::on_keys(std::uint64_t round, const Keys& keys, Instant now, Wa
         drop_lease();
         // A change wakes this process earlier, unless the watch is silent.
         const bool aside = !keys.leader && aside_until_ > now;
-        return aside ? end_round(aside_until_ - now, aside_until_ - now)
-                     : end_round(settings_.poll, settings_.poll);
+        if (aside) return end_round(aside_until_ - now, aside_until_ - now);
+        return end_round(settings_.poll, settings_.poll);
     }
     if (const Instant at = *free_since_ + takeover_delay_; now < at) {
         drop_lease();
@@ -229,7 +229,11 @@ void KeyElection::on_watch_event(const std::optional<Leader>& leader, LeaseId le
 
 void KeyElection::end_round(Duration delay_min, Duration delay_max) {
     step_ = Step::kNone;
-    changed_ ? try_after(0ms, kTryWithin) : try_after(delay_min, delay_max);
+    if (changed_) {
+        try_after(0ms, kTryWithin);
+    } else {
+        try_after(delay_min, delay_max);
+    }
 }
 
 void KeyElection::drop_lease() {

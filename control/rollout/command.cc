@@ -91,13 +91,24 @@ void Command::on_failure(Instant now, const std::string& reason) {
     in_flight_ = false;
     ask_at_ = now + kFailurePause;
     if (writing_) ++failed_writes_;
-    if (!outcome_ && (now - last_response_at_ >= kSilence || failed_writes_ >= kFailedWritesMax))
-        ending_ ? end_wait() : cancel(reason);
+    if (!outcome_ && (now - last_response_at_ >= kSilence || failed_writes_ >= kFailedWritesMax)) {
+        if (ending_) {
+            end_wait();
+        } else {
+            cancel(reason);
+        }
+    }
 }
 
 void Command::abort(Instant now, const std::string& reason) {
     now_ = ask_at_ = now;
-    if (!outcome_) ending_ ? end_wait() : interrupt(reason);
+    if (!outcome_) {
+        if (ending_) {
+            end_wait();
+        } else {
+            interrupt(reason);
+        }
+    }
 }
 
 void Command::cancel(const std::string& reason) {

@@ -83,8 +83,13 @@ std::string encode(const Message& message, Instant now) {
         write_member(member, *out.add_members());
     for (const Mark& mark : message.marks)
         write_mark(mark, now, *out.add_marks());
-    for (const auto& [subject, healthy] : message.health_results)
-        healthy ? out.add_healthy(subject) : out.add_unhealthy(subject);
+    for (const auto& [subject, healthy] : message.health_results) {
+        if (healthy) {
+            out.add_healthy(subject);
+        } else {
+            out.add_unhealthy(subject);
+        }
+    }
     return out.SerializeAsString();
 }
 

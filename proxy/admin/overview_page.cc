@@ -20,8 +20,13 @@ constexpr const char* kFooter = R"(<footer>
 // Serialises JSON for a script element, escaping '<' so that no value can end the element.
 std::string script_data(const Json& json) {
     std::string out;
-    for (const char c : json.dump(-1, ' ', false, Json::error_handler_t::replace))
-        c == '<' ? out += "\\u003c" : out += c;
+    for (const char c : json.dump(-1, ' ', false, Json::error_handler_t::replace)) {
+        if (c == '<') {
+            out += "\\u003c";
+        } else {
+            out += c;
+        }
+    }
     return out;
 }
 

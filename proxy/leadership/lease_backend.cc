@@ -71,7 +71,11 @@ class LeaseBackend final : public ElectionBackend, private Timer {
         call_ = api_->call(leases_, writes ? "PUT" : "GET", "/" + group_,
                            writes ? encode_lease(*request->write, group_) : std::string(), request->timeout,
                            [this, writes, creates](kubernetes::Reply& reply) {
-                               writes ? on_written(reply, creates) : on_read(reply);
+                               if (writes) {
+                                   on_written(reply, creates);
+                               } else {
+                                   on_read(reply);
+                               }
                                changed_();
                            });
     }
@@ -151,7 +155,11 @@ class LeaseBackend final : public ElectionBackend, private Timer {
         const bool lost_race =
             reply.status == 409 ||
             (creates && reply.status == 422 && reply.failure.find("resourceVersion") != std::string::npos);
-        lost_race ? election_.on_failed(uv::read_boot_clock()) : fail(reply, write_failure_);
+        if (lost_race) {
+            election_.on_failed(uv::read_boot_clock());
+        } else {
+            fail(reply, write_failure_);
+        }
     }
     static std::optional<LeaseRecord> record_of(const kubernetes::Reply& reply) {
         return reply.failure.empty() ? leadership::decode_lease(reply.body) : std::nullopt;

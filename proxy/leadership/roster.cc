@@ -52,7 +52,11 @@ void Roster::on_event(const client::v3::Event& event) {
     if (put && name.size() <= leadership::kNodeNameBytesMax)
         status = leadership::status_from_json(event.kv().value());
     if (name != settings_.self) {
-        status ? void(statuses_[name] = *status) : void(statuses_.erase(name));
+        if (status) {
+            statuses_[name] = *status;
+        } else {
+            statuses_.erase(name);
+        }
         return;
     }
     published_ = status;
@@ -96,7 +100,11 @@ void Roster::write() {
 
 void Roster::on_timeout(Instant) {
     const uv::Loop::Event event(quorum_.loop());
-    lease_ ? write() : grant();
+    if (lease_) {
+        write();
+    } else {
+        grant();
+    }
 }
 
 }  // namespace outrider::proxy

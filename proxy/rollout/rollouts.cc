@@ -164,7 +164,11 @@ void Rollouts::carry_out(const Participant::SendTxn& ask) {
     client::transact(quorum_, ask.txn, kQuorumCallTimeout, [this](const Result<rollout::TxnResult>& reply) {
         if (closed_) return;
         rollout::Presence& presence = participant_->presence();
-        reply ? presence.on_response(loop_.now(), *reply) : presence.on_failure(loop_.now());
+        if (reply) {
+            presence.on_response(loop_.now(), *reply);
+        } else {
+            presence.on_failure(loop_.now());
+        }
         if (!reply || !presence.in_doubt()) set_failure(reply ? "" : reply.error().message);
         if (const auto older = presence.take_predecessor(); !older->process.empty()) {
             log_info("took the name {} from an older process at {}", name_,

@@ -50,7 +50,11 @@ class Http2Upstream final : public http2::ClientConnection {
     }
     void on_client_closed() {
         move_to(nullptr);
-        owner_ ? retire() : return_if_idle();
+        if (owner_) {
+            retire();
+        } else {
+            return_if_idle();
+        }
     }
     void displace() {
         displaced_ = true;
@@ -65,7 +69,11 @@ class Http2Upstream final : public http2::ClientConnection {
         of_endpoint.idle_count += more_idle;
         set_spare(list == &of_endpoint.idle);
         list_ = list;
-        list != nullptr ? list->push_front(link_) : link_.leave_list();
+        if (list != nullptr) {
+            list->push_front(link_);
+        } else {
+            link_.leave_list();
+        }
     }
     // A spare connection serves the next request, so it is no reason to refuse that request.
     void set_spare(bool spare) {
@@ -87,7 +95,11 @@ class Http2Upstream final : public http2::ClientConnection {
 
     void on_room() override {
         if (ready()) endpoint_->http2.streams_max = std::max(1U, peer_streams_max());
-        load().spent() ? retire() : return_if_idle();
+        if (load().spent()) {
+            retire();
+        } else {
+            return_if_idle();
+        }
         pool_.context_.pending.release_soon();
     }
     // The last stream may last for hours, so a connection releases its slot when it retires. A tied

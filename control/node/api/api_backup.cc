@@ -28,7 +28,13 @@ class BackupCall final : public BufferedCall {
         if (file_ != nullptr) send_pieces();
     }
     // A truncated backup must not look complete, and only gRPC has a status at the end.
-    void stop() override { is_grpc() ? ApiCall::stop() : abort(); }
+    void stop() override {
+        if (is_grpc()) {
+            ApiCall::stop();
+        } else {
+            abort();
+        }
+    }
     void release() override { file_.reset(); }
 
     void begin_sending();

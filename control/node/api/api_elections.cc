@@ -41,11 +41,17 @@ class Candidacy final : private Request {
         const bool entering = !entered_;
         entered_.reset();
         if (entering && response.status == store::Status::kOk) entered_ = api::entered_at(response);
-        call_ != nullptr ? call_->on_applied(response) : withdraw();
+        if (call_ != nullptr) {
+            call_->on_applied(response);
+        } else {
+            withdraw();
+        }
     }
     void on_refused(const api::Problem& problem) override {
-        if (call_ != nullptr)
-            return problem.text == api::kLeaderChanged.text ? enter() : call_->on_refused(problem);
+        if (call_ != nullptr) {
+            if (problem.text == api::kLeaderChanged.text) return enter();
+            return call_->on_refused(problem);
+        }
         if (!awaits_leader(problem)) entered_.reset();
         withdraw();
     }

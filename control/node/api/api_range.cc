@@ -41,7 +41,11 @@ void RangeCall::run() {
     if (status != store::Status::kOk) return refuse(api::problem_of(status));
     const bool serializable = range.serializable;
     reply_.emplace(std::move(range), transport_->encoding());
-    serializable ? step() : node().read(*this);
+    if (serializable) {
+        step();
+    } else {
+        node().read(*this);
+    }
 }
 
 void RangeCall::step() {
@@ -58,7 +62,13 @@ void RangeCall::step() {
     sending_ = true;
     const ActiveFlag still_active = active_flag();
     write(piece);
-    if (*still_active) last ? end_stream() : step_later();
+    if (*still_active) {
+        if (last) {
+            end_stream();
+        } else {
+            step_later();
+        }
+    }
 }
 
 void RangeCall::step_later() {
@@ -76,7 +86,11 @@ bool RangeCall::count_memory() {
         server_.loop().schedule(*this, kRecountInterval);
         return true;
     }
-    sending_ ? abort() : refuse(api::kTooManyRequests);
+    if (sending_) {
+        abort();
+    } else {
+        refuse(api::kTooManyRequests);
+    }
     return false;
 }
 

@@ -79,7 +79,10 @@ void StreamCall::handle_messages() {
     }
     handling_ = false;
     reserve(buffered());  // the reservation only shrinks
-    if (!input_ended_) return busy() ? client_.pause_request() : client_.resume_request();
+    if (!input_ended_) {
+        if (busy()) return client_.pause_request();
+        return client_.resume_request();
+    }
     if (busy()) return;
     if (is_grpc() && messages_.pending() != 0)
         return on_refused({api::Code::kInvalidArgument, "the stream ended within a message"});
@@ -192,7 +195,11 @@ void WatchCall::settle_progress(std::int64_t watch_id) {
 
 // A notification that is not due yet waits for reports, which the next turn collects.
 void WatchCall::notify_progress(bool due) {
-    due ? write(responder().watch_progress(revision())) : node().schedule_turn();
+    if (due) {
+        write(responder().watch_progress(revision()));
+    } else {
+        node().schedule_turn();
+    }
 }
 
 }  // namespace

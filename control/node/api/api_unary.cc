@@ -64,7 +64,8 @@ void UnaryCall::run() {
             return propose_request<store::LeaseGrantRequest>();
         case api::Call::kLeaseRevoke:
             // Access depends on the lease's keys, which a node that lags may not know yet.
-            return restricted() ? read_then(&UnaryCall::revoke) : revoke();
+            if (restricted()) return read_then(&UnaryCall::revoke);
+            return revoke();
         case api::Call::kLeaseTimeToLive:
             return node().ask_lease(*this, std::get<api::LeaseTimeToLive>(*request_).id, false);
         case api::Call::kLeaseLeases:
@@ -86,8 +87,8 @@ void UnaryCall::run() {
         case api::Call::kHash:
             return begin_hash();
         case api::Call::kMemberList:
-            return std::get<api::MemberList>(*request_).linearizable ? read_then(&UnaryCall::send_members)
-                                                                     : send_members();
+            if (std::get<api::MemberList>(*request_).linearizable) return read_then(&UnaryCall::send_members);
+            return send_members();
         case api::Call::kDefragment:
         case api::Call::kAlarm:
         case api::Call::kAuthStatus:

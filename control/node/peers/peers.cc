@@ -192,7 +192,11 @@ void Peers::ended(Link& link, const std::string& why) {
         known->dialling = nullptr;
         // This must not count as "not reached": the peer is there, and may remember this node's log.
         known->plain_next = self_.tls.falls_back() && link.tls_failure() && known->link == nullptr;
-        known->plain_next ? dial(known->id) : dial_failed(known->id, why);
+        if (known->plain_next) {
+            dial(known->id);
+        } else {
+            dial_failed(known->id, why);
+        }
     } else if (known->link == &link) {
         known->link = nullptr;
         if (!closing_) log_info("peer {} disconnected: {}", known->name, why);

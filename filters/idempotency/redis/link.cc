@@ -62,8 +62,11 @@ void RedisLink::find() {
     if (!settings_.url.sentinel) where_ = to_string(server_);
     finder_.find(server_,
                  [this, round = failures_ / entries.size()](Result<std::vector<RedisAddress>> found) {
-                     found ? connect((*found)[round % found->size()])
-                           : fail(RedisError::kUnreachable, found.error().message);
+                     if (found) {
+                         connect((*found)[round % found->size()]);
+                     } else {
+                         fail(RedisError::kUnreachable, found.error().message);
+                     }
                  });
 }
 
@@ -71,7 +74,11 @@ void RedisLink::find() {
 void RedisLink::on_master_changed() {
     if (state_ != State::kBackoff && master_.get().master == server_) return;
     failures_ = 0;
-    state_ == State::kBackoff ? find() : fail(RedisError::kReplaced, {});
+    if (state_ == State::kBackoff) {
+        find();
+    } else {
+        fail(RedisError::kReplaced, {});
+    }
 }
 
 void RedisLink::connect(const RedisAddress& to) {
@@ -172,7 +179,11 @@ bool RedisLink::submit(std::unique_ptr<RedisCall>& call, std::string_view comman
     PendingCall pending{std::move(call), loop_.now(), command.size()};
     pending_bytes_ += command.size();
     if (cluster_ || state_ != State::kReady) pending.command = command;
-    state_ == State::kReady ? send(std::move(pending), command) : held_.push_back(std::move(pending));
+    if (state_ == State::kReady) {
+        send(std::move(pending), command);
+    } else {
+        held_.push_back(std::move(pending));
+    }
     return true;
 }
 
@@ -315,7 +326,11 @@ Instant RedisLink::next_deadline() const {
 
 void RedisLink::arm() {
     const Instant due = next_deadline();
-    due == Instant::max() ? loop_.cancel(*this) : loop_.timers().schedule(*this, due);
+    if (due == Instant::max()) {
+        loop_.cancel(*this);
+    } else {
+        loop_.timers().schedule(*this, due);
+    }
 }
 
 void RedisLink::on_timeout(Instant now) {

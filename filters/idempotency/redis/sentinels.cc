@@ -103,7 +103,11 @@ class RedisSentinels::Sentinel final : private RedisConnection::Listener, privat
         if (querying_) return;
         querying_ = true;
         owner_.loop_.schedule(*this, owner_.settings_.connect_timeout);
-        connection_ != nullptr ? send() : connect();
+        if (connection_ != nullptr) {
+            send();
+        } else {
+            connect();
+        }
     }
     void connect() {
         finder_.find(host_, [this](const Result<std::vector<RedisAddress>>& found) {

@@ -311,7 +311,13 @@ std::uint64_t IdempotencyTable::held_bytes(const KeyState& state) const {
 
 void IdempotencyTable::count(const Entry& entry, bool in) {
     const KeyState& state = entry.second.state;
-    if (state.holds_operation()) in ? add_holder(entry) : remove_holder(entry);
+    if (state.holds_operation()) {
+        if (in) {
+            add_holder(entry);
+        } else {
+            remove_holder(entry);
+        }
+    }
     if (state.phase == KeyPhase::kUnknown && in) unknown_.insert(&entry);
     if (state.phase == KeyPhase::kUnknown && !in) unknown_.erase(&entry);
     const std::uint64_t held = held_bytes(state);

@@ -160,7 +160,11 @@ void WaitingDuplicates::handle_reply(const PendingClaimRef& pending, const Claim
     if (in_flight != nullptr ? in_flight->key == key : claimed && pending->request.key == key) {
         // The queue's key is in flight, perhaps for the request that just polled, so the others keep waiting.
         if (in_flight != nullptr) queue->lease_end = loop_.now() + in_flight->lease_left;
-        queue->again ? poll_key(*queue) : queue->arm(loop_.now());
+        if (queue->again) {
+            poll_key(*queue);
+        } else {
+            queue->arm(loop_.now());
+        }
         return;
     }
     if (in_flight != nullptr) {

@@ -106,7 +106,11 @@ void OpenClaims::on_due(Entry& entry) {
 void OpenClaims::resume() {
     for (const auto& [token, entry] : entries_) {
         if (entry->outstanding || entry->rechecking) continue;
-        entry->report ? send_report(*entry) : renew(*entry);
+        if (entry->report) {
+            send_report(*entry);
+        } else {
+            renew(*entry);
+        }
     }
 }
 
@@ -160,7 +164,11 @@ bool OpenClaims::settle(Claimant& claimant, OwnerToken token, Report report) {
 void OpenClaims::release_unused(Claim claim, Generation generation, Instant sent) {
     Entry& entry = add(std::move(claim), generation, sent);
     entry.report = Released{};
-    enter_backlog(entry, kBacklogMax / 2) ? send_report(entry) : erase(entry);
+    if (enter_backlog(entry, kBacklogMax / 2)) {
+        send_report(entry);
+    } else {
+        erase(entry);
+    }
 }
 
 // The timer handles a report that cannot be sent, so this function makes no callback and erases no entry.
