@@ -101,226 +101,277 @@ std::vector<std::string> unknown_options(const CLI::App& app, std::span<const st
     return words;
 }
 
-}  // namespace
+// Holds the options' values, to which CLI11 keeps references. The chosen command runs during the parse.
+class CommandLine {
+  public:
+    int run(int argc, char** argv);
 
-int main(int argc, char** argv) {
-    outrider::uv::block_rotation_signal();  // musl has no .preinit_array
-    outrider::set_expect_aborts(outrider::is_sanitized_build());
-    CLI::App app{"A proxy beside your service: a payment sent twice is booked once."};
-    app.set_version_flag("--version", OUTRIDER_VERSION);
-    app.require_subcommand(1);
-    int code = 0;
+  private:
+    void add_run();
+    void add_file_commands();
+    void add_inject();
+    void add_admin_commands();
+    void add_wait_and_pause();
+    void add_exec();
+    void add_top();
+    void add_demo();
 
-    std::string config_path;
-    auto* run = app.add_subcommand("run", "Run the sidecar: run --to 3000, or run -c FILE");
-    outrider::config::Shorthand shorthand;
-    bool print_config = false;
-    auto* file = run->add_option("-c,--config,file", config_path, "Configuration file (TOML)");
-    auto* to = run->add_option("--to", shorthand.to,
+    CLI::App app_{"A proxy beside your service: a payment sent twice is booked once."};
+    std::vector<std::string> arguments_;
+    int code_ = 0;
+    std::string config_path_;
+    outrider::config::Shorthand shorthand_;
+    bool print_config_ = false;
+    std::string manifests_;
+    cli::InjectOptions inject_options_;
+    cli::AdminTarget target_;
+    std::string timeout_ = "2s";
+    std::string wait_ = "0s";
+    bool inbound_ = false;
+    std::string reload_timeout_ = "30s";
+    std::string wait_timeout_ = "60s";
+    std::vector<std::string> command_;
+    std::vector<std::string> clusters_;
+    cli::ExecOptions exec_options_;
+    std::string start_timeout_ = outrider::to_string(outrider::leadership::kDefaultStartTimeout);
+    std::string stop_timeout_ = outrider::to_string(outrider::leadership::kDefaultStopTimeout);
+    std::string copy_path_;
+    bool once_ = false;
+    cli::DemoOptions demo_options_;
+};
+
+void CommandLine::add_run() {
+    auto* run = app_.add_subcommand("run", "Run the sidecar: run --to 3000, or run -c FILE");
+    auto* file = run->add_option("-c,--config,file", config_path_, "Configuration file (TOML)");
+    auto* to = run->add_option("--to", shorthand_.to,
                                "Serve this application without a file: PORT, HOST:PORT, URL or unix:/path")
                    ->excludes(file);
     // An unset shell variable must not turn the keys off unnoticed.
     const auto not_empty = [](const std::string& text) {
         return std::string(text.empty() ? "is empty" : "");
     };
-    run->add_option("--listen", shorthand.listen, "Where clients connect (default 127.0.0.1:8080)")
+    run->add_option("--listen", shorthand_.listen, "Where clients connect (default 127.0.0.1:8080)")
         ->needs(to);
     run->add_option(
-           "--keys", shorthand.keys,
+           "--keys", shorthand_.keys,
            "Keep idempotency keys in this directory, or at this postgres://, redis:// or rediss:// URL")
         ->needs(to)
         ->check(not_empty);
-    run->add_option("--admin", shorthand.admin, "Admin endpoint (default 127.0.0.1:9901, or any free port)")
+    run->add_option("--admin", shorthand_.admin, "Admin endpoint (default 127.0.0.1:9901, or any free port)")
         ->needs(to);
-    run->add_flag("--print-config", print_config, "Print these options as a configuration file, and exit")
+    run->add_flag("--print-config", print_config_, "Print these options as a configuration file, and exit")
         ->needs(to);
     run->callback([&] {
         if (file->empty() && to->empty()) throw CLI::RequiredError("--to or --config");
-        code = to->empty() ? cli::run_sidecar(config_path) : cli::run_shorthand(shorthand, print_config);
+        code_ = to->empty() ? cli::run_sidecar(config_path_) : cli::run_shorthand(shorthand_, print_config_);
     });
+}
 
-    auto* control = app.add_subcommand("control", "Run one node of the control plane's quorum");
-    control->add_option("-c,--config,file", config_path, "Configuration file of the node (TOML)")->required();
-    control->callback([&] { code = cli::run_control(config_path); });
+void CommandLine::add_file_commands() {
+    auto* control = app_.add_subcommand("control", "Run one node of the control plane's quorum");
+    control->add_option("-c,--config,file", config_path_, "Configuration file of the node (TOML)")
+        ->required();
+    control->callback([&] { code_ = cli::run_control(config_path_); });
 
-    auto* validate = app.add_subcommand("validate", "Check a configuration; prints OK or every error");
-    validate->add_option("-c,--config,file", config_path, "Configuration file (TOML)")->required();
-    validate->callback([&] { code = cli::validate(config_path); });
+    auto* validate = app_.add_subcommand("validate", "Check a configuration; prints OK or every error");
+    validate->add_option("-c,--config,file", config_path_, "Configuration file (TOML)")->required();
+    validate->callback([&] { code_ = cli::validate(config_path_); });
 
-    auto* schema = app.add_subcommand("schema", "Print a schema, for editors or for PostgreSQL");
+    auto* schema = app_.add_subcommand("schema", "Print a schema, for editors or for PostgreSQL");
     schema->require_subcommand(1);
     schema->add_subcommand("config", "The JSON Schema of a sidecar's configuration file")->callback([&] {
-        code = cli::print_config_schema();
+        code_ = cli::print_config_schema();
     });
     schema->add_subcommand("postgres", "The SQL that a store of kind postgres needs")->callback([&] {
-        code = cli::print_postgres_schema();
+        code_ = cli::print_postgres_schema();
     });
+}
 
-    std::string manifests;
-    cli::InjectOptions inject_options;
+void CommandLine::add_inject() {
     auto* inject =
-        app.add_subcommand("inject", "Add the sidecar to Kubernetes workloads; prints the manifests");
-    inject->add_option("-f,--file", manifests, "Manifests (YAML, JSON); - is standard input")->required();
+        app_.add_subcommand("inject", "Add the sidecar to Kubernetes workloads; prints the manifests");
+    inject->add_option("-f,--file", manifests_, "Manifests (YAML, JSON); - is standard input")->required();
     inject
-        ->add_option("--image", inject_options.image, "The sidecar's image, where your cluster pulls it from")
+        ->add_option("--image", inject_options_.image,
+                     "The sidecar's image, where your cluster pulls it from")
         ->check(check_with(cli::is_image, "the name of an image"));
     inject
-        ->add_option("--keys-secret", inject_options.keys_secret,
+        ->add_option("--keys-secret", inject_options_.keys_secret,
                      "Share idempotency keys in the store whose URL this Secret has under `url`; or NAME/KEY")
         ->check(check_with(cli::is_secret_reference, "a Secret's NAME or NAME/KEY"));
-    inject->add_flag("--leader", inject_options.leader,
+    inject->add_flag("--leader", inject_options_.leader,
                      "Send all requests to one replica, elected by a Lease");
-    inject->add_flag("--exec", inject_options.exec, "Like --leader, and only that replica runs the program");
-    inject->add_option("--config", inject_options.config, "Use sidecar.toml of this ConfigMap")
+    inject->add_flag("--exec", inject_options_.exec, "Like --leader, and only that replica runs the program");
+    inject->add_option("--config", inject_options_.config, "Use sidecar.toml of this ConfigMap")
         ->check(check_with(cli::is_object_name, "the name of a ConfigMap"));
-    inject->callback([&] { code = cli::inject_manifests(manifests, inject_options); });
+    inject->callback([&] { code_ = cli::inject_manifests(manifests_, inject_options_); });
+}
 
-    cli::AdminTarget target;
-    std::string timeout = "2s";
+void CommandLine::add_admin_commands() {
     auto* ready =
-        app.add_subcommand("ready", "Exit 0 when the sidecar and its application can serve (for probes)");
-    cli::add_admin_options(*ready, target);
-    ready->add_option("--timeout", timeout, "Wait at most this long for the response")->check(check_duration);
-    ready->callback([&] { code = cli::probe(target, "/ready", *outrider::parse_duration(timeout)); });
+        app_.add_subcommand("ready", "Exit 0 when the sidecar and its application can serve (for probes)");
+    cli::add_admin_options(*ready, target_);
+    ready->add_option("--timeout", timeout_, "Wait at most this long for the response")
+        ->check(check_duration);
+    ready->callback([&] { code_ = cli::probe(target_, "/ready", *outrider::parse_duration(timeout_)); });
 
     auto* live =
-        app.add_subcommand("live", "Exit 0 when the sidecar runs and its ports are open (for probes)");
-    cli::add_admin_options(*live, target);
-    live->add_option("--timeout", timeout, "Wait at most this long for the response")->check(check_duration);
-    live->callback([&] { code = cli::probe(target, "/live", *outrider::parse_duration(timeout)); });
+        app_.add_subcommand("live", "Exit 0 when the sidecar runs and its ports are open (for probes)");
+    cli::add_admin_options(*live, target_);
+    live->add_option("--timeout", timeout_, "Wait at most this long for the response")->check(check_duration);
+    live->callback([&] { code_ = cli::probe(target_, "/live", *outrider::parse_duration(timeout_)); });
 
-    std::string wait = "0s";
-    auto* drain = app.add_subcommand("drain", "Ask the sidecar to drain (for preStop hooks)");
-    cli::add_admin_options(*drain, target);
-    drain->add_option("--timeout", timeout, "Wait at most this long for the response")->check(check_duration);
-    bool inbound = false;
+    auto* drain = app_.add_subcommand("drain", "Ask the sidecar to drain (for preStop hooks)");
+    cli::add_admin_options(*drain, target_);
+    drain->add_option("--timeout", timeout_, "Wait at most this long for the response")
+        ->check(check_duration);
     auto* inbound_flag =
-        drain->add_flag("--inbound", inbound, "Keep serving the application's outgoing calls until SIGTERM");
-    drain->add_option("--wait", wait, "Return when the sidecar has ended, or after this time, such as 40s")
+        drain->add_flag("--inbound", inbound_, "Keep serving the application's outgoing calls until SIGTERM");
+    drain->add_option("--wait", wait_, "Return when the sidecar has ended, or after this time, such as 40s")
         ->check(check_duration)
         ->excludes(inbound_flag);
     drain->callback([&] {
-        code =
-            cli::drain(target, inbound, *outrider::parse_duration(timeout), *outrider::parse_duration(wait));
+        code_ = cli::drain(target_, inbound_, *outrider::parse_duration(timeout_),
+                           *outrider::parse_duration(wait_));
     });
 
-    std::string reload_timeout = "30s";
     auto* reload =
-        app.add_subcommand("reload", "Ask the sidecar to read its file again; prints the mistakes");
-    cli::add_admin_options(*reload, target);
-    reload->add_option("--timeout", reload_timeout, "Wait at most this long for the response")
+        app_.add_subcommand("reload", "Ask the sidecar to read its file again; prints the mistakes");
+    cli::add_admin_options(*reload, target_);
+    reload->add_option("--timeout", reload_timeout_, "Wait at most this long for the response")
         ->check(check_duration);
-    reload->callback([&] { code = cli::reload(target, *outrider::parse_duration(reload_timeout)); });
+    reload->callback([&] { code_ = cli::reload(target_, *outrider::parse_duration(reload_timeout_)); });
+}
 
-    std::string wait_timeout = "60s";
-    const std::vector<std::string> arguments(argv, argv + argc);
-    std::vector<std::string> command;
+void CommandLine::add_wait_and_pause() {
     auto* wait_for =
-        app.add_subcommand("wait", "Wait until the sidecar is ready, then run a command: wait -- CMD ARG…");
-    cli::add_admin_options(*wait_for, target);
-    wait_for->add_option("--timeout", wait_timeout, "Give up after this long")->check(check_duration);
-    wait_for->add_option("command", command, "What to run");
+        app_.add_subcommand("wait", "Wait until the sidecar is ready, then run a command: wait -- CMD ARG…");
+    cli::add_admin_options(*wait_for, target_);
+    wait_for->add_option("--timeout", wait_timeout_, "Give up after this long")->check(check_duration);
+    wait_for->add_option("command", command_, "What to run");
     wait_for->callback([&] {
-        command = trailing_command(*wait_for, arguments);
-        code = cli::wait_and_exec(target, *outrider::parse_duration(wait_timeout), command);
+        command_ = trailing_command(*wait_for, arguments_);
+        code_ = cli::wait_and_exec(target_, *outrider::parse_duration(wait_timeout_), command_);
     });
 
-    std::vector<std::string> clusters;
-    auto* pause = app.add_subcommand(
+    auto* pause = app_.add_subcommand(
         "pause", "Hold requests while a command restarts the application: pause -- CMD ARG…");
-    cli::add_admin_options(*pause, target);
+    cli::add_admin_options(*pause, target_);
     pause
-        ->add_option("--cluster", clusters, "Pause this cluster; repeatable (default: those on this machine)")
+        ->add_option("--cluster", clusters_,
+                     "Pause this cluster; repeatable (default: those on this machine)")
         ->allow_extra_args(false)
         ->check(check_name);
-    pause->add_option("--timeout", wait_timeout, "Resume after this long at the latest (default 60s)")
+    pause->add_option("--timeout", wait_timeout_, "Resume after this long at the latest (default 60s)")
         ->check(check_duration);
-    pause->add_option("command", command, "What to run; it must return only when the old application is gone")
+    pause
+        ->add_option("command", command_, "What to run; it must return only when the old application is gone")
         ->required();
     pause->callback([&] {
-        command = trailing_command(*pause, arguments);
-        code = cli::pause_and_run(target, clusters, *outrider::parse_duration(wait_timeout), command);
+        command_ = trailing_command(*pause, arguments_);
+        code_ = cli::pause_and_run(target_, clusters_, *outrider::parse_duration(wait_timeout_), command_);
     });
+}
 
-    cli::ExecOptions exec_options;
-    std::string start_timeout = outrider::to_string(outrider::leadership::kDefaultStartTimeout);
-    std::string stop_timeout = outrider::to_string(outrider::leadership::kDefaultStopTimeout);
-    auto* exec = app.add_subcommand(
+void CommandLine::add_exec() {
+    auto* exec = app_.add_subcommand(
         "exec", "Run a program only while the sidecar leads: exec --group NAME -- CMD ARG…");
-    auto* group = exec->add_option("--group", exec_options.group,
+    auto* group = exec->add_option("--group", exec_options_.group,
                                    "The NAME of a [leadership.NAME] with standby = \"cold\"")
                       ->check(check_name);
-    cli::add_admin_options(*exec, exec_options.admin);
-    exec->add_option("--start-timeout", start_timeout, "The program must be healthy this soon (default 60s)")
+    cli::add_admin_options(*exec, exec_options_.admin);
+    exec->add_option("--start-timeout", start_timeout_, "The program must be healthy this soon (default 60s)")
         ->check(check_exec_timeout);
-    exec->add_option("--stop-timeout", stop_timeout, "The time between SIGTERM and SIGKILL (default 10s)")
+    exec->add_option("--stop-timeout", stop_timeout_, "The time between SIGTERM and SIGKILL (default 10s)")
         ->check(check_exec_timeout);
-    auto* program = exec->add_option("command", command, "What to run; it must stay in the foreground");
-    std::string copy_path;
+    auto* program = exec->add_option("command", command_, "What to run; it must stay in the foreground");
     auto* copy_to =
-        exec->add_option("--copy-to", copy_path, "Only copy this binary to a path, for another container")
+        exec->add_option("--copy-to", copy_path_, "Only copy this binary to a path, for another container")
             ->excludes(group, program);
     exec->callback([&] {
         if (!copy_to->empty()) {
-            code = cli::copy_own_binary(copy_path);
+            code_ = cli::copy_own_binary(copy_path_);
             return;
         }
         for (const CLI::Option* needed : {group, program}) {
             if (needed->empty()) throw CLI::RequiredError(needed->get_name());
         }
-        exec_options.command = trailing_command(*exec, arguments);
-        exec_options.start_timeout = *outrider::parse_duration(start_timeout);
-        exec_options.stop_timeout = *outrider::parse_duration(stop_timeout);
-        code = cli::exec_while_leading(exec_options);
+        exec_options_.command = trailing_command(*exec, arguments_);
+        exec_options_.start_timeout = *outrider::parse_duration(start_timeout_);
+        exec_options_.stop_timeout = *outrider::parse_duration(stop_timeout_);
+        code_ = cli::exec_while_leading(exec_options_);
     });
+}
 
-    bool once = false;
+void CommandLine::add_top() {
     auto* top =
-        app.add_subcommand("top", "Show what is wrong, traffic, routes, clusters and leaders; q ends it");
-    cli::add_admin_options(*top, target);
-    top->add_flag("--once", once, "Print it once, without colours");
-    top->callback([&] { code = cli::top(target, once); });
+        app_.add_subcommand("top", "Show what is wrong, traffic, routes, clusters and leaders; q ends it");
+    cli::add_admin_options(*top, target_);
+    top->add_flag("--once", once_, "Print it once, without colours");
+    top->callback([&] { code_ = cli::top(target_, once_); });
+}
 
-    cli::DemoOptions demo_options;
-    auto* demo = app.add_subcommand(
+void CommandLine::add_demo() {
+    auto* demo = app_.add_subcommand(
         "demo", "See what outrider does: a restart under load, a payment sent three times");
-    demo->add_option("--port", demo_options.port, "The sidecar's port (another one when taken)");
-    demo->add_option("--admin-port", demo_options.admin_port, "The admin endpoint's port (likewise)");
+    demo->add_option("--port", demo_options_.port, "The sidecar's port (another one when taken)");
+    demo->add_option("--admin-port", demo_options_.admin_port, "The admin endpoint's port (likewise)");
     auto* demo_leader = demo->add_subcommand(
         "leader", "See one of three instances lead: its sidecar is killed, the next leader is paused");
     demo_leader->fallthrough();
     demo_leader
-        ->add_option("--lease", demo_options.lease, "2s to 60s; the demonstration lasts ten times that")
+        ->add_option("--lease", demo_options_.lease, "2s to 60s; the demonstration lasts ten times that")
         ->check(check_duration);
     demo->callback(
-        [&] { code = demo_leader->parsed() ? cli::demo_leader(demo_options) : cli::demo(demo_options); });
+        [&] { code_ = demo_leader->parsed() ? cli::demo_leader(demo_options_) : cli::demo(demo_options_); });
+}
 
-    cli::add_keys(app, code);
-    outrider::demo::add_ledger(app, code);
-    cli::add_ctl(app, code);
+int CommandLine::run(int argc, char** argv) {
+    arguments_.assign(argv, argv + argc);
+    app_.set_version_flag("--version", OUTRIDER_VERSION);
+    app_.require_subcommand(1);
+    add_run();
+    add_file_commands();
+    add_inject();
+    add_admin_commands();
+    add_wait_and_pause();
+    add_exec();
+    add_top();
+    add_demo();
+    cli::add_keys(app_, code_);
+    outrider::demo::add_ledger(app_, code_);
+    cli::add_ctl(app_, code_);
 
     try {
-        app.parse(argc, argv);
+        app_.parse(argc, argv);
     } catch (const CLI::RequiredError& e) {
-        const std::string unknown = unknown_command(app);
-        if (unknown.empty()) return app.exit(e) == 0 ? 0 : 2;
+        const std::string unknown = unknown_command(app_);
+        if (unknown.empty()) return app_.exit(e) == 0 ? 0 : 2;
         std::fputs(unknown.c_str(), stderr);
         return 2;
     } catch (const CLI::ExcludesError& e) {
         // The value of an unknown option is taken for the file, which hides the real mistake.
-        if (app.remaining_size(true) == 0) {
-            app.exit(e);
+        if (app_.remaining_size(true) == 0) {
+            app_.exit(e);
         } else {
-            app.exit(CLI::ExtrasError(app.remaining(true)));
+            app_.exit(CLI::ExtrasError(app_.remaining(true)));
         }
         return 2;
     } catch (const CLI::ExtrasError& e) {
-        const std::vector<std::string> unknown = unknown_options(app, arguments);
-        app.exit(unknown.empty() ? e : CLI::ExtrasError(unknown));
-        if (unknown.empty() && !command.empty()) cli::failed(kDashesHint);
+        const std::vector<std::string> unknown = unknown_options(app_, arguments_);
+        app_.exit(unknown.empty() ? e : CLI::ExtrasError(unknown));
+        if (unknown.empty() && !command_.empty()) cli::failed(kDashesHint);
         return 2;
     } catch (const CLI::ParseError& e) {
-        return app.exit(e) == 0 ? 0 : 2;
+        return app_.exit(e) == 0 ? 0 : 2;
     }
-    return code;
+    return code_;
+}
+
+}  // namespace
+
+int main(int argc, char** argv) {
+    outrider::uv::block_rotation_signal();  // musl has no .preinit_array
+    outrider::set_expect_aborts(outrider::is_sanitized_build());
+    return CommandLine().run(argc, argv);
 }
