@@ -229,7 +229,7 @@ LoadResult parse_layers(const Layer& own, const Layer& version, const Proposal* 
             found.reason = own_variables.conceal(found.reason);
         }
         // The text may be written for a newer program.
-        if (found.reason.starts_with("unknown key")) found.reason += "; this is outrider " OUTRIDER_VERSION;
+        if (found.unknown_key) found.reason += "; this is outrider " OUTRIDER_VERSION;
     }
     // These messages quote no value, and must keep their words even if a variable has the same value.
     if (valid && proposal != nullptr)

@@ -287,8 +287,7 @@ VersionText version_from(const std::string& name, std::string_view file, std::st
         if (is_routing(section.key) || diagnostics.full()) continue;
         out.left_out.push_back(section.key);
         if (std::find(known.begin(), known.end(), section.key) == known.end())
-            diagnostics.error(section.at, key_text(section.key),
-                              "unknown key" + did_you_mean(section.key, known));
+            diagnostics.unknown_key(section.at, key_text(section.key), did_you_mean(section.key, known));
     }
     const Value* const node = member_named(document, "node");
     const Value* const named = node == nullptr ? nullptr : member_named(*node, "service");

@@ -7,7 +7,7 @@
 namespace outrider::wal {
 
 Error failed(std::string_view what, const std::string& file, const IoError& cause) {
-    return Error{fmt::format("cannot {} {}: {}", what, file, cause.text())};
+    return errno_error(fmt::format("cannot {} {}", what, file), cause.code);
 }
 
 Result<void> write_all(File& file, const std::string& name, std::uint64_t offset, std::string_view bytes) {

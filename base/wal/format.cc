@@ -70,7 +70,7 @@ Result<SegmentHeader> decode_segment_header(std::string_view segment) {
     header.first_index.value = load<std::uint64_t>(in + 32);
     header.check = load<std::uint64_t>(in + 40);
     if (header.check != XXH3_64bits(in, kSegmentHeaderBytes - 8) || load<std::uint32_t>(in + 12) != 0)
-        return Error{"the segment header's check is wrong"};
+        return Error{"the segment header's check is wrong", Error::Code::kDamaged};
     return header;
 }
 

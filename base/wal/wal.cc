@@ -20,7 +20,7 @@ constexpr std::array<char, 65536> kZeros{};
 }  // namespace
 
 Error Wal::error(const std::string& what, const std::string& file, const IoError& cause) const {
-    return Error{fmt::format("write-ahead log: cannot {} {}: {}", what, file, cause.text())};
+    return errno_error(fmt::format("write-ahead log: cannot {} {}", what, file), cause.code);
 }
 
 Error Wal::fail(const std::string& what, const std::string& file, const IoError& cause) {

@@ -157,12 +157,15 @@ Result<void> Wal::check_place(std::size_t position, const SegmentHeader& header)
         return Error{fmt::format(
             "write-ahead log: {}: offset 16: the segment belongs to another log ({:016x}, not {:016x})", name,
             header.log_id, log_id_)};
+    const bool gap = header.first_index > next_index_;
     if (header.first_index != next_index_)
-        return Error{fmt::format(
-            "write-ahead log: {}: the segment begins with record {}, but {} ends before record {}: "
-            "{}",
-            name, header.first_index.value, path(segments_[position - 1].first_index), next_index_.value,
-            header.first_index > next_index_ ? "records are missing between them" : "they overlap")};
+        return Error{
+            fmt::format(
+                "write-ahead log: {}: the segment begins with record {}, but {} ends before record {}: "
+                "{}",
+                name, header.first_index.value, path(segments_[position - 1].first_index), next_index_.value,
+                gap ? "records are missing between them" : "they overlap"),
+            gap ? Error::Code::kDamaged : Error::Code::kOther};
     return {};
 }
 
@@ -174,8 +177,8 @@ Error Wal::damage(const Segment& segment, const SegmentReader::Step& step, Index
     if (step.proof != 0)
         why = fmt::format("and the record at offset {} was written after this one was durable", step.proof);
     return Error{fmt::format("write-ahead log: {}: offset {}: record {} is damaged: {}, {}",
-                             path(segment.first_index), step.offset, index.value, to_string(step.fault),
-                             why)};
+                             path(segment.first_index), step.offset, index.value, to_string(step.fault), why),
+                 Error::Code::kDamaged};
 }
 
 }  // namespace outrider::wal

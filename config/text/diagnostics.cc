@@ -71,6 +71,11 @@ void Diagnostics::warning(Position at, std::string_view key, std::string_view re
     add(Diagnostic::Severity::kWarning, at, key, reason);
 }
 
+void Diagnostics::unknown_key(Position at, std::string_view key, const std::string& hint) {
+    error(at, key, "unknown key" + hint);
+    if (!overflowed_) list_.back().unknown_key = true;
+}
+
 void Diagnostics::add(Diagnostic::Severity severity, Position at, std::string_view key,
                       std::string_view reason) {
     if (severity == Diagnostic::Severity::kError) ++errors_;

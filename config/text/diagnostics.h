@@ -34,6 +34,7 @@ struct Diagnostic {
     unsigned column = 0;
     std::string key;  // empty for syntax errors
     std::string reason;
+    bool unknown_key = false;
 };
 // Returns one printable line: "file:line:col: key: reason" or "file:line:col: warning: key: reason".
 std::string to_string(const Diagnostic& d);
@@ -44,6 +45,8 @@ class Diagnostics {
 
     void error(Position at, std::string_view key, std::string_view reason);
     void warning(Position at, std::string_view key, std::string_view reason);
+    // Reports the error "unknown key", followed by `hint`.
+    void unknown_key(Position at, std::string_view key, const std::string& hint);
     bool has_errors() const { return errors_ > 0; }
     bool full() const { return list_.size() >= kDiagnosticsMax; }  // further diagnostics are dropped
 

@@ -370,7 +370,7 @@ void TableReader::finish() {
         if (++unknown > kDiagnosticsMax + 1) return;  // diagnostics are capped anyway
         std::string near = context_.diagnostics.full() ? "" : did_you_mean(member.key, known_);
         if (context_.all_keys != nullptr) near += belongs_in(member.key, context_.all_keys());
-        context_.diagnostics.error(member.at, path_of(member.key), "unknown key" + near);
+        context_.diagnostics.unknown_key(member.at, path_of(member.key), near);
     }
 }
 

@@ -5,7 +5,6 @@
 #include <cstdio>
 #include <cstdlib>
 #include <memory>
-#include <system_error>
 
 #include <unistd.h>
 
@@ -51,11 +50,8 @@ bool is_text(std::string_view text, Diagnostics& diagnostics) {
 }
 
 Result<std::string> read_file(const std::string& path) {
-    const auto failed = [](int code) {
-        return Error{"cannot be read: " + std::generic_category().message(code)};
-    };
     const std::unique_ptr<std::FILE, FileCloser> file(std::fopen(path.c_str(), "rbe"));
-    if (!file) return failed(errno);
+    if (!file) return errno_error("cannot be read", errno);
     std::string text;
     std::string chunk(64 * 1024, '\0');
     while (text.size() <= kFileMax) {
@@ -63,7 +59,7 @@ Result<std::string> read_file(const std::string& path) {
         const std::size_t n = std::fread(chunk.data(), 1, chunk.size(), file.get());
         text.append(chunk, 0, n);
         if (n == chunk.size()) continue;
-        if (std::ferror(file.get()) != 0) return failed(errno);
+        if (std::ferror(file.get()) != 0) return errno_error("cannot be read", errno);
         break;
     }
     return text;

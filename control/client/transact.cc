@@ -1,6 +1,7 @@
 #include "control/client/transact.h"
 
 #include "control/api/convert.h"
+#include "control/api/errors.h"
 
 namespace outrider::client {
 
@@ -14,8 +15,10 @@ CallId transact(Client& client, const store::TxnRequest& txn, Duration timeout,
     return client.call(request, options, [done = std::move(done)](const Reply<v3::TxnResponse>& reply) {
         if (!reply.ok()) {
             const bool refused = reply.outcome == Outcome::kRefused;
+            const bool not_found = refused && reply.code == static_cast<int>(api::Code::kNotFound);
             return done(
-                Error{(refused ? "the quorum refuses: " : "the quorum does not respond: ") + reply.reason});
+                Error{(refused ? "the quorum refuses: " : "the quorum does not respond: ") + reply.reason,
+                      not_found ? Error::Code::kNotFound : Error::Code::kOther});
         }
         // An empty response must not look like a service without keys.
         if (reply.body.header().revision() < 1)

@@ -48,7 +48,12 @@ std::string Resource::rule() const {
 
 Reply decode_reply(const Resource& resource, int status, std::string_view body) {
     nlohmann::json json = nlohmann::json::parse(body, nullptr, false);
-    if (status / 100 != 2) return {.status = status, .failure = explain_status(resource, status, json)};
+    if (status / 100 != 2) {
+        return {.status = status,
+                .failure = explain_status(resource, status, json),
+                .version_refused =
+                    status == 422 && status_message(json).find("resourceVersion") != std::string::npos};
+    }
     if (!json.is_object()) return {.failure = "the API server's response is not a JSON object"};
     Reply out{.status = status};
     out.body = std::move(json);

@@ -36,6 +36,7 @@ struct Reply {
     nlohmann::json body{};  // with 2xx always an object, whose members may have any type
     // Empty with 2xx. Otherwise says what happened, for a log or an alert; with 403, which rule to add.
     std::string failure{};
+    bool version_refused = false;  // 422 about the resourceVersion
 };
 
 // A 2xx response whose body is no object gets the status 0.

@@ -152,9 +152,7 @@ class LeaseBackend final : public ElectionBackend, private Timer {
             return on_record(*record);
         }
         // Another member was first. If it has created the Lease, the API server misses this PUT's version.
-        const bool lost_race =
-            reply.status == 409 ||
-            (creates && reply.status == 422 && reply.failure.find("resourceVersion") != std::string::npos);
+        const bool lost_race = reply.status == 409 || (creates && reply.version_refused);
         if (lost_race) {
             election_.on_failed(uv::read_boot_clock());
         } else {

@@ -34,7 +34,7 @@ void SeenKey::keep(Instant now, store::LeaseId registered, const rollout::Regist
         {}};
     client::transact(quorum_, txn, kSeenCallTimeout, [start_over](const Result<rollout::TxnResult>& reply) {
         // A restored quorum does not know the lease, and the next renewal may be 20 minutes away.
-        if (!reply) start_over(reply.error().message.ends_with("requested lease not found"));
+        if (!reply) start_over(reply.error().code == Error::Code::kNotFound);
     });
 }
 

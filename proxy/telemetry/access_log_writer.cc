@@ -27,20 +27,19 @@ static_assert(kAccessLineMax <= PIPE_BUF);
 
 Result<int> open_target(const AccessLogWriter::Options& options) {
     if (options.target == "stdout") return options.stdout_fd;
+    const std::string what = "cannot open the access log " + options.target;
     // Without O_NONBLOCK, opening a FIFO would block the main loop until the FIFO has a reader.
     const int fd = ::open(options.target.c_str(),
                           O_WRONLY | O_APPEND | O_CREAT | O_CLOEXEC | O_NOCTTY | O_NONBLOCK, 0640);
-    if (fd < 0) {
-        const std::string reason =
-            errno == ENXIO ? "nothing reads from it (a FIFO's reader must come first)" : std::strerror(errno);
-        return Error{"cannot open the access log " + options.target + ": " + reason};
-    }
+    if (fd < 0 && errno == ENXIO)
+        return Error{what + ": nothing reads from it (a FIFO's reader must come first)"};
+    if (fd < 0) return errno_error(what, errno);
     // The writer thread handles slow readers itself; other processes may share the open file.
     const int flags = ::fcntl(fd, F_GETFL);
     if (flags < 0 || ::fcntl(fd, F_SETFL, flags & ~O_NONBLOCK) != 0) {
-        const std::string reason = std::strerror(errno);
+        const int error = errno;
         ::close(fd);
-        return Error{"cannot open the access log " + options.target + ": " + reason};
+        return errno_error(what, error);
     }
     return fd;
 }

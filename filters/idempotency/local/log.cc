@@ -17,15 +17,13 @@ constexpr std::uint8_t kRecordType = 1;
 constexpr std::uint64_t kDeadBytesMax = std::uint64_t{1} << 20;
 
 // Other errors, such as a missing permission or a newer format, have cures that keep the keys.
-std::string with_advice_on_damage(const std::string& error, const std::string& directory) {
-    for (const char* sign : {" is damaged: ", "check is wrong", "records are missing"}) {
-        if (error.find(sign) == std::string::npos) continue;
-        return fmt::format(
-            "{}. Check the disk, and keep the files. To start without them, move all *.wal files out of {}. "
-            "That forgets every key, so a retry of an executed request is executed again. If that must not "
-            "happen, first wait until clients have stopped retrying, at most for the routes' `window`",
-            error, directory);
-    }
+Error with_advice_on_damage(Error error, const std::string& directory) {
+    if (error.code != Error::Code::kDamaged) return error;
+    error.message = fmt::format(
+        "{}. Check the disk, and keep the files. To start without them, move all *.wal files out of {}. "
+        "That forgets every key, so a retry of an executed request is executed again. If that must not "
+        "happen, first wait until clients have stopped retrying, at most for the routes' `window`",
+        error, directory);
     return error;
 }
 
@@ -48,9 +46,7 @@ Result<std::unique_ptr<LocalLog>> LocalLog::open(wal::FileSystem& files, Options
                                 entry.index.value, log->options_.directory,
                                 wal::segment_name(entry.position.segment), taken.error());
         });
-    if (!opened)
-        return Error{with_advice_on_damage(opened.error().message, log->options_.directory),
-                     opened.error().code};
+    if (!opened) return with_advice_on_damage(opened.error(), log->options_.directory);
     if (!refused.empty()) return Error{refused};
     log->wal_ = std::move(*opened);
     log->recovery_ = log->wal_->recovery();
