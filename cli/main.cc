@@ -161,7 +161,7 @@ void CommandLine::add_run() {
         ->needs(to);
     run->add_flag("--print-config", print_config_, "Print these options as a configuration file, and exit")
         ->needs(to);
-    run->callback([&] {
+    run->callback([=, this] {
         if (file->empty() && to->empty()) throw CLI::RequiredError("--to or --config");
         code_ = to->empty() ? cli::run_sidecar(config_path_) : cli::run_shorthand(shorthand_, print_config_);
     });
@@ -171,18 +171,18 @@ void CommandLine::add_file_commands() {
     auto* control = app_.add_subcommand("control", "Run one node of the control plane's quorum");
     control->add_option("-c,--config,file", config_path_, "Configuration file of the node (TOML)")
         ->required();
-    control->callback([&] { code_ = cli::run_control(config_path_); });
+    control->callback([this] { code_ = cli::run_control(config_path_); });
 
     auto* validate = app_.add_subcommand("validate", "Check a configuration; prints OK or every error");
     validate->add_option("-c,--config,file", config_path_, "Configuration file (TOML)")->required();
-    validate->callback([&] { code_ = cli::validate(config_path_); });
+    validate->callback([this] { code_ = cli::validate(config_path_); });
 
     auto* schema = app_.add_subcommand("schema", "Print a schema, for editors or for PostgreSQL");
     schema->require_subcommand(1);
-    schema->add_subcommand("config", "The JSON Schema of a sidecar's configuration file")->callback([&] {
+    schema->add_subcommand("config", "The JSON Schema of a sidecar's configuration file")->callback([this] {
         code_ = cli::print_config_schema();
     });
-    schema->add_subcommand("postgres", "The SQL that a store of kind postgres needs")->callback([&] {
+    schema->add_subcommand("postgres", "The SQL that a store of kind postgres needs")->callback([this] {
         code_ = cli::print_postgres_schema();
     });
 }
@@ -204,7 +204,7 @@ void CommandLine::add_inject() {
     inject->add_flag("--exec", inject_options_.exec, "Like --leader, and only that replica runs the program");
     inject->add_option("--config", inject_options_.config, "Use sidecar.toml of this ConfigMap")
         ->check(check_with(cli::is_object_name, "the name of a ConfigMap"));
-    inject->callback([&] { code_ = cli::inject_manifests(manifests_, inject_options_); });
+    inject->callback([this] { code_ = cli::inject_manifests(manifests_, inject_options_); });
 }
 
 void CommandLine::add_admin_commands() {
@@ -213,13 +213,13 @@ void CommandLine::add_admin_commands() {
     cli::add_admin_options(*ready, target_);
     ready->add_option("--timeout", timeout_, "Wait at most this long for the response")
         ->check(check_duration);
-    ready->callback([&] { code_ = cli::probe(target_, "/ready", *outrider::parse_duration(timeout_)); });
+    ready->callback([this] { code_ = cli::probe(target_, "/ready", *outrider::parse_duration(timeout_)); });
 
     auto* live =
         app_.add_subcommand("live", "Exit 0 when the sidecar runs and its ports are open (for probes)");
     cli::add_admin_options(*live, target_);
     live->add_option("--timeout", timeout_, "Wait at most this long for the response")->check(check_duration);
-    live->callback([&] { code_ = cli::probe(target_, "/live", *outrider::parse_duration(timeout_)); });
+    live->callback([this] { code_ = cli::probe(target_, "/live", *outrider::parse_duration(timeout_)); });
 
     auto* drain = app_.add_subcommand("drain", "Ask the sidecar to drain (for preStop hooks)");
     cli::add_admin_options(*drain, target_);
@@ -230,7 +230,7 @@ void CommandLine::add_admin_commands() {
     drain->add_option("--wait", wait_, "Return when the sidecar has ended, or after this time, such as 40s")
         ->check(check_duration)
         ->excludes(inbound_flag);
-    drain->callback([&] {
+    drain->callback([this] {
         code_ = cli::drain(target_, inbound_, *outrider::parse_duration(timeout_),
                            *outrider::parse_duration(wait_));
     });
@@ -240,7 +240,7 @@ void CommandLine::add_admin_commands() {
     cli::add_admin_options(*reload, target_);
     reload->add_option("--timeout", reload_timeout_, "Wait at most this long for the response")
         ->check(check_duration);
-    reload->callback([&] { code_ = cli::reload(target_, *outrider::parse_duration(reload_timeout_)); });
+    reload->callback([this] { code_ = cli::reload(target_, *outrider::parse_duration(reload_timeout_)); });
 }
 
 void CommandLine::add_wait_and_pause() {
@@ -249,7 +249,7 @@ void CommandLine::add_wait_and_pause() {
     cli::add_admin_options(*wait_for, target_);
     wait_for->add_option("--timeout", wait_timeout_, "Give up after this long")->check(check_duration);
     wait_for->add_option("command", command_, "What to run");
-    wait_for->callback([&] {
+    wait_for->callback([=, this] {
         command_ = trailing_command(*wait_for, arguments_);
         code_ = cli::wait_and_exec(target_, *outrider::parse_duration(wait_timeout_), command_);
     });
@@ -267,7 +267,7 @@ void CommandLine::add_wait_and_pause() {
     pause
         ->add_option("command", command_, "What to run; it must return only when the old application is gone")
         ->required();
-    pause->callback([&] {
+    pause->callback([=, this] {
         command_ = trailing_command(*pause, arguments_);
         code_ = cli::pause_and_run(target_, clusters_, *outrider::parse_duration(wait_timeout_), command_);
     });
@@ -288,7 +288,7 @@ void CommandLine::add_exec() {
     auto* copy_to =
         exec->add_option("--copy-to", copy_path_, "Only copy this binary to a path, for another container")
             ->excludes(group, program);
-    exec->callback([&] {
+    exec->callback([=, this] {
         if (!copy_to->empty()) {
             code_ = cli::copy_own_binary(copy_path_);
             return;
@@ -308,7 +308,7 @@ void CommandLine::add_top() {
         app_.add_subcommand("top", "Show what is wrong, traffic, routes, clusters and leaders; q ends it");
     cli::add_admin_options(*top, target_);
     top->add_flag("--once", once_, "Print it once, without colours");
-    top->callback([&] { code_ = cli::top(target_, once_); });
+    top->callback([this] { code_ = cli::top(target_, once_); });
 }
 
 void CommandLine::add_demo() {
@@ -322,8 +322,9 @@ void CommandLine::add_demo() {
     demo_leader
         ->add_option("--lease", demo_options_.lease, "2s to 60s; the demonstration lasts ten times that")
         ->check(check_duration);
-    demo->callback(
-        [&] { code_ = demo_leader->parsed() ? cli::demo_leader(demo_options_) : cli::demo(demo_options_); });
+    demo->callback([=, this] {
+        code_ = demo_leader->parsed() ? cli::demo_leader(demo_options_) : cli::demo(demo_options_);
+    });
 }
 
 int CommandLine::run(int argc, char** argv) {
