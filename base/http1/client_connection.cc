@@ -314,11 +314,8 @@ void ClientConnection::on_write_error(int os_error) {
     read_timeout_ = kWriteErrorGrace;
     broken_ = true;
     reset_on_write_ = os_error == -ECONNRESET;
-    if (paused_) {
-        discard_request();
-    } else {
-        loop().schedule(*this, kWriteErrorGrace);
-    }
+    if (paused_) return discard_request();
+    loop().schedule(*this, kWriteErrorGrace);
 }
 
 void ClientConnection::on_blocked() {

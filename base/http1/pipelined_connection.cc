@@ -154,11 +154,8 @@ void PipelinedConnection::arm_timeout() {
 
 void PipelinedConnection::restart_stall_timer() {
     const bool due = begun_ > 0 && timeouts_.stall != Duration(0);
-    if (due) {
-        loop().schedule(stall_timer_, timeouts_.stall);
-    } else {
-        loop().cancel(stall_timer_);
-    }
+    if (due) return loop().schedule(stall_timer_, timeouts_.stall);
+    loop().cancel(stall_timer_);
 }
 
 void PipelinedConnection::on_read(std::string_view data) {

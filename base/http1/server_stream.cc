@@ -36,11 +36,8 @@ char* Http1ServerStream::reserve(std::size_t size) {
 }
 
 void Http1ServerStream::commit(std::size_t size) {
-    if (front_) {
-        connection_->commit(size);
-    } else {
-        held_.resize(held_reserved_at_ + size);
-    }
+    if (front_) return connection_->commit(size);
+    held_.resize(held_reserved_at_ + size);
 }
 
 void Http1ServerStream::write(std::string_view data, bool stable) {

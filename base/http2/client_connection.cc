@@ -29,11 +29,8 @@ class ClientConnection::Request final : public Stream, public http::ClientStream
     // The connection is ready. Without `room` the request fails as unprocessed.
     void on_ready(bool room) {
         state_.connected = true;
-        if (room) {
-            handler_->on_connected();
-        } else {
-            reset(ErrorCode::kCancel);
-        }
+        if (room) return handler_->on_connected();
+        reset(ErrorCode::kCancel);
     }
 
     bool connected() const override { return state_.connected; }
@@ -105,11 +102,8 @@ class ClientConnection::Request final : public Stream, public http::ClientStream
         state_.to_head = head.method == http::Method::kHead;
         // Some servers end the connection for such a head, and with it the requests of other clients.
         state_.too_large = fields_exceed(out, connection_->peer_head_bytes_max());
-        if (state_.too_large) {
-            reset(ErrorCode::kCancel);
-        } else {
-            send_head(out, bodiless);
-        }
+        if (state_.too_large) return reset(ErrorCode::kCancel);
+        send_head(out, bodiless);
     }
 
     void on_stream_head(FieldBlock& block, bool more) override;
@@ -121,11 +115,8 @@ class ClientConnection::Request final : public Stream, public http::ClientStream
     void on_stream_end(std::span<const http::Field> trailers) override {
         // An upstream that wants no more of the request resets the stream (RFC 9113 section 8.1).
         state_.response_ended = !end_sent() && !stream_closed() && handler_->on_early_response_end(trailers);
-        if (state_.response_ended) {
-            resume_response();
-        } else {
-            detach_handler().on_response_end(trailers);
-        }
+        if (state_.response_ended) return resume_response();
+        detach_handler().on_response_end(trailers);
     }
     void on_stream_drained() override {
         count_output();

@@ -224,11 +224,8 @@ void ServerConnection::on_error(int) {
 // Closes without another byte.
 void ServerConnection::drop(http::AbortReason reason) {
     killed_ = reason;
-    if (ended()) {
-        close(blocked() || reason == http::AbortReason::kReadTimeout);
-    } else {
-        end();
-    }
+    if (ended()) return close(blocked() || reason == http::AbortReason::kReadTimeout);
+    end();
 }
 
 void ServerConnection::on_ended() {

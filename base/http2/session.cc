@@ -227,11 +227,8 @@ void Session::flush() {
     settling_ = true;
     on_flushed();
     settling_ = false;
-    if (ended_) {
-        settle();
-    } else {
-        on_settled();
-    }
+    if (ended_) return settle();
+    on_settled();
 }
 
 void Session::send() {

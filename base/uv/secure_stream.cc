@@ -288,11 +288,8 @@ Duration TcpStream::Secure::until_notice() const {
 
 void TcpStream::Secure::on_timeout(Instant) {
     const Duration wait = until_notice();
-    if (wait == Duration(0)) {
-        stream_->on_peer_expiring();
-    } else {
-        stream_->loop_.schedule(*this, wait);
-    }
+    if (wait == Duration(0)) return stream_->on_peer_expiring();
+    stream_->loop_.schedule(*this, wait);
 }
 
 // ---- what the stream's owner asks -------------------------------------------------------------------------

@@ -233,11 +233,8 @@ int TcpStream::notify_connected() {
 }
 
 void TcpStream::socket_connected() {
-    if (tls_) {
-        tls_->on_connected();
-    } else {
-        on_connected();
-    }
+    if (tls_) return tls_->on_connected();
+    on_connected();
 }
 
 void TcpStream::start_reading() {
@@ -301,11 +298,8 @@ void TcpStream::read_done(uv_stream_t* handle, ssize_t size, const uv_buf_t* buf
 void TcpStream::notify_end(int error) {
     reading_ = false;
     if (tls_) error = tls_->on_end(error);
-    if (error == 0) {
-        on_eof();
-    } else {
-        on_error(error);
-    }
+    if (error == 0) return on_eof();
+    on_error(error);
 }
 
 void TcpStream::claim_batch() {
@@ -382,11 +376,8 @@ void TcpStream::send_before(Instant deadline) {
 
 void TcpStream::send_batch(std::span<uv_buf_t> pieces, std::size_t bytes) {
     if (closing_ || bytes == 0 || write_error_ != 0) return;
-    if (tls_) {
-        tls_->send(pieces);
-    } else {
-        send_to_socket(pieces, bytes);
-    }
+    if (tls_) return tls_->send(pieces);
+    send_to_socket(pieces, bytes);
 }
 
 void TcpStream::send_to_socket(std::span<uv_buf_t> pieces, std::size_t bytes) {

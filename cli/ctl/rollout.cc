@@ -78,11 +78,8 @@ class RolloutRun final : private Timer {
     }
     void on_timeout(Instant) override {
         const uv::Loop::Event event(run_.loop());
-        if (command_) {
-            step();
-        } else {
-            run_.fail("the quorum granted no lease in time; nothing has changed");
-        }
+        if (command_) return step();
+        run_.fail("the quorum granted no lease in time; nothing has changed");
     }
 
     void step() {

@@ -88,11 +88,8 @@ void Lease::on_granted(Instant sent, const Reply<v3::LeaseGrantResponse>& reply)
     }
     const bool never =
         is_code(reply.code, api::Code::kInvalidArgument) || is_code(reply.code, api::Code::kOutOfRange);
-    if (never) {
-        lose(reply.reason);
-    } else {
-        retry_later(reply.reason);
-    }
+    if (never) return lose(reply.reason);
+    retry_later(reply.reason);
 }
 
 // If the grant was retried, `sent` is the time of the first copy.

@@ -172,11 +172,8 @@ void Election::vote(const Message& message) {
 void Election::yield() {
     if (lead_ || bug(Bug::kNeverYields) || (yields_until_ && !bug(Bug::kAlwaysYields))) return;
     yields_until_ = now_ + settings_.lease / 2;
-    if (round_) {
-        abort_round();
-    } else {
-        try_after(0ms, kTryWithin);
-    }
+    if (round_) return abort_round();
+    try_after(0ms, kTryWithin);
 }
 
 // A majority has promised this sender its ballot, so it probably leads.

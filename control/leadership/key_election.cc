@@ -229,11 +229,8 @@ void KeyElection::on_watch_event(const std::optional<Leader>& leader, LeaseId le
 
 void KeyElection::end_round(Duration delay_min, Duration delay_max) {
     step_ = Step::kNone;
-    if (changed_) {
-        try_after(0ms, kTryWithin);
-    } else {
-        try_after(delay_min, delay_max);
-    }
+    if (changed_) return try_after(0ms, kTryWithin);
+    try_after(delay_min, delay_max);
 }
 
 void KeyElection::drop_lease() {

@@ -19,11 +19,8 @@ class Port::Connection final : public uv::TcpStream, private Timer {
     bool is_outbound() const { return done_ != nullptr; }
     bool hello_received() const { return conversation_.process().has_value(); }
     void accept(int fd) {
-        if (adopt(fd)) {
-            start_reading();
-        } else {
-            close();
-        }
+        if (adopt(fd)) return start_reading();
+        close();
     }
     void call(const uv::SocketAddress& to, std::optional<std::string> request) {
         request_ = std::move(request);
@@ -53,11 +50,8 @@ class Port::Connection final : public uv::TcpStream, private Timer {
         }
         if (was_whole || conversation_.message() == nullptr) return;
         // The caller closes the connection, so the whole response has time to leave.
-        if (is_outbound()) {
-            close();
-        } else {
-            write_copy(conversation_.encode_message(port_->handlers_.respond(*conversation_.message())));
-        }
+        if (is_outbound()) return close();
+        write_copy(conversation_.encode_message(port_->handlers_.respond(*conversation_.message())));
     }
     void on_eof() override { close(); }
     void on_timeout(Instant) override { close(); }

@@ -31,11 +31,8 @@ void Admin::ready(const AdminRequest& request, const Done& done) {
         const std::string reason = server_.not_ready_reason(scope);
         done(reason.empty() ? text_reply(200, "ready\n") : text_reply(503, "not ready: " + reason + "\n"));
     };
-    if (scope == Scope::kAll && !server_.draining()) {
-        server_.watch_application(respond);
-    } else {
-        respond();
-    }
+    if (scope == Scope::kAll && !server_.draining()) return server_.watch_application(respond);
+    respond();
 }
 
 AdminReply Admin::live(const AdminRequest&) {

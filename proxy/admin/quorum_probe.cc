@@ -26,11 +26,8 @@ void QuorumProbe::refresh(std::function<void()> then) {
                          [this, i](const auto& reply) { on_status(i, reply); });
         }
     }
-    if (age < kFindingsFreshFor) {
-        then();
-    } else {
-        waiting_.push_back(std::move(then));
-    }
+    if (age < kFindingsFreshFor) return then();
+    waiting_.push_back(std::move(then));
 }
 
 void QuorumProbe::on_status(std::size_t endpoint, const client::Reply<client::v3::StatusResponse>& reply) {

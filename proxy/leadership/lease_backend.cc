@@ -153,11 +153,8 @@ class LeaseBackend final : public ElectionBackend, private Timer {
         }
         // Another member was first. If it has created the Lease, the API server misses this PUT's version.
         const bool lost_race = reply.status == 409 || (creates && reply.version_refused);
-        if (lost_race) {
-            election_.on_failed(uv::read_boot_clock());
-        } else {
-            fail(reply, write_failure_);
-        }
+        if (lost_race) return election_.on_failed(uv::read_boot_clock());
+        fail(reply, write_failure_);
     }
     static std::optional<LeaseRecord> record_of(const kubernetes::Reply& reply) {
         return reply.failure.empty() ? leadership::decode_lease(reply.body) : std::nullopt;

@@ -100,11 +100,8 @@ void Roster::write() {
 
 void Roster::on_timeout(Instant) {
     const uv::Loop::Event event(quorum_.loop());
-    if (lease_) {
-        write();
-    } else {
-        grant();
-    }
+    if (lease_) return write();
+    grant();
 }
 
 }  // namespace outrider::proxy

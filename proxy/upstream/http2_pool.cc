@@ -50,11 +50,8 @@ class Http2Upstream final : public http2::ClientConnection {
     }
     void on_client_closed() {
         move_to(nullptr);
-        if (owner_) {
-            retire();
-        } else {
-            return_if_idle();
-        }
+        if (owner_) return retire();
+        return_if_idle();
     }
     void displace() {
         displaced_ = true;
@@ -69,11 +66,8 @@ class Http2Upstream final : public http2::ClientConnection {
         of_endpoint.idle_count += more_idle;
         set_spare(list == &of_endpoint.idle);
         list_ = list;
-        if (list != nullptr) {
-            list->push_front(link_);
-        } else {
-            link_.leave_list();
-        }
+        if (list != nullptr) return list->push_front(link_);
+        link_.leave_list();
     }
     // A spare connection serves the next request, so it is no reason to refuse that request.
     void set_spare(bool spare) {

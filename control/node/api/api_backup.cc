@@ -29,11 +29,8 @@ class BackupCall final : public BufferedCall {
     }
     // A truncated backup must not look complete, and only gRPC has a status at the end.
     void stop() override {
-        if (is_grpc()) {
-            ApiCall::stop();
-        } else {
-            abort();
-        }
+        if (is_grpc()) return ApiCall::stop();
+        abort();
     }
     void release() override { file_.reset(); }
 

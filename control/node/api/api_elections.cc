@@ -41,11 +41,8 @@ class Candidacy final : private Request {
         const bool entering = !entered_;
         entered_.reset();
         if (entering && response.status == store::Status::kOk) entered_ = api::entered_at(response);
-        if (call_ != nullptr) {
-            call_->on_applied(response);
-        } else {
-            withdraw();
-        }
+        if (call_ != nullptr) return call_->on_applied(response);
+        withdraw();
     }
     void on_refused(const api::Problem& problem) override {
         if (call_ != nullptr) {

@@ -41,11 +41,8 @@ void RangeCall::run() {
     if (status != store::Status::kOk) return refuse(api::problem_of(status));
     const bool serializable = range.serializable;
     reply_.emplace(std::move(range), transport_->encoding());
-    if (serializable) {
-        step();
-    } else {
-        node().read(*this);
-    }
+    if (serializable) return step();
+    node().read(*this);
 }
 
 void RangeCall::step() {

@@ -195,11 +195,8 @@ void WatchCall::settle_progress(std::int64_t watch_id) {
 
 // A notification that is not due yet waits for reports, which the next turn collects.
 void WatchCall::notify_progress(bool due) {
-    if (due) {
-        write(responder().watch_progress(revision()));
-    } else {
-        node().schedule_turn();
-    }
+    if (due) return write(responder().watch_progress(revision()));
+    node().schedule_turn();
 }
 
 }  // namespace

@@ -74,11 +74,8 @@ void RedisLink::find() {
 void RedisLink::on_master_changed() {
     if (state_ != State::kBackoff && master_.get().master == server_) return;
     failures_ = 0;
-    if (state_ == State::kBackoff) {
-        find();
-    } else {
-        fail(RedisError::kReplaced, {});
-    }
+    if (state_ == State::kBackoff) return find();
+    fail(RedisError::kReplaced, {});
 }
 
 void RedisLink::connect(const RedisAddress& to) {
@@ -326,11 +323,8 @@ Instant RedisLink::next_deadline() const {
 
 void RedisLink::arm() {
     const Instant due = next_deadline();
-    if (due == Instant::max()) {
-        loop_.cancel(*this);
-    } else {
-        loop_.timers().schedule(*this, due);
-    }
+    if (due == Instant::max()) return loop_.cancel(*this);
+    loop_.timers().schedule(*this, due);
 }
 
 void RedisLink::on_timeout(Instant now) {

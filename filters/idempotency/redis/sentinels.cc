@@ -103,11 +103,8 @@ class RedisSentinels::Sentinel final : private RedisConnection::Listener, privat
         if (querying_) return;
         querying_ = true;
         owner_.loop_.schedule(*this, owner_.settings_.connect_timeout);
-        if (connection_ != nullptr) {
-            send();
-        } else {
-            connect();
-        }
+        if (connection_ != nullptr) return send();
+        connect();
     }
     void connect() {
         finder_.find(host_, [this](const Result<std::vector<RedisAddress>>& found) {

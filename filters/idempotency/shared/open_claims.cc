@@ -164,11 +164,8 @@ bool OpenClaims::settle(Claimant& claimant, OwnerToken token, Report report) {
 void OpenClaims::release_unused(Claim claim, Generation generation, Instant sent) {
     Entry& entry = add(std::move(claim), generation, sent);
     entry.report = Released{};
-    if (enter_backlog(entry, kBacklogMax / 2)) {
-        send_report(entry);
-    } else {
-        erase(entry);
-    }
+    if (enter_backlog(entry, kBacklogMax / 2)) return send_report(entry);
+    erase(entry);
 }
 
 // The timer handles a report that cannot be sent, so this function makes no callback and erases no entry.
