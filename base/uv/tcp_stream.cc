@@ -128,7 +128,7 @@ Result<void> TcpStream::adopt(int fd) {
     init_handle();
     if (const int error = uv_tcp_open(&tcp_, fd); error != 0) {
         ::close(fd);
-        return Error{"cannot use an accepted socket: " + error_text(error)};
+        return os_error("cannot use an accepted socket", error);
     }
     // Small responses must not wait for the peer's delayed acknowledgement.
     uv_tcp_nodelay(&tcp_, 1);
@@ -140,7 +140,7 @@ Result<void> TcpStream::take_over(TcpStream& from) {
     loop_.flush();
     if (from.blocked()) return Error{"cannot take over a connection whose peer does not read"};
     const int copy = ::fcntl(from.fd(), F_DUPFD_CLOEXEC, 0);
-    if (copy < 0) return Error{"cannot take over a connection: " + error_text(-errno)};
+    if (copy < 0) return os_error("cannot take over a connection", -errno);
     if (auto adopted = adopt(copy); !adopted) return adopted;
     bytes_written_ = from.bytes_written_;
     tls_ = std::move(from.tls_);
@@ -222,14 +222,19 @@ int TcpStream::notify_connected() {
                                    delete done;
                                    if (stream->closing_) return;
                                    const Loop::Event event(stream->loop_);
-                                   status < 0 ? stream->on_error(status) : stream->socket_connected();
+                                   if (status < 0) {
+                                       stream->on_error(status);
+                                   } else {
+                                       stream->socket_connected();
+                                   }
                                });
     if (error != 0) delete request;
     return error;
 }
 
 void TcpStream::socket_connected() {
-    tls_ ? tls_->on_connected() : on_connected();
+    if (tls_) return tls_->on_connected();
+    on_connected();
 }
 
 void TcpStream::start_reading() {
@@ -271,7 +276,11 @@ void TcpStream::read_done(uv_stream_t* handle, ssize_t size, const uv_buf_t* buf
         // The tail of a large body is a smaller read, so `large_` stays set down to a quarter of kRead.
         stream->large_ = static_cast<std::size_t>(size) >= (stream->large_ ? kRead / 4 : kRead);
         const std::string_view data(buffer->base, static_cast<std::size_t>(size));
-        stream->tls_ ? stream->tls_->on_bytes(data) : stream->on_read(data);
+        if (stream->tls_) {
+            stream->tls_->on_bytes(data);
+        } else {
+            stream->on_read(data);
+        }
         return;
     }
     if (size == UV_EOF) {
@@ -289,7 +298,8 @@ void TcpStream::read_done(uv_stream_t* handle, ssize_t size, const uv_buf_t* buf
 void TcpStream::notify_end(int error) {
     reading_ = false;
     if (tls_) error = tls_->on_end(error);
-    error == 0 ? on_eof() : on_error(error);
+    if (error == 0) return on_eof();
+    on_error(error);
 }
 
 void TcpStream::claim_batch() {
@@ -366,7 +376,8 @@ void TcpStream::send_before(Instant deadline) {
 
 void TcpStream::send_batch(std::span<uv_buf_t> pieces, std::size_t bytes) {
     if (closing_ || bytes == 0 || write_error_ != 0) return;
-    tls_ ? tls_->send(pieces) : send_to_socket(pieces, bytes);
+    if (tls_) return tls_->send(pieces);
+    send_to_socket(pieces, bytes);
 }
 
 void TcpStream::send_to_socket(std::span<uv_buf_t> pieces, std::size_t bytes) {

@@ -49,7 +49,7 @@ int run_on_member(const CtlOptionsPtr& options, const std::string& text,
         run.execute(v3::MemberListRequest(), [&](const v3::MemberListResponse& list) {
             const auto id = find_member(list, text);
             if (!id) {
-                run.fail(id.error());
+                run.fail(id.error().message);
                 return;
             }
             run.show(request_for(*id),
@@ -204,7 +204,11 @@ class StatusRun {
     };
 
     void show() {
-        run_.json() ? show_json() : show_table();
+        if (run_.json()) {
+            show_json();
+        } else {
+            show_table();
+        }
         int failed = 0;
         for (std::size_t i = 0; i < endpoints_.size(); ++i) {
             if (results_[i].reply.ok()) continue;

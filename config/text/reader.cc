@@ -157,7 +157,7 @@ bool TableReader::duration(std::string_view key, Duration& out, Range<Duration> 
     }
     const Result<Duration> value = parse_duration(raw);
     if (!value) {
-        error(key, value.error());
+        error(key, value.error().message);
         return false;
     }
     if (value.value() < range.min || value.value() > range.max) {
@@ -178,7 +178,7 @@ bool TableReader::size(std::string_view key, Bytes& out, Range<Bytes> range) {
     }
     const Result<Bytes> value = parse_bytes(raw);
     if (!value) {
-        error(key, value.error());
+        error(key, value.error().message);
         return false;
     }
     if (value.value() < range.min || value.value() > range.max) {
@@ -274,7 +274,7 @@ bool TableReader::for_each_text(std::string_view key, Range<std::size_t> count, 
             continue;
         }
         if (const Result<void> taken = take(raw); !taken) {
-            context_.diagnostics.error(element.at, path, taken.error());
+            context_.diagnostics.error(element.at, path, taken.error().message);
             all_valid = false;
         }
     }
@@ -402,7 +402,7 @@ void TableReader::finish() {
         }
         std::string near = context_.diagnostics.full() ? "" : did_you_mean(member.key, known_);
         if (context_.all_keys != nullptr) near += belongs_in(member.key, context_.all_keys());
-        context_.diagnostics.error(member.at, path_of(member.key), "unknown key" + near);
+        context_.diagnostics.unknown_key(member.at, path_of(member.key), near);
     }
 }
 

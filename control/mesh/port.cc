@@ -18,7 +18,10 @@ class Port::Connection final : public uv::TcpStream, private Timer {
     }
     bool is_outbound() const { return done_ != nullptr; }
     bool hello_received() const { return conversation_.process().has_value(); }
-    void accept(int fd) { adopt(fd) ? start_reading() : close(); }
+    void accept(int fd) {
+        if (adopt(fd)) return start_reading();
+        close();
+    }
     void call(const uv::SocketAddress& to, std::optional<std::string> request) {
         request_ = std::move(request);
         if (const int error = connect(to); error != 0) on_error(error);
@@ -47,9 +50,8 @@ class Port::Connection final : public uv::TcpStream, private Timer {
         }
         if (was_whole || conversation_.message() == nullptr) return;
         // The caller closes the connection, so the whole response has time to leave.
-        is_outbound()
-            ? close()
-            : write_copy(conversation_.encode_message(port_->handlers_.respond(*conversation_.message())));
+        if (is_outbound()) return close();
+        write_copy(conversation_.encode_message(port_->handlers_.respond(*conversation_.message())));
     }
     void on_eof() override { close(); }
     void on_timeout(Instant) override { close(); }
@@ -91,14 +93,14 @@ Port::~Port() {
 
 Result<std::uint16_t> Port::open(const uv::SocketAddress& address) {
     const Result<int> fd = uv::open_listening_socket(address, false);
-    if (!fd) return Error{fd.error()};
+    if (!fd) return fd.error();
     acceptor_ = new uv::Acceptor(
         loop_, *fd, [this](int accepted) { add_connection(nullptr, kCallTimeout).accept(accepted); });
     auto socket = uv::UdpSocket::open(
         loop_, acceptor_->address().port(),
         [this](const uv::SocketAddress& from, std::string_view datagram) { on_datagram(from, datagram); },
         address.ip());
-    if (!socket) return Error{socket.error()};
+    if (!socket) return socket.error();
     socket_ = std::move(*socket);
     return socket_->port();
 }

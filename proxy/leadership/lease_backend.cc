@@ -50,7 +50,7 @@ class LeaseBackend final : public ElectionBackend, private Timer {
 
     Result<void> open() override {
         Result<std::shared_ptr<kubernetes::Api>> api = kubernetes::Api::open(loop_);
-        if (!api) return Error{api.error()};
+        if (!api) return api.error();
         api_ = std::move(*api);
         leases_ = {"coordination.k8s.io", "leases", api_->own_namespace(), group_,
                    "get, watch, create, update"};
@@ -71,7 +71,11 @@ class LeaseBackend final : public ElectionBackend, private Timer {
         call_ = api_->call(leases_, writes ? "PUT" : "GET", "/" + group_,
                            writes ? encode_lease(*request->write, group_) : std::string(), request->timeout,
                            [this, writes, creates](kubernetes::Reply& reply) {
-                               writes ? on_written(reply, creates) : on_read(reply);
+                               if (writes) {
+                                   on_written(reply, creates);
+                               } else {
+                                   on_read(reply);
+                               }
                                changed_();
                            });
     }
@@ -148,10 +152,9 @@ class LeaseBackend final : public ElectionBackend, private Timer {
             return on_record(*record);
         }
         // Another member was first. If it has created the Lease, the API server misses this PUT's version.
-        const bool lost_race =
-            reply.status == 409 ||
-            (creates && reply.status == 422 && reply.failure.find("resourceVersion") != std::string::npos);
-        lost_race ? election_.on_failed(uv::read_boot_clock()) : fail(reply, write_failure_);
+        const bool lost_race = reply.status == 409 || (creates && reply.version_refused);
+        if (lost_race) return election_.on_failed(uv::read_boot_clock());
+        fail(reply, write_failure_);
     }
     static std::optional<LeaseRecord> record_of(const kubernetes::Reply& reply) {
         return reply.failure.empty() ? leadership::decode_lease(reply.body) : std::nullopt;

@@ -27,20 +27,19 @@ static_assert(kAccessLineMax <= PIPE_BUF);
 
 Result<int> open_target(const AccessLogWriter::Options& options) {
     if (options.target == "stdout") return options.stdout_fd;
+    const std::string what = "cannot open the access log " + options.target;
     // Without O_NONBLOCK, opening a FIFO would block the main loop until the FIFO has a reader.
     const int fd = ::open(options.target.c_str(),
                           O_WRONLY | O_APPEND | O_CREAT | O_CLOEXEC | O_NOCTTY | O_NONBLOCK, 0640);
-    if (fd < 0) {
-        const std::string reason =
-            errno == ENXIO ? "nothing reads from it (a FIFO's reader must come first)" : std::strerror(errno);
-        return Error{"cannot open the access log " + options.target + ": " + reason};
-    }
+    if (fd < 0 && errno == ENXIO)
+        return Error{what + ": nothing reads from it (a FIFO's reader must come first)"};
+    if (fd < 0) return errno_error(what, errno);
     // The writer thread handles slow readers itself; other processes may share the open file.
     const int flags = ::fcntl(fd, F_GETFL);
     if (flags < 0 || ::fcntl(fd, F_SETFL, flags & ~O_NONBLOCK) != 0) {
-        const std::string reason = std::strerror(errno);
+        const int error = errno;
         ::close(fd);
-        return Error{"cannot open the access log " + options.target + ": " + reason};
+        return errno_error(what, error);
     }
     return fd;
 }
@@ -84,7 +83,7 @@ Result<std::unique_ptr<AccessLogWriter>> AccessLogWriter::open(Options options) 
     require(options.buffer_bytes >= 2 * kAccessLineMax, "a buffer must hold two lines");
     options.queue_buffers_max = queue_bound(options);
     const Result<int> fd = open_target(options);
-    if (!fd) return Error{fd.error()};
+    if (!fd) return fd.error();
     std::unique_ptr<AccessLogWriter> writer(new AccessLogWriter(std::move(options), *fd));
     writer->start();
     return writer;
@@ -148,7 +147,7 @@ bool AccessLogWriter::exchange(Buffer& full, bool even_when_full) {
 Result<void> AccessLogWriter::reopen() {
     if (options_.target == "stdout") return {};
     const Result<int> fd = open_target(options_);
-    if (!fd) return Error{fd.error()};
+    if (!fd) return fd.error();
     {
         const std::lock_guard lock(mutex_);
         if (reopened_fd_ >= 0) ::close(reopened_fd_);

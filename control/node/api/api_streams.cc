@@ -71,14 +71,17 @@ void StreamCall::handle_messages() {
     const ActiveFlag still_active = active_flag();
     while (!busy()) {
         const auto message = messages_.next(transport_->encoding());
-        if (!message) return on_refused({api::Code::kInvalidArgument, message.error()});
+        if (!message) return on_refused({api::Code::kInvalidArgument, message.error().message});
         if (!*message) break;
         handle(**message);
         if (!*still_active) return;
     }
     handling_ = false;
     reserve(messages_.pending());  // the reservation only shrinks
-    if (!input_ended_) return busy() ? client_.pause_request() : client_.resume_request();
+    if (!input_ended_) {
+        if (busy()) return client_.pause_request();
+        return client_.resume_request();
+    }
     if (busy()) return;
     if (is_grpc() && messages_.pending() != 0)
         return on_refused({api::Code::kInvalidArgument, "the stream ended within a message"});
@@ -191,7 +194,8 @@ void WatchCall::settle_progress(std::int64_t watch_id) {
 
 // A notification that is not due yet waits for reports, which the next turn collects.
 void WatchCall::notify_progress(bool due) {
-    due ? write(responder().watch_progress(revision())) : node().schedule_turn();
+    if (due) return write(responder().watch_progress(revision()));
+    node().schedule_turn();
 }
 
 }  // namespace

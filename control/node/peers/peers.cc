@@ -38,9 +38,9 @@ Peers::~Peers() = default;
 Result<void> Peers::listen(PeersHandler& handler) {
     handler_ = &handler;
     const auto at = uv::SocketAddress::to_listen(at_.host, at_.port);
-    if (!at) return Error{"control.peer_listen: " + at.error()};
+    if (!at) return at.error().with_context("control.peer_listen");
     const auto fd = uv::open_listening_socket(*at, false);
-    if (!fd) return Error{"control.peer_listen: " + fd.error()};
+    if (!fd) return fd.error().with_context("control.peer_listen");
     acceptor_ = new uv::Acceptor(loop_, *fd, [this](int accepted) { accept(accepted); });
     return {};
 }
@@ -120,7 +120,7 @@ void Peers::dial(raft::NodeId id) {
 void Peers::connect(Peer& peer, const std::string& ip) {
     const auto address = uv::SocketAddress::parse(ip, peer.address.port);
     if (!address) {
-        dial_failed(peer.id, address.error());
+        dial_failed(peer.id, address.error().message);
         return;
     }
     auto* link = new Link(*this, peer.id);
@@ -191,7 +191,11 @@ void Peers::ended(Link& link, const std::string& why) {
         known->dialling = nullptr;
         // This must not count as "not reached": the peer is there, and may remember this node's log.
         known->plain_next = self_.tls.falls_back() && link.tls_failure() && known->link == nullptr;
-        known->plain_next ? dial(known->id) : dial_failed(known->id, why);
+        if (known->plain_next) {
+            dial(known->id);
+        } else {
+            dial_failed(known->id, why);
+        }
     } else if (known->link == &link) {
         known->link = nullptr;
         if (!closing_) log_info("peer {} disconnected: {}", known->name, why);

@@ -17,15 +17,13 @@ constexpr std::uint8_t kRecordType = 1;
 constexpr std::uint64_t kDeadBytesMax = std::uint64_t{1} << 20;
 
 // Other errors, such as a missing permission or a newer format, have cures that keep the keys.
-std::string with_advice_on_damage(const std::string& error, const std::string& directory) {
-    for (const char* sign : {" is damaged: ", "check is wrong", "records are missing"}) {
-        if (error.find(sign) == std::string::npos) continue;
-        return fmt::format(
-            "{}. Check the disk, and keep the files. To start without them, move all *.wal files out of {}. "
-            "That forgets every key, so a retry of an executed request is executed again. If that must not "
-            "happen, first wait until clients have stopped retrying, at most for the routes' `window`",
-            error, directory);
-    }
+Error with_advice_on_damage(Error error, const std::string& directory) {
+    if (error.code != Error::Code::kDamaged) return error;
+    error.message = fmt::format(
+        "{}. Check the disk, and keep the files. To start without them, move all *.wal files out of {}. "
+        "That forgets every key, so a retry of an executed request is executed again. If that must not "
+        "happen, first wait until clients have stopped retrying, at most for the routes' `window`",
+        error, directory);
     return error;
 }
 
@@ -47,7 +45,7 @@ Result<std::unique_ptr<LocalLog>> LocalLog::open(wal::FileSystem& files, Options
                         taken.error())};
     };
     auto opened = wal::Wal::open(files, log->options_.directory, log->wal_options(), take);
-    if (!opened) return Error{with_advice_on_damage(opened.error(), log->options_.directory)};
+    if (!opened) return with_advice_on_damage(opened.error(), log->options_.directory);
     log->wal_ = std::move(*opened);
     log->recovery_ = log->wal_->recovery();
     log->log_id_ = log->wal_->log_id();
@@ -67,13 +65,13 @@ Result<std::uint64_t> LocalLog::write(std::span<const std::string_view> records)
         list.push_back({kRecordType, record});
     const Result<wal::Index> first = wal_->append(list);
     if (!first) {
-        write_failed(first.error());
-        return Error{first.error()};
+        write_failed(first.error().message);
+        return first.error();
     }
     if (options_.sync) {
         if (const auto synced = sync(); !synced) {
-            write_failed(synced.error());
-            return Error{synced.error()};
+            write_failed(synced.error().message);
+            return synced.error();
         }
     }
     written();
@@ -112,7 +110,7 @@ void LocalLog::written() {
 
 void LocalLog::finish() {
     if (failed()) return;
-    if (const auto synced = sync(); !synced) write_failed(synced.error());
+    if (const auto synced = sync(); !synced) write_failed(synced.error().message);
 }
 
 std::optional<Instant> LocalLog::next_due() const {
@@ -137,8 +135,8 @@ void LocalLog::maintain(std::optional<std::uint64_t> low_water) {
 void LocalLog::reopen(Instant now) {
     if (const auto opened = reopen_wal(); !opened) {
         if (options_.errors != nullptr) options_.errors->add();
-        if (problem_ != opened.error()) log_error("store {}: {}", options_.store, opened.error());
-        problem_ = opened.error();
+        if (problem_ != opened.error().message) log_error("store {}: {}", options_.store, opened.error());
+        problem_ = opened.error().message;
         wal_.reset();
         reopen_after_ = std::min(2 * reopen_after_, kReopenMax);
         reopen_at_ = now + reopen_after_;
@@ -183,11 +181,11 @@ void LocalLog::trim(std::optional<std::uint64_t> low_water, Instant now) {
         trim_problem_.clear();
         return;
     }
-    if (wal_->failed()) return write_failed(trimmed.error());
+    if (wal_->failed()) return write_failed(trimmed.error().message);
     if (options_.errors != nullptr) options_.errors->add();
     if (trim_problem_.empty())
         log_error("store {}: {}; will retry every second", options_.store, trimmed.error());
-    trim_problem_ = trimmed.error();
+    trim_problem_ = trimmed.error().message;
     trim_at_ = now + kTrimRetryInterval;
 }
 

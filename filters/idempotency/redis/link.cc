@@ -60,24 +60,29 @@ void RedisLink::find() {
     if (entries.empty()) entries.push_back(*choice.master);
     server_ = redirect_ ? redirect_->server : entries[failures_ % entries.size()];
     if (!settings_.url.sentinel) where_ = to_string(server_);
-    finder_.find(
-        server_, [this, round = failures_ / entries.size()](Result<std::vector<RedisAddress>> found) {
-            found ? connect((*found)[round % found->size()]) : fail(RedisError::kUnreachable, found.error());
-        });
+    finder_.find(server_,
+                 [this, round = failures_ / entries.size()](Result<std::vector<RedisAddress>> found) {
+                     if (found) {
+                         connect((*found)[round % found->size()]);
+                     } else {
+                         fail(RedisError::kUnreachable, found.error().message);
+                     }
+                 });
 }
 
 // A former master accepts writes for some seconds more, and then discards them.
 void RedisLink::on_master_changed() {
     if (state_ != State::kBackoff && master_.get().master == server_) return;
     failures_ = 0;
-    state_ == State::kBackoff ? find() : fail(RedisError::kReplaced, {});
+    if (state_ == State::kBackoff) return find();
+    fail(RedisError::kReplaced, {});
 }
 
 void RedisLink::connect(const RedisAddress& to) {
     state_ = State::kConnecting;
     where_ = to.text();
     auto connection = RedisConnection::open(loop_, to, master_.tls_for(settings_, server_), *this);
-    if (!connection) return fail(RedisError::kUnreachable, connection.error());
+    if (!connection) return fail(RedisError::kUnreachable, connection.error().message);
     connection_ = std::move(connection.value());
     handshake_.emplace(settings_, server_,
                        RedisHandshake::Options{.load_scripts = use_ == Use::kCommands,
@@ -171,7 +176,11 @@ bool RedisLink::submit(std::unique_ptr<RedisCall>& call, std::string_view comman
     PendingCall pending{std::move(call), loop_.now(), command.size()};
     pending_bytes_ += command.size();
     if (cluster_ || state_ != State::kReady) pending.command = command;
-    state_ == State::kReady ? send(std::move(pending), command) : held_.push_back(std::move(pending));
+    if (state_ == State::kReady) {
+        send(std::move(pending), command);
+    } else {
+        held_.push_back(std::move(pending));
+    }
     return true;
 }
 
@@ -314,7 +323,8 @@ Instant RedisLink::next_deadline() const {
 
 void RedisLink::arm() {
     const Instant due = next_deadline();
-    due == Instant::max() ? loop_.cancel(*this) : loop_.timers().schedule(*this, due);
+    if (due == Instant::max()) return loop_.cancel(*this);
+    loop_.timers().schedule(*this, due);
 }
 
 void RedisLink::on_timeout(Instant now) {

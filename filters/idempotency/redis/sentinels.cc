@@ -103,14 +103,15 @@ class RedisSentinels::Sentinel final : private RedisConnection::Listener, privat
         if (querying_) return;
         querying_ = true;
         owner_.loop_.schedule(*this, owner_.settings_.connect_timeout);
-        connection_ != nullptr ? send() : connect();
+        if (connection_ != nullptr) return send();
+        connect();
     }
     void connect() {
         finder_.find(host_, [this](const Result<std::vector<RedisAddress>>& found) {
-            if (!found) return fail(found.error());
+            if (!found) return fail(found.error().message);
             address_ = (*found)[connects_++ % found->size()];
             auto opened = RedisConnection::open(owner_.loop_, address_, tls_options(), *this);
-            if (!opened) return fail(opened.error());
+            if (!opened) return fail(opened.error().message);
             connection_ = std::move(opened.value());
         });
     }
@@ -159,7 +160,7 @@ class RedisSentinels::Sentinel final : private RedisConnection::Listener, privat
             return;
         }
         const Result<config::HostPort> address = read_address(reply);
-        if (!address) return fail(address.error());
+        if (!address) return fail(address.error().message);
         info_->master = *address;
         announcements_.keep_open(owner_.loop_, address_, tls_options());
         finish({.info = info_});
