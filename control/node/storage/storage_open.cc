@@ -69,11 +69,11 @@ Result<void> Storage::recover(std::uint64_t segment_bytes) {
     auto log = wal::Wal::open(files_, path("wal"), options, [&](const wal::Entry& entry) -> Result<void> {
         const auto added = replay.add(entry.type, entry.payload);
         if (added) return {};
-        return Error{fmt::format("{}/{}: offset {}: {}", path("wal"),
-                                 wal::segment_name(entry.position.segment), entry.position.offset,
-                                 added.error())};
+        return added.error().with_context(fmt::format("{}/{}: offset {}", path("wal"),
+                                                      wal::segment_name(entry.position.segment),
+                                                      entry.position.offset));
     });
-    if (!log) return Error{log.error()};
+    if (!log) return log.error();
     log_ = std::move(*log);
     log_id_ = log_->log_id();
     auto state = replay.finish();

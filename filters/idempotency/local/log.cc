@@ -42,7 +42,8 @@ Result<std::unique_ptr<LocalLog>> LocalLog::open(wal::FileSystem& files, Options
             fmt::format("record {} in {}/{}: {}; start the version of outrider that wrote the record, "
                         "or give the store an empty directory once no client retries",
                         entry.index.value, log->options_.directory, wal::segment_name(entry.position.segment),
-                        taken.error())};
+                        taken.error()),
+            taken.error().code};
     };
     auto opened = wal::Wal::open(files, log->options_.directory, log->wal_options(), take);
     if (!opened) return with_advice_on_damage(opened.error(), log->options_.directory);
@@ -155,7 +156,7 @@ Result<void> LocalLog::reopen_wal() {
     wal_.reset();  // releases its lock
     auto opened = wal::Wal::open(files_, options_.directory, wal_options(),
                                  [](const wal::Entry&) { return Result<void>(); });
-    if (!opened) return Error{opened.error()};
+    if (!opened) return opened.error();
     if ((*opened)->log_id() != log_id_ || (*opened)->next_index() < confirmed_) {
         lost_ = true;
         return Error{

@@ -509,7 +509,7 @@ TEST(Wal, ARecordThatTheReaderRefusesLeavesATornEndUntruncated) {
     const std::string bytes = disk.read(name).substr(0, kSegmentHeaderBytes + record_bytes(7)) + "torn";
     disk.put(name, bytes);
     const auto refuse = [](const Entry&) -> Result<void> { return Error{"another format"}; };
-    EXPECT_EQ(Wal::open(disk, kDirectory, kSmall, refuse).error(), "another format");
+    EXPECT_EQ(Wal::open(disk, kDirectory, kSmall, refuse).error().message, "another format");
     EXPECT_EQ(disk.read(name), bytes);
     EXPECT_TRUE(open(disk).log->recovery().torn);
 }

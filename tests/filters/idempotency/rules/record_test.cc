@@ -113,9 +113,11 @@ TEST(IdempotencyRecord, TheLayoutsOfEarlierVersionsAreRefused) {
     const std::string operation = std::string(32, '\xc3') + "\x01";
     for (const std::string& bytes :
          {"\x01" + common_head() + token, "\x11" + common_head() + operation + token})
-        EXPECT_TRUE(decode_record(bytes).error().ends_with("is of a type that this version does not know"));
+        EXPECT_TRUE(
+            decode_record(bytes).error().message.ends_with("is of a type that this version does not know"));
     const std::string rest = eight_bytes(0x18) + eight_bytes(0x28) + std::string(6, '\0') + token;
-    EXPECT_TRUE(decode_record("\x21" + common_head() + '\0' + rest).error().ends_with("has an invalid flag"));
+    EXPECT_TRUE(
+        decode_record("\x21" + common_head() + '\0' + rest).error().message.ends_with("has an invalid flag"));
 }
 
 TEST(IdempotencyRecord, ALongLabelIsCutAndStillFoundByItsKey) {
