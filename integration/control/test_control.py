@@ -38,7 +38,7 @@ def quorum(quorum_of_module):
 
 # ---- the key space over every node -------------------------------------------------------------------------
 
-def test_what_one_node_has_acknowledged_every_node_shows(quorum):
+def test_acknowledged_writes_are_readable_at_every_node(quorum):
     for i, node in enumerate(quorum.nodes):
         response = node.put(f"each/{i}", f"value {i}")
         assert set(response["header"]) == {"cluster_id", "member_id", "revision", "raft_term"}
@@ -121,7 +121,7 @@ def test_leases_are_the_same_at_every_node(quorum):
     assert quorum.nodes[1].call("/lease/timetolive", {"ID": "4711"})["TTL"] == "-1"
 
 
-def test_an_expired_lease_takes_its_keys_with_it(quorum):
+def test_an_expired_lease_deletes_its_keys(quorum):
     node = quorum.followers()[0]
     lease = node.call("/lease/grant", {"TTL": "2"})["ID"]
     node.put("mortal", "x", lease=lease)
@@ -340,7 +340,7 @@ def test_strangers_on_the_peer_port_do_no_harm(quorum):
             in observed[0]), observed
 
 
-def test_pages(quorum):
+def test_health_version_and_metrics_endpoints(quorum):
     node = quorum.nodes[1]
     assert node.get("/health") == (200, b'{"health":"true"}')
     assert node.get("/ready")[0] == 200
@@ -374,7 +374,7 @@ def test_a_killed_leader_is_replaced_and_comes_back(quorum):
 
 
 @pytest.mark.slow
-def test_a_paused_leader_tells_nothing_old_when_it_goes_on(quorum):
+def test_a_frozen_leader_serves_no_stale_read_after_it_resumes(quorum):
     leader = quorum.leader()
     others = quorum.followers()
     leader.put("paused", "old")
@@ -402,7 +402,7 @@ def test_a_paused_leader_tells_nothing_old_when_it_goes_on(quorum):
 
 
 @pytest.mark.slow
-def test_without_a_majority_nothing_is_promised(quorum):
+def test_without_a_majority_no_write_is_acknowledged(quorum):
     leader = quorum.leader()
     leader.put("before", "x")
     others = quorum.followers()
@@ -478,7 +478,7 @@ def refusal(node):
 
 
 @pytest.mark.slow
-def test_directories_that_are_not_its_own_are_refused():
+def test_a_foreign_data_directory_is_refused():
     quorum = Quorum().start()
     stranger = Quorum(1)
     try:

@@ -62,7 +62,7 @@ def caught_up(node, through):
 
 
 @pytest.mark.parametrize("peers", ["went on", "were restarted"])
-def test_a_founder_whose_disk_was_emptied_is_not_taken_back(quorum, peers):
+def test_a_wiped_initial_member_cannot_rejoin(quorum, peers):
     """It would vote a second time, and know nothing of what it has acknowledged."""
     quorum.start()
     quorum.nodes[0].put("kept", "1")
@@ -216,7 +216,7 @@ def test_half_an_emptied_directory_is_refused_before_it_says_anything(quorum):
     assert sorted(os.listdir(lost.data / "wal")) != []
 
 
-def test_a_learner_whose_disk_was_emptied_is_not_taken_back(quorum):
+def test_a_wiped_learner_cannot_rejoin(quorum):
     """What it had acknowledged would count when it is promoted."""
     quorum.start()
     through = quorum.leader()

@@ -458,7 +458,7 @@ def test_joining_waits_until_the_member_is_added(quorum):
                DEADLINE, "it to vote")
 
 
-def test_a_voter_whose_disk_was_emptied_is_not_taken_back(quorum):
+def test_a_wiped_voter_cannot_rejoin(quorum):
     """It would vote a second time, and know nothing of what it has acknowledged."""
     lost = quorum.followers()[0]
     identity = members(quorum.leader())[lost.node_name]["ID"]

@@ -41,7 +41,7 @@ def send(port, *arguments):
 @pytest.mark.parametrize("host,origin", [("127.0.0.1", "http://evil.example"), ("localhost", "null"),
                                          ("localhost:2379", "http://localhost:3000"),
                                          ("evil.example", "http://evil.example")])
-def test_a_foreign_page_is_refused(node, host, origin):
+def test_cross_origin_requests_are_refused(node, host, origin):
     page = [("Origin", origin), ("Connection", "Origin")]
     assert send(node.port, "/v3/kv/put", host, page, "POST", PUT).status == 403
     assert send(node.port, "/v3/watch", host, page + WEBSOCKET).status == 403
@@ -59,7 +59,7 @@ def test_clients_use_any_name(node):
 
 @pytest.mark.parametrize("crowd", CROWDS)
 @pytest.mark.parametrize("which", ["port", "admin_port"])
-def test_a_crowd_locks_no_probe_out_and_ends_no_watch(node, which, crowd):
+def test_a_connection_flood_blocks_no_probe_and_ends_no_watch(node, which, crowd):
     with contextlib.ExitStack() as stack:
         watch = node.stream("/watch", {"create_request": {"key": text("watched")}})
         stack.callback(watch.close)

@@ -137,7 +137,7 @@ def test_bounds_on_revisions_narrow_a_range(cluster, at):
             == [at + "b"])
 
 
-def test_the_past_can_be_read(cluster, at):
+def test_old_revisions_are_readable(cluster, at):
     first = cluster.put(at + "a", "1")
     cluster.put(at + "a", "2")
     cluster.put(at + "b", "1")
@@ -395,7 +395,7 @@ def test_a_deletion_has_a_key_and_a_revision_and_what_was_there(cluster, at):
 
 
 @pytest.mark.parametrize("kept, dropped", [("DELETE", "NOPUT"), ("PUT", "NODELETE")])
-def test_filters(cluster, at, kept, dropped):
+def test_watch_filters(cluster, at, kept, dropped):
     first = cluster.put(at, "1")
     cluster.ok("/v3/kv/deleterange", key(at))
     cluster.put(at, "2")
@@ -571,7 +571,7 @@ def test_a_lock_without_a_lease_gets_one(cluster, at):
     assert cluster.ok("/v3/lease/timetolive", {"ID": kv["lease"]})["grantedTTL"] == "60"
 
 
-def test_who_goes_away_waits_no_more(cluster, at):
+def test_a_disconnected_lock_waiter_is_removed(cluster, at):
     held = cluster.ok("/v3/lock/lock", {"name": b64(at)})["key"]
     for path in ("/v3/lock/lock", "/v3/election/campaign"):
         with pytest.raises(TimeoutError):

@@ -53,13 +53,13 @@ SYNC_TOP = [TOP, ("S", 3, 2), ("E", 3, 2)]
     (FILE + SYNC_FILE + SYNC_TOP + [("U", -1, 0, b"/d/a")], {"a": b"one"}),
     (FILE + SYNC_FILE + SYNC_TOP + [("O", 5, 2, b"/d/a"), ("S", 5, 9), ("E", 5, 9)], {"a": b""}),
 ])
-def test_what_was_not_synced_is_lost(operations, durable):
+def test_unsynced_writes_are_lost(operations, durable):
     disk = disk_of(*operations)
     disk.lose(random.Random(0), spare=False)
     assert left(disk) == durable
 
 
-def test_chance_may_spare_what_was_not_synced_in_pieces(rng):
+def test_unsynced_writes_may_survive_in_part(rng):
     """Whatever is left: names in their order, and bytes that were there at some time."""
     found = set()
     for _ in range(300):
@@ -129,7 +129,7 @@ def lead(node):
     wait_until(lambda: node.metric("outrider_control_leader") == 1, 30, "a leader")
 
 
-def test_it_knows_what_the_files_hold(node, tmp_path):
+def test_the_disk_model_matches_the_real_files(node, tmp_path):
     for i in range(250):  # several segments and snapshots
         node.put(f"k{i % 7}", "x" * 20_000 + str(i))
     node.stop_keeping_data()
@@ -142,7 +142,7 @@ def test_it_knows_what_the_files_hold(node, tmp_path):
 
 
 @pytest.mark.parametrize("how", ["error", "full"])
-def test_a_node_does_not_acknowledge_what_the_disk_did_not_take(node, how):
+def test_a_node_acknowledges_no_failed_write(node, how):
     node.put("before", "kept")
     if how == "error":
         node.disk.fail_syncs(errno.EIO)

@@ -93,7 +93,7 @@ def test_the_page_works_without_scripts(node):
         assert browser.text("h1") == "1 service is failing" and "not ready" in browser.text(".sidecars")
 
 
-def test_a_rebound_name_gets_no_page(node, browser):
+def test_dns_rebinding_is_refused(node, browser):
     browser.open(f"http://rebound.test:{node.port}/")
     assert browser.text().startswith("open this page as localhost")
 

@@ -64,7 +64,7 @@ def test_callers_follow_the_members_of_a_service(start):
 
 
 @pytest.mark.slow
-def test_a_short_pause_is_no_death_and_a_long_one_is_taken_back(start):
+def test_a_short_freeze_is_tolerated_and_a_false_death_is_refuted(start):
     a, b, c = members = group(start, "abc")
     c.signal(signal.SIGSTOP)
     clock.sleep(1.7)
@@ -82,7 +82,7 @@ def test_a_short_pause_is_no_death_and_a_long_one_is_taken_back(start):
 
 
 @pytest.mark.slow
-def test_three_rolling_restarts_change_the_key(start):
+def test_three_rolling_restarts_rotate_the_key(start):
     new, other = (run("ctl", "gossip", "keygen").stdout.strip() for _ in range(2))
     assert len(new) == 44 and new != other
     a, b = members = group(start, "ab")

@@ -264,7 +264,7 @@ def test_bad_texts_change_nothing(service):
     service.ctl("undo", "--to", 0).ends(0)
 
 
-def test_one_no_stops_all_also_that_of_a_newcomer(service):
+def test_one_refusal_aborts_the_rollout_even_from_a_new_sidecar(service):
     service.start(says("own") + STORE)
     command = service.apply(KEYED + says("one"))
     service.canary("one")

@@ -51,7 +51,7 @@ def numbered(**options):
 # ---- the key's field ---------------------------------------------------------------------------------------
 
 
-def test_a_required_key_is_missed(subject):
+def test_a_missing_required_key_is_refused(subject):
     with endpoints(echo) as (app,):
         sidecar = subject.serve(app.port, idempotency={"require": True})
         problem = problem_of(post(sidecar, target="/missing"), 400, "missing")
@@ -183,7 +183,7 @@ def test_quotes_are_not_part_of_the_key(subject):
         assert heads(app) == 1
 
 
-def test_who_the_caller_is_is_part_of_the_key(subject):
+def test_caller_identity_scopes_the_key(subject):
     with endpoints(numbered()) as (app,):
         sidecar = subject.serve(app.port)
         key = fresh_key()
@@ -239,7 +239,7 @@ OTHER = {
 
 
 @pytest.mark.parametrize("change", OTHER.values(), ids=OTHER)
-def test_a_key_with_another_request(subject, change):
+def test_a_key_reused_with_another_payload_is_refused(subject, change):
     with endpoints(numbered()) as (app,):
         sidecar = subject.serve(app.port)
         key = fresh_key()
@@ -292,7 +292,7 @@ def test_duplicates_wait_for_the_first(subject):
         subject.wait_for_outcomes(first=1, waited=8)
 
 
-def test_who_waited_too_long(subject):
+def test_a_waiting_duplicate_times_out(subject):
     gate = Gate(numbered())
     with endpoints(gate) as (app,):
         sidecar = subject.serve(app.port, idempotency={"wait_timeout": "50ms"})
@@ -311,7 +311,7 @@ def test_who_waited_too_long(subject):
         subject.wait_for_outcomes(first=1, conflict=1, replayed=1)
 
 
-def test_conflict(subject):
+def test_a_duplicate_in_flight_gets_a_conflict_if_configured(subject):
     gate = Gate(numbered())
     with endpoints(gate) as (app,):
         sidecar = subject.serve(app.port, idempotency={"in_flight": "conflict"})
@@ -363,7 +363,7 @@ def test_a_refused_connection_releases_the_key(subject):
         assert_replay(post(sidecar, key), first)
 
 
-def test_the_duplicate_of_one_that_never_left_runs(subject):
+def test_the_duplicate_of_an_unsent_request_is_executed(subject):
     """The first one waits for an endpoint until its caller's deadline, the duplicate for the first one, then
     for the endpoint."""
     port = free_port()
@@ -400,7 +400,7 @@ def test_the_rate_limit_comes_before_the_key(subject):
         assert subject.outcomes(name) == {"first": 1}
 
 
-def test_who_is_shed_has_left_no_key(subject):
+def test_a_shed_request_stores_no_key(subject):
     gate = Gate(numbered())
     with endpoints(gate) as (app,):
         sidecar = subject.serve(app.port, cluster_keys={"limits": {"max_requests": 1}})
@@ -496,7 +496,7 @@ def test_a_response_after_the_timeout_reaches_the_retry(subject):
         assert heads(app) == 1
 
 
-def test_who_waited_hears_that_the_outcome_is_unknown(subject):
+def test_a_waiting_duplicate_gets_the_unknown_outcome(subject):
     gate = Gate(resets)
     with endpoints(gate) as (app,):
         sidecar = subject.serve(app.port)
@@ -538,7 +538,7 @@ def test_responses_above_499_need_not_be_recorded(subject):
         assert heads(app) == 3
 
 
-def test_an_application_cannot_say_that_it_is_a_replay(subject):
+def test_an_application_cannot_forge_the_replay_header(subject):
     """Or a client could not tell."""
     with endpoints(numbered(fields=[(b"Idempotent-Replayed", b"maybe")])) as (app,):
         sidecar = subject.serve(app.port)
@@ -565,7 +565,7 @@ def test_header_rules_are_those_of_the_replay(subject):
 
 
 @pytest.mark.parametrize("keyed", [True, False], ids=["with a key", "without a key"])
-def test_a_reset_is_repeated_only_under_a_key(subject, keyed):
+def test_a_reset_is_retried_only_with_a_key(subject, keyed):
     with endpoints(Turns(resets, numbered())) as (app,):
         sidecar = subject.serve(app.port, upstream_deduplicates=True,
                                 retry={**GENEROUS_RETRY, "on": ["reset"]})

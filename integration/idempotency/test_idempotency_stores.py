@@ -401,7 +401,7 @@ def test_a_log_of_another_version():
         assert segment.name in said and "version" in said and "*.wal" not in said, said
 
 
-def test_damage_in_the_middle_is_not_guessed_about():
+def test_corruption_in_the_middle_of_the_log_is_refused():
     with filled_log() as (store, segment, _, _):
         flip(segment, 48 + 24 + 60)  # in the first record's payload
         said = refused_start(store)
@@ -410,7 +410,7 @@ def test_damage_in_the_middle_is_not_guessed_about():
         flip(segment, 48 + 24 + 60)
 
 
-def test_a_torn_end_is_cut_off():
+def test_a_torn_tail_is_truncated():
     """The last record was not written completely: nothing depended on it, and all before it is there."""
     with filled_log(20) as (store, segment, app, keys):
         data = segment.read_bytes().rstrip(b"\0")

@@ -342,7 +342,7 @@ def test_a_large_response_is_streamed_but_not_ended_before_it_is_recorded(subjec
         assert heads(app) == 1
 
 
-def test_a_large_response_that_breaks_off_is_seen_to(subject):
+def test_truncation_of_a_large_response_reaches_the_client(subject):
     def respond(exchange):
         exchange.read_body()
         exchange.send(b"HTTP/1.1 200 OK\r\nContent-Length: 100000\r\n\r\n" + b"x" * 50000)

@@ -127,7 +127,7 @@ def test_trailers_of_the_request_are_none_of_the_response():
 # ---- responses that a filter gives to the owner ------------------------------------------------------------
 
 
-def test_a_response_of_the_sidecars_own_leaves_no_key_behind():
+def test_a_local_response_releases_the_key():
     """OPTIONS that may not be forwarded any more gets a local response, after the claim."""
     with app() as upstream:
         with Sidecar(keyed(upstream.port, {"methods": ["OPTIONS"]})) as sidecar:

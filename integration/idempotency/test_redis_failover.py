@@ -18,11 +18,11 @@ def assert_each_executed_once(figures, report):
     assert (figures["doubled"], figures["missing"]) == (0, 0), figures
 
 
-def test_a_planned_failover_of_sentinel_doubles_nothing(program, report):
+def test_a_planned_sentinel_failover_causes_no_duplicate_execution(program, report):
     assert_each_executed_once(sentinel_failovers(1, program=program), report)
 
 
-def test_planned_failovers_of_a_shard_double_nothing(program, report):
+def test_planned_shard_failovers_cause_no_duplicate_execution(program, report):
     assert_each_executed_once(cluster_failovers(2, program=program), report)
 
 
@@ -30,7 +30,7 @@ def test_the_new_master_is_found_while_the_only_seed_is_dead(program, report):
     assert_each_executed_once(cluster_failovers(1, wait_replicas=1, program=program, kill=True), report)
 
 
-def test_migrations_of_the_slot_double_nothing(program, report):
+def test_slot_migrations_cause_no_duplicate_execution(program, report):
     with Cluster(2, program=program) as nodes, Payers({"url": f"redis://{nodes.owner.address}"}) as payers:
         for _ in range(4):
             payers.wait_for_payments()

@@ -28,7 +28,7 @@ def read_with(faulty, code):
                                 check=True).stdout)
 
 
-def test_the_library_is_a_clock_that_is_wrong(tmp_path):
+def test_the_faulty_clock_library_skews_time(tmp_path):
     faulty = FaultyClock(tmp_path)
     faulty.set_wall(-DAY)
     assert abs(read_with(faulty, "import time; print(time.time())") - clock.wall() + DAY) < 60

@@ -67,7 +67,7 @@ def test_an_orderly_change_loses_no_request(group):
     group.check(writers.acknowledged())
 
 
-def test_an_application_that_is_not_well_does_not_lead(group):
+def test_an_unhealthy_application_does_not_lead(group):
     old = group.leader()
     old.ledger.healthy = False
     new = group.leader(besides=(old,))
@@ -149,7 +149,7 @@ def test_a_response_of_the_former_leader_is_read_to_its_end():
 
 
 @pytest.mark.slow
-def test_a_leader_that_was_stopped_wakes_to_a_closed_gate():
+def test_a_frozen_leader_admits_no_request_after_it_resumes():
     with Group() as group:
         old = group.leader()
         with Writers(group, each=8) as writers:
@@ -167,7 +167,7 @@ def test_a_leader_that_was_stopped_wakes_to_a_closed_gate():
 
 @pytest.mark.slow
 @pytest.mark.http1_only("HTTP/2 has no Upgrade")
-def test_a_tunnel_to_a_leader_that_stands_still_is_cut():
+def test_a_tunnel_to_a_frozen_leader_is_closed():
     with Group() as group:
         old = group.leader()
         with RawClient(next(sidecar for sidecar in group.sidecars if sidecar is not old).port,

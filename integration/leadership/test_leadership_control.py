@@ -12,9 +12,9 @@ from harness.sidecar import wait_until
 from harness.tiers import QUORUMS
 from test_leadership import (  # noqa: F401 pytest runs them with the quorum below
     test_a_dead_leader_is_replaced,
-    test_a_leader_that_was_stopped_wakes_to_a_closed_gate,
+    test_a_frozen_leader_admits_no_request_after_it_resumes,
     test_a_response_of_the_former_leader_is_read_to_its_end,
-    test_an_application_that_is_not_well_does_not_lead,
+    test_an_unhealthy_application_does_not_lead,
     test_an_orderly_change_loses_no_request,
     test_every_member_takes_writes_and_one_application_gets_them,
     test_whatever_happens_there_is_one_writer_at_a_time,

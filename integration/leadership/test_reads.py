@@ -108,7 +108,7 @@ def test_a_client_that_sends_its_session_sees_its_writes_also_at_a_frozen_follow
 
 
 @pytest.mark.parametrize("session", ["9007199254740991.1", "1.2.3", "another thing", ""])
-def test_a_session_that_means_nothing_is_the_leaders(group, session):
+def test_a_read_with_an_invalid_session_goes_to_the_leader(group, session):
     follower = followers(group)[0]
     number, _ = write(follower)
     wait_until(lambda: serves_itself(follower))
@@ -118,7 +118,7 @@ def test_a_session_that_means_nothing_is_the_leaders(group, session):
     assert by_itself(follower) == before
 
 
-def test_without_its_application_a_followers_reads_are_the_leaders(group):
+def test_a_follower_without_its_application_forwards_reads(group):
     follower = followers(group)[0]
     number, _ = write(follower)
     wait_until(lambda: serves_itself(follower))

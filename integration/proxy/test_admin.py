@@ -224,7 +224,7 @@ def test_live_figures(own):
 
 
 @pytest.mark.parametrize("path", POSTS)
-def test_changes_from_a_web_page_are_refused(sidecar, path):
+def test_cross_origin_changes_are_refused(sidecar, path):
     for origin in ("http://evil.example", "null", f"http://127.0.0.1:{sidecar.admin_port}", ""):
         response = sidecar.admin(path, "POST", fields=[("Origin", origin)])
         assert response.status == 403, (path, origin)
@@ -281,7 +281,7 @@ def test_own_names_are_served(named, host):
 
 
 @pytest.mark.parametrize("host", FOREIGN_NAMES)
-def test_a_page_whose_name_was_pointed_at_us_reads_nothing(named, host):
+def test_dns_rebinding_is_refused(named, host):
     """DNS rebinding: the browser takes the page's own name for our address, so neither Origin nor its rules
     help."""
     with RawClient(named.admin_port) as client:
@@ -629,7 +629,7 @@ def test_a_slow_request_does_not_stop_the_others(own):
 
 
 @pytest.mark.parametrize("path,status", [("/reload?dry_run", 200), ("/nonsense", 404)])
-def test_a_body_that_waits_for_leave_gets_it(own, path, status):
+def test_expect_100_continue_gets_its_interim_response(own, path, status):
     """Expect: 100-continue (RFC 9110 section 10.1.1): without the 100 a client waits, a second in curl's
     case."""
     head = (f"POST {path} HTTP/1.1\r\nHost: localhost\r\nOutrider-Admin: 1\r\n"
@@ -679,7 +679,7 @@ def renewed(sock, port, message=LIVE):
 
 
 @pytest.mark.parametrize("which", ["admin", "status"])
-def test_a_crowd_that_renews_its_idle_connections_locks_no_client_out(own, which):
+def test_an_idle_connection_flood_locks_no_client_out(own, which):
     port = own.admin_port if which == "admin" else own.status_port
     sockets = crowd(port)
     try:
@@ -693,7 +693,7 @@ def test_a_crowd_that_renews_its_idle_connections_locks_no_client_out(own, which
             sock.close()
 
 
-def test_a_crowd_with_requests_that_never_end_locks_no_client_out(own):
+def test_a_slowloris_flood_locks_no_client_out(own):
     sockets = crowd(own.status_port, b"POST /live HTTP/1.1\r\nHost: a\r\nContent-Length: 5\r\n\r\n")
     try:
         for _ in range(5):

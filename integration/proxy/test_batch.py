@@ -88,7 +88,7 @@ def ask_post(sidecar, body, **options):
         return client.request(post(body, **options), b"POST")
 
 
-def test_what_comes_during_a_call_fills_the_next(serve, subject):
+def test_requests_during_a_call_form_the_next_batch(serve, subject):
     gate = Gate(each(lambda item: {"was": item}))
     with endpoints(Turns(gate, each(lambda item: {"was": item}))) as (app,):
         sidecar = serve(app.port)
@@ -148,7 +148,7 @@ def test_other_credentials_are_other_calls(serve):
     post(1, target="/orders?x=1"), post(1, method="PUT"),
     request_bytes("/orders", method="POST", body=b"1", fields=[("Content-Type", "text/plain")]),
     post(1, fields=[("Idempotency-Key", '"a"')]), request_bytes("/orders")])
-def test_what_is_no_part_goes_by_itself(serve, request_bytes_):
+def test_an_ineligible_request_bypasses_batching(serve, request_bytes_):
     with endpoints(says(200, b"itself")) as (app,):
         sidecar = serve(app.port)
         with sidecar.client() as client:
@@ -308,7 +308,7 @@ def test_json_rpc_responses_that_match_no_request(serve):
 
 @pytest.mark.parametrize("response",
                          [says(200, b"not json"), says(200, b"[1]"), says(200, b"[1,2,3]"), says(200, b"{}")])
-def test_a_response_that_cannot_be_taken_apart(serve, response):
+def test_an_unsplittable_response_fails_the_batch(serve, response):
     gate = Gate(each())
     with endpoints(Turns(gate, response)) as (app,):
         sidecar = serve(app.port)
@@ -564,7 +564,7 @@ def test_a_part_that_waits_for_an_endpoint_is_dropped_with_its_client(serve, who
 
 
 @pytest.mark.parametrize("who", [0, 1, 2])
-def test_who_goes_during_the_call_loses_its_part_only(serve, who):
+def test_a_disconnect_during_the_call_cancels_only_that_part(serve, who):
     """Also when it is the one that carries it."""
     gate, second = Gate(each()), Gate(each())
     with endpoints(Turns(gate, second)) as (app,):

@@ -203,7 +203,7 @@ def test_a_burst_leaves_few_idle_upstream_connections():
 
 
 @pytest.mark.parametrize("workers", [1, 2])
-def test_the_connection_idle_longest_makes_room_for_a_new_one(workers):
+def test_the_longest_idle_connection_is_evicted_for_a_new_one(workers):
     with app() as upstream, contextlib.ExitStack() as stack:
         body = route(cluster="app") + cluster("app", upstream.port)
         sidecar = stack.enter_context(Sidecar(body, workers=workers, runtime={"max_connections": 20}))

@@ -57,7 +57,7 @@ def collapsed(subject):
 # ---- who shares --------------------------------------------------------------------------------------------
 
 
-def test_a_thousand_make_one_call(serve, subject):
+def test_a_thousand_requests_collapse_into_one_call(serve, subject):
     gate = Gate()
     with endpoints(gate) as (app,):
         sidecar = serve(app.port)
@@ -83,7 +83,7 @@ def test_followers_are_flagged_and_have_their_own_id(serve, subject):
                       for line in lines) == [("", 1), ("CL", 0), ("CL", 0)]
 
 
-def test_what_differs_does_not_share(serve, subject):
+def test_different_requests_are_not_collapsed(serve, subject):
     gate = Gate()
     with endpoints(gate) as (app,):
         sidecar = serve(app.port, vary=["Accept"])
@@ -116,7 +116,7 @@ def test_equal_credentials_share_when_vary_names_them(serve, subject):
 
 @pytest.mark.parametrize("fields", [[(b"Cache-Control", b"private")], [(b"Set-Cookie", b"a=1")],
                                     [(b"Vary", b"Accept-Encoding")]])
-def test_a_response_that_is_one_clients_own_is_not_shared(serve, subject, fields):
+def test_a_private_response_is_not_shared(serve, subject, fields):
     gate = Gate(status(200, b"mine", fields))
     with endpoints(gate) as (app,):
         sidecar = serve(app.port)
@@ -138,7 +138,7 @@ def test_a_response_above_the_bound_is_not_shared(serve, subject):
         assert len(app.heads) == 3
 
 
-def test_who_comes_after_the_head_makes_a_call_of_its_own(serve, subject):
+def test_a_request_after_the_response_head_is_not_collapsed(serve, subject):
     head, gate = Gate(), Gate()
 
     def slowly(exchange):

@@ -181,7 +181,7 @@ def test_sixteen_mebibytes_stream_both_ways(bench, rng, framing):
     assert digest.digest() == hashlib.sha256(body).digest()
 
 
-def test_slow_reader_holds_the_upstream_back(bench):
+def test_slow_reader_applies_backpressure_to_the_upstream(bench):
     """A long body towards a client that does not read: the upstream is stopped when the kernel's buffers are
     full."""
     # What four sockets may hold in the kernel at the most, and 2 MiB for outrider.
@@ -216,7 +216,7 @@ def test_slow_reader_holds_the_upstream_back(bench):
     bench.fence()
 
 
-def test_slow_upstream_holds_the_client_back(bench):
+def test_slow_upstream_applies_backpressure_to_the_client(bench):
     go = threading.Event()
 
     def script(exchange):
@@ -282,7 +282,7 @@ def mixed(rng, count):
         yield request_bytes(rng, target, body, there, method=method), method, target, body, response, back
 
 
-def test_kept_connection_with_a_hundred_mixed_requests(bench, rng):
+def test_keep_alive_connection_with_a_hundred_mixed_requests(bench, rng):
     echo = bench.upstream.script = Echo(rng)
     with bench.proxy.client(rng=rng) as client:
         for raw, method, target, body, reply, back in mixed(rng, 100):
@@ -564,7 +564,7 @@ def sent_upstream(bench, fields, version=b"HTTP/1.1", target=b"/case"):
     b"TE: gzip\r\nConnection: TE\r\n",
 ], ids=["keep-alive", "proxy-connection", "upgrade-unnamed", "named", "named-other-case", "two-lines",
         "empty-items", "te-gzip"])
-def test_hop_by_hop_fields_end_here(bench, field):
+def test_hop_by_hop_request_fields_are_removed(bench, field):
     request = sent_upstream(bench, field)
     gone = {b"keep-alive", b"proxy-connection", b"upgrade", b"x-a", b"x-b"}
     assert not {name.lower() for name, _ in request.fields} & gone, request.fields
@@ -572,7 +572,7 @@ def test_hop_by_hop_fields_end_here(bench, field):
     assert set(request.tokens("connection")) <= {b"keep-alive", b"close", b"te"}
 
 
-def test_hop_by_hop_fields_of_the_response_end_here(bench):
+def test_hop_by_hop_response_fields_are_removed(bench):
     def script(exchange):
         exchange.read_body()
         exchange.reply(fields=[(b"Connection", b"X-Secret, keep-alive"), (b"X-Secret", b"1"),
@@ -608,7 +608,7 @@ FROM_OUTSIDE = (
     b"Outrider-Deadline-Ms: 1\r\nOutrider-Fencing-Token: 7\r\nOutrider-Leader: x\r\n")
 
 
-def test_forwarding_fields_of_a_stranger_are_not_believed(bench):
+def test_untrusted_forwarding_fields_are_ignored(bench):
     request = sent_upstream(bench, FROM_OUTSIDE)
     assert request.one("x-forwarded-for") == b"127.0.0.1"
     assert request.one("x-forwarded-proto") == b"http"
@@ -616,7 +616,7 @@ def test_forwarding_fields_of_a_stranger_are_not_believed(bench):
     assert not [name for name, _ in request.fields if name.lower().startswith(b"outrider-")]
 
 
-def test_a_request_that_comes_back_again_and_again_ends(bench):
+def test_a_forwarding_loop_is_detected(bench):
     name = json.loads(bench.proxy.admin("/server_info").body)["node"]["name"].encode()
     passed = b", ".join([b"1.1 " + name + b" (somebody)"] * 7)
     sent = sent_upstream(bench, b"Via: " + passed + b", 1.1 other\r\n")

@@ -41,7 +41,7 @@ def assert_nothing_reached(bench, case_heads_pass):
 
 
 @pytest.mark.parametrize("case", CASES, ids=case_id)
-def test_refused(bench, case):
+def test_a_malformed_request_is_refused(bench, case):
     with bench.proxy.client() as client:
         client.send_in_background(case.raw + SMUGGLED)
         assert_refusal(client.response(case.raw.split(b" ", 1)[0]), case.status)
@@ -102,7 +102,7 @@ LIMITS = [
 
 
 @pytest.mark.parametrize("raw, status", [pytest.param(raw, status, id=name) for name, raw, status in LIMITS])
-def test_limit(limits, raw, status):
+def test_a_request_above_a_limit_is_refused(limits, raw, status):
     with limits.proxy.client() as client:
         client.send(raw)
         assert_refusal(client.response(), status)
@@ -184,7 +184,7 @@ LOOKALIKES = [
 
 
 @pytest.mark.parametrize("raw, body, kept", [pytest.param(*rest, id=name) for name, *rest in LOOKALIKES])
-def test_lawful(bench, raw, body, kept):
+def test_an_unusual_valid_request_passes(bench, raw, body, kept):
     with bench.proxy.client() as client:
         client.send(raw)
         response = client.response()
@@ -533,7 +533,7 @@ def test_client_that_resets_while_its_response_is_on_the_way(bench):
     bench.fence()
 
 
-def test_port_is_shut_to_nothing_but_http(bench):
+def test_an_empty_connection_is_no_error(bench):
     """A connection that only opens and closes is not an error."""
     for _ in range(20):
         socket.create_connection(("127.0.0.1", bench.proxy.port), DEADLINE).close()

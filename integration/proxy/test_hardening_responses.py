@@ -324,7 +324,7 @@ SURPLUS = [
 
 
 @pytest.mark.parametrize("raw", [pytest.param(raw, id=name) for name, raw in SURPLUS])
-def test_surplus_is_never_given_to_the_next_request(bench, raw):
+def test_extra_response_bytes_never_reach_the_next_request(bench, raw):
     used = []
     bench.upstream.script = sends(raw, then="hold", used=used)
     with bench.proxy.client() as client:
@@ -549,7 +549,7 @@ def test_connection_refused_is_502(bench):
         assert client.request(GET).status in (502, 503)  # the client's connection is kept
 
 
-def test_upstream_that_says_nothing_is_504():
+def test_a_silent_upstream_gives_504():
     bench = Bench(cluster={"read_timeout": "500ms"})
     try:
         bench.upstream.script = sends(b"", then="hold")

@@ -228,7 +228,7 @@ def serve_tcp(serve, *ports):
     return serve(*ports, cluster_keys={"health": {**keys, "kind": "tcp"}})
 
 
-def test_a_full_queue_is_no_connection(serve):
+def test_a_full_accept_queue_fails_the_tcp_check(serve):
     with socket.socket() as full, socket.socket() as filler, endpoints(echo) as (b,):
         full.bind(("127.0.0.1", 0))
         full.listen(0)
@@ -314,7 +314,7 @@ def test_no_endpoint_left(serve):
         assert not [r for r in a.heads + b.heads if r.target != b"/healthz"]
 
 
-def test_panic(serve):
+def test_panic_threshold(serve):
     health_script = HealthScript(status(500))
     with endpoints(health_script, health_script, HealthScript()) as (a, b, c):
         sidecar = serve(*ports([a, b, c]), cluster_keys={"panic_percent": 50})
@@ -436,7 +436,7 @@ def failures_seen(sidecar, count, bad=lambda status: status >= 500):
 
 @pytest.mark.parametrize("failures", [1, 3, 7])
 @pytest.mark.parametrize("script", [status(500), resets], ids=["500", "reset"])
-def test_out_after_exactly_so_many_failures(pair, failures, script):
+def test_consecutive_failures_eject_an_endpoint(pair, failures, script):
     with endpoints(script, echo) as (bad, good):
         sidecar = ejecting(pair, bad.port, good.port, failures=failures)
         assert failures_seen(sidecar, 60) == failures, "whichever worker meets them"
@@ -535,7 +535,7 @@ def test_return_probation_and_doubling(subject):
 
 
 @pytest.mark.parametrize("percent, expected", [(50, 2), (100, 3), (25, 1), (1, 1), (0, 0)])
-def test_the_share_that_may_be_out(pair, percent, expected):
+def test_max_ejected_percent(pair, percent, expected):
     with endpoints(*[status(500)] * 4) as group:
         sidecar = ejecting(pair, *ports(group), failures=2, outlier={"max_ejected_percent": percent})
         for number in range(40):
@@ -547,7 +547,7 @@ def test_the_share_that_may_be_out(pair, percent, expected):
         wait_until_idle(sidecar)
 
 
-def test_the_only_endpoint_is_never_out(pair):
+def test_the_only_endpoint_is_never_ejected(pair):
     with endpoints(status(500)) as (a,):
         sidecar = ejecting(pair, a.port, outlier={"max_ejected_percent": 100})
         for number in range(30):

@@ -212,7 +212,7 @@ SMUGGLING = {
 
 
 @pytest.mark.parametrize("name", SMUGGLING)
-def test_what_would_smuggle_never_reaches_the_upstream(upstream, client, name):
+def test_request_smuggling_never_reaches_the_upstream(upstream, client, name):
     fields, status = SMUGGLING[name]
     client.send(f.headers(client.new_id(), fields))
     response = client.response(1)

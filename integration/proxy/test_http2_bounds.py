@@ -127,7 +127,7 @@ def reset_requests(client, count, how=f.reset):
 
 
 @pytest.mark.parametrize("how", RESETS)
-def test_requests_that_are_reset_at_once_never_start_and_drain_and_then_end_the_connection(scene, how):
+def test_a_rapid_reset_attack_drains_and_closes_the_connection(scene, how):
     for _ in again_and_again():
         with scene.client(acknowledge=False) as client:
             client.request("/wait")

@@ -466,7 +466,7 @@ def test_rate_limit(subject):
         wait_until_idle(sidecar)
 
 
-def test_tokens_come_back(subject):
+def test_rate_limit_tokens_refill(subject):
     sidecar = subject.sidecar
     assert sidecar.reload(limited("back", {"rate": 20, "burst": 2}))[0] == 200
     assert allowed(sidecar, 3) == 2
@@ -550,7 +550,7 @@ def test_a_refused_request_with_a_body(subject):
 # ---- faults ------------------------------------------------------------------------------------------------
 
 
-def test_delay(subject):
+def test_fault_delay(subject):
     with endpoints(echo) as (a,):
         sidecar = subject.serve(a.port, fault={"delay": "150ms"})
         began = clock.now()
@@ -562,7 +562,7 @@ def test_delay(subject):
         wait_until_idle(sidecar)
 
 
-def test_abort(subject):
+def test_fault_abort(subject):
     with endpoints(echo) as (a,):
         sidecar = subject.serve(a.port, fault={"abort": 418})
         with sidecar.client() as client:
@@ -576,7 +576,7 @@ def test_abort(subject):
         wait_until_idle(sidecar)
 
 
-def test_delay_then_abort(subject):
+def test_fault_delay_then_abort(subject):
     with endpoints(echo) as (a,):
         sidecar = subject.serve(a.port, fault={"delay": "100ms", "abort": 503})
         began = clock.now()
@@ -592,7 +592,7 @@ def test_delay_then_abort(subject):
 
 
 @pytest.mark.parametrize("percent, least, most", [(0, 0, 0), (100, 400, 400), (25, 60, 145), (0.5, 0, 12)])
-def test_percent(subject, percent, least, most):
+def test_fault_percent(subject, percent, least, most):
     with endpoints(echo) as (a,):
         sidecar = subject.serve(a.port, fault={"abort": 503, "percent": percent})
         with sidecar.client() as client:
@@ -657,7 +657,7 @@ def test_a_plain_concurrency_limit(subject):
 
 
 @pytest.mark.parametrize("how", ["client leaves", "upstream resets", "timeout", "hold ends"])
-def test_the_limit_gets_back_what_it_gave(subject, how):
+def test_concurrency_permits_are_released(subject, how):
     def reset(exchange):
         exchange.read_body()
         exchange.connection.reset()

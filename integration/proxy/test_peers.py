@@ -104,7 +104,7 @@ def test_outrider_refuses_the_whole_corpus(table):
     assert not loose, loose
 
 
-def test_the_measure_itself(table):
+def test_the_peer_comparison_detects_accepted_requests(table):
     """A good request is seen as accepted and the one behind it as served, by each of the peers."""
     for make in (Haproxy, Nginx):
         with ScriptedUpstream() as upstream, make(upstream.port) as proxy:

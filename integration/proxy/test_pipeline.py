@@ -383,7 +383,7 @@ def test_timeouts_behind_a_slow_response_do_not_count_against_the_endpoint(limit
             assert waiting.response(slow).body == b"/slow"
 
 
-def test_who_leaves_costs_the_others_nothing():
+def test_a_disconnect_does_not_affect_other_pipelined_requests():
     upstream = PipeliningUpstream()
     with pipelining(upstream, 100) as (sidecar, clients):
         for i in range(50):

@@ -73,7 +73,7 @@ def test_policies_change_while_a_request_waits(subject, before, after):
         wait_until_idle(sidecar)
 
 
-def test_a_place_under_a_limit_is_given_back_to_that_limit(subject):
+def test_a_permit_returns_to_the_limit_that_issued_it(subject):
     """The limit is taken away and comes back while requests hold places."""
     limit = {"concurrency": {"min": 1, "max": 2}}
     gate = Gate()

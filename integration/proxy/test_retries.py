@@ -45,7 +45,7 @@ DEFAULT_KINDS = {"reset": (resets, {}), "closed": (closes, {}), "closed at the h
 
 
 @pytest.mark.parametrize("kind", DEFAULT_KINDS)
-def test_what_is_repeated_by_default(serve, kind):
+def test_default_retry_conditions(serve, kind):
     script, keys = DEFAULT_KINDS[kind]
     turns = Turns(script, echo)
     with endpoints(turns, turns) as (a, b):
@@ -87,7 +87,7 @@ def test_listed_statuses(serve, code, on):
 @pytest.mark.parametrize("script, on, expected", [
     (status(500), None, 500), (status(429), None, 429), (status(404), ["5xx"], 404),
     (status(503), ["reset"], 503), (resets, ["503"], 502)])
-def test_what_is_not_listed_is_passed_on(serve, script, on, expected):
+def test_an_unlisted_status_is_not_retried(serve, script, on, expected):
     with endpoints(Turns(script, echo)) as (a,):
         sidecar = serve(a.port, retry={} if on is None else {"on": on})
         response = sidecar.get("/unlisted-%d-%s" % (expected, "".join(on or ["default"])))
@@ -112,7 +112,7 @@ def test_read_timeout_is_a_timeout(serve):
         assert turns.count() == 2
 
 
-def test_without_the_table_nothing_is_repeated(subject):
+def test_nothing_is_retried_without_retry_settings(subject):
     with endpoints(Turns(status(503), echo)) as (a,):
         sidecar = subject.serve(a.port)
         assert sidecar.get().status == 503
@@ -134,7 +134,7 @@ FORMS = {
 @pytest.mark.parametrize("first", [status(503), resets], ids=["503", "reset"])
 @pytest.mark.parametrize("form", FORMS)
 @pytest.mark.parametrize("method", ["GET", "PUT", "DELETE", "OPTIONS"])
-def test_the_whole_request_comes_again(serve, method, form, first):
+def test_a_retry_resends_the_whole_request(serve, method, form, first):
     body, rest = FORMS[form]
     turns = Turns(first, echo)
     with endpoints(turns, turns) as (a, b):
@@ -178,7 +178,7 @@ def test_an_unsafe_method_is_sent_once(serve, method, script, expected):
 
 @pytest.mark.parametrize("method, body", [("POST", b"pay 10"), ("PUT", bytes(100000))],
                          ids=["POST", "large PUT"])
-def test_per_try_timeout_does_not_cut_what_cannot_be_repeated(serve, method, body):
+def test_per_try_timeout_spares_a_non_retryable_request(serve, method, body):
     gate = Gate()
     with endpoints(Turns(gate, silent)) as (a,):
         sidecar = serve(a.port, retry={"on": ["connect"], "per_try_timeout": "300ms"})
@@ -202,7 +202,7 @@ def test_an_unsafe_method_whose_connection_was_refused_goes_elsewhere(serve, bod
 
 
 @pytest.mark.http1_only("HTTP/2 has no upgrades")
-def test_an_upgrade_is_never_repeated(serve):
+def test_an_upgrade_is_never_retried(serve):
     fields = [("Upgrade", "websocket"), ("Connection", "Upgrade")]
     for script, expected in ((status(503), 503), (resets, 502)):
         turns = Turns(script, echo)
@@ -379,7 +379,7 @@ def test_retry_after_does_not_speak_of_other_endpoints(serve):
 
 
 @pytest.mark.parametrize("value", [b"30", b"Fri, 31 Dec 2199 23:59:59 GMT"])
-def test_a_long_retry_after_is_the_clients_to_hear(serve, value):
+def test_a_long_retry_after_is_passed_to_the_client(serve, value):
     with endpoints(Turns(status(503, b"later", [(b"Retry-After", value)]), echo)) as (a,):
         response = serve(a.port).get()
         assert (response.status, response.body, response.one("retry-after")) == (503, b"later", value)
@@ -473,7 +473,7 @@ def test_a_body_that_outgrows_max_body_during_the_backoff(serve):
             assert client.sent()
 
 
-def test_100_continue_and_a_repetition(serve):
+def test_100_continue_and_a_retry(serve):
     def invites(exchange):
         exchange.send(b"HTTP/1.1 100 Continue\r\n\r\n")
         exchange.read_body()
@@ -549,7 +549,7 @@ def test_a_head_that_breaks_off_is_no_beginning(serve):
         assert turns.count() == (2 if response.status == 200 else 1)
 
 
-def test_garbage_is_not_repeated(serve):
+def test_a_malformed_response_is_not_retried(serve):
     def garbage(exchange):
         exchange.read_body()
         exchange.send(b"what?\r\n\r\n")
@@ -705,7 +705,7 @@ def test_no_time_left(trusting):
 
 
 @pytest.mark.parametrize("value", ["", "soon", "-1", "1.5", "1e3", "0x10", "99999999999", " "])
-def test_garbage_is_no_deadline(trusting, value):
+def test_a_malformed_deadline_is_ignored(trusting, value):
     with endpoints(echo) as group:
         sidecar = trusting.serve(*ports(group), timeout="30s", retry=GENEROUS_RETRY)
         assert sidecar.get(fields=[("Outrider-Deadline-Ms", value)]).status == 200

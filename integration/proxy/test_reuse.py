@@ -135,7 +135,7 @@ def test_a_reload_keeps_own_connections_and_hands_out_no_shared_one(serve):
             assert sidecar.get().body == b"0"
 
 
-def test_at_the_limit_the_longest_idle_connection_makes_room(serve):
+def test_at_the_limit_the_longest_idle_connection_is_evicted(serve):
     with endpoints(numbered) as (app,):
         sidecar = serve(app.port, cluster_keys={"limits": {"max_connections": 2}})
         with sidecar.client() as first, sidecar.client() as second, sidecar.client() as third:
@@ -249,7 +249,7 @@ def test_tied_requests_are_neither_collapsed_nor_hedged(serve):
         assert gate.waiting == 4
 
 
-def test_tied_requests_are_not_batched(serve):
+def test_pinned_requests_are_not_batched(serve):
     with endpoints(with_login) as (app,):
         sidecar = serve(app.port, batch={"format": "json-array", "path": "/bulk"})
         with sidecar.client() as alice:
@@ -259,7 +259,7 @@ def test_tied_requests_are_not_batched(serve):
         assert (response.body, app.requests[-1].target) == (b"alice", b"/item")
 
 
-def test_the_tied_connection_is_the_credential_of_a_key_at_any_age(serve):
+def test_the_pinned_connection_is_the_credential_of_a_key_at_any_age(serve):
     with endpoints(with_login) as (app,):
         sidecar = serve(app.port, match={"path": "/"}, idempotency={"store": "keys"}, more=LATER)
         with sidecar.client() as alice, sidecar.client() as bob, sidecar.client() as stranger:
@@ -272,7 +272,7 @@ def test_the_tied_connection_is_the_credential_of_a_key_at_any_age(serve):
 
 
 @pytest.mark.parametrize("protocol", ["http1", "http2"])
-def test_a_tie_passes_through_two_sidecars(serve, protocol):
+def test_pinning_passes_through_two_sidecars(serve, protocol):
     with endpoints(with_login) as (app,):
         inner = serve(app.port)
         body = route(cluster="inner") + cluster("inner", inner.port, protocol=protocol, reuse="always")
@@ -287,7 +287,7 @@ def test_a_tie_passes_through_two_sidecars(serve, protocol):
 
 
 @pytest.mark.parametrize("method, body", [("POST", b"1"), ("GET", None)])
-def test_pipelined_requests_of_a_tied_client_all_use_its_login(serve, method, body):
+def test_pipelined_requests_of_a_pinned_client_all_use_its_login(serve, method, body):
     with endpoints(with_login) as (app,), serve(app.port).client() as alice:
         log_in(alice)
         alice.send(request_bytes(method=method, body=body) * 5)
@@ -295,7 +295,7 @@ def test_pipelined_requests_of_a_tied_client_all_use_its_login(serve, method, bo
         assert len(app.connections) == 1
 
 
-def test_a_response_to_a_tied_request_is_not_retried(serve):
+def test_a_response_to_a_pinned_request_is_not_retried(serve):
     def script(exchange):
         exchange.reply(503, body=b"busy") if exchange.request.target == b"/busy" else with_login(exchange)
 
@@ -326,7 +326,7 @@ ONE_HTTP2_CONNECTION = {"protocol": "http2", "limits": {"max_connections": 1}}
 NTLM = ("Authorization", "NTLM x")
 
 
-def test_a_tied_http2_connection_counts_until_it_is_gone(serve):
+def test_a_pinned_http2_connection_counts_until_it_is_gone(serve):
     with Http2Upstream(lambda stream: None) as app:
         sidecar = serve(app.port, cluster_keys=ONE_HTTP2_CONNECTION, idempotency={"store": "keys"})
         for n in range(3):
@@ -342,7 +342,7 @@ def test_a_tied_http2_connection_counts_until_it_is_gone(serve):
             app.streams[n].reply()
 
 
-def test_tied_requests_that_hang_do_not_keep_others_from_the_shared_http2_connection(serve):
+def test_hanging_pinned_requests_do_not_block_the_shared_http2_connection(serve):
     with Http2Upstream(lambda stream: None if stream.path == "/hang" else stream.reply()) as app:
         sidecar = serve(app.port, cluster_keys=ONE_HTTP2_CONNECTION)
         with sidecar.client() as first, sidecar.client() as second:

@@ -251,7 +251,7 @@ def test_header_rules(serve, upstream):
             response.all("x-old")) == ([b"renamed"], [b"m"], [])
 
 
-def test_a_rule_holds_for_what_cgi_takes_for_the_field(serve, upstream):
+def test_a_header_rule_covers_cgi_aliases(serve, upstream):
     rules = {"request": {"set": {"X-User": "checked"}, "remove": ["X-Admin"]}}
     sidecar = serve(route("a", cluster="app", headers=rules))
     sidecar.get(fields=[("X_User", "forged"), ("x_admin", "1"), ("X_Other", "kept")])
@@ -261,7 +261,7 @@ def test_a_rule_holds_for_what_cgi_takes_for_the_field(serve, upstream):
     assert request.all("x_other") == [b"kept"]
 
 
-def test_fields_that_cgi_takes_for_ours_do_not_pass(serve, upstream):
+def test_cgi_aliases_of_our_fields_are_dropped(serve, upstream):
     sidecar = serve(route("a", cluster="app"))
     names = ["X_Forwarded_For", "X_Real_IP", "Transfer_Encoding", "Content_Length", "Proxy",
              "Outrider_Deadline_Ms"]
@@ -513,7 +513,7 @@ def test_least_request_avoids_a_slow_endpoint():
     ("cookie:sid", lambda n: {"fields": [("Cookie", f"a=b; sid=u{n}; c=d")]}),
     ("query:user", lambda n: {"target": f"/x?a=b&user=u{n}"}),
     ("path", lambda n: {"target": f"/u{n}?q={n}"})])
-def test_hashing_balancers_stick(four, balance, key, request_of):
+def test_hashing_balancers_keep_affinity(four, balance, key, request_of):
     with Sidecar(route(cluster="app") + cluster("app", *ports(four), balance=balance, hash_key=key),
                  workers=2) as sidecar:
         homes = {}

@@ -202,7 +202,7 @@ def test_failures_are_named(server, protocol):
         assert not impostor.heads and not server.upstream.heads
 
 
-def test_http2_needs_the_servers_consent():
+def test_http2_needs_alpn():
     with TlsUpstream() as upstream, outbound(upstream.port, protocol="http2") as sidecar:
         assert b"did not agree to HTTP/2" in sidecar.get().body
 

@@ -149,7 +149,7 @@ def test_an_ejected_endpoint(serve, collector):
 # ---- which requests ----------------------------------------------------------------------------------------
 
 
-def test_the_flag_says_what_was_decided(serve, collector):
+def test_the_traceparent_flag_carries_the_sampling_decision(serve, collector):
     with endpoints(echo) as (upstream,):
         sidecar = serve(upstream.port, sample=0.5)
         with sidecar.client() as client:
@@ -174,7 +174,7 @@ def garbage(exchange):
 
 
 @pytest.mark.parametrize("response", [silent, garbage, status(503)], ids=["slow", "garbage", "503"])
-def test_requests_do_not_wait_for_it(subject, response):
+def test_requests_do_not_wait_for_the_collector(subject, response):
     with Collector(response) as bad, endpoints(echo) as (upstream,):
         sidecar = subject.serve(upstream.port, more=trace_table(bad.port))
         with sidecar.client() as client:
@@ -193,7 +193,7 @@ def test_requests_do_not_wait_for_it(subject, response):
         sidecar.reload(route("none", respond={"body": "x"}))
 
 
-def test_it_is_away_and_comes_back(subject):
+def test_export_resumes_after_a_collector_outage(subject):
     port = free_port()
     with endpoints(echo) as (upstream,):
         sidecar = subject.serve(upstream.port, more=trace_table(port))
@@ -209,7 +209,7 @@ def test_it_is_away_and_comes_back(subject):
 # ---- reload, names, drain ----------------------------------------------------------------------------------
 
 
-def test_a_reload_changes_and_removes_it(subject, collector):
+def test_a_reload_changes_and_removes_the_collector(subject, collector):
     with endpoints(echo) as (upstream,), Collector() as other:
         sidecar = subject.serve(upstream.port, more=trace_table(collector.port))
         sidecar.get("/first")
@@ -228,7 +228,7 @@ def test_a_reload_changes_and_removes_it(subject, collector):
 
 
 @pytest.mark.needs("namespaces")
-def test_it_has_a_name(tmp_path):
+def test_the_collector_is_resolved_by_dns(tmp_path):
     resolv = tmp_path / "resolv.conf"
     resolv.write_text("nameserver 127.0.0.1\noptions timeout:1 attempts:1\n")
     namespace = namespace_or_skip(files={"/etc/resolv.conf": resolv})

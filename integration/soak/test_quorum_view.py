@@ -50,7 +50,7 @@ WATCH = [(9, 2, "a", "x"), (9, 3, "a", "y")]
     (BOTH + [cas(2, "compared", 3, {"a": ("y", 3)})], ORDER),
     (BOTH + [write(3, None, None, value=None)], {**ORDER, 4: {"a": None}}),
 ])
-def test_what_can_be_true_is_allowed(calls, order):
+def test_the_checker_accepts_linearizable_histories(calls, order):
     assert violations(calls, order, {}) == []
 
 
@@ -77,7 +77,7 @@ def test_what_can_be_true_is_allowed(calls, order):
     (BOTH + [cas(2, "compared", 3, {"a": ("y", 3)})], {**ORDER, 4: {"a": "c"}},
      "was compared, and took effect at 4"),
 ])
-def test_what_cannot_be_true_is_found(calls, order, what):
+def test_the_checker_rejects_non_linearizable_histories(calls, order, what):
     assert any(what in sentence for sentence in violations(calls, order, {})), violations(calls, order, {})
 
 

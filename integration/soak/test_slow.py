@@ -208,7 +208,7 @@ def watch_until_gone(sidecar, attackers, left):
     runner.join(10)
 
 
-def test_heads_that_never_end(sidecar, report):
+def test_slowloris_heads(sidecar, report):
     attackers = attack(sidecar, report, "head, a line a second", first=b"GET / HTTP/1.1\r\nHost: test\r\n",
                        drip=b"X-a: b\r\n")
     assert attackers.responses.count(b"HTTP/1.1 408") >= CONNECTIONS * 0.9, "they are told why"
@@ -218,19 +218,19 @@ def test_connections_that_say_nothing(sidecar, report):
     attack(sidecar, report, "silent", first=b"")
 
 
-def test_bodies_that_drip(sidecar, report):
+def test_slow_bodies(sidecar, report):
     attackers = attack(sidecar, report, "body, 10 bytes a second", left=MAY_DRIP,
                        first=b"POST / HTTP/1.1\r\nHost: test\r\nContent-Length: 100000\r\n\r\n",
                        drip=b"0123456789")
     assert attackers.responses.count(b"HTTP/1.1 408") >= CONNECTIONS - MAY_DRIP
 
 
-def test_chunks_that_drip(sidecar, report):
+def test_slow_chunks(sidecar, report):
     attack(sidecar, report, "chunks of one byte", left=MAY_DRIP,
            first=b"POST / HTTP/1.1\r\nHost: test\r\nTransfer-Encoding: chunked\r\n\r\n", drip=b"1\r\nx\r\n")
 
 
-def test_readers_that_do_not_read(sidecar, report):
+def test_slow_readers(sidecar, report):
     attack(sidecar, report, "no reading of a large answer", left=MAY_DRIP,
            first=b"GET /big HTTP/1.1\r\nHost: test\r\n\r\n", receive_buffer=4096, reads=False)
 

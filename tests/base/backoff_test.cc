@@ -7,7 +7,7 @@ namespace {
 
 using namespace std::chrono_literals;
 
-TEST(Backoff, DoublesUpToItsMostAndIsDrawnFromTheUpperHalf) {
+TEST(Backoff, DoublesUpToItsMaximumWithEqualJitter) {
     Random random(1);
     for (unsigned failures = 0; failures < 80; ++failures) {
         const Duration whole = std::min<Duration>(2s, 50ms * (1 << std::min(failures, 6U)));

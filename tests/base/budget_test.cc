@@ -20,7 +20,7 @@ class TwoWorkersBudget : public testing::Test {
     Budget second;
 };
 
-TEST_F(TwoWorkersBudget, EachLevelIsDeclinedAboveItsMarkWhicheverWorkerHoldsTheBytes) {
+TEST_F(TwoWorkersBudget, WatermarksCountTheBytesOfAllWorkers) {
     for (const auto& [level, mark] : {std::pair{Level::kOptional, 8'000U},
                                       {Level::kStalled, 12'000U},
                                       {Level::kNewStream, 13'000U},
@@ -54,7 +54,7 @@ TEST_F(TwoWorkersBudget, SmallChangesStayLocalButCannotAddUp) {
     EXPECT_EQ(shared.bytes, 127);
 }
 
-TEST_F(TwoWorkersBudget, UpstreamSocketsGetWhatTheClientsLeave) {
+TEST_F(TwoWorkersBudget, UpstreamSocketsShareTheDescriptorLimitWithClients) {
     shared.sockets_max = 1000;
     first.add_sockets(300);
     shared.client_connections = 600;

@@ -12,7 +12,7 @@ TEST(PrintableText, KeepsLettersOfAllScripts) {
     EXPECT_EQ(printable_text("a ü 語 😀"), "a ü 語 😀");
 }
 
-TEST(PrintableText, EscapesWhatATerminalWouldObey) {
+TEST(PrintableText, EscapesTerminalControlCharacters) {
     EXPECT_EQ(printable_text("\x1b[2J\r\n\x7f"), "\\x1b[2J\\x0d\\x0a\\x7f");
     EXPECT_EQ(printable_text("\xc2\x9b"), "\\xc2\\x9b");
     EXPECT_EQ(printable_text(kOverride), "\\xe2\\x80\\xae");

@@ -16,7 +16,7 @@ std::string hex(const Sha256::Digest& digest) {
 }
 
 // The examples of FIPS 180-2, appendix B.
-TEST(Sha256, IsTheStandardsWhereverThePiecesAreCut) {
+TEST(Sha256, MatchesTheStandardVectorsInAnyChunking) {
     const std::string text = "abcdbcdecdefdefgefghfghighijhijkijkljklmklmnlmnomnopnopq";
     for (std::size_t cut = 0; cut <= text.size(); ++cut) {
         Sha256 sha;

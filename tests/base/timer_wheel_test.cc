@@ -79,7 +79,7 @@ TEST(TimerWheel, ACallbackMayDestroyAndScheduleOthers) {
     EXPECT_EQ(late.fired.size(), 1u);
 }
 
-TEST(TimerWheel, SaysWhenItWantsToBeWoken) {
+TEST(TimerWheel, ReportsItsNextDeadline) {
     TimerWheel wheel(t0);
     EXPECT_FALSE(wheel.next_wakeup().has_value());
     Probe probe;

@@ -50,7 +50,7 @@ TEST_F(TlsAdmission, AfterTwoMillisecondsTheRestWaitsAndBegunOnesGoFirst) {
     EXPECT_FALSE(admission.due());
 }
 
-TEST_F(TlsAdmission, ABurstWaitsForPlacesButOurOwnConnectionsDoNot) {
+TEST_F(TlsAdmission, InboundHandshakesQueueForSlotsButOutboundDoNot) {
     fill();
     EXPECT_FALSE(arrive());
     EXPECT_TRUE(arrive(false));
@@ -60,7 +60,7 @@ TEST_F(TlsAdmission, ABurstWaitsForPlacesButOurOwnConnectionsDoNot) {
     EXPECT_EQ(next(), &all[256]);
 }
 
-TEST_F(TlsAdmission, AFloodLosesItsOldestAndLeavesADistantClientItsSecond) {
+TEST_F(TlsAdmission, AFloodEvictsTheOldestHandshakeAfterItsGrace) {
     fill();
     now += 1s;
     for (std::size_t i = 0; i < 256; ++i) {

@@ -9,7 +9,7 @@
 namespace outrider::url_path_test {
 namespace {
 
-TEST(UrlPath, HasOneSpelling) {
+TEST(UrlPath, NormalizesToOneForm) {
     const std::pair<const char*, const char*> rows[] = {
         {"/", "/"},
         {"/a/b.c/", "/a/b.c/"},
@@ -40,14 +40,14 @@ TEST(UrlPath, HasOneSpelling) {
     }
 }
 
-TEST(UrlPath, IsRefusedWhenApplicationsReadItInDifferentWays) {
+TEST(UrlPath, RefusesAmbiguousPaths) {
     for (const char* path :
          {"/public%2fadmin", "/public/..%2Fadmin", "/a%5cb", "/a\\b", "/a%00", "/a%", "/a%4", "/a%zz",
           "/%%32e", "/public/..;/admin", "/public/%2e%2e;a=b/admin", "/.;/admin"})
         EXPECT_FALSE(normal_path(path)) << path;
 }
 
-TEST(UrlPath, ANormalPathIsItsOwnNormalPath) {
+TEST(UrlPath, NormalizationIsIdempotent) {
     constexpr std::string_view kPieces[] = {"/", "//", ".",   "..", "%2e", "%2E", "%25", "2e",
                                             "%", "a",  "%61", ";",  "%3b", "%2f", "%c3"};
     Random random(1);

@@ -45,7 +45,7 @@ TEST(ControlFile, HasPeersByName) {
     EXPECT_EQ(loaded.settings->admin_listen->port, 9);
 }
 
-TEST(ControlFile, NamesItsMistakes) {
+TEST(ControlFile, InvalidKeysAreReported) {
     EXPECT_THAT(first_problem(""), testing::HasSubstr("control: missing"));
     EXPECT_THAT(first_problem("[control]\n"), testing::HasSubstr("control.data: missing"));
     EXPECT_THAT(first_problem("[control]\ndata = \"/d\"\nname = \"c\"\npeers = { a = \"h:1\" }\n"),
@@ -61,7 +61,7 @@ TEST(ControlFile, NamesItsMistakes) {
                 testing::HasSubstr("control.pers: unknown key"));
 }
 
-TEST(ControlFile, IsTakenForOneBeforeItHasKeys) {
+TEST(ControlFile, IsDetectedByItsTableHeaderAlone) {
     const std::string path = testing::TempDir() + "control_file_test.toml";
     const auto is_control = [&path](const std::string& text) {
         std::ofstream(path) << text;
@@ -76,7 +76,7 @@ TEST(ControlFile, IsTakenForOneBeforeItHasKeys) {
     std::remove(path.c_str());
 }
 
-TEST(ControlFile, NoTwoPortsAreOne) {
+TEST(ControlFile, PortsMustNotCollide) {
     EXPECT_THAT(first_problem("[control]\ndata = \"/d\"\n[admin]\nlisten = \"127.0.0.1:2379\"\n"),
                 testing::HasSubstr("admin.listen: is the address of control.api_listen"));
     EXPECT_THAT(first_problem("[control]\ndata = \"/d\"\n[admin]\nlisten = \"127.0.0.1:2380\"\n"),

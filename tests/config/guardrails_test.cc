@@ -153,7 +153,7 @@ TEST(Safeties, EachKeyStaysWithItsShard) {
     EXPECT_EQ(lost(route(), route("", "cluster = 'site'")), "");
 }
 
-TEST(Safeties, HashesAndLeadersPlaceKeysToo) {
+TEST(Safeties, HashBalancersAndPartitionsCountAsSharding) {
     const auto hashed = [](const std::string& endpoints, const std::string& keys) {
         return route("", "cluster = 'h'") + cluster("h", endpoints, keys);
     };

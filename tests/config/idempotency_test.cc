@@ -281,7 +281,7 @@ TEST(ConfigIdempotency, WhatHasNoEffectIsPointedOut) {
                       });
 }
 
-TEST(ConfigIdempotency, TheRoutesTimeoutBoundsEverything) {
+TEST(ConfigIdempotency, TheRouteTimeoutIsRequiredAndBoundsOtherTimeouts) {
     check(route_with,
           {
               {"timeout = \"0s\"",
@@ -557,7 +557,7 @@ TEST(ConfigStore, HoldsAtLeastFourResponses) {
     EXPECT_THAT(lines_of(parse_text(file("16MiB", "kind = \"redis\"\nurl = \"redis://h\"\n"))), IsEmpty());
 }
 
-TEST(ConfigIdempotency, WhatIsWrittenReadsBackEqual) {
+TEST(ConfigIdempotency, RoundTrips) {
     for (const std::string& text :
          {keyed(""), keyed("scope = []"), keyed("in_flight = \"conflict\""),
           keyed("header = \"X\", syntax = \"strict\", require = true, methods = [\"PUT\"], scope = "

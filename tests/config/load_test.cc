@@ -292,7 +292,7 @@ TEST(ConfigLoadAtScale, ThousandsOfMisspeltNamesTakeNoTime) {
 }
 
 // Comparing every header of every route with those of all earlier routes would take half a minute.
-TEST(ConfigLoadAtScale, RoutesThatAreNeverTakenAreLookedForWithinABound) {
+TEST(ConfigLoadAtScale, TheSearchForShadowedRoutesIsBounded) {
     std::string headers;
     for (int i = 0; i < 13; ++i)
         headers += "X-A" + std::to_string(i) + "=\"1\",";

@@ -106,7 +106,7 @@ TEST(ConfigBatch, ARouteOfManyPathsIsWarnedAboutAndOneWithoutPostIsRefused) {
                 ElementsAre(HasSubstr("match.methods does not list POST")));
 }
 
-TEST(ConfigSharing, WhatIsWrittenReadsBackEqual) {
+TEST(ConfigSharing, RoundTrips) {
     for (const std::string& lines :
          {std::string("collapse = {}"), std::string("collapse.vary = [\"Accept\", \"Cookie\"]"),
           std::string("match.path = \"/o\"\nbatch = { format = \"json-rpc\", path = \"/rpc\", linger = "

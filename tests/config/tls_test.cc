@@ -59,7 +59,7 @@ TEST(ConfigTls, APathThatIsNotNormalisedGuardsNothing) {
     check(guarded, {{"tls = 'mutual'", ""}, {"tls = 'mutual'\nnormalize_path = false", "another spelling"}});
 }
 
-TEST(ConfigTls, EverythingReadsBack) {
+TEST(ConfigTls, EverySettingRoundTrips) {
     const LoadResult first = parse_text(
         kFiles +
         "[node]\nservice = 's'\n[control]\nendpoints = ['a:1']\ntls = 'mutual'\nserver_name = 'core'\n" +

@@ -133,7 +133,7 @@ Settings unusual_settings() {
     return s;
 }
 
-TEST(ConfigWrite, SettingsReadBackEqual) {
+TEST(ConfigWrite, SettingsRoundTrip) {
     const Settings settings = unusual_settings();
     const std::string text = to_toml(settings, Secrets::kShow);
     const LoadResult result = parse_text(text);

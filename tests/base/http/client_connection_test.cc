@@ -209,7 +209,7 @@ TEST_F(ClientConnectionTest, WritesChunksWhenTheLengthIsUnknownAlsoBeforeItIsCon
     EXPECT_TRUE(until([&] { return idle_ == 1; })) << "the request was whole";
 }
 
-TEST_F(ClientConnectionTest, ClosesBehindABodyThatAnUpstreamMayTakeForTheNextRequest) {
+TEST_F(ClientConnectionTest, ClosesAfterABodyThatCouldSmuggleARequest) {
     open();
     const std::string_view body = "hi";
     run_.in_event([&] {
@@ -223,7 +223,7 @@ TEST_F(ClientConnectionTest, ClosesBehindABodyThatAnUpstreamMayTakeForTheNextReq
 
 // ---- reuse ------------------------------------------------------------------------------------------------
 
-TEST_F(ClientConnectionTest, IsUsedAgainAfterAWholeResponse) {
+TEST_F(ClientConnectionTest, IsReusedAfterACompleteResponse) {
     open();
     for (int i = 1; i <= 10; ++i) {
         if (i > 1) rebind(caller_);
@@ -247,14 +247,14 @@ TEST_F(ClientConnectionTest, ReadsChunksAndTrailers) {
     EXPECT_EQ(idle_, 1);
 }
 
-TEST_F(ClientConnectionTest, AHeadResponseThatAnnouncesABodyIsTheLastOne) {
+TEST_F(ClientConnectionTest, ClosesAfterAHeadResponseWithAContentLength) {
     open({.head = true});
     EXPECT_EQ(respond_with("HTTP/1.1 200 OK\r\nContent-Length: 5\r\n\r\n"), "connected;head 200;end;");
     EXPECT_TRUE(until([&] { return closed(); }));  // some upstreams send the body
     EXPECT_EQ(idle_, 0);
 }
 
-TEST_F(ClientConnectionTest, AHeadResponseWithoutABodyStaysInStep) {
+TEST_F(ClientConnectionTest, IsReusedAfterAHeadResponseOfLengthZero) {
     open({.head = true});
     EXPECT_EQ(respond_with("HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n"), "connected;head 200;end;");
     EXPECT_EQ(idle_, 1);
@@ -264,7 +264,7 @@ TEST_F(ClientConnectionTest, AHeadResponseWithoutABodyStaysInStep) {
     EXPECT_EQ(caller_.body, "hi");
 }
 
-TEST_F(ClientConnectionTest, IsClosedWhenTheUpstreamDoesNotKeepIt) {
+TEST_F(ClientConnectionTest, ClosesWhenTheUpstreamDisablesKeepAlive) {
     for (const std::string response : {"HTTP/1.1 200 OK\r\nConnection: close\r\nContent-Length: 2\r\n\r\nhi",
                                        "HTTP/1.0 200 OK\r\nContent-Length: 2\r\n\r\nhi"}) {
         caller_ = {};
@@ -311,7 +311,7 @@ TEST_F(ClientConnectionRealTime, AnIdleConnectionClosesAfterItsTimeout) {
 
 // ---- ends -------------------------------------------------------------------------------------------------
 
-TEST_F(ClientConnectionTest, AnEndInsteadOfAResponseIsAReset) {
+TEST_F(ClientConnectionTest, EofBeforeTheResponseIsAReset) {
     open();
     send("GET / HTTP/1.1\r\n\r\n");
     server().half_close();
@@ -321,7 +321,7 @@ TEST_F(ClientConnectionTest, AnEndInsteadOfAResponseIsAReset) {
     EXPECT_FALSE(caller_.failure.reused);
 }
 
-TEST_F(ClientConnectionTest, AnEndBeforeTheRequestSaysThatNothingWasSent) {
+TEST_F(ClientConnectionTest, EofBeforeTheRequestIsReportedAsNotSent) {
     open();
     server().half_close();
     ASSERT_TRUE(until([&] { return closed(); }));
@@ -329,7 +329,7 @@ TEST_F(ClientConnectionTest, AnEndBeforeTheRequestSaysThatNothingWasSent) {
     EXPECT_FALSE(caller_.failure.request_sent);
 }
 
-TEST_F(ClientConnectionTest, AnEndOfAReusedConnectionSaysSo) {
+TEST_F(ClientConnectionTest, EofOnAReusedConnectionIsReportedAsStale) {
     open();
     EXPECT_EQ(respond_with(kHi), "connected;head 200;end;");
     rebind(caller_);
@@ -380,7 +380,7 @@ TEST_F(ClientConnectionTest, ABodyOfUnknownLengthThatIsResetIsIncomplete) {
     EXPECT_EQ(caller_.heard, "connected;head 200;incomplete;");
 }
 
-TEST_F(ClientConnectionTest, WhatIsNoResponseIsAProtocolError) {
+TEST_F(ClientConnectionTest, AMalformedResponseIsAProtocolError) {
     for (const std::string response :
          {"garbage\r\n\r\n", "HTTP/1.1 200 OK\r\nContent-Length: -1\r\n\r\n",
           "HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\nX",
@@ -576,7 +576,7 @@ TEST_F(ClientConnectionRealTime, AnUpstreamThatTakesNoMoreOfARequestTimesOut) {
     EXPECT_EQ(caller_.blocked, 1);
 }
 
-TEST_F(ClientConnectionRealTime, TheReadTimeoutDoesNotCountWhilePaused) {
+TEST_F(ClientConnectionRealTime, TheReadTimeoutStopsWhileReadsAreDisabled) {
     open({.read_timeout = 30ms});
     send("PUT / HTTP/1.1\r\n\r\n", false);
     caller_.at_head = [&] { connection_->pause_response(); };
@@ -592,7 +592,7 @@ TEST_F(ClientConnectionRealTime, TheReadTimeoutDoesNotCountWhilePaused) {
     EXPECT_EQ(caller_.heard, "connected;head 200;read timeout;");
 }
 
-TEST_F(ClientConnectionTest, APausedResponseHoldsTheUpstreamBack) {
+TEST_F(ClientConnectionTest, DisablingReadsAppliesBackpressureToTheUpstream) {
     constexpr std::size_t kBig = 8 * 1024 * 1024;
     open({}, 64 * 1024);
     send("GET / HTTP/1.1\r\n\r\n");
@@ -609,7 +609,7 @@ TEST_F(ClientConnectionTest, APausedResponseHoldsTheUpstreamBack) {
     EXPECT_EQ(idle_, 1);
 }
 
-TEST_F(ClientConnectionTest, AConnectionPausedAtItsEndStillHearsOfTheUpstreamsClose) {
+TEST_F(ClientConnectionTest, DetectsAnUpstreamCloseAlthoughReadsWereDisabled) {
     open();
     caller_.at_body = [&] { connection_->pause_response(); };
     EXPECT_EQ(respond_with(kHi), "connected;head 200;end;");
@@ -618,7 +618,7 @@ TEST_F(ClientConnectionTest, AConnectionPausedAtItsEndStillHearsOfTheUpstreamsCl
     EXPECT_TRUE(until([&] { return closed(); }));
 }
 
-TEST_F(ClientConnectionRealTime, ABlockedRequestIsToldAndDrains) {
+TEST_F(ClientConnectionRealTime, ABlockedRequestGetsBlockedAndDrainedCallbacks) {
     open({}, 16 * 1024);
     server().stop_reading();
     const std::string big(8 * 1024 * 1024, 'x');

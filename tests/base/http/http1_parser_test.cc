@@ -335,7 +335,7 @@ TEST(Http1Request, ConnectionNamesFieldsButNotFraming) {
     EXPECT_FALSE(seen.keep_alive);
 }
 
-TEST(Http1Request, WhatAnApplicationBehindCgiWouldMistakeIsDropped) {
+TEST(Http1Request, DropsFieldsThatCollideInCgiVariables) {
     using Fields = std::vector<std::pair<std::string, std::string>>;
     const char* const mistaken[] = {
         "Transfer_Encoding", "Content_Length", "CONTENT_TYPE", "x_forwarded_for",      "X_Forwarded-Proto",
@@ -376,7 +376,7 @@ TEST(Http1Request, ConnectionNamesEveryLineOfAFieldOnce) {
 
 // With the largest limits, searching all fields for each option took half a second. The bound leaves room for
 // a busy machine.
-TEST(Http1RequestAtScale, OptionsOfConnectionTakeNoTime) {
+TEST(Http1RequestAtScale, ManyConnectionOptionsParseQuickly) {
     std::string head = "GET / HTTP/1.1\r\nHost: a\r\n";
     for (int i = 0; i < 990; ++i)
         head += "zz:\r\n";
@@ -440,7 +440,7 @@ TEST(Http1Response, HeadAndBodilessStatusesHaveNoBody) {
     EXPECT_EQ(seen.status, 101);
 }
 
-TEST(Http1Response, RefusesWhatCouldSplit) {
+TEST(Http1Response, RefusesResponseSplitting) {
     for (const std::string& bad : std::vector<std::string>{
              "HTTP/1.1 200 OK\r\nContent-Length: -1\r\n\r\n",
              "HTTP/1.1 200 OK\r\nContent-Length: 2\r\nContent-Length: 2\r\n\r\nhi",

@@ -91,7 +91,7 @@ TEST(PingMonitor, BytesAndRecoveryExtendTheWait) {
     EXPECT_EQ(watch.frozen_at, 120);
 }
 
-TEST(PingMonitor, TakesOneStrikeHoweverOftenHealthChanges) {
+TEST(PingMonitor, BacksOffPingsAlthoughHealthFlaps) {
     Watch watch;
     for (int end = 10; end <= 700; end += 10)
         watch.suspect_until(end, end % 20 == 10);

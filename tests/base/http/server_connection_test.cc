@@ -135,7 +135,7 @@ TEST_F(ServerConnectionTest, BodiesOfUnknownLengthFor10ClientsEndWithTheConnecti
     expect_closes();
 }
 
-TEST_F(ServerConnectionTest, ACutBodyOfUnknownLengthIsResetSoThatItDoesNotLookWhole) {
+TEST_F(ServerConnectionTest, ATruncatedCloseDelimitedBodyEndsWithRst) {
     scripts_["/u"].request = [](ScriptedExchange& e) {
         e.begin(200, Framing::kChunked);
         e.piece("until");
@@ -229,7 +229,7 @@ TEST_F(ServerConnectionTest, UnsafeRequestsWaitForWhatIsBeforeThem) {
     EXPECT_EQ(client().take(), expected);
 }
 
-TEST_F(ServerConnectionTest, NoMoreThanPipelinedMaxAreTakenAtOnce) {
+TEST_F(ServerConnectionTest, PipeliningDepthIsBounded) {
     limits_.pipelined_max = 3;
     connect();
     std::string requests;
@@ -556,7 +556,7 @@ TEST_F(ServerConnectionRealTime, WithoutHalfCloseAClientIsGoneWhenTheGraceEnds) 
     EXPECT_EQ(story("/slow").abort_reason, AbortReason::kClientGone);
 }
 
-TEST_F(ServerConnectionTest, AFinBehindAPausedBodyIsReported) {
+TEST_F(ServerConnectionTest, ReportsAFinWhileReadsAreDisabled) {
     limits_.half_close = false;
     scripts_["/p"].request = [](ScriptedExchange& e) { e.client.pause_request(); };
     connect();
@@ -738,7 +738,7 @@ TEST_F(ServerConnectionTest, ABigResponseToASlowReaderIsBounded) {
     EXPECT_EQ(exchange(get("/next"), expected.size()), expected);
 }
 
-TEST_F(ServerConnectionTest, APausedBodyHoldsTheClientBack) {
+TEST_F(ServerConnectionTest, DisablingReadsAppliesBackpressureToTheClient) {
     constexpr std::size_t kBig = 8 * 1024 * 1024;
     scripts_["/p"].request = [](ScriptedExchange& e) { e.client.pause_request(); };
     scripts_["/p"].end = [](ScriptedExchange& e) { e.respond(200, "done"); };
@@ -985,7 +985,7 @@ TEST_F(ServerConnectionRealTime, ASlowBodyWhoseResponseBeganIsAborted) {
     EXPECT_EQ(story("/p").abort_reason, AbortReason::kBodyTimeout);
 }
 
-TEST_F(ServerConnectionRealTime, ABodyThatStopsIsTimedOutEvenWithoutALeastRate) {
+TEST_F(ServerConnectionRealTime, AStalledBodyTimesOutWithoutAMinimumRate) {
     limits_.rate_window = 20ms;
     limits_.body_rate_min = 0;
     limits_.body_idle_timeout = 100ms;
@@ -996,7 +996,7 @@ TEST_F(ServerConnectionRealTime, ABodyThatStopsIsTimedOutEvenWithoutALeastRate) 
     expect_closes();
 }
 
-TEST_F(ServerConnectionRealTime, ABodyThatWePausedIsNotSlow) {
+TEST_F(ServerConnectionRealTime, TheMinimumRateIsNotEnforcedWhileReadsAreDisabled) {
     limits_.rate_window = 20ms;
     limits_.body_idle_timeout = 50ms;
     scripts_["/p"].request = [](ScriptedExchange& e) { e.client.pause_request(); };

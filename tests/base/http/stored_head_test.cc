@@ -15,7 +15,7 @@ std::string fields_of(StoredHead& kept) {
     return out;
 }
 
-TEST(StoredHead, GivesBackWhatWasKept) {
+TEST(StoredHead, RoundTrips) {
     const std::string text = "Created\r\nX-A: 1\r\nSet-Cookie: a=b; c\r\nset-cookie: d\r\n";
     StoredHead kept;
     ASSERT_TRUE(kept.parse(text, 201));

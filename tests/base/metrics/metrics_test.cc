@@ -243,7 +243,7 @@ TEST(OpenMetricsChecker, FindsFaults) {
     EXPECT_EQ(OpenMetricsChecker().check("# TYPE a gauge\na{b=\"c\\\"d\"} 1\n# EOF\n"), "");
 }
 
-TEST(Registry, KeepsACellWhenItsLabelsAreAskedForAgain) {
+TEST(Registry, ReturnsTheSameCellForTheSameLabels) {
     Registry registry(2);
     Counter& first = registry.counter("a_total", "A.", {"x"}).at({"1"}, 1);
     for (int i = 0; i < 5000; ++i) {
@@ -253,7 +253,7 @@ TEST(Registry, KeepsACellWhenItsLabelsAreAskedForAgain) {
     EXPECT_NE(&registry.counter("a_total", "A.", {"x"}).at({"1"}, 0), &first);
 }
 
-TEST(Registry, CountsLabelsBeyondTheBoundAsOther) {
+TEST(Registry, LabelCardinalityIsBounded) {
     Registry registry(1);
     registry.set_children_max(2);
     auto& family = registry.counter("a_total", "A.", {"x", "y"});
@@ -323,7 +323,7 @@ TEST(Negotiate, SelectsOpenMetricsOnlyToThoseWhoNameIt) {
               "application/openmetrics-text; version=1.0.0; charset=utf-8");
 }
 
-TEST(Exposition, WritesNumbersThatReadBack) {
+TEST(Exposition, NumbersRoundTrip) {
     EXPECT_EQ(number_text(0), "0");
     EXPECT_EQ(number_text(1769860800), "1769860800");
     EXPECT_EQ(number_text(0.25), "0.25");

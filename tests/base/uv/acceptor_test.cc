@@ -15,7 +15,7 @@ int option(int fd, int level, int name) {
 }
 
 // A client that vanished sends neither FIN nor reset: only the kernel's questions find it out.
-TEST(ListeningSocket, AcceptedConnectionsAreAskedWhetherTheyLiveWithinTwoMinutes) {
+TEST(ListeningSocket, AcceptedConnectionsUseTcpKeepalive) {
     const http::test::TcpPair pair = http::test::tcp_pair();
     EXPECT_NE(option(pair.ours, SOL_SOCKET, SO_KEEPALIVE), 0);
     EXPECT_LE(option(pair.ours, IPPROTO_TCP, TCP_KEEPIDLE) +

@@ -6,7 +6,7 @@
 namespace outrider::uv::end_text_test {
 namespace {
 
-TEST(EndText, OneEndReadsTheSameHoweverItIsMet) {
+TEST(EndText, EofEpipeAndEconnresetHaveTheSameText) {
     for (const int met : {0, static_cast<int>(UV_EPIPE), static_cast<int>(UV_ECONNRESET)})
         EXPECT_EQ(end_text(met), "it closed the connection") << met;
     EXPECT_EQ(end_text(UV_ETIMEDOUT), error_text(UV_ETIMEDOUT));

@@ -63,7 +63,7 @@ class Outbox : public ::testing::Test {
     Stream other{run};
 };
 
-TEST_F(Outbox, SmallWritesLeaveAtTheEndOfTheTurn) {
+TEST_F(Outbox, SmallWritesAreFlushedAtTheEndOfTheTurn) {
     one.say("one");
     other.say("other");
     EXPECT_EQ(one.arrived() + other.arrived(), "");

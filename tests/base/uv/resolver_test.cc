@@ -166,7 +166,7 @@ TEST_F(ResolverTest, NoiseInsteadOfAResponseIsAFailure) {
     EXPECT_THAT(outcome(addresses("noise.test")), testing::AnyOf("timeout", "malformed response"));
 }
 
-TEST_F(ResolverTest, ATruncatedResponseIsAskedForAgainOverTcp) {
+TEST_F(ResolverTest, ATruncatedResponseIsRetriedOverTcp) {
     serve({{{"large.test", kTypeA}, {Kind::kTruncated, {test::a_record("10.0.0.9", 30)}}},
            {{"large.test", kTypeAaaa}, reply_with({})},
            {{"_large._tcp.test", kTypeSrv}, {Kind::kTruncated, {test::srv_record(1, 1, 80, "a.test", 8)}}}});
@@ -174,7 +174,7 @@ TEST_F(ResolverTest, ATruncatedResponseIsAskedForAgainOverTcp) {
     EXPECT_EQ(std::get<SrvRecords>(srv("_large._tcp.test")).ttl, 8s);
 }
 
-TEST_F(ResolverTest, NamesThatAreNoneAreNotFound) {
+TEST_F(ResolverTest, InvalidNamesAreNotFound) {
     serve({});
     for (const std::string& name : {std::string(), std::string(300, 'a'), std::string("a..b"),
                                     std::string("nul\0byte", 8), std::string(70, 'b') + ".test"}) {

@@ -113,7 +113,7 @@ TEST(WalFormat, IsFrozen) {
               "6162630000000000");
 }
 
-TEST(WalFormat, ARecordReadsBackAsItWasWritten) {
+TEST(WalFormat, ARecordRoundTrips) {
     Segment segment;
     for (const std::size_t size : {0, 1, 7, 8, 9, 100, 4096, 70'000})
         segment.add(static_cast<std::uint8_t>(size), std::string(size, 'x'));
@@ -174,7 +174,7 @@ TEST(WalSegmentReader, EveryCutLeavesTheWholeRecordsBeforeIt) {
     }
 }
 
-TEST(WalSegmentReader, EveryFlippedByteIsFoundAndIsDamageWhereALaterSyncProvesIt) {
+TEST(WalSegmentReader, AFlippedByteBeforeALaterSyncIsCorruption) {
     const Segment segment = three_batches();
     for (std::size_t at = kSegmentHeaderBytes; at < segment.bytes.size(); ++at) {
         std::uint64_t begin = 0;
@@ -247,7 +247,7 @@ TEST(WalSegmentReader, AnEmptySegmentEndsWhereItBegins) {
     EXPECT_EQ(read(segment, segment.bytes).end.offset, kSegmentHeaderBytes);
 }
 
-TEST(WalSegmentReader, ARecordCountsOnlyInItsPlace) {
+TEST(WalSegmentReader, ARecordFromAnotherSegmentIsInvalid) {
     const Segment segment = three_batches();
     Segment other(3);  // what another file with the same records held at the same offsets
     other.add(1, "");
@@ -261,7 +261,7 @@ TEST(WalSegmentReader, ARecordCountsOnlyInItsPlace) {
     EXPECT_EQ(read(segment, bytes).end.offset, segment.offsets[5]);
 }
 
-TEST(WalSegmentReader, APayloadFullOfRecordsProvesNothing) {
+TEST(WalSegmentReader, RecordsInsideAPayloadDoNotTurnATornTailIntoCorruption) {
     Segment segment;
     segment.add(1, "first");
     segment.add(1, three_batches().bytes);  // ids and all

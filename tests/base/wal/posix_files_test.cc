@@ -97,7 +97,7 @@ TEST_F(WalOnDisk, ItsFilesAreReadableByTheirOwnerOnly) {
     EXPECT_EQ(mode_of(directory + "/00000000000000000001.wal"), 0600u);
 }
 
-TEST_F(WalOnDisk, ASecondProcessIsToldWhoHasIt) {
+TEST_F(WalOnDisk, ASecondProcessLearnsWhoHoldsTheLock) {
     auto log = open();
     ASSERT_TRUE(log) << log.error();
     const std::string expected = fmt::format(

@@ -140,7 +140,7 @@ TEST(Wal, ABatchLargerThanASegmentGetsItsOwn) {
     EXPECT_FALSE(opened.log->failed());
 }
 
-TEST(Wal, SpaceIsWrittenAheadWithinASegmentAndGivenBackAtItsEnd) {
+TEST(Wal, PreallocatesAndTrimsSegments) {
     VirtualDisk disk(1);
     const WalOptions options{.segment_bytes = 8192, .preallocate_bytes = 4096};
     {
@@ -277,7 +277,7 @@ TEST(Wal, AFullDiskOpens) {
     EXPECT_EQ(again.records.size(), 1u);
 }
 
-TEST(Wal, SpaceThatCannotBeWrittenAheadIsNotMissed) {
+TEST(Wal, FailedPreallocationDoesNotFailAppends) {
     VirtualDisk disk(1);
     const WalOptions options{.segment_bytes = 65536, .preallocate_bytes = 8192};
     Recovered opened = open(disk, options);
@@ -338,7 +338,7 @@ TEST(Wal, WhatIsDeliveredAfterAFailedSyncIsDurable) {
     EXPECT_GT(shown, 10);
 }
 
-TEST(Wal, ATornEndIsCutAndReported) {
+TEST(Wal, ATornTailIsTruncatedAndReported) {
     VirtualDisk disk(1);
     Recovered opened = open(disk);
     put_synced(*opened.log, "whole");
@@ -393,7 +393,7 @@ TEST(Wal, EveryCutOfTheLastSegmentOpensAndGoesOn) {
     }
 }
 
-TEST(Wal, TwoNeverShareADirectory) {
+TEST(Wal, TheDirectoryIsLockedExclusively) {
     VirtualDisk disk(1);
     const Recovered first = open(disk);
     EXPECT_EQ(open(disk).error, "write-ahead log: d is in use by another log; two must not share a log");

@@ -49,7 +49,7 @@ class Gate {
     std::promise<void> open_;
 };
 
-TEST(WalThread, BatchesThatWaitShareOneSyncAndCompleteInOrder) {
+TEST(WalThread, GroupCommitSharesOneSyncAndKeepsOrder) {
     VirtualDisk disk(1);
     std::vector<std::uint64_t> results;
     std::uint64_t syncs = 0;

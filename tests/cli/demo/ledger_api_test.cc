@@ -94,7 +94,7 @@ TEST(LedgerApi, ABulkIsAnArrayOfAtMostAThousand) {
     EXPECT_EQ(service.ledger.last_transfer(), TransferId{1000});
 }
 
-TEST(LedgerApi, ListsArePagesWithTheWayToTheNext) {
+TEST(LedgerApi, ListsArePaginated) {
     Service service;
     const Json first = Json::parse(service.get("/accounts", "limit=2").body);
     EXPECT_EQ(first["accounts"].size(), 2u);

@@ -159,7 +159,7 @@ TEST(Inject, ChecksItsOptions) {
         EXPECT_FALSE(is_secret_reference(wrong)) << wrong;
 }
 
-TEST(Inject, TellsWhereAFileIsWrong) {
+TEST(Inject, ErrorsHaveLineAndColumn) {
     const std::string head = "\napiVersion: apps/v1\nkind: Deployment\nmetadata: { name: a }\n";
     const std::pair<std::string, std::string> cases[] = {
         {"a: [1, 2\n", "2:1: did not find expected ',' or ']'"},

@@ -36,7 +36,7 @@ MatchSettings headers(std::vector<HeaderMatch> h) {
     return with(&MatchSettings::headers, std::move(h));
 }
 
-TEST(PrefixHolds, ForWholeSegments) {
+TEST(PrefixHolds, MatchesWholeSegmentsOnly) {
     struct Row {
         const char* prefix;
         const char* path;
@@ -143,7 +143,7 @@ endpoints = ["c:80"]
                     "f.toml:17:1: warning: cluster[3]: cluster 'c' is not used by any route"));
 }
 
-TEST(ConfigAddresses, OnesInEachOthersWayAreErrors) {
+TEST(ConfigAddresses, CollidingAddressesAreErrors) {
     struct Row {
         const char* first;
         const char* second;

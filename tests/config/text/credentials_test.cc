@@ -5,7 +5,7 @@
 namespace outrider::config::credentials_test {
 namespace {
 
-TEST(Credentials, AreToldByTheFieldsName) {
+TEST(Credentials, AreRecognizedByFieldName) {
     for (const char* name : {"Authorization",
                              "Proxy-Authorization",
                              "Cookie",

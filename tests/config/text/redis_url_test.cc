@@ -19,7 +19,7 @@ std::string in_redis(std::string_view url) {
            "[store.s]\nkind = \"redis\"\nurl = \"" + std::string(url) + "\"\n";
 }
 
-TEST(RedisUrl, WhatIsRight) {
+TEST(RedisUrl, AcceptsValidUrls) {
     struct RightRow {
         const char* text;
         RedisUrl url;
@@ -58,7 +58,7 @@ TEST(RedisUrl, WhatIsRight) {
 }
 
 // "leak" stands where a password is, or could be meant to be.
-TEST(RedisUrl, WhatIsWrongIsSaidWithoutTheUrl) {
+TEST(RedisUrl, ErrorsDoNotQuoteTheUrl) {
     const Row rows[] = {
         {"", "is not the URL of a Redis (redis://[user:password@]host[:6379][/db]"},
         {"leak", "is not the URL of a Redis"},

@@ -26,7 +26,7 @@ TEST(DidYouMean, NamesOnlyWhatIsNear) {
     EXPECT_EQ(did_you_mean("name", {}), "");
 }
 
-TEST(DidYouMean, KnowsWhatOtherProxiesCallIt) {
+TEST(DidYouMean, KnowsTheSettingNamesOfOtherProxies) {
     EXPECT_EQ(did_you_mean("retries", {"attempts", "on"}), " (did you mean 'attempts'?)");
     EXPECT_EQ(did_you_mean("num-retries", {"attempts", "on"}), " (did you mean 'attempts'?)");
     EXPECT_EQ(did_you_mean("retries", {"retried", "attempts"}), " (did you mean 'retried'?)")
@@ -34,7 +34,7 @@ TEST(DidYouMean, KnowsWhatOtherProxiesCallIt) {
     EXPECT_EQ(did_you_mean("retries", {"listen"}), "");
 }
 
-TEST(DidYouMean, MeasuresOnlySoMany) {
+TEST(DidYouMean, BoundsTheNumberOfComparisons) {
     std::vector<std::string> known(kComparedMax - 1, "zzzzzz");
     known.insert(known.begin(), 1000, "of another length");  // not even looked at
     known.emplace_back("listen");

@@ -98,7 +98,7 @@ store::Command round_trip(const store::Command& command) {
     return *decoded;
 }
 
-TEST(Commands, ComeBackFromTheirBytes) {
+TEST(Commands, RoundTrip) {
     store::Command command;
     command.session = {3};
     command.sequence = 4;

@@ -22,7 +22,7 @@ AttemptEnd responded(int status, int code, std::string_view text) {
     return {.kind = AttemptEnd::Kind::kResponded, .http_status = status, .code = code, .text = text};
 }
 
-TEST(Attempts, ATableOfEveryEnd) {
+TEST(Attempts, DecidesEachAttemptResult) {
     using enum AttemptDecision;
     const Row rows[] = {
         {responded(200, 0, ""), kDeliver, kDeliver, false, false},
@@ -65,7 +65,7 @@ TEST(Attempts, ATableOfEveryEnd) {
     }
 }
 
-TEST(Attempts, ATableOfEveryEndInASession) {
+TEST(Attempts, DecidesEachAttemptResultInASession) {
     using enum AttemptDecision;
     struct InSession {
         AttemptEnd end;

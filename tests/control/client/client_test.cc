@@ -115,7 +115,7 @@ TEST(Client, WhatIsBeyondItsBoundsIsRefusedVisibly) {
     run.settle();
 }
 
-TEST(Client, CancelledCallsAndADestroyedClientSayNothing) {
+TEST(Client, NoCallbackFiresAfterCancelOrDestruction) {
     http::test::LoopRun run;
     ClientOptions options;
     options.endpoints = one().endpoints();
@@ -167,7 +167,7 @@ TEST(Client, WithoutAnEndpointThatRespondsACallEndsAtItsDeadline) {
 
 // Members get SIGKILL and SIGSTOP during writes. Acknowledged writes exist, writes reported as not done do
 // not, and none is applied twice.
-TEST(Client, SaysTheTruthAboutEachWriteWhileMembersAreKilledAndStopped) {
+TEST(Client, WriteOutcomesAreAccurateWhileMembersCrashAndFreeze) {
     ServerCluster cluster(3);
     Bench bench(cluster.endpoints());
     std::set<int> done;

@@ -9,7 +9,7 @@ using namespace std::chrono_literals;
 const Instant t0 = Instant() + 1h;
 constexpr BackoffOptions kBackoff{.first = 100ms, .max = 1s};
 
-TEST(EndpointPicker, StaysWithTheOneThatWorks) {
+TEST(EndpointPicker, SticksToAWorkingEndpoint) {
     EndpointPicker picker(3, kBackoff, 1);
     const std::size_t first = picker.pick(t0).index;
     for (int i = 0; i < 10; ++i) {
@@ -26,7 +26,7 @@ TEST(EndpointPicker, ClientsSpreadOverTheMembers) {
         EXPECT_GT(count, 60);
 }
 
-TEST(EndpointPicker, MovesWhenItFailsAndDoesNotComeBackByItself) {
+TEST(EndpointPicker, FailsOverAndDoesNotFailBack) {
     EndpointPicker picker(3, kBackoff, 1);
     const std::size_t first = picker.pick(t0).index;
     picker.failed(first, t0);
@@ -51,7 +51,7 @@ TEST(EndpointPicker, OneFailoverKeepsTheCurrentEndpoint) {
     EXPECT_EQ(picker.pick(t0).index, first);
 }
 
-TEST(EndpointPicker, WhenAllRestTheOneWhoseRestEndsFirstIsNamedWithItsTime) {
+TEST(EndpointPicker, PicksTheEarliestBackoffEndWhenAllBackOff) {
     EndpointPicker picker(2, kBackoff, 1);
     picker.failed(0, t0);
     picker.failed(1, t0 + 5s);
@@ -64,14 +64,14 @@ TEST(EndpointPicker, WhenAllRestTheOneWhoseRestEndsFirstIsNamedWithItsTime) {
     EXPECT_EQ(picker.pick(later.not_before).not_before, later.not_before);
 }
 
-TEST(EndpointPicker, ManyFailuresWhileItRestsAreOne) {
+TEST(EndpointPicker, FailuresDuringABackoffCountOnce) {
     EndpointPicker picker(1, kBackoff, 1);
     for (int i = 0; i < 100; ++i)
         picker.failed(0, t0);
     EXPECT_LE(picker.pick(t0).not_before, t0 + kBackoff.first);
 }
 
-TEST(EndpointPicker, RestsGrowToTheirBoundAndEndWithASuccess) {
+TEST(EndpointPicker, BackoffGrowsToItsCapAndResetsOnSuccess) {
     EndpointPicker picker(1, kBackoff, 1);
     Instant now = t0;
     Duration last{};

@@ -63,7 +63,7 @@ TEST(LeaseKeeper, TriesAgainSoonAfterAFailure) {
 }
 
 // The server counts from when it handles a request. With any network delay, the keeper's expiry comes first.
-TEST(LeaseKeeper, NeverBelievesLongerThanTheServerHolds) {
+TEST(LeaseKeeper, ExpiresNoLaterThanOnTheServer) {
     Random random(11);
     const auto up_to = [&](Duration most) {
         return Duration(

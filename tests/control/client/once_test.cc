@@ -162,7 +162,7 @@ TEST_F(OnceScript, AClusterThatForgetsEverySessionIsNotAskedForEver) {
     EXPECT_EQ(sent(), (Sent{"open", "1/1", "open", "3/1", "open", "5/1", "open", "7/1"}));
 }
 
-TEST_F(OnceScript, AFullStoreRefusesAFirstCopyAndSaysNothingOfTheOneBefore) {
+TEST_F(OnceScript, NoSpaceOnARetryLeavesTheOutcomeUnknown) {
     serve({refuses(store::Status::kNoSpace), "", refuses(store::Status::kNoSpace)});
     EXPECT_EQ(once().outcome, Outcome::kRefused);
     const auto reply = once();
@@ -197,7 +197,7 @@ TEST_F(OnceScript, WhereThereAreNoSessionsItIsRefusedBeforeItIsSent) {
     }
 }
 
-TEST_F(OnceScript, WhenNoSessionIsToBeHadThoseInLineHearIt) {
+TEST_F(OnceScript, AFailedSessionOpenFailsQueuedWrites) {
     serve({}, {refuses(store::Status::kSessionsFull)});
     const auto reply = once();
     EXPECT_EQ(reply.outcome, Outcome::kRefused);
@@ -213,7 +213,7 @@ TEST_F(OnceScript, WithoutASessionInTimeNothingTookEffect) {
     EXPECT_EQ(reply.reason, "no session was opened or free in time");
 }
 
-TEST_F(OnceScript, WhoIsInLineMayBeCancelledAndAClientDestroyedWithALine) {
+TEST_F(OnceScript, QueuedWritesSurviveCancellationAndClientDestruction) {
     serve({});
     int told = 0;
     const auto write = [&](auto done) {

@@ -90,7 +90,7 @@ TEST(Wire, RequestsHaveTheGatewaysForm) {
     EXPECT_FALSE(from_json(std::string(100'000, '['), line));
 }
 
-TEST(Wire, ThePrefixesEnd) {
+TEST(Wire, ComputesTheRangeEndOfAPrefix) {
     EXPECT_EQ(prefix_end("a/"), "a0");
     EXPECT_EQ(prefix_end(std::string("a\xff\xff")), "b");
     EXPECT_EQ(prefix_end("\xff"), std::string(1, '\0'));

@@ -166,7 +166,7 @@ TEST(WatchCursor, KeepsAnIncompleteRevisionBack) {
     EXPECT_EQ(w.log.take(), Texts{"@7 +a17 +a27"});
 }
 
-TEST(WatchCursor, ACompactionIsBridgedByTheDifference) {
+TEST(WatchCursor, ResyncsByDiffAfterACompaction) {
     Watching w;
     ASSERT_TRUE(w.say(message(9), [](auto& m) { m.set_compact_revision(8); }));
     ASSERT_EQ(w.cursor.want(), Want::kRead);

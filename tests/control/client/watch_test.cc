@@ -20,7 +20,7 @@ void compact(Bench& bench) {
     bench.call(request);  // once more is an error of its own
 }
 
-TEST(Watch, TellsTheStateThenEachChangeOnce) {
+TEST(Watch, DeliversTheStateThenEachChangeOnce) {
     ServerCluster cluster(1);
     Bench bench(cluster.endpoints());
     bench.must(put("w/a", "0"));
@@ -77,7 +77,7 @@ TEST(Watch, LeavesAnEndpointThatStoodStillBeforeTheStreamBegan) {
     cluster.resume(victim);
 }
 
-TEST(Watch, BridgesACompactionWithWhatDiffers) {
+TEST(Watch, ResyncsByDiffAfterACompaction) {
     ServerCluster cluster(1);
     Bench bench(cluster.endpoints());
     bench.must(put("w/gone", "1"));

@@ -189,7 +189,7 @@ TEST(Election, AMemberThatDrainsStillVotes) {
     EXPECT_NE(third, leader);
 }
 
-TEST(Election, AnApplicationThatIsNotWellDoesNotLead) {
+TEST(Election, AnUnhealthyApplicationDoesNotLead) {
     Group group;
     for (const char* name : {"a", "b", "c"})
         group.start(name);

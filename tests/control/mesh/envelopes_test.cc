@@ -40,7 +40,7 @@ TEST(Conversation, AMessageArrivesWholeHoweverItIsCut) {
     }
 }
 
-TEST(Conversation, ARecordingConvincesNeitherEnd) {
+TEST(Conversation, AReplayAttackFailsAtBothEnds) {
     Connected both;
     Conversation callee({"key"}, new_id());
     EXPECT_EQ(callee.read(both.hello + both.caller.encode_message("question")), "other_receiver");

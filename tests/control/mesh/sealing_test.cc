@@ -8,7 +8,7 @@ namespace {
 const std::string kSecret = "a secret of thirty-two characters";
 const std::string kId = "0123456789abcdef";
 
-TEST(MeshSealing, OpensWhatItSealed) {
+TEST(MeshSealing, DecryptsWhatItEncrypted) {
     for (const std::string& content : {std::string(), std::string("text"), std::string(kContentMax, 'x')}) {
         const std::string datagram = seal(kSecret, kId, 7, content);
         EXPECT_LE(datagram.size(), kDatagramMax);

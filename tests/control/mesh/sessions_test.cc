@@ -102,7 +102,7 @@ TEST(MeshSessions, AStrangerAtAMembersAddressGetsTheNotice) {
     EXPECT_EQ(stranger.receive(running.receive(ack).notice_reply.value()).notice, "we run");
 }
 
-TEST(MeshSessions, ARepeatedPayloadIsDropped) {
+TEST(MeshSessions, AReplayedPayloadIsDropped) {
     Pair pair;
     const std::string early = pair.a.send("b", "early");
     const std::string late = pair.a.send("b", "late");

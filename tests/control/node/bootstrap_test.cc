@@ -23,7 +23,7 @@ LogReplay::State nothing(const Identity& of) {
     return out;
 }
 
-TEST(Bootstrap, BeginsWithNothingButTheFounders) {
+TEST(Bootstrap, IsNeededOnlyWithAnInitialConfiguration) {
     const Identity three = identity(3);
     EXPECT_TRUE(needs_bootstrap(three, nothing(three)));
     LogReplay::State restored = nothing(three);  // of a backup
@@ -62,7 +62,7 @@ TEST(Bootstrap, WaitsUntilEachOtherHasBeenAsked) {
     EXPECT_TRUE(three.done());
 }
 
-TEST(Bootstrap, NeedsAMajorityThatTakesIt) {
+TEST(Bootstrap, NeedsAcceptanceByAMajority) {
     Bootstrap five(founders(5), {1});
     for (const std::uint64_t away : {3, 4, 5})
         five.not_reached({away});

@@ -22,7 +22,7 @@ std::vector<std::string> read_all(FrameReader& reader, std::string_view bytes, s
     return out;
 }
 
-TEST(Frame, ComesOutAsItWentInFromPiecesOfAnySize) {
+TEST(Frame, RoundTripsInAnyChunking) {
     std::string bytes;
     const std::vector<std::string> payloads{"a", std::string(1000, 'b'), "ccc", std::string(70'000, 'd'),
                                             "e"};

@@ -93,7 +93,7 @@ TEST(Identity, AWrongAddressIsToldWithTheRightOne) {
                 testing::AllOf(testing::HasSubstr("b is at h:22"), testing::HasSubstr("h:2:")));
 }
 
-TEST(MemberAddress, ComesBackAsItWas) {
+TEST(MemberAddress, RoundTrips) {
     for (const MemberAddress& address : {MemberAddress{"a", "h:1", false}, MemberAddress{"", "[::1]:2", true},
                                          MemberAddress{"n", "h:3", true}}) {
         const MemberAddress back = parse_member_address(to_string(address));

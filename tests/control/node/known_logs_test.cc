@@ -23,7 +23,7 @@ std::string wrong(const std::string& bytes) {
     return parsed ? "" : parsed.error();
 }
 
-TEST(KnownLogs, TellAMemberThatLostItsLogFromTheOneThatWasMet) {
+TEST(KnownLogs, DetectAMemberThatLostItsLog) {
     const KnownLogs logs = known();
     EXPECT_EQ(logs.match({1}, 11), LogMatch::kKnown);
     EXPECT_EQ(logs.match({1}, 22), LogMatch::kMismatch);
@@ -37,7 +37,7 @@ TEST(KnownLogs, AVersionThatDoesNotTellIsTakenAsEver) {
     EXPECT_EQ(known().match({3}, 0), LogMatch::kNotSent);
 }
 
-TEST(KnownLogs, WhatAMemberKnowsIsWhatItSaidLast) {
+TEST(KnownLogs, KeepTheLatestFeaturesOfAMember) {
     KnownLogs logs = known();
     EXPECT_EQ(logs.features_of({1}), 0U);
     EXPECT_TRUE(logs.set_features({1}, 5));
@@ -63,7 +63,7 @@ TEST(KnownLogs, OnlyMembersAreRemembered) {
     EXPECT_EQ(logs.match({2}, 22), LogMatch::kKnown);
 }
 
-TEST(KnownLogs, ComeBackFromTheFileAsTheyWere) {
+TEST(KnownLogs, RoundTripThroughTheFile) {
     for (const KnownLogs& logs : {KnownLogs(), known()}) {
         const auto parsed = parse_known_logs(encode(logs));
         ASSERT_TRUE(parsed) << parsed.error();
@@ -71,7 +71,7 @@ TEST(KnownLogs, ComeBackFromTheFileAsTheyWere) {
     }
 }
 
-TEST(KnownLogs, AFileThatIsDamagedIsNoFile) {
+TEST(KnownLogs, ACorruptFileIsRefused) {
     const std::string whole = encode(known());
     for (std::size_t size = 0; size < whole.size(); ++size)
         EXPECT_THAT(wrong(whole.substr(0, size)), testing::HasSubstr("its length or its checksum")) << size;

@@ -9,7 +9,7 @@ using namespace std::chrono_literals;
 
 constexpr Instant kStart{100s};
 
-TEST(LogThrottle, AProblemIsSaidAtOnceAndAgainAfterAWhile) {
+TEST(LogThrottle, LogsAtOnceAndAgainAfterTheInterval) {
     LogThrottle complaints;
     EXPECT_TRUE(complaints.due("refused", kStart));
     EXPECT_FALSE(complaints.due("refused", kStart));
@@ -33,7 +33,7 @@ TEST(LogThrottle, AProblemThatComesBackAfterAllWasWellIsSaid) {
     EXPECT_TRUE(complaints.due("refused", kStart));
 }
 
-TEST(LogThrottle, OnlySoManyAreSaidWithinAWhile) {
+TEST(LogThrottle, BoundsTheLinesPerInterval) {
     LogThrottle complaints;
     for (std::size_t i = 0; i < LogThrottle::kProblemsMax; ++i)
         EXPECT_TRUE(complaints.due(std::to_string(i), kStart));

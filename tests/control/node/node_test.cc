@@ -357,7 +357,7 @@ TEST_F(NodeAmongPeers, ARejectAfterTheHandshakeIsHandledToo) {
     EXPECT_EQ(reason_of_end(), "for good: b refuses this node: because");
 }
 
-TEST_F(NodeAmongPeers, AStrangerCannotEndIt) {
+TEST_F(NodeAmongPeers, AnUnknownPeerCannotStopTheNode) {
     start();
     {
         const auto stranger = Peer::dial(port_);
@@ -373,7 +373,7 @@ TEST_F(NodeAmongPeers, AStrangerCannotEndIt) {
 }
 
 // Anybody who reaches the port can say that he is b, and need not know b's log.
-TEST_F(NodeAmongPeers, WhoDialsAndTellsNoLogCannotEndIt) {
+TEST_F(NodeAmongPeers, AnInboundPeerWithoutALogIdCannotStopTheNode) {
     start();
     auto reason = fatal_.get_future();
     {
@@ -395,7 +395,7 @@ TEST_F(NodeAmongPeers, WhoDialsAndTellsNoLogCannotEndIt) {
     EXPECT_EQ(reason.get(), "for good: b refuses this node: because");
 }
 
-TEST_F(NodeAmongPeers, WhoIsDialledCanEndItWithoutTellingALog) {
+TEST_F(NodeAmongPeers, AnOutboundPeerWithoutALogIdCanStopTheNode) {
     start();
     const auto c = c_.accept();
     EXPECT_TRUE(c->receive().has_hello());
@@ -514,7 +514,7 @@ TEST_F(NodeAmongPeers, AMemberIsRememberedBeforeItsHandshakeCompletes) {
     EXPECT_EQ(kept("b"), kTheirLog);
 }
 
-TEST_F(NodeAmongPeers, WhatANewMemberSaysAtOnceIsHeardWhenItIsRemembered) {
+TEST_F(NodeAmongPeers, EarlyMessagesOfANewMemberAreProcessedAfterItIsPersisted) {
     start();
     const auto c = c_.accept();
     EXPECT_TRUE(c->receive().has_hello());

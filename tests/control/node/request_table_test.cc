@@ -81,7 +81,7 @@ TEST(RequestTable, IsFullByNumberAndByBytes) {
     EXPECT_TRUE(few.full());
 }
 
-TEST(RequestTable, TellsWhoseTimeIsOver) {
+TEST(RequestTable, ReportsExpiredRequests) {
     RequestTable table;
     Waits one;
     Waits two;

@@ -510,7 +510,7 @@ TEST_F(StorageTest, ALogKeepsItsIdAndAnEmptiedDirectoryHasAnother) {
 }
 
 // Either what was known before, or what was to be kept.
-TEST_F(StorageTest, SurvivesAPowerLossAtEveryStepOfKeepingWhomItMet) {
+TEST_F(StorageTest, SurvivesAPowerLossAtEveryStepOfSavingKnownPeers) {
     KnownLogs one;
     one.remember({2}, 22);
     KnownLogs both = one;
@@ -552,7 +552,7 @@ TEST_F(StorageTest, APeersFileWithoutALogIsRefused) {
     }
 }
 
-TEST_F(StorageTest, ADamagedFileOfWhomItMetIsTold) {
+TEST_F(StorageTest, ACorruptPeersFileIsReported) {
     open();
     close();
     disk_.put("data/peers", "x");

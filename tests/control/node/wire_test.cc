@@ -49,7 +49,7 @@ Message through(const Message& message) {
     return std::move(*back);
 }
 
-TEST(Wire, EveryMessageComesBackAsItWas) {
+TEST(Wire, EveryMessageRoundTrips) {
     Entry noop;
     noop.term = {3};
     noop.index = {9};

@@ -16,14 +16,14 @@ bool refused(const std::vector<NamedField>& fields, Visit visit = {}) {
     return is_for_foreign_page(visit);
 }
 
-TEST(ForeignPage, AnotherOriginIsRefusedUnderAnyName) {
+TEST(ForeignPage, CrossOriginRequestsAreRefused) {
     for (const char* origin : {"http://b.example:2379", "http://a.example:80", "null", ""})
         EXPECT_TRUE(refused({kSameOrigin, {"Origin", origin}}, {.own_name = true})) << origin;
     EXPECT_TRUE(refused({{"Sec-Fetch-Site", "cross-site"}}, {.own_name = true}));
     EXPECT_FALSE(refused({kSameOrigin, kBrowser}, {.own_name = true}));
 }
 
-TEST(ForeignPage, ABrowserIsRefusedUnderAnUnknownName) {
+TEST(ForeignPage, DnsRebindingIsRefused) {
     EXPECT_TRUE(refused({kSameOrigin}));
     EXPECT_TRUE(refused({kBrowser}));
     EXPECT_TRUE(refused({kSameOrigin, kBrowser}, {.websocket = true}));

@@ -74,7 +74,7 @@ TEST_F(LeaderGoneTest, ARestartedNodeRefusesVotesAsIfItHadJustHeardALeader) {
     EXPECT_FALSE(core.step(kStart + t_, ask).send.empty());
 }
 
-TEST_F(LeaderGoneTest, TheLeadersNextWordTakesItBack) {
+TEST_F(LeaderGoneTest, AHeartbeatRestoresTheElectionTimeout) {
     for (std::uint64_t seed = 1; seed <= 20; ++seed) {
         const auto core = follower(seed);
         core->step(kStart, LeaderGone{kLeader});

@@ -52,7 +52,7 @@ std::string played(std::istream& in) {
 
 class RaftScript : public testing::TestWithParam<std::string> {};
 
-TEST_P(RaftScript, PrintsWhatItExpects) {
+TEST_P(RaftScript, OutputMatchesTheScript) {
     const std::string path = std::string(RAFT_SCRIPTS) + "/" + GetParam() + ".txt";
     std::ifstream file(path);
     std::stringstream text;

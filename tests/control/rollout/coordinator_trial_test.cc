@@ -121,7 +121,7 @@ TEST(Trial, BeginsAlthoughNoSidecarIsReady) {
     EXPECT_THAT(Rollout({{0, false}, {0, false}}, 1).canaries(), Contains(AnyOf("0", "1")));
 }
 
-TEST(Trial, IsUndoneAfterThreeTimesTheWatchWithoutRequests) {
+TEST(Trial, IsRolledBackAfterThreeWatchPeriodsWithoutRequests) {
     Rollout rollout({{}, {}, {}}, 1);
     EXPECT_THAT(rollout.finish(), HasSubstr("too few requests: 0 of 50"));
     EXPECT_GE(rollout.elapsed(), 60s);

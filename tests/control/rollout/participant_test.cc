@@ -179,7 +179,7 @@ TEST_F(Shell, ADamagedCurrentKeySuspendsASidecarWithoutAStoredVersion) {
     EXPECT_FALSE(core->suspended());
 }
 
-TEST_F(Shell, AYesToTheFirstRolloutMakesTheStartWait) {
+TEST_F(Shell, AYesVoteOnTheFirstRolloutDelaysTheStart) {
     id = {};
     run(0s);
     write(keys.next(), 1);

@@ -18,7 +18,7 @@ TEST(LeaseClock, HandsOutALeaseAtItsDeadlineAndNotBefore) {
     EXPECT_EQ(clock.expired(t0 + 10s, 9), (std::vector<LeaseId>{{7}}));
 }
 
-TEST(LeaseClock, AMemberThatStoodStillGivesTheTimeBack) {
+TEST(LeaseClock, AProcessStallExtendsLeases) {
     LeaseClock clock;
     clock.compensate_stall(t0, 1s);
     clock.granted(t0, {7}, 10);
@@ -29,7 +29,7 @@ TEST(LeaseClock, AMemberThatStoodStillGivesTheTimeBack) {
     EXPECT_EQ(clock.expired(t0 + 61s, 9), (std::vector<LeaseId>{{8}}));
 }
 
-TEST(LeaseClock, AKeepaliveGivesTheWholeTtlAgain) {
+TEST(LeaseClock, AKeepaliveResetsTheTtl) {
     LeaseClock clock;
     clock.granted(t0, {7}, 10);
     EXPECT_EQ(clock.keep_alive(t0 + 9s, {7}), 10);

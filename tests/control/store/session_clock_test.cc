@@ -8,7 +8,7 @@ namespace {
 using namespace std::chrono_literals;
 constexpr Instant kStart{1000s};
 
-TEST(SessionClock, TellsWhatGoesByWhileItLeads) {
+TEST(SessionClock, ReportsElapsedTimeOnlyAsLeader) {
     SessionClock clock;
     EXPECT_EQ(clock.tick(kStart), std::nullopt) << "it does not lead";
     clock.lead(kStart);
@@ -22,7 +22,7 @@ TEST(SessionClock, TellsWhatGoesByWhileItLeads) {
     EXPECT_EQ(clock.tick(kStart + 460s), 60'000) << "not what went by before";
 }
 
-TEST(SessionClock, DoesNotCountWhatItSleptThrough) {
+TEST(SessionClock, DoesNotCountAProcessStall) {
     SessionClock clock;
     clock.lead(kStart);
     EXPECT_EQ(clock.tick(kStart + 5h), 120'000);

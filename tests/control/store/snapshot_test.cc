@@ -26,7 +26,7 @@ std::string error_of(const std::string& bytes) {
     return store ? "" : store.error();
 }
 
-TEST(Snapshot, BringsEverythingBack) {
+TEST(Snapshot, RoundTrips) {
     Driver apply;
     fill(apply);
     const std::string bytes = snapshot(*apply.store);
@@ -50,7 +50,7 @@ TEST(Snapshot, OfAnEmptyStoreIsTheBytesThatTheHeaderSpecifies) {
     EXPECT_EQ(bytes.substr(51), std::string("E\x01"));
 }
 
-TEST(Snapshot, StoresThatGotTheSameByOtherWaysHaveTheSameBytes) {
+TEST(Snapshot, EqualStatesHaveEqualBytes) {
     Driver one;
     fill(one);
     one(CompactRequest{one.store->revision()});
@@ -88,7 +88,7 @@ TEST(Snapshot, ComesInFramesOfBoundedSize) {
     EXPECT_GE(frames, 6U);
 }
 
-TEST(Snapshot, EveryFlippedByteIsFoundOut) {
+TEST(Snapshot, DetectsEveryFlippedByte) {
     Driver apply;
     for (int i = 0; i < 20; ++i)
         apply(put("k" + std::to_string(i), "v"));
@@ -100,7 +100,7 @@ TEST(Snapshot, EveryFlippedByteIsFoundOut) {
     }
 }
 
-TEST(Snapshot, WhatIsCutShortMovedOrFollowedIsFoundOut) {
+TEST(Snapshot, DetectsTruncationReorderingAndTrailingBytes) {
     Driver apply;
     fill(apply);
     SnapshotWriter writer(*apply.store);

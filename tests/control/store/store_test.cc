@@ -185,7 +185,7 @@ TEST(Store, ATransactionHasOneRevisionAndSeesItsOwnWrites) {
     EXPECT_EQ(std::get<RangeResponse>(responses.at(1).body).kvs.at(0).value, "1");
 }
 
-TEST(Store, ATransactionIsAllOrNothing) {
+TEST(Store, ATransactionIsAtomic) {
     Driver apply;
     TxnRequest txn;
     txn.success = {{put("a", "1")}, {put("b", "1", 99)}};
@@ -371,7 +371,7 @@ TEST(Store, TellsHowMuchOfItIsHistory) {
     EXPECT_EQ(apply.store->bytes(), 2 * kOne);
 }
 
-TEST(Store, ALeapLeavesTheNewestValuesAndNoHistory) {
+TEST(Store, ARevisionBumpKeepsOnlyTheNewestValues) {
     Driver apply;
     apply(put("a", "1"));
     apply(put("a", "2"));
@@ -400,7 +400,7 @@ TEST(Store, ADeletionBelowANewerValueIsDroppedToo) {
     EXPECT_EQ(snapshot(*apply.store), snapshot(*restore(snapshot(*apply.store))));
 }
 
-TEST(Store, ALeaseTakesItsKeysAlongInOneRevision) {
+TEST(Store, RevokingALeaseDeletesItsKeysInOneRevision) {
     Driver apply;
     EXPECT_EQ(std::get<LeaseGrantResponse>(apply(LeaseGrantRequest{{7}, 0}).response.body).ttl_seconds, 2);
     EXPECT_EQ(status_of(apply(LeaseGrantRequest{{7}, 60})), Status::kLeaseExists);
@@ -450,7 +450,7 @@ TEST(Store, ALeaseWithoutAnIdGetsOneThatEveryMemberAgreesOn) {
     EXPECT_NE(grant(one), first);
 }
 
-TEST(Store, LeasesFillIt) {
+TEST(Store, LeasesCountAgainstTheSizeLimit) {
     Driver apply;
     Limits limits;
     limits.store_bytes_max = 2 * kLeaseCharge;

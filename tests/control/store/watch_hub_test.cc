@@ -50,7 +50,7 @@ WatchRequest on(std::string key, std::string end = {}, std::int64_t start = 0) {
     return request;
 }
 
-TEST(WatchHub, TellsWhatComesFromNowOn) {
+TEST(WatchHub, DeliversFutureEvents) {
     Watching w;
     w.write(put("a", "1"));
     w.watch(on("a"));
@@ -261,7 +261,7 @@ TEST(WatchHub, AWatcherFromThePastGetsItsProgressWithoutAnyEvent) {
     EXPECT_EQ(w.drain(), "progress:2|");
 }
 
-TEST(WatchHub, IsBoundedAndForgetsWhoLeft) {
+TEST(WatchHub, IsBoundedAndRemovesCancelledWatchers) {
     Watching w({.watchers_max = 1, .batch_bytes = 50, .scan_max = 100});
     const WatchId id = w.watch(on("a"));
     EXPECT_FALSE(w.hub.add(*w.store, on("b")).has_value());

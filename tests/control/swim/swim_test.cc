@@ -74,7 +74,7 @@ TEST(Swim, AcksByTcpAloneAreReportedAndStartFullExchanges) {
     EXPECT_FALSE(swim.udp_blocked());
 }
 
-TEST(Swim, ItsOwnPauseDeclaresNoMemberDead) {
+TEST(Swim, ALocalStallDeclaresNoMemberDead) {
     Swim swim = one_of(2);
     run_until(swim, 1s);
     swim.on_time(Instant(1h));

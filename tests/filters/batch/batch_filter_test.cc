@@ -29,7 +29,7 @@ std::string post(const std::string& fields = "", const std::string& target = "/o
            fields;
 }
 
-TEST_F(BatchFilter, GathersOnlyWhatCanBeAPart) {
+TEST_F(BatchFilter, BatchesOnlyEligibleRequests) {
     const std::pair<std::string, bool> rows[] = {
         {post(), true},
         {post("", "/orders", "Application/JSON; charset=utf-8"), true},
@@ -50,7 +50,7 @@ TEST_F(BatchFilter, GathersOnlyWhatCanBeAPart) {
         EXPECT_EQ(gathers(head), gathered) << head;
 }
 
-TEST_F(BatchFilter, GoesOnWithoutTheTable) {
+TEST_F(BatchFilter, IsSkippedWithoutBatchSettings) {
     one_.route.batch.reset();
     EXPECT_FALSE(gathers(post()));
 }
@@ -92,7 +92,7 @@ void check(OneRequest& one, const Filter& filter, const std::vector<Pair>& rows)
     }
 }
 
-TEST_F(BatchFilter, OnlyWhatIsPassedOnAlikeSharesACall) {
+TEST_F(BatchFilter, OnlyEqualForwardedFieldsShareABatch) {
     check(one_, *filter_,
           {{"the same", post(), post(), true},
            {"another path", post(), post("", "/carts"), false},
@@ -135,7 +135,7 @@ TEST_F(BatchFilter, FormatsThatKeepTheRequestsFormCompareQueryAndContentType) {
     }
 }
 
-TEST_F(BatchFilter, WhatIsBelievedIsPassedOnAndSoCompared) {
+TEST_F(BatchFilter, TrustedForwardingFieldsSeparateBatches) {
     const std::vector<Pair> strangers = {
         {"forwarding", post("X-Forwarded-For: 1.1.1.1\r\n"), post("X-Forwarded-For: 2.2.2.2\r\n"), true},
         {"own fields", post("Outrider-Session: a\r\n"), post("Outrider-Session: b\r\n"), true}};
@@ -148,14 +148,14 @@ TEST_F(BatchFilter, WhatIsBelievedIsPassedOnAndSoCompared) {
     check(one_, *filter_, trusted);
 }
 
-TEST_F(BatchFilter, KeysOfTheRouteDoNotKeepApart) {
+TEST_F(BatchFilter, IdempotencyKeysDoNotSeparateBatches) {
     one_.route.idempotency = config::IdempotencySettings{};
     one_.keyed = true;
     check(one_, *filter_,
           {{"keys", post("Idempotency-Key: \"1\"\r\n"), post("Idempotency-Key: \"2\"\r\n"), true}});
 }
 
-TEST_F(BatchFilter, FieldsBeyondTheBoundGoByThemselves) {
+TEST_F(BatchFilter, OversizedFieldsBypassBatching) {
     EXPECT_TRUE(gathers(post("X-Long: " + std::string(8000, 'x') + "\r\n")));
     EXPECT_FALSE(gathers(post("X-Long: " + std::string(8200, 'x') + "\r\n")));
 }

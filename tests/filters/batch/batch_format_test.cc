@@ -448,7 +448,7 @@ std::string random_value(Random& random, int depth) {
     }
 }
 
-TEST(BatchSplitter, WhatIsPutTogetherComesApartAsItWas) {
+TEST(BatchSplitter, JoinAndSplitRoundTrip) {
     Random random{11};
     for (int round = 0; round < 2'000; ++round) {
         std::vector<std::string> values;

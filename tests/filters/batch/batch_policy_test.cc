@@ -82,7 +82,7 @@ TEST(BatchQueue, ACallIsBoundedByItemsAndByBytes) {
     EXPECT_THAT(next(queue), ElementsAre(9, 10));
 }
 
-TEST(BatchQueue, SoManyCallsRunAtOnceAsInFlightMaxSays) {
+TEST(BatchQueue, InFlightMaxBoundsConcurrentCalls) {
     BatchQueue queue({.in_flight_max = 2});
     for (std::uint64_t id = 1; id <= 2; ++id) {
         arrive(queue, id, id);
@@ -94,7 +94,7 @@ TEST(BatchQueue, SoManyCallsRunAtOnceAsInFlightMaxSays) {
     EXPECT_THAT(next(queue), ElementsAre(3, 4, 5));
 }
 
-TEST(BatchQueue, AtItsBoundItSaysNoAndDoesNotLinger) {
+TEST(BatchQueue, AFullQueueRefusesAndDoesNotLinger) {
     BatchQueue queue({.linger = 1s, .waiting_max = 2});
     arrive(queue, 1, 2);
     EXPECT_EQ(queue.arrive(member(3), t0), Arrival::kFull);
@@ -116,7 +116,7 @@ TEST(BatchQueue, TheHalvesOfARefusedCallGoFirstApartAndWithoutLinger) {
     EXPECT_THAT(next(queue, t0 + 1s), ElementsAre(9));
 }
 
-TEST(BatchQueue, OneBadMemberAmong64IsAloneWithin13Calls) {
+TEST(BatchQueue, BisectionIsolatesOneBadMemberOf64Within13Calls) {
     for (std::uint64_t bad = 1; bad <= 64; ++bad) {
         BatchQueue queue({});
         arrive(queue, 1, 64);

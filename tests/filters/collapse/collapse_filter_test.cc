@@ -27,7 +27,7 @@ std::string get(const std::string& fields = "", const std::string& target = "/a?
     return "GET " + target + " HTTP/1.1\r\nHost: h\r\n" + fields;
 }
 
-TEST_F(CollapseFilter, JoinsOnlyWhatMayBeShared) {
+TEST_F(CollapseFilter, CollapsesOnlyShareableRequests) {
     const std::pair<std::string, bool> rows[] = {
         {get(), true},
         {get("Accept: */*\r\n"), true},
@@ -50,7 +50,7 @@ TEST_F(CollapseFilter, JoinsOnlyWhatMayBeShared) {
         EXPECT_EQ(joins(head), joined) << head;
 }
 
-TEST_F(CollapseFilter, GoesOnWithoutTheTable) {
+TEST_F(CollapseFilter, IsSkippedWithoutCollapseSettings) {
     one_.route.collapse.reset();
     EXPECT_FALSE(joins(get()));
 }

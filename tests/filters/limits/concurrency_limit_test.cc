@@ -245,7 +245,7 @@ TEST(ConcurrencyLimit, AStuckRequestIsNotAnOverload) {
     EXPECT_GE(limit.limit(), before - 2);
 }
 
-TEST(ConcurrencyLimit, DropsCutByTheirShare) {
+TEST(ConcurrencyLimit, DropsLowerTheLimitProportionally) {
     ConcurrencyLimit all({.min = 4, .max = 512}, 1);
     Instant now = feed(all, t0, 10s, 100, 5ms);
     feed(all, now, 2s, 300, 5ms, ConcurrencyLimit::Outcome::kDropped);
@@ -261,7 +261,7 @@ TEST(ConcurrencyLimit, DropsCutByTheirShare) {
     EXPECT_GT(few.limit(), 150u);
 }
 
-TEST(ConcurrencyLimit, WhatSaysNothingChangesNothing) {
+TEST(ConcurrencyLimit, IgnoredOutcomesDoNotChangeTheLimit) {
     ConcurrencyLimit limit({.min = 4, .max = 512}, 1);
     Instant now = feed(limit, t0, 10s, 40, 5ms);
     const std::uint32_t before = limit.limit();
@@ -381,7 +381,7 @@ TEST(ConcurrencyLimitSimulation, ALastingOverloadDoesNotBecomeNormal) {
     }
 }
 
-TEST(ConcurrencyLimitSimulation, AServiceThatIsSlowerForGoodIsBelievedInTheEnd) {
+TEST(ConcurrencyLimitSimulation, AdoptsAPermanentlyHigherBaseline) {
     for (const double slower : {1.8, 3.0, 20.0}) {
         const Load load{.slots = 32, .service = Service::kExponential};
         Simulation simulation(load);

@@ -19,7 +19,7 @@ TEST(Deadline, IsOneToTenDigitsOfMilliseconds) {
     }
 }
 
-TEST(Deadline, AnyOtherTextIsNone) {
+TEST(Deadline, MalformedTextIsIgnored) {
     const char* const rows[] = {"",    " ",   "-1",       "+1",          " 1",         "1 ",
                                 "1.0", "1ms", "1e3",      "0x1",         "abc",        "1,2",
                                 "1 2", "\t1", "\xd9\xa3", "00000000001", "99999999999"};
@@ -58,7 +58,7 @@ TEST(Deadline, TheNextHopIsToldRoundedDownAndNeverBelowNothing) {
     }
 }
 
-TEST(Deadline, WhatIsToldIsReadBackNoLonger) {
+TEST(Deadline, RoundTripNeverExtendsIt) {
     for (const Duration left :
          {Duration(0s), Duration(1ms), Duration(1'500'000ns), Duration(15s), kDeadlineMax}) {
         const std::optional<Duration> read = parse_deadline_ms(std::to_string(deadline_header_ms(left)));

@@ -32,7 +32,7 @@ struct RetryCase : testing::Test {
     std::uint64_t charged() { return budget.retries_in_window(t0); }
 };
 
-TEST_F(RetryCase, OnlyListedOutcomesAreRepeated) {
+TEST_F(RetryCase, OnlyListedOutcomesAreRetried) {
     const RetryLimits all{.any_5xx = true, .statuses = {}};
     const RetryLimits none{.reset = false, .timeout = false, .any_5xx = false, .statuses = {}};
     const struct {
@@ -65,7 +65,7 @@ TEST_F(RetryCase, OnlyListedOutcomesAreRepeated) {
     }
 }
 
-TEST_F(RetryCase, AnUnsafeRequestIsRepeatedOnlyWhenNothingOfItLeft) {
+TEST_F(RetryCase, AnUnsafeRequestIsRetriedOnlyIfUnsent) {
     const struct {
         End end;
         bool left;
@@ -105,7 +105,7 @@ TEST_F(RetryCase, AttemptsCountTheFirstOne) {
     }
 }
 
-TEST_F(RetryCase, ABodyThatIsGoneIsNotRepeatedEvenWhenNothingLeft) {
+TEST_F(RetryCase, ADiscardedBodyPreventsARetry) {
     situation.body_replayable = false;
     for (const bool left : {true, false}) {
         result.delivery = left ? Delivery::kMaybeExecuted : Delivery::kNotSent;
@@ -321,7 +321,7 @@ TEST(RetryAfter, ATwoDigitYearIsNeverMoreThanFiftyYearsAhead) {
     EXPECT_EQ(parse_at("Saturday, 01-Jan-01 00:00:00 GMT", k2099), std::optional<Duration>(24h)) << "2101";
 }
 
-TEST(RetryAfter, AnythingElseIsNothing) {
+TEST(RetryAfter, MalformedValuesAreIgnored) {
     const char* const rows[] = {"",
                                 " ",
                                 "\t",

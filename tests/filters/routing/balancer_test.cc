@@ -290,7 +290,7 @@ TEST(LeastRequest, GivesASlowEndpointFewerRequests) {
     EXPECT_GT(counts[0], 0);
 }
 
-TEST(Ewma, OfWhoIsOvertakenGrowsToAManifoldOfWhatElapsed) {
+TEST(Ewma, AnOvertakenEndpointDoublesUpToACap) {
     double average = 0;
     for (const double expected : {2000.0, 4000.0, 8000.0, 16000.0, 16000.0}) {
         average = ewma_overtaken(average, 1000);

@@ -18,7 +18,7 @@ std::vector<OutlierHandle> add(OutlierPolicy& policy, std::size_t n) {
     return handles;
 }
 
-TEST(Outlier, AnEjectedEndpointReturnsWhenItsTimeIsUp) {
+TEST(Outlier, AnEjectionExpires) {
     OutlierPolicy policy({.ejection = 30s});
     const auto e = add(policy, 2);
     EXPECT_FALSE(policy.next_return());
@@ -49,7 +49,7 @@ TEST(Outlier, EjectionsInARowDoubleUpToTenTimesTheFirst) {
     EXPECT_EQ(policy.times_ejected(e[0]), 7u);
 }
 
-TEST(Outlier, TimeSpentWellTakesStepsOffAgain) {
+TEST(Outlier, HealthyTimeShortensTheNextEjection) {
     const struct {
         Duration well;
         Duration next;
@@ -108,7 +108,7 @@ TEST(Outlier, AStreakOfAnEndpointThatIsOutChangesNothing) {
     EXPECT_EQ(policy.refused(), 0u);
 }
 
-TEST(Outlier, TheCapHolds) {
+TEST(Outlier, MaxEjectedPercentIsEnforced) {
     const struct {
         std::size_t endpoints;
         std::uint32_t percent;
@@ -139,7 +139,7 @@ TEST(Outlier, ARefusedEjectionIsNotTimeSpentWell) {
     EXPECT_EQ(policy.ejected_until(e[0]), t0 + 79s + 60s);
 }
 
-TEST(Outlier, AShrinkingClusterCallsBackWhatTheCapNoLongerAllows) {
+TEST(Outlier, AShrinkingClusterUnejectsAboveTheCap) {
     OutlierPolicy policy({.ejection = 30s, .max_ejected_percent = 50});
     const auto e = add(policy, 4);
     policy.on_failure_streak(e[0], t0 + 1s);
@@ -211,7 +211,7 @@ TEST(Outlier, TheCapHoldsThroughAnyHistory) {
     }
 }
 
-TEST(Outlier, PanicIsAStrictShare) {
+TEST(Outlier, ThePanicThresholdIsStrict) {
     const struct {
         std::size_t usable;
         std::size_t total;

@@ -17,7 +17,7 @@ struct PauseStep {
     PauseState state;
 };
 
-TEST(Pause, FollowsItsDiagram) {
+TEST(Pause, FollowsItsStateMachine) {
     using enum PauseEvent;
     using enum PauseState;
     const struct {

@@ -153,7 +153,7 @@ TEST(AccessLine, MarksWhatIsAbsent) {
     EXPECT_THAT(json_of(nothing), HasSubstr("\"upstream_ms\":null"));
 }
 
-TEST(AccessLine, KeepsHostileBytesFromForgingALineOrAField) {
+TEST(AccessLine, PreventsLogInjection) {
     AccessEntry entry;
     entry.path = "/a\" status=200\r\n\x1b[2J\x7f\\\xff\xc3\xa9";
     entry.method = "A B=\"\n";

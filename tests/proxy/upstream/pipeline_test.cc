@@ -102,7 +102,7 @@ TEST(Pipeline, ABreakHandsBackTheUnfinishedAndFailsWhatHadBegun) {
 }
 
 // RFC 9112 section 9.3.1: a failed automatic retry is not retried.
-TEST(Pipeline, ARepetitionIsNotRepeated) {
+TEST(Pipeline, ARequestIsResentAtMostOnce) {
     Pipeline pipeline(kDepth, Pipeline::Start::kTogether);
     send(pipeline, 1, true);
     pipeline.push(PipelineRequestId{2}, true);

@@ -79,7 +79,7 @@ TEST(Recovery, DoesNotOverflowTheAcceptQueueOfASmallServer) {
     }
 }
 
-TEST(Recovery, DoublesWhereNothingQueues) {
+TEST(Recovery, SlowStartDoublesWithoutQueueing) {
     Outage outage{.threads = 5000, .backlog = 4096, .service = 100ms, .waiting_each = 1000};
     outage.run();
     EXPECT_LE(outage.took, 1500ms);

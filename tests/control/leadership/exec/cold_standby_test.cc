@@ -139,7 +139,7 @@ TEST(ColdStandby, AHandOverStopsTheProgramAfterTheRequestsAndRenewsItsLease) {
     EXPECT_EQ(m.time_aside(), 0s);
 }
 
-TEST(ColdStandby, StandsAsideLongerAfterEachFailure) {
+TEST(ColdStandby, BacksOffExponentiallyAfterFailures) {
     Member m;
     for (const Duration expected : {1s, 2s, 4s, 8s, 16s, 30s, 30s}) {
         m.serve();

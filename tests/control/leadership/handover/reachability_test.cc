@@ -222,7 +222,7 @@ TEST(Reachability, WithALeaseAMemberNamesAnUnreachableLeaderAndStaysReady) {
     EXPECT_FALSE(group["b"].problem());
 }
 
-TEST(Reachability, PausesDoubleUpToALimitAndAreForgotten) {
+TEST(Reachability, StepDownBackoffDoublesToACapAndResets) {
     Group group(kMembers);
     group.cut_off("a");
     const Duration first = group.run_until_step_down();

@@ -299,7 +299,7 @@ TEST(Transfers, IfAllAreFailedTheLeaderStaysUntilOneIsBack) {
     EXPECT_EQ(group.standing(), "c");
 }
 
-TEST(Transfers, AFailedLeaderTriesAgainWithGrowingPauses) {
+TEST(Transfers, AFailedLeaderRetriesTransfersWithBackoff) {
     Group group;
     group["a"].transfers.set_failed(true);
     for (const Duration pause : {5s, 10s, 20s}) {

@@ -32,7 +32,7 @@ TEST(CommitDelay, YieldsAsLongAsThatBringsMoreAndWithinABound) {
     EXPECT_EQ(yields, CommitDelay::kYieldsMax);
 }
 
-TEST(CommitDelay, AYieldThatWentToOthersPausesThem) {
+TEST(CommitDelay, ASlowYieldSuspendsYielding) {
     CommitDelay gathering;
     gathering.finished(64, true);
     ASSERT_TRUE(gathering.begins());

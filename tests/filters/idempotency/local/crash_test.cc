@@ -192,7 +192,7 @@ class Model {
 };
 
 // The same rounds, stopped at each change that they make on the disk.
-TEST(LocalCrash, TheMachineMayStopAtEveryPoint) {
+TEST(LocalCrash, SurvivesAPowerLossAtEveryPoint) {
     Seen seen;
     bool died = true;
     std::uint64_t changes = 1;

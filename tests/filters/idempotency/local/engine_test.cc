@@ -136,7 +136,7 @@ TEST_F(LocalEngineTest, AfterAFailedSyncTheLogIsReopenedAndNothingConfirmedIsLos
     EXPECT_NE(result_in<Forward>(store_.ask(3)), nullptr);
 }
 
-TEST_F(LocalEngineTest, ReopeningIsTriedLessAndLessOften) {
+TEST_F(LocalEngineTest, ReopeningBacksOff) {
     start();
     disk_.faults.sync_error = 1;
     EXPECT_NE(result_in<StoreFailed>(store_.ask(1)), nullptr);

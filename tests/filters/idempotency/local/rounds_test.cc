@@ -311,7 +311,7 @@ TEST_F(LocalRoundsTest, KeysAtTheLogsBeginningCanBeMoved) {
     EXPECT_EQ(rounds_.low_water(), std::nullopt);
 }
 
-TEST_F(LocalRoundsTest, ALookSaysWhatThereIs) {
+TEST_F(LocalRoundsTest, InspectReportsTheKeyState) {
     EXPECT_EQ(rounds_.inspect(digest(1), now_).phase, KeyPhase::kAbsent);
     policy_.lease = 1s;  // only shared stores use it
     const Owner owner = claim(0, 1);

@@ -249,7 +249,7 @@ TEST(RedisStore, WaitingEndsAtItsTimeoutAtTheBoundAndWhenTheClientLeaves) {
     EXPECT_EQ(worker.shared->waiting, 0u);
 }
 
-TEST(RedisStore, WhoLeavesWhileItAsksForItsLineDoesNotHoldTheLineUp) {
+TEST(RedisStore, ACancelledPollerDoesNotBlockOtherWaiters) {
     RedisServer server;
     Worker worker(settings_for(server));
     Worker other(worker.shared);

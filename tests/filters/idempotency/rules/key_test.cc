@@ -176,7 +176,7 @@ TEST(IdempotencyKey, EveryPrefixAndEveryChangedByteIsReadWithinBounds) {
     }
 }
 
-TEST(KeyDigest, IsThisOneForEver) {
+TEST(KeyDigest, IsStableAcrossVersions) {
     const Values scope{{"header:Authorization", "Bearer x"}, {"header:X-Tenant", kAbsent}};
     EXPECT_EQ(key_digest(scope, "payments", "k-1").hex(),
               "31bd7d6dd81eb1e19cbf00e528d547ffc00ebf6fbac615dcf684a3a0b8f50b94");
@@ -185,7 +185,7 @@ TEST(KeyDigest, IsThisOneForEver) {
     EXPECT_EQ(fingerprint.finish().hex(), "c4bab0ac790f1e1bff274c63cfe48ab9af8a7722e0d227de40e63cc54c17243d");
 }
 
-TEST(KeyDigest, NoTwoInputsAreTheSameBytes) {
+TEST(KeyDigest, EncodingIsUnambiguous) {
     const std::vector<std::pair<Values, std::pair<std::string, std::string>>> rows = {
         {{}, {"r", "k"}},
         {{}, {"", "rk"}},
@@ -236,7 +236,7 @@ TEST(KeyDigest, TheCaseOfAScopesNameDoesNotMatter) {
               key_digest(Values{{"HEADER:authorization", "x"}}, "r", "k"));
 }
 
-TEST(FingerprintDigest, NoTwoRequestsAreTheSameBytes) {
+TEST(FingerprintDigest, EncodingIsUnambiguous) {
     const struct {
         std::string_view method, target;
         std::optional<std::string_view> type;

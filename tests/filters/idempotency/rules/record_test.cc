@@ -57,7 +57,7 @@ std::string encoded(const Record& record) {
     return bytes;
 }
 
-TEST(IdempotencyRecord, IsReadAsItWasWritten) {
+TEST(IdempotencyRecord, RoundTrips) {
     for (const Record& record : one_of_each()) {
         const std::string bytes = encoded(record);
         const Result<Record> read = decode_record(bytes);
@@ -162,7 +162,7 @@ TEST(IdempotencyRecord, EveryCutAndEveryAdditionIsRefused) {
               "an idempotency record of type 6 and 34 bytes has trailing bytes");
 }
 
-TEST(IdempotencyRecord, WhatCannotBeIsRefused) {
+TEST(IdempotencyRecord, InvalidRecordsAreRefused) {
     const auto error = [](const Record& record) {
         const Result<Record> read = decode_record(encoded(record));
         return read.ok() ? std::string() : read.error().substr(read.error().find("bytes"));

@@ -21,7 +21,7 @@ Digest digest_of(std::uint8_t byte) {
 const Digest kA = digest_of(1);
 const Digest kB = digest_of(2);
 
-TEST(WaitingList, WakesThoseOfAKeyInTheOrderInWhichTheyCame) {
+TEST(WaitingList, WakesWaitersOfAKeyInFifoOrder) {
     WaitingList list(10);
     const WaiterId first = *list.park(kA, t0 + 9s);
     const WaiterId other = *list.park(kB, t0 + 5s);
@@ -60,7 +60,7 @@ TEST(WaitingList, OneThatLeftIsNeitherWokenNorTimedOut) {
     EXPECT_FALSE(list.leave(stays));
 }
 
-TEST(WaitingList, AtItsBoundItSaysNo) {
+TEST(WaitingList, RefusesWhenFull) {
     WaitingList list(2);
     const WaiterId first = *list.park(kA, t0);
     list.park(kB, t0);
