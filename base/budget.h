@@ -73,7 +73,8 @@ class Budget {
                sockets_.total(shared_->sockets) > mark(sockets_left, level);
     }
 
-    // Records that a client was turned away. Only a shortage justifies ending a consumer that has paused.
+    // Records that a client was refused for lack of resources. A consumer may stop reading for a long time,
+    // so it is evicted only during such a shortage.
     void record_shortage(Instant now) {
         shared_->short_until.store(now + kShortageLasts, std::memory_order_relaxed);
     }

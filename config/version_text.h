@@ -36,7 +36,7 @@ struct LostSafety {
     std::string text;    // "route 'pay' loses its callers"
 };
 
-// Compares two texts as safeties.h does. Each is a whole file or a stored version. A text that is empty or
+// Compares two texts as guardrails.h does. Each is a whole file or a stored version. A text that is empty or
 // not TOML has no routes.
 std::vector<LostSafety> lost_safeties(std::string_view before, std::string_view after);
 

@@ -116,7 +116,7 @@ class ClientStream {
     // `stable`: the slices stay valid until the current event ends. In a tunnel they pass as they are.
     virtual void write_body(std::span<const std::string_view> slices, bool stable) = 0;
     virtual void finish(std::span<const Field> trailers) = 0;
-    // What is written in this turn of the loop leaves before `deadline`, or the whole connection fails
+    // The bytes written in this turn of the loop are sent before `deadline`, or the whole connection fails
     // (uv::TcpStream::send_before).
     virtual void send_before(Instant deadline) = 0;
     // Returns how many bytes the caller may read for this request at once.

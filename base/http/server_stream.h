@@ -58,7 +58,7 @@ class RequestHandler {
     virtual void on_response_drained() {}
     // The client has sent its FIN. It may still read, so the stream goes on. This call may be repeated.
     virtual void on_client_ended() {}
-    // Returns when the request's body last made progress, if the request may be ended to make room.
+    // Returns when the request's body last made progress, if the request may be evicted under overload.
     virtual std::optional<Instant> stalled_since() const { return std::nullopt; }
 
   protected:

@@ -3,8 +3,8 @@
 // A ServerConnection does the reading and framing. Each request is a ServerStream with a RequestHandler.
 //
 // Invariants:
-//   * responses leave in request order. A later response is buffered, and its producer is blocked, until it
-//     reaches the front
+//   * responses are sent in request order. A later response is buffered, and its producer is blocked, until
+//     it reaches the front
 //   * a client that does not read its responses has at most pipelined_first requests in flight
 //   * requests after an unsafe one do not start before its response is complete (RFC 9112 section 9.3.2)
 //   * finish() before the request's end closes the connection; the rest is never parsed as a request

@@ -3,7 +3,7 @@
 //
 // Invariants:
 //   * nghttp2's callbacks only record events. Streams get them after the whole socket read is parsed
-//   * output is collected until the turn's end, and leaves in one system call
+//   * output is collected until the turn's end, and is sent in one system call
 //   * nghttp2 is not asked for output while the socket is blocked, so its limit on unsent PING and SETTINGS
 //     acks works
 //   * the connection's window opens when bytes arrive, a stream's when they are forwarded. So no stream
@@ -89,7 +89,7 @@ class Session : public uv::TcpStream, private uv::TurnEnd {
     void send_goaway();
     // ping_acked() is false until the peer acknowledges it.
     void send_ping();
-    // Sends now what would leave at the turn's end. Within a stream's event it does nothing.
+    // Flushes the output now, instead of at the turn's end. It does nothing within a stream's event.
     void flush();
     void send_later() { loop().add_turn_end(*this); }
 

@@ -1,5 +1,5 @@
-// Validates and parses JSON from strangers, within bounds on size and depth. Only .cc files of this folder
-// include it, because simdjson's header is large.
+// Validates and parses untrusted JSON, within bounds on size and depth. Only .cc files of this folder include
+// it, because simdjson's header is large.
 #pragma once
 
 #include <algorithm>

@@ -8,8 +8,8 @@
 //   * a turn takes at least one step, and begins none after kTurnBudget
 //   * at most kSlots client handshakes are in progress. New ones wait in order, behind those in progress
 //   * only the oldest handshake is evicted, only for a new one, and only after its grace period
-// The grace period lets distant clients finish. It shrinks only when so many wait that the last of them would
-// not be admitted within kWaitMax.
+// The grace period lets distant clients finish. It shrinks only when the queue is so long that its last
+// handshake would not be admitted within kWaitMax.
 #pragma once
 
 #include <algorithm>
@@ -93,7 +93,7 @@ class Admission {
     }
 
   private:
-    // Each grace period admits kSlots newcomers. At least one waits when this is called.
+    // Each grace period admits kSlots new handshakes. At least one waits when this is called.
     Duration grace() const {
         return std::clamp(kWaitMax * std::int64_t{kSlots} / waiting_, kGraceMin, kGraceMax);
     }

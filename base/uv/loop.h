@@ -2,10 +2,10 @@
 //
 // A loop runs entirely on the thread that calls run(). Other threads may call only post() and stop().
 //
-// The write batch. Writes of one event (a read callback, a timer) are collected and leave in one system call
-// when the event ends or when another stream writes: a head built here and a body still lying in the read
-// buffer go out together without being copied. Every callback from libuv runs inside a Loop::Event; when it
-// ends, the batch is flushed and the streams that were blocked or broken by it are told.
+// The write batch. Writes of one event (a read callback, a timer) are coalesced into one system call when the
+// event ends or when another stream writes: a head built here and a body still lying in the read buffer go
+// out together without being copied. Every callback from libuv runs inside a Loop::Event; when it ends, the
+// batch is flushed and the streams that were blocked or broken by it are told.
 //
 // The outbox. A stream may let a small batch wait for the turn's end (TcpStream::defer_small_writes). Many
 // writes in a row cost less than writes between reads: caches stay warm, and a sleeping peer wakes less
@@ -113,8 +113,8 @@ class Loop {
     void post(std::function<void()> task);
 
     // Runs `hook` once at the end of this turn, inside an Event: after all events and timers, and before the
-    // loop may sleep. So the output of many events can leave in one system call. Adding a hook twice changes
-    // nothing. A hook that is added while hooks run still runs in this turn, even if it adds itself.
+    // loop may sleep. So the output of many events can be sent in one system call. Adding a hook twice
+    // changes nothing. A hook that is added while hooks run still runs in this turn, even if it adds itself.
     void add_turn_end(TurnEnd& hook);
 
     // Runs `f` after `delay` on this loop, once. For rare things; connections have their own Timer.

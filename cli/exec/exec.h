@@ -22,7 +22,7 @@ struct ExecOptions {
 // the sidecar refuses the wrapper, and 126 or 127 if the program is not executable or is missing.
 int exec_while_leading(const ExecOptions& options);
 
-// Copies the running binary to `path`, for any user to run. The file appears complete or not at all.
+// Copies the running binary to `path`, for any user to run. The file appears atomically.
 int copy_own_binary(const std::string& path);
 
 }  // namespace outrider::cli

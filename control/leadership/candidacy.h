@@ -56,7 +56,7 @@ class Candidacy {
     // Starts as true. While it is false, this process begins no campaign, because another member should lead.
     // It does not affect a leader, or state().
     void set_eligible(bool eligible, Instant now);
-    // Releases leadership for good, because the process is stopping.
+    // Releases leadership permanently, because the process is stopping.
     void drain(Instant now);
     // Releases leadership and does not campaign for a second. Returns false if this process does not lead.
     bool transfer(Instant now, HandOver kind = HandOver::kPlanned);

@@ -83,7 +83,7 @@ class RequestWait {
     std::optional<Instant> aborted_at_;
 };
 
-// Measures the time that counts against one request's `hold`. It stands still while a leader has the request,
+// Measures the time that counts against one request's `hold`. The clock stops while a leader has the request,
 // so neither a slow upload nor a lost attempt shortens the wait for the next leader.
 class HoldClock {
   public:

@@ -64,7 +64,7 @@ class PeersHandler {
     // A trusted member remembers this node with a different log (see Peers::may_stop_this_node). `reason` is
     // a sentence for the operator.
     virtual void on_log_lost(const std::string& reason) = 0;
-    // The node at the address of `peer` takes part in another cluster.
+    // The node at the address of `peer` belongs to another cluster.
     virtual void on_other_cluster(raft::NodeId peer, const std::string& reason) = 0;
     // Persists `logs`, and then calls `done` on the loop's thread.
     virtual void save_known_logs(const KnownLogs& logs, std::function<void()> done) = 0;
@@ -99,7 +99,7 @@ class NodePeers {
     virtual bool supports(raft::NodeId peer, Feature what) const = 0;
     virtual bool connected(raft::NodeId peer) const = 0;
     virtual Status status(raft::NodeId peer) const = 0;
-    // Returns false if the peer is not connected. Frames leave in order, or are lost with the connection.
+    // Returns false if the peer is not connected. Frames are sent in order, or are lost with the connection.
     virtual bool send(raft::NodeId to, const proto::Frame& frame) = 0;
     // Sends everything that was queued in this turn.
     virtual void flush() = 0;

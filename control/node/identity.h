@@ -1,8 +1,8 @@
 // Decides the identity of a node and which data it may open. Pure.
 //
-// Ids are derived from names. All founders have the same list of peers, so they know each other's ids without
-// talking. Clusters bootstrapped from different lists have different ids and reject each other. A node that
-// joins later gets its id from the cluster.
+// Ids are derived from names. All initial members (founders) have the same list of peers, so they know each
+// other's ids without talking. Clusters bootstrapped from different lists have different ids and reject each
+// other. A node that joins later gets its id from the cluster.
 //
 // A member's address in the Raft configuration is "NAME=HOST:PORT". A leading '+' marks a learner that is
 // promoted as soon as it has caught up. NAME is empty for an added node that has not reported its name.

@@ -1,4 +1,5 @@
-// Detects the requests that a browser sends to the quorum for a foreign web page. Pure.
+// Detects the requests that a browser sends to the quorum for a foreign web page: cross-site request forgery
+// (CSRF) and DNS rebinding. Pure.
 //
 // A browser sends Origin with every POST and WebSocket, and so with every call of the API. After DNS
 // rebinding the Origin agrees with the Host, but both have the attacker's name. etcd's clients may use any

@@ -1,11 +1,11 @@
 // Decides which Health a sidecar's report carries, so that a flapping alert cannot flood the quorum. It never
-// holds back the report itself, so a vote leaves at once. Pure.
+// delays the report itself, so a vote is sent at once. Pure.
 //
 // Invariants:
 //   * After a write that carried new alerts or a new state of the application, both stay for kReportEvery.
 //   * `leads` is never held back.
 //   * Alerts in which only numbers change are renewed after 5 s, 10 s, 20 s and so on. Numbers that have
-//     stood still for kSettled are renewed, too.
+//     not changed for kSettled are renewed, too.
 #pragma once
 
 #include "control/rollout/keys.h"

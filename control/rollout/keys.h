@@ -47,8 +47,9 @@ struct VersionId {
     friend auto operator<=>(const VersionId&, const VersionId&) = default;
 };
 
-// A sidecar never goes to an older version, which the quorum shows after a restore. Only a false key causes a
-// gap above kNumberGapMax. Such a gap does not count, or one huge number would end all rollouts for good.
+// After a restore the quorum shows an older version, but a sidecar never goes back to it. Only a corrupt or
+// forged key causes a gap above kNumberGapMax. Such a gap is ignored, because one huge number would otherwise
+// block all later rollouts.
 constexpr bool is_older(std::uint64_t number, std::uint64_t than) {
     return number < than && (number == 0 || than - number <= kNumberGapMax);
 }
@@ -229,7 +230,7 @@ struct Keys {
     View view_of(const TxnResult& reply) const;
 };
 
-// These build transactions. A `key` that ends with '/' stands for all keys below it.
+// These build transactions. A `key` that ends with '/' is a prefix, and means all keys below it.
 store::KeyRange range_of(const std::string& key);
 store::Op get(const std::string& key, bool keys_only = false);
 store::Op put(const std::string& key, std::string value, store::LeaseId lease = {});

@@ -1,4 +1,5 @@
-// Describes the own files that differ from the current version in a safety. Pure.
+// Describes the sidecars whose own configuration file has other guardrails (config/guardrails.h) than the
+// current version. Pure.
 #pragma once
 
 #include "control/rollout/keys.h"

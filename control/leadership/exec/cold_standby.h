@@ -26,7 +26,8 @@ class ColdStandby {
   public:
     // A wrapper counts as connected this long after a report.
     static constexpr Duration kConnectedFor = std::chrono::seconds(1);
-    // The time that a member stands aside doubles with each failure in a row, within these bounds.
+    // After its program fails, a member backs off before it campaigns. The backoff doubles with each
+    // consecutive failure, within these bounds.
     static constexpr Duration kAsideMin = std::chrono::seconds(1);
     static constexpr Duration kAsideMax = std::chrono::seconds(30);
     // A program that serves this long resets the count of failures.

@@ -42,7 +42,7 @@ class Wrapper {
     void on_gone();
     // Asks the sidecar for a hand-over, and ends the wrapper once the program is gone.
     void leave();
-    // Leaves, and kills the program without waiting for its requests.
+    // Like leave(), but kills the program without waiting for its requests.
     void leave_at_once(Instant now);
 
     Effects step(Instant now);

@@ -2,8 +2,8 @@
 //
 // In a hand-over the leader publishes its last position, and releases when another member has that position.
 // Without a leader, the members publish their positions for a tenth of the lease, and the most advanced ones
-// stand. A member that lacks a write older than max_staleness does not stand at all. Raft's election
-// restriction (section 5.4.1 of the paper) does the same with logs.
+// campaign. A member that lacks a write older than max_staleness never campaigns. Raft's election restriction
+// (section 5.4.1 of the paper) does the same with logs.
 //
 // Members publish positions only at these two times, because a status is a write to the quorum. Each position
 // comes from an extra health check, so no decision waits for health.interval.

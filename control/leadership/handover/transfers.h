@@ -1,4 +1,4 @@
-// Moves the lead at an operator's wish: `transfer` at any member, and /health/fail. Pure.
+// Transfers leadership at an operator's request: `transfer` at any member, and /health/fail. Pure.
 //
 // A transfer travels in the members' statuses:
 //   1. The requester publishes a TransferRequest for the current leader's token.

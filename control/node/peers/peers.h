@@ -10,8 +10,8 @@
 // the remembered one (known_logs.h); that member's handler gets on_log_lost().
 //
 // Invariants
-//   * A peer has at most one open link. Frames passed to send() leave in order, in one system call per turn,
-//     or are lost with the link. on_peer_lost() reports the loss.
+//   * A peer has at most one open link. Frames passed to send() are sent in order, in one system call per
+//     turn, or are lost with the link. on_peer_lost() reports the loss.
 //   * A member's frames are buffered until its log id is durably remembered.
 //   * A link that is silent for `silence_timeout` is closed; both ends ping three times per timeout. TCP
 //     alone would take minutes to recover after a partition has healed.
