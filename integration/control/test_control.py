@@ -60,7 +60,7 @@ def test_a_transaction_decides_once_for_all_nodes(quorum):
     assert won == [True, False, False]
 
 
-def test_deletes_ranges_and_old_revisions(quorum):
+def test_range_deletes_and_old_revisions(quorum):
     node = quorum.nodes[1]
     first = int(node.put("old/a", "1")["header"]["revision"])
     node.put("old/a", "2")
@@ -220,7 +220,7 @@ def test_a_cancelled_watch_owes_no_progress(quorum):
     node.call("/kv/deleterange", {"key": text("cancelled")})
 
 
-def test_a_client_that_asks_without_reading_is_no_longer_read(quorum):
+def test_a_client_that_does_not_read_gets_backpressure(quorum):
     """Otherwise its responses would accumulate in memory."""
     node = quorum.nodes[1]
     message = b"17\r\n" + b'{"progress_request":{}}' + b"\r\n"
@@ -243,7 +243,7 @@ def test_a_client_that_asks_without_reading_is_no_longer_read(quorum):
         rest.join()
 
 
-def test_watchers_that_hang_up_do_no_harm(quorum):
+def test_watcher_disconnects_do_no_harm(quorum):
     node = quorum.nodes[0]
     for linger in (True, False):
         streams = [node.stream("/watch", {"create_request": {"key": text("hang")}}) for _ in range(20)]
@@ -279,7 +279,7 @@ def test_a_watcher_that_does_not_read_gets_everything_when_it_reads_again(quorum
 
 # ---- bad input ---------------------------------------------------------------------------------------------
 
-def test_what_is_too_large_is_refused(quorum):
+def test_oversized_requests_are_refused(quorum):
     node = quorum.nodes[0]
     assert refused(node.put, "big", "x" * (1600 << 10)) == (400, "etcdserver: request is too large", 3)
     assert refused(node.put, "big", "x" * (6 << 20)) == (400, "etcdserver: request is too large", 3)
@@ -304,7 +304,7 @@ def test_malformed_requests_are_refused(quorum, path, body, status):
 
 
 @pytest.mark.slow
-def test_strangers_on_the_peer_port_do_no_harm(quorum):
+def test_unknown_clients_on_the_peer_port_do_no_harm(quorum):
     node = quorum.nodes[0]
     for data in (b"GET / HTTP/1.1\r\n\r\n", b"\0" * 100, os.urandom(5000), struct.pack("<II", 1 << 30, 0),
                  struct.pack("<II", 1 << 20, 0),  # as long as a frame may be, but not the first
@@ -515,7 +515,7 @@ def test_a_foreign_data_directory_is_refused():
         stranger.stop()
 
 
-def test_a_start_that_is_refused_founds_nothing():
+def test_a_refused_start_bootstraps_no_cluster():
     with socket.socket() as taken:
         taken.bind(("127.0.0.1", 0))
         taken.listen()
@@ -543,7 +543,7 @@ def test_nodes_with_different_lists_refuse_each_other_and_say_why():
         assert a.get("/health")[0] == 503
 
 
-def test_mistakes_in_the_file_are_named(tmp_path):
+def test_configuration_errors_are_reported(tmp_path):
     file = tmp_path / "control.toml"
     file.write_text('[control]\ndata = "/tmp/x"\npears = {}\nheartbeat = "400ms"\n')
     done = subprocess.run([PROGRAM, "validate", "-c", str(file)], capture_output=True,

@@ -424,7 +424,7 @@ def test_a_node_that_does_not_know_what_is_committed_makes_no_backup(quorum, tmp
     others[1].start()
 
 
-def test_half_a_backup_does_not_look_like_a_whole_one(quorum):
+def test_a_truncated_backup_is_detected(quorum):
     node = quorum.followers()[0]
     for i in range(40):
         node.put(f"big/{i}", "z" * 500_000)
@@ -479,7 +479,7 @@ def test_a_wiped_voter_cannot_rejoin(quorum):
     assert members(through)["core-9"]["ID"] != identity
 
 
-def test_what_keeps_a_node_from_joining_is_said_once():
+def test_a_join_failure_is_logged_once():
     """Though it asks twice a second."""
     listeners = {name: socket.create_server(("127.0.0.1", 0)) for name in ("core-0", "core-1")}
     peers = {name: f"127.0.0.1:{listener.getsockname()[1]}" for name, listener in listeners.items()}

@@ -48,7 +48,7 @@ def without_member(response):
 # ---- the API -----------------------------------------------------------------------------------------------
 
 
-def test_every_write_is_done_once_with_the_same_response_at_every_node(quorum):
+def test_each_write_is_deduplicated_with_the_same_response_at_every_node(quorum):
     key, lease = text("once/key"), "815"
     quorum.nodes[0].put("once/key", "before")
     session = opened(quorum.nodes[0])
@@ -69,13 +69,13 @@ def test_every_write_is_done_once_with_the_same_response_at_every_node(quorum):
     assert refused(quorum.nodes[2].call, *writes[0], session=(session, 9)) == UNKNOWN
 
 
-def test_without_a_session_it_is_done_each_time(quorum):
+def test_without_a_session_writes_are_not_deduplicated(quorum):
     for node in quorum.nodes:
         node.put("each", "x")
     assert version(quorum.nodes[0], "each") == 3
 
 
-def test_a_refusal_is_repeated_too(quorum):
+def test_a_refusal_is_replayed_too(quorum):
     session = opened(quorum.nodes[0])
     body = {"key": text("leased"), "value": text("x"), "lease": "4712"}
     observed = [refused(quorum.nodes[0].call, "/kv/put", body, session=(session, 1))]

@@ -54,7 +54,7 @@ def test_a_key_is_put_and_read_at_every_member(cluster, at):
                    == [kv], 30, "it")
 
 
-def test_what_is_zero_or_empty_is_left_out(cluster, at):
+def test_default_values_are_omitted(cluster, at):
     assert cluster.body("/v3/kv/range", key(at)) == {}
     assert cluster.body("/v3/kv/put", put(at)) == {}
     kv = cluster.body("/v3/kv/range", key(at))["kvs"][0]
@@ -62,7 +62,7 @@ def test_what_is_zero_or_empty_is_left_out(cluster, at):
     assert cluster.body("/v3/kv/deleterange", key(at + "none")) == {}
 
 
-def test_put_returns_what_was_there(cluster, at):
+def test_put_returns_the_previous_value(cluster, at):
     assert cluster.body("/v3/kv/put", put(at, "1", prev_kv=True)) == {}
     assert plain(cluster.body("/v3/kv/put", put(at, "2", prev_kv=True))["prev_kv"]["value"]) == "1"
     cluster.ok("/v3/kv/put", put(at, ignore_value=True))
@@ -100,7 +100,7 @@ def test_ranges(cluster, at):
     assert cluster.keys(key(at + "c", ALL))[:2] == names[2:]
 
 
-def test_limit_says_that_there_is_more(cluster, at):
+def test_limit_sets_the_more_flag(cluster, at):
     for name in "abc":
         cluster.put(at + name, "x")
     response = cluster.body("/v3/kv/range", under(at, limit=2))
@@ -177,7 +177,7 @@ def test_refusals_have_etcds_status_code_and_words(cluster, path, body, status, 
     ("/v3/kv/bogus", {}, "POST", (404,)), ("/v3/kv/range", {}, "GET", (405,)),
     ("/v3/kv/put", '{"key":', "POST", (400,)), ("/v3/kv/put", {"key": "###"}, "POST", (400,)),
     ("/v3/kv/put", "[]", "POST", (400,)), ("/v3/kv/range", {"key": "YQ==", "limit": 1.5}, "POST", (400,))])
-def test_what_is_no_call_is_refused(cluster, path, body, method, statuses):
+def test_malformed_calls_are_refused(cluster, path, body, method, statuses):
     if method == "GET" and cluster.api_version >= (3, 5):
         statuses = (501,)
     status, _ = cluster.ask(path, body, method=method)
@@ -345,7 +345,7 @@ def test_an_expired_lease_takes_its_keys_and_a_kept_one_stays(cluster, at):
 # ---- watches -----------------------------------------------------------------------------------------------
 
 
-def test_a_watch_tells_the_past_and_goes_on_at_every_member(cluster, at):
+def test_a_watch_replays_history_and_continues_at_every_member(cluster, at):
     first = cluster.put(at + "a", "0")
     written = [("PUT", at + "a", "0", first)]
     for number, member in enumerate(cluster.members, 1):
@@ -416,7 +416,7 @@ def test_watches_of_one_stream_have_ids_and_can_be_cancelled(cluster, at):
         assert watch.events(1)[0][1] == at + "a"  # nothing of the one that was cancelled
 
 
-def test_a_watch_of_nothing_is_refused(cluster, at):
+def test_a_watch_of_an_empty_range_is_refused(cluster, at):
     with cluster.watch(key(at + "b", at + "a")) as watch:
         line = watch.line()
         assert (line["created"] and line["canceled"]
@@ -433,7 +433,7 @@ def test_a_watch_of_the_future_waits(cluster, at):
         assert watch.events(1)[0][3] >= ahead
 
 
-def test_progress_can_be_asked_for(cluster, at):
+def test_a_watch_progress_request_gets_a_notification(cluster, at):
     revision = cluster.put(at, "x")
     # So that it has applied this: progress is the member's.
     cluster.ok("/v3/kv/range", key(at), cluster.members[0])
@@ -546,7 +546,7 @@ def lease(cluster):
     return cluster.ok("/v3/lease/grant", {"TTL": 60})["ID"]
 
 
-def test_a_lock_is_held_by_one_after_the_other(cluster, at):
+def test_a_lock_is_mutually_exclusive(cluster, at):
     leases = [lease(cluster) for _ in range(3)]
     first = cluster.body("/v3/lock/lock", {"name": b64(at), "lease": leases[0]})
     assert first == {"key": b64(f"{at}/{int(leases[0]):x}")}

@@ -131,7 +131,7 @@ def test_a_key_that_is_too_long_is_refused_with_the_limit(cluster, at):
                "etcdserver: request is too large " + re.escape(limits))
 
 
-def test_a_key_that_is_not_there_is_a_failure_and_an_empty_range_is_not(cluster, at):
+def test_a_missing_key_fails_and_an_empty_range_does_not(cluster, at):
     failed(ctl(cluster, "kv", "get", at), f"there is no key {at}")
     result = ctl(cluster, "kv", "get", at, "--json")
     assert result.returncode == 1 and "kvs" not in json.loads(result.stdout)
@@ -309,7 +309,7 @@ def test_another_endpoint_is_asked_when_one_refuses_or_stops(cluster, at):
 
 
 @pytest.mark.slow
-def test_without_a_majority_it_tells_that_nothing_happened(cluster, at):
+def test_without_a_majority_it_reports_that_nothing_was_written(cluster, at):
     """The two that are gone cannot be reached, which says less than the third one's response."""
     if cluster.kind == "etcd":
         pytest.skip(not_applicable("etcd leaves it open: request timed out"))

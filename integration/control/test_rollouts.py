@@ -155,7 +155,7 @@ def test_expired_registrations_never_empty_a_cluster(service):
 
 
 @pytest.mark.slow
-def test_a_quorum_that_stood_still_ends_no_registration(service):
+def test_a_frozen_quorum_expires_no_registration(service):
     if service.quorum.kind == "etcd":
         pytest.skip(not_applicable("etcd gives no time back"))
     service.start()
@@ -172,7 +172,7 @@ def test_a_quorum_that_stood_still_ends_no_registration(service):
 
 @pytest.mark.slow
 @pytest.mark.parametrize("nodes", [3])
-def test_a_node_that_stands_still_silences_no_sidecar(service):
+def test_a_frozen_node_silences_no_sidecar(service):
     relays = service.start()[0].relays
     used = max(range(3), key=lambda index: relays[index].requests)
     service.quorum.members[used].signal(signal.SIGSTOP)
@@ -245,7 +245,7 @@ def test_versions_come_and_go_without_a_lost_request(service):
     wait_until(lambda: first.word() == "edited", DEADLINE, "the own file", POLL_INTERVAL)
 
 
-def test_bad_texts_change_nothing(service):
+def test_invalid_versions_change_nothing(service):
     service.apply(says("one")).ends(1, "no sidecar is registered")
     first = service.start()[0]
     for text, reason in ((says("x") + "#" * 512 * 1024, "larger than 512 KiB"),

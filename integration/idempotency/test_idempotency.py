@@ -327,7 +327,7 @@ def test_a_duplicate_in_flight_gets_a_conflict_if_configured(subject):
         assert heads(app) == 1
 
 
-def test_a_duplicate_whose_client_has_left_ends_with_the_first_request(subject):
+def test_a_duplicate_whose_client_disconnected_ends_with_the_first_request(subject):
     """A request with a key continues without its client, so the duplicate goes on waiting."""
     gate = Gate(numbered())
     with endpoints(gate) as (app,):
@@ -467,7 +467,7 @@ def test_a_cut_leaves_the_outcome_unknown(subject, ends):
         assert forget(sidecar, problem["key"]).status == 409, "the application may still be at work"
 
 
-def test_a_response_that_broke_off(subject):
+def test_a_truncated_response(subject):
     def half(exchange):
         exchange.read_body()
         exchange.send(b"HTTP/1.1 200 OK\r\nContent-Length: 100\r\n\r\nhalf")
@@ -596,7 +596,7 @@ def test_a_kept_connection_that_is_reset_repeats_nothing_unasked(subject, fields
         assert heads(app) == 2
 
 
-def test_retries_that_are_spent_leave_the_outcome_unknown(subject):
+def test_exhausted_retries_leave_the_outcome_unknown(subject):
     with endpoints(resets) as (app,):
         sidecar = subject.serve(app.port, upstream_deduplicates=True,
                                 retry={**GENEROUS_RETRY, "attempts": 3, "on": ["reset"]})

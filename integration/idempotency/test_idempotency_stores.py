@@ -304,7 +304,7 @@ def test_a_full_disk(policy):
 
 
 @pytest.mark.needs("namespaces")
-def test_a_response_that_cannot_be_recorded_is_given_all_the_same():
+def test_a_response_that_cannot_be_recorded_is_still_delivered():
     """The disk fills while the application is at it. The client has its response; what duplicates get is
     never a second execution."""
     gate = Gate(numbered(100_000))
@@ -343,7 +343,7 @@ def refused_start(store, body=None):
     return text
 
 
-def test_a_directory_belongs_to_one_sidecar():
+def test_the_store_directory_is_locked_exclusively():
     with StoreKind("log") as store, endpoints(numbered()) as (app,), \
          sidecar_with(store, keyed_body(app.port)) as sidecar:
         first = post(sidecar, key := fresh_key())

@@ -375,7 +375,7 @@ def downstream(subject):
 
 
 @pytest.mark.parametrize("leaves", ["close", "reset"])
-def test_a_client_that_leaves_changes_nothing(subject, leaves):
+def test_a_client_disconnect_changes_nothing(subject, leaves):
     gate = Gate(echo)
     with endpoints(gate) as (app,):
         sidecar = subject.serve(app.port)
@@ -429,7 +429,7 @@ def test_a_client_that_leaves_during_a_large_response(subject):
         assert heads(app) == 1
 
 
-def test_a_client_that_leaves_in_its_body_has_left_no_key(subject):
+def test_a_disconnect_within_the_body_stores_no_key(subject):
     with endpoints(echo) as (app,):
         sidecar = subject.serve(app.port)
         key = fresh_key()

@@ -322,7 +322,7 @@ def test_a_scheduled_retry_of_a_batch_completes_the_key_of_a_part_that_timed_out
 # ---- limits and health -------------------------------------------------------------------------------------
 
 
-def test_a_late_attempt_gives_way_at_max_requests(serve):
+def test_a_late_attempt_is_preempted_at_max_requests(serve):
     with endpoints(Turns(silent, echo)) as (app,):
         sidecar = serve(app.port, cluster_keys={"limits": {"max_requests": 1}})
         key = time_out(sidecar)

@@ -134,7 +134,7 @@ def test_an_unfinished_forgery_holds_no_key(subject, key_at):
             assert post(sidecar, key, body=event(key)).body == b"a secret"
 
 
-def test_what_belongs_to_the_key(subject):
+def test_which_parts_of_a_delivery_form_its_key(subject):
     with endpoints(BOOKS) as (app,):
         scope = ["credentials", "header:X-Shop"]
         sidecar, key = subject.serve(app.port, idempotency={**WEBHOOK, "scope": scope}), fresh_key()

@@ -150,7 +150,7 @@ def test_a_lease_lasts_as_long_as_the_leader_counts():
 
 
 @pytest.mark.parametrize("error", [0.05, -0.05])
-def test_a_leader_whose_clock_runs_at_another_speed(tmp_path, error):
+def test_a_leader_with_clock_drift(tmp_path, error):
     faulty = FaultyClock(tmp_path)
     faulty.set_rate(error)
     faulty.set_wall(-DAY)

@@ -12,7 +12,7 @@ from harness.ledger_group import Group, Writers
 from harness.sidecar import wait_until
 
 # pytest runs the imported tests again, with the imported `quorum` fixture.
-from test_clocks import test_a_leader_whose_clock_runs_at_another_speed  # noqa: F401
+from test_clocks import test_a_leader_with_clock_drift  # noqa: F401
 from test_leadership import test_when_the_application_dies_its_requests_find_the_next_leader  # noqa: F401
 from test_leadership_control import quorum  # noqa: F401
 from test_reads import test_whatever_happens_a_session_never_goes_back  # noqa: F401

@@ -213,7 +213,7 @@ def test_a_chunked_body_over_the_limit_is_413(ledger):
         assert connection.getresponse().status == 413
 
 
-def test_echo_shows_what_came(ledger):
+def test_echo_reflects_the_request(ledger):
     with ledger.raw() as sock:
         sock.sendall(b"PUT /echo/a?b=%20 HTTP/1.1\r\n"
                      b"Host: e.example\r\nX-One: 1\r\nx-one: 2\r\nTransfer-Encoding: chunked\r\n"
@@ -344,7 +344,7 @@ def test_an_http10_client_is_served_and_closed(ledger):
     assert body == pattern(100_000)
 
 
-def test_bytes_that_are_no_request_get_400_as_a_problem(ledger):
+def test_a_malformed_request_gets_a_400_problem(ledger):
     with ledger.raw() as sock:
         sock.sendall(HEALTH + b"GET no-target HTTP/1.1\r\n\r\n")
         received = read_to_end(sock)
@@ -456,7 +456,7 @@ def test_the_second_signal_and_the_drain_timeout_end_what_hangs():
         assert ledger.finish() == ""  # quiet
 
 
-def test_options_that_make_no_sense_are_reported():
+def test_invalid_options_are_reported():
     for options, code in ((["--accounts", "0"], 2), (["--latency", "fast"], 2), (["--listen", "nowhere"], 2),
                           (["--what"], 2), (["--listen", "192.0.2.1:1"], 1), (["--help"], 0)):
         done = subprocess.run([PROGRAM, "ledger", *options], capture_output=True,

@@ -87,7 +87,7 @@ def test_a_leader_that_one_follower_does_not_hear_goes_on(quorum, both):
     assert other.range("forth") == {"forth": "y"}
 
 
-def test_when_all_nodes_are_isolated_nothing_is_promised(quorum):
+def test_when_all_nodes_are_isolated_no_write_is_acknowledged(quorum):
     cut(quorum, *[(a, b) for a in quorum.nodes for b in quorum.nodes if a is not b])
     wait_until(lambda: all(node.metric("outrider_control_leader") == 0 for node in quorum.nodes), 30,
                "no leader")

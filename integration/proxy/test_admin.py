@@ -171,7 +171,7 @@ def test_pages_keep_their_connection_and_pipeline(sidecar):
         assert [client.response().status for _ in GETS] == [200] * len(GETS)
 
 
-def test_routes_say_what_the_file_says(sidecar):
+def test_the_routes_page_matches_the_file(sidecar):
     routes = {entry["name"]: entry for entry in sidecar.json("/routes")["routes"]}
     assert list(routes) == ["pay", "gone", "moved", "split", "all"], "in file order"
     assert routes["pay"]["match"] == {"host": "pay.example", "path_prefix": "/pay", "methods": ["POST"],

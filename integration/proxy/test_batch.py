@@ -68,7 +68,7 @@ behind = functools.partial(batches.behind, first=post(0))
 # ---- what is batched ---------------------------------------------------------------------------------------
 
 
-def test_a_lone_request_leaves_at_once_in_a_call_of_one(serve, subject):
+def test_a_lone_request_is_sent_at_once_as_a_batch_of_one(serve, subject):
     with endpoints(each()) as (app,):
         sidecar = serve(app.port)
         response = ask_post(sidecar, {"n": 1})
@@ -128,7 +128,7 @@ def test_linger_waits_for_others(serve):
         assert json.loads(ask_post(sidecar, 9).body) == 9, "at last it leaves alone"
 
 
-def test_other_credentials_are_other_calls(serve):
+def test_different_credentials_get_separate_batches(serve):
     gate = Gate(each())
     with endpoints(Turns(gate, gate, each())) as (app,):
         sidecar = serve(app.port)
@@ -157,7 +157,7 @@ def test_an_ineligible_request_bypasses_batching(serve, request_bytes_):
 
 
 @pytest.mark.parametrize("body", [b"{", b"1 2", b'{"a":1}]', b"", b"\xff", b"[1],[2]"])
-def test_bad_json_is_refused_and_spoils_nothing(serve, body):
+def test_bad_json_is_refused_without_failing_the_batch(serve, body):
     gate = Gate(each())
     with endpoints(Turns(gate, each())) as (app,):
         sidecar = serve(app.port)
@@ -335,7 +335,7 @@ def test_a_reset_reaches_every_client(serve):
 
 
 @pytest.mark.parametrize("status", [404, 500])
-def test_a_refused_call_without_keys_is_not_repeated(serve, status):
+def test_a_refused_batch_without_keys_is_not_retried(serve, status):
     gate = Gate(each())
     with endpoints(Turns(gate, says(status, b'{"why":1}',
                                     [(b"Content-Type", b"application/problem+json")]))) as (app,):
@@ -501,7 +501,7 @@ def test_a_client_with_a_key_goes_and_its_part_is_recorded(serve):
         assert calls(app) == [[0], [1, 2, 3]]
 
 
-def test_a_key_that_gave_up_while_it_waited_is_free_and_was_not_executed(serve):
+def test_a_key_that_timed_out_while_queued_is_released_unexecuted(serve):
     gate = Gate(each())
     with endpoints(Turns(gate, each())) as (app,):
         sidecar = serve(app.port, keys=True)
@@ -515,7 +515,7 @@ def test_a_key_that_gave_up_while_it_waited_is_free_and_was_not_executed(serve):
         assert calls(app) == [[0], [2], [1]]
 
 
-def test_a_key_that_gave_up_during_its_call_is_not_sent_again(serve):
+def test_a_key_that_timed_out_during_its_call_is_not_resent(serve):
     gate, second = Gate(each()), Gate(says(503))
     with endpoints(Turns(gate, second, each())) as (app,):
         sidecar = serve(app.port, keys=True, safe=True, retry={"attempts": 3, **GENEROUS_RETRY})
@@ -638,7 +638,7 @@ def test_a_call_that_was_not_executed_releases_its_keys(serve, code):
 # ---- the process -------------------------------------------------------------------------------------------
 
 
-def test_a_reload_lets_what_waits_go_on(serve, subject):
+def test_queued_parts_survive_a_reload(serve, subject):
     gate = Gate(each())
     with endpoints(Turns(gate, each())) as (app,):
         sidecar = serve(app.port)

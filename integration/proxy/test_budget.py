@@ -120,7 +120,7 @@ def test_streams_cannot_take_all_files(start, stack):
     assert_all_is_released(sidecar, [greedy, honest])
 
 
-def test_at_max_connections_stalled_calls_make_room_and_waiting_requests_stay(start, stack):
+def test_at_max_connections_stalled_calls_are_evicted_and_waiting_requests_stay(start, stack):
     sidecar = start(runtime={"max_connections": 4})
     waiting, old = (stack.enter_context(sidecar.client()) for _ in range(2))
     mixed, multiplexed = (stack.enter_context(FrameClient(sidecar.port)) for _ in range(2))

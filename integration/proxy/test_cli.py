@@ -198,7 +198,7 @@ def test_ready_without_a_sidecar():
     assert f"127.0.0.1:{port}" in result.stderr and "refused" in result.stderr, result
 
 
-def test_ready_gives_up_in_time():
+def test_ready_times_out():
     """Something that accepts and never responds, and a response that never ends."""
     with socket.socket() as mute:
         mute.bind(("127.0.0.1", 0))
@@ -346,7 +346,7 @@ def test_wait_waits(written):
         child.stdout.close()
 
 
-def test_wait_gives_up():
+def test_wait_times_out():
     port = free_port()
     began = clock.now()
     result = run("wait", "--admin", f"127.0.0.1:{port}", "--timeout", "400ms", "--", "echo", "never")

@@ -82,7 +82,7 @@ def test_an_application_recovers_from_a_pause_under_impatient_clients():
 
 
 @pytest.mark.slow
-def test_an_endpoint_that_hangs_does_not_take_every_place_from_one_that_is_well():
+def test_a_hanging_endpoint_does_not_starve_a_healthy_one():
     with app(script=lambda exchange: exchange.connection.wait_closed(60)) as hangs, app() as well:
         body = route(cluster="app") + cluster("app", hangs.port, well.port, balance="round-robin",
                                               limits={"max_connections": 2})
@@ -220,7 +220,7 @@ def test_the_longest_idle_connection_is_evicted_for_a_new_one(workers):
             assert gone == sorted(gone, reverse=True), "the oldest ones went"
 
 
-def test_memory_of_a_burst_is_given_back():
+def test_memory_is_released_after_a_burst():
     """The allocator would keep it."""
     if is_sanitized():
         pytest.skip(not_applicable("resident memory says nothing under a sanitizer"))

@@ -233,7 +233,7 @@ def test_a_reset_reaches_every_client(serve, subject):
         assert collapsed(subject) == 19
 
 
-def test_a_response_that_breaks_off_is_cut_for_all(serve):
+def test_a_truncated_response_is_cut_for_all(serve):
     def cut(exchange):
         exchange.send(b"HTTP/1.1 200 OK\r\nContent-Length: 100\r\n\r\nsome")
         exchange.connection.close()
@@ -276,7 +276,7 @@ def test_a_followers_own_deadline(serve, subject):
 # ---- clients that go, or read slowly -----------------------------------------------------------------------
 
 
-def test_the_leaders_client_goes(serve, subject):
+def test_the_leaders_client_disconnects(serve, subject):
     gate = Gate()
     with endpoints(gate) as (app,):
         sidecar = serve(app.port, cluster_keys={"reuse": "always"})
@@ -291,7 +291,7 @@ def test_the_leaders_client_goes(serve, subject):
         wait_until(lambda: in_flight(sidecar) == 0, 20, "the end")
 
 
-def test_all_clients_go(serve):
+def test_all_clients_disconnect(serve):
     with endpoints(silent) as (app,):
         sidecar = serve(app.port)
         with sent(sidecar, 1) as leader, sent(sidecar, 3) as others:
@@ -368,7 +368,7 @@ def test_a_slow_reader_of_an_endless_response_is_cut_and_slows_no_other_client(s
 # ---- the process -------------------------------------------------------------------------------------------
 
 
-def test_a_reload_lets_groups_go_on(serve, subject):
+def test_collapsed_groups_survive_a_reload(serve, subject):
     gate = Gate()
     with endpoints(gate) as (app,):
         sidecar = serve(app.port)

@@ -243,7 +243,7 @@ def test_slow_upstream_applies_backpressure_to_the_client(bench):
     bench.fence()
 
 
-def test_stream_arrives_as_it_is_made(bench):
+def test_a_response_is_streamed_without_buffering(bench):
     """Each event reaches the client before the next is made (server-sent events)."""
     read = [threading.Event() for _ in range(5)]
 
@@ -627,7 +627,7 @@ def test_a_forwarding_loop_is_detected(bench):
     assert response.status == 502 and b"error=proxy_loop_detected" in response.one("proxy-status")
 
 
-def test_forwarding_fields_twice_and_in_odd_case_are_not_believed(bench):
+def test_duplicate_and_mixed_case_forwarding_fields_are_ignored(bench):
     request = sent_upstream(
         bench, b"x-forwarded-FOR: 192.0.2.1\r\nX-Forwarded-For: 192.0.2.2\r\nX-FORWARDED-PROTO: https\r\n"
         b"OUTRIDER-fencing-token: 7\r\n")
@@ -642,7 +642,7 @@ def trusting_bench():
     bench.stop()
 
 
-def test_forwarding_fields_of_a_trusted_front_are_extended(trusting_bench):
+def test_forwarding_fields_of_a_trusted_proxy_are_extended(trusting_bench):
     request = sent_upstream(trusting_bench.fresh(),
                             FROM_OUTSIDE.replace(b"Deadline-Ms: 1\r", b"Deadline-Ms: 20000\r"))
     assert 10_000 < int(request.one("outrider-deadline-ms")) <= 20_000

@@ -625,7 +625,7 @@ def test_lawful_response_passes(bench, raw):
     b"HTTP/1.1 200 OK\r\n\r\n" + b"x" * 50000, b"HTTP/1.1 200 OK\r\nConnection: close\r\n\r\n" + b"x" * 50000,
     b"HTTP/1.0 200 OK\r\n\r\n" + b"x" * 50000, b"HTTP/1.0 200 OK\r\n\r\n",
 ], ids=["http11", "http11-close", "http10", "http10-empty"])
-def test_body_that_ends_with_the_connection_is_reframed(bench, raw):
+def test_a_close_delimited_body_is_reframed(bench, raw):
     """Chunked for HTTP/1.1 clients, whose connection is kept; ended by the close for HTTP/1.0."""
     body = raw.partition(b"\r\n\r\n")[2]
     bench.upstream.script = sends(raw, then="close")
@@ -638,7 +638,7 @@ def test_body_that_ends_with_the_connection_is_reframed(bench, raw):
         assert response.status == 200 and response.body == body and response.framing == "close"
 
 
-def test_body_that_ends_with_a_reset_is_not_an_end(bench):
+def test_a_reset_truncates_a_close_delimited_body(bench):
     bench.upstream.script = sends(b"HTTP/1.1 200 OK\r\n\r\nhello", then="reset")
     with bench.proxy.client() as client:
         client.send(GET)

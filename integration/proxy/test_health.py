@@ -472,7 +472,7 @@ def test_one_refused_connection_and_three_timeouts(pair):
         wait_until_idle(sidecar)
 
 
-def test_responses_that_break_off_count(pair):
+def test_truncated_responses_count_as_failures(pair):
     """Their heads look well."""
     def breaks_off(exchange):
         exchange.read_body()
@@ -501,7 +501,7 @@ def test_the_clients_errors_are_no_failures(pair, script):
         assert endpoint_of(sidecar, a.port)["state"] == "healthy"
 
 
-def test_a_success_ends_the_streak(pair):
+def test_a_success_resets_consecutive_failures(pair):
     def two_of_three_fail(exchange):
         seen.append(1)
         (echo if len(seen) % 3 == 0 else status(500))(exchange)

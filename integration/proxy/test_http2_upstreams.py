@@ -229,7 +229,7 @@ def test_a_post_that_may_have_been_processed_is_never_sent_again(serve, name):
 
 
 @pytest.mark.parametrize("end", [refuses, goes_away, BREAKS["close"], BREAKS["reset without error"]])
-def test_a_response_that_breaks_off_looks_broken(serve, end):
+def test_a_truncated_response_reaches_the_client_as_truncated(serve, end):
     with Http2Upstream(lambda s: (s.head(), s.data(b"half"), end(s))) as upstream:
         with pytest.raises(Truncated):
             post(serve(upstream))

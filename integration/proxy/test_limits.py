@@ -134,7 +134,7 @@ def test_one_connection_serves_in_order(serve, subject):
         assert [request.target for request in a.heads] == [b"/%d" % n for n in range(8)]
 
 
-def test_a_connection_to_another_endpoint_makes_room(serve):
+def test_an_idle_connection_to_another_endpoint_is_evicted(serve):
     """The limit is on all endpoints together: an idle connection to one is closed for the other."""
     with endpoints(echo, echo, echo) as group:
         sidecar = serve(*ports(group), limits={"max_connections": 1})
@@ -161,7 +161,7 @@ def test_max_pending(serve, subject):
         assert [waiting.response(client).body for client in clients] == [b"/%d" % n for n in range(4)]
 
 
-def test_a_client_that_leaves_the_waiting_list(serve, subject):
+def test_a_client_disconnects_while_queued(serve, subject):
     gate = Gate()
     with endpoints(gate) as (a,), Waiting(subject.sidecar.port) as waiting:
         sidecar = serve(a.port, limits={"max_connections": 1})
@@ -636,7 +636,7 @@ def test_drain_during_a_delay():
 # ---- the adaptive limit ------------------------------------------------------------------------------------
 
 
-def test_a_plain_concurrency_limit(subject):
+def test_a_fixed_concurrency_limit(subject):
     """min = max: a limit that measures nothing."""
     gate = Gate()
     with endpoints(gate) as (a,), Waiting(subject.sidecar.port) as waiting:

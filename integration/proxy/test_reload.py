@@ -160,7 +160,7 @@ def test_requests_that_wait_for_a_cluster_that_is_gone(subject, after):
 
 
 @pytest.mark.parametrize("way", ["idle", "within a request"])
-def test_a_listener_that_is_gone_lets_its_clusters_go(way):
+def test_a_removed_listener_releases_its_clusters(way):
     """Its routes are kept for the connections that it still has, and no longer."""
     script = Sick()
     script.healthy = True

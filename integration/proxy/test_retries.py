@@ -329,7 +329,7 @@ def test_the_very_first_request_has_a_budget(subject):
         assert sidecar.get("/first-of-a-route").status == 200
 
 
-def test_the_floor_of_the_budget(serve):
+def test_the_retry_budget_has_a_floor(serve):
     """What was used under another configuration counts: a reload grants nothing twice. So this route is a new
     one."""
     with endpoints(Turns(status(503))) as (a,):
@@ -369,7 +369,7 @@ def test_retry_after_is_respected(serve):
         assert 0.99 <= turns.times[1] - began
 
 
-def test_retry_after_does_not_speak_of_other_endpoints(serve):
+def test_retry_after_applies_only_to_its_endpoint(serve):
     """Two sidecars in a row: the first one's 503 asks for a longer wait than the second one allows, and
     another instance is healthy."""
     turns = Turns(status(503, fields=[(b"Retry-After", b"30")]), echo)
@@ -513,7 +513,7 @@ def test_informational_responses_of_both_attempts_are_passed_on(serve):
 @pytest.mark.parametrize("head", [b"HTTP/1.1 200 OK\r\nContent-Length: 100\r\n\r\nhalf",
                                   b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n4\r\nhalf\r\n"])
 @pytest.mark.parametrize("how", ["close", "reset"])
-def test_a_response_that_breaks_off_cuts_the_client(serve, subject, head, how):
+def test_a_truncated_response_cuts_the_client(serve, subject, head, how):
     def breaks(exchange):
         exchange.read_body()
         exchange.send(head)
@@ -536,7 +536,7 @@ def test_a_response_that_breaks_off_cuts_the_client(serve, subject, head, how):
         wait_until(lambda: subject.counted("outrider_upstream_attempts_total", outcome="incomplete") == 1)
 
 
-def test_a_head_that_breaks_off_is_no_beginning(serve):
+def test_a_truncated_head_does_not_commit_the_response(serve):
     def half(exchange):
         exchange.read_body()
         exchange.send(b"HTTP/1.1 200 OK\r\nContent-Le")

@@ -87,7 +87,7 @@ def test_paths_and_prefixes(serve):
         assert which(sidecar, target) == expected, target
 
 
-def test_a_path_cannot_be_disguised(serve):
+def test_path_normalization_prevents_route_evasion(serve):
     """Whatever an application takes for /admin meets the route that refuses it."""
     routes = [route("a", match={"path_prefix": "/admin"}, respond=name("guarded")), route("b", cluster="app")]
     sidecar = serve(*routes)
@@ -771,7 +771,7 @@ def live(sidecar):
 
 
 @pytest.mark.needs("namespaces")
-def test_a_reload_to_a_name_goes_on_with_what_it_had(namespace):
+def test_a_reload_to_a_name_keeps_the_old_endpoints_until_it_resolves(namespace):
     """From literal endpoints to a name whose server is slow: no gap."""
     with DnsServer({("slow.default", "A"): (60, ["127.0.0.2"])}) as dns, \
          Somewhere("127.0.0.1", 18080, "one"), Somewhere("127.0.0.2", 18080, "two"):

@@ -124,7 +124,7 @@ def test_a_request_does_not_wait_for_a_crowd_of_handshakes(served):
         assert [fd for fd, _ in arrivals.poll(0)].index(honest.sock.fileno()) < 100
 
 
-def test_silence_half_a_hello_and_a_trickle_end_with_header_timeout():
+def test_silent_partial_and_slow_hellos_end_with_header_timeout():
     hello = Bytes().hello
     with TlsSidecar(RESPONSES, inbound={"header_timeout": "300ms"}) as own, \
             RawClient(own.port) as silent, RawClient(own.port) as half, RawClient(own.port) as slow:
@@ -149,7 +149,7 @@ def test_a_request_may_come_with_the_handshake_in_any_pieces(sidecar, rng, cut):
         assert peer.rest(client).startswith(b"HTTP/1.1 200")
 
 
-def test_a_changed_record_ends_the_connection(sidecar):
+def test_a_tampered_record_ends_the_connection(sidecar):
     with RawClient(sidecar.port) as client:
         client.send((peer := Bytes()).hello)
         sent = bytearray(peer.finish(client.sock, request_bytes()))

@@ -134,7 +134,7 @@ def test_the_chart_takes_the_width_also_after_a_resize(sidecar):
             wait_until(fills, DEADLINE, f"a chart of {columns} columns", 0.1)
 
 
-def test_what_does_not_fit_can_be_scrolled_to(sidecar):
+def test_overflowing_output_scrolls(sidecar):
     with Top(sidecar, rows=10) as top:
         top.shows("All is well")
         assert len(top.screen()) == 10 and "lines 1 to 9 of" in top.screen()[-1]

@@ -297,7 +297,7 @@ def test_reloads_do_not_leak_descriptors(upstream):
         assert counts[-1] <= counts[0] + 4, counts
 
 
-def test_half_open_clients_do_not_hold_a_place(upstream):
+def test_half_open_clients_do_not_hold_a_connection_slot(upstream):
     """A client that resets before it is handed over."""
     with Sidecar(plain(upstream), workers=WORKERS) as sidecar:
         for _ in range(200):

@@ -45,7 +45,7 @@ TEST_F(TwoWorkersBudget, AChargeMayShrinkWhileTheBudgetIsFull) {
     EXPECT_EQ(first.bytes(), 40'000);
 }
 
-TEST_F(TwoWorkersBudget, SmallChangesStayLocalButCannotAddUp) {
+TEST_F(TwoWorkersBudget, PerWorkerDriftIsBounded) {
     first.add_bytes(1);
     for (int i = 0; i < 125; ++i)
         first.add_bytes(1);
@@ -64,7 +64,7 @@ TEST_F(TwoWorkersBudget, UpstreamSocketsShareTheDescriptorLimitWithClients) {
     EXPECT_FALSE(second.above(Level::kNewStream));
 }
 
-TEST_F(TwoWorkersBudget, AShortageReachesAllWorkersAndPasses) {
+TEST_F(TwoWorkersBudget, AShortageReachesAllWorkersAndExpires) {
     const Instant now{1h};
     EXPECT_FALSE(second.in_shortage(now));
     first.record_shortage(now);

@@ -20,7 +20,7 @@ std::vector<int> numbers(List<Item>& list) {
     return out;
 }
 
-TEST(List, KeepsTheOrderInWhichItsObjectsWereAdded) {
+TEST(List, KeepsInsertionOrder) {
     List<Item> list;
     EXPECT_TRUE(list.empty());
     EXPECT_EQ(list.front(), nullptr);
@@ -39,7 +39,7 @@ TEST(List, KeepsTheOrderInWhichItsObjectsWereAdded) {
     EXPECT_EQ(numbers(list), (std::vector{1, 2, 3}));
 }
 
-TEST(List, AnObjectLeavesItWhenItIsDestroyed) {
+TEST(List, ADestroyedObjectUnlinksItself) {
     List<Item> list;
     Item one(1);
     Item three(3);

@@ -88,7 +88,7 @@ TEST(TimerWheel, ReportsItsNextDeadline) {
 }
 
 // Compares with a plain list over months of virtual time: no timer is early, late or lost.
-TEST(TimerWheel, AgreesWithAListUnderRandomUse) {
+TEST(TimerWheel, MatchesAReferenceModel) {
     for (unsigned seed = 1; seed <= 20; ++seed) {
         std::mt19937_64 random(seed);
         TimerWheel wheel(t0);

@@ -21,7 +21,7 @@ TEST(Duration, RefusesWhatHasNoUnitOrIsNoNumber) {
     }
 }
 
-TEST(Duration, ShortestFormReadsBack) {
+TEST(Duration, ShortestFormRoundTrips) {
     for (const Duration d : {Duration(1500ms), Duration(2min), Duration(0s), Duration(1ns)}) {
         EXPECT_EQ(parse_duration(to_string(d)).value(), d) << to_string(d);
     }

@@ -205,7 +205,7 @@ TEST(ConfigIdempotency, Values) {
             "f.toml:9:15: route[1].idempotency.store: missing; it is required (store = \"local\""}});
 }
 
-TEST(ConfigIdempotency, EverySettingThatWeakensTheGuaranteeIsPointedOut) {
+TEST(ConfigIdempotency, WarnsOfEachSettingThatWeakensTheGuarantee) {
     check(keyed,
           {
               {"on_unknown = \"reexecute\"",
@@ -255,7 +255,7 @@ TEST(ConfigIdempotency, FenceRefusesWhatSendsARequestWithoutItsOwnClaim) {
     check(keyed, {{"on_unknown = \"fence\"", "\"fence\" requires store.s to have kind = \"postgres\""}});
 }
 
-TEST(ConfigIdempotency, WhatHasNoEffectIsPointedOut) {
+TEST(ConfigIdempotency, WarnsOfSettingsWithoutEffect) {
     check(keyed,
           {
               {"in_flight = \"conflict\", wait_timeout = \"1s\"",

@@ -158,7 +158,7 @@ TEST(ConfigLoad, KeysOfPartsThatDoNotExistYetAreUnknown) {
     EXPECT_THAT(lines_of(result), ElementsAre(HasSubstr("unknown key")));
 }
 
-TEST(ConfigLoad, AnUnknownKeyIsToldWhereItBelongs) {
+TEST(ConfigLoad, AMisplacedKeyNamesItsTable) {
     const auto reason = [](const std::string& text) {
         const LoadResult result = parse_text(text);
         return result.diagnostics.empty() ? "" : result.diagnostics.front().reason;
@@ -275,7 +275,7 @@ TEST(ConfigLoad, TablesWithoutEndAreAnErrorSoon) {
 }
 
 // As many as may be, and every name is wrong: what is near is looked for only for some of them.
-TEST(ConfigLoadAtScale, ThousandsOfMisspeltNamesTakeNoTime) {
+TEST(ConfigLoadAtScale, ThousandsOfMisspeltNamesLoadQuickly) {
     const std::string tail(50, 'x');
     std::string text = smallest_file();
     for (int i = 0; i < 9'990; ++i) {

@@ -237,7 +237,7 @@ TEST(ConfigPolicies, ValuesOfConcurrencyAndFault) {
                        {"fault = { percent = 5, delay = \"0s\" }", "fault: does nothing"}});
 }
 
-TEST(ConfigPolicies, AFaultIsPointedOut) {
+TEST(ConfigPolicies, WarnsOfFaultInjection) {
     check(forwarding,
           {{"[route.fault]\ndelay = \"200ms\"", "fault: injects faults into 100% of the requests"},
            {"[route.fault]\npercent = 0.5\nabort = 503", "into 0.5% of the requests"}});

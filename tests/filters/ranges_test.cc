@@ -10,7 +10,7 @@ namespace {
 
 using Kind = config::Selector::Kind;
 
-TEST(KeyRanges, AKeyBelongsToTheLastStartThatIsNotAboveIt) {
+TEST(KeyRanges, AKeyBelongsToTheRangeWithTheGreatestLowerBound) {
     const std::vector<std::string> starts = {"", "m", "m2", "\u00e9"};
     const std::pair<std::string_view, std::size_t> rows[] = {{"", 0},
                                                              {"a", 0},

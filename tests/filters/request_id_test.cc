@@ -37,7 +37,7 @@ class Traces : public testing::Test {
     std::unique_ptr<const Filter> filter_ = make_request_id();
 };
 
-TEST_F(Traces, ATrustedCallerDecides) {
+TEST_F(Traces, ATrustedCallerDecidesSampling) {
     one_.tracing->sample = 0;
     for (const char* flags : {"01", "03", "0b"}) {
         const std::string sent = ask(flags);
@@ -53,7 +53,7 @@ TEST_F(Traces, ATrustedCallerDecides) {
     }
 }
 
-TEST_F(Traces, ANewTraceIsDrawnByItsId) {
+TEST_F(Traces, ANewTraceIsSampledByItsId) {
     one_.tracing->sample = 0.25;
     int traced = 0;
     for (int i = 0; i < 4000; ++i) {

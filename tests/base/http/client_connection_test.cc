@@ -275,7 +275,7 @@ TEST_F(ClientConnectionTest, ClosesWhenTheUpstreamDisablesKeepAlive) {
     }
 }
 
-TEST_F(ClientConnectionTest, BytesLeftOverCloseTheConnection) {
+TEST_F(ClientConnectionTest, ExtraBytesCloseTheConnection) {
     open();
     EXPECT_EQ(respond_with(kHi + "HTTP/1.1 200 OK\r\n"), "connected;head 200;end;");
     EXPECT_TRUE(until([&] { return closed(); }));
@@ -291,7 +291,7 @@ TEST_F(ClientConnectionTest, UnsolicitedBytesCloseTheConnection) {
     EXPECT_EQ(caller_.heard, "");
 }
 
-TEST_F(ClientConnectionTest, AResponseBeforeTheRequestsEndIsDeliveredButNotReused) {
+TEST_F(ClientConnectionTest, AnEarlyResponseIsDeliveredWithoutReuse) {
     open();
     send("POST / HTTP/1.1\r\nHost: a\r\nContent-Length: 9\r\n\r\n", false);
     server().send(kHi);
@@ -339,7 +339,7 @@ TEST_F(ClientConnectionTest, EofOnAReusedConnectionIsReportedAsStale) {
     EXPECT_TRUE(caller_.failure.reused);
 }
 
-TEST_F(ClientConnectionTest, AnEndOrAResetWithinAResponseIsIncomplete) {
+TEST_F(ClientConnectionTest, EofOrResetWithinAResponseIsIncomplete) {
     for (const bool reset : {false, true}) {
         for (const std::string part : {"HTTP/1.1 200 O", "HTTP/1.1 200 OK\r\nContent-Length: 5\r\n\r\n",
                                        "HTTP/1.1 200 OK\r\nContent-Length: 5\r\n\r\nhi",
@@ -358,7 +358,7 @@ TEST_F(ClientConnectionTest, AnEndOrAResetWithinAResponseIsIncomplete) {
     }
 }
 
-TEST_F(ClientConnectionTest, ABodyOfUnknownLengthEndsWithTheConnection) {
+TEST_F(ClientConnectionTest, ACloseDelimitedBodyEndsAtEof) {
     open();
     send("GET / HTTP/1.1\r\n\r\n");
     server().send("HTTP/1.1 200 OK\r\n\r\nuntil close");
@@ -452,7 +452,7 @@ TEST_F(ClientConnectionRealTime, ATunnelCarriesBytesBothWays) {
     EXPECT_TRUE(until([&] { return closed(); }));
 }
 
-TEST_F(ClientConnectionTest, TheEndOfATunnelIsHeardOnce) {
+TEST_F(ClientConnectionTest, TunnelEofIsReportedOnce) {
     open({.upgrade_asked = true});
     send("GET / HTTP/1.1\r\n\r\n");
     server().send(kSwitch);
@@ -482,7 +482,7 @@ TEST_F(ClientConnectionTest, AnUpgradeThatIsRefusedIsAnOrdinaryResponse) {
 
 // ---- connecting -------------------------------------------------------------------------------------------
 
-TEST_F(ClientConnectionTest, ARefusedConnectionSaysSo) {
+TEST_F(ClientConnectionTest, ReportsARefusedConnection) {
     const int other = listen_on_loopback();
     const uv::SocketAddress closed_port = uv::local_address(other);
     ::close(other);
@@ -564,7 +564,7 @@ TEST_F(ClientConnectionRealTime, TheReadTimeoutDoesNotCountWhileTheRequestIsBein
     EXPECT_EQ(caller_.heard, "connected;head 100;read timeout;");
 }
 
-TEST_F(ClientConnectionRealTime, AnUpstreamThatTakesNoMoreOfARequestTimesOut) {
+TEST_F(ClientConnectionRealTime, AnUpstreamThatStopsReadingTimesOut) {
     open({.read_timeout = 50ms}, 16 * 1024);
     server().stop_reading();
     run_.in_event([&] {

@@ -14,7 +14,7 @@ TEST(Grpc, KnowsItsContentTypesAndLeavesGrpcWebAlone) {
         EXPECT_FALSE(is_content_type(type)) << type;
 }
 
-TEST(Grpc, ATextThatIsNoCodeIsUnknown) {
+TEST(Grpc, AnInvalidStatusCodeIsUnknown) {
     for (std::size_t i = 0; i < kCodes; ++i)
         EXPECT_EQ(parse_code(code_text(static_cast<Code>(i))), static_cast<Code>(i));
     for (const char* text : {"", "17", "256", "-1", "OK"})
@@ -26,7 +26,7 @@ TEST(Grpc, AFailuresCodeCountsAsItsStatusAgain) {
         EXPECT_EQ(status_for(code_for(status)), status);
 }
 
-TEST(Grpc, AMessageCannotEndItsField) {
+TEST(Grpc, EscapingPreventsHeaderInjection) {
     EXPECT_EQ(percent_encoded(" 5% a\r\n\xC3\xA4 "), "5%25 a%0D%0A%C3%A4");
 }
 

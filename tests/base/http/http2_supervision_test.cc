@@ -62,7 +62,7 @@ struct Watch {
     bool acks = true, acked = false;
 };
 
-TEST(PingMonitor, LeavesAHealthyServerAlone) {
+TEST(PingMonitor, DoesNotPingAHealthyServer) {
     Watch watch;
     watch.acks = false;
     watch.suspect_until(1000, false);
@@ -70,7 +70,7 @@ TEST(PingMonitor, LeavesAHealthyServerAlone) {
     EXPECT_EQ(watch.frozen_at, 0);
 }
 
-TEST(PingMonitor, EndsASuspectServerThatIsSilentFor20Seconds) {
+TEST(PingMonitor, ClosesASuspectConnectionAfter20SilentSeconds) {
     Watch watch;
     watch.acks = false;
     watch.suspect_until(100, false);

@@ -107,13 +107,13 @@ TEST_F(ServerConnectionTest, ConnectionCloseGetsAResponseAndEndsTheConnection) {
 
 // ---- HTTP/1.0 ---------------------------------------------------------------------------------------------
 
-TEST_F(ServerConnectionTest, ClosesForA10ClientThatDoesNotAsk) {
+TEST_F(ServerConnectionTest, ClosesForHttp10WithoutKeepAlive) {
     connect();
     EXPECT_EQ(all_until_close("GET /a HTTP/1.0\r\n\r\n"), closing("GET /a"));
     expect_closes();
 }
 
-TEST_F(ServerConnectionTest, KeepsAliveFor10ClientsThatAsk) {
+TEST_F(ServerConnectionTest, HonoursHttp10KeepAlive) {
     connect();
     const std::string request = "GET /a HTTP/1.0\r\nConnection: keep-alive\r\n\r\n";
     const std::string expected = ok("GET /a", "Connection: keep-alive\r\n");
@@ -177,7 +177,7 @@ TEST_F(ServerConnectionTest, AKilledBodyOfUnknownLengthIsResetAsWell) {
     EXPECT_EQ(story("/u").aborts, 1);
 }
 
-TEST_F(ServerConnectionTest, ACutChunkedBodyHasNoLastChunk) {
+TEST_F(ServerConnectionTest, ATruncatedChunkedBodyHasNoLastChunk) {
     scripts_["/c"].request = [](ScriptedExchange& e) {
         e.begin(200, Framing::kChunked);
         e.piece("cut");
@@ -305,7 +305,7 @@ TEST_F(ServerConnectionTest, ALaterResponseIsHeldWithinBounds) {
     EXPECT_LE(queued_max_, 256u * 1024);
 }
 
-TEST_F(ServerConnectionTest, AFinishedHeldResponseLeavesWhenItsTurnComes) {
+TEST_F(ServerConnectionTest, ABufferedPipelinedResponseIsSentInOrder) {
     scripts_["/slow"].request = kWait;
     const std::string big(3'000'000, 'b');
     scripts_["/big"].request = [&](ScriptedExchange& e) { e.respond(200, big); };
@@ -485,7 +485,7 @@ TEST_F(ServerConnectionTest, AHalfCloseWithinAHeadEndsTheConnectionInSilence) {
     EXPECT_TRUE(stories_.empty());
 }
 
-TEST_F(ServerConnectionTest, ARequestThatBreaksOffIsAborted) {
+TEST_F(ServerConnectionTest, ATruncatedRequestIsAborted) {
     scripts_["/p"].end = kWait;
     connect();
     client().send(cut(post("/p", "hello")));
@@ -827,7 +827,7 @@ TEST_F(ServerConnectionTest, BytesBehindARefusedUpgradeAreTheNextRequest) {
     EXPECT_EQ(client().take(), expected);
 }
 
-TEST_F(ServerConnectionTest, ATunnelOfAHalfClosedClientHearsItsEnd) {
+TEST_F(ServerConnectionTest, AClientHalfCloseIsForwardedInATunnel) {
     scripts_["/t"].request = kWait;
     scripts_["/t"].end = [](ScriptedExchange& e) {
         e.piece("bye");
@@ -848,7 +848,7 @@ TEST_F(ServerConnectionTest, ATunnelOfAHalfClosedClientHearsItsEnd) {
     EXPECT_EQ(story("/t").ends, 1);
 }
 
-TEST_F(ServerConnectionTest, OurEndOfATunnelLeavesTheirsOpen) {
+TEST_F(ServerConnectionTest, HalfClosingATunnelKeepsTheOtherDirectionOpen) {
     scripts_["/t"].request = [](ScriptedExchange& e) {
         e.begin(101, Framing::kNone);
         e.client.start_tunnel();

@@ -47,7 +47,7 @@ TEST(StoredHead, TakesAnEmptyReasonAndNoFields) {
 }
 
 // A record of a shared store is not believed: nothing of it may end a line or frame a message.
-TEST(StoredHead, RefusesWhatIsNotAHead) {
+TEST(StoredHead, RefusesAMalformedHead) {
     for (const std::string_view text :
          {"", "OK", "OK\r\nX-A: 1", "OK\r\nX-A 1\r\n", "OK\r\n: 1\r\n", "OK\r\nX A: 1\r\n",
           "OK\r\nX-A: 1\n2\r\n", "OK\r\nX-A: 1\r2\r\n", "O\nK\r\n", "OK\r\nTransfer-Encoding: chunked\r\n",

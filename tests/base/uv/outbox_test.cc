@@ -74,13 +74,13 @@ TEST_F(Outbox, SmallWritesAreFlushedAtTheEndOfTheTurn) {
     EXPECT_EQ(other.await(5), "other");
 }
 
-TEST_F(Outbox, ASecondWriteOfAStreamLeavesAtOnceBehindTheFirst) {
+TEST_F(Outbox, ASecondWriteFlushesBothInOrder) {
     one.say("first ");
     one.say("second");
     EXPECT_EQ(one.await(12), "first second");
 }
 
-TEST_F(Outbox, ALargeWriteLeavesAtOnceAndOvertakesNothing) {
+TEST_F(Outbox, ALargeWriteIsSentAtOnceAndInOrder) {
     const std::string large(TcpStream::kDeferredMax + 1, 'x');
     one.say("one");
     other.say(large);
@@ -97,7 +97,7 @@ TEST_F(Outbox, OutputWithADeadlineOrAfterACheckOfTheConnectionDoesNotWait) {
     EXPECT_EQ(other.await(5), "other");
 }
 
-TEST_F(Outbox, OutputLeavesBeforeAShutdownAndBeforeAClose) {
+TEST_F(Outbox, OutputIsFlushedBeforeShutdownAndClose) {
     one.say("one");
     one.shutdown_write();
     EXPECT_EQ(one.await(3), "one");
@@ -137,7 +137,7 @@ TEST_F(Outbox, AFullOutboxIsSent) {
     }
 }
 
-TEST_F(Outbox, AStreamLearnsThatItsPeerDoesNotRead) {
+TEST_F(Outbox, ReportsBackpressureToTheStream) {
     const std::string piece(TcpStream::kDeferredMax, 'x');
     for (int turn = 0; turn < 100'000 && !one.was_blocked; ++turn) {
         one.say(piece);

@@ -135,7 +135,7 @@ TEST_F(ResolverTest, HostsFileAndLiteralsNeedNoServer) {
     EXPECT_EQ(std::get<ResolvedAddresses>(addresses("2001:db8::7")).ips, Strings{"2001:db8::7"});
 }
 
-TEST_F(ResolverTest, FailuresAreToldApart) {
+TEST_F(ResolverTest, DistinguishesFailureKinds) {
     serve({{{"empty.test", kTypeA}, reply_with({})},
            {{"empty.test", kTypeAaaa}, reply_with({})},
            {{"failing.test", kTypeA}, {Kind::kServerFailure, {}}},
@@ -159,7 +159,7 @@ TEST_F(ResolverTest, SilenceIsATimeout) {
     EXPECT_EQ(outcome(srv("_silent._tcp.test")), "timeout");
 }
 
-TEST_F(ResolverTest, NoiseInsteadOfAResponseIsAFailure) {
+TEST_F(ResolverTest, AMalformedResponseIsAFailure) {
     serve({{{"noise.test", kTypeA}, {Kind::kNoise, {}}}, {{"noise.test", kTypeAaaa}, {Kind::kNoise, {}}}},
           50ms);
     // 1.18 ignores what has no matching id and times out, 1.34 refuses what does not parse.

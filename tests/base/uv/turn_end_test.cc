@@ -59,7 +59,7 @@ TEST(TurnEnd, WhatATimerAddsDoesNotWaitForAnotherEvent) {
     EXPECT_LT(read_clock() - before, std::chrono::seconds(5));
 }
 
-TEST(TurnEnd, OneThatIsGoneDoesNotRunAndOneMayAddAnother) {
+TEST(TurnEnd, SkipsDestroyedHooksAndRunsAddedOnes) {
     LoopRun run;
     bool second_ran = false;
     auto gone = std::make_unique<Hook>([] { ADD_FAILURE(); });
@@ -100,7 +100,7 @@ struct Watcher final : Poll::Handler {
     bool drop = false;
 };
 
-TEST(Poll, TellsWhatIsAskedForAndMayGoFromWithin) {
+TEST(Poll, ReportsRequestedEventsAndSurvivesDestructionInItsCallback) {
     LoopRun run;
     std::array<int, 2> ends{};
     ASSERT_EQ(::socketpair(AF_UNIX, SOCK_STREAM | SOCK_NONBLOCK, 0, ends.data()), 0);

@@ -59,7 +59,7 @@ TEST_F(UdpSocketTest, RepliesToWhereADatagramCameFrom) {
     EXPECT_EQ(at_a_[0].text, "text");
 }
 
-TEST_F(UdpSocketTest, CutsWhatIsTooLong) {
+TEST_F(UdpSocketTest, TruncatesAnOversizedDatagram) {
     EXPECT_TRUE(a_->send(*SocketAddress::parse("127.0.0.1", b_->port()), std::string(9000, 'x')));
     ASSERT_TRUE(run_.until([&] { return !at_b_.empty(); }));
     EXPECT_EQ(at_b_[0].text.size(), UdpSocket::kReadMax);
@@ -77,7 +77,7 @@ TEST_F(UdpSocketTest, AFailedSendIsALostDatagram) {
     EXPECT_TRUE(run_.until([&] { return !at_a_.empty(); }));
 }
 
-TEST_F(UdpSocketTest, MayGoInItsOwnCallback) {
+TEST_F(UdpSocketTest, MayBeDestroyedInItsOwnCallback) {
     std::unique_ptr<UdpSocket> socket;
     int heard = 0;
     socket = UdpSocket::open(run_.loop(), 0, [&](const SocketAddress&, std::string_view) {

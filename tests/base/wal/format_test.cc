@@ -141,7 +141,7 @@ TEST(WalFormat, SegmentNamesSortAsTheirIndexes) {
         EXPECT_EQ(parse_segment_name(name), std::nullopt) << name;
 }
 
-TEST(WalFormat, AHeaderSaysWhatIsWrongWithIt) {
+TEST(WalFormat, ReportsWhyAHeaderIsInvalid) {
     const Segment segment;
     EXPECT_EQ(decode_segment_header(segment.bytes.substr(0, 47)).error(), "the segment's header is cut");
     EXPECT_EQ(decode_segment_header(std::string(48, '\0')).error(),

@@ -61,7 +61,7 @@ std::vector<std::string> segments(const VirtualDisk& disk) {
     return out;
 }
 
-TEST(Wal, WhatWasSyncedIsDeliveredInOrder) {
+TEST(Wal, SyncedRecordsAreReplayedInOrder) {
     VirtualDisk disk(1);
     {
         Recovered first = open(disk);

@@ -99,7 +99,7 @@ TEST(WalThread, AGroupHasABound) {
     EXPECT_EQ(syncs, 6u) << "ten by twos, and the large one alone";
 }
 
-TEST(WalThread, AFullQueueSaysSoAndHasRoomAgain) {
+TEST(WalThread, AFullQueueRefusesUntilItDrains) {
     VirtualDisk disk(1);
     WalThread thread(open(disk), {.queue_bytes_max = 1000});
     Gate gate(thread);

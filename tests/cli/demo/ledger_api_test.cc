@@ -34,7 +34,7 @@ TEST(LedgerApi, PostingATransferRespondsWithTheBalances) {
               Json::parse(R"({"id":2,"balance":1250,"transfers":1})"));
 }
 
-TEST(LedgerApi, WhatIsNoTransferIsRefusedAndChangesNothing) {
+TEST(LedgerApi, AnInvalidTransferIsRefusedAndChangesNothing) {
     Service service;
     EXPECT_EQ(service.transfer(R"({"from":1,"to":2,"amount":)"), 400);
     EXPECT_EQ(service.transfer(""), 400);
@@ -126,7 +126,7 @@ TEST(LedgerApi, UnknownThingsAre404WithAProblem) {
     }
 }
 
-TEST(LedgerApi, TheWrongMethodNamesTheRightOnes) {
+TEST(LedgerApi, AWrongMethodListsTheAllowedOnes) {
     Service service;
     EXPECT_EQ(service.get("/transfers/bulk").allow, "POST");
     EXPECT_EQ(service.post("/accounts", "{}").allow, "GET, HEAD");

@@ -100,7 +100,7 @@ name = "out"
 listen = "127.0.0.1:8081"
 )";
 
-TEST(ConfigWarnings, AHiddenRouteNamesTheOneThatHidesIt) {
+TEST(ConfigWarnings, AShadowedRouteNamesTheRouteThatShadowsIt) {
     const LoadResult result = parse_text(std::string(kListeners) + R"([[route]]
 name = "all"
 listener = "in"

@@ -14,7 +14,7 @@ TEST(EditDistance, CountsEditsAndSwaps) {
     EXPECT_GT(edit_distance(std::string(65, 'a'), "a"), 1000u);
 }
 
-TEST(DidYouMean, NamesOnlyWhatIsNear) {
+TEST(DidYouMean, SuggestsOnlyCloseMatches) {
     const std::vector<std::string> known{"listen", "name", "idle_timeout", "max_headers"};
     EXPECT_EQ(did_you_mean("lisen", known), " (did you mean 'listen'?)");
     EXPECT_EQ(did_you_mean("Listen", known), " (did you mean 'listen'?)");

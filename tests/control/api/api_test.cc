@@ -75,7 +75,7 @@ TEST(MessageSplitter, CutsMessagesFromPiecesOfAnySize) {
     EXPECT_EQ(splitter.pending(), 0U);
 }
 
-TEST(MessageSplitter, RefusesWhatIsNoObjectAndWhatNeverEnds) {
+TEST(MessageSplitter, RefusesNonObjectsAndUnterminatedMessages) {
     MessageSplitter scalar;
     scalar.add("7");
     EXPECT_FALSE(scalar.next().ok());
@@ -151,7 +151,7 @@ TEST(Commands, RoundTrip) {
     EXPECT_EQ(std::get<store::SessionCloseRequest>(round_trip(command).request).id.value, 6U);
 }
 
-TEST(Commands, BytesThatAreNoneAreRefused) {
+TEST(Commands, InvalidBytesAreRefused) {
     EXPECT_FALSE(decode_command("\xff\xff").ok());
     EXPECT_FALSE(decode_command("").ok()) << "of no kind";
 }

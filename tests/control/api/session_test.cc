@@ -46,7 +46,7 @@ TEST(Session, BothFieldsMakeOneUseAndNoneMakesNone) {
     EXPECT_EQ(std::get<SessionUse>(none).session.value, 0U);
 }
 
-TEST(Session, WhatIsNotUnderstoodIsRefusedAndNeverPassedOver) {
+TEST(Session, MalformedSessionFieldsAreRefused) {
     const Texts one{"1"};
     EXPECT_NE(refusal(Call::kPut, one, {}).find("go together"), std::string::npos);
     EXPECT_NE(refusal(Call::kPut, {}, one).find("go together"), std::string::npos);

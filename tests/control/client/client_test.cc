@@ -87,7 +87,7 @@ TEST(Client, ManyCallsAreInFlightAtOnceAndLeaveInOrder) {
     EXPECT_EQ(bench.value("client/many"), std::to_string(kCalls - 1));
 }
 
-TEST(Client, WhatIsBeyondItsBoundsIsRefusedVisibly) {
+TEST(Client, RequestsAboveTheLimitsAreRefused) {
     http::test::LoopRun run;
     ClientOptions options;
     options.endpoints = one().endpoints();

@@ -25,7 +25,7 @@ TEST(LeaseKeeper, RenewsAtAThirdAndExpiresCountedFromTheSending) {
     EXPECT_EQ(keeper.observe(t0 + 12s), LeaseKeeper::State::kExpired);
 }
 
-TEST(LeaseKeeper, AResponseAfterTheEndDoesNotBringItBack) {
+TEST(LeaseKeeper, ALateResponseDoesNotReviveAnExpiredLease) {
     LeaseKeeper keeper(t0, 9s);
     keeper.renewal_sent(t0 + 8s);
     keeper.renewal_acked(t0 + 8s, 9s, t0 + 9s);  // as late as the end

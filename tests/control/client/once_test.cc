@@ -180,7 +180,7 @@ TEST_F(OnceScript, WhatTookEffectAndHasNoStoredResponseIsUnknownAndSaysWhy) {
               "the command took effect when it was first sent; its answer was too large to be kept");
 }
 
-TEST_F(OnceScript, WhereThereAreNoSessionsItIsRefusedBeforeItIsSent) {
+TEST_F(OnceScript, IsRefusedUnsentIfTheServerLacksSessions) {
     for (const std::string& response :
          {std::string("HTTP/1.1 404 Not Found\r\nContent-Length: 10\r\n\r\nNot Found\n"),
           RefusingServer::http("404 Not Found", R"({"code":5,"message":"Not Found","details":[]})"),

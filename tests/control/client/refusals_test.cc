@@ -64,7 +64,7 @@ TEST_F(Refusals, AWriteThatIsRefusedAtOnceIsTriedAgain) {
     EXPECT_GT(server_->requests(), 1);
 }
 
-TEST_F(Refusals, AReadHearsTheRefusalAndNotWhoCouldNotBeReached) {
+TEST_F(Refusals, AReadReportsTheRefusalRatherThanAConnectFailure) {
     serve(RefusingServer::no_leader(), 0ms, 200ms);
     for (int i = 0; i < 3; ++i)
         EXPECT_EQ(call(get("x"), 200ms).reason, no_leader());

@@ -39,7 +39,7 @@ TEST(StreamReader, ALineThatIsTooLongIsTheEnd) {
     EXPECT_EQ(reader.kept(), 0u);
 }
 
-TEST(StreamReader, HowItIsCutDoesNotMatter) {
+TEST(StreamReader, IsIndependentOfChunking) {
     Random random(3);
     std::string text;
     std::vector<std::string> expected;

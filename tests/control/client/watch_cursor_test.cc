@@ -128,7 +128,7 @@ TEST(WatchCursor, BeginsAtARevisionAndReadsTheStateWhenThatIsCompacted) {
     EXPECT_EQ(log.take(), Texts{"resync compacted @9 +a18"});
 }
 
-TEST(WatchCursor, GoesOnBehindTheLastEventAndDropsWhatWasDelivered) {
+TEST(WatchCursor, ResumesAfterTheLastEventAndDropsDuplicates) {
     Watching w;
     auto events = message(7);
     add(events, "a1", 6);
@@ -206,7 +206,7 @@ TEST(WatchCursor, ProgressIsToldAndDoesNotMoveThePlace) {
     EXPECT_EQ(w.log.take(), Texts{"@8 +a18"});
 }
 
-TEST(WatchCursor, HistoryThatWasLostIsDeliveredWhole) {
+TEST(WatchCursor, ResyncsFullyAfterLostHistory) {
     for (const bool other_cluster : {false, true}) {
         Watching w;
         w.cursor.on_disconnected();

@@ -61,7 +61,7 @@ TEST(Watch, LosesNothingWhenItsEndpointIsKilledOrStops) {
     EXPECT_EQ(seen.resyncs, 1);
 }
 
-TEST(Watch, LeavesAnEndpointThatStoodStillBeforeTheStreamBegan) {
+TEST(Watch, FailsOverFromAnEndpointThatFrozeBeforeTheStreamBegan) {
     ServerCluster cluster(3);
     Bench bench(cluster.endpoints());
     const std::size_t victim = bench.current(cluster);
@@ -164,7 +164,7 @@ TEST(Watch, MayBeDestroyedFromItsOwnCallback) {
 
 // ---- leases ----
 
-TEST(Lease, IsKeptWhileMembersDieAndGoesAtOnceWhenReleased) {
+TEST(Lease, SurvivesMemberFailuresAndIsRevokedOnRelease) {
     ServerCluster cluster(3);
     Bench bench(cluster.endpoints());
     bool held = false;

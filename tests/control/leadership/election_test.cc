@@ -308,7 +308,7 @@ TEST(Election, AStartingMemberWithOtherMembersDoesNotVoteWhileTheOthersRun) {
     EXPECT_EQ(group[late].disagreement(), "");
 }
 
-TEST(Election, WakesOnlyWhenSomethingIsDue) {
+TEST(Election, WakesOnlyAtDeadlines) {
     Group group;
     group.start_all();
     const std::string leader = group.await_leader(6s);

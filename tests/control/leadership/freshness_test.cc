@@ -10,7 +10,7 @@ using namespace std::chrono_literals;
 
 const Instant t0{1000s};
 
-TEST(Position, IsTwoNumbersAndNothingElse) {
+TEST(Position, ParsesExactlyTwoNumbers) {
     EXPECT_EQ(parse_position("1766019600123.42"), (Position{1766019600123, 42}));
     EXPECT_EQ(parse_position("1.0"), (Position{1, 0}));
     EXPECT_EQ(to_text({7, 42}), "7.42");

@@ -28,7 +28,7 @@ struct Connected {
     }
 };
 
-TEST(Conversation, AMessageArrivesWholeHoweverItIsCut) {
+TEST(Conversation, AMessageRoundTripsInAnyChunking) {
     for (const std::size_t size : {std::size_t{0}, Envelopes::kBodyMax, 3 * Envelopes::kBodyMax + 1}) {
         Connected both;
         EXPECT_EQ(both.caller.process(), both.process);

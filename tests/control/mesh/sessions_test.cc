@@ -171,7 +171,7 @@ TEST(MeshSessions, ARestartedMemberReachesItsPeersWithItsFirstPayload) {
     EXPECT_THAT(deliver(pair.b.send("a", "back"), pair.a, pair.b), ElementsAre("back"));
 }
 
-TEST(MeshSessions, ALostAckIsMadeGoodByTheNextPayload) {
+TEST(MeshSessions, TheNextPayloadRecoversFromALostAck) {
     Sessions a = process("a", '1');
     Sessions b = process("b", '2');
     const auto ack = b.receive(a.pings().front());
@@ -180,7 +180,7 @@ TEST(MeshSessions, ALostAckIsMadeGoodByTheNextPayload) {
     EXPECT_THAT(deliver(a.send("b", "found"), b, a), ElementsAre("found"));
 }
 
-TEST(MeshSessions, RecordedDatagramsNeverBringBackAFormerProcess) {
+TEST(MeshSessions, ReplayedDatagramsNeverReviveAFormerProcess) {
     Sessions a = process("a", '1');
     Sessions b = process("b", '2');
     std::vector<std::string> recorded{b.pings().front(), b.send("a", "x")};
@@ -215,7 +215,7 @@ TEST(MeshSessions, APayloadForAnotherMemberIsNotTaken) {
 }
 
 // Holders of the secret may have mistakes, too.
-TEST(MeshSessions, StrangeContentIsRefused) {
+TEST(MeshSessions, MalformedContentIsRefused) {
     Sessions a = process("a", '1');
     std::uint64_t counter = 0;
     const auto dropped = [&](const std::string& content) {

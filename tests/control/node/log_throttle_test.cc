@@ -18,7 +18,7 @@ TEST(LogThrottle, LogsAtOnceAndAgainAfterTheInterval) {
     EXPECT_FALSE(complaints.due("refused", kStart + LogThrottle::kRepeatAfter + 1ns));
 }
 
-TEST(LogThrottle, ProblemsThatAlternateAreSaidOnceEach) {
+TEST(LogThrottle, AlternatingMessagesAreLoggedOnceEach) {
     LogThrottle complaints;
     EXPECT_TRUE(complaints.due("refused", kStart));
     EXPECT_TRUE(complaints.due("silent", kStart + 1s));
@@ -26,7 +26,7 @@ TEST(LogThrottle, ProblemsThatAlternateAreSaidOnceEach) {
     EXPECT_FALSE(complaints.due("silent", kStart + 3s));
 }
 
-TEST(LogThrottle, AProblemThatComesBackAfterAllWasWellIsSaid) {
+TEST(LogThrottle, ARecurringProblemIsLoggedAfterRecovery) {
     LogThrottle complaints;
     EXPECT_TRUE(complaints.due("refused", kStart));
     complaints.clear();

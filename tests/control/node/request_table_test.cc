@@ -57,7 +57,7 @@ TEST(RequestTable, ACommandWaitsWhileTheWindowIsFull) {
     EXPECT_TRUE(table.enter_window(last));
 }
 
-TEST(RequestTable, ForgetsAClientThatHasGone) {
+TEST(RequestTable, DropsTheRequestsOfADisconnectedClient) {
     RequestTable table;
     Waits request;
     const std::uint64_t number = table.add(entry(request, 1), t0 + 5s);
@@ -96,7 +96,7 @@ TEST(RequestTable, ReportsExpiredRequests) {
     EXPECT_THAT(table.overdue(t0 + 2s), testing::ElementsAre(second));
 }
 
-TEST(RequestTable, TellsWhatWasSentToAnEarlierLeader) {
+TEST(RequestTable, ReportsRequestsSentToAnEarlierLeader) {
     RequestTable table;
     Waits sent;
     Waits later;

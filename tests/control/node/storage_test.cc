@@ -148,7 +148,7 @@ class StorageTest : public testing::Test, protected StorageHandler {
     std::string failure_;
 };
 
-TEST_F(StorageTest, WhatIsDurableIsThereAfterAPowerLoss) {
+TEST_F(StorageTest, DurableRecordsSurviveAPowerLoss) {
     open();
     raft::Effects effects;
     effects.hard_state = raft::HardState{{3}, {1}};
@@ -229,7 +229,7 @@ TEST_F(StorageTest, AFullDiskAbortsTheSnapshotAndTheNodeContinues) {
     EXPECT_EQ(failure_, "");
 }
 
-TEST_F(StorageTest, WhatAnInterruptedProcessLeftBehindIsDeletedAtTheNextStart) {
+TEST_F(StorageTest, LeftoverFilesAreDeletedAtTheNextStart) {
     open();
     close();
     EXPECT_FALSE(disk_.open("data/backup.tmp", wal::FileSystem::OpenMode::kCreate).error);
@@ -247,7 +247,7 @@ TEST_F(StorageTest, ASecondProcessIsRefused) {
     EXPECT_THAT(second.error(), testing::HasSubstr("in use"));
 }
 
-TEST_F(StorageTest, ASnapshotTakesThePlaceOfTheLogBeforeIt) {
+TEST_F(StorageTest, ASnapshotReplacesTheLogPrefix) {
     open(4096);
     store::Store store;
     wait(append(1, 200, 1, 500));

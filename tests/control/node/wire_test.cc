@@ -94,7 +94,7 @@ TEST(Wire, RefusesConfigurationsThatCannotBe) {
     EXPECT_FALSE(from_proto(many).ok());
 }
 
-TEST(Wire, RefusesWhatItDoesNotKnow) {
+TEST(Wire, RefusesUnknownMessages) {
     proto::RaftMessage empty;
     EXPECT_FALSE(from_proto(empty, {1}, {2}).ok());
     proto::Entry entry;

@@ -9,7 +9,7 @@ using namespace std::chrono_literals;
 
 constexpr Instant t0{1000s};
 
-TEST(LeaseClock, HandsOutALeaseAtItsDeadlineAndNotBefore) {
+TEST(LeaseClock, ExpiresALeaseAtItsDeadlineAndNotBefore) {
     LeaseClock clock;
     EXPECT_FALSE(clock.next_deadline().has_value());
     clock.granted(t0, {7}, 10);
@@ -39,7 +39,7 @@ TEST(LeaseClock, AKeepaliveResetsTheTtl) {
     EXPECT_EQ(clock.seconds_left(t0, {8}), -1);
 }
 
-TEST(LeaseClock, WhatHasExpiredStaysSo) {
+TEST(LeaseClock, AnExpiredLeaseCannotBeRenewed) {
     LeaseClock clock;
     clock.granted(t0, {7}, 10);
     EXPECT_EQ(clock.keep_alive(t0 + 10s, {7}), std::nullopt)

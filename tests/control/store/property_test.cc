@@ -367,7 +367,7 @@ void Property::step() {
         begin_watch();
 }
 
-TEST_P(Property, TheStoreIsTheModel) {
+TEST_P(Property, TheStoreMatchesAReferenceModel) {
     for (int i = 0; i < 700 && !HasFatalFailure(); ++i) {
         SCOPED_TRACE("seed " + std::to_string(GetParam()) + ", step " + std::to_string(i));
         step();

@@ -114,7 +114,7 @@ TEST(Store, ATransactionWhoseResponseIsTooLargeIsRefusedWhole) {
 }
 
 // A transaction runs in one go, on every member at once.
-TEST(StoreAtScale, WhatATransactionLooksAtIsBounded) {
+TEST(StoreAtScale, TheRecordsThatATransactionScansAreBounded) {
     Driver apply;
     constexpr int kKeys = 100'000;
     for (int i = 0; i < kKeys; ++i)
@@ -269,7 +269,7 @@ TEST(Store, ARangeComparesEveryKeyAndAbsenceAsZeros) {
     EXPECT_FALSE(succeeded()) << "a value that is not there is not even unequal";
 }
 
-TEST(Store, RefusesBeforeTheLogWhatNoStateMakesRight) {
+TEST(Store, StaticallyInvalidRequestsAreRefusedBeforeTheLog) {
     const auto check = [](auto request) { return Store::check(command(std::move(request)), {}); };
     EXPECT_EQ(check(put("", "x")), Status::kEmptyKey);
     EXPECT_EQ(check(erase("")), Status::kEmptyKey);
@@ -351,7 +351,7 @@ TEST(Store, CompactionDropsRecordsThatAreNoLongerReadable) {
     EXPECT_EQ(apply.store->bytes(), 64U + 2U);
 }
 
-TEST(Store, TellsHowMuchOfItIsHistory) {
+TEST(Store, ReportsTheSizeOfItsHistory) {
     constexpr std::uint64_t kOne = 64 + 2;  // a record with a key and a value of a byte each
     Driver apply;
     apply(put("a", "1"));  // 2

@@ -140,7 +140,7 @@ TEST(WatchHub, FiltersAndPreviousValues) {
     EXPECT_EQ(batch.events[0].prev->key_value().value, "old");
 }
 
-TEST(WatchHub, ASlowWatcherIsOvertakenByCompactionAndToldSo) {
+TEST(WatchHub, ASlowWatcherIsCancelledByCompaction) {
     Watching w;
     w.watch(on("a"));
     for (int i = 0; i < 3; ++i)
@@ -154,7 +154,7 @@ TEST(WatchHub, ASlowWatcherIsOvertakenByCompactionAndToldSo) {
     EXPECT_EQ(w.drain(), "3:a 4:a |") << "the compaction's own revision can still be watched from";
 }
 
-TEST(WatchHub, CompactionLeavesThoseAloneThatAreUpToDate) {
+TEST(WatchHub, CompactionDoesNotAffectSyncedWatchers) {
     Watching w;
     w.watch(on("a"));
     w.write(put("b", "x"));
@@ -286,7 +286,7 @@ TEST(WatchHubAtScale, ManyOfOneKeyLeaveAtNoCostToEachOther) {
     }
 }
 
-TEST(WatchHub, OneThatIsFarBehindDoesNotHoldUpTheOthers) {
+TEST(WatchHub, ALaggingWatcherDoesNotBlockTheOthers) {
     Watching w({.watchers_max = 9, .batch_bytes = 1000, .scan_max = 2});
     for (int i = 0; i < 9; ++i)
         w.write(put("x", ""));

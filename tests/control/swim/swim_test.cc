@@ -96,7 +96,7 @@ TEST(Swim, AMemberWithoutHelpersTellsOnlyTheAccusedAndForgetsThemAfterADay) {
     EXPECT_TRUE(swim.gone().empty());
 }
 
-TEST(Swim, NewsGoesToThreeMembersEightTimesAmongAHundred) {
+TEST(Swim, UpdatesAreGossipedToThreeMembersEightTimesAmongAHundred) {
     Swim swim = one_of(100);
     swim.advertise("e:1", true);
     run_until(swim, 3s);

@@ -34,7 +34,7 @@ std::vector<std::uint64_t> next(BatchQueue& queue, Instant now = t0) {
     return ids;
 }
 
-TEST(BatchQueue, WithNothingInFlightARequestLeavesAtOnce) {
+TEST(BatchQueue, SendsAtOnceWhenNothingIsInFlight) {
     BatchQueue queue({});
     arrive(queue, 1, 1);
     EXPECT_THAT(next(queue), ElementsAre(1));
@@ -139,7 +139,7 @@ TEST(BatchQueue, BisectionIsolatesOneBadMemberOf64Within13Calls) {
     }
 }
 
-TEST(BatchQueue, EachLeavesOnceInOrderWithinTheBounds) {
+TEST(BatchQueue, SendsEachMemberOnceInOrderWithinTheBounds) {
     for (std::uint64_t seed = 1; seed <= 50; ++seed) {
         SCOPED_TRACE(seed);
         Random random{seed};

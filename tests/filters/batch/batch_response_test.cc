@@ -7,7 +7,7 @@ namespace {
 
 using enum AfterRefusal;
 
-TEST(AfterRefusal, ItemsAreSentAgainOnlyWhereThatIsHarmless) {
+TEST(AfterRefusal, ItemsAreResentOnlyIfThatIsHarmless) {
     const struct {
         int status;
         AfterRefusal may_double, atomic, safe;

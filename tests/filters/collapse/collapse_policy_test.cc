@@ -70,7 +70,7 @@ TEST(CollapseKey, VaryTakesInWhatOtherwiseStaysApartButNotARange) {
     EXPECT_FALSE(get({{"Cache-Control", "no-cache"}}, {"cache-control"}));
 }
 
-TEST(CollapseKey, EqualRequestsHaveEqualKeysAndOthersNot) {
+TEST(CollapseKey, KeysAreEqualExactlyForEqualRequests) {
     const std::vector<FieldView> none;
     EXPECT_EQ(key_of("GET", "A.example", "/x", none), key_of("GET", "a.EXAMPLE", "/x", none));
     EXPECT_EQ(get({{"Accept", "a"}, {"X-Other", "1"}}), get({{"X-Other", "2"}, {"accept", " a "}}));
@@ -105,7 +105,7 @@ TEST(CollapseKey, AKeyIsBounded) {
 
 // --- what is shared ---------------------------------------------------------------------------------------
 
-TEST(CollapseResponse, SomeResponsesAreForOneClientOnly) {
+TEST(CollapseResponse, PrivateResponsesAreNotShared) {
     const struct {
         int status;
         std::vector<FieldView> fields;

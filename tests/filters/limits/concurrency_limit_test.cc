@@ -342,7 +342,7 @@ TEST(ConcurrencyLimitSimulation, OverloadIsShedAndWhatIsAdmittedStaysFast) {
     }
 }
 
-TEST(ConcurrencyLimitSimulation, AServiceThatTurnsSlowIsCutToTheLeastAndComesBack) {
+TEST(ConcurrencyLimitSimulation, ASlowServiceLowersTheLimitToTheMinimumUntilItRecovers) {
     for (const Load& load : loads()) {
         SCOPED_TRACE(text(load));
         Simulation simulation(load);

@@ -151,7 +151,7 @@ TEST(RateTable, KeysHaveBucketsOfTheirOwn) {
     EXPECT_EQ(table.overflowed(), 0u);
 }
 
-TEST(RateTable, WhenFullNewKeysShareOneBucketAndOldOnesKeepTheirs) {
+TEST(RateTable, OverflowKeysShareOneBucket) {
     Random random(1);
     RateTable table(1, 2, 100);
     std::vector<std::uint64_t> known;

@@ -210,7 +210,7 @@ TEST_F(RetryCase, AWaitThatMeetsTheDeadlineIsRefused) {
     }
 }
 
-TEST_F(RetryCase, TheFirstRuleThatSaysNoIsTheReasonAndOnlyAYesIsCharged) {
+TEST_F(RetryCase, TheFirstRefusalIsTheReasonAndOnlyARetryIsCharged) {
     limits.attempts = 1;
     limits.reset = false;
     situation = {.attempts_made = 1, .retryable = false, .body_replayable = false, .time_left = 0s};

@@ -50,7 +50,7 @@ TEST(DnsRefresh, ResolvesEarlyOnlyWhileAllEndpointsAreUnhealthy) {
     EXPECT_EQ(refresh.next({}), t0 + 30s);
 }
 
-TEST(DnsRefresh, EarlyLookupsSlowDownWhateverTheyFindAndAreQuickAgainAfterAQuietTime) {
+TEST(DnsRefresh, EarlyLookupsBackOffAndResetAfterAQuietPeriod) {
     for (std::uint64_t seed = 0; seed < 100; ++seed) {
         Random random(seed);
         DnsRefresh refresh;

@@ -69,7 +69,7 @@ TEST(HealthDetector, TheFirstSuccessOfAProcessCountsAlone) {
     EXPECT_EQ(health_after(detector, "+"), "H");
 }
 
-TEST(HealthDetector, AnEndpointThatIsOutIsAskedAfterATenthOfThatTime) {
+TEST(HealthDetector, AnUnhealthyEndpointIsProbedAfterATenthOfItsDowntime) {
     EXPECT_EQ(return_wait(0s, 2s), 20ms);
     EXPECT_EQ(return_wait(2s, 2s), 200ms);
     EXPECT_EQ(return_wait(1h, 2s), 2s);

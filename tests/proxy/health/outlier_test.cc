@@ -98,7 +98,7 @@ TEST(Outlier, AnEjectionThatEndsEarlyLeavesTheEndpointOnProbation) {
     EXPECT_FALSE(policy.next_return());
 }
 
-TEST(Outlier, AStreakOfAnEndpointThatIsOutChangesNothing) {
+TEST(Outlier, FailuresOfAnEjectedEndpointChangeNothing) {
     OutlierPolicy policy({.ejection = 30s});
     const auto e = add(policy, 4);
     EXPECT_TRUE(policy.on_failure_streak(e[0], t0));
@@ -127,7 +127,7 @@ TEST(Outlier, MaxEjectedPercentIsEnforced) {
     }
 }
 
-TEST(Outlier, ARefusedEjectionIsNotTimeSpentWell) {
+TEST(Outlier, ARefusedEjectionDoesNotCountAsHealthyTime) {
     OutlierPolicy policy({.ejection = 30s, .max_ejected_percent = 50});
     const auto e = add(policy, 2);
     policy.on_failure_streak(e[0], t0);

@@ -49,7 +49,7 @@ TEST(JoinEndpoints, KeepsLiteralsAndTakesEachAddressOnce) {
     EXPECT_EQ(joined.left_out, 0u);
 }
 
-TEST(JoinEndpoints, LeavesOutWhatIsTooMuch) {
+TEST(JoinEndpoints, DropsEndpointsAboveTheLimit) {
     std::vector<policy::BalancerEndpoint> many;
     for (std::size_t i = 0; i < 500'000; ++i)
         many.push_back({ip(i) + ":80", 1});
@@ -76,7 +76,7 @@ TEST(ClusterHealth, KeepsTheStateOfMembersThatStayAndOneForDuplicates) {
     EXPECT_EQ(health.statuses().size(), 1u);
 }
 
-TEST(ClusterHealthAtScale, ManyMembersTakeNoTime) {
+TEST(ClusterHealthAtScale, ManyMembersJoinQuickly) {
     ClusterHealth health("app", [](const std::string&) {});
     std::vector<std::string> ids;
     for (std::size_t i = 0; i < 100'000; ++i)
@@ -117,7 +117,7 @@ TEST_F(WorkerClusterTest, KeepsTheEndpointsThatStayEachDuplicateSeparately) {
         EXPECT_EQ(after[i]->index, i);
 }
 
-TEST_F(WorkerClusterTest, ManyEndpointsTakeNoTime) {
+TEST_F(WorkerClusterTest, ManyEndpointsUpdateQuickly) {
     const auto begin = std::clock();
     cluster_->set_endpoints(set_of(0, 100'000));
     const Ref<Endpoint> last = cluster_->all().back();

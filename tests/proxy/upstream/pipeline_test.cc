@@ -47,7 +47,7 @@ TEST(Pipeline, ResponsesBelongToRequestsInTheirOrder) {
     EXPECT_FALSE(pipeline.ended());
 }
 
-TEST(Pipeline, AtItsDepthItIsFull) {
+TEST(Pipeline, IsFullAtItsDepth) {
     Pipeline pipeline(kDepth, Pipeline::Start::kTogether);
     for (std::uint64_t i = 0; i < 4; ++i) {
         send(pipeline, i);
@@ -190,7 +190,7 @@ TEST(Pipeline, AResponseInHttp10IsTheLast) {
     EXPECT_EQ(pipeline.ended(), PipelineEnd::kHttp10);
 }
 
-TEST(Pipeline, TheResponseOfAClientThatHasLeftIsDropped) {
+TEST(Pipeline, TheResponseToACancelledRequestIsDropped) {
     Pipeline pipeline(kDepth, Pipeline::Start::kTogether);
     send(pipeline, 1);
     send(pipeline, 2);

@@ -158,7 +158,7 @@ TEST_F(WrapperRules, TheProgramRunsUntilItsDescendantsAreGone) {
     EXPECT_TRUE(effects.report->running);
 }
 
-TEST_F(WrapperRules, LeavesAfterTheHandOverAndTellsTheSidecar) {
+TEST_F(WrapperRules, ExitsAfterTheHandOverAndNotifiesTheSidecar) {
     start();
     wrapper_.leave();
     EXPECT_TRUE(report(1ms).leaving);

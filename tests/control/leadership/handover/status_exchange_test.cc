@@ -92,7 +92,7 @@ TEST(StatusExchange, ASilentMemberDisappearsAfterALeaseAndDelaysNoDelivery) {
     EXPECT_TRUE(pair.a.delivered());
 }
 
-TEST(StatusExchange, IgnoresStrangersAndOtherGroups) {
+TEST(StatusExchange, IgnoresUnknownSendersAndOtherGroups) {
     Pair pair;
     StatusMessage message = pair.a.take_due(pair.now).at(0).message;
     pair.b.on_message("c", message, pair.now);

@@ -266,7 +266,7 @@ TEST(Transfers, ForceOutlastsTheRelease) {
     EXPECT_TRUE(group["c"].transfers.forced());
 }
 
-TEST(Transfers, AFailedLeaderHandsOverAndStandsOnlyAsTheLastResort) {
+TEST(Transfers, AFailedLeaderHandsOverAndCampaignsOnlyAsTheLastResort) {
     Group group;
     group["a"].transfers.set_failed(true);
     group.run(50ms);

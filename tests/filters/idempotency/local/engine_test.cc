@@ -347,7 +347,7 @@ TEST_F(LocalEngineTest, APredecessorThatIsNotQuiteGoneIsWaitedFor) {
     EXPECT_TRUE(opened.ok());
 }
 
-TEST_F(LocalEngineTest, ARecordOfAnotherVersionIsNotGuessedAt) {
+TEST_F(LocalEngineTest, ARecordOfAnotherFormatIsRefused) {
     for (const std::uint8_t type : {std::uint8_t{1}, std::uint8_t{9}}) {
         SCOPED_TRACE(static_cast<int>(type));
         store_.settings.path = "/log" + std::to_string(type);

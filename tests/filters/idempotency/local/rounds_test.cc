@@ -156,7 +156,7 @@ TEST_F(LocalRoundsTest, AReplayWritesNothing) {
     EXPECT_NE(result<Replay>(1), nullptr);
 }
 
-TEST_F(LocalRoundsTest, WhenTheOwnerReleasesTheFirstInLineIsNextAndTheOthersWaitBehindIt) {
+TEST_F(LocalRoundsTest, AReleasePromotesTheFirstWaiter) {
     const Owner owner = claim(0, 1);
     rounds_.begin(now_);
     ask(1, 1);

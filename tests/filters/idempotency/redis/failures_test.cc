@@ -46,7 +46,7 @@ TEST(RedisErrors, AreReportedOnceAChangeWithoutControlCharacters) {
     EXPECT_EQ(report.problem(), "");
 }
 
-TEST(RedisErrors, ThatComeAndGoDoNotFillTheLog) {
+TEST(RedisErrors, FlappingErrorsDoNotFloodTheLog) {
     const LogText log;
     RedisErrorLog report("orders");
     for (int millis = 0; millis < 9999; ++millis) {
@@ -123,7 +123,7 @@ TEST(RedisFailures, AClaimWhoseConnectionBrokeIsReleased) {
     EXPECT_NE(worker.asked(duplicate, "k", {.wait_timeout = 5s}).as<Forward>(), nullptr);
 }
 
-TEST(RedisFailures, AReportThatCouldNotBeMadeIsMadeLater) {
+TEST(RedisFailures, AFailedReportIsRetried) {
     RedisServer server;
     config::StoreSettings settings = settings_for(server);
     settings.operation_timeout = 500ms;

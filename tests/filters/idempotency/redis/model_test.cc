@@ -263,7 +263,7 @@ class Comparison {
     std::array<std::vector<Granted>, 4> owners_;  // by key
 };
 
-TEST(RedisModel, TheScriptsDoWhatThePolicyDoes) {
+TEST(RedisModel, TheLuaScriptsMatchThePolicy) {
     const RedisServer server;
     for (std::size_t i = 0; i < kRedisScripts; ++i)
         server.ask({"SCRIPT", "LOAD", std::string(script_text(static_cast<RedisScript>(i)))});

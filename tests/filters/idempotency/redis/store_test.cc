@@ -196,7 +196,7 @@ TEST(RedisStore, AnOperationWhoseKeyIsGoneIsFree) {
     EXPECT_NE(worker.asked(second, "k/bob").as<Forward>(), nullptr);
 }
 
-TEST(RedisStore, AfterAReleaseTheFirstInLineRunsAndTheOthersWaitForIt) {
+TEST(RedisStore, AReleasePromotesTheFirstWaiter) {
     const RedisServer server;
     Worker worker(settings_for(server));
     TestCall first;
@@ -215,7 +215,7 @@ TEST(RedisStore, AfterAReleaseTheFirstInLineRunsAndTheOthersWaitForIt) {
     EXPECT_NE(waiting[2].as<Replay>(), nullptr);
 }
 
-TEST(RedisStore, WhenTheLeasePassesThoseWhoWaitLearnThatItIsUnknown) {
+TEST(RedisStore, LeaseExpiryGivesWaitersAnUnknownOutcome) {
     const RedisServer server;
     Worker worker(settings_for(server));
     TestCall first, second;
@@ -284,7 +284,7 @@ TEST(RedisStore, CommandsOfOneTurnShareOneWrite) {
     EXPECT_EQ(worker.backend->writes() - before, 1u);
 }
 
-TEST(RedisStore, ScriptsThatRedisForgotAreSentAgain) {
+TEST(RedisStore, ScriptsAreReloadedAfterNoScript) {
     const RedisServer server;
     Worker worker(settings_for(server));
     EXPECT_EQ(server.ask({"SCRIPT", "FLUSH"}), "OK");

@@ -421,7 +421,7 @@ TEST_F(IdempotencyCase, AnotherTokenOrGenerationIsNotTheOwner) {
     EXPECT_EQ(arrive_at(2s), "wait 12000");
 }
 
-TEST_F(IdempotencyCase, WhatIsDoneStaysAsItIs) {
+TEST_F(IdempotencyCase, ADoneKeyIsImmutable) {
     arrive_at(0s);
     complete(owner, 1s, 200, "x");
     EXPECT_EQ(complete(owner, 2s, 500, "y"), "too late");

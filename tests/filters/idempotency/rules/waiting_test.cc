@@ -48,7 +48,7 @@ TEST(WaitingList, TimesOutInTheOrderOfTime) {
     EXPECT_THAT(list.wake(kA), IsEmpty());
 }
 
-TEST(WaitingList, OneThatLeftIsNeitherWokenNorTimedOut) {
+TEST(WaitingList, ACancelledWaiterIsNeitherWokenNorTimedOut) {
     WaitingList list(10);
     const WaiterId gone = *list.park(kA, t0 + 1s);
     const WaiterId stays = *list.park(kA, t0 + 2s);
