@@ -2,10 +2,10 @@
 //
 // A loop runs entirely on the thread that calls run(). Other threads may call only post() and stop().
 //
-// The write batch. Writes of one event (a read callback, a timer) are collected and leave in one system call
-// when the event ends or when another stream writes: a head built here and a body still lying in the read
-// buffer go out together without being copied. Every callback from libuv runs inside a Loop::Event; when it
-// ends, the batch is flushed and the streams that were blocked or broken by it are told.
+// The write batch. Writes of one event (a read callback, a timer) are coalesced into one system call when the
+// event ends or when another stream writes: a head built here and a body still lying in the read buffer go
+// out together without being copied. Every callback from libuv runs inside a Loop::Event; when it ends, the
+// batch is flushed and the streams that were blocked or broken by it are told.
 //
 // Deferred deletion. An object that may end inside one of its own callbacks stops its work at once, and
 // passes itself to defer_delete(). The loop frees the object when the event ends, so no caller's frame can
@@ -127,8 +127,8 @@ class Loop {
     void post(std::function<void()> task);
 
     // Runs `hook` once at the end of this turn, inside an Event: after all events and timers, and before the
-    // loop may sleep. So the output of many events can leave in one system call. Adding a hook twice changes
-    // nothing. A hook that is added while hooks run still runs in this turn, even if it adds itself.
+    // loop may sleep. So the output of many events can be sent in one system call. Adding a hook twice
+    // changes nothing. A hook that is added while hooks run still runs in this turn, even if it adds itself.
     void add_turn_end(TurnEnd& hook);
 
     // Takes `object` over, and frees it when the current event ends. Outside an event, that happens before

@@ -38,7 +38,7 @@ def quorum(quorum_of_module):
 
 # ---- the key space over every node -------------------------------------------------------------------------
 
-def test_what_one_node_has_acknowledged_every_node_shows(quorum):
+def test_acknowledged_writes_are_readable_at_every_node(quorum):
     for i, node in enumerate(quorum.nodes):
         response = node.put(f"each/{i}", f"value {i}")
         assert set(response["header"]) == {"cluster_id", "member_id", "revision", "raft_term"}
@@ -60,7 +60,7 @@ def test_a_transaction_decides_once_for_all_nodes(quorum):
     assert won == [True, False, False]
 
 
-def test_deletes_ranges_and_old_revisions(quorum):
+def test_range_deletes_and_old_revisions(quorum):
     node = quorum.nodes[1]
     first = int(node.put("old/a", "1")["header"]["revision"])
     node.put("old/a", "2")
@@ -121,7 +121,7 @@ def test_leases_are_the_same_at_every_node(quorum):
     assert quorum.nodes[1].call("/lease/timetolive", {"ID": "4711"})["TTL"] == "-1"
 
 
-def test_an_expired_lease_takes_its_keys_with_it(quorum):
+def test_an_expired_lease_deletes_its_keys(quorum):
     node = quorum.followers()[0]
     lease = node.call("/lease/grant", {"TTL": "2"})["ID"]
     node.put("mortal", "x", lease=lease)
@@ -220,7 +220,7 @@ def test_a_cancelled_watch_owes_no_progress(quorum):
     node.call("/kv/deleterange", {"key": text("cancelled")})
 
 
-def test_a_client_that_asks_without_reading_is_no_longer_read(quorum):
+def test_a_client_that_does_not_read_gets_backpressure(quorum):
     """Otherwise its responses would accumulate in memory."""
     node = quorum.nodes[1]
     message = b"17\r\n" + b'{"progress_request":{}}' + b"\r\n"
@@ -243,7 +243,7 @@ def test_a_client_that_asks_without_reading_is_no_longer_read(quorum):
         rest.join()
 
 
-def test_watchers_that_hang_up_do_no_harm(quorum):
+def test_watcher_disconnects_do_no_harm(quorum):
     node = quorum.nodes[0]
     for linger in (True, False):
         streams = [node.stream("/watch", {"create_request": {"key": text("hang")}}) for _ in range(20)]
@@ -279,7 +279,7 @@ def test_a_watcher_that_does_not_read_gets_everything_when_it_reads_again(quorum
 
 # ---- bad input ---------------------------------------------------------------------------------------------
 
-def test_what_is_too_large_is_refused(quorum):
+def test_oversized_requests_are_refused(quorum):
     node = quorum.nodes[0]
     assert refused(node.put, "big", "x" * (1600 << 10)) == (400, "etcdserver: request is too large", 3)
     assert refused(node.put, "big", "x" * (6 << 20)) == (400, "etcdserver: request is too large", 3)
@@ -304,7 +304,7 @@ def test_malformed_requests_are_refused(quorum, path, body, status):
 
 
 @pytest.mark.slow
-def test_strangers_on_the_peer_port_do_no_harm(quorum):
+def test_unknown_clients_on_the_peer_port_do_no_harm(quorum):
     node = quorum.nodes[0]
     for data in (b"GET / HTTP/1.1\r\n\r\n", b"\0" * 100, os.urandom(5000), struct.pack("<II", 1 << 30, 0),
                  struct.pack("<II", 1 << 20, 0),  # as long as a frame may be, but not the first
@@ -340,7 +340,7 @@ def test_strangers_on_the_peer_port_do_no_harm(quorum):
             in observed[0]), observed
 
 
-def test_pages(quorum):
+def test_health_version_and_metrics_endpoints(quorum):
     node = quorum.nodes[1]
     assert node.get("/health") == (200, b'{"health":"true"}')
     assert node.get("/ready")[0] == 200
@@ -374,7 +374,7 @@ def test_a_killed_leader_is_replaced_and_comes_back(quorum):
 
 
 @pytest.mark.slow
-def test_a_paused_leader_tells_nothing_old_when_it_goes_on(quorum):
+def test_a_frozen_leader_serves_no_stale_read_after_it_resumes(quorum):
     leader = quorum.leader()
     others = quorum.followers()
     leader.put("paused", "old")
@@ -402,7 +402,7 @@ def test_a_paused_leader_tells_nothing_old_when_it_goes_on(quorum):
 
 
 @pytest.mark.slow
-def test_without_a_majority_nothing_is_promised(quorum):
+def test_without_a_majority_no_write_is_acknowledged(quorum):
     leader = quorum.leader()
     leader.put("before", "x")
     others = quorum.followers()
@@ -478,7 +478,7 @@ def refusal(node):
 
 
 @pytest.mark.slow
-def test_directories_that_are_not_its_own_are_refused():
+def test_a_foreign_data_directory_is_refused():
     quorum = Quorum().start()
     stranger = Quorum(1)
     try:
@@ -515,7 +515,7 @@ def test_directories_that_are_not_its_own_are_refused():
         stranger.stop()
 
 
-def test_a_start_that_is_refused_founds_nothing():
+def test_a_refused_start_bootstraps_no_cluster():
     with socket.socket() as taken:
         taken.bind(("127.0.0.1", 0))
         taken.listen()
@@ -543,7 +543,7 @@ def test_nodes_with_different_lists_refuse_each_other_and_say_why():
         assert a.get("/health")[0] == 503
 
 
-def test_mistakes_in_the_file_are_named(tmp_path):
+def test_configuration_errors_are_reported(tmp_path):
     file = tmp_path / "control.toml"
     file.write_text('[control]\ndata = "/tmp/x"\npears = {}\nheartbeat = "400ms"\n')
     done = subprocess.run([PROGRAM, "validate", "-c", str(file)], capture_output=True,

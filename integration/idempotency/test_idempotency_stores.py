@@ -304,7 +304,7 @@ def test_a_full_disk(policy):
 
 
 @pytest.mark.needs("namespaces")
-def test_a_response_that_cannot_be_recorded_is_given_all_the_same():
+def test_a_response_that_cannot_be_recorded_is_still_delivered():
     """The disk fills while the application is at it. The client has its response; what duplicates get is
     never a second execution."""
     gate = Gate(numbered(100_000))
@@ -343,7 +343,7 @@ def refused_start(store, body=None):
     return text
 
 
-def test_a_directory_belongs_to_one_sidecar():
+def test_the_store_directory_is_locked_exclusively():
     with StoreKind("log") as store, endpoints(numbered()) as (app,), \
          sidecar_with(store, keyed_body(app.port)) as sidecar:
         first = post(sidecar, key := fresh_key())
@@ -401,7 +401,7 @@ def test_a_log_of_another_version():
         assert segment.name in said and "version" in said and "*.wal" not in said, said
 
 
-def test_damage_in_the_middle_is_not_guessed_about():
+def test_corruption_in_the_middle_of_the_log_is_refused():
     with filled_log() as (store, segment, _, _):
         flip(segment, 48 + 24 + 60)  # in the first record's payload
         said = refused_start(store)
@@ -410,7 +410,7 @@ def test_damage_in_the_middle_is_not_guessed_about():
         flip(segment, 48 + 24 + 60)
 
 
-def test_a_torn_end_is_cut_off():
+def test_a_torn_tail_is_truncated():
     """The last record was not written completely: nothing depended on it, and all before it is there."""
     with filled_log(20) as (store, segment, app, keys):
         data = segment.read_bytes().rstrip(b"\0")

@@ -342,7 +342,7 @@ def test_a_large_response_is_streamed_but_not_ended_before_it_is_recorded(subjec
         assert heads(app) == 1
 
 
-def test_a_large_response_that_breaks_off_is_seen_to(subject):
+def test_truncation_of_a_large_response_reaches_the_client(subject):
     def respond(exchange):
         exchange.read_body()
         exchange.send(b"HTTP/1.1 200 OK\r\nContent-Length: 100000\r\n\r\n" + b"x" * 50000)
@@ -375,7 +375,7 @@ def downstream(subject):
 
 
 @pytest.mark.parametrize("leaves", ["close", "reset"])
-def test_a_client_that_leaves_changes_nothing(subject, leaves):
+def test_a_client_disconnect_changes_nothing(subject, leaves):
     gate = Gate(echo)
     with endpoints(gate) as (app,):
         sidecar = subject.serve(app.port)
@@ -429,7 +429,7 @@ def test_a_client_that_leaves_during_a_large_response(subject):
         assert heads(app) == 1
 
 
-def test_a_client_that_leaves_in_its_body_has_left_no_key(subject):
+def test_a_disconnect_within_the_body_stores_no_key(subject):
     with endpoints(echo) as (app,):
         sidecar = subject.serve(app.port)
         key = fresh_key()

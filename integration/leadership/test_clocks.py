@@ -28,7 +28,7 @@ def read_with(faulty, code):
                                 check=True).stdout)
 
 
-def test_the_library_is_a_clock_that_is_wrong(tmp_path):
+def test_the_faulty_clock_library_skews_time(tmp_path):
     faulty = FaultyClock(tmp_path)
     faulty.set_wall(-DAY)
     assert abs(read_with(faulty, "import time; print(time.time())") - clock.wall() + DAY) < 60
@@ -150,7 +150,7 @@ def test_a_lease_lasts_as_long_as_the_leader_counts():
 
 
 @pytest.mark.parametrize("error", [0.05, -0.05])
-def test_a_leader_whose_clock_runs_at_another_speed(tmp_path, error):
+def test_a_leader_with_clock_drift(tmp_path, error):
     faulty = FaultyClock(tmp_path)
     faulty.set_rate(error)
     faulty.set_wall(-DAY)

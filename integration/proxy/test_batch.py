@@ -68,7 +68,7 @@ behind = functools.partial(batches.behind, first=post(0))
 # ---- what is batched ---------------------------------------------------------------------------------------
 
 
-def test_a_lone_request_leaves_at_once_in_a_call_of_one(serve, subject):
+def test_a_lone_request_is_sent_at_once_as_a_batch_of_one(serve, subject):
     with endpoints(each()) as (app,):
         sidecar = serve(app.port)
         response = ask_post(sidecar, {"n": 1})
@@ -88,7 +88,7 @@ def ask_post(sidecar, body, **options):
         return client.request(post(body, **options), b"POST")
 
 
-def test_what_comes_during_a_call_fills_the_next(serve, subject):
+def test_requests_during_a_call_form_the_next_batch(serve, subject):
     gate = Gate(each(lambda item: {"was": item}))
     with endpoints(Turns(gate, each(lambda item: {"was": item}))) as (app,):
         sidecar = serve(app.port)
@@ -128,7 +128,7 @@ def test_linger_waits_for_others(serve):
         assert json.loads(ask_post(sidecar, 9).body) == 9, "at last it leaves alone"
 
 
-def test_other_credentials_are_other_calls(serve):
+def test_different_credentials_get_separate_batches(serve):
     gate = Gate(each())
     with endpoints(Turns(gate, gate, each())) as (app,):
         sidecar = serve(app.port)
@@ -148,7 +148,7 @@ def test_other_credentials_are_other_calls(serve):
     post(1, target="/orders?x=1"), post(1, method="PUT"),
     request_bytes("/orders", method="POST", body=b"1", fields=[("Content-Type", "text/plain")]),
     post(1, fields=[("Idempotency-Key", '"a"')]), request_bytes("/orders")])
-def test_what_is_no_part_goes_by_itself(serve, request_bytes_):
+def test_an_ineligible_request_bypasses_batching(serve, request_bytes_):
     with endpoints(says(200, b"itself")) as (app,):
         sidecar = serve(app.port)
         with sidecar.client() as client:
@@ -157,7 +157,7 @@ def test_what_is_no_part_goes_by_itself(serve, request_bytes_):
 
 
 @pytest.mark.parametrize("body", [b"{", b"1 2", b'{"a":1}]', b"", b"\xff", b"[1],[2]"])
-def test_bad_json_is_refused_and_spoils_nothing(serve, body):
+def test_bad_json_is_refused_without_failing_the_batch(serve, body):
     gate = Gate(each())
     with endpoints(Turns(gate, each())) as (app,):
         sidecar = serve(app.port)
@@ -308,7 +308,7 @@ def test_json_rpc_responses_that_match_no_request(serve):
 
 @pytest.mark.parametrize("response",
                          [says(200, b"not json"), says(200, b"[1]"), says(200, b"[1,2,3]"), says(200, b"{}")])
-def test_a_response_that_cannot_be_taken_apart(serve, response):
+def test_an_unsplittable_response_fails_the_batch(serve, response):
     gate = Gate(each())
     with endpoints(Turns(gate, response)) as (app,):
         sidecar = serve(app.port)
@@ -335,7 +335,7 @@ def test_a_reset_reaches_every_client(serve):
 
 
 @pytest.mark.parametrize("status", [404, 500])
-def test_a_refused_call_without_keys_is_not_repeated(serve, status):
+def test_a_refused_batch_without_keys_is_not_retried(serve, status):
     gate = Gate(each())
     with endpoints(Turns(gate, says(status, b'{"why":1}',
                                     [(b"Content-Type", b"application/problem+json")]))) as (app,):
@@ -501,7 +501,7 @@ def test_a_client_with_a_key_goes_and_its_part_is_recorded(serve):
         assert calls(app) == [[0], [1, 2, 3]]
 
 
-def test_a_key_that_gave_up_while_it_waited_is_free_and_was_not_executed(serve):
+def test_a_key_that_timed_out_while_queued_is_released_unexecuted(serve):
     gate = Gate(each())
     with endpoints(Turns(gate, each())) as (app,):
         sidecar = serve(app.port, keys=True)
@@ -515,7 +515,7 @@ def test_a_key_that_gave_up_while_it_waited_is_free_and_was_not_executed(serve):
         assert calls(app) == [[0], [2], [1]]
 
 
-def test_a_key_that_gave_up_during_its_call_is_not_sent_again(serve):
+def test_a_key_that_timed_out_during_its_call_is_not_resent(serve):
     gate, second = Gate(each()), Gate(says(503))
     with endpoints(Turns(gate, second, each())) as (app,):
         sidecar = serve(app.port, keys=True, safe=True, retry={"attempts": 3, **GENEROUS_RETRY})
@@ -564,7 +564,7 @@ def test_a_part_that_waits_for_an_endpoint_is_dropped_with_its_client(serve, who
 
 
 @pytest.mark.parametrize("who", [0, 1, 2])
-def test_who_goes_during_the_call_loses_its_part_only(serve, who):
+def test_a_disconnect_during_the_call_cancels_only_that_part(serve, who):
     """Also when it is the one that carries it."""
     gate, second = Gate(each()), Gate(each())
     with endpoints(Turns(gate, second)) as (app,):
@@ -638,7 +638,7 @@ def test_a_call_that_was_not_executed_releases_its_keys(serve, code):
 # ---- the process -------------------------------------------------------------------------------------------
 
 
-def test_a_reload_lets_what_waits_go_on(serve, subject):
+def test_queued_parts_survive_a_reload(serve, subject):
     gate = Gate(each())
     with endpoints(Turns(gate, each())) as (app,):
         sidecar = serve(app.port)

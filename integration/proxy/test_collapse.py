@@ -57,7 +57,7 @@ def collapsed(subject):
 # ---- who shares --------------------------------------------------------------------------------------------
 
 
-def test_a_thousand_make_one_call(serve, subject):
+def test_a_thousand_requests_collapse_into_one_call(serve, subject):
     gate = Gate()
     with endpoints(gate) as (app,):
         sidecar = serve(app.port)
@@ -83,7 +83,7 @@ def test_followers_are_flagged_and_have_their_own_id(serve, subject):
                       for line in lines) == [("", 1), ("CL", 0), ("CL", 0)]
 
 
-def test_what_differs_does_not_share(serve, subject):
+def test_different_requests_are_not_collapsed(serve, subject):
     gate = Gate()
     with endpoints(gate) as (app,):
         sidecar = serve(app.port, vary=["Accept"])
@@ -116,7 +116,7 @@ def test_equal_credentials_share_when_vary_names_them(serve, subject):
 
 @pytest.mark.parametrize("fields", [[(b"Cache-Control", b"private")], [(b"Set-Cookie", b"a=1")],
                                     [(b"Vary", b"Accept-Encoding")]])
-def test_a_response_that_is_one_clients_own_is_not_shared(serve, subject, fields):
+def test_a_private_response_is_not_shared(serve, subject, fields):
     gate = Gate(status(200, b"mine", fields))
     with endpoints(gate) as (app,):
         sidecar = serve(app.port)
@@ -138,7 +138,7 @@ def test_a_response_above_the_bound_is_not_shared(serve, subject):
         assert len(app.heads) == 3
 
 
-def test_who_comes_after_the_head_makes_a_call_of_its_own(serve, subject):
+def test_a_request_after_the_response_head_is_not_collapsed(serve, subject):
     head, gate = Gate(), Gate()
 
     def slowly(exchange):
@@ -233,7 +233,7 @@ def test_a_reset_reaches_every_client(serve, subject):
         assert collapsed(subject) == 19
 
 
-def test_a_response_that_breaks_off_is_cut_for_all(serve):
+def test_a_truncated_response_is_cut_for_all(serve):
     def cut(exchange):
         exchange.send(b"HTTP/1.1 200 OK\r\nContent-Length: 100\r\n\r\nsome")
         exchange.connection.close()
@@ -276,7 +276,7 @@ def test_a_followers_own_deadline(serve, subject):
 # ---- clients that go, or read slowly -----------------------------------------------------------------------
 
 
-def test_the_leaders_client_goes(serve, subject):
+def test_the_leaders_client_disconnects(serve, subject):
     gate = Gate()
     with endpoints(gate) as (app,):
         sidecar = serve(app.port, cluster_keys={"reuse": "always"})
@@ -291,7 +291,7 @@ def test_the_leaders_client_goes(serve, subject):
         wait_until(lambda: in_flight(sidecar) == 0, 20, "the end")
 
 
-def test_all_clients_go(serve):
+def test_all_clients_disconnect(serve):
     with endpoints(silent) as (app,):
         sidecar = serve(app.port)
         with sent(sidecar, 1) as leader, sent(sidecar, 3) as others:
@@ -368,7 +368,7 @@ def test_a_slow_reader_of_an_endless_response_is_cut_and_slows_no_other_client(s
 # ---- the process -------------------------------------------------------------------------------------------
 
 
-def test_a_reload_lets_groups_go_on(serve, subject):
+def test_collapsed_groups_survive_a_reload(serve, subject):
     gate = Gate()
     with endpoints(gate) as (app,):
         sidecar = serve(app.port)

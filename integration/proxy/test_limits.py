@@ -134,7 +134,7 @@ def test_one_connection_serves_in_order(serve, subject):
         assert [request.target for request in a.heads] == [b"/%d" % n for n in range(8)]
 
 
-def test_a_connection_to_another_endpoint_makes_room(serve):
+def test_an_idle_connection_to_another_endpoint_is_evicted(serve):
     """The limit is on all endpoints together: an idle connection to one is closed for the other."""
     with endpoints(echo, echo, echo) as group:
         sidecar = serve(*ports(group), limits={"max_connections": 1})
@@ -161,7 +161,7 @@ def test_max_pending(serve, subject):
         assert [waiting.response(client).body for client in clients] == [b"/%d" % n for n in range(4)]
 
 
-def test_a_client_that_leaves_the_waiting_list(serve, subject):
+def test_a_client_disconnects_while_queued(serve, subject):
     gate = Gate()
     with endpoints(gate) as (a,), Waiting(subject.sidecar.port) as waiting:
         sidecar = serve(a.port, limits={"max_connections": 1})
@@ -466,7 +466,7 @@ def test_rate_limit(subject):
         wait_until_idle(sidecar)
 
 
-def test_tokens_come_back(subject):
+def test_rate_limit_tokens_refill(subject):
     sidecar = subject.sidecar
     assert sidecar.reload(limited("back", {"rate": 20, "burst": 2}))[0] == 200
     assert allowed(sidecar, 3) == 2
@@ -550,7 +550,7 @@ def test_a_refused_request_with_a_body(subject):
 # ---- faults ------------------------------------------------------------------------------------------------
 
 
-def test_delay(subject):
+def test_fault_delay(subject):
     with endpoints(echo) as (a,):
         sidecar = subject.serve(a.port, fault={"delay": "150ms"})
         began = clock.now()
@@ -562,7 +562,7 @@ def test_delay(subject):
         wait_until_idle(sidecar)
 
 
-def test_abort(subject):
+def test_fault_abort(subject):
     with endpoints(echo) as (a,):
         sidecar = subject.serve(a.port, fault={"abort": 418})
         with sidecar.client() as client:
@@ -576,7 +576,7 @@ def test_abort(subject):
         wait_until_idle(sidecar)
 
 
-def test_delay_then_abort(subject):
+def test_fault_delay_then_abort(subject):
     with endpoints(echo) as (a,):
         sidecar = subject.serve(a.port, fault={"delay": "100ms", "abort": 503})
         began = clock.now()
@@ -592,7 +592,7 @@ def test_delay_then_abort(subject):
 
 
 @pytest.mark.parametrize("percent, least, most", [(0, 0, 0), (100, 400, 400), (25, 60, 145), (0.5, 0, 12)])
-def test_percent(subject, percent, least, most):
+def test_fault_percent(subject, percent, least, most):
     with endpoints(echo) as (a,):
         sidecar = subject.serve(a.port, fault={"abort": 503, "percent": percent})
         with sidecar.client() as client:
@@ -636,7 +636,7 @@ def test_drain_during_a_delay():
 # ---- the adaptive limit ------------------------------------------------------------------------------------
 
 
-def test_a_plain_concurrency_limit(subject):
+def test_a_fixed_concurrency_limit(subject):
     """min = max: a limit that measures nothing."""
     gate = Gate()
     with endpoints(gate) as (a,), Waiting(subject.sidecar.port) as waiting:
@@ -657,7 +657,7 @@ def test_a_plain_concurrency_limit(subject):
 
 
 @pytest.mark.parametrize("how", ["client leaves", "upstream resets", "timeout", "hold ends"])
-def test_the_limit_gets_back_what_it_gave(subject, how):
+def test_concurrency_permits_are_released(subject, how):
     def reset(exchange):
         exchange.read_body()
         exchange.connection.reset()

@@ -72,7 +72,7 @@ def test_policies_change_while_a_request_waits(subject, before, after):
         wait_until_idle(sidecar)
 
 
-def test_a_place_under_a_limit_is_given_back_to_that_limit(subject):
+def test_a_permit_returns_to_the_limit_that_issued_it(subject):
     """The limit is taken away and comes back while requests hold places."""
     limit = {"concurrency": {"min": 1, "max": 2}}
     gate = Gate()
@@ -159,7 +159,7 @@ def test_requests_that_wait_for_a_cluster_that_is_gone(subject, after):
 
 
 @pytest.mark.parametrize("way", ["idle", "within a request"])
-def test_a_listener_that_is_gone_lets_its_clusters_go(way):
+def test_a_removed_listener_releases_its_clusters(way):
     """Its routes are kept for the connections that it still has, and no longer."""
     script = Sick()
     script.healthy = True

@@ -87,7 +87,7 @@ def test_paths_and_prefixes(serve):
         assert which(sidecar, target) == expected, target
 
 
-def test_a_path_cannot_be_disguised(serve):
+def test_path_normalization_prevents_route_evasion(serve):
     """Whatever an application takes for /admin meets the route that refuses it."""
     routes = [route("a", match={"path_prefix": "/admin"}, respond=name("guarded")), route("b", cluster="app")]
     sidecar = serve(*routes)
@@ -251,7 +251,7 @@ def test_header_rules(serve, upstream):
             response.all("x-old")) == ([b"renamed"], [b"m"], [])
 
 
-def test_a_rule_holds_for_what_cgi_takes_for_the_field(serve, upstream):
+def test_a_header_rule_covers_cgi_aliases(serve, upstream):
     rules = {"request": {"set": {"X-User": "checked"}, "remove": ["X-Admin"]}}
     sidecar = serve(route("a", cluster="app", headers=rules))
     sidecar.get(fields=[("X_User", "forged"), ("x_admin", "1"), ("X_Other", "kept")])
@@ -261,7 +261,7 @@ def test_a_rule_holds_for_what_cgi_takes_for_the_field(serve, upstream):
     assert request.all("x_other") == [b"kept"]
 
 
-def test_fields_that_cgi_takes_for_ours_do_not_pass(serve, upstream):
+def test_cgi_aliases_of_our_fields_are_dropped(serve, upstream):
     sidecar = serve(route("a", cluster="app"))
     names = ["X_Forwarded_For", "X_Real_IP", "Transfer_Encoding", "Content_Length", "Proxy",
              "Outrider_Deadline_Ms"]
@@ -361,7 +361,7 @@ def test_least_request_avoids_a_slow_endpoint():
     ("cookie:sid", lambda n: {"fields": [("Cookie", f"a=b; sid=u{n}; c=d")]}),
     ("query:user", lambda n: {"target": f"/x?a=b&user=u{n}"}),
     ("path", lambda n: {"target": f"/u{n}?q={n}"})])
-def test_hashing_balancers_stick(four, balance, key, request_of):
+def test_hashing_balancers_keep_affinity(four, balance, key, request_of):
     with Sidecar(route(cluster="app") + cluster("app", *ports(four), balance=balance, hash_key=key),
                  workers=2) as sidecar:
         homes = {}
@@ -583,7 +583,7 @@ def live(sidecar):
 
 
 @pytest.mark.needs("namespaces")
-def test_a_reload_to_a_name_goes_on_with_what_it_had(namespace):
+def test_a_reload_to_a_name_keeps_the_old_endpoints_until_it_resolves(namespace):
     """From literal endpoints to a name whose server is slow: no gap."""
     with DnsServer({("slow.default", "A"): (60, ["127.0.0.2"])}) as dns, \
          Somewhere("127.0.0.1", 18080, "one"), Somewhere("127.0.0.2", 18080, "two"):

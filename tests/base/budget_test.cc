@@ -20,7 +20,7 @@ class TwoWorkersBudget : public testing::Test {
     Budget second;
 };
 
-TEST_F(TwoWorkersBudget, EachLevelIsDeclinedAboveItsMarkWhicheverWorkerHoldsTheBytes) {
+TEST_F(TwoWorkersBudget, WatermarksCountTheBytesOfAllWorkers) {
     for (const auto& [level, mark] : {std::pair{Level::kOptional, 8'000U},
                                       {Level::kStalled, 12'000U},
                                       {Level::kNewStream, 13'000U},
@@ -45,7 +45,7 @@ TEST_F(TwoWorkersBudget, AChargeMayShrinkWhileTheBudgetIsFull) {
     EXPECT_EQ(first.bytes(), 40'000);
 }
 
-TEST_F(TwoWorkersBudget, SmallChangesStayLocalButCannotAddUp) {
+TEST_F(TwoWorkersBudget, PerWorkerDriftIsBounded) {
     first.add_bytes(1);
     for (int i = 0; i < 125; ++i)
         first.add_bytes(1);
@@ -54,7 +54,7 @@ TEST_F(TwoWorkersBudget, SmallChangesStayLocalButCannotAddUp) {
     EXPECT_EQ(shared.bytes, 127);
 }
 
-TEST_F(TwoWorkersBudget, UpstreamSocketsGetWhatTheClientsLeave) {
+TEST_F(TwoWorkersBudget, UpstreamSocketsShareTheDescriptorLimitWithClients) {
     shared.sockets_max = 1000;
     first.add_sockets(300);
     shared.client_connections = 600;
@@ -64,7 +64,7 @@ TEST_F(TwoWorkersBudget, UpstreamSocketsGetWhatTheClientsLeave) {
     EXPECT_FALSE(second.above(Level::kNewStream));
 }
 
-TEST_F(TwoWorkersBudget, AShortageReachesAllWorkersAndPasses) {
+TEST_F(TwoWorkersBudget, AShortageReachesAllWorkersAndExpires) {
     const Instant now{1h};
     EXPECT_FALSE(second.in_shortage(now));
     first.record_shortage(now);

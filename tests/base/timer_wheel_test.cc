@@ -79,7 +79,7 @@ TEST(TimerWheel, ACallbackMayDestroyAndScheduleOthers) {
     EXPECT_EQ(late.fired.size(), 1u);
 }
 
-TEST(TimerWheel, SaysWhenItWantsToBeWoken) {
+TEST(TimerWheel, ReportsItsNextDeadline) {
     TimerWheel wheel(t0);
     EXPECT_FALSE(wheel.next_wakeup().has_value());
     Probe probe;
@@ -88,7 +88,7 @@ TEST(TimerWheel, SaysWhenItWantsToBeWoken) {
 }
 
 // Compares with a plain list over months of virtual time: no timer is early, late or lost.
-TEST(TimerWheel, AgreesWithAListUnderRandomUse) {
+TEST(TimerWheel, MatchesAReferenceModel) {
     for (unsigned seed = 1; seed <= 20; ++seed) {
         std::mt19937_64 random(seed);
         TimerWheel wheel(t0);

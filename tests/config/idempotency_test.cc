@@ -204,7 +204,7 @@ TEST(ConfigIdempotency, Values) {
             "f.toml:9:15: route[1].idempotency.store: missing; it is required (store = \"local\""}});
 }
 
-TEST(ConfigIdempotency, EverySettingThatWeakensTheGuaranteeIsPointedOut) {
+TEST(ConfigIdempotency, WarnsOfEachSettingThatWeakensTheGuarantee) {
     check(keyed,
           {
               {"on_unknown = \"reexecute\"",
@@ -253,7 +253,7 @@ TEST(ConfigIdempotency, FenceRefusesWhatSendsARequestWithoutItsOwnClaim) {
     check(keyed, {{"on_unknown = \"fence\"", "\"fence\" requires store.s to have kind = \"postgres\""}});
 }
 
-TEST(ConfigIdempotency, WhatHasNoEffectIsPointedOut) {
+TEST(ConfigIdempotency, WarnsOfSettingsWithoutEffect) {
     check(keyed,
           {
               {"in_flight = \"conflict\", wait_timeout = \"1s\"",
@@ -279,7 +279,7 @@ TEST(ConfigIdempotency, WhatHasNoEffectIsPointedOut) {
                       });
 }
 
-TEST(ConfigIdempotency, TheRoutesTimeoutBoundsEverything) {
+TEST(ConfigIdempotency, TheRouteTimeoutIsRequiredAndBoundsOtherTimeouts) {
     check(route_with,
           {
               {"timeout = \"0s\"",
@@ -554,7 +554,7 @@ TEST(ConfigStore, HoldsAtLeastFourResponses) {
     EXPECT_THAT(lines_of(parse_text(file("16MiB", "kind = \"redis\"\nurl = \"redis://h\"\n"))), IsEmpty());
 }
 
-TEST(ConfigIdempotency, WhatIsWrittenReadsBackEqual) {
+TEST(ConfigIdempotency, RoundTrips) {
     for (const std::string& text :
          {keyed(""), keyed("scope = []"), keyed("in_flight = \"conflict\""),
           keyed("header = \"X\", syntax = \"strict\", require = true, methods = [\"PUT\"], scope = "

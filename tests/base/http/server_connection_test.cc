@@ -107,13 +107,13 @@ TEST_F(ServerConnectionTest, ConnectionCloseGetsAResponseAndEndsTheConnection) {
 
 // ---- HTTP/1.0 ---------------------------------------------------------------------------------------------
 
-TEST_F(ServerConnectionTest, ClosesForA10ClientThatDoesNotAsk) {
+TEST_F(ServerConnectionTest, ClosesForHttp10WithoutKeepAlive) {
     connect();
     EXPECT_EQ(all_until_close("GET /a HTTP/1.0\r\n\r\n"), closing("GET /a"));
     expect_closes();
 }
 
-TEST_F(ServerConnectionTest, KeepsAliveFor10ClientsThatAsk) {
+TEST_F(ServerConnectionTest, HonoursHttp10KeepAlive) {
     connect();
     const std::string request = "GET /a HTTP/1.0\r\nConnection: keep-alive\r\n\r\n";
     const std::string expected = ok("GET /a", "Connection: keep-alive\r\n");
@@ -135,7 +135,7 @@ TEST_F(ServerConnectionTest, BodiesOfUnknownLengthFor10ClientsEndWithTheConnecti
     expect_closes();
 }
 
-TEST_F(ServerConnectionTest, ACutBodyOfUnknownLengthIsResetSoThatItDoesNotLookWhole) {
+TEST_F(ServerConnectionTest, ATruncatedCloseDelimitedBodyEndsWithRst) {
     scripts_["/u"].request = [](ScriptedExchange& e) {
         e.begin(200, Framing::kChunked);
         e.piece("until");
@@ -177,7 +177,7 @@ TEST_F(ServerConnectionTest, AKilledBodyOfUnknownLengthIsResetAsWell) {
     EXPECT_EQ(story("/u").aborts, 1);
 }
 
-TEST_F(ServerConnectionTest, ACutChunkedBodyHasNoLastChunk) {
+TEST_F(ServerConnectionTest, ATruncatedChunkedBodyHasNoLastChunk) {
     scripts_["/c"].request = [](ScriptedExchange& e) {
         e.begin(200, Framing::kChunked);
         e.piece("cut");
@@ -229,7 +229,7 @@ TEST_F(ServerConnectionTest, UnsafeRequestsWaitForWhatIsBeforeThem) {
     EXPECT_EQ(client().take(), expected);
 }
 
-TEST_F(ServerConnectionTest, NoMoreThanPipelinedMaxAreTakenAtOnce) {
+TEST_F(ServerConnectionTest, PipeliningDepthIsBounded) {
     limits_.pipelined_max = 3;
     connect();
     std::string requests;
@@ -305,7 +305,7 @@ TEST_F(ServerConnectionTest, ALaterResponseIsHeldWithinBounds) {
     EXPECT_LE(queued_max_, 256u * 1024);
 }
 
-TEST_F(ServerConnectionTest, AFinishedHeldResponseLeavesWhenItsTurnComes) {
+TEST_F(ServerConnectionTest, ABufferedPipelinedResponseIsSentInOrder) {
     scripts_["/slow"].request = kWait;
     const std::string big(3'000'000, 'b');
     scripts_["/big"].request = [&](ScriptedExchange& e) { e.respond(200, big); };
@@ -485,7 +485,7 @@ TEST_F(ServerConnectionTest, AHalfCloseWithinAHeadEndsTheConnectionInSilence) {
     EXPECT_TRUE(stories_.empty());
 }
 
-TEST_F(ServerConnectionTest, ARequestThatBreaksOffIsAborted) {
+TEST_F(ServerConnectionTest, ATruncatedRequestIsAborted) {
     scripts_["/p"].end = kWait;
     connect();
     client().send(cut(post("/p", "hello")));
@@ -556,7 +556,7 @@ TEST_F(ServerConnectionRealTime, WithoutHalfCloseAClientIsGoneWhenTheGraceEnds) 
     EXPECT_EQ(story("/slow").abort_reason, AbortReason::kClientGone);
 }
 
-TEST_F(ServerConnectionTest, AFinBehindAPausedBodyIsReported) {
+TEST_F(ServerConnectionTest, ReportsAFinWhileReadsAreDisabled) {
     limits_.half_close = false;
     scripts_["/p"].request = [](ScriptedExchange& e) { e.client.pause_request(); };
     connect();
@@ -738,7 +738,7 @@ TEST_F(ServerConnectionTest, ABigResponseToASlowReaderIsBounded) {
     EXPECT_EQ(exchange(get("/next"), expected.size()), expected);
 }
 
-TEST_F(ServerConnectionTest, APausedBodyHoldsTheClientBack) {
+TEST_F(ServerConnectionTest, DisablingReadsAppliesBackpressureToTheClient) {
     constexpr std::size_t kBig = 8 * 1024 * 1024;
     scripts_["/p"].request = [](ScriptedExchange& e) { e.client.pause_request(); };
     scripts_["/p"].end = [](ScriptedExchange& e) { e.respond(200, "done"); };
@@ -827,7 +827,7 @@ TEST_F(ServerConnectionTest, BytesBehindARefusedUpgradeAreTheNextRequest) {
     EXPECT_EQ(client().take(), expected);
 }
 
-TEST_F(ServerConnectionTest, ATunnelOfAHalfClosedClientHearsItsEnd) {
+TEST_F(ServerConnectionTest, AClientHalfCloseIsForwardedInATunnel) {
     scripts_["/t"].request = kWait;
     scripts_["/t"].end = [](ScriptedExchange& e) {
         e.piece("bye");
@@ -848,7 +848,7 @@ TEST_F(ServerConnectionTest, ATunnelOfAHalfClosedClientHearsItsEnd) {
     EXPECT_EQ(story("/t").ends, 1);
 }
 
-TEST_F(ServerConnectionTest, OurEndOfATunnelLeavesTheirsOpen) {
+TEST_F(ServerConnectionTest, HalfClosingATunnelKeepsTheOtherDirectionOpen) {
     scripts_["/t"].request = [](ScriptedExchange& e) {
         e.begin(101, Framing::kNone);
         e.client.start_tunnel();
@@ -985,7 +985,7 @@ TEST_F(ServerConnectionRealTime, ASlowBodyWhoseResponseBeganIsAborted) {
     EXPECT_EQ(story("/p").abort_reason, AbortReason::kBodyTimeout);
 }
 
-TEST_F(ServerConnectionRealTime, ABodyThatStopsIsTimedOutEvenWithoutALeastRate) {
+TEST_F(ServerConnectionRealTime, AStalledBodyTimesOutWithoutAMinimumRate) {
     limits_.rate_window = 20ms;
     limits_.body_rate_min = 0;
     limits_.body_idle_timeout = 100ms;
@@ -996,7 +996,7 @@ TEST_F(ServerConnectionRealTime, ABodyThatStopsIsTimedOutEvenWithoutALeastRate) 
     expect_closes();
 }
 
-TEST_F(ServerConnectionRealTime, ABodyThatWePausedIsNotSlow) {
+TEST_F(ServerConnectionRealTime, TheMinimumRateIsNotEnforcedWhileReadsAreDisabled) {
     limits_.rate_window = 20ms;
     limits_.body_idle_timeout = 50ms;
     scripts_["/p"].request = [](ScriptedExchange& e) { e.client.pause_request(); };

@@ -125,7 +125,7 @@ TEST_F(ResolverTest, HostsFileAndLiteralsNeedNoServer) {
     EXPECT_EQ(std::get<ResolvedAddresses>(addresses("2001:db8::7")).ips, Strings{"2001:db8::7"});
 }
 
-TEST_F(ResolverTest, FailuresAreToldApart) {
+TEST_F(ResolverTest, DistinguishesFailureKinds) {
     serve({{{"empty.test", kTypeA}, reply_with({})},
            {{"empty.test", kTypeAaaa}, reply_with({})},
            {{"failing.test", kTypeA}, {Kind::kServerFailure, {}}},
@@ -146,20 +146,20 @@ TEST_F(ResolverTest, SilenceIsATimeout) {
     EXPECT_EQ(outcome(addresses("silent.test")), "timeout");
 }
 
-TEST_F(ResolverTest, NoiseInsteadOfAResponseIsAFailure) {
+TEST_F(ResolverTest, AMalformedResponseIsAFailure) {
     serve({{{"noise.test", kTypeA}, {Kind::kNoise, {}}}, {{"noise.test", kTypeAaaa}, {Kind::kNoise, {}}}},
           50ms);
     // 1.18 ignores what has no matching id and times out, 1.34 refuses what does not parse.
     EXPECT_THAT(outcome(addresses("noise.test")), testing::AnyOf("timeout", "malformed response"));
 }
 
-TEST_F(ResolverTest, ATruncatedResponseIsAskedForAgainOverTcp) {
+TEST_F(ResolverTest, ATruncatedResponseIsRetriedOverTcp) {
     serve({{{"large.test", kTypeA}, {Kind::kTruncated, {test::a_record("10.0.0.9", 30)}}},
            {{"large.test", kTypeAaaa}, reply_with({})}});
     EXPECT_EQ(std::get<ResolvedAddresses>(addresses("large.test")).ips, Strings{"10.0.0.9"});
 }
 
-TEST_F(ResolverTest, NamesThatAreNoneAreNotFound) {
+TEST_F(ResolverTest, InvalidNamesAreNotFound) {
     serve({});
     for (const std::string& name : {std::string(), std::string(300, 'a'), std::string("a..b"),
                                     std::string("nul\0byte", 8), std::string(70, 'b') + ".test"}) {

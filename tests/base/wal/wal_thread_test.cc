@@ -50,7 +50,7 @@ class Gate {
     std::promise<void> open_;
 };
 
-TEST(WalThread, BatchesThatWaitShareOneSyncAndCompleteInOrder) {
+TEST(WalThread, GroupCommitSharesOneSyncAndKeepsOrder) {
     VirtualDisk disk(1);
     std::vector<std::uint64_t> results;
     std::uint64_t syncs = 0;
@@ -101,7 +101,7 @@ TEST(WalThread, AGroupHasABound) {
     EXPECT_EQ(syncs, 6u) << "ten by twos, and the large one alone";
 }
 
-TEST(WalThread, AFullQueueSaysSoAndHasRoomAgain) {
+TEST(WalThread, AFullQueueRefusesUntilItDrains) {
     VirtualDisk disk(1);
     WalThread thread(open(disk), {.queue_bytes_max = 1000});
     Gate gate(thread);

@@ -36,7 +36,7 @@ MatchSettings headers(std::vector<HeaderMatch> h) {
     return with(&MatchSettings::headers, std::move(h));
 }
 
-TEST(PrefixHolds, ForWholeSegments) {
+TEST(PrefixHolds, MatchesWholeSegmentsOnly) {
     struct Row {
         const char* prefix;
         const char* path;
@@ -100,7 +100,7 @@ name = "out"
 listen = "127.0.0.1:8081"
 )";
 
-TEST(ConfigWarnings, AHiddenRouteNamesTheOneThatHidesIt) {
+TEST(ConfigWarnings, AShadowedRouteNamesTheRouteThatShadowsIt) {
     const LoadResult result = parse_text(std::string(kListeners) + R"([[route]]
 name = "all"
 listener = "in"
@@ -143,7 +143,7 @@ endpoints = ["c:80"]
                     "f.toml:17:1: warning: cluster[3]: cluster 'c' is not used by any route"));
 }
 
-TEST(ConfigAddresses, OnesInEachOthersWayAreErrors) {
+TEST(ConfigAddresses, CollidingAddressesAreErrors) {
     struct Row {
         const char* first;
         const char* second;

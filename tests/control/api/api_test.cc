@@ -75,7 +75,7 @@ TEST(MessageSplitter, CutsMessagesFromPiecesOfAnySize) {
     EXPECT_EQ(splitter.pending(), 0U);
 }
 
-TEST(MessageSplitter, RefusesWhatIsNoObjectAndWhatNeverEnds) {
+TEST(MessageSplitter, RefusesNonObjectsAndUnterminatedMessages) {
     MessageSplitter scalar;
     scalar.add("7");
     EXPECT_FALSE(scalar.next().ok());
@@ -98,7 +98,7 @@ store::Command round_trip(const store::Command& command) {
     return *decoded;
 }
 
-TEST(Commands, ComeBackFromTheirBytes) {
+TEST(Commands, RoundTrip) {
     store::Command command;
     command.session = {3};
     command.sequence = 4;
@@ -151,7 +151,7 @@ TEST(Commands, ComeBackFromTheirBytes) {
     EXPECT_EQ(std::get<store::SessionCloseRequest>(round_trip(command).request).id.value, 6U);
 }
 
-TEST(Commands, BytesThatAreNoneAreRefused) {
+TEST(Commands, InvalidBytesAreRefused) {
     EXPECT_FALSE(decode_command("\xff\xff").ok());
     EXPECT_FALSE(decode_command("").ok()) << "of no kind";
 }

@@ -25,7 +25,7 @@ TEST(LeaseKeeper, RenewsAtAThirdAndExpiresCountedFromTheSending) {
     EXPECT_EQ(keeper.observe(t0 + 12s), LeaseKeeper::State::kExpired);
 }
 
-TEST(LeaseKeeper, AResponseAfterTheEndDoesNotBringItBack) {
+TEST(LeaseKeeper, ALateResponseDoesNotReviveAnExpiredLease) {
     LeaseKeeper keeper(t0, 9s);
     keeper.renewal_sent(t0 + 8s);
     keeper.renewal_acked(t0 + 8s, 9s, t0 + 9s);  // as late as the end
@@ -63,7 +63,7 @@ TEST(LeaseKeeper, TriesAgainSoonAfterAFailure) {
 }
 
 // The server counts from when it handles a request. With any network delay, the keeper's expiry comes first.
-TEST(LeaseKeeper, NeverBelievesLongerThanTheServerHolds) {
+TEST(LeaseKeeper, ExpiresNoLaterThanOnTheServer) {
     Random random(11);
     const auto up_to = [&](Duration most) {
         return Duration(

@@ -39,7 +39,7 @@ TEST(StreamReader, ALineThatIsTooLongIsTheEnd) {
     EXPECT_EQ(reader.kept(), 0u);
 }
 
-TEST(StreamReader, HowItIsCutDoesNotMatter) {
+TEST(StreamReader, IsIndependentOfChunking) {
     Random random(3);
     std::string text;
     std::vector<std::string> expected;
@@ -90,7 +90,7 @@ TEST(Wire, RequestsHaveTheGatewaysForm) {
     EXPECT_FALSE(from_json(std::string(100'000, '['), line));
 }
 
-TEST(Wire, ThePrefixesEnd) {
+TEST(Wire, ComputesTheRangeEndOfAPrefix) {
     EXPECT_EQ(prefix_end("a/"), "a0");
     EXPECT_EQ(prefix_end(std::string("a\xff\xff")), "b");
     EXPECT_EQ(prefix_end("\xff"), std::string(1, '\0'));

@@ -128,7 +128,7 @@ TEST(WatchCursor, BeginsAtARevisionAndReadsTheStateWhenThatIsCompacted) {
     EXPECT_EQ(log.take(), Texts{"resync compacted @9 +a18"});
 }
 
-TEST(WatchCursor, GoesOnBehindTheLastEventAndDropsWhatWasDelivered) {
+TEST(WatchCursor, ResumesAfterTheLastEventAndDropsDuplicates) {
     Watching w;
     auto events = message(7);
     add(events, "a1", 6);
@@ -166,7 +166,7 @@ TEST(WatchCursor, KeepsAnIncompleteRevisionBack) {
     EXPECT_EQ(w.log.take(), Texts{"@7 +a17 +a27"});
 }
 
-TEST(WatchCursor, ACompactionIsBridgedByTheDifference) {
+TEST(WatchCursor, ResyncsByDiffAfterACompaction) {
     Watching w;
     ASSERT_TRUE(w.say(message(9), [](auto& m) { m.set_compact_revision(8); }));
     ASSERT_EQ(w.cursor.want(), Want::kRead);
@@ -206,7 +206,7 @@ TEST(WatchCursor, ProgressIsToldAndDoesNotMoveThePlace) {
     EXPECT_EQ(w.log.take(), Texts{"@8 +a18"});
 }
 
-TEST(WatchCursor, HistoryThatWasLostIsDeliveredWhole) {
+TEST(WatchCursor, ResyncsFullyAfterLostHistory) {
     for (const bool other_cluster : {false, true}) {
         Watching w;
         w.cursor.on_disconnected();

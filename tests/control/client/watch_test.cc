@@ -20,7 +20,7 @@ void compact(Bench& bench) {
     bench.call(request);  // once more is an error of its own
 }
 
-TEST(Watch, TellsTheStateThenEachChangeOnce) {
+TEST(Watch, DeliversTheStateThenEachChangeOnce) {
     ServerCluster cluster(1);
     Bench bench(cluster.endpoints());
     bench.must(put("w/a", "0"));
@@ -61,7 +61,7 @@ TEST(Watch, LosesNothingWhenItsEndpointIsKilledOrStops) {
     EXPECT_EQ(seen.resyncs, 1);
 }
 
-TEST(Watch, LeavesAnEndpointThatStoodStillBeforeTheStreamBegan) {
+TEST(Watch, FailsOverFromAnEndpointThatFrozeBeforeTheStreamBegan) {
     ServerCluster cluster(3);
     Bench bench(cluster.endpoints());
     const std::size_t victim = bench.current(cluster);
@@ -77,7 +77,7 @@ TEST(Watch, LeavesAnEndpointThatStoodStillBeforeTheStreamBegan) {
     cluster.resume(victim);
 }
 
-TEST(Watch, BridgesACompactionWithWhatDiffers) {
+TEST(Watch, ResyncsByDiffAfterACompaction) {
     ServerCluster cluster(1);
     Bench bench(cluster.endpoints());
     bench.must(put("w/gone", "1"));
@@ -164,7 +164,7 @@ TEST(Watch, MayBeDestroyedFromItsOwnCallback) {
 
 // ---- leases ----
 
-TEST(Lease, IsKeptWhileMembersDieAndGoesAtOnceWhenReleased) {
+TEST(Lease, SurvivesMemberFailuresAndIsRevokedOnRelease) {
     ServerCluster cluster(3);
     Bench bench(cluster.endpoints());
     bool held = false;

@@ -184,7 +184,7 @@ TEST(Election, AMemberThatDrainsStillVotes) {
     EXPECT_NE(third, leader);
 }
 
-TEST(Election, AnApplicationThatIsNotWellDoesNotLead) {
+TEST(Election, AnUnhealthyApplicationDoesNotLead) {
     Group group;
     for (const char* name : {"a", "b", "c"})
         group.start(name);
@@ -292,7 +292,7 @@ TEST(Election, AStartingMemberWithOtherMembersDoesNotVoteWhileTheOthersRun) {
     EXPECT_EQ(group[late].disagreement(), "");
 }
 
-TEST(Election, WakesOnlyWhenSomethingIsDue) {
+TEST(Election, WakesOnlyAtDeadlines) {
     Group group;
     group.start_all();
     const std::string leader = group.await_leader(6s);

@@ -23,7 +23,7 @@ std::string wrong(const std::string& bytes) {
     return parsed ? "" : parsed.error().message;
 }
 
-TEST(KnownLogs, TellAMemberThatLostItsLogFromTheOneThatWasMet) {
+TEST(KnownLogs, DetectAMemberThatLostItsLog) {
     const KnownLogs logs = known();
     EXPECT_EQ(logs.match({1}, 11), LogMatch::kKnown);
     EXPECT_EQ(logs.match({1}, 22), LogMatch::kMismatch);
@@ -43,7 +43,7 @@ TEST(KnownLogs, OnlyMembersAreRemembered) {
     EXPECT_EQ(logs.match({2}, 22), LogMatch::kKnown);
 }
 
-TEST(KnownLogs, ComeBackFromTheFileAsTheyWere) {
+TEST(KnownLogs, RoundTripThroughTheFile) {
     for (const KnownLogs& logs : {KnownLogs(), known()}) {
         const auto parsed = parse_known_logs(encode(logs));
         ASSERT_TRUE(parsed) << parsed.error();
@@ -51,7 +51,7 @@ TEST(KnownLogs, ComeBackFromTheFileAsTheyWere) {
     }
 }
 
-TEST(KnownLogs, AFileThatIsDamagedIsNoFile) {
+TEST(KnownLogs, ACorruptFileIsRefused) {
     const std::string whole = encode(known());
     for (std::size_t size = 0; size < whole.size(); ++size)
         EXPECT_THAT(wrong(whole.substr(0, size)), testing::HasSubstr("its length or its checksum")) << size;

@@ -9,7 +9,7 @@ using namespace std::chrono_literals;
 
 constexpr Instant kStart{100s};
 
-TEST(LogThrottle, AProblemIsSaidAtOnceAndAgainAfterAWhile) {
+TEST(LogThrottle, LogsAtOnceAndAgainAfterTheInterval) {
     LogThrottle complaints;
     EXPECT_TRUE(complaints.due("refused", kStart));
     EXPECT_FALSE(complaints.due("refused", kStart));
@@ -18,7 +18,7 @@ TEST(LogThrottle, AProblemIsSaidAtOnceAndAgainAfterAWhile) {
     EXPECT_FALSE(complaints.due("refused", kStart + LogThrottle::kRepeatAfter + 1ns));
 }
 
-TEST(LogThrottle, ProblemsThatAlternateAreSaidOnceEach) {
+TEST(LogThrottle, AlternatingMessagesAreLoggedOnceEach) {
     LogThrottle complaints;
     EXPECT_TRUE(complaints.due("refused", kStart));
     EXPECT_TRUE(complaints.due("silent", kStart + 1s));
@@ -26,14 +26,14 @@ TEST(LogThrottle, ProblemsThatAlternateAreSaidOnceEach) {
     EXPECT_FALSE(complaints.due("silent", kStart + 3s));
 }
 
-TEST(LogThrottle, AProblemThatComesBackAfterAllWasWellIsSaid) {
+TEST(LogThrottle, ARecurringProblemIsLoggedAfterRecovery) {
     LogThrottle complaints;
     EXPECT_TRUE(complaints.due("refused", kStart));
     complaints.clear();
     EXPECT_TRUE(complaints.due("refused", kStart));
 }
 
-TEST(LogThrottle, OnlySoManyAreSaidWithinAWhile) {
+TEST(LogThrottle, BoundsTheLinesPerInterval) {
     LogThrottle complaints;
     for (std::size_t i = 0; i < LogThrottle::kProblemsMax; ++i)
         EXPECT_TRUE(complaints.due(std::to_string(i), kStart));

@@ -322,7 +322,7 @@ TEST_F(NodeAmongPeers, ARejectAfterTheHandshakeIsHandledToo) {
     EXPECT_EQ(reason_of_end(), "for good: b refuses this node: because");
 }
 
-TEST_F(NodeAmongPeers, AStrangerCannotEndIt) {
+TEST_F(NodeAmongPeers, AnUnknownPeerCannotStopTheNode) {
     start();
     {
         const auto stranger = Peer::dial(port_);
@@ -348,7 +348,7 @@ TEST_F(NodeAmongPeers, APeerOfAnOlderProtocolIsRefusedWithAdvice) {
 }
 
 // Anybody who reaches the port can say that he is b, and need not know b's log.
-TEST_F(NodeAmongPeers, WhoDialsAndTellsNoLogCannotEndIt) {
+TEST_F(NodeAmongPeers, AnInboundPeerWithoutALogIdCannotStopTheNode) {
     start();
     auto reason = fatal_.get_future();
     {
@@ -431,7 +431,7 @@ TEST_F(NodeAmongPeers, AMemberIsRememberedBeforeItsHandshakeCompletes) {
     EXPECT_EQ(kept("b"), kTheirLog);
 }
 
-TEST_F(NodeAmongPeers, WhatANewMemberSaysAtOnceIsHeardWhenItIsRemembered) {
+TEST_F(NodeAmongPeers, EarlyMessagesOfANewMemberAreProcessedAfterItIsPersisted) {
     start();
     const auto c = c_.accept();
     EXPECT_TRUE(c->receive().has_hello());

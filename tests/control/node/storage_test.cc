@@ -148,7 +148,7 @@ class StorageTest : public testing::Test, protected StorageHandler {
     std::string failure_;
 };
 
-TEST_F(StorageTest, WhatIsDurableIsThereAfterAPowerLoss) {
+TEST_F(StorageTest, DurableRecordsSurviveAPowerLoss) {
     open();
     raft::Effects effects;
     effects.hard_state = raft::HardState{{3}, {1}};
@@ -229,7 +229,7 @@ TEST_F(StorageTest, AFullDiskAbortsTheSnapshotAndTheNodeContinues) {
     EXPECT_EQ(failure_, "");
 }
 
-TEST_F(StorageTest, WhatAnInterruptedProcessLeftBehindIsDeletedAtTheNextStart) {
+TEST_F(StorageTest, LeftoverFilesAreDeletedAtTheNextStart) {
     open();
     close();
     EXPECT_FALSE(disk_.open("data/backup.tmp", wal::FileSystem::OpenMode::kCreate).error);
@@ -247,7 +247,7 @@ TEST_F(StorageTest, ASecondProcessIsRefused) {
     EXPECT_THAT(second.error().message, testing::HasSubstr("in use"));
 }
 
-TEST_F(StorageTest, ASnapshotTakesThePlaceOfTheLogBeforeIt) {
+TEST_F(StorageTest, ASnapshotReplacesTheLogPrefix) {
     open(4096);
     store::Store store;
     wait(append(1, 200, 1, 500));
@@ -510,7 +510,7 @@ TEST_F(StorageTest, ALogKeepsItsIdAndAnEmptiedDirectoryHasAnother) {
 }
 
 // Either what was known before, or what was to be kept.
-TEST_F(StorageTest, SurvivesAPowerLossAtEveryStepOfKeepingWhomItMet) {
+TEST_F(StorageTest, SurvivesAPowerLossAtEveryStepOfSavingKnownPeers) {
     KnownLogs one;
     one.remember({2}, 22);
     KnownLogs both = one;
@@ -552,7 +552,7 @@ TEST_F(StorageTest, APeersFileWithoutALogIsRefused) {
     }
 }
 
-TEST_F(StorageTest, ADamagedFileOfWhomItMetIsTold) {
+TEST_F(StorageTest, ACorruptPeersFileIsReported) {
     open();
     close();
     disk_.put("data/peers", "x");

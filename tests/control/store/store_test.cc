@@ -114,7 +114,7 @@ TEST(Store, ATransactionWhoseResponseIsTooLargeIsRefusedWhole) {
 }
 
 // A transaction runs in one go, on every member at once.
-TEST(StoreAtScale, WhatATransactionLooksAtIsBounded) {
+TEST(StoreAtScale, TheRecordsThatATransactionScansAreBounded) {
     Driver apply;
     constexpr int kKeys = 100'000;
     for (int i = 0; i < kKeys; ++i)
@@ -185,7 +185,7 @@ TEST(Store, ATransactionHasOneRevisionAndSeesItsOwnWrites) {
     EXPECT_EQ(std::get<RangeResponse>(responses.at(1).body).kvs.at(0).value, "1");
 }
 
-TEST(Store, ATransactionIsAllOrNothing) {
+TEST(Store, ATransactionIsAtomic) {
     Driver apply;
     TxnRequest txn;
     txn.success = {{put("a", "1")}, {put("b", "1", 99)}};
@@ -269,7 +269,7 @@ TEST(Store, ARangeComparesEveryKeyAndAbsenceAsZeros) {
     EXPECT_FALSE(succeeded()) << "a value that is not there is not even unequal";
 }
 
-TEST(Store, RefusesBeforeTheLogWhatNoStateMakesRight) {
+TEST(Store, StaticallyInvalidRequestsAreRefusedBeforeTheLog) {
     const auto check = [](auto request) { return Store::check(command(std::move(request)), {}); };
     EXPECT_EQ(check(put("", "x")), Status::kEmptyKey);
     EXPECT_EQ(check(erase("")), Status::kEmptyKey);
@@ -351,7 +351,7 @@ TEST(Store, CompactionDropsRecordsThatAreNoLongerReadable) {
     EXPECT_EQ(apply.store->bytes(), 64U + 2U);
 }
 
-TEST(Store, TellsHowMuchOfItIsHistory) {
+TEST(Store, ReportsTheSizeOfItsHistory) {
     constexpr std::uint64_t kOne = 64 + 2;  // a record with a key and a value of a byte each
     Driver apply;
     apply(put("a", "1"));  // 2
@@ -371,7 +371,7 @@ TEST(Store, TellsHowMuchOfItIsHistory) {
     EXPECT_EQ(apply.store->bytes(), 2 * kOne);
 }
 
-TEST(Store, ALeapLeavesTheNewestValuesAndNoHistory) {
+TEST(Store, ARevisionBumpKeepsOnlyTheNewestValues) {
     Driver apply;
     apply(put("a", "1"));
     apply(put("a", "2"));
@@ -400,7 +400,7 @@ TEST(Store, ADeletionBelowANewerValueIsDroppedToo) {
     EXPECT_EQ(snapshot(*apply.store), snapshot(*restore(snapshot(*apply.store))));
 }
 
-TEST(Store, ALeaseTakesItsKeysAlongInOneRevision) {
+TEST(Store, RevokingALeaseDeletesItsKeysInOneRevision) {
     Driver apply;
     EXPECT_EQ(std::get<LeaseGrantResponse>(apply(LeaseGrantRequest{{7}, 0}).response.body).ttl_seconds, 2);
     EXPECT_EQ(status_of(apply(LeaseGrantRequest{{7}, 60})), Status::kLeaseExists);
@@ -450,7 +450,7 @@ TEST(Store, ALeaseWithoutAnIdGetsOneThatEveryMemberAgreesOn) {
     EXPECT_NE(grant(one), first);
 }
 
-TEST(Store, LeasesFillIt) {
+TEST(Store, LeasesCountAgainstTheSizeLimit) {
     Driver apply;
     Limits limits;
     limits.store_bytes_max = 2 * kLeaseCharge;

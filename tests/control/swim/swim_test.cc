@@ -74,7 +74,7 @@ TEST(Swim, AcksByTcpAloneAreReportedAndStartFullExchanges) {
     EXPECT_FALSE(swim.udp_blocked());
 }
 
-TEST(Swim, ItsOwnPauseDeclaresNoMemberDead) {
+TEST(Swim, ALocalStallDeclaresNoMemberDead) {
     Swim swim = one_of(2);
     run_until(swim, 1s);
     swim.on_time(Instant(1h));
@@ -96,7 +96,7 @@ TEST(Swim, AMemberWithoutHelpersTellsOnlyTheAccusedAndForgetsThemAfterADay) {
     EXPECT_TRUE(swim.gone().empty());
 }
 
-TEST(Swim, NewsGoesToThreeMembersEightTimesAmongAHundred) {
+TEST(Swim, UpdatesAreGossipedToThreeMembersEightTimesAmongAHundred) {
     Swim swim = one_of(100);
     swim.advertise("e:1", true);
     run_until(swim, 3s);

@@ -155,7 +155,7 @@ TEST_F(LocalRoundsTest, AReplayWritesNothing) {
     EXPECT_NE(result<Replay>(1), nullptr);
 }
 
-TEST_F(LocalRoundsTest, WhenTheOwnerReleasesTheFirstInLineIsNextAndTheOthersWaitBehindIt) {
+TEST_F(LocalRoundsTest, AReleasePromotesTheFirstWaiter) {
     const Owner owner = claim(0, 1);
     rounds_.begin(now_);
     ask(1, 1);
@@ -310,7 +310,7 @@ TEST_F(LocalRoundsTest, KeysAtTheLogsBeginningCanBeMoved) {
     EXPECT_EQ(rounds_.low_water(), std::nullopt);
 }
 
-TEST_F(LocalRoundsTest, ALookSaysWhatThereIs) {
+TEST_F(LocalRoundsTest, InspectReportsTheKeyState) {
     EXPECT_EQ(rounds_.inspect(digest(1), now_).phase, KeyPhase::kAbsent);
     policy_.lease = 1s;  // only shared stores use it
     const Owner owner = claim(0, 1);
