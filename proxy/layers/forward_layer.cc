@@ -63,7 +63,11 @@ class ForwardLayer::Hooks final : public CallHooks {
     bool knows_leader() const { return !state_.leader().empty(); }
     // Call this whenever the request waits.
     void count_wait() {
-        state_.hands_over() || state_.refusals.planned(now()) ? clock_.restart(now()) : clock_.run(now());
+        if (state_.hands_over() || state_.refusals.planned(now())) {
+            clock_.restart(now());
+        } else {
+            clock_.run(now());
+        }
     }
     Duration hold_left() const { return state_.hold() - clock_.spent(now()); }
     void on_accepted() {
@@ -161,7 +165,11 @@ class ForwardLayer::ForwardedRequest final : public Relay {
     void on_failed(const Failed& failed) override;
     void on_timeout(Instant) override {
         const uv::Loop::Event event(loop());
-        calling_ ? check_go_ahead() : call_or_wait();
+        if (calling_) {
+            check_go_ahead();
+        } else {
+            call_or_wait();
+        }
     }
     void stop_waiting() override {
         loop().cancel(*this);

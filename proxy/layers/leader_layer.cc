@@ -310,7 +310,11 @@ void LeaderLayer::GuardedRequest::leave_local_branch(std::string_view why) {
 
 void LeaderLayer::GuardedRequest::on_timeout(Instant) {
     const uv::Loop::Event event(loop());
-    unfiltered_ ? check_follower_read() : start_inner(*layer_.forward_);
+    if (unfiltered_) {
+        check_follower_read();
+    } else {
+        start_inner(*layer_.forward_);
+    }
 }
 
 void LeaderLayer::GuardedRequest::enter_forward_branch() {

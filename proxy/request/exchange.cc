@@ -351,7 +351,11 @@ void Exchange::arm_timeout() {
     uv::Loop& loop = worker_.loop();
     std::optional<Duration> left = request_->time_left(loop.now());
     if (waits_to_leave()) left = policy::exchange_time(context().route->timeout, left);
-    left ? loop.schedule(*this, *left) : loop.cancel(*this);
+    if (left) {
+        loop.schedule(*this, *left);
+    } else {
+        loop.cancel(*this);
+    }
 }
 
 void Exchange::on_timeout(Instant) {

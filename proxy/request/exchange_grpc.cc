@@ -34,7 +34,8 @@ void Exchange::fail_grpc(const Problem& problem, int status, std::string_view de
                                   {"grpc-message", arena.copy(grpc::percent_encoded(detail))}};
     if (client_->response_started()) {
         request_->body.drop();
-        return client_->response_status() == 200 ? client_->finish(result) : client_->abort();
+        if (client_->response_status() == 200) return client_->finish(result);
+        return client_->abort();
     }
     filters::Additions& fields = context().response_fields;
     fields.add("Content-Type", grpc::kContentType);

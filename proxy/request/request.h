@@ -106,7 +106,11 @@ class RequestBody {
         std::size_t total = text_.size();
         for (const std::string_view s : slices)
             total += s.size();
-        may_keep(total) ? append(slices) : lose();
+        if (may_keep(total)) {
+            append(slices);
+        } else {
+            lose();
+        }
         if (withheld() && state_.client != nullptr) state_.client->pause_request();
     }
     // Frees the copy of the sent bytes, because no retry follows.
