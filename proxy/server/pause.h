@@ -74,7 +74,7 @@ class Pauses final : private Timer {
     const Discovery& discovery_;
     const std::function<const Snapshot&()> snapshot_;
     // Holds the newest pause last. A client may ask for its result after the next pause has begun.
-    std::deque<Delay> recent_;
+    std::deque<Pause> recent_;
     std::size_t workers_asked_ = 0;         // their counts are outstanding
     std::size_t in_flight_ = 0;             // sum of those counts
     std::map<std::string, Probes> probes_;  // by cluster
