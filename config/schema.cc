@@ -125,52 +125,6 @@ class SchemaWriter final : public FieldPrinter {
     std::vector<std::string> required_;
 };
 
-class ReferenceWriter final : public FieldPrinter {
-  public:
-    ReferenceWriter(std::map<std::string, std::string>& out, std::string path)
-        : out_(out), path_(std::move(path)) {}
-
-  private:
-    static std::string range_of(const PrintedField& value, const Notes& notes) {
-        const std::string values(notes.values);
-        if (value.type == FieldType::kList) {
-            return (notes.or_boolean != nullptr ? "`true`, `false`, or " : "") +
-                   (value.min == "0" ? "up" : value.min) + " to " + value.max + " of: " + values;
-        }
-        if (!values.empty()) return values;
-        if (!value.words.empty()) return "`" + joined(value.words, "` `") + "`";
-        return value.min.empty() ? "" : value.min + " to " + value.max;
-    }
-
-    void add_row(Key key, std::string preset, const std::string& range, const Notes& notes) {
-        if (path_.empty()) return;  // sections have their own headings
-        if (!notes.unset.empty()) preset = notes.unset;
-        if (!notes.required.empty()) preset = "required";
-        std::string& text = out_[path_];
-        if (text.empty())
-            text = "| key | default | range | meaning and trade-off |\n| --- | --- | --- | --- |\n";
-        text += "| `" + std::string(key) + "` | " + preset + " | " + range + (range.empty() ? "| " : " | ");
-        text.append(notes.doc).append(notes.restart ? " A change needs a restart. |\n" : " |\n");
-    }
-
-    void on_value(Key key, const PrintedField& value, const Notes& notes) override {
-        add_row(key, "`" + value.literal + "`", range_of(value, notes), notes);
-    }
-
-    void on_tables(Key key, const Tables& all, const Notes& notes) override {
-        const std::string counted = std::to_string(all.count.min) + " to " + std::to_string(all.count.max);
-        add_row(key, all.shape == Tables::Shape::kFixed ? "below" : "none",
-                all.shape == Tables::Shape::kArray ? counted + " tables, below" : "a table, below", notes);
-        const std::string path = (path_.empty() ? "" : path_ + ".") + std::string(key);
-        ReferenceWriter inner(out_, path);
-        all.add(inner, "");
-        if (notes.restart) out_[path] += "\nA change of this table needs a restart.\n";
-    }
-
-    std::map<std::string, std::string>& out_;
-    std::string path_;
-};
-
 class KeyIndexer final : public FieldPrinter {
   public:
     KeyIndexer(KeyIndex& out, std::string path, bool array)
@@ -206,13 +160,6 @@ std::string json_schema() {
     schema.add("$schema", json_string("http://json-schema.org/draft-07/schema#"));
     schema.add("title", json_string("The configuration of an outrider sidecar"));
     return writer.finish(schema).text() + "\n";
-}
-
-std::map<std::string, std::string> reference_tables() {
-    std::map<std::string, std::string> tables;
-    ReferenceWriter writer(tables, "");
-    visit_defaults(writer);
-    return tables;
 }
 
 const KeyIndex& all_keys() {

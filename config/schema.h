@@ -1,7 +1,6 @@
 // Derives descriptions of a sidecar's file from the declarations in config/settings/.
 #pragma once
 
-#include <map>
 #include <string>
 
 #include "config/text/reader.h"
@@ -11,9 +10,6 @@ namespace outrider::config {
 // Returns a JSON Schema (draft 7) for editors. It checks keys, types, closed sets and the ranges of numbers.
 // Only `outrider validate` also checks the grammars of strings and the rules across keys.
 std::string json_schema();
-
-// Returns the Markdown table of keys for each TOML table, by dotted path ("route.retry").
-std::map<std::string, std::string> reference_tables();
 
 // Says in which tables each key is known.
 const KeyIndex& all_keys();

@@ -7,8 +7,8 @@
 #include <gmock/gmock.h>
 #include <gtest/gtest.h>
 
-#include "config/schema.h"
 #include "tests/config/config_helpers.h"
+#include "tests/config/reference_tables.h"
 
 namespace outrider::config::docs_test {
 namespace {

@@ -5,9 +5,9 @@
 #include <gmock/gmock.h>
 #include <gtest/gtest.h>
 
-#include "config/schema.h"
 #include "proxy/admin/traffic_alerts.h"
 #include "proxy/failure/hint.h"
+#include "tests/config/reference_tables.h"
 
 namespace outrider::proxy::outcome_test {
 namespace {
