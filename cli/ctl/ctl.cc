@@ -83,7 +83,7 @@ void add_ctl(CLI::App& app, int& code) {
         "Talk to the quorum: keys, watches, leases, members, status, backups, rollouts, the fleet. "
         "Leadership, gossip: ask a sidecar");
     ctl->require_subcommand(1);
-    ctl->fallthrough();
+    ctl->fallthrough();  // all its commands inherit this
     ctl->add_option("--endpoints", options->endpoints,
                     "Members to ask, host:port,… (default 127.0.0.1:2379, or $OUTRIDER_ENDPOINTS)")
         ->envname("OUTRIDER_ENDPOINTS")

@@ -1,6 +1,5 @@
 // ctl kv: get, put, del, create, cas, compact.
 #include <cstdio>
-#include <iterator>
 #include <map>
 
 #include "cli/ctl/run.h"
@@ -115,8 +114,7 @@ void show_range(CtlRun& run, const GetArguments& arguments, const v3::RangeRespo
 
 void add_get(CLI::App& kv, const CtlOptionsPtr& options) {
     auto arguments = std::make_shared<GetArguments>();
-    auto* get = kv.add_subcommand("get", "Read a key or a range; exit 1 when a single key does not exist")
-                    ->fallthrough();
+    auto* get = kv.add_subcommand("get", "Read a key or a range; exit 1 when a single key does not exist");
     arguments->range.add_to(*get);
     get->add_option("--limit", arguments->limit, "Print at most this many keys")->check(whole_number(0));
     get->add_option("--revision", arguments->revision, "Read the state at this revision")
@@ -131,19 +129,12 @@ void add_get(CLI::App& kv, const CtlOptionsPtr& options) {
     get->add_option("--sort-by", arguments->sort_by, "key, version, created, modified or value (default key)")
         ->check(CLI::IsMember({"key", "version", "created", "modified", "value"}));
     get->add_flag("--descend", arguments->descend, "Sort from high to low");
-    get->callback([arguments, options] {
-        CtlRun run(*options);
-        *options->code = run.run([&] {
-            run.execute(arguments->request(), [&](const v3::RangeResponse& response) {
-                if (run.json()) run.print(client::to_json(response) + "\n");
-                if (!run.json()) {
-                    show_range(run, *arguments, response);
-                } else if (response.kvs().empty() && arguments->range.single() && !arguments->count_only) {
-                    run.finish(1);
-                } else {
-                    run.finish();
-                }
-            });
+    run_when_parsed(*get, options, [arguments](CtlRun& run) {
+        run.execute(arguments->request(), [&](const v3::RangeResponse& response) {
+            if (!run.json()) return show_range(run, *arguments, response);
+            run.print(client::to_json(response) + "\n");
+            const bool absent = response.kvs().empty() && arguments->range.single() && !arguments->count_only;
+            run.finish(absent ? 1 : 0);
         });
     });
 }
@@ -203,7 +194,7 @@ std::string at_revision(const v3::ResponseHeader& header) {
 
 void add_put(CLI::App& kv, const CtlOptionsPtr& options) {
     auto arguments = std::make_shared<PutArguments>();
-    auto* put = kv.add_subcommand("put", "Write a key")->fallthrough();
+    auto* put = kv.add_subcommand("put", "Write a key");
     put->add_option("key", arguments->key, "The key")->required();
     put->add_option("value", arguments->value, "The value; - reads it from standard input")->required();
     arguments->add_lease(*put);
@@ -213,8 +204,7 @@ void add_put(CLI::App& kv, const CtlOptionsPtr& options) {
             run.show(arguments->request(std::move(value)), [&](const v3::PutResponse& response) {
                 std::string text = "written at " + at_revision(response.header()) + "\n";
                 if (response.has_prev_kv()) text += "before: " + printable(response.prev_kv().value()) + "\n";
-                run.print(text);
-                run.finish();
+                return text;
             });
         });
     });
@@ -241,7 +231,7 @@ void put_if(CtlRun& run, const v3::Compare& compare, const v3::PutRequest& put,
 
 void add_create(CLI::App& kv, const CtlOptionsPtr& options) {
     auto arguments = std::make_shared<PutArguments>();
-    auto* create = kv.add_subcommand("create", "Write a new key; exit 1 when the key exists")->fallthrough();
+    auto* create = kv.add_subcommand("create", "Write a new key; exit 1 when the key exists");
     create->add_option("key", arguments->key, "The key")->required();
     create->add_option("value", arguments->value, "The value; - reads it from standard input")->required();
     arguments->add_lease(*create);
@@ -259,8 +249,7 @@ void add_create(CLI::App& kv, const CtlOptionsPtr& options) {
 
 void add_cas(CLI::App& kv, const CtlOptionsPtr& options) {
     auto arguments = std::make_shared<PutArguments>();
-    auto* cas = kv.add_subcommand("cas", "Replace an expected value; exit 1 when the key has another value")
-                    ->fallthrough();
+    auto* cas = kv.add_subcommand("cas", "Replace an expected value; exit 1 when the key has another value");
     cas->add_option("key", arguments->key, "The key")->required();
     cas->add_option("expected", arguments->expected, "The expected value")->required();
     cas->add_option("value", arguments->value, "The new value; - reads it from standard input")->required();
@@ -285,42 +274,33 @@ void add_del(CLI::App& kv, const CtlOptionsPtr& options) {
         bool previous = false;
     };
     auto arguments = std::make_shared<Arguments>();
-    auto* del =
-        kv.add_subcommand("del", "Delete a key or a range; prints the number of deleted keys")->fallthrough();
+    auto* del = kv.add_subcommand("del", "Delete a key or a range; prints the number of deleted keys");
     arguments->range.add_to(*del);
     del->add_flag("--previous", arguments->previous, "Print what was deleted");
-    del->callback([arguments, options] {
-        CtlRun run(*options);
-        *options->code = run.run([&] {
-            v3::DeleteRangeRequest request;
-            arguments->range.fill(request);
-            request.set_prev_kv(arguments->previous);
-            run.show(request, [&](const v3::DeleteRangeResponse& response) {
-                std::string text = std::to_string(response.deleted()) + " deleted\n";
-                for (const v3::KeyValue& before : response.prev_kvs())
-                    text += printable(before.key()) + "  " + printable(before.value()) + "\n";
-                run.print(text);
-                run.finish();
-            });
+    run_when_parsed(*del, options, [arguments](CtlRun& run) {
+        v3::DeleteRangeRequest request;
+        arguments->range.fill(request);
+        request.set_prev_kv(arguments->previous);
+        run.show(request, [&](const v3::DeleteRangeResponse& response) {
+            std::string text = std::to_string(response.deleted()) + " deleted\n";
+            for (const v3::KeyValue& before : response.prev_kvs())
+                text += printable(before.key()) + "  " + printable(before.value()) + "\n";
+            return text;
         });
     });
 }
 
 void add_compact(CLI::App& kv, const CtlOptionsPtr& options) {
     auto revision = std::make_shared<std::int64_t>(0);
-    auto* compact = kv.add_subcommand("compact", "Forget the history before a revision")->fallthrough();
+    auto* compact = kv.add_subcommand("compact", "Forget the history before a revision");
     compact->add_option("revision", *revision, "The oldest revision that stays readable")
         ->required()
         ->check(whole_number(1));
-    compact->callback([revision, options] {
-        CtlRun run(*options);
-        *options->code = run.run([&] {
-            v3::CompactionRequest request;
-            request.set_revision(*revision);
-            run.show(request, [&](const v3::CompactionResponse&) {
-                run.print("compacted to revision " + std::to_string(*revision) + "\n");
-                run.finish();
-            });
+    run_when_parsed(*compact, options, [revision](CtlRun& run) {
+        v3::CompactionRequest request;
+        request.set_revision(*revision);
+        run.show(request, [&](const v3::CompactionResponse&) {
+            return "compacted to revision " + std::to_string(*revision) + "\n";
         });
     });
 }
@@ -328,7 +308,7 @@ void add_compact(CLI::App& kv, const CtlOptionsPtr& options) {
 }  // namespace
 
 void add_ctl_kv(CLI::App& ctl, const CtlOptionsPtr& options) {
-    auto* kv = ctl.add_subcommand("kv", "Keys and values")->fallthrough();
+    auto* kv = ctl.add_subcommand("kv", "Keys and values");
     kv->require_subcommand(1);
     add_get(*kv, options);
     add_put(*kv, options);

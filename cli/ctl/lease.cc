@@ -25,39 +25,31 @@ void add_grant(CLI::App& lease, const CtlOptionsPtr& options) {
         std::string id = "0";
     };
     auto arguments = std::make_shared<Arguments>();
-    auto* grant = lease.add_subcommand("grant", "Make a lease")->fallthrough();
+    auto* grant = lease.add_subcommand("grant", "Make a lease");
     grant->add_option("ttl", arguments->ttl, "Seconds until the lease ends without a renewal")
         ->required()
         ->check(whole_number(1, "seconds"));
     grant->add_option("--id", arguments->id, "The lease's id (default: the server chooses)")->check(check_id);
-    grant->callback([arguments, options] {
-        CtlRun run(*options);
-        *options->code = run.run([&] {
-            v3::LeaseGrantRequest request;
-            request.set_ttl(arguments->ttl);
-            request.set_id(lease_id(arguments->id));
-            run.show(request, [&](const v3::LeaseGrantResponse& response) {
-                run.print("lease " + lease_text(response.id()) + " granted for " +
-                          std::to_string(response.ttl()) + " s\n");
-                run.finish();
-            });
+    run_when_parsed(*grant, options, [arguments](CtlRun& run) {
+        v3::LeaseGrantRequest request;
+        request.set_ttl(arguments->ttl);
+        request.set_id(lease_id(arguments->id));
+        run.show(request, [&](const v3::LeaseGrantResponse& response) {
+            return "lease " + lease_text(response.id()) + " granted for " + std::to_string(response.ttl()) +
+                   " s\n";
         });
     });
 }
 
 void add_revoke(CLI::App& lease, const CtlOptionsPtr& options) {
     auto id = std::make_shared<std::string>();
-    auto* revoke = lease.add_subcommand("revoke", "End a lease and delete its keys")->fallthrough();
+    auto* revoke = lease.add_subcommand("revoke", "End a lease and delete its keys");
     add_id(*revoke, *id);
-    revoke->callback([id, options] {
-        CtlRun run(*options);
-        *options->code = run.run([&] {
-            v3::LeaseRevokeRequest request;
-            request.set_id(lease_id(*id));
-            run.show(request, [&](const v3::LeaseRevokeResponse&) {
-                run.print("lease " + lease_text(lease_id(*id)) + " revoked\n");
-                run.finish();
-            });
+    run_when_parsed(*revoke, options, [id](CtlRun& run) {
+        v3::LeaseRevokeRequest request;
+        request.set_id(lease_id(*id));
+        run.show(request, [&](const v3::LeaseRevokeResponse&) {
+            return "lease " + lease_text(lease_id(*id)) + " revoked\n";
         });
     });
 }
@@ -123,8 +115,7 @@ void add_keepalive(CLI::App& lease, const CtlOptionsPtr& options) {
         bool once = false;
     };
     auto arguments = std::make_shared<Arguments>();
-    auto* keepalive =
-        lease.add_subcommand("keepalive", "Renew a lease again and again, until Ctrl-C")->fallthrough();
+    auto* keepalive = lease.add_subcommand("keepalive", "Renew a lease again and again, until Ctrl-C");
     add_id(*keepalive, arguments->id);
     keepalive->add_flag("--once", arguments->once, "Renew it once");
     keepalive->callback([arguments, options] {
@@ -141,53 +132,44 @@ void add_ttl(CLI::App& lease, const CtlOptionsPtr& options) {
         bool keys = false;
     };
     auto arguments = std::make_shared<Arguments>();
-    auto* ttl =
-        lease
-            .add_subcommand("ttl", "Print how long a lease still lasts; exit 1 when the lease does not exist")
-            ->fallthrough();
+    auto* ttl = lease.add_subcommand(
+        "ttl", "Print how long a lease still lasts; exit 1 when the lease does not exist");
     add_id(*ttl, arguments->id);
     ttl->add_flag("--keys", arguments->keys, "Print the keys attached to the lease, too");
-    ttl->callback([arguments, options] {
-        CtlRun run(*options);
-        *options->code = run.run([&] {
-            v3::LeaseTimeToLiveRequest request;
-            request.set_id(lease_id(arguments->id));
-            request.set_keys(arguments->keys);
-            run.execute(request, [&](const v3::LeaseTimeToLiveResponse& response) {
-                const bool gone = response.ttl() < 0;
-                if (run.json()) {
-                    run.print(client::to_json(response) + "\n");
-                    run.finish(gone ? 1 : 0);
-                    return;
-                }
-                if (gone) {
-                    run.fail("there is no lease " + lease_text(response.id()));
-                    return;
-                }
-                std::string text = "lease " + lease_text(response.id()) + " lasts " +
-                                   std::to_string(response.ttl()) + " s of " +
-                                   std::to_string(response.grantedttl()) + " s\n";
-                for (const std::string& key : response.keys())
-                    text += printable(key) + "\n";
-                run.print(text);
-                run.finish();
-            });
+    run_when_parsed(*ttl, options, [arguments](CtlRun& run) {
+        v3::LeaseTimeToLiveRequest request;
+        request.set_id(lease_id(arguments->id));
+        request.set_keys(arguments->keys);
+        run.execute(request, [&](const v3::LeaseTimeToLiveResponse& response) {
+            const bool gone = response.ttl() < 0;
+            if (run.json()) {
+                run.print(client::to_json(response) + "\n");
+                run.finish(gone ? 1 : 0);
+                return;
+            }
+            if (gone) {
+                run.fail("there is no lease " + lease_text(response.id()));
+                return;
+            }
+            std::string text = "lease " + lease_text(response.id()) + " lasts " +
+                               std::to_string(response.ttl()) + " s of " +
+                               std::to_string(response.grantedttl()) + " s\n";
+            for (const std::string& key : response.keys())
+                text += printable(key) + "\n";
+            run.print(text);
+            run.finish();
         });
     });
 }
 
 void add_lease_list(CLI::App& lease, const CtlOptionsPtr& options) {
-    auto* list = lease.add_subcommand("list", "All leases")->fallthrough();
-    list->callback([options] {
-        CtlRun run(*options);
-        *options->code = run.run([&] {
-            run.show(v3::LeaseLeasesRequest(), [&](const v3::LeaseLeasesResponse& response) {
-                Table table({"LEASE"});
-                for (const v3::LeaseStatus& status : response.leases())
-                    table.add({lease_text(status.id())});
-                run.print(table.text());
-                run.finish();
-            });
+    auto* list = lease.add_subcommand("list", "All leases");
+    run_when_parsed(*list, options, [](CtlRun& run) {
+        run.show(v3::LeaseLeasesRequest(), [&](const v3::LeaseLeasesResponse& response) {
+            Table table({"LEASE"});
+            for (const v3::LeaseStatus& status : response.leases())
+                table.add({lease_text(status.id())});
+            return table.text();
         });
     });
 }
@@ -195,7 +177,7 @@ void add_lease_list(CLI::App& lease, const CtlOptionsPtr& options) {
 }  // namespace
 
 void add_ctl_lease(CLI::App& ctl, const CtlOptionsPtr& options) {
-    auto* lease = ctl.add_subcommand("lease", "Leases: grant, renew, look at, revoke")->fallthrough();
+    auto* lease = ctl.add_subcommand("lease", "Leases: grant, renew, look at, revoke");
     lease->require_subcommand(1);
     add_grant(*lease, options);
     add_revoke(*lease, options);

@@ -40,10 +40,10 @@ Result<std::uint64_t> find_member(const v3::MemberListResponse& list, const std:
     return *found;
 }
 
-// Looks the member up, then sends the request that `request_for` builds from its id.
+// Looks the member up, then sends the request with its id.
 template <typename Request>
-int run_on_member(const CtlOptionsPtr& options, const std::string& text,
-                  const std::function<Request(std::uint64_t)>& request_for, const std::string& done) {
+int run_on_member(const CtlOptionsPtr& options, const std::string& text, Request request,
+                  const std::string& done) {
     CtlRun run(*options);
     return run.run([&] {
         run.execute(v3::MemberListRequest(), [&](const v3::MemberListResponse& list) {
@@ -52,25 +52,19 @@ int run_on_member(const CtlOptionsPtr& options, const std::string& text,
                 run.fail(id.error());
                 return;
             }
-            run.show(request_for(*id),
-                     [&, id = *id](const typename client::Rpc<Request>::Response& response) {
-                         run.print("member " + hex_id(id) + " " + done + "\n" + table_of(response.members()));
-                         run.finish();
-                     });
+            request.set_id(*id);
+            run.show(request, [&, id = *id](const typename client::Rpc<Request>::Response& response) {
+                return "member " + hex_id(id) + " " + done + "\n" + table_of(response.members());
+            });
         });
     });
 }
 
 void add_member_list(CLI::App& member, const CtlOptionsPtr& options) {
-    auto* list = member.add_subcommand("list", "All members")->fallthrough();
-    list->callback([options] {
-        CtlRun run(*options);
-        *options->code = run.run([&] {
-            run.show(v3::MemberListRequest(), [&](const v3::MemberListResponse& response) {
-                run.print(table_of(response.members()));
-                run.finish();
-            });
-        });
+    auto* list = member.add_subcommand("list", "All members");
+    run_when_parsed(*list, options, [](CtlRun& run) {
+        run.show(v3::MemberListRequest(),
+                 [&](const v3::MemberListResponse& response) { return table_of(response.members()); });
     });
 }
 
@@ -80,56 +74,37 @@ void add_add(CLI::App& member, const CtlOptionsPtr& options) {
         bool learner = false;
     };
     auto arguments = std::make_shared<Arguments>();
-    auto* add = member.add_subcommand("add", "Add a member; start its process afterwards")->fallthrough();
+    auto* add = member.add_subcommand("add", "Add a member; start its process afterwards");
     add->add_option("peer", arguments->peers, "The address for the other members: http://host:port")
         ->required();
     add->add_flag("--learner", arguments->learner,
                   "Add a learner: a member without a vote until it is promoted");
-    add->callback([arguments, options] {
-        CtlRun run(*options);
-        *options->code = run.run([&] {
-            v3::MemberAddRequest request;
-            for (const std::string& peer : arguments->peers)
-                request.add_peerurls(peer.find("://") == std::string::npos ? "http://" + peer : peer);
-            request.set_islearner(arguments->learner);
-            run.show(request, [&](const v3::MemberAddResponse& response) {
-                run.print("member " + hex_id(response.member().id()) + " added\n" +
-                          table_of(response.members()));
-                run.finish();
-            });
+    run_when_parsed(*add, options, [arguments](CtlRun& run) {
+        v3::MemberAddRequest request;
+        for (const std::string& peer : arguments->peers)
+            request.add_peerurls(peer.find("://") == std::string::npos ? "http://" + peer : peer);
+        request.set_islearner(arguments->learner);
+        run.show(request, [&](const v3::MemberAddResponse& response) {
+            return "member " + hex_id(response.member().id()) + " added\n" + table_of(response.members());
         });
     });
 }
 
 void add_remove(CLI::App& member, const CtlOptionsPtr& options) {
     auto name = std::make_shared<std::string>();
-    auto* remove = member.add_subcommand("remove", "Remove a member")->fallthrough();
+    auto* remove = member.add_subcommand("remove", "Remove a member");
     remove->add_option("member", *name, "The member's name or id")->required();
     remove->callback([name, options] {
-        *options->code = run_on_member<v3::MemberRemoveRequest>(
-            options, *name,
-            [](std::uint64_t id) {
-                v3::MemberRemoveRequest request;
-                request.set_id(id);
-                return request;
-            },
-            "removed");
+        *options->code = run_on_member(options, *name, v3::MemberRemoveRequest(), "removed");
     });
 }
 
 void add_promote(CLI::App& member, const CtlOptionsPtr& options) {
     auto name = std::make_shared<std::string>();
-    auto* promote = member.add_subcommand("promote", "Give a learner its vote")->fallthrough();
+    auto* promote = member.add_subcommand("promote", "Give a learner its vote");
     promote->add_option("member", *name, "The member's name or id")->required();
     promote->callback([name, options] {
-        *options->code = run_on_member<v3::MemberPromoteRequest>(
-            options, *name,
-            [](std::uint64_t id) {
-                v3::MemberPromoteRequest request;
-                request.set_id(id);
-                return request;
-            },
-            "promoted");
+        *options->code = run_on_member(options, *name, v3::MemberPromoteRequest(), "promoted");
     });
 }
 
@@ -139,21 +114,14 @@ void add_update(CLI::App& member, const CtlOptionsPtr& options) {
         std::vector<std::string> peers;
     };
     auto arguments = std::make_shared<Arguments>();
-    auto* update =
-        member.add_subcommand("update", "Change a member's address for the other members")->fallthrough();
+    auto* update = member.add_subcommand("update", "Change a member's address for the other members");
     update->add_option("member", arguments->name, "The member's name or id")->required();
     update->add_option("peer", arguments->peers, "http://host:port")->required();
     update->callback([arguments, options] {
-        *options->code = run_on_member<v3::MemberUpdateRequest>(
-            options, arguments->name,
-            [arguments](std::uint64_t id) {
-                v3::MemberUpdateRequest request;
-                request.set_id(id);
-                for (const std::string& peer : arguments->peers)
-                    request.add_peerurls(peer.find("://") == std::string::npos ? "http://" + peer : peer);
-                return request;
-            },
-            "updated");
+        v3::MemberUpdateRequest request;
+        for (const std::string& peer : arguments->peers)
+            request.add_peerurls(peer.find("://") == std::string::npos ? "http://" + peer : peer);
+        *options->code = run_on_member(options, arguments->name, request, "updated");
     });
 }
 
@@ -264,7 +232,7 @@ class StatusRun {
 }  // namespace
 
 void add_ctl_member(CLI::App& ctl, const CtlOptionsPtr& options) {
-    auto* member = ctl.add_subcommand("member", "Members of the quorum")->fallthrough();
+    auto* member = ctl.add_subcommand("member", "Members of the quorum");
     member->require_subcommand(1);
     add_member_list(*member, options);
     add_add(*member, options);
@@ -273,8 +241,7 @@ void add_ctl_member(CLI::App& ctl, const CtlOptionsPtr& options) {
     add_update(*member, options);
 
     auto* status =
-        ctl.add_subcommand("status", "Print the status of each endpoint; exit 1 when one does not respond")
-            ->fallthrough();
+        ctl.add_subcommand("status", "Print the status of each endpoint; exit 1 when one does not respond");
     status->callback([options] {
         CtlRun run(*options);
         std::unique_ptr<StatusRun> asking;

@@ -372,9 +372,9 @@ void add_ctl_rollout(CLI::App& ctl, const CtlOptionsPtr& options) {
     plan.by = config::process_environment()("USER").value_or("ctl") + "@" + config::host_name();
     auto* group =
         ctl.add_subcommand("rollout", "One version of routes and clusters for all sidecars of a service");
-    group->fallthrough()->require_subcommand(1);
+    group->require_subcommand(1);
     const auto add = [&](const char* name, const char* description) {
-        CLI::App* const one = group->add_subcommand(name, description)->fallthrough();
+        CLI::App* const one = group->add_subcommand(name, description);
         one->add_option("--service", plan.keys.service, "The sidecars' node.service (or $OUTRIDER_SERVICE)")
             ->envname("OUTRIDER_SERVICE")
             ->required()

@@ -41,10 +41,6 @@ std::size_t width_of(std::string_view text) {
 CtlRun::CtlRun(const CtlOptions& options)
     : options_(options), client_(std::make_unique<client::Client>(loop_, client_options(options))) {}
 
-CtlRun::~CtlRun() {
-    client_.reset();
-}
-
 int CtlRun::run(const std::function<void()>& begin) {
     std::signal(SIGPIPE, SIG_IGN);
     loop_.post(begin);
@@ -111,6 +107,13 @@ void CtlRun::print(std::string_view text) {
     const bool written =
         std::fwrite(text.data(), 1, text.size(), stdout) == text.size() && std::fflush(stdout) == 0;
     if (!written) fail("cannot write to standard output");
+}
+
+void run_when_parsed(CLI::App& command, const CtlOptionsPtr& options, std::function<void(CtlRun&)> begin) {
+    command.callback([options, begin = std::move(begin)] {
+        CtlRun run(*options);
+        *options->code = run.run([&] { begin(run); });
+    });
 }
 
 std::string Table::text() const {

@@ -19,7 +19,6 @@ namespace v3 = outrider::control::v3;
 class CtlRun {
   public:
     explicit CtlRun(const CtlOptions& options);
-    ~CtlRun();
 
     // Calls `begin`, runs the loop until finish(), and returns its code.
     int run(const std::function<void()>& begin);
@@ -39,19 +38,13 @@ class CtlRun {
             call(request, false, std::move(done));
         }
     }
-    // Works like execute(), but with --json it prints the response instead of calling `done`.
-    template <typename Request>
-    void show(const Request& request,
-              std::function<void(const typename client::Rpc<Request>::Response&)> done) {
-        execute(request,
-                [this, done = std::move(done)](const typename client::Rpc<Request>::Response& response) {
-                    if (json()) {
-                        print(client::to_json(response) + "\n");
-                        finish();
-                    } else {
-                        done(response);
-                    }
-                });
+    // Works like execute(), then prints text_of(response), or with --json the response, and finishes.
+    template <typename Request, typename TextOf>
+    void show(const Request& request, TextOf text_of) {
+        execute(request, [this, text_of](const typename client::Rpc<Request>::Response& response) {
+            print(json() ? client::to_json(response) + "\n" : text_of(response));
+            finish();
+        });
     }
     // Explains a failed reply to the user.
     template <typename Response>
@@ -96,6 +89,9 @@ class CtlRun {
     bool finished_ = false;
     int code_ = 0;
 };
+
+// Once `command` is parsed, calls `begin` in a run of its own, and sets the exit code.
+void run_when_parsed(CLI::App& command, const CtlOptionsPtr& options, std::function<void(CtlRun&)> begin);
 
 // Aligns columns to their widest cell, with two spaces between them. The first row is the heading.
 class Table {

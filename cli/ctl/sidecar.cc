@@ -148,7 +148,7 @@ std::string check_marked_endpoint(const std::string& text) {
 void add_ctl_gossip(CLI::App& ctl, const CtlOptionsPtr& options) {
     auto* gossip = ctl.add_subcommand(
         "gossip", "Members without a quorum: list them, avoid an endpoint (asks a sidecar)");
-    gossip->fallthrough()->require_subcommand(1);
+    gossip->require_subcommand(1);
     const auto command = std::make_shared<SidecarCommand>();
     command->options = options;
     add_admin_options(*gossip, command->target);
@@ -175,16 +175,16 @@ void add_ctl_gossip(CLI::App& ctl, const CtlOptionsPtr& options) {
 void add_ctl_leadership(CLI::App& ctl, const CtlOptionsPtr& options) {
     auto* leadership =
         ctl.add_subcommand("leadership", "Groups with one leader: who leads, hand over (asks a sidecar)");
-    leadership->fallthrough()->require_subcommand(1);
+    leadership->require_subcommand(1);
     const auto command = std::make_shared<SidecarCommand>();
     command->options = options;
     add_admin_options(*leadership, command->target);
-    leadership->add_subcommand("list", "Who leads the sidecar's groups")->fallthrough()->callback([command] {
+    leadership->add_subcommand("list", "Who leads the sidecar's groups")->callback([command] {
         *command->options->code = list_leaders(*command);
     });
     auto* transfer =
         leadership->add_subcommand("transfer", "Move the lead to another member, and wait for the result");
-    transfer->fallthrough()->add_option("group", command->group, "The group's name")->required();
+    transfer->add_option("group", command->group, "The group's name")->required();
     transfer->add_option("--to", command->to, "The member that shall lead (default: any other)")
         ->check([](const std::string& text) {
             const auto name = config::parse_node_name(text);

@@ -1,5 +1,4 @@
-#include "cli/ctl/snapshot.h"
-
+// ctl snapshot: save, status and restore handle backups of the quorum.
 #include <array>
 #include <cstdio>
 #include <filesystem>
@@ -20,6 +19,26 @@
 
 namespace outrider::cli {
 namespace {
+
+constexpr Duration kDownloadTimeout = std::chrono::minutes(10);
+
+struct SnapshotSave {
+    std::vector<std::string> endpoints;  // host:port, tried in order
+    std::string file;
+    bool force = false;  // replaces an existing regular file
+    tls::Options tls{};
+};
+
+struct SnapshotRestore {
+    std::string file;
+    // If set, this node configuration supplies data, name, peers and cluster.
+    std::string config_path;
+    std::string data;
+    std::string name;
+    std::vector<std::string> peers;  // NAME=HOST:PORT
+    std::string cluster;
+    std::int64_t bump_revision = node::kRevisionBump;
+};
 
 int ctl_failed(const std::string& reason) {
     std::fprintf(stderr, "outrider ctl: %s\n", reason.c_str());
@@ -90,8 +109,7 @@ struct Download {
     std::string own_problem;
 };
 
-Download download(const std::string& endpoint, const std::string& name, Duration timeout,
-                  tls::Options secure) {
+Download download(const std::string& endpoint, const std::string& name, tls::Options secure) {
     const auto where = config::parse_host_port(endpoint);
     if (!where) return {where.error(), {}};
     if (secure.server_name.empty()) secure.server_name = where->host;
@@ -103,7 +121,7 @@ Download download(const std::string& endpoint, const std::string& name, Duration
                   {.method = "POST",
                    .path = "/v3/maintenance/snapshot",
                    .body = "{}",
-                   .timeout = timeout,
+                   .timeout = kDownloadTimeout,
                    .connect_timeout = std::chrono::seconds(5),
                    .read_timeout = std::chrono::seconds(60)},
                   {.tls = secure, .on_body = [&](std::string_view piece) { return receiver.take(piece); }});
@@ -189,8 +207,8 @@ Result<config::ControlSettings> settings_of(const SnapshotRestore& restore) {
     return out;
 }
 
-}  // namespace
-
+// Writes a temporary file and renames it, so the file appears only when the backup is complete, verified and
+// durable.
 int snapshot_save(const SnapshotSave& save, bool json) {
     const auto target = target_of(save.file, save.force);
     if (!target) return ctl_failed("snapshot save: " + target.error());
@@ -202,7 +220,7 @@ int snapshot_save(const SnapshotSave& save, bool json) {
     std::string problems;
     bool saved = false;
     for (std::size_t i = 0; i < save.endpoints.size() && !saved; ++i) {
-        const Download done = download(save.endpoints[i], part, save.timeout, save.tls);
+        const Download done = download(save.endpoints[i], part, save.tls);
         if (!done.own_problem.empty()) return fail_save(done.own_problem);
         saved = done.endpoint_problem.empty();
         if (!saved) problems += (i == 0 ? "" : "; ") + save.endpoints[i] + ": " + done.endpoint_problem;
@@ -243,13 +261,14 @@ int snapshot_restore(const SnapshotRestore& restore, bool json) {
     return 0;
 }
 
+}  // namespace
+
 void add_ctl_snapshot(CLI::App& ctl, const CtlOptionsPtr& options) {
-    auto* snapshot = ctl.add_subcommand("snapshot", "Backups: save, look at, restore")->fallthrough();
+    auto* snapshot = ctl.add_subcommand("snapshot", "Backups: save, look at, restore");
     snapshot->require_subcommand(1);
 
     auto save = std::make_shared<SnapshotSave>();
-    auto* save_command =
-        snapshot->add_subcommand("save", "Save the state of the quorum to a file")->fallthrough();
+    auto* save_command = snapshot->add_subcommand("save", "Save the state of the quorum to a file");
     save_command->add_option("file", save->file, "The file to write")->required();
     save_command->add_flag("--force", save->force, "Replace the file if it exists");
     save_command->callback([save, options] {
@@ -259,18 +278,13 @@ void add_ctl_snapshot(CLI::App& ctl, const CtlOptionsPtr& options) {
     });
 
     auto file = std::make_shared<std::string>();
-    auto* status_command =
-        snapshot->add_subcommand("status", "Check a backup and print what it contains")->fallthrough();
+    auto* status_command = snapshot->add_subcommand("status", "Check a backup and print what it contains");
     status_command->add_option("file", *file, "The backup")->required();
     status_command->callback([file, options] { *options->code = snapshot_status(*file, options->json); });
 
     auto restore = std::make_shared<SnapshotRestore>();
-    restore->bump_revision = node::kRevisionBump;
-    auto* restore_command =
-        snapshot
-            ->add_subcommand("restore",
-                             "Create the data directory of one node of a new cluster from a backup")
-            ->fallthrough();
+    auto* restore_command = snapshot->add_subcommand(
+        "restore", "Create the data directory of one node of a new cluster from a backup");
     restore_command->add_option("file", restore->file, "The backup")->required();
     restore_command->add_option("-c,--config", restore->config_path,
                                 "Take data, name, peers and cluster from this configuration of the node");

@@ -95,8 +95,7 @@ class WatchRun {
 void add_ctl_watch(CLI::App& ctl, const CtlOptionsPtr& options) {
     auto arguments = std::make_shared<WatchArguments>();
     auto* watch =
-        ctl.add_subcommand("watch", "Print changes of a key or a range as they happen, until Ctrl-C")
-            ->fallthrough();
+        ctl.add_subcommand("watch", "Print changes of a key or a range as they happen, until Ctrl-C");
     watch->add_option("key", arguments->key, "The key, or the first of a range")->required();
     auto* end = watch->add_option("end", arguments->end, "The first key after the range");
     watch->add_flag("--prefix", arguments->prefix, "Every key that begins with this text (\"\" is every key)")
