@@ -13,6 +13,9 @@ namespace outrider {
 inline constexpr char ascii_lower(char c) {
     return (c >= 'A' && c <= 'Z') ? static_cast<char>(c | 0x20) : c;
 }
+inline constexpr bool ascii_letter(char c) {
+    return ascii_lower(c) >= 'a' && ascii_lower(c) <= 'z';
+}
 inline constexpr bool ascii_digit(char c) {
     return c >= '0' && c <= '9';
 }

@@ -42,8 +42,7 @@ std::string url_component(std::string_view text) {
     std::string out;
     for (const char c : text) {
         const auto byte = static_cast<unsigned char>(c);
-        const bool plain = (c >= '0' && c <= '9') || (c >= 'a' && c <= 'z') || (c >= 'A' && c <= 'Z');
-        if (plain || c == '-' || c == '_') {
+        if (ascii_letter(c) || ascii_digit(c) || c == '-' || c == '_') {
             out += c;
         } else {
             out += {'%', kHexUpper[byte >> 4], kHexUpper[byte & 15]};

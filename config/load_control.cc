@@ -34,17 +34,10 @@ void read_peers(TableReader& control, ControlSettings& out) {
     });
 }
 
-bool on_this_host(const HostPort& address) {
-    return address.host == "localhost" || address.host == "::1" ||
-           (address.host.starts_with("127.") && is_ip_literal(address.host));
-}
-
 // Says whether listening on both addresses would conflict.
 bool collide(const HostPort& a, const HostPort& b) {
-    const auto any = [](const HostPort& address) {
-        return address.host == "0.0.0.0" || address.host == "::";
-    };
-    return a.port == b.port && a.port != 0 && (a.host == b.host || any(a) || any(b));
+    return a.port == b.port && a.port != 0 &&
+           (a.host == b.host || is_wildcard(a.host) || is_wildcard(b.host));
 }
 
 void check(TableReader& control, const ControlSettings& out) {
@@ -58,9 +51,9 @@ void check(TableReader& control, const ControlSettings& out) {
                       "needs control.peers: this node and at least one member of the cluster to join");
     if (collide(out.api_listen, out.peer_listen))
         control.error("peer_listen", "is the address of api_listen");
-    if (!on_this_host(out.peer_listen)) return;
+    if (!is_loopback(out.peer_listen.host)) return;
     for (const auto& [name, address] : out.peers) {
-        if (name == out.name || on_this_host(address)) continue;
+        if (name == out.name || is_loopback(address.host)) continue;
         // This is only a warning, because a tunnel may end on this host.
         control.warning(control.has("peer_listen") ? "peer_listen" : "peers",
                         "peer_listen is " + to_string(out.peer_listen) + ", where " + name + " (" +

@@ -1,7 +1,7 @@
 #include "base/http/stored_head.h"
 
 #include "base/http/head_writer.h"
-#include "base/http/syntax.h"
+#include "base/http_syntax.h"
 
 namespace outrider::http {
 

@@ -8,7 +8,7 @@
 #include "base/bytes.h"
 #include "base/cgi_name.h"
 #include "base/check.h"
-#include "base/http/syntax.h"
+#include "base/http_syntax.h"
 
 namespace outrider::http {
 

@@ -82,23 +82,19 @@ bool has_colon(const std::string& ip) {
     return ip.find(':') != std::string::npos;
 }
 
-bool names_every_address(const std::string& ip) {
-    return ip == "0.0.0.0" || ip == "::";
-}
-
 // Says why other members cannot forward to the guarded listener. Empty if they can, or if only DNS can tell.
 // A listener on [::] passes with an IPv4 address, because an inherited socket may accept both families.
 std::string why_unreachable(const NodeSettings& node, const LeadershipSettings& group,
                             const ListenerSettings& listener) {
     const std::string& host = listener.listen.host;
     const bool node_is_known =
-        is_ip_literal(node.address) && !is_loopback(node.address) && !names_every_address(node.address);
+        is_ip_literal(node.address) && !is_loopback(node.address) && !is_wildcard(node.address);
     const LeadershipSettings::Member* const self = find_named(group.members, node.name);
     const std::string& own = self != nullptr ? self->address.host : node.address;
     if (is_loopback(host) && is_ip_literal(own) && !is_loopback(own))
         return "needs a listener that other members can reach, but listener " + in_quotes(listener.name) +
                " is on loopback and this member is at " + in_quotes(own) + "; listen on that address";
-    if (!names_every_address(host)) return {};
+    if (!is_wildcard(host)) return {};
     if (group.backend != LeadershipBackend::kMembers && !node_is_known)
         return "needs the IP address of this machine in [node] address, for example \"${POD_IP}\": other "
                "members forward their requests to it, and " +

@@ -21,10 +21,8 @@ bool is_ip(int family, std::string_view text) {
 
 bool is_label(std::string_view label) {
     return !label.empty() && label.size() <= kDnsLabelMax && label.front() != '-' && label.back() != '-' &&
-           std::all_of(label.begin(), label.end(), [](char c) {
-               return (ascii_lower(c) >= 'a' && ascii_lower(c) <= 'z') || ascii_digit(c) || c == '-' ||
-                      c == '_';
-           });
+           std::all_of(label.begin(), label.end(),
+                       [](char c) { return ascii_letter(c) || ascii_digit(c) || c == '-' || c == '_'; });
 }
 
 bool is_dns_name(std::string_view name) {

@@ -32,7 +32,7 @@ std::string escape_controls(std::string_view text) {
 
 std::string key_text(std::string_view key) {
     const bool bare = !key.empty() && std::all_of(key.begin(), key.end(), [](char c) {
-        return (ascii_lower(c) >= 'a' && ascii_lower(c) <= 'z') || ascii_digit(c) || c == '_' || c == '-';
+        return ascii_letter(c) || ascii_digit(c) || c == '_' || c == '-';
     });
     return bare ? std::string(key) : "\"" + printable(key) + "\"";
 }

@@ -19,16 +19,6 @@ std::string scheme_of(const RedisUrl& url) {
     return std::string(url.tls ? "rediss" : "redis") + (url.sentinel ? "-sentinel://" : "://");
 }
 
-bool letter_or_digit(char c) {
-    return (ascii_lower(c) >= 'a' && ascii_lower(c) <= 'z') || ascii_digit(c);
-}
-
-int hex_digit(char c) {
-    if (ascii_digit(c)) return c - '0';
-    const char lower = ascii_lower(c);
-    return lower >= 'a' && lower <= 'f' ? lower - 'a' + 10 : -1;
-}
-
 Result<std::string> decode(std::string_view text) {
     std::string out;
     for (std::size_t i = 0; i < text.size(); ++i) {
@@ -36,13 +26,12 @@ Result<std::string> decode(std::string_view text) {
             out += text[i];
             continue;
         }
-        const int high = i + 2 < text.size() ? hex_digit(text[i + 1]) : -1;
-        const int low = i + 2 < text.size() ? hex_digit(text[i + 2]) : -1;
-        if (high < 0 || low < 0) {
+        const std::optional<std::string> escaped = percent_decoded(text.substr(i, 3));
+        if (!escaped) {
             return Error{
                 "the user or password has a '%' without two hexadecimal digits; a '%' itself is written %25"};
         }
-        const int byte = high * 16 + low;
+        const auto byte = static_cast<unsigned char>(escaped->front());
         if (byte < 0x20 || byte == 0x7f) return Error{"the user or password has a control character"};
         out += static_cast<char>(byte);
         i += 2;
@@ -55,7 +44,7 @@ std::string encode(std::string_view text) {
     std::string out;
     for (const char c : text) {
         const auto byte = static_cast<unsigned char>(c);
-        if (letter_or_digit(c) || std::string_view("-._~").find(c) != std::string_view::npos) {
+        if (ascii_letter(c) || ascii_digit(c) || std::string_view("-._~").find(c) != std::string_view::npos) {
             out += c;
         } else {
             out += {'%', kHexUpper[byte >> 4], kHexUpper[byte & 15]};

@@ -26,11 +26,7 @@ std::string usable_host_name(std::string name) {
     if (name.size() > 253) name.resize(253);
     std::replace_if(
         name.begin(), name.end(),
-        [](char c) {
-            return !(ascii_digit(c) || (ascii_lower(c) >= 'a' && ascii_lower(c) <= 'z') || c == '.' ||
-                     c == '-' || c == '_');
-        },
-        '-');
+        [](char c) { return !(ascii_digit(c) || ascii_letter(c) || c == '.' || c == '-' || c == '_'); }, '-');
     return name.empty() ? "localhost" : name;
 }
 

@@ -8,6 +8,7 @@
 #include <optional>
 
 #include "base/bytes.h"
+#include "base/http_syntax.h"
 #include "base/units.h"
 #include "config/settings/settings.h"
 #include "config/text/diagnostics.h"
@@ -29,10 +30,6 @@ constexpr double kPercentileMax = 99.9;
 constexpr Duration kHedgeAfterMin = 1ms;
 constexpr Duration kHedgeAfterMax = 5min;
 
-bool letter(char c) {
-    return ascii_lower(c) >= 'a' && ascii_lower(c) <= 'z';
-}
-
 bool has_control(std::string_view text) {
     return std::any_of(text.begin(), text.end(), [](char c) {
         const auto byte = static_cast<unsigned char>(c);
@@ -42,7 +39,7 @@ bool has_control(std::string_view text) {
 
 Result<std::string> parse_limited_name(std::string_view text, std::size_t max) {
     const bool allowed = std::all_of(text.begin(), text.end(), [](char c) {
-        return letter(c) || ascii_digit(c) || c == '_' || c == '.' || c == '-';
+        return ascii_letter(c) || ascii_digit(c) || c == '_' || c == '.' || c == '-';
     });
     if (text.empty() || text.size() > max || !allowed) {
         return Error{in_quotes(text) + " is not a name (1 to " + std::to_string(max) +
@@ -122,8 +119,8 @@ std::optional<Selector> parse_any_selector(std::string_view text) {
     if (colon == std::string_view::npos) return std::nullopt;
     const std::string_view word = text.substr(0, colon);
     const std::string name(text.substr(colon + 1));
-    if (word == "header" && is_token(name)) return Selector{kHeader, name};
-    if (word == "cookie" && is_token(name)) return Selector{kCookie, name};
+    if (word == "header" && http::is_token(name)) return Selector{kHeader, name};
+    if (word == "cookie" && http::is_token(name)) return Selector{kCookie, name};
     if (word == "query" && is_query_name(name)) return Selector{kQuery, name};
     if (word == "json" && is_json_pointer(name)) return Selector{kJson, name};
     const auto segment = parse_decimal(name);
@@ -155,18 +152,8 @@ Result<std::string> parse_node_name(std::string_view text) {
     return parse_limited_name(text, kNodeNameMax);
 }
 
-bool is_token(std::string_view text) {
-    constexpr std::string_view kMarks = "!#$%&'*+-.^_`|~";
-    return !text.empty() && std::all_of(text.begin(), text.end(), [&](char c) {
-        return letter(c) || ascii_digit(c) || kMarks.find(c) != std::string_view::npos;
-    });
-}
-
 Result<std::string> parse_header_value(std::string_view text) {
-    if (std::any_of(text.begin(), text.end(), [](char c) {
-            const auto byte = static_cast<unsigned char>(c);
-            return (byte < 0x20 && c != '\t') || byte == 0x7f;
-        })) {
+    if (!http::is_field_text(text)) {
         return Error{"a header value cannot contain control characters or line breaks"};
     }
     if (trim_ows(text).size() != text.size()) {
@@ -177,7 +164,7 @@ Result<std::string> parse_header_value(std::string_view text) {
 }
 
 Result<std::string> parse_header_name(std::string_view text) {
-    if (!is_token(text) || text.size() > kHeaderNameMax) {
+    if (!http::is_token(text) || text.size() > kHeaderNameMax) {
         return Error{in_quotes(text) + " is not a header name (letters, digits and !#$%&'*+-.^_`|~)"};
     }
     return std::string(text);
@@ -337,6 +324,10 @@ std::string to_string(const Selector& selector) {
             break;
     }
     return "source";
+}
+
+bool is_wildcard(std::string_view host) {
+    return host == "0.0.0.0" || host == "::";
 }
 
 bool is_loopback(std::string_view host) {

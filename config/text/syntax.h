@@ -17,8 +17,6 @@ struct HedgeSettings;
 Result<std::string> parse_name(std::string_view text);
 Result<std::string> parse_node_name(std::string_view text);
 
-// Header field names, cookie names and methods are tokens (RFC 9110 section 5.6.2).
-bool is_token(std::string_view text);
 // A field value has no control bytes except tab, and no white space at its ends.
 Result<std::string> parse_header_value(std::string_view text);
 // Header rules may change any field except framing fields, hop-by-hop fields and Host.
@@ -36,6 +34,8 @@ Result<std::string> parse_host(std::string_view text);
 bool is_ip_literal(std::string_view host);  // without brackets
 // Accepts "localhost", "::1" and the IPv4 addresses of 127.0.0.0/8.
 bool is_loopback(std::string_view host);
+// Says whether a listener on this host accepts connections to every address.
+bool is_wildcard(std::string_view host);
 // Accepts "host:port", with a port from 1 to 65535.
 Result<HostPort> parse_host_port(std::string_view text);
 // Accepts "host:port", or a host alone, which gets `port`.

@@ -14,8 +14,7 @@ constexpr std::size_t kBareValueMin = 4;
 constexpr std::size_t kWordBytesMax = 11;
 
 bool is_word_byte(std::string_view text, std::size_t at) {
-    return at < text.size() &&
-           (ascii_digit(text[at]) || (ascii_lower(text[at]) >= 'a' && ascii_lower(text[at]) <= 'z'));
+    return at < text.size() && (ascii_digit(text[at]) || ascii_letter(text[at]));
 }
 
 // Returns how many bytes of `value` stand at text[at], or 0.

@@ -3,6 +3,7 @@
 #include <algorithm>
 
 #include "base/bytes.h"
+#include "base/http_syntax.h"
 #include "base/json/reader.h"
 #include "base/json/slices.h"
 #include "filters/batch/batch_lines.h"
@@ -11,19 +12,6 @@ namespace outrider::policy {
 
 namespace {
 
-bool is_token(std::string_view name) {
-    constexpr std::string_view kOthers = "!#$%&'*+-.^_`|~";
-    return !name.empty() && std::all_of(name.begin(), name.end(), [&](char c) {
-        return ascii_digit(c) || (ascii_lower(c) >= 'a' && ascii_lower(c) <= 'z') ||
-               kOthers.find(c) != std::string_view::npos;
-    });
-}
-bool is_field_value(std::string_view value) {
-    return std::none_of(value.begin(), value.end(), [](char c) {
-        const auto byte = static_cast<unsigned char>(c);
-        return (byte < 0x20 && c != '\t') || byte == 0x7f;
-    });
-}
 // Framing and connection fields are hop-by-hop.
 bool is_dropped(std::string_view name) {
     constexpr std::array<std::string_view, 8> kNames = {
@@ -36,7 +24,7 @@ constexpr std::size_t kFieldsMax = 100;
 
 bool add_field(BatchSplitter::Part& part, std::string_view name, dom::element value) {
     std::string_view text;
-    if (value.get(text) != simdjson::SUCCESS || !is_field_value(text)) return false;
+    if (value.get(text) != simdjson::SUCCESS || !http::is_field_text(text)) return false;
     if (is_dropped(name)) return true;
     if (part.fields.size() >= kFieldsMax) return false;
     part.fields.emplace_back(name, trim_ows(text));
@@ -47,7 +35,7 @@ bool read_fields(BatchSplitter::Part& part, dom::element headers) {
     dom::object object;
     if (headers.get(object) != simdjson::SUCCESS) return false;
     for (const dom::key_value_pair field : object) {
-        if (!is_token(field.key)) return false;
+        if (!http::is_token(field.key)) return false;
         dom::array values;
         if (field.value.get(values) != simdjson::SUCCESS) {
             if (!add_field(part, field.key, field.value)) return false;

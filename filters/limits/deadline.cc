@@ -2,17 +2,15 @@
 
 #include <algorithm>
 
+#include "base/bytes.h"
+
 namespace outrider::policy {
 
 std::optional<Duration> parse_deadline_ms(std::string_view value) {
     constexpr std::size_t kDigitsMax = 10;
-    if (value.empty() || value.size() > kDigitsMax) return std::nullopt;
-    std::int64_t millis = 0;
-    for (const char c : value) {
-        if (c < '0' || c > '9') return std::nullopt;
-        millis = millis * 10 + (c - '0');
-    }
-    return std::min<Duration>(kDeadlineMax, std::chrono::milliseconds(millis));
+    const std::optional<std::uint64_t> millis = parse_decimal(value);
+    if (!millis || value.size() > kDigitsMax) return std::nullopt;
+    return std::min<Duration>(kDeadlineMax, std::chrono::milliseconds(*millis));
 }
 
 std::optional<Duration> exchange_time(Duration route_timeout, std::optional<Duration> incoming) {

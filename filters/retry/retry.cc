@@ -3,6 +3,8 @@
 #include <algorithm>
 #include <chrono>
 
+#include "base/bytes.h"
+
 namespace outrider::policy {
 namespace {
 
@@ -62,10 +64,6 @@ namespace {
 
 constexpr std::int64_t kRetryAfterMaxSeconds = 24 * 60 * 60;
 
-bool is_digit(char c) {
-    return c >= '0' && c <= '9';
-}
-
 // Parses a date from left to right. After the first error `ok` stays false and nothing is consumed.
 struct DateReader {
     std::string_view rest;
@@ -77,12 +75,9 @@ struct DateReader {
     }
 
     int digits(std::size_t count) {
-        ok = ok && rest.size() >= count && std::all_of(rest.begin(), rest.begin() + count, is_digit);
+        ok = ok && rest.size() >= count && std::all_of(rest.begin(), rest.begin() + count, ascii_digit);
         if (!ok) return 0;
-        int value = 0;
-        for (std::size_t i = 0; i < count; ++i) {
-            value = value * 10 + (rest[i] - '0');
-        }
+        const auto value = static_cast<int>(*parse_decimal(rest.substr(0, count)));
         rest.remove_prefix(count);
         return value;
     }
@@ -195,17 +190,11 @@ int year_of(WallTime now) {
     return int(std::chrono::year_month_day(std::chrono::floor<std::chrono::days>(instant)).year());
 }
 
-std::string_view trimmed(std::string_view value) {
-    const std::size_t first = value.find_first_not_of(" \t");
-    if (first == std::string_view::npos) return {};
-    return value.substr(first, value.find_last_not_of(" \t") + 1 - first);
-}
-
 }  // namespace
 
 std::optional<Duration> parse_retry_after(std::string_view value, WallTime now) {
-    value = trimmed(value);
-    if (!value.empty() && std::all_of(value.begin(), value.end(), is_digit)) {
+    value = trim_ows(value);
+    if (!value.empty() && std::all_of(value.begin(), value.end(), ascii_digit)) {
         std::int64_t seconds = 0;
         for (const char c : value) {
             seconds = std::min(kRetryAfterMaxSeconds, seconds * 10 + (c - '0'));

@@ -5,10 +5,6 @@
 namespace outrider::proxy {
 namespace {
 
-bool is_wildcard(const std::string& ip) {
-    return ip == "0.0.0.0" || ip == "::";
-}
-
 bool is_ipv6(const std::string& ip) {
     return ip.find(':') != std::string::npos;
 }
@@ -16,13 +12,13 @@ bool is_ipv6(const std::string& ip) {
 }  // namespace
 
 std::string published_host(const std::string& listener, const std::string& node_address) {
-    return listener.empty() || is_wildcard(listener) ? node_address : listener;
+    return listener.empty() || config::is_wildcard(listener) ? node_address : listener;
 }
 
 std::string advertised_host(const std::string& listener, const std::string& node_address) {
     const bool names_machine = config::is_ip_literal(node_address) && !config::is_loopback(node_address);
     const bool fits = names_machine && is_ipv6(node_address) == is_ipv6(listener);
-    return is_wildcard(listener) && fits ? node_address : listener;
+    return config::is_wildcard(listener) && fits ? node_address : listener;
 }
 
 std::string forwarding_host(const std::string& advertised, const std::string& source,
@@ -30,7 +26,7 @@ std::string forwarding_host(const std::string& advertised, const std::string& so
     if (!config::is_ip_literal(advertised)) return source;
     // Another machine's loopback address would lead to this machine.
     if (config::is_loopback(advertised) && !config::is_loopback(source)) return source;
-    if (!is_wildcard(advertised)) return advertised;
+    if (!config::is_wildcard(advertised)) return advertised;
     if (is_ipv6(source) == is_ipv6(advertised)) return source;
     for (const std::string& ip : resolved) {
         if (is_ipv6(ip) == is_ipv6(advertised)) return ip;

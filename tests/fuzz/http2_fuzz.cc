@@ -8,8 +8,8 @@
 #include <unistd.h>
 
 #include "base/check.h"
-#include "base/http/syntax.h"
 #include "base/http2/server_connection.h"
+#include "base/http_syntax.h"
 
 namespace outrider {
 namespace {

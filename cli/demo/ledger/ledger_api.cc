@@ -2,11 +2,12 @@
 
 #include <algorithm>
 #include <charconv>
-#include <cmath>
 #include <limits>
 #include <optional>
 
 #include <nlohmann/json.hpp>
+
+#include "base/bytes.h"
 
 namespace outrider::demo {
 
@@ -38,13 +39,7 @@ bool reads(Method method) {
 
 // RFC 9110 section 8.3.1: the media type is case-insensitive, parameters follow a semicolon.
 bool is_json(std::string_view content_type) {
-    std::string_view type = content_type.substr(0, content_type.find(';'));
-    while (!type.empty() && (type.back() == ' ' || type.back() == '\t'))
-        type.remove_suffix(1);
-    constexpr std::string_view kWanted = "application/json";
-    return std::equal(type.begin(), type.end(), kWanted.begin(), kWanted.end(), [](char a, char b) {
-        return (a >= 'A' && a <= 'Z' ? static_cast<char>(a + 32) : a) == b;
-    });
+    return iequals(trim_ows(content_type.substr(0, content_type.find(';'))), "application/json");
 }
 
 // Parses the body of a POST as JSON, or returns an error response.

@@ -8,6 +8,7 @@
 
 #include "base/bytes.h"
 #include "base/hex.h"
+#include "base/http_syntax.h"
 #include "base/random.h"
 #include "base/sha256.h"
 #include "filters/idempotency/rules/multipart.h"
@@ -25,11 +26,8 @@ bool printable(char c) {
 bool lower_alpha(char c) {
     return c >= 'a' && c <= 'z';
 }
-bool alpha(char c) {
-    return lower_alpha(ascii_lower(c));
-}
 bool token_char(char c) {
-    return alpha(c) || ascii_digit(c) || (c != '\0' && std::strchr("!#$%&'*+-.^_`|~:/", c) != nullptr);
+    return http::is_token_char(c) || c == ':' || c == '/';
 }
 bool bare_key_char(char c) {
     return printable(c) && c != ' ' && c != '"' && c != ',' && c != ';' && c != '\\';
@@ -87,7 +85,8 @@ struct ItemReader {
     // Section 4.2.7. The base64 is not checked for completeness.
     void byte_sequence() {
         expect(':');
-        take_while([](char c) { return alpha(c) || ascii_digit(c) || c == '+' || c == '/' || c == '='; });
+        take_while(
+            [](char c) { return ascii_letter(c) || ascii_digit(c) || c == '+' || c == '/' || c == '='; });
         expect(':');
     }
 
@@ -126,7 +125,7 @@ struct ItemReader {
         } else if (take('@')) {
             number(true);
         } else {
-            ok = alpha(first) || first == '*';
+            ok = ascii_letter(first) || first == '*';
             take_while(token_char);
         }
     }
