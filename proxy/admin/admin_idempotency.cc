@@ -138,7 +138,7 @@ void Admin::list_keys(const AdminRequest& request, const Done& done) {
     const std::shared_ptr<idempotency::Store> store = server_.stores().find(name);
     if (!store) return done(no_such_store(name));
     const std::string state = query_parameter(request.query, "state");
-    const auto phase = parse_state(state);
+    const auto phase = idempotency::parse_state(state);
     if (!state.empty() && !phase) return done(admin_problem(400, "state must be unknown, in_flight or done"));
     const auto cursor = percent_decoded(query_parameter(request.query, "cursor"));
     if (!cursor) return done(admin_problem(400, kBadEscape));

@@ -67,27 +67,6 @@ void find_entries(const std::shared_ptr<idempotency::Store>& store, const std::s
     });
 }
 
-std::string_view state_name(KeyPhase phase) {
-    switch (phase) {
-        case KeyPhase::kAbsent:
-            return "absent";
-        case KeyPhase::kInFlight:
-            return "in_flight";
-        case KeyPhase::kDone:
-            return "done";
-        case KeyPhase::kUnknown:
-            return "unknown";
-    }
-    return "";
-}
-
-std::optional<KeyPhase> parse_state(std::string_view name) {
-    for (const KeyPhase phase : {KeyPhase::kInFlight, KeyPhase::kDone, KeyPhase::kUnknown}) {
-        if (state_name(phase) == name) return phase;
-    }
-    return std::nullopt;
-}
-
 std::string_view cause_text(idempotency::UnknownReason why) {
     switch (why) {
         case idempotency::UnknownReason::kAborted:

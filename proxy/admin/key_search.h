@@ -8,7 +8,6 @@
 #include <functional>
 #include <limits>
 #include <memory>
-#include <optional>
 #include <string>
 #include <string_view>
 #include <vector>
@@ -35,10 +34,6 @@ void search_keys(const std::shared_ptr<idempotency::Store>& store, KeySearch sea
 // first, so that no client can make another entry's id ambiguous. Many matches are cut off at about 100.
 void find_entries(const std::shared_ptr<idempotency::Store>& store, const std::string& name,
                   const std::string& route, std::function<void(Result<idempotency::KeyPage>)> done);
-
-std::string_view state_name(idempotency::KeyPhase phase);
-// Accepts the states that an entry can have, so not "absent".
-std::optional<idempotency::KeyPhase> parse_state(std::string_view name);
 
 Json entry_json(const std::string& store, const idempotency::KeyView& entry);
 // Names an entry in one line of printable ASCII, for logs and alerts.

@@ -27,20 +27,6 @@ std::string_view word_of(OnUnknown policy) {
     return {};
 }
 
-std::string_view word_of(KeyPhase phase) {
-    switch (phase) {
-        case KeyPhase::kAbsent:
-            return "absent";
-        case KeyPhase::kInFlight:
-            return "in_flight";
-        case KeyPhase::kDone:
-            return "done";
-        case KeyPhase::kUnknown:
-            return "unknown";
-    }
-    return {};
-}
-
 std::string_view word_of(const Report& report) {
     if (std::holds_alternative<Completed>(report)) return "completed";
     return std::holds_alternative<Released>(report) ? "released" : "aborted";
@@ -57,9 +43,7 @@ KeyView view_of(const Row& row) {
     const std::string_view id = row.bytes(0).substr(0, Digest::kSize);
     std::copy(id.begin(), id.end(), view.id.bytes.begin());
     view.label = {std::string(row.bytes(1)), std::string(row.bytes(2)), std::string(row.bytes(3))};
-    for (const KeyPhase phase : {KeyPhase::kInFlight, KeyPhase::kDone, KeyPhase::kUnknown}) {
-        if (row.bytes(4) == word_of(phase)) view.phase = phase;
-    }
+    view.phase = parse_state(row.bytes(4)).value_or(KeyPhase::kAbsent);
     if (view.phase == KeyPhase::kUnknown) view.why = reason_of(row.bytes(5));
     view.status = static_cast<std::uint16_t>(row.number(6));
     view.replayable = row.boolean(7);
@@ -170,7 +154,7 @@ Result<KeyView> read_inspect(const Rows& rows) {
 
 Statement call_list(const KeyQuery& query, const std::optional<Digest>& after) {
     return Statement("SELECT * FROM outrider.list($1, $2, $3, $4)")
-        .optional_bytes(query.phase ? std::optional(word_of(*query.phase)) : std::nullopt)
+        .optional_bytes(query.phase ? std::optional(state_name(*query.phase)) : std::nullopt)
         .optional_bytes(query.key)
         .optional_bytes(after ? std::optional(after->raw()) : std::nullopt)
         .integer(kListRows);

@@ -35,20 +35,6 @@ std::string_view script_word(OnUnknown policy) {
     return policy == OnUnknown::kRelease ? "release" : "reject";
 }
 
-std::string_view script_word(KeyPhase phase) {
-    switch (phase) {
-        case KeyPhase::kInFlight:
-            return "in_flight";
-        case KeyPhase::kDone:
-            return "done";
-        case KeyPhase::kUnknown:
-            return "unknown";
-        case KeyPhase::kAbsent:
-            break;
-    }
-    return "absent";
-}
-
 }  // namespace
 
 const std::string& script_sha(RedisScript script) {
@@ -174,7 +160,7 @@ void RedisScripts::inspect(std::string& out, const Digest& key, ScriptBy by) con
 
 void RedisScripts::list(std::string& out, const KeyQuery& query, ScriptBy by) const {
     RedisCommand command = begin(out, RedisScript::kList, by, Digest{}, query.key ? 3 : 2);
-    command.word(query.cursor).word(query.phase ? script_word(*query.phase) : "");
+    command.word(query.cursor).word(query.phase ? state_name(*query.phase) : "");
     if (query.key) command.word(*query.key);
 }
 

@@ -52,6 +52,27 @@ void make_done(KeyState& key, Completion completion) {
 
 }  // namespace
 
+std::string_view state_name(KeyPhase phase) {
+    switch (phase) {
+        case KeyPhase::kAbsent:
+            return "absent";
+        case KeyPhase::kInFlight:
+            return "in_flight";
+        case KeyPhase::kDone:
+            return "done";
+        case KeyPhase::kUnknown:
+            return "unknown";
+    }
+    return "";
+}
+
+std::optional<KeyPhase> parse_state(std::string_view name) {
+    for (const KeyPhase phase : {KeyPhase::kInFlight, KeyPhase::kDone, KeyPhase::kUnknown}) {
+        if (state_name(phase) == name) return phase;
+    }
+    return std::nullopt;
+}
+
 KeyPhase phase_at(const KeyState& key, Instant now) {
     if (key.phase == KeyPhase::kAbsent || key.expired(now)) return KeyPhase::kAbsent;
     return key.lease_passed(now) ? KeyPhase::kUnknown : key.phase;

@@ -37,7 +37,9 @@
 
 #include <cstdint>
 #include <memory>
+#include <optional>
 #include <string>
+#include <string_view>
 #include <variant>
 
 #include "base/time.h"
@@ -98,6 +100,11 @@ struct StoredResponse {
 };
 
 enum class KeyPhase : std::uint8_t { kAbsent, kInFlight, kDone, kUnknown };
+// Operators see these names, and the scripts of Redis and PostgreSQL use them.
+std::string_view state_name(KeyPhase phase);
+// Accepts the states that an entry can have, so not "absent".
+std::optional<KeyPhase> parse_state(std::string_view name);
+
 // These values are stored, and must not be renumbered.
 enum class UnknownReason : std::uint8_t {
     kAborted,
