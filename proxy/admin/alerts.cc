@@ -242,22 +242,22 @@ void check_groups(std::vector<Alert>& out, const Server& server) {
 }
 
 void check_listener(std::vector<Alert>& out, const ListenerEntry& listener, WallTime now) {
-    const std::optional<std::string> peer = listener.dropped_forwarding->recent_peer(now);
+    const std::optional<std::string> peer = listener.dropped_forwarding->recent_detail(now);
     if (!peer) return;
     const std::string& name = listener.settings->name;
     out.push_back({"forwarding " + name, false,
                    "Listener " + name + " drops X-Forwarded-For and X-Forwarded-Proto from " + *peer,
-                   std::string(DroppedForwarding::kAdvice)});
+                   std::string(kDroppedForwarding.advice)});
 }
 
 void check_keys(std::vector<Alert>& out, const RouteEntry& route, WallTime now) {
     if (!route.idempotency) return;
     const std::string& name = route.settings->name;
-    if (const std::optional<std::string> why = route.idempotency->keyless.recent_reason(now)) {
+    if (const std::optional<std::string> why = route.idempotency->keyless.recent_detail(now)) {
         out.push_back({"keyless " + name,
                        false,
                        "Route " + name + ": the application accepted a request that has no key",
-                       std::string(KeylessRequests::kAdvice),
+                       std::string(kKeylessRequest.advice),
                        {*why}});
     }
     const auto total = [&](filters::KeyOutcome outcome) {

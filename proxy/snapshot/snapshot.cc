@@ -456,12 +456,12 @@ PathHandling path_handling(const Snapshot& snapshot, const ListenerEntry& listen
     return depends ? PathHandling::kUnambiguous : PathHandling::kUnchanged;
 }
 
-std::shared_ptr<DroppedForwarding> dropped_forwarding(const config::ListenerSettings& listener,
-                                                      const Snapshot* previous) {
+std::shared_ptr<RecentWarning> dropped_forwarding(const config::ListenerSettings& listener,
+                                                  const Snapshot* previous) {
     const ListenerEntry* const had = previous != nullptr ? previous->listener(listener.name) : nullptr;
     const bool same_trust = had != nullptr && had->settings->trust_forwarded == listener.trust_forwarded &&
                             had->settings->trusted_networks == listener.trusted_networks;
-    return same_trust ? had->dropped_forwarding : std::make_shared<DroppedForwarding>();
+    return same_trust ? had->dropped_forwarding : std::make_shared<RecentWarning>(kDroppedForwarding);
 }
 
 }  // namespace

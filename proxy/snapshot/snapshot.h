@@ -28,8 +28,7 @@
 #include "filters/routing/route_index.h"
 #include "filters/routing/weighted_pick.h"
 #include "proxy/health/endpoint_address.h"
-#include "proxy/snapshot/dropped_forwarding.h"
-#include "proxy/snapshot/keyless_requests.h"
+#include "proxy/snapshot/recent_warning.h"
 #include "proxy/snapshot/shared_count.h"
 #include "proxy/telemetry/outcomes.h"
 
@@ -112,7 +111,7 @@ struct RouteIdempotency {
     std::vector<Counter*> late_responses;                                     // per worker
     std::vector<idempotency::StoreMetrics> store_metrics;                     // per worker
     std::vector<Counter*> unmarked;                                           // per worker
-    mutable KeylessRequests keyless;
+    mutable RecentWarning keyless{kKeylessRequest};
 };
 
 // The counters of one worker for [route.batch].
@@ -180,7 +179,7 @@ struct ListenerEntry {
     bool has_slash_routes = false;  // see request/routing.h
     bool batches = false;           // a route has [route.batch]
     // It is kept over reloads that do not change trust_forwarded.
-    std::shared_ptr<DroppedForwarding> dropped_forwarding;
+    std::shared_ptr<RecentWarning> dropped_forwarding;
     std::shared_ptr<const http::ServerLimits> limits;
     std::vector<RouteEntry> routes;                           // in file order, then forwarding
     policy::RouteIndex index;                                 // of `routes`, without forwarding

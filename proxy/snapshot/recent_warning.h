@@ -1,0 +1,59 @@
+// Remembers the latest request that suggests a wrong setting. The log says so once, and the page while it
+// goes on. Any thread may use it.
+#pragma once
+
+#include <atomic>
+#include <cstdint>
+#include <mutex>
+#include <optional>
+#include <string>
+#include <string_view>
+
+#include "base/time.h"
+
+namespace outrider::proxy {
+
+class RecentWarning {
+  public:
+    struct Kind {
+        std::string_view subject;
+        std::string_view event;
+        std::string_view advice;
+        std::int64_t recent_seconds;
+        bool once_a_second;  // workers skip further records
+    };
+
+    explicit RecentWarning(const Kind& kind) : kind_(kind) {}
+
+    // The log's line is "SUBJECT NAME: EVENT DETAIL. ADVICE".
+    void record(std::string_view name, std::string_view detail, WallTime now);
+    std::optional<std::string> recent_detail(WallTime now) const;
+
+  private:
+    const Kind kind_;
+    std::atomic<std::int64_t> last_second_{0};  // Unix time
+    mutable std::mutex mutex_;
+    std::optional<std::string> detail_;
+};
+
+// The detail is the peer, which is probably a load balancer that trust_forwarded should list.
+inline constexpr RecentWarning::Kind kDroppedForwarding{
+    .subject = "listener",
+    .event = "dropped X-Forwarded-For or X-Forwarded-Proto from",
+    .advice =
+        "If this peer is your load balancer, list its network in the listener's trust_forwarded. Until then "
+        "the application sees the balancer's address and scheme, and may redirect to HTTPS for ever.",
+    .recent_seconds = 600,
+    .once_a_second = true};
+
+// The detail says why the route's `key` selected nothing. It is shown for long, because webhooks may be rare.
+inline constexpr RecentWarning::Kind kKeylessRequest{
+    .subject = "route",
+    .event = "the application accepted a request that has no key:",
+    .advice =
+        "A repeat of such a request is executed again. Compare the route's `key` with what the sender sends, "
+        "and check that the application refuses unsigned requests (docs/recipes/webhooks.md).",
+    .recent_seconds = 3600,
+    .once_a_second = false};
+
+}  // namespace outrider::proxy
