@@ -1,7 +1,6 @@
 // Writes settings as TOML, and compares the settings that a reload cannot apply.
 #include <map>
 #include <string>
-#include <string_view>
 #include <vector>
 
 #include "config/load.h"

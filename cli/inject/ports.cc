@@ -5,7 +5,6 @@
 
 #include <fmt/format.h>
 
-#include "base/bytes.h"
 #include "cli/inject/wrapping.h"
 #include "config/text/syntax.h"
 

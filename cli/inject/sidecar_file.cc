@@ -5,7 +5,6 @@
 
 #include <fmt/format.h>
 
-#include "base/bytes.h"
 #include "base/sha256.h"
 #include "base/units.h"
 #include "cli/inject/ports.h"

@@ -52,10 +52,4 @@ Json& named_entry(Json& list, std::string_view name) {
     return list.back();
 }
 
-void erase_named(Json& list, std::string_view name) {
-    for (std::size_t i = items_of(list).size(); i-- > 0;) {
-        if (text_of(at(list[i], "name")) == name) list.erase(i);
-    }
-}
-
 }  // namespace outrider::cli

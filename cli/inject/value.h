@@ -31,6 +31,5 @@ const Json& items_of(const Json& value);
 const Json& named(const Json& list, std::string_view name);
 // Returns the item to change. Appends it first, if the list lacks it.
 Json& named_entry(Json& list, std::string_view name);
-void erase_named(Json& list, std::string_view name);
 
 }  // namespace outrider::cli

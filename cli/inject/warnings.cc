@@ -1,7 +1,5 @@
 #include "cli/inject/warnings.h"
 
-#include <algorithm>
-
 #include <fmt/format.h>
 
 #include "cli/inject/wrapping.h"

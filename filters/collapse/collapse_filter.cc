@@ -3,7 +3,6 @@
 //
 // A request with an idempotency key is not collapsed, since its response is recorded under its own key. A
 // request on a tied connection (NTLM, Negotiate) is not collapsed, since no field names its user.
-#include <string>
 #include <vector>
 
 #include "base/http/field_names.h"

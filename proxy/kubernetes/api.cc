@@ -1,7 +1,6 @@
 #include "proxy/kubernetes/api.h"
 
 #include <algorithm>
-#include <cstdlib>
 #include <utility>
 
 #include <fmt/format.h>

@@ -1,6 +1,5 @@
 #include "filters/idempotency/redis/sentinel_choice.h"
 
-#include <algorithm>
 #include <tuple>
 
 namespace outrider::idempotency {

@@ -4,7 +4,6 @@
 #include <array>
 #include <cstring>
 #include <limits>
-#include <utility>
 
 #include "base/check.h"
 #include "base/overloaded.h"
