@@ -144,21 +144,19 @@ ControlLoadResult parse_control(std::string_view text, const std::string& file_n
                                 const std::string& host, std::optional<Bytes> memory_limit) {
     ControlLoadResult result;
     Diagnostics diagnostics(file_name);
-    if (is_text(text, diagnostics)) {
-        const Value document = parse_document(text, diagnostics);
-        if (!diagnostics.has_errors()) {
-            ReadContext context{diagnostics, env};
-            TableReader root(context, document, "");
-            ControlNodeSettings settings;
-            settings.control.max_store = fit_max_store(settings.control.max_store, memory_limit);
-            FieldReader fields(root);
-            describe_tls(fields, settings.tls);
-            read_control(root, host, settings.tls, settings.control);
-            read_node_admin(root, settings);
-            read_node_log(root, settings);
-            root.finish();
-            if (!diagnostics.has_errors()) result.settings = std::move(settings);
-        }
+    const Value document = is_text(text, diagnostics) ? parse_document(text, diagnostics) : Value();
+    if (!diagnostics.has_errors()) {
+        ReadContext context{diagnostics, env};
+        TableReader root(context, document, "");
+        ControlNodeSettings settings;
+        settings.control.max_store = fit_max_store(settings.control.max_store, memory_limit);
+        FieldReader fields(root);
+        describe_tls(fields, settings.tls);
+        read_control(root, host, settings.tls, settings.control);
+        read_node_admin(root, settings);
+        read_node_log(root, settings);
+        root.finish();
+        if (!diagnostics.has_errors()) result.settings = std::move(settings);
     }
     result.diagnostics = diagnostics.take();
     return result;

@@ -108,7 +108,7 @@ void check_guards(const Settings& own, const Settings& version, Diagnostics& dia
             if (has_precedent(*route, takers, own_routes)) continue;
             const std::string key = indexed("route", static_cast<std::size_t>(route - version.routes.data()));
             diagnostics.error(
-                diagnostics.position_of(key), key,
+                key,
                 "reaches " + endpoint + " without leader_guard = " + in_quotes((*guard)->leader_guard) +
                     ", which the sidecar's own file puts in front of that endpoint; a follower could write");
         }
@@ -148,8 +148,7 @@ class Refusals {
         const std::string key = found.after ? indexed("route", *found.after) : "route";
         const char* const advice = allowed ? "; two such versions must not run side by side, so use --allow "
                                            : "; if that is meant, use --allow ";
-        diagnostics_.error(diagnostics_.position_of(key), key,
-                           what + advice + std::string(found.safety) + (at_once ? " --now" : ""));
+        diagnostics_.error(key, what + advice + std::string(found.safety) + (at_once ? " --now" : ""));
     }
 
   private:

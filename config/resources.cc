@@ -49,7 +49,7 @@ void fit_stores(Settings& settings, std::optional<Bytes> memory_limit, Diagnosti
         total.value += store.max_memory.value;
     }
     if (given.empty() || total.value <= memory_limit->value / 4 * 3) return;
-    diagnostics.warning(diagnostics.position_of(given), given,
+    diagnostics.warning(given,
                         "the stores may use " + outrider::to_string(total) + " of a memory limit of " +
                             outrider::to_string(*memory_limit) +
                             ", so the kernel may kill the sidecar; raise the limit or lower max_memory");

@@ -52,12 +52,8 @@ class Checks {
     }
 
   private:
-    void error(const std::string& key, const std::string& reason) {
-        diagnostics_.error(diagnostics_.position_of(key), key, reason);
-    }
-    void warning(const std::string& key, const std::string& reason) {
-        diagnostics_.warning(diagnostics_.position_of(key), key, reason);
-    }
+    void error(const std::string& key, const std::string& reason) { diagnostics_.error(key, reason); }
+    void warning(const std::string& key, const std::string& reason) { diagnostics_.warning(key, reason); }
     std::string line_of(const std::string& key) const {
         return "line " + std::to_string(diagnostics_.position_of(key).line);
     }

@@ -34,48 +34,50 @@ bool is_object_name(const std::string& name) {
 
 void check_group(const Settings& settings, const LeadershipSettings& group, Diagnostics& diagnostics) {
     const std::string path = "leadership." + key_text(group.name);
-    const auto error = [&](const std::string& key, const std::string& reason) {
-        diagnostics.error(diagnostics.position_of(key), key, reason);
-    };
     if (group.standby == Standby::kCold && group.partitions != 0)
-        error(
+        diagnostics.error(
             path + ".standby",
             "\"cold\" cannot be used with partitions: one program runs, and partitions have several leaders");
     if (group.standby == Standby::kCold && group.reads != Reads::kLeader)
-        error(path + ".standby",
-              "\"cold\" cannot be used with reads = \"followers\": no program runs beside a follower");
+        diagnostics.error(
+            path + ".standby",
+            "\"cold\" cannot be used with reads = \"followers\": no program runs beside a follower");
     if (group.backend == LeadershipBackend::kKubernetes) {
         if (!is_object_name(group.name))
-            error(path,
-                  "is also the name of the Lease, so it may have only lower-case letters and digits, with "
-                  "'-' or '.' between them; rename the group");
+            diagnostics.error(
+                path,
+                "is also the name of the Lease, so it may have only lower-case letters and digits, with "
+                "'-' or '.' between them; rename the group");
         return;
     }
     if (group.backend == LeadershipBackend::kControl) {
         if (!settings.control)
-            error(path + ".backend",
-                  "needs [control] with endpoints = [\"HOST:2379\"]: outrider's quorum, or an etcd");
+            diagnostics.error(
+                path + ".backend",
+                "needs [control] with endpoints = [\"HOST:2379\"]: outrider's quorum, or an etcd");
         return;
     }
     if (settings.node.state.empty())
-        error(path,
-              "needs [node] state = \"/var/lib/outrider\": a directory in which this sidecar remembers its "
-              "votes");
+        diagnostics.error(
+            path,
+            "needs [node] state = \"/var/lib/outrider\": a directory in which this sidecar remembers its "
+            "votes");
     for (const LeadershipSettings::Member& member : group.members) {
         const auto same = std::find_if(group.members.begin(), group.members.end(),
                                        [&](const auto& other) { return other.address == member.address; });
         if (same->name != member.name)
-            error(path + ".members." + key_text(member.name), "is also the address of " + same->name);
+            diagnostics.error(path + ".members." + key_text(member.name),
+                              "is also the address of " + same->name);
     }
     std::size_t bytes = 0;
     for (const LeadershipSettings::Member& member : group.members)
         bytes += member.name.size() + config::to_string(member.address).size() + 2;
     if (bytes > kMembersBytesMax)
-        error(path + ".members", "are too long: names and addresses may have " +
-                                     std::to_string(kMembersBytesMax) + " characters together");
+        diagnostics.error(path + ".members", "are too long: names and addresses may have " +
+                                                 std::to_string(kMembersBytesMax) + " characters together");
     if (!group.members.empty() && find_named(group.members, settings.node.name) == nullptr)
-        error(path + ".members", "does not name this node, " + in_quotes(settings.node.name) +
-                                     " ([node] name, by default the host name)");
+        diagnostics.error(path + ".members", "does not name this node, " + in_quotes(settings.node.name) +
+                                                 " ([node] name, by default the host name)");
 }
 
 bool has_colon(const std::string& ip) {
@@ -108,48 +110,46 @@ std::string why_unreachable(const NodeSettings& node, const LeadershipSettings& 
 void check_guard(const Settings& settings, std::size_t index, Diagnostics& diagnostics) {
     const RouteSettings& route = settings.routes[index];
     const std::string path = indexed("route", index);
-    const auto error = [&](const std::string& key, const std::string& reason) {
-        diagnostics.error(diagnostics.position_of(key), key, reason);
-    };
     if (route.clusters.empty()) {
-        error(path + ".leader_guard", "guards what an upstream gets; this route has no cluster");
+        diagnostics.error(path + ".leader_guard", "guards what an upstream gets; this route has no cluster");
         return;
     }
     for (const WeightedCluster& choice : route.clusters) {
         const ClusterSettings* const cluster = find_named(settings.clusters, choice.name);
         if (cluster != nullptr && !cluster->health)
-            error(path + ".leader_guard",
-                  "needs health checks in cluster " + in_quotes(cluster->name) +
-                      ", for example health = { path = \"/healthz\" }: an application that "
-                      "is not healthy must not lead");
+            diagnostics.error(path + ".leader_guard",
+                              "needs health checks in cluster " + in_quotes(cluster->name) +
+                                  ", for example health = { path = \"/healthz\" }: an application that "
+                                  "is not healthy must not lead");
     }
     if (route.idempotency) {
         const StoreSettings* const store = find_named(settings.stores, route.idempotency->store);
         if (store != nullptr && !is_shared(store->kind))
-            error(path + ".idempotency.store",
-                  "keeps keys in this sidecar alone, and the next leader would not know "
-                  "them; use a store of kind \"redis\" or \"postgres\"");
+            diagnostics.error(path + ".idempotency.store",
+                              "keeps keys in this sidecar alone, and the next leader would not know "
+                              "them; use a store of kind \"redis\" or \"postgres\"");
     }
     const auto other =
         std::find_if(settings.routes.begin(), settings.routes.end(),
                      [&](const RouteSettings& one) { return one.leader_guard == route.leader_guard; });
     if (other->listener != route.listener)
-        error(path + ".leader_guard", "guards a route of listener " + in_quotes(other->listener) +
-                                          " already; all routes of a group have the same listener");
+        diagnostics.error(path + ".leader_guard",
+                          "guards a route of listener " + in_quotes(other->listener) +
+                              " already; all routes of a group have the same listener");
     const ListenerSettings* const listener = find_named(settings.listeners, route.listener);
     if (listener != nullptr && is_unix_socket(listener->listen.host))
-        error(path + ".leader_guard",
-              "needs a TCP listener, since other members forward their requests to it");
+        diagnostics.error(path + ".leader_guard",
+                          "needs a TCP listener, since other members forward their requests to it");
     const LeadershipSettings* const group = find_named(settings.leadership, route.leader_guard);
     if (group == nullptr || listener == nullptr) return;
     if (const std::string why = why_unreachable(settings.node, *group, *listener); !why.empty())
-        error(path + ".leader_guard", why);
+        diagnostics.error(path + ".leader_guard", why);
     if (group->partitions != 0 && (route.batch || route.collapse))
-        error(path + ".leader_guard", "leads to partitions, so " +
-                                          std::string(route.batch ? "batch" : "collapse") +
-                                          " cannot be used: it would join requests of several leaders");
+        diagnostics.error(path + ".leader_guard",
+                          "leads to partitions, so " + std::string(route.batch ? "batch" : "collapse") +
+                              " cannot be used: it would join requests of several leaders");
     if (group->partitions != 0 && group->reads != Reads::kLeader)
-        error(
+        diagnostics.error(
             path + ".leader_guard",
             "leads to partitions, so reads = \"followers\" cannot be used: a position belongs to one leader");
 }
@@ -173,7 +173,7 @@ void check_cold_cluster(const Settings& settings, std::size_t index, Diagnostics
     if (group == nullptr) return;
     const std::string key = indexed("route", index);
     diagnostics.error(
-        diagnostics.position_of(key), key,
+        key,
         "uses the cluster of a cold standby, whose program runs only beside the leader; set leader_guard = " +
             in_quotes(group->name));
 }
@@ -190,9 +190,6 @@ void check_leadership(const Settings& settings, Diagnostics& diagnostics) {
 }
 
 void warn_about_leadership(const Settings& settings, Diagnostics& diagnostics) {
-    const auto warn = [&](const std::string& key, const std::string& reason) {
-        diagnostics.warning(diagnostics.position_of(key), key, reason);
-    };
     std::set<std::string_view> guarded;  // clusters
     for (const RouteSettings& route : settings.routes) {
         for (const WeightedCluster& choice : route.clusters) {
@@ -204,8 +201,9 @@ void warn_about_leadership(const Settings& settings, Diagnostics& diagnostics) {
         if (!guarded.contains(cluster.name)) continue;
         for (const HostPort& endpoint : cluster.endpoints) {
             if (is_local(endpoint)) continue;
-            warn(indexed("cluster", i) + ".endpoints",
-                 config::to_string(endpoint) + " is not loopback: others can write to it past the guard");
+            diagnostics.warning(
+                indexed("cluster", i) + ".endpoints",
+                config::to_string(endpoint) + " is not loopback: others can write to it past the guard");
             break;
         }
     }

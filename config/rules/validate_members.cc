@@ -23,29 +23,22 @@ bool is_unicast_address(const std::string& host) {
            !IN6_IS_ADDR_MULTICAST(&v6) && !IN6_IS_ADDR_LINKLOCAL(&v6);
 }
 
-bool is_wildcard(const HostPort& listen) {
-    return listen.host == "0.0.0.0" || listen.host == "::";
-}
-
 // The registry and gossip announce [node] address for a socket that listens on all addresses.
 void check_advertised_address(const Settings& settings, Diagnostics& diagnostics) {
     const bool registers = settings.control && !settings.node.service.empty();
     const ListenerSettings* const listener = advertised_listener(settings);
     const bool for_listener =
-        (registers || settings.gossip) && listener != nullptr && is_wildcard(listener->listen);
-    if (!for_listener && !(settings.gossip && is_wildcard(settings.gossip->listen))) return;
+        (registers || settings.gossip) && listener != nullptr && is_wildcard(listener->listen.host);
+    if (!for_listener && !(settings.gossip && is_wildcard(settings.gossip->listen.host))) return;
 
     const std::string key = "node.address";
-    const Position at = diagnostics.position_of(key);
     const std::string& address = settings.node.address;
     const std::string cure = "; write this machine's address here, for example \"${POD_IP}\"";
     if (!is_unicast_address(address))
-        return diagnostics.error(at, key,
-                                 in_quotes(address) + " is not the IP address of one machine" + cure);
+        return diagnostics.error(key, in_quotes(address) + " is not the IP address of one machine" + cure);
     if (for_listener && listener->listen.host == "0.0.0.0" && address.find(':') != std::string::npos) {
-        return diagnostics.error(at, key,
-                                 "is an IPv6 address, but listener " + in_quotes(listener->name) +
-                                     " accepts only IPv4; listen on [::]");
+        return diagnostics.error(key, "is an IPv6 address, but listener " + in_quotes(listener->name) +
+                                          " accepts only IPv4; listen on [::]");
     }
     std::vector<HostPort> peers = settings.gossip ? settings.gossip->join : std::vector<HostPort>();
     if (registers && for_listener) std::ranges::copy(settings.control->endpoints, std::back_inserter(peers));
@@ -54,8 +47,8 @@ void check_advertised_address(const Settings& settings, Diagnostics& diagnostics
     const std::string why =
         "other sidecars that use " + to_string(*remote) + " cannot reach this sidecar at " + address + cure;
     // A name may lead to this machine. And "${POD_IP:-127.0.0.1}" must pass `validate` outside a pod.
-    if (diagnostics.located(key) && !is_ip_literal(remote->host)) return diagnostics.warning(at, key, why);
-    diagnostics.error(at, key, why);
+    if (diagnostics.located(key) && !is_ip_literal(remote->host)) return diagnostics.warning(key, why);
+    diagnostics.error(key, why);
 }
 
 }  // namespace
@@ -78,41 +71,41 @@ bool uses_registry(const Settings& settings) {
 }
 
 void check_members(const Settings& settings, Diagnostics& diagnostics) {
-    const auto error = [&](const std::string& key, const std::string& reason) {
-        diagnostics.error(diagnostics.position_of(key), key, reason);
-    };
     // A sidecar that uses the quorum for leadership alone takes no part in rollouts or the registry.
     const bool leads =
         std::any_of(settings.leadership.begin(), settings.leadership.end(),
                     [](const auto& group) { return group.backend == LeadershipBackend::kControl; });
     if (settings.control && settings.node.service.empty() && (!leads || uses_registry(settings)))
-        error("node.service", "is required with [control], for example service = \"ledger\"");
+        diagnostics.error("node.service", "is required with [control], for example service = \"ledger\"");
     for (std::size_t i = 0; i < settings.clusters.size(); ++i) {
         const ClusterSettings& cluster = settings.clusters[i];
         const std::string path = indexed("cluster", i);
         const DiscoverKind kind = cluster.discover ? cluster.discover->kind : DiscoverKind::kDns;
         if (kind == DiscoverKind::kRegistry && !settings.control)
-            error(path + ".discover", "needs [control] with endpoints = [\"HOST:2379\"]");
-        if (kind == DiscoverKind::kGossip && !settings.gossip) error(path + ".discover", "needs [gossip]");
+            diagnostics.error(path + ".discover", "needs [control] with endpoints = [\"HOST:2379\"]");
+        if (kind == DiscoverKind::kGossip && !settings.gossip)
+            diagnostics.error(path + ".discover", "needs [gossip]");
         if (!cluster.health || cluster.health->prober == Prober::kAll) continue;
         if (!settings.gossip || settings.node.service.empty())
-            error(path + ".health.prober", "'emergent-leader' needs [gossip] and [node] service");
+            diagnostics.error(path + ".health.prober", "'emergent-leader' needs [gossip] and [node] service");
     }
     if (settings.gossip && !is_unicast_address(settings.node.address)) {
-        error("gossip", "needs the IP address of this machine in [node] address, for example \"${POD_IP}\"");
+        diagnostics.error(
+            "gossip", "needs the IP address of this machine in [node] address, for example \"${POD_IP}\"");
     } else {
         check_advertised_address(settings, diagnostics);
     }
     if (!settings.gossip) return;
     if (is_loopback(settings.gossip->listen.host) &&
         !std::ranges::all_of(settings.gossip->join, is_loopback, &HostPort::host))
-        diagnostics.warning(diagnostics.position_of("gossip.join"), "gossip.join",
-                            "members on other machines cannot reach this sidecar at " +
-                                settings.gossip->listen.host + "; set [node] address and gossip.listen");
+        diagnostics.warning("gossip.join", "members on other machines cannot reach this sidecar at " +
+                                               settings.gossip->listen.host +
+                                               "; set [node] address and gossip.listen");
     for (const LeadershipSettings& group : settings.leadership) {
         for (const LeadershipSettings::Member& member : group.members) {
             if (member.name == settings.node.name && member.address.port == settings.gossip->listen.port)
-                error("gossip.listen", "has the port of leadership." + group.name + "; each needs its own");
+                diagnostics.error("gossip.listen",
+                                  "has the port of leadership." + group.name + "; each needs its own");
         }
     }
 }

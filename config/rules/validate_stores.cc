@@ -32,15 +32,14 @@ void check_response_fits(const IdempotencySettings& s, const StoreSettings& stor
     if (is_shared(store.kind)) return;
     const std::string size = outrider::to_string(s.max_response);
     if (s.max_response.value > store.max_memory.value / kResponsesMin) {
-        diagnostics.error(diagnostics.position_of(key), key,
+        diagnostics.error(key,
                           size + " is above a quarter of max_memory of " + path_of(store) + " (" +
                               outrider::to_string(store.max_memory) +
                               (diagnostics.located(path_of(store) + ".max_memory") ? ")" : ", the default)") +
                               ": a few responses would fill the store");
     } else if (store.kind == StoreKind::kLog && s.max_response > kLoggedResponseMax) {
-        diagnostics.error(diagnostics.position_of(key), key,
-                          size + " with its headers does not fit into a record of " + path_of(store) +
-                              " (kind = \"log\"): at most " + outrider::to_string(kLoggedResponseMax));
+        diagnostics.error(key, size + " with its headers does not fit into a record of " + path_of(store) +
+                                   " (kind = \"log\"): at most " + outrider::to_string(kLoggedResponseMax));
     }
 }
 
@@ -48,9 +47,8 @@ void check_fence(const IdempotencySettings& s, const StoreSettings& store, const
                  Diagnostics& diagnostics) {
     if (s.on_unknown != OnUnknown::kFence || store.kind == StoreKind::kPostgres) return;
     diagnostics.error(
-        diagnostics.position_of(key), key,
-        "\"fence\" requires " + path_of(store) +
-            " to have kind = \"postgres\": the application marks the key in its own transaction");
+        key, "\"fence\" requires " + path_of(store) +
+                 " to have kind = \"postgres\": the application marks the key in its own transaction");
 }
 
 // "/var/keys/./" and "/var/keys" are the same directory. Links are not followed: validation does no I/O.
@@ -72,10 +70,9 @@ void check_paths(const Settings& settings, Diagnostics& diagnostics) {
         const bool a_later = diagnostics.position_of(b) < diagnostics.position_of(a);
         const std::string& later = a_later ? a : b;
         const std::string& earlier = a_later ? b : a;
-        diagnostics.error(diagnostics.position_of(later), later,
-                          "is also the directory of " + earlier + " (line " +
-                              std::to_string(diagnostics.position_of(earlier).line) +
-                              "); each log needs a directory of its own");
+        diagnostics.error(later, "is also the directory of " + earlier + " (line " +
+                                     std::to_string(diagnostics.position_of(earlier).line) +
+                                     "); each log needs a directory of its own");
     }
 }
 
@@ -97,7 +94,7 @@ class RouteWarnings {
 
   private:
     void warning(const std::string& key, const std::string& reason) {
-        diagnostics_.warning(diagnostics_.position_of(path_ + "." + key), path_ + "." + key, reason);
+        diagnostics_.warning(path_ + "." + key, reason);
     }
     // A default is not warned about: it means "as far as the route allows".
     bool given(const std::string& key) const { return diagnostics_.located(path_ + "." + key); }
@@ -183,7 +180,7 @@ void check_stores(const Settings& settings, Diagnostics& diagnostics) {
         if (!route.idempotency) continue;
         const std::string path = indexed("route", i);
         if (route.timeout == 0s) {
-            diagnostics.error(diagnostics.position_of(path + ".timeout"), path + ".timeout",
+            diagnostics.error(path + ".timeout",
                               "idempotency requires a timeout above 0s, because the timeout limits how long "
                               "a request may own its key");
         }
@@ -204,8 +201,7 @@ void warn_about_stores(const Settings& settings, Diagnostics& diagnostics) {
     }
     for (const StoreSettings& store : settings.stores) {
         if (used.count(store.name) > 0) continue;
-        diagnostics.warning(diagnostics.position_of(path_of(store)), path_of(store),
-                            "store " + in_quotes(store.name) + " is not used by any route");
+        diagnostics.warning(path_of(store), "store " + in_quotes(store.name) + " is not used by any route");
     }
 }
 

@@ -55,18 +55,15 @@ bool trusts_caller_field(const RouteSettings& route) {
 }  // namespace
 
 void check_tls(const Settings& settings, Diagnostics& diagnostics) {
-    const auto error = [&](const std::string& key, std::string_view reason) {
-        diagnostics.error(diagnostics.position_of(key), key, reason);
-    };
     const auto check_files = [&](const std::string& key, tls::Mode mode) {
         if (mode != tls::Mode::kOff && mode != tls::Mode::kPublic &&
             (!settings.tls || settings.tls->ca.empty()))
-            error(key, "needs a [tls] section with certificate, key and ca");
+            diagnostics.error(key, "needs a [tls] section with certificate, key and ca");
     };
     for (std::size_t i = 0; i < settings.listeners.size(); ++i) {
         check_files(key_of("listener", i, "tls"), settings.listeners[i].tls);
         if (settings.listeners[i].tls == tls::Mode::kPublic && !settings.tls)
-            error(key_of("listener", i, "tls"), "needs a [tls] section with certificate and key");
+            diagnostics.error(key_of("listener", i, "tls"), "needs a [tls] section with certificate and key");
     }
     for (std::size_t i = 0; i < settings.clusters.size(); ++i) {
         const ClusterSettings& cluster = settings.clusters[i];
@@ -74,11 +71,11 @@ void check_tls(const Settings& settings, Diagnostics& diagnostics) {
         if (cluster.ca.empty()) {
             check_files(key_of("cluster", i, "tls"), cluster.tls);
         } else if (cluster.tls == tls::Mode::kMutual && !settings.tls) {
-            error(key_of("cluster", i, "tls"), "needs a [tls] section with certificate and key");
+            diagnostics.error(key_of("cluster", i, "tls"), "needs a [tls] section with certificate and key");
         }
         if (!diagnostics.located(key_of("cluster", i, "server_name")) && !has_host_names(cluster))
-            error(key_of("cluster", i, "tls"),
-                  "needs server_name, because the cluster's endpoints have no host name");
+            diagnostics.error(key_of("cluster", i, "tls"),
+                              "needs server_name, because the cluster's endpoints have no host name");
     }
     if (settings.control) check_files("control.tls", settings.control->tls);
     constexpr std::string_view kForgeable =
@@ -86,20 +83,21 @@ void check_tls(const Settings& settings, Diagnostics& diagnostics) {
         "\"caller\"";
     for (std::size_t i = 0; i < settings.routes.size(); ++i) {
         const RouteSettings& route = settings.routes[i];
-        if (trusts_caller_field(route)) error(indexed("route", i), kForgeable);
+        if (trusts_caller_field(route)) diagnostics.error(indexed("route", i), kForgeable);
         if (scoped_by_caller_alone(route) && !names_callers(listener_tls(settings, route)))
-            error(key_of("route", i, "idempotency.scope"),
-                  "all clients would share their keys, because the listener asks for no certificate; add "
-                  "\"credentials\"");
+            diagnostics.error(
+                key_of("route", i, "idempotency.scope"),
+                "all clients would share their keys, because the listener asks for no certificate; add "
+                "\"credentials\"");
     }
     for (std::size_t i = 0; i < settings.clusters.size(); ++i) {
         if (const auto& key = settings.clusters[i].hash_key; key && names_caller_field(*key))
-            error(key_of("cluster", i, "hash_key"), kForgeable);
+            diagnostics.error(key_of("cluster", i, "hash_key"), kForgeable);
     }
     for (const LeadershipSettings& group : settings.leadership) {
         if (group.partition_by && names_caller_field(*group.partition_by))
-            error("leadership." + key_text(group.name) + ".partition_by",
-                  "reads the field Outrider-Caller, which any client can send");
+            diagnostics.error("leadership." + key_text(group.name) + ".partition_by",
+                              "reads the field Outrider-Caller, which any client can send");
     }
 }
 
@@ -107,8 +105,7 @@ void warn_about_tls(const Settings& settings, Diagnostics& diagnostics) {
     for (std::size_t i = 0; i < settings.routes.size(); ++i) {
         const RouteSettings& route = settings.routes[i];
         const auto warn = [&](std::string_view key, std::string_view reason) {
-            const std::string path = key_of("route", i, key);
-            diagnostics.warning(diagnostics.position_of(path), path, reason);
+            diagnostics.warning(key_of("route", i, key), reason);
         };
         const auto listener = std::find_if(settings.listeners.begin(), settings.listeners.end(),
                                            [&](const auto& one) { return one.name == route.listener; });

@@ -44,6 +44,9 @@ class Diagnostics {
 
     void error(Position at, std::string_view key, std::string_view reason);
     void warning(Position at, std::string_view key, std::string_view reason);
+    // These two report at position_of(key).
+    void error(std::string_view key, std::string_view reason) { error(position_of(key), key, reason); }
+    void warning(std::string_view key, std::string_view reason) { warning(position_of(key), key, reason); }
     bool has_errors() const { return errors_ > 0; }
     bool full() const { return list_.size() >= kDiagnosticsMax; }  // further diagnostics are dropped
 

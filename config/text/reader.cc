@@ -368,8 +368,7 @@ TableReader* TableReader::child(std::string_view key) {
 }
 
 void TableReader::error(std::string_view key, std::string_view reason) {
-    const std::string path = path_of(key);
-    context_.diagnostics.error(context_.diagnostics.position_of(path), path, reason);
+    context_.diagnostics.error(path_of(key), reason);
 }
 
 void TableReader::error_above(std::string_view low, std::string_view low_text, std::string_view high,
@@ -387,8 +386,7 @@ void TableReader::error_here(std::string_view reason) {
 }
 
 void TableReader::warning(std::string_view key, std::string_view reason) {
-    const std::string path = path_of(key);
-    context_.diagnostics.warning(context_.diagnostics.position_of(path), path, reason);
+    context_.diagnostics.warning(path_of(key), reason);
 }
 
 void TableReader::finish() {
