@@ -128,20 +128,4 @@ NotShared why_not_shared(const CollapseResponse& response, std::span<const std::
     return why;
 }
 
-std::string_view to_text(NotShared why) {
-    switch (why) {
-        case NotShared::kNone:
-            return "shared";
-        case NotShared::kStatus:
-            return "status";
-        case NotShared::kCacheControl:
-            return "cache_control";
-        case NotShared::kSetCookie:
-            return "set_cookie";
-        case NotShared::kVary:
-            return "vary";
-    }
-    return "unknown";
-}
-
 }  // namespace outrider::policy

@@ -67,6 +67,5 @@ struct CollapseResponse {
 };
 enum class NotShared : std::uint8_t { kNone, kStatus, kCacheControl, kSetCookie, kVary };
 NotShared why_not_shared(const CollapseResponse& response, std::span<const std::string> vary);
-std::string_view to_text(NotShared why);
 
 }  // namespace outrider::policy

@@ -123,11 +123,6 @@ ClaimResult result_for_held_operation(const KeyState& holder, const Arrival& arr
     return OtherCredentials{};
 }
 
-ClaimResult result_without_store(OnStoreError policy) {
-    if (policy == OnStoreError::kForward) return Unprotected{};
-    return StoreFailed{};
-}
-
 bool renewed(KeyState& key, const Owner& owner, Duration lease, Instant now) {
     if (!may_settle(key, owner, now) || key.reported || now >= key.attempt_end) return false;
     key.phase = KeyPhase::kInFlight;

@@ -61,7 +61,6 @@ enum class OnUnknown : std::uint8_t {
     // The next duplicate revokes the claim, unless the application has committed its mark. PostgreSQL only.
     kFence,
 };
-enum class OnStoreError : std::uint8_t { kReject, kForward };
 
 struct IdempotencyPolicy {
     Duration window = std::chrono::hours(24);
@@ -223,9 +222,6 @@ ArrivalStep arrive(KeyState& key, const Arrival& arrival, const IdempotencyPolic
 // operation. A holder in flight may still be released or rejected, so the request waits like any duplicate.
 ClaimResult result_for_held_operation(const KeyState& holder, const Arrival& arrival,
                                       const IdempotencyPolicy& policy);
-
-// Returns the result when the store is unreachable or the claim is not durable. The request must be unsent.
-ClaimResult result_without_store(OnStoreError policy);
 
 // The owner reports
 // ---------------------------------------------------------------------------------------------------------

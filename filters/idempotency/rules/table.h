@@ -6,7 +6,7 @@
 //   * Carry out an effect's fields in order. `persist` must be durable before the rest of that effect and
 //     before every later effect, so that no duplicate sees a response that a crash could undo.
 //   * If a claim (the record of a Forward) could not be made durable, forward nothing: call released(), drop
-//     its record, and use result_without_store(). The claim may be in the log anyway; that is harmless. Any
+//     its record, and respond with StoreFailed. The claim may be in the log anyway; that is harmless. Any
 //     other unwritten record may be dropped too: a restart then yields "unknown", never a second execution.
 //   * After a restart, recover() every record in log order, before the first arrival.
 //   * Report each Forward once. Use released() only if NO attempt sent a byte; use aborted() if in doubt.

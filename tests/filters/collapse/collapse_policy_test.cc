@@ -135,8 +135,7 @@ TEST(CollapseResponse, SomeResponsesAreForOneClientOnly) {
     };
     for (const auto& row : rows) {
         const NotShared why = why_not_shared({.status = row.status, .fields = row.fields}, kVary);
-        EXPECT_EQ(to_text(why), to_text(row.why))
-            << row.status << (row.fields.empty() ? "" : row.fields[0].value);
+        EXPECT_EQ(why, row.why) << row.status << (row.fields.empty() ? "" : row.fields[0].value);
     }
     const std::vector<std::string> validators = {"if-none-match"};
     EXPECT_EQ(why_not_shared({.status = 304, .fields = {}}, validators), NotShared::kNone);

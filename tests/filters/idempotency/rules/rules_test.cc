@@ -441,12 +441,6 @@ TEST_F(IdempotencyCase, AResponseThatIsTooLargeIsDoneButNotReplayable) {
     EXPECT_EQ(arrive_at(1h), "forward 4");
 }
 
-// "store down | on_store_error"
-TEST_F(IdempotencyCase, WithoutAStoreThePolicyDecides) {
-    EXPECT_EQ(std::visit(Namer{}, result_without_store(OnStoreError::kReject)), "503");
-    EXPECT_EQ(std::visit(Namer{}, result_without_store(OnStoreError::kForward)), "unprotected");
-}
-
 TEST_F(IdempotencyCase, AKeyNeverExpiresBeforeTheEndOfItsAttempt) {
     policy.window = 5s;
     arrive_at(0s);
