@@ -54,7 +54,7 @@ class RedisBackend::Call final : public RedisCall {
 RedisBackend::RedisBackend(uv::Loop& loop, RedisShared& shared, Backend::Listener& listener)
     : listener_(listener),
       link_(loop, shared.settings, shared.master, shared.error_log, *this, RedisLink::Use::kCommands),
-      notices_(loop, shared.settings, shared.master, shared.notices_error_log, *this) {}
+      notices_(loop, shared.settings, shared.master, shared.notices_error_log, listener) {}
 
 bool RedisBackend::claim(const Claim& claim, std::function<void(ClaimReply)> done) {
     auto write = [this, claim](std::string& out, ScriptBy by) { link_.scripts().arrive(out, claim, by); };

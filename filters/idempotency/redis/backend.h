@@ -30,7 +30,7 @@ struct RedisShared : SharedCounts {
     RedisErrorLog notices_error_log;
 };
 
-class RedisBackend final : public Backend, private RedisLink::Listener, private RedisNotices::Listener {
+class RedisBackend final : public Backend, private RedisLink::Listener {
   public:
     // `shared` must outlive the backend.
     RedisBackend(uv::Loop& loop, RedisShared& shared, Backend::Listener& listener);
@@ -55,9 +55,6 @@ class RedisBackend final : public Backend, private RedisLink::Listener, private 
     void on_link_up() override { listener_.on_backend_up(); }
     void on_link_down() override { listener_.on_backend_down(); }
     void on_link_tried() override { listener_.on_backend_tried(); }
-    // Notifications from before the subscription have been missed.
-    void on_subscribed(const Digest& key) override { listener_.on_key_changed(key); }
-    void on_notified(const Digest& key) override { listener_.on_key_changed(key); }
 
     Backend::Listener& listener_;
     std::string command_;

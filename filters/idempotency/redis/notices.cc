@@ -34,8 +34,8 @@ void RedisNotices::on_link_up() {
 void RedisNotices::on_channel(std::string_view kind, std::string_view channel) {
     const auto key = link_->scripts().key_of_channel(channel);
     if (!key || !watched_.contains(*key)) return;
-    if (kind == "subscribe") listener_.on_subscribed(*key);
-    if (kind == "message") listener_.on_notified(*key);
+    // Notifications from before the subscription have been missed, also after a reconnect.
+    if (kind == "subscribe" || kind == "message") listener_.on_key_changed(*key);
 }
 
 }  // namespace outrider::idempotency

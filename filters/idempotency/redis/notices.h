@@ -7,24 +7,14 @@
 #include <set>
 
 #include "filters/idempotency/redis/link.h"
+#include "filters/idempotency/shared/backend.h"
 
 namespace outrider::idempotency {
 
 class RedisNotices final : private RedisLink::Listener {
   public:
-    class Listener {
-      public:
-        // The subscription is active; earlier notifications may have been missed. This repeats after a
-        // reconnect.
-        virtual void on_subscribed(const Digest& key) = 0;
-        virtual void on_notified(const Digest& key) = 0;
-
-      protected:
-        ~Listener() = default;
-    };
-
     RedisNotices(uv::Loop& loop, const config::StoreSettings& settings, RedisMaster& master,
-                 RedisErrorLog& error_log, Listener& listener)
+                 RedisErrorLog& error_log, Backend::Listener& listener)
         : loop_(loop), settings_(settings), master_(master), error_log_(error_log), listener_(listener) {}
 
     void watch(const Digest& key);
@@ -39,7 +29,7 @@ class RedisNotices final : private RedisLink::Listener {
     const config::StoreSettings& settings_;
     RedisMaster& master_;
     RedisErrorLog& error_log_;
-    Listener& listener_;
+    Backend::Listener& listener_;
     std::unique_ptr<RedisLink> link_;
     std::set<Digest> watched_;
 };

@@ -7,9 +7,8 @@
 #include <span>
 #include <utility>
 
+#include <fmt/format.h>
 #include <openssl/evp.h>
-
-#include "base/hex.h"
 
 namespace outrider::idempotency {
 namespace {
@@ -18,12 +17,7 @@ std::string sha1_hex(std::string_view text) {
     std::array<unsigned char, EVP_MAX_MD_SIZE> digest{};
     unsigned size = 0;
     EVP_Digest(text.data(), text.size(), digest.data(), &size, EVP_sha1(), nullptr);
-    std::string out;
-    for (const unsigned char byte : std::span(digest).first(size)) {
-        out.push_back(kHexLower[byte >> 4]);
-        out.push_back(kHexLower[byte & 15]);
-    }
-    return out;
+    return fmt::format("{:02x}", fmt::join(std::span(digest).first(size), ""));
 }
 
 std::uint64_t micros_of(Duration d) {
