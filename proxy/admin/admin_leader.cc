@@ -25,15 +25,6 @@ Json group_json(const Leadership::View& group) {
     return out;
 }
 
-bool has_parameter(std::string_view query, std::string_view name) {
-    bool found = false;
-    http::for_each_parameter(query, [&](std::string_view each, std::optional<std::string_view>) {
-        found = each == name;
-        return !found;
-    });
-    return found;
-}
-
 // A mistyped parameter must not be ignored: a job would take the 200 for a grant.
 bool has_only(std::string_view query, std::initializer_list<std::string_view> names) {
     bool known = true;
@@ -133,7 +124,7 @@ AdminReply Admin::leader(const AdminRequest& request) {
     Json out = group_json(*group);
     // A hand-over may end the lease at any moment, so a job is told only the time that was granted.
     out["lease_left_seconds"] = seconds_of(group->granted);
-    if (!has_parameter(request.query, "for")) return json_reply(out, group->admits ? 200 : 503);
+    if (!http::query_value(request.query, "for")) return json_reply(out, group->admits ? 200 : 503);
     if (!request.from_operator) return admin_problem(403, kOperatorsOnly);
     const Result<Duration> time = parse_duration(query_parameter(request.query, "for"));
     // The lease is renewed when a third of it has passed, so half of it is always left.
