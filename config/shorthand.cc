@@ -15,10 +15,6 @@ namespace {
 
 constexpr std::string_view kDefaultListen = "127.0.0.1:8080";
 
-std::string string_literal(std::string_view text) {
-    return toml_string(escape_environment(text));
-}
-
 std::string absolute_path(std::string_view path, const std::string& directory) {
     if (path.starts_with('/')) return std::string(path);
     while (path.starts_with("./"))

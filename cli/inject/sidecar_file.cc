@@ -9,7 +9,6 @@
 #include "base/units.h"
 #include "cli/inject/ports.h"
 #include "config/load.h"
-#include "config/text/environment.h"
 #include "config/text/field_printer.h"
 #include "config/text/syntax.h"
 
@@ -19,10 +18,6 @@ namespace {
 // In a hand-over, requests have this long before the program gets SIGTERM.
 constexpr Duration kHandOverRequestWait = std::chrono::seconds(20);
 
-std::string toml_literal(std::string_view text) {
-    return config::toml_string(config::escape_environment(text));
-}
-
 std::string first_line_for(std::string_view rest) {
     return fmt::format("# `outrider inject` updates this file until you edit it. Checksum: {}\n",
                        short_digest(rest));
@@ -30,7 +25,8 @@ std::string first_line_for(std::string_view rest) {
 
 std::string http_check(const Json& get) {
     const std::string path = text_of(at(get, "path"));
-    std::string lines = "path            = " + toml_literal(path.starts_with('/') ? path : "/" + path) + "\n";
+    std::string lines =
+        "path            = " + config::string_literal(path.starts_with('/') ? path : "/" + path) + "\n";
     lines += "expect_status   = [\"2xx\", \"3xx\"]\n";
     std::map<std::string, std::string> fields;
     for (const Json& header : items_of(at(get, "httpHeaders"))) {
@@ -42,9 +38,9 @@ std::string http_check(const Json& get) {
     std::vector<std::string> headers;
     for (const auto& [name, value] : fields) {
         if (name == "host") {
-            lines += "host            = " + toml_literal(value) + "\n";
+            lines += "host            = " + config::string_literal(value) + "\n";
         } else if (!config::is_framing_field(name)) {
-            headers.push_back(config::toml_string(name) + " = " + toml_literal(value));
+            headers.push_back(config::toml_string(name) + " = " + config::string_literal(value));
         }
     }
     return headers.empty() ? lines : lines + "headers         = " + config::inline_table(headers) + "\n";
@@ -76,7 +72,8 @@ std::string health_check(const Workload& workload, const InjectPlan& plan) {
             lines = http_check(probe["httpGet"]);
         } else if (at(probe, "grpc").is_object()) {
             lines = "kind            = \"grpc\"\n";
-            lines += "service         = " + toml_literal(text_of(at(probe, "grpc", "service"))) + "\n";
+            lines +=
+                "service         = " + config::string_literal(text_of(at(probe, "grpc", "service"))) + "\n";
         }
         if (port != plan.application_port()) lines += fmt::format("port            = {}\n", port);
     }
@@ -111,7 +108,7 @@ std::string routing_tables(const Workload& workload, const InjectPlan& plan) {
     std::string text = fmt::format("\n[[listener]]\nname   = \"inbound\"\nlisten = \"[::]:{}\"\n", plan.port);
     // Stored keys contain the route's name. A canary must find them too, so all workloads use one name.
     text += "\n[[route]]\nname         = \"app\"\nlistener     = \"inbound\"\ncluster      = \"app\"\n";
-    if (plan.standby) text += "leader_guard = " + toml_literal(plan.lease) + "\n";
+    if (plan.standby) text += "leader_guard = " + config::string_literal(plan.lease) + "\n";
     if (keys) text += "idempotency  = { store = \"keys\" }\n";
     text += "\n[[cluster]]\nname      = \"app\"\n";
     const std::string upstream = config::to_string(*plan.upstream);
@@ -151,7 +148,7 @@ std::string lines_for_options(const InjectPlan& plan) {
     if (plan.standby) text += "\n[node]\naddress = \"${POD_IP}\"\n" + leadership_table(plan);
     if (!plan.keys_secret.empty()) text += shared_store_table();
     text += "\n# In the application's [[route]]:\n";
-    if (plan.standby) text += "leader_guard = " + toml_literal(plan.lease) + "\n";
+    if (plan.standby) text += "leader_guard = " + config::string_literal(plan.lease) + "\n";
     if (!plan.keys_secret.empty()) text += "idempotency = { store = \"keys\" }\n";
     if (plan.standby) text += "\n# In its [[cluster]]:\nhealth = { kind = \"tcp\" }\n";
     text.pop_back();

@@ -82,24 +82,10 @@ std::string escape_environment(std::string_view text) {
 }
 
 bool is_utf8(std::string_view text) {
-    std::size_t i = 0;
-    while (i < text.size()) {
-        const auto lead = static_cast<unsigned char>(text[i]);
-        if (lead < 0x80) {
-            ++i;
-            continue;
-        }
-        // RFC 3629 section 4: no overlong forms, no surrogates, nothing above U+10FFFF.
-        const std::size_t length = lead >= 0xf0 ? 4 : lead >= 0xe0 ? 3 : 2;
-        if (lead < 0xc2 || lead > 0xf4 || i + length > text.size()) return false;
-        const auto second = static_cast<unsigned char>(text[i + 1]);
-        const unsigned low = lead == 0xe0 ? 0xa0 : lead == 0xf0 ? 0x90 : 0x80;
-        const unsigned high = lead == 0xed ? 0x9f : lead == 0xf4 ? 0x8f : 0xbf;
-        if (second < low || second > high) return false;
-        for (std::size_t k = 2; k < length; ++k) {
-            if ((static_cast<unsigned char>(text[i + k]) & 0xc0) != 0x80) return false;
-        }
-        i += length;
+    while (!text.empty()) {
+        const std::size_t size = utf8_sequence(text);
+        if (size == 0) return false;
+        text.remove_prefix(size);
     }
     return true;
 }

@@ -42,6 +42,10 @@ std::string toml_string(std::string_view text) {
     return out + "\"";
 }
 
+std::string string_literal(std::string_view text) {
+    return toml_string(escape_environment(text));
+}
+
 std::string joined(const std::vector<std::string>& parts, std::string_view separator) {
     std::string out;
     for (std::size_t i = 0; i < parts.size(); ++i)
@@ -54,7 +58,7 @@ std::string inline_table(const std::vector<std::string>& assignments) {
 }
 
 std::string FieldPrinter::literal(std::string_view text, bool secret) const {
-    return secret && secrets() == Secrets::kHide ? "\"***\"" : toml_string(escape_environment(text));
+    return secret && secrets() == Secrets::kHide ? "\"***\"" : string_literal(text);
 }
 
 void FieldPrinter::field(Key key, bool& value, const Notes& notes) {

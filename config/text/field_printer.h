@@ -26,6 +26,8 @@ struct PrintedField {
 // Returns a TOML basic string, without protection against environment substitution. Keys are written this
 // way.
 std::string toml_string(std::string_view text);
+// Returns a TOML string that reads back as `text`, even if that contains "${".
+std::string string_literal(std::string_view text);
 std::string joined(const std::vector<std::string>& parts, std::string_view separator);
 // Returns "{ a, b }" for the assignments a and b.
 std::string inline_table(const std::vector<std::string>& assignments);
