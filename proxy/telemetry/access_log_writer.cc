@@ -5,6 +5,7 @@
 #include <climits>
 #include <csignal>
 #include <cstring>
+#include <utility>
 
 #include <fcntl.h>
 #include <poll.h>
@@ -196,10 +197,7 @@ void AccessLogWriter::run() {
     for (;;) {
         wake_.wait(lock, [&] { return !queue_.empty() || reopened_fd_ >= 0 || stopping_; });
         if (queue_.empty() && reopened_fd_ < 0) return;
-        if (reopened_fd_ >= 0) {
-            adopt(reopened_fd_);
-            reopened_fd_ = -1;
-        }
+        if (reopened_fd_ >= 0) adopt(std::exchange(reopened_fd_, -1));
         taken.swap(queue_);
         for (Buffer& buffer : taken) {
             lock.unlock();
@@ -207,10 +205,7 @@ void AccessLogWriter::run() {
             lock.lock();
             recycled_.push_back(std::move(buffer));
             ++finished_;
-            if (reopened_fd_ >= 0) {
-                adopt(reopened_fd_);
-                reopened_fd_ = -1;
-            }
+            if (reopened_fd_ >= 0) adopt(std::exchange(reopened_fd_, -1));
         }
         taken.clear();
         idle_.notify_all();

@@ -14,8 +14,9 @@ std::optional<WaiterId> WaitingList::park(const Digest& key, Instant until) {
 bool WaitingList::leave(WaiterId id) {
     const auto found = waiters_.find(id);
     if (found == waiters_.end()) return false;
-    const Waiter waiter = found->second;
-    erase(id, waiter);
+    by_key_.erase({found->second.key, id});
+    by_time_.erase({found->second.until, id});
+    waiters_.erase(found);
     return true;
 }
 
@@ -42,12 +43,6 @@ std::vector<WaiterId> WaitingList::time_out(Instant now) {
 std::optional<Instant> WaitingList::next_deadline() const {
     if (by_time_.empty()) return std::nullopt;
     return by_time_.begin()->first;
-}
-
-void WaitingList::erase(WaiterId id, const Waiter& waiter) {
-    by_key_.erase({waiter.key, id});
-    by_time_.erase({waiter.until, id});
-    waiters_.erase(id);
 }
 
 }  // namespace outrider::idempotency

@@ -49,8 +49,6 @@ class WaitingList {
         Digest key;
         Instant until{};
     };
-    void erase(WaiterId id, const Waiter& waiter);
-
     std::size_t waiting_max_;
     std::uint64_t next_id_ = 1;
     std::map<WaiterId, Waiter> waiters_;
