@@ -1,6 +1,6 @@
 // Keeps idempotency keys in PostgreSQL, with the functions of schema.sql.
 //
-// Each worker has one connection (backend.h). The main thread has another, for the operator's queries and for
+// Each worker has one connection. The main thread has another, for the operator's queries and for
 // deleting expired keys, so a request never waits behind either. Every sidecar deletes; the keys' locks keep
 // them apart.
 #pragma once
