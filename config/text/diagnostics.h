@@ -45,6 +45,9 @@ class Diagnostics {
 
     void error(Position at, std::string_view key, std::string_view reason);
     void warning(Position at, std::string_view key, std::string_view reason);
+    // These two report at position_of(key).
+    void error(std::string_view key, std::string_view reason) { error(position_of(key), key, reason); }
+    void warning(std::string_view key, std::string_view reason) { warning(position_of(key), key, reason); }
     // Reports the error "unknown key", followed by `hint`.
     void unknown_key(Position at, std::string_view key, const std::string& hint);
     bool has_errors() const { return errors_ > 0; }

@@ -7,9 +7,8 @@
 #include <span>
 #include <utility>
 
+#include <fmt/format.h>
 #include <openssl/evp.h>
-
-#include "base/hex.h"
 
 namespace outrider::idempotency {
 namespace {
@@ -18,12 +17,7 @@ std::string sha1_hex(std::string_view text) {
     std::array<unsigned char, EVP_MAX_MD_SIZE> digest{};
     unsigned size = 0;
     EVP_Digest(text.data(), text.size(), digest.data(), &size, EVP_sha1(), nullptr);
-    std::string out;
-    for (const unsigned char byte : std::span(digest).first(size)) {
-        out.push_back(kHexLower[byte >> 4]);
-        out.push_back(kHexLower[byte & 15]);
-    }
-    return out;
+    return fmt::format("{:02x}", fmt::join(std::span(digest).first(size), ""));
 }
 
 std::uint64_t micros_of(Duration d) {
@@ -33,20 +27,6 @@ std::uint64_t micros_of(Duration d) {
 std::string_view script_word(OnUnknown policy) {
     if (policy == OnUnknown::kReexecute) return "reexecute";
     return policy == OnUnknown::kRelease ? "release" : "reject";
-}
-
-std::string_view script_word(KeyPhase phase) {
-    switch (phase) {
-        case KeyPhase::kInFlight:
-            return "in_flight";
-        case KeyPhase::kDone:
-            return "done";
-        case KeyPhase::kUnknown:
-            return "unknown";
-        case KeyPhase::kAbsent:
-            break;
-    }
-    return "absent";
 }
 
 }  // namespace
@@ -174,7 +154,7 @@ void RedisScripts::inspect(std::string& out, const Digest& key, ScriptBy by) con
 
 void RedisScripts::list(std::string& out, const KeyQuery& query, ScriptBy by) const {
     RedisCommand command = begin(out, RedisScript::kList, by, Digest{}, query.key ? 3 : 2);
-    command.word(query.cursor).word(query.phase ? script_word(*query.phase) : "");
+    command.word(query.cursor).word(query.phase ? state_name(*query.phase) : "");
     if (query.key) command.word(*query.key);
 }
 

@@ -52,6 +52,27 @@ void make_done(KeyState& key, Completion completion) {
 
 }  // namespace
 
+std::string_view state_name(KeyPhase phase) {
+    switch (phase) {
+        case KeyPhase::kAbsent:
+            return "absent";
+        case KeyPhase::kInFlight:
+            return "in_flight";
+        case KeyPhase::kDone:
+            return "done";
+        case KeyPhase::kUnknown:
+            return "unknown";
+    }
+    return "";
+}
+
+std::optional<KeyPhase> parse_state(std::string_view name) {
+    for (const KeyPhase phase : {KeyPhase::kInFlight, KeyPhase::kDone, KeyPhase::kUnknown}) {
+        if (state_name(phase) == name) return phase;
+    }
+    return std::nullopt;
+}
+
 KeyPhase phase_at(const KeyState& key, Instant now) {
     if (key.phase == KeyPhase::kAbsent || key.expired(now)) return KeyPhase::kAbsent;
     return key.lease_passed(now) ? KeyPhase::kUnknown : key.phase;
@@ -100,11 +121,6 @@ ClaimResult result_for_held_operation(const KeyState& holder, const Arrival& arr
                                       const IdempotencyPolicy& policy) {
     if (phase_at(holder, arrival.now) == KeyPhase::kInFlight) return evaluate_in_flight(arrival, policy);
     return OtherCredentials{};
-}
-
-ClaimResult result_without_store(OnStoreError policy) {
-    if (policy == OnStoreError::kForward) return Unprotected{};
-    return StoreFailed{};
 }
 
 bool renewed(KeyState& key, const Owner& owner, Duration lease, Instant now) {

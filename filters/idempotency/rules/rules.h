@@ -37,7 +37,9 @@
 
 #include <cstdint>
 #include <memory>
+#include <optional>
 #include <string>
+#include <string_view>
 #include <variant>
 
 #include "base/time.h"
@@ -59,7 +61,6 @@ enum class OnUnknown : std::uint8_t {
     // The next duplicate revokes the claim, unless the application has committed its mark. PostgreSQL only.
     kFence,
 };
-enum class OnStoreError : std::uint8_t { kReject, kForward };
 
 struct IdempotencyPolicy {
     Duration window = std::chrono::hours(24);
@@ -98,6 +99,11 @@ struct StoredResponse {
 };
 
 enum class KeyPhase : std::uint8_t { kAbsent, kInFlight, kDone, kUnknown };
+// Operators see these names, and the scripts of Redis and PostgreSQL use them.
+std::string_view state_name(KeyPhase phase);
+// Accepts the states that an entry can have, so not "absent".
+std::optional<KeyPhase> parse_state(std::string_view name);
+
 // These values are stored, and must not be renumbered.
 enum class UnknownReason : std::uint8_t {
     kAborted,
@@ -216,9 +222,6 @@ ArrivalStep arrive(KeyState& key, const Arrival& arrival, const IdempotencyPolic
 // operation. A holder in flight may still be released or rejected, so the request waits like any duplicate.
 ClaimResult result_for_held_operation(const KeyState& holder, const Arrival& arrival,
                                       const IdempotencyPolicy& policy);
-
-// Returns the result when the store is unreachable or the claim is not durable. The request must be unsent.
-ClaimResult result_without_store(OnStoreError policy);
 
 // The owner reports
 // ---------------------------------------------------------------------------------------------------------

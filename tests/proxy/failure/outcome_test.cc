@@ -5,8 +5,8 @@
 #include <gmock/gmock.h>
 #include <gtest/gtest.h>
 
-#include "config/schema.h"
 #include "proxy/admin/traffic_alerts.h"
+#include "tests/config/reference_tables.h"
 
 namespace outrider::proxy::outcome_test {
 namespace {
