@@ -1,4 +1,4 @@
-#include "cli/commands.h"
+#include "cli/common/commands.h"
 
 #include <cerrno>
 #include <cstdio>
@@ -17,14 +17,14 @@
 #include "base/uv/identity_files.h"
 #include "base/uv/loop.h"
 #include "base/uv/rotation_signal.h"
-#include "cli/admin_client.h"
+#include "cli/common/admin_client.h"
 #include "cli/inject/inject.h"
 #include "cli/postgres_schema.h"
 #include "config/load.h"
 #include "config/load_control.h"
 #include "config/schema.h"
 #include "config/text/source.h"
-#include "control/node/control_process.h"
+#include "control/node/process/control_process.h"
 #include "proxy/admin/admin.h"
 #include "proxy/server/server.h"
 

@@ -17,7 +17,7 @@
 #include "base/bytes.h"
 #include "base/hex.h"
 #include "base/units.h"
-#include "cli/admin_client.h"
+#include "cli/common/admin_client.h"
 #include "cli/ctl/run.h"
 
 namespace outrider::cli {

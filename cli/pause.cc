@@ -20,8 +20,8 @@
 
 #include "base/units.h"
 #include "base/uv/loop.h"
-#include "cli/admin_client.h"
-#include "cli/commands.h"
+#include "cli/common/admin_client.h"
+#include "cli/common/commands.h"
 #include "proxy/request/pause_policy.h"
 
 namespace outrider::cli {

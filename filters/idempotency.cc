@@ -19,7 +19,7 @@
 namespace outrider::filters {
 namespace {
 
-using policy::KeyValue;
+using BodyValue;
 
 IdempotencyKey key_of(const Context& c, const config::IdempotencySettings& settings, std::string_view key) {
     std::vector<idempotency::ScopeValue> own;
@@ -65,21 +65,21 @@ std::vector<std::string_view> lines_of(const Context& c, std::string_view name) 
     return lines;
 }
 
-KeyValue value_of_part(const Context& c, const config::Selector& part) {
-    if (part.kind == config::Selector::Kind::kQuery) return policy::form_value(c.request->query(), part.name);
+BodyValue value_of_part(const Context& c, const config::Selector& part) {
+    if (part.kind == config::Selector::Kind::kQuery) return form_value(c.request->query(), part.name);
     const std::vector<std::string_view> lines = lines_of(c, part.name);
-    if (lines.empty()) return {KeyValue::Kind::kAbsent, "is absent"};
-    if (lines.size() > 1) return {KeyValue::Kind::kMalformed, "occurs more than once"};
-    return {KeyValue::Kind::kFound, std::string(lines.front())};
+    if (lines.empty()) return {BodyValue::Kind::kAbsent, "is absent"};
+    if (lines.size() > 1) return {BodyValue::Kind::kMalformed, "occurs more than once"};
+    return {BodyValue::Kind::kFound, std::string(lines.front())};
 }
 
-KeyValue checked_value(KeyValue value, const config::IdempotencySettings& settings) {
-    if (value.kind != KeyValue::Kind::kFound) return value;
+BodyValue checked_value(BodyValue value, const config::IdempotencySettings& settings) {
+    if (value.kind != BodyValue::Kind::kFound) return value;
     // Events with an empty id must not share one key.
-    if (value.text.empty()) return {KeyValue::Kind::kAbsent, "is empty"};
+    if (value.text.empty()) return {BodyValue::Kind::kAbsent, "is empty"};
     // A webhook's sender cannot choose another id, so a 400 would lose the event for good.
-    const KeyValue::Kind unusable =
-        settings.webhook() ? KeyValue::Kind::kUnreadable : KeyValue::Kind::kMalformed;
+    const BodyValue::Kind unusable =
+        settings.webhook() ? BodyValue::Kind::kUnreadable : BodyValue::Kind::kMalformed;
     if (value.text.size() > idempotency::kIdempotencyKeyMax) return {unusable, "is longer than 255 bytes"};
     const auto is_control = [](unsigned char byte) { return byte < 0x20 || byte == 0x7f; };
     if (std::any_of(value.text.begin(), value.text.end(), is_control))
@@ -88,14 +88,14 @@ KeyValue checked_value(KeyValue value, const config::IdempotencySettings& settin
 }
 
 // Returns the key that the selectors name. Otherwise the text is a sentence about the first unusable value.
-KeyValue select_key_parts(const Context& c, const config::IdempotencySettings& settings) {
+BodyValue select_key_parts(const Context& c, const config::IdempotencySettings& settings) {
     std::vector<std::string_view> pointers;
     for (const config::Selector& part : settings.key) {
         if (part.kind == config::Selector::Kind::kJson) pointers.push_back(part.name);
     }
-    std::vector<KeyValue> in_body;
+    std::vector<BodyValue> in_body;
     if (!pointers.empty()) {
-        in_body = policy::read_body_values(
+        in_body = read_body_values(
             {c.body != nullptr ? *c.body : std::string_view(),
              c.request->value_of(http::FieldId::kContentType), c.request->value_of("Content-Encoding")},
             pointers);
@@ -104,12 +104,12 @@ KeyValue select_key_parts(const Context& c, const config::IdempotencySettings& s
     std::vector<std::string> values;
     for (const config::Selector& part : settings.key) {
         const bool json = part.kind == config::Selector::Kind::kJson;
-        KeyValue value = checked_value(json ? std::move(*next_in_body++) : value_of_part(c, part), settings);
-        if (value.kind != KeyValue::Kind::kFound)
+        BodyValue value = checked_value(json ? std::move(*next_in_body++) : value_of_part(c, part), settings);
+        if (value.kind != BodyValue::Kind::kFound)
             return {value.kind, config::to_string(part) + " " + value.text};
         values.push_back(std::move(value.text));
     }
-    return {KeyValue::Kind::kFound, idempotency::join_key(values)};
+    return {BodyValue::Kind::kFound, idempotency::join_key(values)};
 }
 
 FilterStatus refuse_malformed_key(Context& c, std::string_view reason) {
@@ -153,15 +153,15 @@ FilterStatus read_key_field(Context& c, const config::IdempotencySettings& setti
 FilterStatus read_key_parts(Context& c, const config::IdempotencySettings& settings) {
     // A gRPC stream or a tunnel may never end, and holds no JSON.
     if (settings.key_in_body() && c.body == nullptr && !c.grpc && !c.request->upgrade) return NeedBody{};
-    const KeyValue key = select_key_parts(c, settings);
-    if (key.kind == KeyValue::Kind::kFound) return accept_key(c, settings, key.text);
-    if (key.kind == KeyValue::Kind::kMalformed)
+    const BodyValue key = select_key_parts(c, settings);
+    if (key.kind == BodyValue::Kind::kFound) return accept_key(c, settings, key.text);
+    if (key.kind == BodyValue::Kind::kMalformed)
         return refuse_malformed_key(c, "The idempotency key is malformed: " + key.text + ".");
     if (settings.require)
         return refuse_missing_key(c, "This route requires an idempotency key: " + key.text + ".");
     c.key_outcome = KeyOutcome::kKeyless;
     // A caller may leave its key out, but a webhook's sender never does.
-    if (settings.webhook() || key.kind == KeyValue::Kind::kUnreadable)
+    if (settings.webhook() || key.kind == BodyValue::Kind::kUnreadable)
         c.why_keyless = c.arena->copy(key.text);
     return Continue{};
 }

@@ -8,33 +8,33 @@
 #include "base/json/reader.h"
 #include "base/json/slices.h"
 
-namespace outrider::policy {
+namespace outrider {
 namespace {
 
 constexpr std::size_t kBodyDepthMax = 1024;
 
-KeyValue absent_value() {
-    return {KeyValue::Kind::kAbsent, "is absent"};
+BodyValue absent_value() {
+    return {BodyValue::Kind::kAbsent, "is absent"};
 }
-KeyValue repeated_value() {
-    return {KeyValue::Kind::kMalformed, "occurs more than once"};
+BodyValue repeated_value() {
+    return {BodyValue::Kind::kMalformed, "occurs more than once"};
 }
-KeyValue unreadable_value(const std::string& because) {
-    return {KeyValue::Kind::kUnreadable, "cannot be read, because " + because};
+BodyValue unreadable_value(const std::string& because) {
+    return {BodyValue::Kind::kUnreadable, "cannot be read, because " + because};
 }
 
-KeyValue value_at(JsonMember node, std::string_view pointer) {
+BodyValue value_at(JsonMember node, std::string_view pointer) {
     node = member_at(node, pointer);
     if (node.count != 1) return node.count == 0 ? absent_value() : repeated_value();
     if (node.element.is_null()) return absent_value();
-    if (node.element.is_number()) return {KeyValue::Kind::kFound, std::string(node.text)};
+    if (node.element.is_number()) return {BodyValue::Kind::kFound, std::string(node.text)};
     std::string_view string;
     if (node.element.get(string) != simdjson::SUCCESS)
-        return {KeyValue::Kind::kUnreadable, "is neither a string nor a number"};
+        return {BodyValue::Kind::kUnreadable, "is neither a string nor a number"};
     // The reader replaces each lone surrogate with the same character, so two ids could become one.
     if (with_plain_values(node.text) != node.text)
-        return {KeyValue::Kind::kMalformed, "is not valid Unicode"};
-    return {KeyValue::Kind::kFound, std::string(string)};
+        return {BodyValue::Kind::kMalformed, "is not valid Unicode"};
+    return {BodyValue::Kind::kFound, std::string(string)};
 }
 
 // curl labels every body as a form, so the label alone does not decide.
@@ -47,17 +47,17 @@ bool is_form(const EncodedBody& body) {
 
 }  // namespace
 
-std::vector<KeyValue> read_body_values(const EncodedBody& body, std::span<const std::string_view> pointers) {
-    const auto for_all = [&](const KeyValue& value) { return std::vector<KeyValue>(pointers.size(), value); };
+std::vector<BodyValue> read_body_values(const EncodedBody& body, std::span<const std::string_view> pointers) {
+    const auto for_all = [&](const BodyValue& value) { return std::vector<BodyValue>(pointers.size(), value); };
     if (body.bytes.empty()) return for_all(absent_value());
     if (!body.content_encoding.empty() && !iequals(body.content_encoding, "identity"))
         return for_all(unreadable_value("the body is compressed"));
     std::string_view text = body.bytes;
-    KeyValue payload;
+    BodyValue payload;
     if (is_form(body)) {
         payload = form_value(text, "payload");
-        if (payload.kind == KeyValue::Kind::kMalformed) return for_all(payload);
-        if (payload.kind == KeyValue::Kind::kAbsent)
+        if (payload.kind == BodyValue::Kind::kMalformed) return for_all(payload);
+        if (payload.kind == BodyValue::Kind::kAbsent)
             return for_all(unreadable_value("the body is a form without the field payload"));
         text = payload.text;
     }
@@ -68,7 +68,7 @@ std::vector<KeyValue> read_body_values(const EncodedBody& body, std::span<const 
     const std::string_view held = reader.hold(trim_json(text));
     const std::optional<dom::element> root = reader.parse(held);
     if (!root) return for_all(unreadable_value("the body is not JSON (" + reader.error() + ")"));
-    std::vector<KeyValue> values;
+    std::vector<BodyValue> values;
     for (const std::string_view pointer : pointers)
         values.push_back(value_at({*root, held, 1}, pointer));
     return values;
@@ -84,23 +84,23 @@ std::size_t memory_to_read(std::string_view body) {
     return 3 * body.size() + kBytesPerValue * static_cast<std::size_t>(values);
 }
 
-KeyValue form_value(std::string_view form, std::string_view name) {
+BodyValue form_value(std::string_view form, std::string_view name) {
     const auto decoded = [](std::string_view text) {
         std::string spaced(text);
         std::replace(spaced.begin(), spaced.end(), '+', ' ');
         std::optional<std::string> plain = percent_decoded(spaced);
         return plain ? std::move(*plain) : std::move(spaced);
     };
-    KeyValue value = absent_value();
+    BodyValue value = absent_value();
     while (!form.empty()) {
         const std::string_view field = form.substr(0, form.find('&'));
         form.remove_prefix(std::min(field.size() + 1, form.size()));
         const std::string_view spelt = field.substr(0, field.find('='));
         if (spelt.size() < name.size() || decoded(spelt) != name) continue;
-        if (value.kind == KeyValue::Kind::kFound) return repeated_value();
-        value = {KeyValue::Kind::kFound, decoded(field.substr(std::min(spelt.size() + 1, field.size())))};
+        if (value.kind == BodyValue::Kind::kFound) return repeated_value();
+        value = {BodyValue::Kind::kFound, decoded(field.substr(std::min(spelt.size() + 1, field.size())))};
     }
     return value;
 }
 
-}  // namespace outrider::policy
+}  // namespace outrider

@@ -19,9 +19,9 @@
 #include <string_view>
 #include <vector>
 
-namespace outrider::policy {
+namespace outrider {
 
-struct KeyValue {
+struct BodyValue {
     enum class Kind : std::uint8_t {
         kFound,
         kAbsent,      // also null
@@ -31,7 +31,7 @@ struct KeyValue {
     Kind kind = Kind::kAbsent;
     // This is the value if it was found. Otherwise it is a predicate that says why not: "is absent".
     std::string text;
-    friend bool operator==(const KeyValue&, const KeyValue&) = default;
+    friend bool operator==(const BodyValue&, const BodyValue&) = default;
 };
 
 struct EncodedBody {
@@ -41,12 +41,12 @@ struct EncodedBody {
 };
 
 // Returns one value for each pointer. Each pointer must be valid and not empty.
-std::vector<KeyValue> read_body_values(const EncodedBody& body, std::span<const std::string_view> pointers);
+std::vector<BodyValue> read_body_values(const EncodedBody& body, std::span<const std::string_view> pointers);
 
 // Estimates the bytes that read_body_values() uses until it returns. Many small values take the most.
 std::size_t memory_to_read(std::string_view body);
 
 // Returns the decoded value of the one field `name` in a form or a query. Invalid escapes stay as they are.
-KeyValue form_value(std::string_view form, std::string_view name);
+BodyValue form_value(std::string_view form, std::string_view name);
 
-}  // namespace outrider::policy
+}  // namespace outrider

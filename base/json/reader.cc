@@ -2,7 +2,7 @@
 
 #include "base/bytes.h"
 
-namespace outrider::policy {
+namespace outrider {
 namespace {
 
 // Removes the first reference token from `pointer`, and returns it without escapes (RFC 6901 section 4).
@@ -50,4 +50,4 @@ std::string minified(std::string_view text) {
     return out;
 }
 
-}  // namespace outrider::policy
+}  // namespace outrider

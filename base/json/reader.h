@@ -15,7 +15,7 @@
 #include "base/check.h"
 #include "base/json/slices.h"
 
-namespace outrider::policy {
+namespace outrider {
 
 namespace dom = simdjson::dom;
 
@@ -109,4 +109,4 @@ JsonMember member_at(JsonMember node, std::string_view pointer);
 // Removes the white space outside strings. Every string of the text must be closed.
 std::string minified(std::string_view text);
 
-}  // namespace outrider::policy
+}  // namespace outrider

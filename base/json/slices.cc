@@ -4,7 +4,7 @@
 
 #include "base/bytes.h"
 
-namespace outrider::policy {
+namespace outrider {
 namespace {
 
 constexpr std::string_view kWhitespace = " \t\r\n";
@@ -120,4 +120,4 @@ std::string_view JsonSlices::next() {
     return take();
 }
 
-}  // namespace outrider::policy
+}  // namespace outrider

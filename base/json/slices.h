@@ -9,7 +9,7 @@
 #include <string>
 #include <string_view>
 
-namespace outrider::policy {
+namespace outrider {
 
 std::string_view trim_json(std::string_view text);
 
@@ -42,4 +42,4 @@ class JsonSlices {
     bool keyed_;
 };
 
-}  // namespace outrider::policy
+}  // namespace outrider

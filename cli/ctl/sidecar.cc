@@ -7,7 +7,7 @@
 #include <openssl/rand.h>
 
 #include "base/units.h"
-#include "cli/admin_client.h"
+#include "cli/common/admin_client.h"
 #include "cli/ctl/run.h"
 #include "config/text/syntax.h"
 

@@ -11,7 +11,7 @@
 #include "base/printable.h"
 #include "base/wal/posix_files.h"
 #include "cli/ctl/ctl.h"
-#include "cli/http_call.h"
+#include "cli/common/http_call.h"
 #include "config/load_control.h"
 #include "config/text/syntax.h"
 #include "control/client/wire.h"

@@ -8,7 +8,7 @@
 
 #include "base/uv/acceptor.h"
 #include "base/uv/loop.h"
-#include "cli/admin_client.h"
+#include "cli/common/admin_client.h"
 
 namespace outrider::cli {
 

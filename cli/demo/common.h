@@ -8,8 +8,8 @@
 #include <string>
 
 #include "base/time.h"
-#include "cli/child_process.h"
-#include "cli/http_call.h"
+#include "cli/common/child_process.h"
+#include "cli/common/http_call.h"
 
 namespace outrider::cli {
 

@@ -10,7 +10,7 @@
 #include <thread>
 #include <vector>
 
-#include "cli/admin_client.h"
+#include "cli/common/admin_client.h"
 #include "cli/demo/common.h"
 
 namespace outrider::cli {

@@ -23,7 +23,7 @@
 
 #include "base/units.h"
 #include "base/uv/loop.h"
-#include "cli/admin_client.h"
+#include "cli/common/admin_client.h"
 #include "cli/demo/common.h"
 #include "cli/demo/demo.h"
 

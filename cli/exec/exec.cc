@@ -19,7 +19,7 @@
 
 #include "base/log.h"
 #include "base/uv/poll.h"
-#include "cli/admin_client.h"
+#include "cli/common/admin_client.h"
 #include "cli/exec/descendants.h"
 #include "cli/exec/program.h"
 #include "config/text/syntax.h"

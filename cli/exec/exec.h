@@ -6,7 +6,7 @@
 #include <vector>
 
 #include "base/time.h"
-#include "cli/commands.h"
+#include "cli/common/commands.h"
 
 namespace outrider::cli {
 

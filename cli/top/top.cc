@@ -7,8 +7,8 @@
 #include <fmt/format.h>
 
 #include "base/uv/loop.h"
-#include "cli/admin_client.h"
-#include "cli/commands.h"
+#include "cli/common/admin_client.h"
+#include "cli/common/commands.h"
 #include "cli/top/terminal.h"
 #include "cli/top/view.h"
 #include "config/text/syntax.h"

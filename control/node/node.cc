@@ -8,7 +8,7 @@
 #include "base/check.h"
 #include "base/log.h"
 #include "base/random.h"
-#include "control/node/identity.h"
+#include "control/node/environment/identity.h"
 
 namespace outrider::node {
 namespace {

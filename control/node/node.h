@@ -37,8 +37,8 @@
 
 #include "base/metrics/metrics.h"
 #include "config/settings/control.h"
-#include "control/node/alarm.h"
-#include "control/node/environment.h"
+#include "control/node/environment/alarm.h"
+#include "control/node/environment/environment.h"
 #include "control/node/peers/bootstrap.h"
 #include "control/node/read_rounds.h"
 #include "control/node/readiness.h"

@@ -5,7 +5,7 @@
 #include "base/check.h"
 #include "base/log.h"
 #include "control/api/command.h"
-#include "control/node/identity.h"
+#include "control/node/environment/identity.h"
 #include "control/node/node.h"
 
 namespace outrider::node {

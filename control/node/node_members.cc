@@ -3,7 +3,7 @@
 #include <utility>
 
 #include "base/log.h"
-#include "control/node/identity.h"
+#include "control/node/environment/identity.h"
 #include "control/node/node.h"
 
 namespace outrider::node {

@@ -50,7 +50,7 @@ def fields(data):
 def caller(data):
     """Returns the name in a connection's handshake, or None if the handshake is incomplete.
 
-    See control/node/peers/frame.h and node.proto.
+    See control/node/environment/frame.h and node.proto.
     """
     if len(data) < 8 or len(data) < 8 + struct.unpack_from("<I", data)[0]:
         return None

@@ -99,7 +99,7 @@ class FilterLayer::BufferingRequest final : public Relay, private WholeBody::Own
         stop_waiting();
         const std::string_view text = request_->body.text();
         // The parser frees its memory within this event, so the budget only needs room for it now.
-        const std::size_t parser_bytes = policy::memory_to_read(text);
+        const std::size_t parser_bytes = memory_to_read(text);
         if (!request_->reserve_bytes(parser_bytes)) return on_body_refused(false);
         request_->release_bytes(parser_bytes);
         request_->context.body = &text;

@@ -3,7 +3,7 @@
 #include <algorithm>
 
 #include "base/log.h"
-#include "filters/idempotency/open_store.h"
+#include "filters/idempotency/factory/open_store.h"
 
 namespace outrider::proxy {
 

@@ -15,12 +15,12 @@
 namespace {
 
 using outrider::require;
-using outrider::policy::KeyValue;
+using outrider::BodyValue;
 
 void check_json(std::string_view body) {
     constexpr std::string_view kPointers[] = {"/id", "/a/id", "/a/1", "/0/a~1b", "/"};
-    (void)outrider::policy::read_body_values({body, "application/x-www-form-urlencoded"}, kPointers);
-    const std::vector<KeyValue> values = outrider::policy::read_body_values({body}, kPointers);
+    (void)outrider::read_body_values({body, "application/x-www-form-urlencoded"}, kPointers);
+    const std::vector<BodyValue> values = outrider::read_body_values({body}, kPointers);
     // The other parser refuses huge numbers and lone surrogates, and takes a zero byte for the end.
     const auto other = nlohmann::json::parse(body, nullptr, false);
     if (other.is_discarded() || body.find('\0') != std::string_view::npos) return;
@@ -29,8 +29,8 @@ void check_json(std::string_view body) {
         // The other parser throws if it looks for an empty name in an array.
         const bool searchable = !other.is_array() || kPointers[i] != "/";
         const bool present = searchable && other.contains(pointer) && !other.at(pointer).is_null();
-        if (values[i].kind == KeyValue::Kind::kAbsent) require(!present, "an absent value is absent for all");
-        if (values[i].kind != KeyValue::Kind::kFound) continue;
+        if (values[i].kind == BodyValue::Kind::kAbsent) require(!present, "an absent value is absent for all");
+        if (values[i].kind != BodyValue::Kind::kFound) continue;
         require(present, "a value that is found is present for all");
         const nlohmann::json& value = other.at(pointer);
         require(value.is_string() ? value == values[i].text : value == nlohmann::json::parse(values[i].text),

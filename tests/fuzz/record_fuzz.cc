@@ -6,7 +6,7 @@
 #include <string_view>
 
 #include "base/check.h"
-#include "control/node/storage/log_records.h"
+#include "control/node/environment/log_records.h"
 #include "control/node/storage/snapshot_file.h"
 #include "control/raft/core.h"
 

@@ -40,8 +40,10 @@ def in_order(layers: Sequence[str], *below: str) -> Dict[str, Sequence[str]]:
 
 CONFIG = folders("config", "text settings rules .")
 FILTERS = folders("filters", "retry limits routing . batch collapse")
-STORES = folders("filters/idempotency", ". shared local redis postgres")
+STORES = folders("filters/idempotency", ". shared local redis postgres factory")
 LEADERSHIP = folders("control/leadership", ". handover exec")
+NODE = folders("control/node", "environment storage peers . api process")
+CLI = folders("cli", "common ctl demo exec top .")
 PROXY = folders("proxy", "failure telemetry kubernetes health snapshot discovery upstream leadership gossip "
                 "rollout request layers server admin")
 
@@ -63,12 +65,12 @@ LAYERS: Dict[str, Sequence[str]] = {
     "control/page": ("base", "base/page", "control/rollout"),
     "control/api": ("base", "base/http", "control/proto", "control/store"),
     "control/client": (*BASE, *folders("control", "proto store api rollout")),
-    "control/node": (*BASE, *CONFIG, "base/page", "base/wal",
-                     *folders("control", "api page proto raft store")),
+    **in_order(NODE, *BASE, *CONFIG, "base/page", "base/wal",
+               *folders("control", "api page proto raft store")),
     **in_order(PROXY, *BASE, *CONFIG, *FILTERS, *STORES, *LEADERSHIP, "base/page", "base/wal",
                "filters/idempotency/rules", *folders("control", "client kubernetes mesh proto rollout swim")),
-    "cli": (*BASE, *CONFIG, *FILTERS, *LEADERSHIP, *PROXY, "base/wal", "cli/demo/ledger", "cli/inject",
-            *folders("control", "client node proto rollout")),
+    **in_order(CLI, *BASE, *CONFIG, *FILTERS, *LEADERSHIP, *NODE, *PROXY, "base/wal", "cli/demo/ledger",
+               "cli/inject", *folders("control", "client proto rollout")),
     "cli/inject": ("base", *CONFIG),
     # The demo's application and the bench's peers are programs of their own beside the proxy.
     "cli/demo/ledger": BASE, "bench": BASE, "tests": ALL, "integration": ALL,

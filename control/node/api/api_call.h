@@ -22,7 +22,7 @@
 #include "control/api/requests.h"
 #include "control/api/responses.h"
 #include "control/api/session.h"
-#include "control/node/alarm.h"
+#include "control/node/environment/alarm.h"
 #include "control/node/api/api_server.h"
 #include "control/node/api/transport.h"
 #include "control/node/request.h"

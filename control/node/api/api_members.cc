@@ -8,7 +8,7 @@
 #include "base/uv/acceptor.h"
 #include "config/text/syntax.h"
 #include "control/node/api/handlers.h"
-#include "control/node/identity.h"
+#include "control/node/environment/identity.h"
 
 namespace outrider::node {
 namespace {

@@ -6,7 +6,7 @@
 #include "base/log.h"
 #include "control/node/api/handlers.h"
 #include "control/node/api/watch_set.h"
-#include "control/node/identity.h"
+#include "control/node/environment/identity.h"
 
 #ifndef OUTRIDER_VERSION
 #define OUTRIDER_VERSION "0.0.0"

@@ -1,7 +1,7 @@
 // Decides when a node that begins with an empty log may take part in consensus. Pure.
 //
 // A node cannot tell whether its log is empty because it is new or because its data was lost. Peers that have
-// seen it before can (control/node/peers/known_logs.h). So before its first vote, acknowledgement or
+// seen it before can (control/node/environment/known_logs.h). So before its first vote, acknowledgement or
 // campaign, the node waits for two conditions:
 //   * Every other founder has accepted its handshake, or was unreachable.
 //   * The accepting peers and this node form a majority.
@@ -18,7 +18,7 @@
 #include <cstddef>
 #include <set>
 
-#include "control/node/storage/log_records.h"
+#include "control/node/environment/log_records.h"
 #include "control/raft/types.h"
 
 namespace outrider::node {

@@ -12,11 +12,11 @@
 #include "base/uv/resolver.h"
 #include "base/uv/tcp_stream.h"
 #include "config/text/syntax.h"
-#include "control/node/alarm.h"
-#include "control/node/peers/frame.h"
+#include "control/node/environment/alarm.h"
+#include "control/node/environment/frame.h"
 #include "control/node/peers/log_throttle.h"
 #include "control/node/peers/peers.h"
-#include "control/node/peers/wire.h"
+#include "control/node/environment/wire.h"
 
 namespace outrider::node {
 namespace {

@@ -10,7 +10,7 @@
 #include <vector>
 
 #include "base/uv/tcp_stream.h"
-#include "control/node/peers/frame.h"
+#include "control/node/environment/frame.h"
 #include "control/node/peers/peers.h"
 
 namespace outrider::node {

@@ -6,7 +6,7 @@
 #include "base/backoff.h"
 #include "base/log.h"
 #include "config/text/syntax.h"
-#include "control/node/identity.h"
+#include "control/node/environment/identity.h"
 #include "control/node/peers/peer_link.h"
 
 namespace outrider::node {

@@ -33,12 +33,12 @@
 #include "base/uv/loop.h"
 #include "base/uv/resolver.h"
 #include "config/settings/settings.h"
-#include "control/node/alarm.h"
-#include "control/node/environment.h"
-#include "control/node/peers/known_logs.h"
+#include "control/node/environment/alarm.h"
+#include "control/node/environment/environment.h"
+#include "control/node/environment/known_logs.h"
 #include "control/node/peers/log_throttle.h"
 #include "control/node/peers/peer_tls.h"
-#include "control/node/peers/wire.h"
+#include "control/node/environment/wire.h"
 #include "control/raft/types.h"
 
 namespace outrider::node {

@@ -10,7 +10,7 @@
 #include "base/random.h"
 #include "base/sha256.h"
 #include "base/wal/durable_file.h"
-#include "control/node/identity.h"
+#include "control/node/environment/identity.h"
 #include "control/node/storage/snapshot_file.h"
 #include "control/node/storage/storage.h"
 #include "control/proto/rpc.pb.h"

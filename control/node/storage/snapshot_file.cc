@@ -8,7 +8,7 @@
 
 #include "base/bytes.h"
 #include "base/check.h"
-#include "control/node/peers/wire.h"
+#include "control/node/environment/wire.h"
 
 namespace outrider::node {
 namespace {

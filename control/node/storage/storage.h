@@ -26,9 +26,9 @@
 #include "base/wal/files.h"
 #include "base/wal/wal.h"
 #include "base/wal/wal_thread.h"
-#include "control/node/environment.h"
-#include "control/node/peers/known_logs.h"
-#include "control/node/storage/log_records.h"
+#include "control/node/environment/environment.h"
+#include "control/node/environment/known_logs.h"
+#include "control/node/environment/log_records.h"
 #include "control/node/storage/snapshot_file.h"
 #include "control/raft/effects.h"
 #include "control/store/snapshot.h"
@@ -63,7 +63,7 @@ class Storage final : public NodeStorage {
     void compact(const raft::SnapshotMeta& saved, raft::LogIndex first_kept) override;
     void save_known_logs(const KnownLogs& logs, std::function<void()> done) override;
     std::uint64_t disk_bytes() const override { return disk_bytes_.load(std::memory_order_relaxed); }
-    // Returns the random id that the log got when it was created (control/node/peers/known_logs.h).
+    // Returns the random id that the log got when it was created (control/node/environment/known_logs.h).
     std::uint64_t log_id() const { return log_id_; }
 
   private:

@@ -5,15 +5,15 @@
 
 #include <gtest/gtest.h>
 
-namespace outrider::policy::body_values_test {
+namespace outrider::body_values_test {
 namespace {
 
-using enum KeyValue::Kind;
+using enum BodyValue::Kind;
 
-KeyValue at(std::string_view pointer, const EncodedBody& body) {
+BodyValue at(std::string_view pointer, const EncodedBody& body) {
     return read_body_values(body, {&pointer, 1}).at(0);
 }
-KeyValue found(std::string text) {
+BodyValue found(std::string text) {
     return {kFound, std::move(text)};
 }
 
@@ -84,4 +84,4 @@ TEST(BodyValues, ManySmallValuesNeedMoreMemoryThanOneLargeValue) {
 }
 
 }  // namespace
-}  // namespace outrider::policy::body_values_test
+}  // namespace outrider::body_values_test

@@ -21,10 +21,10 @@
 #include "base/log.h"
 #include "base/wal/durable_file.h"
 #include "base/wal/posix_files.h"
-#include "control/node/identity.h"
-#include "control/node/peers/frame.h"
+#include "control/node/environment/identity.h"
+#include "control/node/environment/frame.h"
 #include "control/node/peers/peers.h"
-#include "control/node/production.h"
+#include "control/node/process/production.h"
 
 namespace outrider::node::node_test {
 namespace {

@@ -1,10 +1,10 @@
-#include "control/node/peers/known_logs.h"
+#include "control/node/environment/known_logs.h"
 
 #include <gmock/gmock.h>
 #include <gtest/gtest.h>
 
-#include "control/node/peers/frame.h"
-#include "control/node/peers/wire.h"
+#include "control/node/environment/frame.h"
+#include "control/node/environment/wire.h"
 
 namespace outrider::node::known_logs_test {
 namespace {

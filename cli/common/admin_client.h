@@ -5,8 +5,8 @@
 
 #include "base/result.h"
 #include "base/time.h"
-#include "cli/commands.h"
-#include "cli/http_call.h"
+#include "cli/common/commands.h"
+#include "cli/common/http_call.h"
 #include "config/settings/settings.h"
 
 namespace CLI {

@@ -17,7 +17,7 @@
 #include <vector>
 
 #include "base/result.h"
-#include "control/node/peers/wire.h"
+#include "control/node/environment/wire.h"
 #include "control/raft/types.h"
 
 namespace outrider::node {

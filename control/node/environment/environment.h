@@ -15,9 +15,9 @@
 #include "base/timer_wheel.h"
 #include "base/wal/files.h"
 #include "base/wal/wal.h"
-#include "control/node/peers/known_logs.h"
-#include "control/node/peers/wire.h"
-#include "control/node/storage/log_records.h"
+#include "control/node/environment/known_logs.h"
+#include "control/node/environment/wire.h"
+#include "control/node/environment/log_records.h"
 #include "control/raft/effects.h"
 #include "control/store/store.h"
 

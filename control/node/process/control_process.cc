@@ -1,4 +1,4 @@
-#include "control/node/control_process.h"
+#include "control/node/process/control_process.h"
 
 #include <algorithm>
 #include <csignal>
@@ -17,9 +17,9 @@
 #include "base/uv/loop.h"
 #include "base/wal/posix_files.h"
 #include "control/node/api/api_server.h"
-#include "control/node/identity.h"
+#include "control/node/environment/identity.h"
 #include "control/node/peers/joiner.h"
-#include "control/node/production.h"
+#include "control/node/process/production.h"
 #include "control/node/storage/storage.h"
 #include "control/node/storage/timed_files.h"
 

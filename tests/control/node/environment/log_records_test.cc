@@ -1,4 +1,4 @@
-#include "control/node/storage/log_records.h"
+#include "control/node/environment/log_records.h"
 
 #include <gmock/gmock.h>
 #include <gtest/gtest.h>

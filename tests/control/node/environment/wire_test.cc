@@ -1,4 +1,4 @@
-#include "control/node/peers/wire.h"
+#include "control/node/environment/wire.h"
 
 #include <gmock/gmock.h>
 #include <gtest/gtest.h>

@@ -1,4 +1,4 @@
-#include "control/node/identity.h"
+#include "control/node/environment/identity.h"
 
 #include <algorithm>
 

@@ -11,7 +11,7 @@
 //   * No peer that the wiped node reaches has seen its old log (control/node/peers/bootstrap.h makes that
 //     rare).
 //
-// The data directory's file `peers` holds one frame (control/node/peers/frame.h) with a
+// The data directory's file `peers` holds one frame (control/node/environment/frame.h) with a
 // control.node.KnownLogs.
 #pragma once
 

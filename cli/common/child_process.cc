@@ -1,4 +1,4 @@
-#include "cli/child_process.h"
+#include "cli/common/child_process.h"
 
 #include <array>
 #include <cerrno>
@@ -11,7 +11,7 @@
 #include <unistd.h>
 
 #include "base/uv/loop.h"
-#include "cli/admin_client.h"
+#include "cli/common/admin_client.h"
 
 namespace outrider::cli {
 namespace {

@@ -16,7 +16,7 @@
 
 #include "base/result.h"
 #include "config/settings/control.h"
-#include "control/node/storage/log_records.h"
+#include "control/node/environment/log_records.h"
 #include "control/raft/types.h"
 
 namespace outrider::node {

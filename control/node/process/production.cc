@@ -1,4 +1,4 @@
-#include "control/node/production.h"
+#include "control/node/process/production.h"
 
 #include <algorithm>
 

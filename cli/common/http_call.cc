@@ -1,4 +1,4 @@
-#include "cli/http_call.h"
+#include "cli/common/http_call.h"
 
 #include <memory>
 #include <utility>

@@ -1,8 +1,8 @@
-#include "control/node/peers/known_logs.h"
+#include "control/node/environment/known_logs.h"
 
 #include "base/check.h"
-#include "control/node/peers/frame.h"
-#include "control/node/peers/wire.h"
+#include "control/node/environment/frame.h"
+#include "control/node/environment/wire.h"
 
 namespace outrider::node {
 

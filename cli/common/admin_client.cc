@@ -1,4 +1,4 @@
-#include "cli/admin_client.h"
+#include "cli/common/admin_client.h"
 
 #include <CLI/CLI.hpp>
 

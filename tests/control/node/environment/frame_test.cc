@@ -1,4 +1,4 @@
-#include "control/node/peers/frame.h"
+#include "control/node/environment/frame.h"
 
 #include <gmock/gmock.h>
 #include <gtest/gtest.h>

@@ -1,4 +1,4 @@
-#include "filters/idempotency/open_store.h"
+#include "filters/idempotency/factory/open_store.h"
 
 #include "filters/idempotency/local/store.h"
 #include "filters/idempotency/postgres/postgres_store.h"
