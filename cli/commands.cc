@@ -83,7 +83,7 @@ std::string unreachable_message(const config::HostPort& address, const std::stri
     return "no outrider responds at " + config::to_string(address) + ": " + reason;
 }
 
-void pause_for(Duration d) {
+void delay_for(Duration d) {
     uv::Loop loop;
     loop.after(d, [&] { loop.stop(); });
     loop.run();
@@ -208,7 +208,7 @@ int drain(const AdminTarget& target, bool inbound, Duration timeout, Duration wa
         // On an inherited admin socket, the next process responds.
         const auto state = admin_call(*address, "GET", "/ready", timeout);
         if (!state || state->body.find("draining") == std::string::npos) return 0;
-        pause_for(kPoll);
+        delay_for(kPoll);
     }
     return wait > 0s ? failed("still running after " + to_string(wait)) : 0;
 }
@@ -248,7 +248,7 @@ int wait_and_exec(const AdminTarget& target, Duration timeout, const std::vector
             return failed("the sidecar at " + config::to_string(*address) + " is not ready after " +
                           to_string(timeout) + ": " + last);
         }
-        pause_for(kPoll);
+        delay_for(kPoll);
     }
     if (command.empty()) return 0;
     std::vector<char*> argv;

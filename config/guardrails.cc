@@ -15,7 +15,7 @@
 namespace outrider::config {
 namespace {
 
-constexpr std::size_t kSafetyWorkMax = 30'000'000;  // comparisons; under a second
+constexpr std::size_t kGuardrailWorkMax = 30'000'000;  // comparisons; under a second
 constexpr std::string_view kTooMany = "cannot be compared, because too many routes change at once";
 
 using Route = RouteSettings;
@@ -180,15 +180,16 @@ class Comparison {
         return out;
     }
 
-    bool exhausted() const { return work_ > kSafetyWorkMax; }
-    bool add(std::string_view safety, std::size_t i, std::optional<std::size_t> k, std::string_view reason) {
-        found_.push_back({safety, i, k, reason});
+    bool exhausted() const { return work_ > kGuardrailWorkMax; }
+    bool add(std::string_view guardrail, std::size_t i, std::optional<std::size_t> k,
+             std::string_view reason) {
+        found_.push_back({guardrail, i, k, reason});
         return true;
     }
 
     // Follows the requests of the old route `i` with one of `methods` (empty: any) to the new routes
     // `candidates`. Returns whether it has added a finding.
-    bool follow(std::string_view safety, std::size_t i, const std::vector<std::string>& methods,
+    bool follow(std::string_view guardrail, std::size_t i, const std::vector<std::string>& methods,
                 const std::vector<std::size_t>& candidates, Judge judge) {
         const Route& old = old_.routes[i];
         const std::optional<MatchSettings> wanted = overlap(old.match, {{}, {}, {}, methods, {}}, work_);
@@ -198,15 +199,15 @@ class Comparison {
             if (same_match_[k] < i) continue;
             const Route& now = new_.routes[k];
             if (now.listener != old.listener) continue;
-            if (same_match_[k] != i && exhausted()) return add(safety, i, {}, kTooMany);
+            if (same_match_[k] != i && exhausted()) return add(guardrail, i, {}, kTooMany);
             const std::optional<MatchSettings> both = overlap(*wanted, now.match, work_);
             if (!both) continue;
             if (const auto why = judge_requests(*both, i, k, judge); !why.empty())
-                return add(safety, i, k, why);
+                return add(guardrail, i, k, why);
             if (shadows(now.match, *wanted, work_)) return false;
         }
         const std::string_view why = judge_requests(*wanted, i, new_.routes.size(), judge);
-        return !why.empty() && add(safety, i, {}, why);
+        return !why.empty() && add(guardrail, i, {}, why);
     }
 
     // Judges those of `requests` that no route before the old `i` or the new `k` takes. After the split by
@@ -407,10 +408,10 @@ std::vector<Weakening> weakenings(const Settings& before, const Settings& after)
     return Comparison(before, after).run();
 }
 
-std::vector<std::string> safeties_of(const std::vector<Weakening>& found) {
+std::vector<std::string> guardrails_of(const std::vector<Weakening>& found) {
     std::set<std::string> words;
     for (const Weakening& one : found)
-        words.emplace(one.safety);
+        words.emplace(one.guardrail);
     return {words.begin(), words.end()};
 }
 

@@ -1,4 +1,4 @@
-// Says which safeties are lost when one set of routes and clusters replaces another
+// Says which guardrails are lost when one set of routes and clusters replaces another
 // (docs/recipes/rollouts.md). Pure.
 //
 // The comparison follows requests, not route names. It looks at each pair of an old and a new route that can
@@ -6,7 +6,7 @@
 //
 // Invariants:
 //   * A reason is a constant text. It quotes no value, since a value may come from an environment variable.
-//   * The work is bounded. Beyond the bound, a safety counts as lost.
+//   * The work is bounded. Beyond the bound, a guardrail counts as lost.
 #pragma once
 
 #include <cstddef>
@@ -25,23 +25,23 @@ inline constexpr std::string_view kCallers = "callers";  // more clients may cal
 inline constexpr std::string_view kKeys = "keys";        // a retry could run twice
 inline constexpr std::string_view kRanges = "ranges";    // a key gets another shard
 
-// Says whether two versions that differ in this safety must not run side by side.
-constexpr bool needs_now(std::string_view safety) {
-    return safety != kCallers;
+// Says whether two versions that differ in this guardrail must not run side by side.
+constexpr bool needs_now(std::string_view guardrail) {
+    return guardrail != kCallers;
 }
 
 struct Weakening {
-    std::string_view safety;
+    std::string_view guardrail;
     std::size_t before = 0;            // index of the old route
     std::optional<std::size_t> after;  // the route that gets its requests
     std::string_view reason;           // continues "route 'pay' ..."
 };
 
-// Returns at most one entry for each safety and old route. Only routes and clusters are compared.
+// Returns at most one entry for each guardrail and old route. Only routes and clusters are compared.
 std::vector<Weakening> weakenings(const Settings& before, const Settings& after);
 
-// Returns the safeties that occur in `found`, sorted and each once.
-std::vector<std::string> safeties_of(const std::vector<Weakening>& found);
+// Returns the guardrails that occur in `found`, sorted and each once.
+std::vector<std::string> guardrails_of(const std::vector<Weakening>& found);
 
 // Spells each endpoint in one way. Another DNS name for the same machine counts as another endpoint.
 std::set<std::string> endpoints_of(const ClusterSettings& cluster, const NodeSettings& node);

@@ -141,26 +141,27 @@ class Refusals {
         : proposal_(proposal), diagnostics_(diagnostics) {}
 
     void add(const Weakening& found, const std::string& what) {
-        const bool allowed = std::count(proposal_.allow.begin(), proposal_.allow.end(), found.safety) != 0;
-        const bool at_once = needs_now(found.safety);
-        if ((allowed && !(at_once && proposal_.trial)) || ++counts_[found.safety] > kPerSafetyMax) return;
+        const bool allowed = std::count(proposal_.allow.begin(), proposal_.allow.end(), found.guardrail) != 0;
+        const bool at_once = needs_now(found.guardrail);
+        if ((allowed && !(at_once && proposal_.trial)) || ++counts_[found.guardrail] > kPerGuardrailMax)
+            return;
         const std::string key = found.after ? indexed("route", *found.after) : "route";
         const char* const advice = allowed ? "; two such versions must not run side by side, so use --allow "
                                            : "; if that is meant, use --allow ";
-        diagnostics_.error(key, what + advice + std::string(found.safety) + (at_once ? " --now" : ""));
+        diagnostics_.error(key, what + advice + std::string(found.guardrail) + (at_once ? " --now" : ""));
     }
 
   private:
-    // A report has ten lines, and must name each safety.
-    static constexpr std::size_t kPerSafetyMax = 3;
+    // A report has ten lines, and must name each guardrail.
+    static constexpr std::size_t kPerGuardrailMax = 3;
 
     const Proposal& proposal_;
     Diagnostics& diagnostics_;
     std::map<std::string_view, std::size_t> counts_;
 };
 
-void check_safeties(const Routing& own, const Routing& version, const Proposal& proposal,
-                    const EnvLookup& env, Diagnostics& diagnostics) {
+void check_guardrails(const Routing& own, const Routing& version, const Proposal& proposal,
+                      const EnvLookup& env, Diagnostics& diagnostics) {
     std::vector<Weakening> below_own = weakenings(own.settings, version.settings);
     std::vector<std::string> said;
     Refusals refusals(proposal, diagnostics);
@@ -174,12 +175,12 @@ void check_safeties(const Routing& own, const Routing& version, const Proposal& 
             refusals.add(found, said.back());
         }
         // What the version in use has lost already is not lost again. The own file still counts, because two
-        // versions could remove a route and bring it back without its safety.
+        // versions could remove a route and bring it back without its guardrail.
         std::set<std::pair<std::string_view, std::size_t>> lost;
         for (const Weakening& found : below_own.empty() ? below_own : weakenings(own.settings, in_use))
-            lost.emplace(found.safety, found.before);
+            lost.emplace(found.guardrail, found.before);
         std::erase_if(below_own,
-                      [&](const Weakening& one) { return lost.contains({one.safety, one.before}); });
+                      [&](const Weakening& one) { return lost.contains({one.guardrail, one.before}); });
     }
     std::sort(said.begin(), said.end());
     for (const Weakening& found : below_own) {
@@ -231,7 +232,7 @@ LoadResult parse_layers(const Layer& own, const Layer& version, const Proposal* 
     }
     // These messages quote no value, and must keep their words even if a variable has the same value.
     if (valid && proposal != nullptr)
-        check_safeties({*alone.settings, lower}, {settings, upper}, *proposal, env, diagnostics);
+        check_guardrails({*alone.settings, lower}, {settings, upper}, *proposal, env, diagnostics);
     if (guarded && !diagnostics.has_errors()) result.settings = std::move(settings);
     const std::vector<Diagnostic> lost = diagnostics.take();
     result.diagnostics.insert(result.diagnostics.end(), lost.begin(), lost.end());

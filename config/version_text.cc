@@ -308,11 +308,11 @@ std::string explain(const Weakening& found, const Value& before, const Value& af
     return was + " " + std::string(found.reason) + (is == was ? "" : " (see the new " + is + ")");
 }
 
-std::vector<LostSafety> lost_safeties(std::string_view before, std::string_view after) {
+std::vector<LostGuardrail> lost_guardrails(std::string_view before, std::string_view after) {
     const Value was = document_of(before), is = document_of(after);
-    std::vector<LostSafety> out;
+    std::vector<LostGuardrail> out;
     for (const Weakening& found : weakenings(routing_settings(was), routing_settings(is)))
-        out.push_back({std::string(found.safety), explain(found, was, is)});
+        out.push_back({std::string(found.guardrail), explain(found, was, is)});
     return out;
 }
 

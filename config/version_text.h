@@ -31,14 +31,14 @@ struct VersionText {
 // sections, and a node.service that names another service.
 VersionText version_from(const std::string& name, std::string_view file, std::string_view service);
 
-struct LostSafety {
-    std::string safety;  // a word of `--allow`
-    std::string text;    // "route 'pay' loses its callers"
+struct LostGuardrail {
+    std::string guardrail;  // a word of `--allow`
+    std::string text;       // "route 'pay' loses its callers"
 };
 
 // Compares two texts as guardrails.h does. Each is a whole file or a stored version. A text that is empty or
 // not TOML has no routes.
-std::vector<LostSafety> lost_safeties(std::string_view before, std::string_view after);
+std::vector<LostGuardrail> lost_guardrails(std::string_view before, std::string_view after);
 
 // Returns a sentence that names the routes as the two documents write them.
 std::string explain(const Weakening& found, const Value& before, const Value& after);

@@ -85,7 +85,7 @@ struct Context : SharedContext {
     bool secured = false;  // the request came by TLS
     // Non-zero when NTLM or Negotiate has authenticated the client connection. This id counts as a
     // credential.
-    std::uint64_t tie = 0;
+    std::uint64_t pin_id = 0;
     bool from_balancer = false;  // trust_forwarded lists the peer
     // True if all forwarding fields and Outrider-* fields are trusted.
     bool trusted() const { return from_member || listener->trust_forwarded; }

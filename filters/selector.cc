@@ -104,7 +104,7 @@ std::optional<std::string_view> credentials(const Context& c) {
         if (c.keys()->key_in_field(name) || iequals(name, "Idempotency-Key")) continue;
         lines.push_back(to_lower(name).append(": ").append(c.request->value(f)));
     }
-    if (c.tie != 0) lines.push_back("connection: " + std::to_string(c.tie));
+    if (c.pin_id != 0) lines.push_back("connection: " + std::to_string(c.pin_id));
     if (lines.empty()) return {};
     const auto name_of = [](const std::string& line) {
         return std::string_view(line).substr(0, line.find(':'));

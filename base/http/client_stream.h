@@ -87,7 +87,7 @@ class ClientHandler {
     // stays open without a read timeout, until the handler ends it. Pipelined streams always fail.
     virtual bool on_stalled(const ClientFailure& /*failure*/) { return false; }
     // Limits the next read of a large response: return read_limit_for_sink() of the destination stream.
-    virtual std::size_t response_room() { return uv::TcpStream::kRead; }
+    virtual std::size_t response_capacity() { return uv::TcpStream::kRead; }
     virtual void on_request_blocked() {}
     virtual void on_request_drained() {}
 
@@ -120,12 +120,12 @@ class ClientStream {
     // (uv::TcpStream::send_before).
     virtual void send_before(Instant deadline) = 0;
     // Returns how many bytes the caller may read for this request at once.
-    virtual std::size_t request_room() const = 0;
+    virtual std::size_t request_capacity() const = 0;
     // Returns the request bytes that are buffered because the upstream does not accept them.
     virtual std::size_t queued() const = 0;
 
-    virtual void pause_response() = 0;
-    virtual void resume_response() = 0;
+    virtual void read_disable_response() = 0;
+    virtual void read_enable_response() = 0;
     // Detaches the handler.
     virtual void abandon() = 0;
     // Detaches the handler from a request that is no longer wanted. The upstream may still be processing it.

@@ -53,7 +53,7 @@ class RequestHandler {
     // The stream ends with this call, and the handler deletes itself or goes back to its pool.
     virtual void on_closed() = 0;
     // Limits the next read of a large request body: return read_limit_for_sink() of the destination stream.
-    virtual std::size_t request_room() { return uv::TcpStream::kRead; }
+    virtual std::size_t request_capacity() { return uv::TcpStream::kRead; }
     virtual void on_response_blocked() {}
     virtual void on_response_drained() {}
     // The client has sent its FIN. It may still read, so the stream goes on. This call may be repeated.
@@ -91,8 +91,8 @@ class ServerStream {
     // stream has ended.
     virtual Ref<RefCounted> hold_stream_slot() { return {}; }
     // Back-pressure towards the client's body. Up to 64 KiB and the body's end may still come.
-    virtual void pause_request() = 0;
-    virtual void resume_request() = 0;
+    virtual void read_disable_request() = 0;
+    virtual void read_enable_request() = 0;
     // Disables the idle timeout and the minimum rate, for a body that is a stream of sporadic messages.
     // HTTP/1.1 disables both or neither.
     virtual void disable_body_timeouts(DisabledTimeouts disabled) = 0;
@@ -146,7 +146,7 @@ class ServerStream {
     bool response_finished() const { return response_finished_; }
     virtual bool blocked() const = 0;
     // Returns how many bytes the caller may read for this response at once.
-    virtual std::size_t response_room() const = 0;
+    virtual std::size_t response_capacity() const = 0;
     std::uint64_t response_bytes() const { return response_bytes_; }  // body bytes, including framing
     int response_status() const { return status_; }
 

@@ -38,7 +38,7 @@ void ClientConnection::bind(ClientHandler& handler, const RequestOptions& option
     informational_ = 0;
     informational_bytes_ = 0;
     parser_.reset(head_);
-    if (connected_ && paused_) resume_response();
+    if (connected_ && read_disabled_) read_enable_response();
     if (connected_) loop().cancel(*this);
 }
 
@@ -59,7 +59,8 @@ void ClientConnection::arm_timeout() {
         if (request_finished_ && !blocked()) return loop().schedule(*this, Duration(0));
         loop().cancel(*this);
     }
-    if (!connected_ || gone_ || handler_ == nullptr || paused_ || tunnel_ || read_timeout_ == Duration(0))
+    if (!connected_ || gone_ || handler_ == nullptr || read_disabled_ || tunnel_ ||
+        read_timeout_ == Duration(0))
         return;
     if (request_finished_ || response_begun_) loop().schedule(*this, read_timeout_);
 }
@@ -69,7 +70,7 @@ void ClientConnection::abandon() {
     drop();
 }
 
-bool ClientConnection::leave() {
+bool ClientConnection::detach() {
     const bool in_progress =
         request_finished_ && !response_begun_ && !broken_ && read_timeout_ != Duration(0);
     if (!in_progress) {
@@ -112,9 +113,9 @@ void ClientConnection::stall(ClientError error, const char* reason) {
     if (!handler_->on_stalled(failure)) fail(failure);
 }
 
-void ClientConnection::pause_response() {
-    if (paused_ || response_ended_) return;
-    paused_ = true;
+void ClientConnection::read_disable_response() {
+    if (read_disabled_ || response_ended_) return;
+    read_disabled_ = true;
     stop_reading();
     loop().cancel(*this);  // the upstream is not late
     if (broken_) discard_request();
@@ -126,9 +127,9 @@ void ClientConnection::discard_request() {
     if (handler_ != nullptr) handler_->on_request_drained();
 }
 
-void ClientConnection::resume_response() {
-    if (!paused_) return;
-    paused_ = false;
+void ClientConnection::read_enable_response() {
+    if (!read_disabled_) return;
+    read_disabled_ = false;
     if (!eof_) start_reading();
     arm_timeout();
 }
@@ -199,7 +200,7 @@ void ClientConnection::on_read(std::string_view data) {
                 if ((!request_finished_ || blocked()) && data.empty() && !broken_ &&
                     handler_->on_early_response_end(parser_.trailers())) {
                     response_ended_ = true;
-                    resume_response();  // only a read reveals a close
+                    read_enable_response();  // only a read reveals a close
                     return;
                 }
                 finish_response(data.empty());
@@ -266,8 +267,8 @@ void ClientConnection::finish_response(bool clean) {
     }
     parser_.reset();
     // An idle connection keeps reading, to notice when the upstream closes it.
-    if (paused_) {
-        paused_ = false;
+    if (read_disabled_) {
+        read_disabled_ = false;
         start_reading();
     }
     since_ = loop().now();
@@ -306,7 +307,7 @@ ClientError ClientConnection::disconnect_error() const {
 // An upstream may respond early and close. Our write then fails while the response is still unread (RFC 9112
 // section 9.5).
 void ClientConnection::on_write_error(int os_error) {
-    if (handler_ == nullptr || !connected_ || tunnel_ || response_ended_ || (!reading() && !paused_)) {
+    if (handler_ == nullptr || !connected_ || tunnel_ || response_ended_ || (!reading() && !read_disabled_)) {
         on_error(os_error);
         return;
     }
@@ -314,7 +315,7 @@ void ClientConnection::on_write_error(int os_error) {
     read_timeout_ = kWriteErrorGrace;
     broken_ = true;
     reset_on_write_ = os_error == -ECONNRESET;
-    if (paused_) return discard_request();
+    if (read_disabled_) return discard_request();
     loop().schedule(*this, kWriteErrorGrace);
 }
 

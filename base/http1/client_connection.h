@@ -70,18 +70,18 @@ class ClientConnection : public uv::TcpStream, public Http1ClientStream, public 
     void abandon() override;
     // Like abandon(), but an upstream that is processing a complete request keeps the connection until it
     // responds or read_timeout expires. Returns false if the connection closes at once.
-    bool leave();
+    bool detach();
 
     bool connected() const override { return connected_; }
     void send_before(Instant deadline) override { TcpStream::send_before(deadline); }
-    std::size_t request_room() const override { return read_limit_for_sink(); }
+    std::size_t request_capacity() const override { return read_limit_for_sink(); }
     std::size_t queued() const override { return TcpStream::queued(); }
     bool reused() const final { return uses_ > 1; }
     bool bound() const { return handler_ != nullptr; }
     Instant idle_since() const { return since_; }
 
-    void pause_response() override;
-    void resume_response() override;
+    void read_disable_response() override;
+    void read_enable_response() override;
 
     void set_idle_timeout(Duration d) { idle_timeout_ = d; }
     // This idle connection closes after `d`, or earlier if the server's timeout requires that.
@@ -112,7 +112,7 @@ class ClientConnection : public uv::TcpStream, public Http1ClientStream, public 
     void on_closed() override;
     void on_timeout(Instant now) override;
     std::size_t large_read_limit() override {
-        return handler_ != nullptr ? handler_->response_room() : kRead;
+        return handler_ != nullptr ? handler_->response_capacity() : kRead;
     }
 
     void fail(ClientError error, const char* reason);
@@ -151,7 +151,7 @@ class ClientConnection : public uv::TcpStream, public Http1ClientStream, public 
     bool response_ended_ = false;  // the request is still leaving
     bool keep_alive_ = true;
     bool tunnel_ = false;
-    bool paused_ = false;
+    bool read_disabled_ = false;
     bool broken_ = false;  // write failed; still reading
     // The kernel reports a reset only once. After a write has taken it, the reads end as if with a FIN.
     bool reset_on_write_ = false;

@@ -102,7 +102,7 @@ void PipelinedConnection::on_drained() {
     note_sent();
 }
 
-void PipelinedConnection::leave(Id id) {
+void PipelinedConnection::cancel_request(Id id) {
     for (PendingFailure& l : pending_failures_) {
         if (l.id == id) l.handler = nullptr;
     }
@@ -117,7 +117,7 @@ void PipelinedConnection::leave(Id id) {
         if (queue_[i].id != id) continue;
         queue_[i].handler = nullptr;
         if (i < begun_) on_request_abandoned(id);  // otherwise when it is written
-        if (i == 0) resume(id);                    // discards its response
+        if (i == 0) read_enable(id);               // discards its response
         return;
     }
 }
@@ -127,15 +127,15 @@ bool PipelinedConnection::has_waiting_requests() const {
                        [](const PipelinedRequest& r) { return r.handler != nullptr; });
 }
 
-void PipelinedConnection::pause(Id id) {
-    if (!responding_ || queue_.front().id != id || paused_) return;
-    paused_ = true;
+void PipelinedConnection::read_disable(Id id) {
+    if (!responding_ || queue_.front().id != id || read_disabled_) return;
+    read_disabled_ = true;
     held_ = 0;
 }
 
-void PipelinedConnection::resume(Id id) {
-    if (!paused_ || queue_.front().id != id) return;
-    paused_ = false;
+void PipelinedConnection::read_enable(Id id) {
+    if (!read_disabled_ || queue_.front().id != id) return;
+    read_disabled_ = false;
     if (!read_stalled_) return;
     read_stalled_ = false;
     start_reading();
@@ -211,7 +211,7 @@ bool PipelinedConnection::on_head() {
     // Only the timeout is followed. The requests above `max` are already sent, and are safe to resend.
     announced_.on_response(head);
     responding_ = true;
-    paused_ = false;
+    read_disabled_ = false;
     held_ = dropped_ = 0;
     if (ClientHandler* handler = queue_.front().handler) handler->on_response_head(head);
     return !gone_;
@@ -238,9 +238,9 @@ void PipelinedConnection::on_body() {
     for (const std::string_view s : parser_.body())
         size += s.size();
     if (ClientHandler* handler = queue_.front().handler) {
-        if (paused_) held_ += size;
+        if (read_disabled_) held_ += size;
         handler->on_response_body(parser_.body());
-        if (gone_ || !paused_ || read_stalled_ || held_ <= kHeldMax) return;
+        if (gone_ || !read_disabled_ || read_stalled_ || held_ <= kHeldMax) return;
         read_stalled_ = true;
         stop_reading();
         loop().cancel(*this);
@@ -259,7 +259,7 @@ bool PipelinedConnection::on_end() {
     if (sent_ > 0) --sent_;
     restart_stall_timer();
     if (!outgoing_.empty()) loop().add_turn_end(*this);
-    responding_ = paused_ = false;
+    responding_ = read_disabled_ = false;
     informational_ = 0;
     informational_bytes_ = 0;
     if (read_stalled_) {

@@ -12,10 +12,12 @@
 // Invariants
 //   * responses match requests in order. A response without a sent request is discarded and ends the
 //     connection
-//   * a handler gets a complete response or on_failed(), and nothing after leave(). It is never called from
-//     within push(), leave(), pause() or resume()
+//   * a handler gets a complete response or on_failed(), and nothing after cancel_request(). It is never
+//   called from
+//     within push(), cancel_request(), read_disable() or read_enable()
 //   * bytes that arrive in the turn that collected a request are not its response, because it is still unsent
-//   * a paused handler gets at most kHeldMax more bytes, plus the current read. Then reading stops
+//   * after read_disable(), a handler gets at most kHeldMax more bytes, plus the current read. Then reading
+//   stops
 // Source: RFC 9112 sections 9.3 to 9.6. Memory: an idle connection holds no buffer above kKeptMax.
 #pragma once
 
@@ -57,10 +59,10 @@ class PipelinedConnection : public uv::TcpStream, private Timer, private uv::Tur
     void request_written();
 
     // Detaches the handler. A request that was written is still sent, and its response is discarded.
-    virtual void leave(Id id);
+    virtual void cancel_request(Id id);
     // These apply back-pressure to the current response, whose client is slow.
-    void pause(Id id);
-    void resume(Id id);
+    void read_disable(Id id);
+    void read_enable(Id id);
     // Closes the connection. on_pipeline_end() decides what happens to its requests.
     void cancel();
 
@@ -112,11 +114,11 @@ class PipelinedConnection : public uv::TcpStream, private Timer, private uv::Tur
         bool connected() const override { return true; }
         bool behind_another() const override { return connection.queue_.front().id != id; }
         void send_before(Instant deadline) override { connection.send_before(deadline); }
-        std::size_t request_room() const override { return kRead; }
+        std::size_t request_capacity() const override { return kRead; }
         std::size_t queued() const override { return 0; }
-        void pause_response() override { connection.pause(id); }
-        void resume_response() override { connection.resume(id); }
-        void abandon() override { connection.leave(id); }
+        void read_disable_response() override { connection.read_disable(id); }
+        void read_enable_response() override { connection.read_enable(id); }
+        void abandon() override { connection.cancel_request(id); }
 
         PipelinedConnection& connection;
         const Id id;
@@ -183,17 +185,17 @@ class PipelinedConnection : public uv::TcpStream, private Timer, private uv::Tur
     std::uint64_t written_ = 0;                     // bytes before outgoing_
     std::vector<PendingFailure> pending_failures_;  // delivered after the event
     const char* end_message_ = "";
-    std::size_t held_ = 0;     // bytes delivered while paused
+    std::size_t held_ = 0;     // bytes delivered after read_disable()
     std::size_t dropped_ = 0;  // bytes of an abandoned response
     std::size_t informational_bytes_ = 0;
     int open_error_ = 0;  // immediate error from connect()
     std::uint8_t informational_ = 0;
     bool connected_ = false;
     bool gone_ = false;
-    bool responding_ = false;    // reading a final response
-    bool paused_ = false;        // by its handler
-    bool read_stalled_ = false;  // reading stopped by the pause
-    bool broken_ = false;        // write failed; still reading
+    bool responding_ = false;     // reading a final response
+    bool read_disabled_ = false;  // by its handler
+    bool read_stalled_ = false;   // reading stopped by backpressure
+    bool broken_ = false;         // write failed; still reading
     bool ending_ = false;
     bool delivering_ = false;
 };

@@ -111,7 +111,7 @@ bool ServerConnection::try_switch_to_http2(std::string_view data) {
 }
 
 std::size_t ServerConnection::large_read_limit() {
-    return (receiving_ || tunnel_) && back_ != nullptr ? back_->handler_->request_room() : kRead;
+    return (receiving_ || tunnel_) && back_ != nullptr ? back_->handler_->request_capacity() : kRead;
 }
 
 bool ServerConnection::must_wait() const {
@@ -188,7 +188,7 @@ bool ServerConnection::handle_step(const Step& step) {
         case Step::Kind::kEnd: {
             if (receiving_) {
                 receiving_ = false;
-                body_paused_ = false;
+                body_read_disabled_ = false;
                 window_open_ = false;
                 Http1ServerStream& stream = *back_;
                 stream.request_complete_ = true;
@@ -239,7 +239,7 @@ void ServerConnection::begin_stream() {
     receiving_ = !stream.request_complete_;
     body_timeouts_disabled_ = false;
     awaits_continue_ = receiving_ && stream.request_.expects_continue;
-    body_paused_ = false;
+    body_read_disabled_ = false;
     window_open_ = false;
     stream.handler_ = &handler_.new_handler(*this, stream);
     if (may_start(stream)) {
@@ -301,7 +301,7 @@ void ServerConnection::process_pending() {
 }
 
 void ServerConnection::update_reading() {
-    const bool want = !eof_ && !(receiving_ && body_paused_) && !(tunnel_ && body_paused_) &&
+    const bool want = !eof_ && !(receiving_ && body_read_disabled_) && !(tunnel_ && body_read_disabled_) &&
                       (!pending_ || pending_->size() < kPendingMax / 2);
     if (want) {
         start_reading();
@@ -311,17 +311,17 @@ void ServerConnection::update_reading() {
     }
 }
 
-void ServerConnection::pause_body(Http1ServerStream& stream) {
-    if (&stream != back_ || body_paused_ || !(receiving_ || tunnel_)) return;
-    body_paused_ = true;
+void ServerConnection::read_disable_body(Http1ServerStream& stream) {
+    if (&stream != back_ || body_read_disabled_ || !(receiving_ || tunnel_)) return;
+    body_read_disabled_ = true;
     window_open_ = false;
     update_reading();
     if (!processing_) arm();
 }
 
-void ServerConnection::resume_body(Http1ServerStream& stream) {
-    if (&stream != back_ || !body_paused_) return;
-    body_paused_ = false;
+void ServerConnection::read_enable_body(Http1ServerStream& stream) {
+    if (&stream != back_ || !body_read_disabled_) return;
+    body_read_disabled_ = false;
     window_open_ = false;  // restarts the grace period
     update_reading();
     if (!processing_) arm();
@@ -349,7 +349,7 @@ void ServerConnection::reject(int status, const char* reason) {
 void ServerConnection::enter_tunnel() {
     tunnel_ = true;
     receiving_ = false;
-    body_paused_ = false;
+    body_read_disabled_ = false;
     failed_ = false;
     process_pending();
     if (!processing_) tunnel_input_ended();
@@ -531,7 +531,7 @@ void ServerConnection::input_ended() {
         }
         return;
     }
-    receiving_ = waiting_start_ = body_paused_ = false;
+    receiving_ = waiting_start_ = body_read_disabled_ = false;
     Http1ServerStream& broken = *back_;
     std::string().swap(broken.held_);
     broken.response_finished_ = true;

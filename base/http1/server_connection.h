@@ -69,8 +69,8 @@ class Http1ServerStream final : public ServerStream, private BodyWriter {
   public:
     std::string_view peer_ip() const override;
     const uv::TcpStream& transport() const override;
-    void pause_request() override;
-    void resume_request() override;
+    void read_disable_request() override;
+    void read_enable_request() override;
     void disable_body_timeouts(DisabledTimeouts disabled) override;
     void send_informational(const ResponseHead& head) override;
     void write_body(std::span<const std::string_view> slices, bool stable) override;
@@ -81,7 +81,7 @@ class Http1ServerStream final : public ServerStream, private BodyWriter {
     void close_after() override { keep_alive_ = false; }
     void start_tunnel() override;
     bool blocked() const override;
-    std::size_t response_room() const override;
+    std::size_t response_capacity() const override;
 
   private:
     friend class ServerConnection;
@@ -186,8 +186,8 @@ class ServerConnection final : public uv::TcpStream, public AcceptedConnection, 
     void start_waiting();
     void reject(int status, const char* reason);
     void update_reading();
-    void pause_body(Http1ServerStream& stream);
-    void resume_body(Http1ServerStream& stream);
+    void read_disable_body(Http1ServerStream& stream);
+    void read_enable_body(Http1ServerStream& stream);
     void continue_sent(const Http1ServerStream& stream);
     void disable_body_timeouts(const Http1ServerStream& stream);
     void enter_tunnel();
@@ -216,7 +216,7 @@ class ServerConnection final : public uv::TcpStream, public AcceptedConnection, 
     }
     std::uint64_t progress() const;
     bool expects_body() const {
-        return receiving_ && !waiting_start_ && !body_paused_ && !tunnel_ && !awaits_continue_ &&
+        return receiving_ && !waiting_start_ && !body_read_disabled_ && !tunnel_ && !awaits_continue_ &&
                !body_timeouts_disabled_;
     }
     bool has_unread_output() const;
@@ -248,7 +248,7 @@ class ServerConnection final : public uv::TcpStream, public AcceptedConnection, 
     // After a parse error or an early response, no more requests are read.
     bool failed_ : 1 = false;
     bool lingering_ : 1 = false;
-    bool body_paused_ : 1 = false;
+    bool body_read_disabled_ : 1 = false;
     bool waiting_start_ : 1 = false;  // back stream not yet started
     bool processing_ : 1 = false;
     bool drain_ : 1 = false;

@@ -143,17 +143,17 @@ std::string_view Http1ServerStream::peer_ip() const {
 const uv::TcpStream& Http1ServerStream::transport() const {
     return *connection_;
 }
-void Http1ServerStream::pause_request() {
-    connection_->pause_body(*this);
+void Http1ServerStream::read_disable_request() {
+    connection_->read_disable_body(*this);
 }
 void Http1ServerStream::disable_body_timeouts(DisabledTimeouts disabled) {
     if (disabled.request_idle && disabled.request_rate) connection_->disable_body_timeouts(*this);
 }
-void Http1ServerStream::resume_request() {
-    connection_->resume_body(*this);
+void Http1ServerStream::read_enable_request() {
+    connection_->read_enable_body(*this);
 }
 
-std::size_t Http1ServerStream::response_room() const {
+std::size_t Http1ServerStream::response_capacity() const {
     return front_ ? connection_->read_limit_for_sink() : uv::TcpStream::kRead;
 }
 

@@ -36,7 +36,7 @@ class ClientConnection::Request final : public Stream, public http::ClientStream
     bool connected() const override { return state_.connected; }
     bool reused() const override { return connection_->got_response_; }
     void send_before(Instant deadline) override { connection_->send_before(deadline); }
-    std::size_t request_room() const override { return uv::TcpStream::kRead; }
+    std::size_t request_capacity() const override { return uv::TcpStream::kRead; }
     std::size_t queued() const override { return unsent_bytes(); }
     void write_body(std::span<const std::string_view> slices, bool) override {
         send_body(slices);
@@ -53,12 +53,12 @@ class ClientConnection::Request final : public Stream, public http::ClientStream
         wire().is.blocked = true;
         handler_->on_request_blocked();
     }
-    void pause_response() override {
+    void read_disable_response() override {
         if (state_.response_ended) return;
         hold_window();
         arm_timeout();
     }
-    void resume_response() override {
+    void read_enable_response() override {
         if (!window_held()) return;
         release_window();
         arm_timeout();
@@ -115,7 +115,7 @@ class ClientConnection::Request final : public Stream, public http::ClientStream
     void on_stream_end(std::span<const http::Field> trailers) override {
         // An upstream that wants no more of the request resets the stream (RFC 9113 section 8.1).
         state_.response_ended = !end_sent() && !stream_closed() && handler_->on_early_response_end(trailers);
-        if (state_.response_ended) return resume_response();
+        if (state_.response_ended) return read_enable_response();
         detach_handler().on_response_end(trailers);
     }
     void on_stream_drained() override {

@@ -115,9 +115,9 @@ std::optional<Instant> ServerConnection::stalled_since() {
     return latest;
 }
 
-bool ServerConnection::has_stream_that_may_pause() {
+bool ServerConnection::has_stream_that_may_stall() {
     for (const Stream& stream : streams()) {
-        if (static_cast<const ServerStream&>(stream).may_pause(loop().now())) return true;
+        if (static_cast<const ServerStream&>(stream).may_stall(loop().now())) return true;
     }
     return false;
 }
@@ -175,7 +175,7 @@ Instant ServerConnection::check_socket(Instant now) {
     const RateMonitor::Rule rule = rate_rule(&http::ServerLimits::read_rate_min);
     if (const auto next = socket_rate_.check(now, bytes_written() - unsent(), rule)) return *next;
     // A consumer that pauses may stop reading its socket before its windows are used up.
-    if (has_stream_that_may_pause()) {
+    if (has_stream_that_may_stall()) {
         socket_rate_.suspend();
         return now + rule.grace;
     }

@@ -86,7 +86,7 @@ class ServerConnection final : public Session, public http::AcceptedConnection, 
     void on_timeout(Instant now) override;
 
     bool survives(FloodAction action, Violation kind);
-    bool has_stream_that_may_pause();
+    bool has_stream_that_may_stall();
     void drop(http::AbortReason reason);
     Instant check_streams(Instant now);
     Instant check_connection(Instant now);

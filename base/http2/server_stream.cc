@@ -107,13 +107,13 @@ void ServerStream::on_stream_end(std::span<const http::Field> trailers) {
     call_handler([&](http::RequestHandler& handler) { handler.on_request_end(trailers); });
 }
 
-void ServerStream::pause_request() {
+void ServerStream::read_disable_request() {
     if (!state_.receiving) return;
     hold_window();
     body_rate_.suspend();
 }
 
-void ServerStream::resume_request() {
+void ServerStream::read_enable_request() {
     if (!window_held()) return;
     if (state_.end_held_since) state_.end_held_since = connection_->loop().now();
     release_window();
@@ -155,7 +155,7 @@ http::HeadWriter ServerStream::begin_head(int status, std::string_view, http::Fr
     state_.bodiless = body == http::Framing::kNone || request_.method == http::Method::kHead ||
                       status == 204 || status == 304;
     // Stops counting the withheld bytes of a complete request, which no handler resumes.
-    if (request_complete_) resume_request();
+    if (request_complete_) read_enable_request();
     return begin_status(status, fields_bound);
 }
 
@@ -296,7 +296,7 @@ Instant ServerStream::check_body(Instant now) {
     return Instant::max();
 }
 
-bool ServerStream::may_pause(Instant now) const {
+bool ServerStream::may_stall(Instant now) const {
     return state_.disabled.response_idle && !connection_->loop().budget().in_shortage(now);
 }
 
@@ -308,7 +308,7 @@ Instant ServerStream::check_reader(Instant now) {
     if (!waits) return Instant::max();
     RateMonitor::Rule rule = connection_->rate_rule(&http::ServerLimits::read_rate_min);
     if (state_.disabled.response_idle) rule.idle_max.reset();
-    if (may_pause(now)) rule.rate_min = 0;
+    if (may_stall(now)) rule.rate_min = 0;
     if (const auto next = reader_rate_.check(now, payload_sent(), rule)) return *next;
     connection_->owner().on_violation(Violation::kSlowReader);
     abort_with(http::AbortReason::kReadTimeout);

@@ -29,15 +29,15 @@ class ServerStream final : public http::ServerStream, public Stream {
     // A reset now would come within a second, and before the response.
     bool early(Instant now) const { return !head_sent() && now - began_ <= std::chrono::seconds(1); }
     // Returns true while the client may leave the response unread, however long.
-    bool may_pause(Instant now) const;
+    bool may_stall(Instant now) const;
     // Applies the bounds on time and memory. Returns when to call it again at the latest.
     Instant check(Instant now);
 
     std::string_view peer_ip() const override;
     const uv::TcpStream& transport() const override;
     Ref<RefCounted> hold_stream_slot() override;
-    void pause_request() override;
-    void resume_request() override;
+    void read_disable_request() override;
+    void read_enable_request() override;
     void disable_body_timeouts(http::DisabledTimeouts disabled) override;
     void send_informational(const http::ResponseHead& head) override;
     void write_body(std::span<const std::string_view> slices, bool stable) override;
@@ -49,7 +49,7 @@ class ServerStream final : public http::ServerStream, public Stream {
     // A request of HTTP/2 cannot ask for an upgrade.
     void start_tunnel() override { abort(); }
     bool blocked() const override { return send_blocked() || stream_closed(); }
-    std::size_t response_room() const override { return uv::TcpStream::kRead; }
+    std::size_t response_capacity() const override { return uv::TcpStream::kRead; }
 
   private:
     http::HeadWriter begin_head(int status, std::string_view reason, http::Framing body,

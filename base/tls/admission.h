@@ -30,7 +30,7 @@ class Admission {
     static constexpr Duration kGraceMin = std::chrono::milliseconds(100);
     static constexpr Duration kWaitMax = std::chrono::seconds(4);
 
-    // Each handshake owns one. It calls leave() before the ticket is destroyed.
+    // Each handshake owns one. It calls release() before the ticket is destroyed.
     struct Ticket {
         struct Link final : Linked {
             explicit Link(Ticket& of) : ticket(of) {}
@@ -57,7 +57,7 @@ class Admission {
         return true;
     }
     void spent(Duration time) { spent_ += time; }
-    void leave(Ticket& ticket) {
+    void release(Ticket& ticket) {
         if (ticket.needs_slot && ticket.queue.in_list() && !ticket.slot.in_list()) --waiting_;
         ticket.queue.leave_list();
         if (!ticket.slot.in_list()) return;
@@ -74,7 +74,7 @@ class Admission {
         if (!at || *at > now || !has_time(turn)) return {};
         if (begun_.empty() && taken_ == kSlots) {
             Ticket& oldest = slots_.front()->ticket;
-            leave(oldest);
+            release(oldest);
             return {&oldest.handshake, true};
         }
         Ticket& first = (begun_.empty() ? newcomers_ : begun_).front()->ticket;

@@ -169,7 +169,7 @@ void TcpStream::Secure::continue_handshake(std::string_view data) {
 
 void TcpStream::Secure::open(std::string_view rest) {
     state_ = State::kOpen;
-    shared_.admission.leave(ticket_);
+    shared_.admission.release(ticket_);
     shared_.wake();
     if (session_->peer_verified()) stream_->loop_.schedule(*this, until_notice());
     send_early_output();
@@ -189,7 +189,7 @@ void TcpStream::Secure::open(std::string_view rest) {
 void TcpStream::Secure::abort_handshake(tls::Failure failure) {
     failure_ = failure;
     state_ = State::kFailed;
-    shared_.admission.leave(ticket_);
+    shared_.admission.release(ticket_);
     shared_.wake();
 }
 

@@ -34,6 +34,6 @@ std::string unreachable_message(const config::HostPort& address, const std::stri
 int failed(const std::string& reason);
 
 // Blocks between two polls; a command has nothing else to do meanwhile.
-void pause_for(Duration d);
+void delay_for(Duration d);
 
 }  // namespace outrider::cli

@@ -56,7 +56,7 @@ void stop(Child& child, int signum) {
     ::kill(child.pid, signum);
     for (Duration waited{}; waited < kStopTimeout; waited += kStopPoll) {
         if (ended(child)) return;
-        pause_for(kStopPoll);
+        delay_for(kStopPoll);
     }
     int status = 0;
     ::kill(child.pid, SIGKILL);

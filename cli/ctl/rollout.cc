@@ -218,8 +218,8 @@ std::string options_to_repeat(const CLI::App& undo) {
 
 std::vector<rollout::Undo::Loss> compare_texts(const std::string& before, const std::string& after) {
     std::vector<rollout::Undo::Loss> out;
-    for (config::LostSafety& lost : config::lost_safeties(before, after))
-        out.push_back({std::move(lost.safety), std::move(lost.text)});
+    for (config::LostGuardrail& lost : config::lost_guardrails(before, after))
+        out.push_back({std::move(lost.guardrail), std::move(lost.text)});
     return out;
 }
 

@@ -51,11 +51,11 @@ void print_comparison(const CtlRun& run, rollout::Plan& plan, std::uint64_t numb
         return line.find("${") != std::string::npos;
     });
     rollout::Lines lost;
-    for (const config::LostSafety& one : config::lost_safeties(current, version.text)) {
-        lost.push_back(fmt::format("{}; this needs --allow {}{}", one.text, one.safety,
-                                   config::needs_now(one.safety) ? " --now" : ""));
+    for (const config::LostGuardrail& one : config::lost_guardrails(current, version.text)) {
+        lost.push_back(fmt::format("{}; this needs --allow {}{}", one.text, one.guardrail,
+                                   config::needs_now(one.guardrail) ? " --now" : ""));
         const bool allowed =
-            rollout::listed(plan.allow, one.safety) && !(plan.trial && config::needs_now(one.safety));
+            rollout::listed(plan.allow, one.guardrail) && !(plan.trial && config::needs_now(one.guardrail));
         if (certain && !allowed && plan.objection.empty()) plan.objection = lost.back();
     }
     print_diff_lines(run, "warning", lost, changes_max);

@@ -59,7 +59,7 @@ bool becomes_ready(std::uint16_t admin, Child& sidecar, Duration extra_wait) {
         const auto response = admin_call({"127.0.0.1", admin}, "GET", "/ready", 1s);
         if (response && response->status == 200) return true;
         if (ended(sidecar)) return false;
-        pause_for(kReadyPoll);
+        delay_for(kReadyPoll);
     }
     return false;
 }

@@ -66,7 +66,7 @@ void restart_under_load(std::uint16_t port, Child& ledger, Child& sidecar, const
                                                              payment_fields("load-" + std::to_string(i)));
             if (response.status == 200 || response.status == 201) ++succeeded;
         });
-        pause_for(kEvery);
+        delay_for(kEvery);
     }
     if (interrupted != 0) stop(sidecar, SIGINT);  // ends waiting requests
     for (std::thread& client : clients)
@@ -120,7 +120,7 @@ void wait_for_end(Child& ledger, Child& sidecar) {
             demo_failed(std::string("the ") + (child == &ledger ? "ledger" : "sidecar") + " ended by itself");
             return;
         }
-        pause_for(100ms);
+        delay_for(100ms);
     }
 }
 

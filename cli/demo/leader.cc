@@ -40,7 +40,7 @@ constexpr Duration kBetweenWrites = 50ms;
 // Returns false after Ctrl-C, which ends the demonstration.
 bool interruptible_sleep(Duration length) {
     for (const Instant end = uv::read_clock() + length; uv::read_clock() < end && interrupted == 0;)
-        pause_for(20ms);
+        delay_for(20ms);
     return interrupted == 0;
 }
 
@@ -104,7 +104,7 @@ class Writers {
                 const std::lock_guard lock(mutex_);
                 acknowledged_.push_back({uv::read_clock(), reference});
             }
-            pause_for(kBetweenWrites);
+            delay_for(kBetweenWrites);
         }
     }
 
@@ -155,7 +155,7 @@ class LeaderDemo {
     bool kill_leader(Member& leader);
     bool stop_leader(Member& leader);
     std::string writes_per_second() const;
-    std::string pause_and_losses(Instant since) const;
+    std::string outage_and_losses(Instant since) const;
 
     const DemoOptions& options_;
     const Duration lease_;
@@ -227,7 +227,7 @@ std::string LeaderDemo::writes_per_second() const {
            " writes/s";
 }
 
-std::string LeaderDemo::pause_and_losses(Instant since) const {
+std::string LeaderDemo::outage_and_losses(Instant since) const {
     const auto all = writers_->acknowledged();
     const JournalSummary booked(journal_);
     // The pause may not be over yet.
@@ -249,7 +249,7 @@ bool LeaderDemo::kill_leader(Member& leader) {
     narrate("killed " + leader.name + "'s sidecar");
     const Member* const next = wait_for_leader(&leader);
     if (next == nullptr || !interruptible_sleep(500ms)) return false;
-    narrate(next->name + " leads", pause_and_losses(killed));
+    narrate(next->name + " leads", outage_and_losses(killed));
     // Two of three have to vote for the next change.
     if (!start_sidecar(leader)) return false;
     if (!becomes_ready(leader.admin, leader.sidecar, 2 * lease_))
@@ -276,7 +276,7 @@ bool LeaderDemo::stop_leader(Member& leader) {
     narrate("stopped " + leader.name + " and its sidecar");
     const Member* const next = wait_for_leader(&leader);
     if (next == nullptr || !interruptible_sleep(500ms)) return false;
-    narrate(next->name + " leads", pause_and_losses(stopped));
+    narrate(next->name + " leads", outage_and_losses(stopped));
     if (!interruptible_sleep(stopped + 2 * lease_ - uv::read_clock())) return false;
     ::kill(leader.ledger.pid, SIGCONT);
     ::kill(leader.sidecar.pid, SIGCONT);

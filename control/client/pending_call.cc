@@ -17,7 +17,7 @@ Client::PendingCall::PendingCall(Client& client, CallId id, std::string path, st
       done_(std::move(done)) {}
 
 Client::PendingCall::~PendingCall() {
-    if (pipeline_ != nullptr) pipeline_->leave(request_id_);
+    if (pipeline_ != nullptr) pipeline_->cancel_request(request_id_);
 }
 
 void Client::PendingCall::end_later(RawReply reply) {
@@ -94,9 +94,9 @@ void Client::PendingCall::end_attempt(const AttemptEnd& end, std::string reason)
     client_.attempt(*this);
 }
 
-void Client::PendingCall::leave() {
+void Client::PendingCall::cancel_request() {
     Pipeline* pipeline = std::exchange(pipeline_, nullptr);
-    pipeline->leave(request_id_);
+    pipeline->cancel_request(request_id_);
     if (!pipeline->has_waiting_requests()) pipeline->cancel();  // no call awaits its responses
 }
 
@@ -177,7 +177,7 @@ void Client::PendingCall::on_response_body(std::span<const std::string_view> sli
     if (!too_large_) return;
     std::string().swap(response_body_);
     Pipeline* pipeline = std::exchange(pipeline_, nullptr);
-    pipeline->leave(request_id_);
+    pipeline->cancel_request(request_id_);
     end_attempt(
         {.kind = AttemptEnd::Kind::kResponded,
          .http_status = 413,
@@ -229,7 +229,7 @@ void Client::PendingCall::on_deadline() {
         const Instant now = client_.loop_.now();
         client_.picker_.failed(endpoint_, now);
         note_reason({.kind = AttemptEnd::Kind::kTimedOut}, "no response in time", now);
-        leave();
+        cancel_request();
     } else if (connecting_ && !maybe_applied_ && best_reason_.empty()) {
         best_reason_ = client_.endpoints_[endpoint_].text + ": cannot be reached in time";
     } else if (awaiting_session_ && best_reason_.empty()) {
@@ -251,7 +251,7 @@ void Client::PendingCall::on_attempt_timeout(Instant now) {
         return;
     }
     if (can_fail_over) {
-        leave();
+        cancel_request();
         end_attempt({.kind = AttemptEnd::Kind::kTimedOut}, "no response in time");
         return;
     }

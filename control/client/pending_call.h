@@ -57,7 +57,7 @@ class Client::PendingCall final : public http::ClientHandler, public Timer {
     void note_reason(const AttemptEnd& end, const std::string& reason, Instant now);
     bool refusal_is_final(Instant now) const;
     void end_failed();
-    void leave();
+    void cancel_request();
 
     void on_connected() override {}
     void on_response_head(http::ResponseHead& head) override;

@@ -4,7 +4,7 @@
 
 namespace outrider::page {
 
-bool is_for_foreign_page(const Visit& visit) {
+bool is_for_foreign_page(const RequestOrigin& visit) {
     bool browser = false;
     for (const auto& [name, value] : visit.fields) {
         if (iequals(name, "Origin")) {

@@ -14,7 +14,7 @@
 
 namespace outrider::page {
 
-struct Visit {
+struct RequestOrigin {
     std::string_view authority{};
     std::span<const NamedField> fields{};  // dropped ones too
     // The host is an IP address, localhost or a configured name, or TLS has proved it.
@@ -22,6 +22,6 @@ struct Visit {
     bool probe = false;  // /health, /ready or /live
 };
 
-bool is_for_foreign_page(const Visit& visit);
+bool is_for_foreign_page(const RequestOrigin& visit);
 
 }  // namespace outrider::page

@@ -13,8 +13,8 @@
 namespace outrider::rollout {
 namespace {
 
-constexpr Duration kPausePerSidecar = 300us;  // a read returns every report
-constexpr Duration kFailurePause = 300ms;
+constexpr Duration kDelayPerSidecar = 300us;  // a read returns every report
+constexpr Duration kFailureBackoff = 300ms;
 constexpr Duration kRollbackTimeout = 2s;
 constexpr unsigned kFailedWritesMax = 5;
 constexpr std::size_t kDropsMax = 100;  // etcd allows 128 operations
@@ -83,13 +83,13 @@ void Command::on_response(Instant now, const TxnResult& reply) {
     } else {
         watch_return();
     }
-    if (!write_) ask_at_ += pause() + kPausePerSidecar * std::ssize(view_.sidecars);
+    if (!write_) ask_at_ += poll_interval() + kDelayPerSidecar * std::ssize(view_.sidecars);
 }
 
 void Command::on_failure(Instant now, const std::string& reason) {
     now_ = now;
     in_flight_ = false;
-    ask_at_ = now + kFailurePause;
+    ask_at_ = now + kFailureBackoff;
     if (writing_) ++failed_writes_;
     if (!outcome_ && (now - last_response_at_ >= kSilence || failed_writes_ >= kFailedWritesMax)) {
         if (ending_) {

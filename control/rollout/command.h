@@ -21,7 +21,7 @@ struct Plan {
     Keys keys;
     std::string by;
     std::string at;  // RFC 3339
-    Lines allow;     // safeties that may be weakened
+    Lines allow;     // guardrails that may be weakened
     std::string file;
     std::string text;
     bool trial = true;
@@ -77,7 +77,7 @@ class Command {
     virtual void interrupt(const std::string& reason) { cancel(reason); }
     // Ends the command without another word from the quorum.
     virtual void cancel(const std::string& reason);
-    virtual Duration pause() const { return 30ms; }
+    virtual Duration poll_interval() const { return 30ms; }
 
     void say(std::string step, std::string text, bool timed = false);
     void finish(Outcome outcome, std::string step, std::string text);

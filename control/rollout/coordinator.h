@@ -41,7 +41,9 @@ class Coordinator final : public Command {
     void decide() override;
     void interrupt(const std::string& reason) override;
     void cancel(const std::string& reason) override;
-    Duration pause() const override { return stage_ == Stage::kTry ? 200ms : Command::pause(); }
+    Duration poll_interval() const override {
+        return stage_ == Stage::kTry ? 200ms : Command::poll_interval();
+    }
 
     void enter(Stage stage);
     void stop(std::string step, const std::string& reason);

@@ -9,10 +9,10 @@ namespace outrider::rollout {
 namespace {
 
 // A report may hold any words, so only known ones are repeated.
-std::string known_safeties(const Lines& words) {
+std::string known_guardrails(const Lines& words) {
     Lines out;
-    for (const char* const safety : {"callers", "keys", "ranges"}) {
-        if (listed(words, safety)) out.emplace_back(safety);
+    for (const char* const guardrail : {"callers", "keys", "ranges"}) {
+        if (listed(words, guardrail)) out.emplace_back(guardrail);
     }
     return fmt::format("{}", fmt::join(out, ", "));
 }
@@ -20,7 +20,7 @@ std::string known_safeties(const Lines& words) {
 }  // namespace
 
 std::string describe(const OwnFile& file) {
-    const std::string weaker = known_safeties(file.weaker), stricter = known_safeties(file.stricter);
+    const std::string weaker = known_guardrails(file.weaker), stricter = known_guardrails(file.stricter);
     if (stricter.empty()) return weaker.empty() ? "" : "weaker in " + weaker;
     return (weaker.empty() ? "" : "weaker in " + weaker + " and ") + "stricter in " + stricter;
 }

@@ -6,7 +6,7 @@
 
 namespace outrider::rollout {
 
-// Returns "weaker in callers", "stricter in keys, ranges", both, or "" if no safety differs.
+// Returns "weaker in callers", "stricter in keys, ranges", both, or "" if no guardrail differs.
 std::string describe(const OwnFile& file);
 
 // Returns one sentence for each kind of difference, with the names of the sidecars that serve the current

@@ -119,7 +119,7 @@ std::optional<Participant::Effect> Participant::examine(Instant now, Candidate& 
                 fmt::format("this sidecar crashed or was killed {} times, each within a minute of its start",
                             kCrashesMax));
         } else if (version.id.number == 0 && current_damaged_) {
-            // The service probably has a version, whose safeties the own file may lack.
+            // The service probably has a version, whose guardrails the own file may lack.
             candidate.refuse(std::string(kCurrentDamaged));
         } else if (version.id.number == 0) {
             candidate.stage = Stage::kChecked;
@@ -136,7 +136,7 @@ std::optional<Participant::Effect> Participant::examine(Instant now, Candidate& 
     // A vote compares the proposal with what is served, so it waits for the start. A crash in the first check
     // must count.
     if (!started_ && (proposed || !all_saved())) return std::nullopt;
-    // Without the current text, the check would compare the proposal's safeties with those of the own file.
+    // Without the current text, the check would compare the proposal's guardrails with those of the own file.
     if (proposed && current()->stage < Stage::kFetched) return std::nullopt;
     candidate.stage = Stage::kChecking;
     candidate.round = ++round_;

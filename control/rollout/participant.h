@@ -80,9 +80,10 @@ class Participant {
         std::string file;
         bool trial = false;    // two versions run together
         bool look_up = false;  // resolve new DNS names first
-        // Only a proposal is asked whether it weakens a safety. A committed version has passed that question.
+        // Only a proposal is asked whether it weakens a guardrail. A committed version has passed that
+        // question.
         bool proposed = false;
-        Lines allow{};  // safeties that it may weaken
+        Lines allow{};  // guardrails that it may weaken
     };
     struct Save {  // on_saved()
         Saved saved;

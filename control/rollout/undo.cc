@@ -14,11 +14,12 @@ namespace {
 // A dead sidecar stays registered for a lease, and must not delay an undo for so long.
 constexpr Duration kStragglerTimeout = 3s;
 
-struct SafetyWord {
+struct GuardrailWord {
     const char* allow;
-    const char* setting;  // a text without it lacks the safety
+    const char* setting;  // a text without it lacks the guardrail
 };
-constexpr SafetyWord kSafetyWords[] = {{"callers", "callers"}, {"keys", "idempotency"}, {"ranges", "ranges"}};
+constexpr GuardrailWord kGuardrailWords[] = {
+    {"callers", "callers"}, {"keys", "idempotency"}, {"ranges", "ranges"}};
 
 }  // namespace
 
@@ -167,7 +168,8 @@ bool Undo::take_text() {
     return true;
 }
 
-// ---- safeties ---------------------------------------------------------------------------------------------
+// ---- guardrails
+// ---------------------------------------------------------------------------------------------
 
 // The quorum does not have the sidecars' own files, so only the sidecars can compare a text with them.
 std::optional<std::vector<Undo::Loss>> Undo::losses(std::uint64_t from) {
@@ -185,20 +187,22 @@ std::vector<Undo::Loss> Undo::losses_to_own_files(std::uint64_t from, const std:
         // A canary compares its file with the trial, whose end needs no --allow.
         if (listed(view_.next->canaries, name)) continue;
         compared |= sidecar.report->serves == from;
-        for (const SafetyWord& safety : kSafetyWords) {
-            if (listed(sidecar.report->own_file.weaker, safety.allow)) weaker[safety.allow].push_back(name);
+        for (const GuardrailWord& guardrail : kGuardrailWords) {
+            if (listed(sidecar.report->own_file.weaker, guardrail.allow))
+                weaker[guardrail.allow].push_back(name);
         }
     }
     std::vector<Loss> lost;
-    for (const auto& [safety, names] : weaker)
-        lost.push_back({safety, fmt::format("{}: the own file is weaker in {}", some_names(names), safety)});
-    for (const SafetyWord& safety : kSafetyWords) {
-        if (compared || text.find(safety.setting) == std::string::npos) continue;
+    for (const auto& [guardrail, names] : weaker)
         lost.push_back(
-            {safety.allow,
+            {guardrail, fmt::format("{}: the own file is weaker in {}", some_names(names), guardrail)});
+    for (const GuardrailWord& guardrail : kGuardrailWords) {
+        if (compared || text.find(guardrail.setting) == std::string::npos) continue;
+        lost.push_back(
+            {guardrail.allow,
              fmt::format(
                  "no sidecar serves version {}, so none can tell whether its own file has that version's {}",
-                 from, safety.allow)});
+                 from, guardrail.allow)});
     }
     return lost;
 }
@@ -217,9 +221,9 @@ std::optional<std::vector<Undo::Loss>> Undo::ask_sidecars() {
             continue;
         }
         for (const std::string& reason : sidecar.report->why) {
-            for (const SafetyWord& safety : kSafetyWords) {
-                if (reason.find(std::string("--allow ") + safety.allow) != std::string::npos)
-                    objections[safety.allow][reason].push_back(name);
+            for (const GuardrailWord& guardrail : kGuardrailWords) {
+                if (reason.find(std::string("--allow ") + guardrail.allow) != std::string::npos)
+                    objections[guardrail.allow][reason].push_back(name);
             }
         }
     }
@@ -244,9 +248,9 @@ std::optional<std::vector<Undo::Loss>> Undo::ask_sidecars() {
         say("warning", some_names(silent) + ": silent, so the safeties of the own file were not compared");
     }
     std::vector<Loss> lost;
-    for (const auto& [safety, remarks] : objections) {
+    for (const auto& [guardrail, remarks] : objections) {
         for (std::string& line : remark_lines(remarks))
-            lost.push_back({safety, std::move(line)});
+            lost.push_back({guardrail, std::move(line)});
     }
     return lost;
 }
@@ -255,7 +259,7 @@ bool Undo::allowed(const std::vector<Loss>& lost) {
     std::set<std::string> missing;
     for (const Loss& loss : lost) {
         say("warning", loss.text);
-        if (!listed(plan_.allow, loss.safety)) missing.insert(loss.safety);
+        if (!listed(plan_.allow, loss.guardrail)) missing.insert(loss.guardrail);
     }
     if (missing.empty()) return true;
     std::set<std::string> all = missing;

@@ -5,7 +5,7 @@
 //
 // Invariants (tests/sim/sim_rollout.cc):
 //   * With a working quorum, no sidecar and no report can keep an undo from its commit.
-//   * An undo commits once at most, only a text that was in use, and weakens only the safeties in
+//   * An undo commits once at most, only a text that was in use, and weakens only the guardrails in
 //   Plan::allow.
 //   * `abort` never changes the current version. Nor does an undo without `to` that follows an undone trial.
 #pragma once
@@ -19,13 +19,13 @@ namespace outrider::rollout {
 class Undo final : public Command {
   public:
     struct Loss {
-        std::string safety;  // a word of --allow
+        std::string guardrail;  // a word of --allow
         std::string text;
     };
     struct Wish {
         bool abort = false;
         std::optional<std::uint64_t> to{};  // nothing: the previous version
-        // Returns the safeties that the step from one stored text to another weakens.
+        // Returns the guardrails that the step from one stored text to another weakens.
         std::function<std::vector<Loss>(const std::string& before, const std::string& after)> compare{};
         std::string options{};  // repeated in a printed command
     };

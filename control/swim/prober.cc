@@ -11,9 +11,9 @@ namespace outrider::swim {
 namespace {
 
 constexpr std::size_t kResultsPerDatagram = (kDatagramBytesMax - kEnvelopeBytesMax) / 8;
-constexpr Duration kResultsPause = std::chrono::milliseconds(100);
+constexpr Duration kResultsInterval = std::chrono::milliseconds(100);
 // The prober sends at most a thousand datagrams a second.
-constexpr Duration kResultsPausePerDatagram = std::chrono::milliseconds(1);
+constexpr Duration kResultsDelayPerDatagram = std::chrono::milliseconds(1);
 
 }  // namespace
 
@@ -33,7 +33,7 @@ void Swim::publish_health(std::uint64_t subject, bool healthy) {
 
 void Swim::send_health_results() {
     ++clock_;
-    health_results_at_ = now_ + kResultsPause;
+    health_results_at_ = now_ + kResultsInterval;
     while (!health_results_.empty()) {
         Message message{.kind = Message::Kind::kHealthResults};
         while (!health_results_.empty() && message.health_results.size() < kResultsPerDatagram)
@@ -41,7 +41,7 @@ void Swim::send_health_results() {
         living_.for_each([&](const Member& member) {
             if (member.service != self_.service || member.id == self_.id) return;
             send({member.id, member.address}, message);
-            health_results_at_ += kResultsPausePerDatagram;
+            health_results_at_ += kResultsDelayPerDatagram;
         });
     }
 }

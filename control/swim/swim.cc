@@ -27,7 +27,7 @@ constexpr int kMismatchScoreMax = 14;
 // An ack by TCP alone adds 2, and one by UDP subtracts 1. So blocked UDP shows after eight seconds.
 constexpr int kTcpOnlyScoreMax = 30;
 // The pause between repairs grows with the state, so their bandwidth stays constant.
-constexpr Duration kRepairPausePerMember = 10ms;
+constexpr Duration kRepairDelayPerMember = 10ms;
 // All members together ping each seed or dead member about this often per second.
 constexpr std::size_t kPingsPerAddress = 4;
 
@@ -149,7 +149,7 @@ void Swim::note_ack(Id member, std::optional<std::uint64_t> its_digest) {
     const Member* const other = living_.find(member);
     if (mismatch_score_ < kMismatchScoreMax || now_ < repair_at_ || other == nullptr) return;
     mismatch_score_ = 0;
-    repair_at_ = now_ + kRepairPausePerMember * static_cast<int>(living_.size());
+    repair_at_ = now_ + kRepairDelayPerMember * static_cast<int>(living_.size());
     effects_.exchange.push_back(other->address);
 }
 

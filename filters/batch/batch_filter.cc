@@ -82,7 +82,7 @@ bool fits_format(const http::RequestHead& request, const config::BatchSettings& 
 }
 
 bool is_batchable(const Context& c) {
-    if (c.tie != 0 || c.grpc) return false;  // a tie authenticates its connection
+    if (c.pin_id != 0 || c.grpc) return false;  // a pin authenticates its connection
     // The slash route's keys may have a fence, which no batch can carry.
     if (c.slash_route != nullptr) return false;
     const http::RequestHead& request = *c.request;

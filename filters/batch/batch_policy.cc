@@ -19,7 +19,7 @@ void BatchQueue::return_in_halves(std::span<const Member> members) {
         waiting_.push_front({.member = members[i], .half = last_half_ - (i < members.size() / 2 ? 1 : 0)});
 }
 
-void BatchQueue::leave(MemberId id) {
+void BatchQueue::cancel_request(MemberId id) {
     std::erase_if(waiting_, [id](const Waiting& one) { return one.member.id == id; });
 }
 

@@ -61,7 +61,7 @@ class BatchQueue {
     // Queues the members of a refused call again. Each half gets a call that no other member joins.
     void return_in_halves(std::span<const Member> members);
     // Removes a member that waits.
-    void leave(MemberId id);
+    void cancel_request(MemberId id);
 
     // Returns the members of the call to send now. Repeat until there are none: after an arrival, after a
     // call ends, and at the deadline.

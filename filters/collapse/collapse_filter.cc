@@ -2,7 +2,7 @@
 // call. The collapse layer makes the call (proxy/layers/collapse_layer.h).
 //
 // A request with an idempotency key is not collapsed, since its response is recorded under its own key. A
-// request on a tied connection (NTLM, Negotiate) is not collapsed, since no field names its user.
+// request on a pinned connection (NTLM, Negotiate) is not collapsed, since no field names its user.
 #include <vector>
 
 #include "base/http/field_names.h"
@@ -19,7 +19,8 @@ constexpr std::size_t kKeyBytesMax = 8 * 1024;
 class Collapse final : public Filter {
     bool applies_to(const config::RouteSettings& route) const override { return route.collapse.has_value(); }
     FilterStatus on_request(Context& c) const override {
-        if (!c.route->collapse || c.key || c.tie != 0 || !http::is_safe(c.request->method)) return Continue{};
+        if (!c.route->collapse || c.key || c.pin_id != 0 || !http::is_safe(c.request->method))
+            return Continue{};
         std::vector<policy::FieldView> fields;
         fields.reserve(c.request->all().size());
         for (const http::FieldRef& f : c.request->all()) {

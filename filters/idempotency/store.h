@@ -67,7 +67,7 @@ class StoreClient {
                         Instant arrived) = 0;
     // Abandons an arrive(). The claimant still gets a result soon: Conflict if it was parked, else any
     // result.
-    virtual void leave(Claimant& claimant) = 0;
+    virtual void cancel_request(Claimant& claimant) = 0;
     // Reports the outcome of a Forward. The owner calls this once.
     virtual void settle(Claimant& claimant, const Digest& key, const Owner& owner, Report report) = 0;
     // Cancels all outstanding callbacks. Call it before the loop ends; the client does nothing afterwards.

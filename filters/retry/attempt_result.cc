@@ -46,7 +46,7 @@ std::string_view to_string(ResendReason reason) {
             return "the request was already resent";
         case ResendReason::kNoImplicitRetry:
             return "only [route.retry] resends a batch or a request with an idempotency key";
-        case ResendReason::kTied:
+        case ResendReason::kPinned:
             return "the client's login is tied to this connection";
         case ResendReason::kPushback:
             return "grpc-retry-pushback-ms forbids a retry";

@@ -80,7 +80,7 @@ enum class ResendReason : std::uint8_t {
     kWouldFailAgain,
     kAlreadyResent,
     kNoImplicitRetry,
-    kTied,
+    kPinned,
     kPushback,
     kLate,
 };

@@ -179,7 +179,7 @@ Step after_probed_failure(const CallHistory& history, AttemptResult result, cons
 Step after_response(const CallHistory& history, const AttemptResult& result, const CallSituation& call,
                     const std::optional<RouteRetry>& route) {
     // A retry would close the connection with the login, and get 401 on a new one.
-    if (call.tied) return accept(ResendReason::kTied);
+    if (call.pinned) return accept(ResendReason::kPinned);
     const bool retried_status = route && status_listed(route->limits, result.status);
     if (!retried_status) return accept(ResendReason::kNotListed);
     if (call.late) return accept(ResendReason::kLate);

@@ -70,7 +70,7 @@ struct CallSituation {
     bool read_only = false;               // has no effect at all
     bool no_implicit_retry = false;       // has a key, or batches
     bool body_replayable = true;          // also true without a body
-    bool tied = false;                    // needs its connection's login
+    bool pinned = false;                  // needs its connection's login
     bool response_begun = false;          // a head was accepted
     bool hold_over = false;               // may await no endpoint
     bool late = false;                    // its client has timed out

@@ -322,7 +322,7 @@ void check_rollouts(std::vector<Alert>& out, const Rollouts& rollouts) {
                        "Make room in node.state, or correct its permissions.",
                        {participant.disk_error()}});
     }
-    // An alert that only canaries have would undo each trial that adds a safety.
+    // An alert that only canaries have would undo each trial that adds a guardrail.
     if (const std::string how = rollout::describe(rollouts.participant().own_file());
         !how.empty() && !rollouts.participant().canary()) {
         out.push_back({"own file", false,

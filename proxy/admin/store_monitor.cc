@@ -20,8 +20,8 @@ struct StoreMonitor::Polled {
     static constexpr std::size_t kReportedMax = 10;
     // The count stays the same if one key is resolved while another becomes unknown. So the keys are listed
     // again: a few in every poll, and many less often.
-    static constexpr Duration kListPausePerKey = std::chrono::milliseconds(300);
-    static constexpr std::uint64_t kListPauseKeysMax = 100;
+    static constexpr Duration kListDelayPerKey = std::chrono::milliseconds(300);
+    static constexpr std::uint64_t kListDelayKeysMax = 100;
     // A log whose disk hangs never reports its status.
     static constexpr Duration kSilenceMax = std::chrono::seconds(15);
 
@@ -50,7 +50,7 @@ bool StoreMonitor::Polled::on_status(idempotency::StoreStatus status, Instant no
     if (report.status.unknown == 0U) on_unknown_keys({});
     if (!has_count || report.status.unknown == 0U || now < list_at || listing) return false;
     listing = true;
-    list_at = now + kListPausePerKey * std::min(*report.status.unknown, kListPauseKeysMax);
+    list_at = now + kListDelayPerKey * std::min(*report.status.unknown, kListDelayKeysMax);
     return true;
 }
 

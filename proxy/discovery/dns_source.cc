@@ -27,7 +27,8 @@ void DnsSource::set_unhealthy(const std::set<std::string>& unhealthy) {
 
 void DnsSource::resolve() {
     in_flight_ = true;
-    resolver_.resolve_addresses(name_, lookups_.wrap([this](const auto& resolution) { on_resolution(resolution); }));
+    resolver_.resolve_addresses(name_,
+                                lookups_.wrap([this](const auto& resolution) { on_resolution(resolution); }));
 }
 
 void DnsSource::on_resolution(const uv::Resolution& resolution) {

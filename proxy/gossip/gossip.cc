@@ -19,7 +19,7 @@ constexpr Duration kSeedIntervalAlone = 1s;
 constexpr Duration kHandshakeTimeout = 2s;
 constexpr std::size_t kWarningsPerMinuteMax = 32;
 constexpr Duration kNeighbourTimeout = 300ms;
-constexpr Duration kNeighbourPause = 80ms;
+constexpr Duration kNeighbourDelay = 80ms;
 constexpr Duration kTextFetchTimeout = 700ms;
 // All members want a new text at once. After each miss about this many of them read from the quorum, and the
 // rest ask a neighbour again.
@@ -320,7 +320,7 @@ void Gossip::fetch_text(const std::string& sha256, std::function<void(Text)> don
 
 void Gossip::fetch_text_until(Instant until, const std::string& sha256, std::function<void(Text)> done) {
     const auto again = [=, this] {
-        loop_.after(kNeighbourPause, retries_.wrap([=, this] { fetch_text_until(until, sha256, done); }));
+        loop_.after(kNeighbourDelay, retries_.wrap([=, this] { fetch_text_until(until, sha256, done); }));
     };
     // A starting sidecar usually hears from the quorum a moment before it has joined gossip.
     if (joining_until_ && swim_->self().joined == 0 && loop_.now() + kNeighbourTimeout < until)

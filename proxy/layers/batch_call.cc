@@ -147,7 +147,7 @@ void BatchLayer::Batch::on_timeout(Instant) {
 }
 
 void BatchLayer::Batch::on_overdue(const Failed& failed) {
-    leave_queue();
+    dequeue();
     for (const Slot& slot : slots_) {
         if (!slot.awaited()) continue;
         if (slot.request->owns_key()) {
@@ -159,7 +159,7 @@ void BatchLayer::Batch::on_overdue(const Failed& failed) {
 }
 
 // Lets the group's next call begin.
-void BatchLayer::Batch::leave_queue() {
+void BatchLayer::Batch::dequeue() {
     if (!std::exchange(in_flight_, false)) return;
     group_->queue.finished();
     group_->set_stalled(false);
@@ -169,7 +169,7 @@ void BatchLayer::Batch::leave_queue() {
 void BatchLayer::Batch::end_call() {
     layer_->worker_.loop().cancel(*this);
     call_.reset();
-    leave_queue();
+    dequeue();
     for (const Slot& slot : slots_)
         copy_log_fields(*slot.request);
     layer_->worker_.loop().defer_delete(*this);
@@ -183,14 +183,14 @@ void BatchLayer::Batch::copy_log_fields(Request& to) const {
 // ---- the response -----------------------------------------------------------------------------------------
 
 // A client that reads slowly must not hold up the others.
-void BatchLayer::Batch::pause() {
+void BatchLayer::Batch::read_disable() {
     if (!call_ || !passes_through() || status_ == 0) return;
-    leave_queue();
-    call_->pause();
+    dequeue();
+    call_->read_disable();
 }
 
-void BatchLayer::Batch::resume() {
-    if (call_ && passes_through()) call_->resume();
+void BatchLayer::Batch::read_enable() {
+    if (call_ && passes_through()) call_->read_enable();
 }
 
 bool BatchLayer::Batch::blocked() const {

@@ -182,7 +182,7 @@ void BatchLayer::Part::withdraw() {
     leave_list();
     body_in_.stop();
     if (group_ && group_->waiting.erase(id_) != 0) {
-        group_->queue.leave(id_);
+        group_->queue.cancel_request(id_);
         layer_->metrics_.waiting->add(-1);
         layer_->changed(group_);
     }
@@ -194,14 +194,14 @@ void BatchLayer::Part::cancel() {
     withdraw();
 }
 
-void BatchLayer::Part::pause() {
-    if (own_) own_->pause();
-    if (batch_) batch_->pause();
+void BatchLayer::Part::read_disable() {
+    if (own_) own_->read_disable();
+    if (batch_) batch_->read_disable();
 }
 
-void BatchLayer::Part::resume() {
-    if (own_) return own_->resume();
-    if (batch_) batch_->resume();
+void BatchLayer::Part::read_enable() {
+    if (own_) return own_->read_enable();
+    if (batch_) batch_->read_enable();
 }
 
 void BatchLayer::Part::expire() {
@@ -227,7 +227,7 @@ void BatchLayer::Part::note_other_attempts() {
 
 void BatchLayer::Part::deliver(int status, const std::string& head, std::string_view body) {
     note_other_attempts();
-    leave_call();
+    detach_from_call();
     http::StoredHead kept;
     if (!kept.parse(head, status))
         return fail(
@@ -236,25 +236,25 @@ void BatchLayer::Part::deliver(int status, const std::string& head, std::string_
 }
 
 void BatchLayer::Part::end_response(std::span<const http::Field> trailers) {
-    leave_call();
+    detach_from_call();
     take_sink().on_end(trailers);
 }
 
 // Leaves the finished call, but remembers whether that call may have been executed.
-void BatchLayer::Part::leave_call() {
+void BatchLayer::Part::detach_from_call() {
     sent_ |= batch_->sent();
     batch_ = nullptr;
 }
 
 void BatchLayer::Part::fail_later(const Failed& failed) {
-    leave_call();
+    detach_from_call();
     failure_ = failed;
     layer_->failing_.push_back(*this);
     layer_->worker_.loop().add_turn_end(*layer_);
 }
 
 void BatchLayer::Part::wait_again() {
-    leave_call();
+    detach_from_call();
     begin_waiting();
 }
 

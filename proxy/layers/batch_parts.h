@@ -28,8 +28,8 @@ class BatchLayer::Part final : public ResponseSource, public Linked, private Who
     Part(BatchLayer& layer, const Ref<Request>& from, ResponseSink& sink);
 
     void start() override { body_in_.start(); }
-    void pause() override;
-    void resume() override;
+    void read_disable() override;
+    void read_enable() override;
     void expire() override;
 
     policy::BatchQueue::Member member() const;
@@ -53,7 +53,7 @@ class BatchLayer::Part final : public ResponseSource, public Linked, private Who
     void cancel() override;
     void on_whole_body() override;
     void on_body_refused(bool too_large) override;
-    void leave_call();
+    void detach_from_call();
     void send_alone();
     void queue(std::string_view rest);
     void begin_waiting();
@@ -83,8 +83,8 @@ class BatchLayer::Batch final : private uv::DeferredDeletable, private ResponseS
     void abandon(const Part& part);
     // Tells a part that its client's time is over. The call must have been sent.
     void time_out(Part& part, const Failed& failed);
-    void pause();
-    void resume();
+    void read_disable();
+    void read_enable();
     bool sent() const { return request_->sent && !not_executed_; }
     bool other_attempt_sent() const { return request_->other_attempt_sent; }
 
@@ -115,7 +115,7 @@ class BatchLayer::Batch final : private uv::DeferredDeletable, private ResponseS
     void write_head();
     void compose();
     void expire_unless_awaited();
-    void leave_queue();
+    void dequeue();
     void copy_log_fields(Request& to) const;
     // The caller must then end the time in this call of each part that is left.
     void end_call();

@@ -15,8 +15,8 @@ namespace {
 
 // A reader checks for backpressure after each piece of this size.
 constexpr std::size_t kPiece = 64 * 1024;
-// The upstream is paused when all readers lag by this much.
-constexpr std::uint64_t kPauseLag = 64 * 1024;
+// Upstream reads are disabled when all readers lag by this much.
+constexpr std::uint64_t kReadDisableLag = 64 * 1024;
 
 // The first request's timeout does not apply to the other readers, which may have more time.
 bool affects_only_first(Failure failure) {
@@ -32,8 +32,8 @@ class CollapseLayer::Reader final : public ResponseSource, public Linked {
         : ResponseSource(layer.worker_.loop(), sink), layer_(&layer), request_(request) {}
 
     void start() override;
-    void pause() override;
-    void resume() override;
+    void read_disable() override;
+    void read_enable() override;
     void expire() override;
 
     // Names the action that runs at the end of the turn.
@@ -43,7 +43,7 @@ class CollapseLayer::Reader final : public ResponseSource, public Linked {
     void begin(const Group& group, bool first);
     void read();
     void fail(const Failed& failed);
-    void leave_group();
+    void detach_from_group();
     const Ref<Request>& request() const { return request_; }
     std::uint64_t position() const { return position_; }
 
@@ -75,7 +75,7 @@ class CollapseLayer::Group final : private uv::DeferredDeletable, private Respon
     }
     void leave(Reader& reader);
     bool full() const { return readers_.size() >= kReadersMax; }
-    // Pauses or resumes the upstream, depending on the readers' lag.
+    // Disables or enables upstream reads, depending on the readers' lag.
     void pace();
     void trim();
 
@@ -132,7 +132,7 @@ class CollapseLayer::Group final : private uv::DeferredDeletable, private Respon
     std::vector<http::Field> trailers_;
     std::string trailer_text_;
     bool ended_ = false;
-    bool paused_ = false;  // every reader is behind
+    bool read_disabled_ = false;  // every reader is behind
 };
 
 CollapseLayer::CollapseLayer(WorkerContext& worker, std::vector<std::string> vary, Counter& collapsed,
@@ -176,19 +176,19 @@ void CollapseLayer::Reader::send_alone() {
     own_->start();
 }
 
-void CollapseLayer::Reader::pause() {
+void CollapseLayer::Reader::read_disable() {
     if (own_) {
-        own_->pause();
+        own_->read_disable();
     } else if (group_ && group_->streams_to(*this)) {
-        group_->call().pause();
+        group_->call().read_disable();
     }
 }
 
-void CollapseLayer::Reader::resume() {
+void CollapseLayer::Reader::read_enable() {
     if (own_) {
-        own_->resume();
+        own_->read_enable();
     } else if (group_ && group_->streams_to(*this)) {
-        group_->call().resume();
+        group_->call().read_enable();
     } else if (Group* const group = group_) {
         read();
         group->trim();
@@ -207,17 +207,17 @@ void CollapseLayer::Reader::expire() {
 }
 
 void CollapseLayer::Reader::fail(const Failed& failed) {
-    leave_group();
+    detach_from_group();
     take_sink().on_failed(failed);
 }
 
 void CollapseLayer::Reader::cancel() {
     leave_list();
     own_.reset();
-    leave_group();
+    detach_from_group();
 }
 
-void CollapseLayer::Reader::leave_group() {
+void CollapseLayer::Reader::detach_from_group() {
     if (Group* const group = std::exchange(group_, nullptr)) group->leave(*this);
 }
 
@@ -238,7 +238,7 @@ void CollapseLayer::Reader::run_deferred() {
             send_alone();
             break;
         case DeferredAction::kRestart:
-            leave_group();
+            detach_from_group();
             start();
             break;
         case DeferredAction::kFail:
@@ -336,7 +336,7 @@ void CollapseLayer::Group::on_head(http::ResponseHead& head) {
     if (!may_share(head) || (readers_.size() == 1 && first_ != nullptr)) {
         for (Reader* const reader : std::vector(readers_)) {
             if (reader == first_) continue;
-            reader->leave_group();
+            reader->detach_from_group();
             reader->defer(Reader::DeferredAction::kSendAlone);
         }
         if (first_ == nullptr) return;
@@ -435,12 +435,12 @@ void CollapseLayer::Group::pace() {
     if (!call_) return;
     const bool behind =
         !readers_.empty() && std::all_of(readers_.begin(), readers_.end(), [&](Reader* const reader) {
-            return body_.end() - reader->position() >= kPauseLag;
+            return body_.end() - reader->position() >= kReadDisableLag;
         });
-    if (behind == paused_) return;
-    paused_ = behind;
-    if (behind) return call_->pause();
-    call_->resume();
+    if (behind == read_disabled_) return;
+    read_disabled_ = behind;
+    if (behind) return call_->read_disable();
+    call_->read_enable();
 }
 
 }  // namespace outrider::proxy

@@ -226,7 +226,7 @@ void ForwardLayer::ForwardedRequest::time_go_ahead() {
 
 void ForwardLayer::ForwardedRequest::check_go_ahead() {
     if (request_->body.complete()) return;
-    if (request_->sent && request_->body.paused()) return expire();
+    if (request_->sent && request_->body.read_disabled()) return expire();
     time_go_ahead();
 }
 

@@ -134,8 +134,8 @@ class IdempotencyLayer::IdempotentRequest final : public Relay,
         : Relay(request, sink), layer_(layer), body_in_(*this, request, sink, settings().max_request.value) {}
 
     void start() override { body_in_.start(); }
-    void pause() override {
-        if (has_sink() && !ended_) Relay::pause();
+    void read_disable() override {
+        if (has_sink() && !ended_) Relay::read_disable();
     }
     void expire() override;
 
@@ -166,7 +166,8 @@ class IdempotencyLayer::IdempotentRequest final : public Relay,
     void on_conflict(const idempotency::Conflict& conflict);
     void on_unknown(const idempotency::OutcomeUnknown& unknown);
     void without_store(Failure failure, std::optional<Duration> retry_after);
-    void refuse(KeyOutcome outcome, Failure failure, std::string detail = {}, std::optional<Duration> retry_after = {});
+    void refuse(KeyOutcome outcome, Failure failure, std::string detail = {},
+                std::optional<Duration> retry_after = {});
     void fail_sink(const Failed& failed) { take_sink().on_failed(failed); }
 
     // The owner's response.
@@ -546,12 +547,12 @@ void IdempotencyLayer::IdempotentRequest::cancel() {
 }
 
 void IdempotencyLayer::IdempotentRequest::abandon_claim() {
-    if (stage_ == Stage::kClaiming && !std::exchange(claim_abandoned_, true)) store().leave(*this);
+    if (stage_ == Stage::kClaiming && !std::exchange(claim_abandoned_, true)) store().cancel_request(*this);
 }
 
 // Sets the timer for the request's timeout, or for attempt_end if the request is late.
 void IdempotencyLayer::IdempotentRequest::continue_without_client() {
-    inner_->resume();
+    inner_->read_enable();
     if (!request_->late) {
         if (const auto left = request_->time_left(now())) loop().schedule(*this, *left);
         return;

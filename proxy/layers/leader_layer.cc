@@ -166,7 +166,7 @@ class LeaderLayer::GuardedRequest final : public Relay, private LeaderObserver {
     void serve_locally(Request::Branch branch, const LeaseGuard& guard);
     void check_follower_read();
     void refuse_member(std::string_view why = {});
-    void leave_local_branch(std::string_view why);
+    void cancel_local_branch(std::string_view why);
     void enter_forward_branch();
     void log_decision(std::string_view decision) const {
         if (debug_log_enabled())
@@ -234,7 +234,7 @@ void LeaderLayer::GuardedRequest::check_follower_read() {
     WorkerCluster& cluster = *request_->worker_cluster();
     const Ref<Endpoint>& endpoint = request_->endpoint;
     const bool hangs = endpoint ? endpoint->address.health->unhealthy() : cluster.no_endpoint();
-    if (hangs && wanted()) return leave_local_branch("the application hangs, so the leader serves the read");
+    if (hangs && wanted()) return cancel_local_branch("the application hangs, so the leader serves the read");
     loop().schedule(*this, kFollowerCheckInterval);
 }
 
@@ -257,7 +257,7 @@ void LeaderLayer::GuardedRequest::on_head(http::ResponseHead& head) {
         const std::string_view text = field != nullptr ? head.value(*field) : std::string_view();
         const std::optional<leadership::Position> applied = leadership::parse_position(text);
         if (min_position_ && (!applied || *applied < *min_position_))
-            return leave_local_branch("the application lags, so the leader serves the read");
+            return cancel_local_branch("the application lags, so the leader serves the read");
         if (field != nullptr) field->dropped = true;
         if (applied) request_->context.response_fields.add(http::kSessionField, request_->arena.copy(text));
     }
@@ -279,16 +279,16 @@ void LeaderLayer::GuardedRequest::on_failed(const Failed& failed) {
     const bool lead_lost = failed.failure == Failure::kNotLeading;
     if (unfiltered_ && !response_began_ && wanted()) {
         if (min_position_ && is_unreachable(failed.failure))
-            return leave_local_branch("the application is unreachable, so the leader serves the read");
+            return cancel_local_branch("the application is unreachable, so the leader serves the read");
         if (lead_lost && !failed.may_have_executed) {
             if (request_->context.from_member) return refuse_member();
             if (!request_->body.lost())
-                return leave_local_branch("the lead ended before the request was sent; forwarding it");
+                return cancel_local_branch("the lead ended before the request was sent; forwarding it");
         }
         if ((lead_lost || failed.failure == Failure::kLeaderLost) && may_repeat_at_next_leader(*request_)) {
             if (request_->context.from_member) return refuse_member(kMemberInterrupted);
             if (!request_->body.lost())
-                return leave_local_branch("the lead ended during a safe request; forwarding it");
+                return cancel_local_branch("the lead ended during a safe request; forwarding it");
         }
     }
     // The last call sent nothing, but an earlier batch with this request did.
@@ -298,7 +298,7 @@ void LeaderLayer::GuardedRequest::on_failed(const Failed& failed) {
 }
 
 // The request has had no effect, so the forward branch starts as if the local one had never run.
-void LeaderLayer::GuardedRequest::leave_local_branch(std::string_view why) {
+void LeaderLayer::GuardedRequest::cancel_local_branch(std::string_view why) {
     log_decision(why);
     release_inner();
     request_->restart_from(*unfiltered_);

@@ -13,11 +13,11 @@ class Relay : public ResponseSource, protected ResponseSink, protected Timer {
     Relay(const Ref<Request>& request, ResponseSink& sink)
         : ResponseSource(request->loop(), sink), request_(request) {}
 
-    void pause() override {
-        if (inner_) inner_->pause();
+    void read_disable() override {
+        if (inner_) inner_->read_disable();
     }
-    void resume() override {
-        if (inner_) inner_->resume();
+    void read_enable() override {
+        if (inner_) inner_->read_enable();
     }
     void expire() override;
 

@@ -38,7 +38,7 @@ void WholeBody::collect() {
         go_on.status = 100;
         sink_.on_informational(go_on);
     }
-    body.resume();
+    body.read_enable();
 }
 
 void WholeBody::stop() {

@@ -20,7 +20,7 @@ namespace {
 using leadership::LeaseRecord;
 
 // After a watch has ended, a read and another watch follow. So without a watch the Lease is read this often.
-constexpr Duration kLeaseWatchPause = std::chrono::milliseconds(500);
+constexpr Duration kLeaseWatchBackoff = std::chrono::milliseconds(500);
 // A watch that has not failed again within this time works, even if the Lease is quiet.
 constexpr Duration kLeaseWatchProvenAfter = std::chrono::seconds(3);
 
@@ -140,7 +140,7 @@ class LeaseBackend final : public ElectionBackend, private Timer {
     }
     void on_record(const LeaseRecord& record) {
         election_.on_response(record, uv::read_boot_clock());
-        if (!watch_.in_flight() && !watch_pauses_ && !record.uid.empty()) watch(record.version);
+        if (!watch_.in_flight() && !watch_backs_off_ && !record.uid.empty()) watch(record.version);
     }
     void on_written(const kubernetes::Reply& reply, bool creates) {
         if (const std::optional<LeaseRecord> record = record_of(reply)) {
@@ -178,13 +178,13 @@ class LeaseBackend final : public ElectionBackend, private Timer {
                         std::bind_front(&LeaseBackend::on_event, this), [this](const std::string& failure) {
                             watch_failure_ = failure;
                             watch_ended_at_ = uv::read_boot_clock();
-                            watch_pauses_ = true;
-                            loop_.schedule(*this, kLeaseWatchPause);
+                            watch_backs_off_ = true;
+                            loop_.schedule(*this, kLeaseWatchBackoff);
                         });
     }
     void on_timeout(Instant) override {
         const uv::Loop::Event event(loop_);
-        watch_pauses_ = false;
+        watch_backs_off_ = false;
         election_.refresh(uv::read_boot_clock());
         changed_();
     }
@@ -209,7 +209,7 @@ class LeaseBackend final : public ElectionBackend, private Timer {
     kubernetes::Resource leases_;
     http::Fetch call_, watch_;
     std::string watched_version_;
-    bool watch_pauses_ = false;
+    bool watch_backs_off_ = false;
     Instant watch_ended_at_{};
     std::string read_failure_, write_failure_, watch_failure_;
 };

@@ -202,15 +202,15 @@ void Attempt::on_response_end(std::span<const http::Field> trailers) {
 void Attempt::on_request_blocked() {
     blocked_ = true;
     report_progress();
-    call_.request().body.pause();
+    call_.request().body.read_disable();
 }
 void Attempt::on_request_drained() {
     blocked_ = false;
     call_.attempt_drained();
     report_progress();
-    call_.request().body.resume();
+    call_.request().body.read_enable();
 }
-std::size_t Attempt::response_room() {
+std::size_t Attempt::response_capacity() {
     return call_.sink().response_limit();
 }
 

@@ -36,7 +36,7 @@ class Attempt final : private http::ClientHandler, private LateAttempt, private 
     bool in_flight() const { return active() && head_sent_; }
     http::ClientStream& stream() { return *stream_; }
     const http::ClientStream& stream() const { return *stream_; }
-    void pause_response() { stream_->pause_response(); }
+    void read_disable_response() { stream_->read_disable_response(); }
 
     void sending();  // before the head is written
     // Makes the body wait for the endpoint's go-ahead (base/http/service_field.h), or for a timeout.
@@ -79,7 +79,7 @@ class Attempt final : private http::ClientHandler, private LateAttempt, private 
     bool on_stalled(const http::ClientFailure& failure) override;
     void on_request_blocked() override;
     void on_request_drained() override;
-    std::size_t response_room() override;
+    std::size_t response_capacity() override;
     void on_timeout(Instant now) override;
     bool occupies_endpoint() const override { return occupies_endpoint_; }
     void evict() override;

@@ -49,9 +49,9 @@ void Call::start() {
     worker_.open_calls().push_back(link_);
     filters::Context& context = request_->context;
     if (request_->route->pick) {
-        // A tied client always draws the same cluster, where it is logged in.
-        Random of_client(context.tie);
-        Random& random = context.tie != 0 ? of_client : worker_.random();
+        // A pinned client always draws the same cluster, where it is logged in.
+        Random of_client(context.pin_id);
+        Random& random = context.pin_id != 0 ? of_client : worker_.random();
         context.choice = static_cast<std::uint32_t>(request_->route->pick->draw(random));
     }
     cluster_ = request_->worker_cluster();
@@ -70,8 +70,8 @@ void Call::start() {
     // The LeaderLayer has set the bound for a forwarded body.
     if (may_resend && !request_->route->forwards) request_->body.keep_up_to(kept_body_max());
     // A pipelined request starts while the previous response ends. The connection with the login becomes idle
-    // only after that, so a tied request waits for the loop's next turn.
-    if (context.tie != 0 && !request_->head().http2) return back_off(Duration(0));
+    // only after that, so a pinned request waits for the loop's next turn.
+    if (context.pin_id != 0 && !request_->head().http2) return back_off(Duration(0));
     begin_attempt();
 }
 
@@ -89,13 +89,13 @@ StreamOptions Call::stream_options(bool fresh) const {
     const config::ClusterSettings& cluster = request_->cluster();
     StreamOptions options;
     options.client = request_->downstream.get();
-    // Another member's connection carries the requests of many clients, unless one of them has tied it.
-    options.last_of_client = !request_->head().keep_alive || (context.from_member && context.tie == 0);
+    // Another member's connection carries the requests of many clients, unless one of them has pinned it.
+    options.last_of_client = !request_->head().keep_alive || (context.from_member && context.pin_id == 0);
     options.connect_timeout = cluster.connect_timeout;
     options.read_timeout = request_->read_timeout(cluster);
     options.protocol = protocol_;
-    // A tied client would lose its login with the old connection.
-    if (request_->no_implicit_retry && context.tie == 0) options.idle_max = kIdleMaxWithoutRetry;
+    // A pinned client would lose its login with the old connection.
+    if (request_->no_implicit_retry && context.pin_id == 0) options.idle_max = kIdleMaxWithoutRetry;
     if (fresh) options.idle_max = Duration(0);
     options.sent_once = request_->no_implicit_retry || !request_->retryable();
     options.can_pipeline = can_pipeline();
@@ -188,7 +188,7 @@ Duration Call::per_try_timeout() const {
 bool Call::can_pipeline() const {
     return request_->cluster().channel.mode == config::ChannelMode::kPipelined && history_.attempts == 1 &&
            request_->body.complete() && !request_->body.lost() && request_->retryable() &&
-           request_->context.tie == 0 && !request_->no_implicit_retry;
+           request_->context.pin_id == 0 && !request_->no_implicit_retry;
 }
 
 const Endpoint* Call::endpoint() const {
@@ -391,7 +391,7 @@ policy::Step Call::decide(const policy::AttemptResult& result, std::string_view 
         .read_only = request_->is_read_only(),
         .no_implicit_retry = request_->no_implicit_retry,
         .body_replayable = !request_->body.lost(),
-        .tied = request_->context.tie != 0,
+        .pinned = request_->context.pin_id != 0,
         .response_begun = responded(),
         .hold_over = !held_by_pause() && (held_until_ ? !within_hold() : hold() == Duration(0)),
         .late = request_->late,

@@ -6,7 +6,7 @@
 //   * a request is sent again only as policy::next_step decides, and always with its whole body
 //   * a call never forgets an attempt that may have been executed: a "not executed" response clears only its
 //     own attempt
-//   * body bytes in either direction are written at once, or their source is paused
+//   * body bytes in either direction are written at once, or reads from their source are disabled
 //   * a timeout does not end a sent attempt of a request that owns a key; the attempt becomes late, and no
 //     further one begins
 //   * when a call ends, it cancels its attempt and leaves the cluster's queue
@@ -41,8 +41,8 @@ class Call final : public ResponseSource, private RequestBody::Reader, private W
     Call(WorkerContext& worker, const Ref<Request>& request, ResponseSink& sink);
 
     void start() override;
-    void pause() override;
-    void resume() override;
+    void read_disable() override;
+    void read_enable() override;
     void expire() override;
 
     // Puts a call into WorkerContext::open_calls(), from its start until its response ends or fails.

@@ -62,7 +62,7 @@ void Call::attempt_ready() {
     if (body.complete()) {
         finish_request();
     } else {
-        body.resume();
+        body.read_enable();
     }
 }
 
@@ -138,7 +138,7 @@ void Call::on_request_body(std::span<const std::string_view> slices) {
         request_->body.sent(slices);
     } else {
         request_->body.append(slices);
-        request_->body.pause();
+        request_->body.read_disable();
     }
 }
 
@@ -153,7 +153,7 @@ void Call::on_request_end() {
 
 std::size_t Call::request_limit() const {
     // A body that is kept for a retry is small, so it needs no larger reads.
-    return attempt_.in_flight() && !request_->body.kept() ? attempt_.stream().request_room()
+    return attempt_.in_flight() && !request_->body.kept() ? attempt_.stream().request_capacity()
                                                           : uv::TcpStream::kRead;
 }
 
@@ -283,12 +283,12 @@ bool Call::end_if_caller_removed(bool response_flows) {
     return true;
 }
 
-void Call::pause() {
-    if (responded() && attempt_.active()) attempt_.pause_response();
+void Call::read_disable() {
+    if (responded() && attempt_.active()) attempt_.read_disable_response();
 }
 
-void Call::resume() {
-    if (responded() && attempt_.active()) attempt_.stream().resume_response();
+void Call::read_enable() {
+    if (responded() && attempt_.active()) attempt_.stream().read_enable_response();
 }
 
 }  // namespace outrider::proxy

@@ -41,7 +41,7 @@ void Exchange::prepare_context() {
     if (const auto& trace = request_->configuration->shared->settings.trace) context.tracing = &*trace;
     context.from_member = is_from_member(*request_->listener, request_->head());
     context.grpc = grpc::is_call(request_->head());
-    context.tie = request_->downstream->tie();
+    context.pin_id = request_->downstream->pin_id();
     // The address is copied, because the request may outlive the connection.
     context.peer_ip =
         request_->arena.copy(context.from_member ? forwarded_client(request_->head()) : client_->peer_ip());
@@ -223,7 +223,7 @@ void Exchange::on_body(std::span<const std::string_view> slices, SliceLifetime v
     client_->write_body(slices, valid == SliceLifetime::kEventEnd);
     // The connection's first response learns of backpressure later (on_response_blocked). A response queued
     // behind others knows now.
-    if (client_->blocked()) response_->pause();
+    if (client_->blocked()) response_->read_disable();
 }
 
 bool Exchange::on_early_end(std::span<const http::Field> trailers) {
@@ -239,7 +239,7 @@ void Exchange::discard_upload(std::span<const http::Field> trailers) {
     if (!delivery_.ended_early) on_early_end(trailers);
     delivery_.discards_upload = true;
     request_->body.drop();
-    request_->body.resume();
+    request_->body.read_enable();
     worker_.loop().schedule(*this, http::Linger::kMin);
 }
 
@@ -340,7 +340,7 @@ void Exchange::send_local_response(int status, std::string_view body, http::Fram
 
 // True while the request waits for an endpoint, for a connection, or for the upstream's 100 Continue. No
 // limit on silence covers these waits.
-bool Exchange::waits_to_leave() const {
+bool Exchange::waits_to_be_sent() const {
     if (delivery_.progress == Progress::kWaiting) return true;
     return request_->head().expects_continue && !request_->body.complete() && !detached() &&
            client_->request_bytes() == 0 && !client_->response_started();
@@ -350,7 +350,7 @@ bool Exchange::waits_to_leave() const {
 void Exchange::arm_timeout() {
     uv::Loop& loop = worker_.loop();
     std::optional<Duration> left = request_->time_left(loop.now());
-    if (waits_to_leave()) left = policy::exchange_time(context().route->timeout, left);
+    if (waits_to_be_sent()) left = policy::exchange_time(context().route->timeout, left);
     if (left) {
         loop.schedule(*this, *left);
     } else {
@@ -363,7 +363,7 @@ void Exchange::on_timeout(Instant) {
     if (!detached() && client_->response_finished()) return;  // queued behind earlier responses
     if (delivery_.discards_upload) return client_->finish();
     const bool has_time = request_->time_left(worker_.loop().now()).value_or(Duration::max()) > Duration(0);
-    if (has_time && !waits_to_leave()) return arm_timeout();
+    if (has_time && !waits_to_be_sent()) return arm_timeout();
     response_->expire();
 }
 

@@ -36,7 +36,8 @@ class Exchange final : public http::RequestHandler,
 
     // These are for Uploads (uploads.cc). The exchange must not be detached.
     bool awaits_response() const { return !client_->response_started() && !client_->response_finished(); }
-    // Returns true if the body has made no progress for Uploads::kStalledAfter, even if it is paused.
+    // Returns true if the body has made no progress for Uploads::kStalledAfter, even while reads are
+    // disabled.
     bool upload_is_overdue() const;
     std::optional<Instant> stalled_since() const override;
     void begin_upload_window();
@@ -50,16 +51,16 @@ class Exchange final : public http::RequestHandler,
     void on_request() override;
     void on_request_body(std::span<const std::string_view> slices) override;
     void on_request_end(std::span<const http::Field> trailers) override;
-    std::size_t request_room() override { return request_->body.limit(); }
+    std::size_t request_capacity() override { return request_->body.limit(); }
     void on_bad_request(int status, const char* reason) override;
     void on_aborted(http::AbortReason reason) override;
     void on_client_ended() override;
     void on_closed() override;
     void on_response_blocked() override {
-        if (response_) response_->pause();
+        if (response_) response_->read_disable();
     }
     void on_response_drained() override {
-        if (response_) response_->resume();
+        if (response_) response_->read_enable();
     }
     // Fires at the time that arm_timeout() has chosen.
     void on_timeout(Instant now) override;
@@ -76,7 +77,7 @@ class Exchange final : public http::RequestHandler,
     void on_failed(const Failed& failed) override;
     bool blocked() const override { return !detached() && client_->blocked(); }
     std::size_t response_limit() const override {
-        return detached() ? uv::TcpStream::kRead : client_->response_room();
+        return detached() ? uv::TcpStream::kRead : client_->response_capacity();
     }
 
     filters::Context& context() { return request_->context; }
@@ -89,7 +90,7 @@ class Exchange final : public http::RequestHandler,
     std::optional<Failed> check_path();
     void route_request();
     void discard_upload(std::span<const http::Field> trailers);
-    bool waits_to_leave() const;
+    bool waits_to_be_sent() const;
     void arm_timeout();
     void fail(const Failed& failed);
     void record_ending(const ClientOutcome& client);

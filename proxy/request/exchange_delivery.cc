@@ -22,8 +22,8 @@ void Exchange::on_client_ended() {
 }
 
 void Exchange::on_progress(Progress progress) {
-    // A paused upload may be about to resume, and the pause must not count against its client.
-    if (!detached() && in_list() && request_->body.paused()) begin_upload_window();
+    // Reads may be about to be enabled again, and the backpressure must not count against its client.
+    if (!detached() && in_list() && request_->body.read_disabled()) begin_upload_window();
     if (progress == std::exchange(delivery_.progress, progress)) return;
     if (progress == Progress::kSent) delivery_.sent_at = worker_.loop().now();
     if (progress == Progress::kWaiting && !delivery_.response_discarded) arm_timeout();

@@ -21,7 +21,7 @@ void RequestBody::write(std::span<const std::string_view> slices) {
         state_.reader->on_request_body(slices);
     } else if (!state_.dropped) {
         append(slices);
-        pause();
+        read_disable();
     }
 }
 
@@ -56,7 +56,7 @@ void RequestBody::send_go_ahead() {
 void RequestBody::on_go_ahead() {
     state_.awaits_go_ahead = false;
     if (!state_.lost) on_text_sent();
-    if (!state_.paused) resume();
+    if (!state_.read_disabled) read_enable();
 }
 
 void RequestBody::clear() {

@@ -66,18 +66,18 @@ class RequestBody {
     // The reader's side. Without a reader, the body buffers incoming bytes and pauses the client.
     void set_reader(Reader* reader) { state_.reader = reader; }
     bool complete() const { return state_.complete; }
-    void pause() {
-        state_.paused = true;
-        if (!state_.complete && state_.client != nullptr) state_.client->pause_request();
+    void read_disable() {
+        state_.read_disabled = true;
+        if (!state_.complete && state_.client != nullptr) state_.client->read_disable_request();
     }
-    void resume() {
-        state_.paused = false;
+    void read_enable() {
+        state_.read_disabled = false;
         if (state_.complete || state_.client == nullptr || withheld()) return;
         if (state_.owes_go_ahead) [[unlikely]]
             send_go_ahead();
-        state_.client->resume_request();
+        state_.client->read_enable_request();
     }
-    bool paused() const { return state_.paused || withheld(); }
+    bool read_disabled() const { return state_.read_disabled || withheld(); }
     std::span<const http::Field> trailers() const { return trailers_; }
 
     // Returns the unsent bytes, and the sent bytes that are kept for a retry.
@@ -111,7 +111,7 @@ class RequestBody {
         } else {
             lose();
         }
-        if (withheld() && state_.client != nullptr) state_.client->pause_request();
+        if (withheld() && state_.client != nullptr) state_.client->read_disable_request();
     }
     // Frees the copy of the sent bytes, because no retry follows.
     void release_copy() {
@@ -133,7 +133,8 @@ class RequestBody {
     void await_go_ahead() { state_.awaits_go_ahead = true; }
     void on_go_ahead();
     bool awaits_go_ahead() const { return state_.awaits_go_ahead; }
-    // The leader calls this. The first resume() then sends the go-ahead, because a reader wants the body.
+    // The leader calls this. The first read_enable() then sends the go-ahead, because a reader wants the
+    // body.
     void owe_go_ahead(const http::RequestHead& head) {
         state_.owes_go_ahead = head.framing != http::Framing::kLength || head.content_length > kBeforeGoAhead;
     }
@@ -168,7 +169,7 @@ class RequestBody {
         Reader* reader = nullptr;
         std::size_t keep_max = 0;
         bool complete = false;
-        bool paused = false;
+        bool read_disabled = false;
         bool lost = false;
         bool dropped = false;
         bool awaits_go_ahead = false;

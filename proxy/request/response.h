@@ -95,8 +95,8 @@ class ResponseSource : public uv::DeferredDeletable {
   public:
     // May deliver the whole response before it returns.
     virtual void start() = 0;
-    virtual void pause() = 0;
-    virtual void resume() = 0;
+    virtual void read_disable() = 0;
+    virtual void read_enable() = 0;
     // Signals the request's timeout. The sink gets on_overdue() or on_failed() at once, or on_failed() after
     // a store has recorded the failure.
     virtual void expire() = 0;

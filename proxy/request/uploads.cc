@@ -27,7 +27,7 @@ Exchange* Uploads::longest_stalled() {
         }
         if (!first->upload_is_overdue()) break;
         if (first->stalled_since()) return first;
-        first->begin_upload_window();  // paused by backpressure
+        first->begin_upload_window();  // held by backpressure
     }
     return nullptr;
 }
@@ -76,7 +76,8 @@ bool Exchange::upload_is_overdue() const {
 }
 
 std::optional<Instant> Exchange::stalled_since() const {
-    const bool stalled = in_list() && awaits_response() && upload_is_overdue() && !request_->body.paused();
+    const bool stalled =
+        in_list() && awaits_response() && upload_is_overdue() && !request_->body.read_disabled();
     return stalled ? std::optional(upload_.began) : std::nullopt;
 }
 

@@ -4,7 +4,7 @@
 //
 // An upload is stalled when it has no response head, and its body has come slower than min_body_rate for
 // kStalledAfter. Ending it doubles nothing, because no upstream has the whole request.
-// An upload that outrider has paused is not stalled. It waits for its upstream, as a whole request does.
+// An upload under backpressure is not stalled. It waits for its upstream, as a whole request does.
 #pragma once
 
 #include <atomic>

@@ -78,8 +78,8 @@ Result<void> Server::open_rollouts(const config::Settings& settings) {
         Rollouts::OwnFile out{config::variables_of(own_text_, config::process_environment()), {}};
         if (!rollouts_->participant().serving().text) return out;
         if (const auto own = load_version({config_path_, own_text_}, {}).settings) {
-            out.differs = {config::safeties_of(config::weakenings(snapshot_->settings, *own)),
-                           config::safeties_of(config::weakenings(*own, snapshot_->settings))};
+            out.differs = {config::guardrails_of(config::weakenings(snapshot_->settings, *own)),
+                           config::guardrails_of(config::weakenings(*own, snapshot_->settings))};
         }
         return out;
     };

@@ -153,11 +153,11 @@ class Worker::Listener final : public http2::ServerHandler {
     }
     Ref<Downstream> downstream_for(http::AcceptedConnection& connection, const http::RequestHead& head) {
         Ref<Downstream> downstream(connection.attachment ? downstream_of(connection) : new Downstream);
-        if (downstream->tie() == 0 && http::authenticates_connection(head))
-            downstream = downstream->tie_as(worker_.random().next() | 1);
+        if (downstream->pin_id() == 0 && http::authenticates_connection(head))
+            downstream = downstream->pin_as(worker_.random().next() | 1);
         connection.attachment = Ref<RefCounted>(downstream.get());
         // Only one upstream connection has the login.
-        connection.serial = downstream->tie() != 0;
+        connection.serial = downstream->pin_id() != 0;
         return downstream;
     }
 

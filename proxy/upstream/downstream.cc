@@ -4,14 +4,14 @@
 
 namespace outrider::proxy {
 
-Ref<Downstream> Downstream::tie_as(std::uint64_t id) {
-    Ref<Downstream> tied(new Downstream(id));
+Ref<Downstream> Downstream::pin_as(std::uint64_t id) {
+    Ref<Downstream> pinned(new Downstream(id));
     while (PoolLink<PooledConnection>* const link = idle.front()) {
-        link->connection.client = tied;
-        tied->idle.push_back(*link);
+        link->connection.client = pinned;
+        pinned->idle.push_back(*link);
     }
     close();
-    return tied;
+    return pinned;
 }
 
 void Downstream::close() {
@@ -22,10 +22,10 @@ void Downstream::close() {
 }
 
 void ReservedIdle::add(PooledConnection& connection) {
-    (connection.client->tie() != 0 ? tied_ : untied_).push_front(connection.reserved_link);
+    (connection.client->pin_id() != 0 ? pinned_ : unpinned_).push_front(connection.reserved_link);
     ++count_;
     while (count_ > max_.load(std::memory_order_relaxed))
-        (untied_.empty() ? tied_ : untied_).back()->connection.abandon();  // calls remove()
+        (unpinned_.empty() ? pinned_ : unpinned_).back()->connection.abandon();  // calls remove()
 }
 
 void ReservedIdle::remove(PooledConnection& connection) {

@@ -3,9 +3,10 @@
 // connection. Other HTTP/2 connections belong to the client only while they are in use (http2_pool.h).
 //
 // Invariants:
-//   * an HTTP/1.1 or tied connection that has served a Downstream alone never serves another client
+//   * an HTTP/1.1 or pinned connection that has served a Downstream alone never serves another client
 //   * such a connection closes with the client connection, or after its last request if that ends later
-//   * tie() never changes. Requests that began before a tie keep the old Downstream, so they cannot reach an
+//   * pin_id() never changes. Requests that began before a pin keep the old Downstream, so they cannot reach
+//   an
 //     authenticated connection
 #pragma once
 
@@ -30,29 +31,29 @@ struct PoolLink final : Linked {
 
 class Downstream final : public RefCounted {
   public:
-    explicit Downstream(std::uint64_t tie = 0) : tie_(tie) {}
+    explicit Downstream(std::uint64_t pin_id = 0) : pin_id_(pin_id) {}
 
     // Not 0 when the client has sent NTLM or Negotiate. It then shares no upstream connection in any mode.
-    std::uint64_t tie() const { return tie_; }
-    // Returns the tied successor, which takes over the idle connections. This object is closed.
-    Ref<Downstream> tie_as(std::uint64_t id);
+    std::uint64_t pin_id() const { return pin_id_; }
+    // Returns the pinned successor, which takes over the idle connections. This object is closed.
+    Ref<Downstream> pin_as(std::uint64_t id);
 
     bool closed() const { return closed_; }
     void close();
 
     List<PoolLink<PooledConnection>> idle;  // HTTP/1.1, all clusters, newest first
-    List<PoolLink<Http2Upstream>> http2;    // in use, or tied
+    List<PoolLink<Http2Upstream>> http2;    // in use, or pinned
 
   private:
     void release_http2();
 
-    const std::uint64_t tie_;
+    const std::uint64_t pin_id_;
     bool closed_ = false;
 };
 
 // A worker's idle connections that belong to single clients. Without a bound, each idle client would hold a
 // second open file, and new connections would find none. At the bound the longest idle connection closes.
-// Tied connections close last, because their clients would lose a login.
+// Pinned connections close last, because their clients would lose a login.
 class ReservedIdle {
   public:
     explicit ReservedIdle(const std::atomic<std::size_t>& max) : max_(max) {}
@@ -61,9 +62,9 @@ class ReservedIdle {
     void remove(PooledConnection& connection);
 
   private:
-    const std::atomic<std::size_t>& max_;      // at least 1
-    List<PoolLink<PooledConnection>> untied_;  // newest first
-    List<PoolLink<PooledConnection>> tied_;    // newest first
+    const std::atomic<std::size_t>& max_;        // at least 1
+    List<PoolLink<PooledConnection>> unpinned_;  // newest first
+    List<PoolLink<PooledConnection>> pinned_;    // newest first
     std::size_t count_ = 0;
 };
 

@@ -20,7 +20,7 @@ http::ClientStream& Http1Pool::begin(const Ref<Endpoint>& endpoint, http::Client
     PooledConnection& connection = idle != nullptr ? *idle : open(endpoint, owner, options.connect_timeout);
     // After a declined upgrade, the upstream may no longer read the connection as we do. Only a login by NTLM
     // or Negotiate needs the connection again, and no other client ever gets that one.
-    const bool logs_in = owner != nullptr && owner->tie() != 0 && head.framing == http::Framing::kNone;
+    const bool logs_in = owner != nullptr && owner->pin_id() != 0 && head.framing == http::Framing::kNone;
     const bool last = http::has_unexpected_body(head) || (head.upgrade && !logs_in) ||
                       (owner != nullptr && options.last_of_client);
     connection.bind(handler, {.head = head.method == http::Method::kHead,
@@ -33,7 +33,7 @@ http::ClientStream& Http1Pool::begin(const Ref<Endpoint>& endpoint, http::Client
 Downstream* Http1Pool::owner_for(const Endpoint& endpoint, const StreamOptions& options) const {
     const bool shares = context_.settings.reuse == config::Reuse::kAlways || !endpoint.local ||
                         context_.settings.channel.mode == config::ChannelMode::kPipelined;
-    return options.client != nullptr && (!shares || options.client->tie() != 0) ? options.client : nullptr;
+    return options.client != nullptr && (!shares || options.client->pin_id() != 0) ? options.client : nullptr;
 }
 
 PooledConnection* Http1Pool::take_idle(Endpoint& endpoint, Downstream* owner, const StreamOptions& options) {
@@ -74,12 +74,12 @@ PooledConnection& Http1Pool::open(const Ref<Endpoint>& endpoint, Downstream* own
 void Http1Pool::cancel(PooledConnection& connection) {
     if (context_.settings.limits.max_connections == 0 || context_.retired) {
         connection.abandon();
-    } else if (connection.leave()) {
+    } else if (connection.detach()) {
         canceled_.insert(&connection);
     }
 }
 
-Endpoint* Http1Pool::tied_endpoint(Downstream& client, const Endpoint* avoid) const {
+Endpoint* Http1Pool::pinned_endpoint(Downstream& client, const Endpoint* avoid) const {
     for (const PoolLink<PooledConnection>& link : client.idle) {
         Endpoint* const endpoint = link.connection.endpoint.get();
         if (link.connection.pool == this && endpoint != avoid && context_.picker.is_usable(*endpoint))

@@ -25,8 +25,8 @@ class Http1Pool final : private http::ClientOwner {
     // until the endpoint responds; otherwise abandoned requests would pile up at the endpoint.
     void cancel(PooledConnection& connection);
 
-    // Returns a usable endpoint to which the tied client has an idle connection, or null.
-    Endpoint* tied_endpoint(Downstream& client, const Endpoint* avoid) const;
+    // Returns a usable endpoint to which the pinned client has an idle connection, or null.
+    Endpoint* pinned_endpoint(Downstream& client, const Endpoint* avoid) const;
     bool has_idle() const { return idle_ != 0; }
     bool has_shared_idle() const { return shared_idle_ != 0; }
     bool has_canceled() const { return !canceled_.empty(); }

@@ -25,7 +25,7 @@ class Http2Upstream final : public http2::ClientConnection {
         pool_.context_.count_opened(*endpoint_);
         if (owner_) {
             owner_->http2.push_front(link_);
-            ++pool_.tied_slots_used_;
+            ++pool_.pinned_slots_used_;
         } else {
             pool_.context_.take_slot();
         }
@@ -33,7 +33,7 @@ class Http2Upstream final : public http2::ClientConnection {
 
     bool belongs_to(const Http2Pool& pool) const { return &pool == &pool_; }
     Endpoint* endpoint() const { return endpoint_.get(); }
-    // Null unless the connection is tied.
+    // Null unless the connection is pinned.
     const Downstream* owner() const { return owner_.get(); }
 
     policy::Http2Load load() const {
@@ -96,7 +96,7 @@ class Http2Upstream final : public http2::ClientConnection {
         }
         pool_.context_.pending.release_soon();
     }
-    // The last stream may last for hours, so a connection releases its slot when it retires. A tied
+    // The last stream may last for hours, so a connection releases its slot when it retires. A pinned
     // connection keeps its slot until it is gone, because its client can retire it at will.
     void on_retired() override {
         if (owner_) return;
@@ -104,7 +104,7 @@ class Http2Upstream final : public http2::ClientConnection {
         pool_.context_.release_slot();
     }
     void on_gone() override {
-        if (owner_) --pool_.tied_slots_used_;
+        if (owner_) --pool_.pinned_slots_used_;
         if (displaced_) --pool_.displaced_;
         pool_.context_.pending.release_soon();
         std::erase(endpoint_->http2.connections, this);
@@ -117,7 +117,7 @@ class Http2Upstream final : public http2::ClientConnection {
     const Ref<Endpoint> endpoint_;
     const Ref<Downstream> owner_;
     PoolLink<Http2Upstream> link_{*this};
-    Peers* list_ = nullptr;  // holds link_, unless tied
+    Peers* list_ = nullptr;  // holds link_, unless pinned
     bool displaced_ = false;
     bool spare_ = false;  // left out of the budget
 };
@@ -206,7 +206,7 @@ Http2Upstream& Http2Pool::open(const Ref<Endpoint>& endpoint, Downstream* owner,
     return *connection;
 }
 
-Endpoint* Http2Pool::tied_endpoint(Downstream& client, const Endpoint* avoid) const {
+Endpoint* Http2Pool::pinned_endpoint(Downstream& client, const Endpoint* avoid) const {
     for (const PoolLink<Http2Upstream>& link : client.http2) {
         Endpoint* const endpoint = link.connection.endpoint();
         if (link.connection.belongs_to(*this) && endpoint != avoid && context_.picker.is_usable(*endpoint))
@@ -229,10 +229,10 @@ bool Http2Pool::has_any_stream() const {
     return false;
 }
 
-bool Http2Pool::evict_idle(bool tied) {
+bool Http2Pool::evict_idle(bool pinned) {
     for (const Ref<Endpoint>& endpoint : context_.picker.all()) {
         for (Http2Upstream* const connection : endpoint->http2.connections) {
-            if ((connection->owner() != nullptr) != tied) continue;
+            if ((connection->owner() != nullptr) != pinned) continue;
             if (connection->requests() != 0 || !connection->accepting()) continue;
             connection->retire();
             return true;

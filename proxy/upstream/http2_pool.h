@@ -5,8 +5,8 @@
 // and then returns to its endpoint's idle list. Clients share a connection only with reuse = "always", or
 // when no slot is free.
 //
-// A tied client keeps its connections for good. Those connections have their own max_connections slots. Any
-// client can tie itself, so with common slots one hanging request could keep all other clients waiting.
+// A pinned client keeps its connections for good. Those connections have their own max_connections slots. Any
+// client can pin itself, so with common slots one hanging request could keep all other clients waiting.
 #pragma once
 
 #include <cstdint>
@@ -26,28 +26,28 @@ class Http2Pool {
     explicit Http2Pool(PoolContext& context);
     ~Http2Pool();
 
-    // Returns the client if it is tied, or null. The peer may be a sidecar, which passes the tie on to its
+    // Returns the client if it is pinned, or null. The peer may be a sidecar, which passes the pin on to its
     // application.
     static Downstream* owner_for(Downstream* client) {
-        return client != nullptr && client->tie() != 0 ? client : nullptr;
+        return client != nullptr && client->pin_id() != 0 ? client : nullptr;
     }
 
     // Begins a request on a connection with a free stream, or on a new one.
     http::ClientStream& begin(const Ref<Endpoint>& endpoint, http::ClientHandler& handler,
                               const StreamOptions& options);
 
-    // Returns a usable endpoint to which the tied client has a connection, or null.
-    Endpoint* tied_endpoint(Downstream& client, const Endpoint* avoid) const;
+    // Returns a usable endpoint to which the pinned client has a connection, or null.
+    Endpoint* pinned_endpoint(Downstream& client, const Endpoint* avoid) const;
     bool has_slot(const Downstream* owner) const {
-        return owner != nullptr ? tied_slots_used_ < context_.slots_max : context_.has_slot();
+        return owner != nullptr ? pinned_slots_used_ < context_.slots_max : context_.has_slot();
     }
     // Returns true if the request can have a stream at the endpoint without a new connection.
     static bool has_stream(const Endpoint& endpoint, const Downstream* owner);
-    // The free stream may be on the connection of a tied client, where no other client can use it.
+    // The free stream may be on the connection of a pinned client, where no other client can use it.
     bool has_any_stream() const;
 
-    // Frees a slot by closing an idle connection, tied or not. Returns false if there is none.
-    bool evict_idle(bool tied);
+    // Frees a slot by closing an idle connection, pinned or not. Returns false if there is none.
+    bool evict_idle(bool pinned);
     // Frees a slot by retiring a busy connection whose endpoint has another one with free streams. Otherwise
     // a few clients with long streams could take all slots. Returns false if there is none.
     bool displace();
@@ -68,7 +68,7 @@ class Http2Pool {
 
     PoolContext& context_;
     std::unique_ptr<http2::ClientScratch> scratch_;  // created on first use
-    std::uint32_t tied_slots_used_ = 0;
+    std::uint32_t pinned_slots_used_ = 0;
     std::uint32_t displaced_ = 0;  // and not closed yet
 };
 

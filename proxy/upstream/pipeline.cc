@@ -37,7 +37,7 @@ void Pipeline::sent(PipelineRequestId id) {
     if (Entry* entry = find(id)) entry->stage = Stage::kSent;
 }
 
-bool Pipeline::leave(PipelineRequestId id) {
+bool Pipeline::cancel_request(PipelineRequestId id) {
     const auto found =
         std::find_if(queue_.begin(), queue_.end(), [id](const Entry& r) { return r.id == id; });
     if (found == queue_.end()) return false;

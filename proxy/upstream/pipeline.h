@@ -88,7 +88,7 @@ class Pipeline {
     void sent(PipelineRequestId id);
     // Reports that the client has gone. Returns true if the request was still unsent and is now removed: do
     // not write it. Otherwise its response will be dropped.
-    bool leave(PipelineRequestId id);
+    bool cancel_request(PipelineRequestId id);
 
     struct ResponseHead {
         std::uint8_t version_minor = 1;

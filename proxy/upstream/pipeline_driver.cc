@@ -15,8 +15,8 @@ http::ClientStream& PipelineDriver::join(http::ClientHandler& handler, bool head
     return push(id, handler, head);
 }
 
-void PipelineDriver::leave(Id id) {
-    PipelinedConnection::leave(id);
+void PipelineDriver::cancel_request(Id id) {
+    PipelinedConnection::cancel_request(id);
     owner_.on_pipeline_progress(*this);
     if (retired_ && !has_waiting_requests()) cancel();
 }

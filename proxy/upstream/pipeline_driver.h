@@ -41,7 +41,7 @@ class PipelineDriver : public http::PipelinedConnection {
     // Requires that refusal() is kNone. The caller must write the whole request next.
     http::ClientStream& join(http::ClientHandler& handler, bool head);
     // In addition to the base class, this closes a retired connection when no handler awaits a response.
-    void leave(Id id) override;
+    void cancel_request(Id id) override;
     // Refuses new requests, and closes the connection after its last response.
     void retire();
 
@@ -52,7 +52,7 @@ class PipelineDriver : public http::PipelinedConnection {
     bool sends_alone() const override { return pipeline_.alone(); }
     void on_request_sending(Id id) override { pipeline_.sending(policy::PipelineRequestId{id}); }
     void on_request_sent(Id id) override { pipeline_.sent(policy::PipelineRequestId{id}); }
-    void on_request_abandoned(Id id) override { pipeline_.leave(policy::PipelineRequestId{id}); }
+    void on_request_abandoned(Id id) override { pipeline_.cancel_request(policy::PipelineRequestId{id}); }
     bool accept_response(std::uint8_t version_minor, bool keep_alive) override;
     bool on_response_complete() override;
     void on_pipeline_stalled() override;

@@ -115,11 +115,11 @@ Admission WorkerCluster::admit(std::uint64_t hash, const Endpoint* avoid, config
     endpoint = picker_.pick(hash, avoid);
     if (!endpoint) return Admission::kNoEndpoint;
     const bool is_http2 = protocol == config::Protocol::kHttp2;
-    // A tied client is logged in at one endpoint. A hash key still wins, since it says where the data is.
-    if (client != nullptr && client->tie() != 0 && hash == 0) {
-        Endpoint* const tied =
-            is_http2 ? http2_.tied_endpoint(*client, avoid) : http1_.tied_endpoint(*client, avoid);
-        if (tied != nullptr) endpoint = Ref<Endpoint>(tied);
+    // A pinned client is logged in at one endpoint. A hash key still wins, since it says where the data is.
+    if (client != nullptr && client->pin_id() != 0 && hash == 0) {
+        Endpoint* const pinned =
+            is_http2 ? http2_.pinned_endpoint(*client, avoid) : http1_.pinned_endpoint(*client, avoid);
+        if (pinned != nullptr) endpoint = Ref<Endpoint>(pinned);
     }
     return check_limits(endpoint, protocol, client, hash == 0);
 }
@@ -149,8 +149,8 @@ Admission WorkerCluster::check_limits(Ref<Endpoint>& endpoint, config::Protocol 
             ? find_stream(endpoint, client, any_endpoint)
             : context_.has_slot() || endpoint->http1.idle_count != 0 || free_slot_for(*endpoint);
     if (room) return Admission::kYes;
-    const bool tied = protocol == config::Protocol::kHttp2 && Http2Pool::owner_for(client) != nullptr;
-    return !tied && http2_.displace() ? Admission::kYes : Admission::kConnectionsBusy;
+    const bool pinned = protocol == config::Protocol::kHttp2 && Http2Pool::owner_for(client) != nullptr;
+    return !pinned && http2_.displace() ? Admission::kYes : Admission::kConnectionsBusy;
 }
 
 // Returns true if the request can have an HTTP/2 stream, or a slot for a new connection. With `any_endpoint`,

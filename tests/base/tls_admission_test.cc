@@ -45,7 +45,7 @@ TEST_F(TlsAdmission, AfterTwoMillisecondsTheRestWaitsAndBegunOnesGoFirst) {
     admission.spent(1s);
     EXPECT_EQ(next(), nullptr);
     ++turn;
-    admission.leave(all[2].ticket);
+    admission.release(all[2].ticket);
     EXPECT_EQ(next(), &all[3]);
     EXPECT_FALSE(admission.due());
 }
@@ -56,7 +56,7 @@ TEST_F(TlsAdmission, InboundHandshakesQueueForSlotsButOutboundDoNot) {
     EXPECT_TRUE(arrive(false));
     now += 999ms;
     EXPECT_EQ(next(), nullptr);
-    admission.leave(all[7].ticket);
+    admission.release(all[7].ticket);
     EXPECT_EQ(next(), &all[256]);
 }
 
@@ -82,7 +82,7 @@ TEST_F(TlsAdmission, OnlyALongQueueShortensTheGrace) {
         EXPECT_TRUE(admission.due() == now + grace) << waiting;
     }
     for (std::size_t i = 257; i < all.size(); ++i)
-        admission.leave(all[i].ticket);
+        admission.release(all[i].ticket);
     EXPECT_TRUE(admission.due() == now + 1s);
 }
 

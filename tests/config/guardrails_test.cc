@@ -7,7 +7,7 @@
 #include "config/text/field_printer.h"
 #include "config/version_text.h"
 
-namespace outrider::config::safeties_test {
+namespace outrider::config::guardrails_test {
 namespace {
 
 std::string route(const std::string& keys = "", const std::string& target = "cluster = 'app'",
@@ -24,15 +24,15 @@ const std::string kApp = cluster("app", "'127.0.0.1:3000'") + cluster("site", "'
 // Returns the words that `--allow` needs.
 std::string lost(const std::string& before, const std::string& after) {
     std::set<std::string> words;
-    for (const LostSafety& one : lost_safeties(before + kApp, after + kApp))
-        words.insert(one.safety);
+    for (const LostGuardrail& one : lost_guardrails(before + kApp, after + kApp))
+        words.insert(one.guardrail);
     return joined({words.begin(), words.end()}, " ");
 }
 
 const std::string kWeb = "callers = ['spiffe://a/web']\n";
 const std::string kAdmin = route(kWeb + "match.path_prefix = '/admin'");
 
-TEST(Safeties, AListOfCallersMayOnlyNarrow) {
+TEST(Guardrails, AListOfCallersMayOnlyNarrow) {
     const auto calling = [](const std::string& list) { return route("callers = [" + list + "]"); };
     const std::string before = calling("'spiffe://a/web', 'spiffe://b/*', 's*'");
     for (const char* const list : {"'spiffe://a/web'", "'spiffe://b/x', 'spiffe://b/y/*'", "'shop', 'st*'"})
@@ -45,7 +45,7 @@ TEST(Safeties, AListOfCallersMayOnlyNarrow) {
     EXPECT_EQ(lost(route(), before), "");
 }
 
-TEST(Safeties, NoRouteMayTakeRequestsFromCallers) {
+TEST(Guardrails, NoRouteMayTakeRequestsFromCallers) {
     const std::string health = route("match.path = '/health'");
     for (const std::string& after : {
              route(),                                                  // removed
@@ -71,7 +71,7 @@ TEST(Safeties, NoRouteMayTakeRequestsFromCallers) {
         EXPECT_EQ(lost(health + kAdmin + route(), after), "") << after;
 }
 
-TEST(Safeties, NoOtherWayMayLeadToAnUpstreamBehindCallers) {
+TEST(Guardrails, NoOtherWayMayLeadToAnUpstreamBehindCallers) {
     const std::string stripped = "match.path_prefix = '/v2'\nrewrite.prefix = '/'";
     EXPECT_EQ(lost(kAdmin + route(), kAdmin + route(stripped) + route()), "callers");
     EXPECT_EQ(lost(kAdmin + route(), kAdmin + route(stripped, "cluster = 'site'") + route()), "");
@@ -97,7 +97,7 @@ TEST(Safeties, NoOtherWayMayLeadToAnUpstreamBehindCallers) {
 
 const std::string kPay = "name = 'pay'\nmatch.path_prefix = '/pay'\nidempotency.store = 'a'\n";
 
-TEST(Safeties, KeysKeepTheirNamesAndTheirLifetime) {
+TEST(Guardrails, KeysKeepTheirNamesAndTheirLifetime) {
     for (const char* const change :
          {"scope = ['source']", "header = 'Key'", "key = ['json:/id']", "mode = 'webhook'",
           "methods = ['POST']", "window = '23h'", "on_unknown = 'reexecute'"})
@@ -113,7 +113,7 @@ TEST(Safeties, KeysKeepTheirNamesAndTheirLifetime) {
     EXPECT_EQ(lost(route(), route(kPay)), "");
 }
 
-TEST(Safeties, ARouteWithKeysLosesNoRequestThatHasAKey) {
+TEST(Guardrails, ARouteWithKeysLosesNoRequestThatHasAKey) {
     const std::string old = route("match.path = '/pay/old'");
     for (const std::string& after : {old + route("match.path = '/new'") + route(kPay) + route(),
                                      route("match.methods = ['GET']") + route(kPay),
@@ -133,7 +133,7 @@ std::string ranges(const std::string& from, const std::string& key = "header:Acc
 const std::string kHalves = "'' = 'a', m = 'm'";
 const std::string kShards = cluster("a", "'a0:1', 'a1:1'") + cluster("m", "'m0:1'");
 
-TEST(Safeties, EachKeyStaysWithItsShard) {
+TEST(Guardrails, EachKeyStaysWithItsShard) {
     for (const std::string& after :
          {ranges("'' = 'a', n = 'm'") + kShards, ranges("'' = 'a', m = 'm', x = 'app'") + kShards,
           ranges("'' = 'm', m = 'a'") + kShards, ranges(kHalves, "query:account") + kShards,
@@ -152,7 +152,7 @@ TEST(Safeties, EachKeyStaysWithItsShard) {
     EXPECT_EQ(lost(route(), route("", "cluster = 'site'")), "");
 }
 
-TEST(Safeties, HashBalancersAndPartitionsCountAsSharding) {
+TEST(Guardrails, HashBalancersAndPartitionsCountAsSharding) {
     const auto hashed = [](const std::string& endpoints, const std::string& keys) {
         return route("", "cluster = 'h'") + cluster("h", endpoints, keys);
     };
@@ -164,7 +164,7 @@ TEST(Safeties, HashBalancersAndPartitionsCountAsSharding) {
     EXPECT_EQ(lost(route("leader_guard = 'a'"), route("leader_guard = 'b'")), "ranges");
 }
 
-TEST(Safeties, VariablesAreComparedAsWritten) {
+TEST(Guardrails, VariablesAreComparedAsWritten) {
     const auto text = [](const std::string& who, const std::string& shard) {
         return route("match.path_prefix = '${BASE}'\ncallers = ['spiffe://${DOMAIN}/" + who + "']",
                      "ranges = { key = '${KEY}', from = { '' = 'app', m = 'm' } }") +
@@ -184,7 +184,7 @@ RouteSettings keyed_route(const std::string& name, MatchSettings match) {
 }
 
 // Each route of the one half overlaps each route of the other half.
-TEST(Safeties, TheBoundOnWorkAdmitsThousandsOfRoutes) {
+TEST(Guardrails, TheBoundOnWorkAdmitsThousandsOfRoutes) {
     Settings before;
     for (int i = 0; i < 3000; ++i) {
         const std::string name = std::to_string(i);
@@ -196,7 +196,7 @@ TEST(Safeties, TheBoundOnWorkAdmitsThousandsOfRoutes) {
     after.routes.insert(after.routes.begin(), keyed_route("new", {"", "", "", {"GET"}, {}}));
     EXPECT_EQ(weakenings(before, after).size(), 0U);
     std::reverse(after.routes.begin(), after.routes.end());
-    EXPECT_THAT(safeties_of(weakenings(before, after)), testing::ElementsAre("keys"));
+    EXPECT_THAT(guardrails_of(weakenings(before, after)), testing::ElementsAre("keys"));
 }
 
 // A request is written as the narrowest match.
@@ -224,7 +224,7 @@ RouteSettings random_route(Random& random) {
     return out;
 }
 
-TEST(Safeties, AgreesWithRoutingEveryRequest) {
+TEST(Guardrails, AgreesWithRoutingEveryRequest) {
     const std::vector<MatchSettings> requests = all_requests();
     Random random(1);
     for (int round = 0; round < 2000; ++round) {
@@ -246,9 +246,9 @@ TEST(Safeties, AgreesWithRoutingEveryRequest) {
             const bool keyed = request.methods[0] == "POST" || request.methods[0] == "PATCH";
             if (keyed && (is == nullptr || is->name != was->name)) expected.insert("keys");
         }
-        ASSERT_THAT(safeties_of(weakenings(before, after)), testing::ElementsAreArray(expected)) << round;
+        ASSERT_THAT(guardrails_of(weakenings(before, after)), testing::ElementsAreArray(expected)) << round;
     }
 }
 
 }  // namespace
-}  // namespace outrider::config::safeties_test
+}  // namespace outrider::config::guardrails_test

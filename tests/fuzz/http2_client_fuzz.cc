@@ -41,7 +41,7 @@ class Asker final : public http::ClientHandler {
         begun_ = head.status >= 200;
         if (begun_ && head.framing != http::Framing::kChunked)
             left_ = head.framing == http::Framing::kLength ? head.content_length : 0;
-        if (manner_ == 3) stream_->pause_response();
+        if (manner_ == 3) stream_->read_disable_response();
         if (manner_ == 4) end().abandon();
     }
     void on_response_body(std::span<const std::string_view> slices) override {

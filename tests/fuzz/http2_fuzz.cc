@@ -30,7 +30,7 @@ class Echo final : public http::RequestHandler {
         stream_.send_continue();
         stream_.start_response(200, "", http::Framing::kChunked, 0, http::HeadWriter::bound(head),
                                [&](http::HeadWriter& out) { out.fields(head); });
-        if (manner == 2) stream_.pause_request();
+        if (manner == 2) stream_.read_disable_request();
         if (manner == 3) connection_.drain();
         if (manner == 4) return connection_.kill(http::AbortReason::kShutdown);
         if (manner == 5) return stream_.abort();

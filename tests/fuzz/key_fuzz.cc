@@ -14,8 +14,8 @@
 
 namespace {
 
-using outrider::require;
 using outrider::BodyValue;
+using outrider::require;
 
 void check_json(std::string_view body) {
     constexpr std::string_view kPointers[] = {"/id", "/a/id", "/a/1", "/0/a~1b", "/"};
@@ -29,7 +29,8 @@ void check_json(std::string_view body) {
         // The other parser throws if it looks for an empty name in an array.
         const bool searchable = !other.is_array() || kPointers[i] != "/";
         const bool present = searchable && other.contains(pointer) && !other.at(pointer).is_null();
-        if (values[i].kind == BodyValue::Kind::kAbsent) require(!present, "an absent value is absent for all");
+        if (values[i].kind == BodyValue::Kind::kAbsent)
+            require(!present, "an absent value is absent for all");
         if (values[i].kind != BodyValue::Kind::kFound) continue;
         require(present, "a value that is found is present for all");
         const nlohmann::json& value = other.at(pointer);

@@ -156,9 +156,9 @@ std::optional<std::string> Reachability::find_successor(const MemberStatuses& ot
     const auto running = static_cast<std::size_t>(std::count_if(others.begin(), others.end(), forwards));
     const Duration reported =
         held_for(!reporters_.empty() && reporters_.size() >= running, reported_since_, now);
-    if (now - stepped_down_at_ > 4 * kPauseLeasesMax * settings_.lease) pause_ = Duration(0);
+    if (now - stepped_down_at_ > 4 * kBackoffLeasesMax * settings_.lease) backoff_ = Duration(0);
     // The wait lets the probes of successors end, and lets outdated reports be withdrawn.
-    if (reported < probe_timeout(settings_.lease) + pause_) return {};
+    if (reported < probe_timeout(settings_.lease) + backoff_) return {};
 
     std::string best;
     std::size_t best_count = 0;
@@ -174,7 +174,7 @@ std::optional<std::string> Reachability::find_successor(const MemberStatuses& ot
     if (best.empty()) return {};
     stepped_down_at_ = now;
     reported_since_.reset();
-    pause_ = std::clamp(2 * pause_, settings_.lease, kPauseLeasesMax * settings_.lease);
+    backoff_ = std::clamp(2 * backoff_, settings_.lease, kBackoffLeasesMax * settings_.lease);
     return best;
 }
 
@@ -185,7 +185,7 @@ bool Reachability::may_return(const MemberStatuses& others, Instant now) const {
         reached |= status.reach.reached.contains(settings_.self);
         needed &= !status.may_lead;
     }
-    return needed || (reached && now - stepped_down_at_ >= pause_);
+    return needed || (reached && now - stepped_down_at_ >= backoff_);
 }
 
 }  // namespace outrider::leadership

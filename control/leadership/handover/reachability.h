@@ -8,7 +8,7 @@
 //   * a leader steps down only if all other running members (at least one) report it, and some member reaches
 //     the successor
 //   * a dead leader, or none, makes no member unready
-//   * a leader that steps down again waits twice as long as before, up to kPauseLeasesMax leases
+//   * a leader that steps down again waits twice as long as before, up to kBackoffLeasesMax leases
 //   * at least one member of the group stays ready
 #pragma once
 
@@ -31,7 +31,7 @@ inline Duration probe_timeout(Duration lease) {
 
 class Reachability {
   public:
-    static constexpr int kPauseLeasesMax = 32;
+    static constexpr int kBackoffLeasesMax = 32;
 
     struct Settings {
         std::string self;
@@ -112,7 +112,7 @@ class Reachability {
     std::optional<Instant> unheard_since_;
     std::optional<Instant> reported_since_;  // by every running member
     Instant stepped_down_at_{};
-    Duration pause_{};  // before the next step down
+    Duration backoff_{};  // before the next step down
 };
 
 }  // namespace outrider::leadership

@@ -10,8 +10,8 @@ using namespace std::chrono_literals;
 
 // A replica that may stand is at most max_staleness behind, so a planned hand-over waits about that long.
 constexpr Duration kSuccessorWaitMin = 1s;
-constexpr Duration kCheckPauseMin = 10ms;
-constexpr Duration kCheckPauseMax = 1s;
+constexpr Duration kCheckIntervalMin = 10ms;
+constexpr Duration kCheckIntervalMax = 1s;
 constexpr int kSamplesPerStaleness = 8;
 constexpr Duration kGapAlertTime = 1h;
 
@@ -243,7 +243,7 @@ void Succession::on_checked(std::optional<Position> position, Instant now) {
     position_ = position == Position{} && !reported_.in_checks ? reported_.latest : position;
     if (position_ && !first_checked_at_) first_checked_at_ = now;
     inquiry_->checked = true;
-    inquiry_->check_at = now + std::clamp((now - inquiry_->since) / 8, kCheckPauseMin, kCheckPauseMax);
+    inquiry_->check_at = now + std::clamp((now - inquiry_->since) / 8, kCheckIntervalMin, kCheckIntervalMax);
 }
 
 // ---- the leader's position ----

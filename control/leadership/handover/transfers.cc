@@ -17,8 +17,8 @@ constexpr Duration kAnnounceMax = 250ms;
 // A command fails after this time if the leader accepts its transfer and no result follows.
 constexpr Duration kTransferMax = 1h;
 // Each refused transfer may have paused writes, so a failed leader tries less and less often.
-constexpr Duration kLeavePauseMin = 5s;
-constexpr Duration kLeavePauseMax = 5min;
+constexpr Duration kStepDownBackoffMin = 5s;
+constexpr Duration kStepDownBackoffMax = 5min;
 // A vacant Lease is taken well within this time, which the default `hold` covers.
 constexpr Duration kLastResortWait = 1s;
 constexpr std::size_t kSeenIdsMax = 256;
@@ -41,7 +41,7 @@ Transfers::Decision Transfers::step(const Input& input, Instant now) {
     leads_ = input.leads ? input.token : 0;
     if (input.token != 0) vacant_since_.reset();
     if (input.token == 0 && !vacant_since_) vacant_since_ = now;
-    leave_if_failed(input, now);
+    step_down_if_failed(input, now);
     respond(input, now, out);
     learn_successor(input, now, out);
     if (own_) {
@@ -134,21 +134,21 @@ void Transfers::end_request(TransferResult result, Instant now, Decision& out) {
         out.result = std::move(result);
     } else if (!result.failure.empty()) {
         out.warning = "this sidecar got /health/fail, but could not hand over: " + result.failure;
-        leave_pause_ = std::clamp(2 * leave_pause_, kLeavePauseMin, kLeavePauseMax);
-        leave_at_ = now + leave_pause_;
+        step_down_backoff_ = std::clamp(2 * step_down_backoff_, kStepDownBackoffMin, kStepDownBackoffMax);
+        step_down_at_ = now + step_down_backoff_;
     }
     own_.reset();
 }
 
 void Transfers::set_failed(bool failed) {
     failed_ = failed;
-    leave_at_ = {};
-    leave_pause_ = {};
+    step_down_at_ = {};
+    step_down_backoff_ = {};
 }
 
-void Transfers::leave_if_failed(const Input& input, Instant now) {
+void Transfers::step_down_if_failed(const Input& input, Instant now) {
     if (!failed_ || own_ || !input.leads || input.hands_over) return;
-    if (!another_may_lead(input) || !reached(leave_at_, now)) return;
+    if (!another_may_lead(input) || !reached(step_down_at_, now)) return;
     begin_request({{}, false, true}, input, now);
     own_->by_operator = false;
 }

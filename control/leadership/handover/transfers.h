@@ -111,7 +111,7 @@ class Transfers {
     void begin_request(const TransferCommand& command, const Input& input, Instant now);
     std::optional<TransferResult> follow_request(const Input& input, Instant now);
     std::optional<TransferResult> await_successor(const Input& input, Instant now);
-    void leave_if_failed(const Input& input, Instant now);
+    void step_down_if_failed(const Input& input, Instant now);
     void end_request(TransferResult result, Instant now, Decision& out);
     // These act for the leader.
     void respond(const Input& input, Instant now, Decision& out);
@@ -140,8 +140,8 @@ class Transfers {
 
     std::optional<OwnRequest> own_;
     bool failed_ = false;
-    Instant leave_at_{};  // a failed leader's next transfer
-    Duration leave_pause_{};
+    Instant step_down_at_{};  // a failed leader's next transfer
+    Duration step_down_backoff_{};
 
     std::optional<TransferReply> reply_;
     std::string requester_;  // of reply_

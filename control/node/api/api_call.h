@@ -22,9 +22,9 @@
 #include "control/api/requests.h"
 #include "control/api/responses.h"
 #include "control/api/session.h"
-#include "control/node/environment/alarm.h"
 #include "control/node/api/api_server.h"
 #include "control/node/api/transport.h"
+#include "control/node/environment/alarm.h"
 #include "control/node/request.h"
 
 namespace outrider::node {

@@ -22,7 +22,7 @@ constexpr std::string_view kEtcdVersion = "3.5.13";
 
 // Between two rounds of steps the loop serves peers and other clients.
 constexpr Duration kStepsRound = 5ms;
-constexpr Duration kStepsPause = 1ms;
+constexpr Duration kStepsInterval = 1ms;
 
 // Only the port for pages may use these descriptors.
 constexpr std::uint64_t kDescriptorsReserved = 64;
@@ -185,7 +185,7 @@ void ApiServer::note_credentials() {
 }
 
 void ApiServer::run_later(std::function<void()> step) {
-    if (steps_.empty()) loop_.schedule(steps_alarm_, kStepsPause);
+    if (steps_.empty()) loop_.schedule(steps_alarm_, kStepsInterval);
     steps_.push_back(std::move(step));
 }
 
@@ -199,7 +199,7 @@ void ApiServer::run_steps() {
         // The call's next step must see whether its client is blocked.
         loop_.flush();
     }
-    if (!steps_.empty()) loop_.schedule(steps_alarm_, kStepsPause);
+    if (!steps_.empty()) loop_.schedule(steps_alarm_, kStepsInterval);
 }
 
 api::Identity ApiServer::identity() const {

@@ -79,8 +79,8 @@ void StreamCall::handle_messages() {
     handling_ = false;
     reserve(messages_.pending());  // the reservation only shrinks
     if (!input_ended_) {
-        if (busy()) return client_.pause_request();
-        return client_.resume_request();
+        if (busy()) return client_.read_disable_request();
+        return client_.read_enable_request();
     }
     if (busy()) return;
     if (is_grpc() && messages_.pending() != 0)

@@ -16,8 +16,8 @@
 #include "base/wal/files.h"
 #include "base/wal/wal.h"
 #include "control/node/environment/known_logs.h"
-#include "control/node/environment/wire.h"
 #include "control/node/environment/log_records.h"
+#include "control/node/environment/wire.h"
 #include "control/raft/effects.h"
 #include "control/store/store.h"
 

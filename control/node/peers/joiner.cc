@@ -14,9 +14,9 @@
 #include "config/text/syntax.h"
 #include "control/node/environment/alarm.h"
 #include "control/node/environment/frame.h"
+#include "control/node/environment/wire.h"
 #include "control/node/peers/log_throttle.h"
 #include "control/node/peers/peers.h"
-#include "control/node/environment/wire.h"
 
 namespace outrider::node {
 namespace {
@@ -121,7 +121,7 @@ Result<proto::JoinTell> ask(const config::HostPort& peer, const std::string& own
     return result;
 }
 
-void pause() {
+void back_off() {
     uv::Loop loop;
     loop.after(kBetween, [&] { loop.stop(); });
     loop.run();
@@ -133,7 +133,7 @@ Result<Identity> ask_to_join(const config::ControlSettings& settings,
                              const std::optional<tls::Files>& certificates) {
     const std::string own_address = config::to_string(settings.peers.at(settings.name));
     log_info("joining: asking the cluster for the member with the address {}", own_address);
-    for (std::map<std::string, LogThrottle> throttles;; pause()) {  // by the peer's name
+    for (std::map<std::string, LogThrottle> throttles;; back_off()) {  // by the peer's name
         // No loop reloads the certificates yet, and joining may outlast a certificate.
         PeerTls peer_tls{settings.tls, nullptr, settings.peers};
         if (const auto identity = uv::read_identity(certificates.value_or(tls::Files{})))

@@ -36,9 +36,9 @@
 #include "control/node/environment/alarm.h"
 #include "control/node/environment/environment.h"
 #include "control/node/environment/known_logs.h"
+#include "control/node/environment/wire.h"
 #include "control/node/peers/log_throttle.h"
 #include "control/node/peers/peer_tls.h"
-#include "control/node/environment/wire.h"
 #include "control/raft/types.h"
 
 namespace outrider::node {

@@ -26,11 +26,11 @@ void LocalClient::arrive(Claimant& claimant, const KeyedRequest& request, const 
     commands_.push_back({ticket, ClaimCommand{request, policy, {random_.next()}, arrived}});
 }
 
-void LocalClient::leave(Claimant& claimant) {
+void LocalClient::cancel_request(Claimant& claimant) {
     if (claimant.store_slot == nullptr) return;
     const Slot& slot = *static_cast<Slot*>(claimant.store_slot);
     loop_.add_turn_end(*this);
-    commands_.push_back({{end_->id, slot.index}, LeaveCommand{}});
+    commands_.push_back({{end_->id, slot.index}, CancelCommand{}});
 }
 
 void LocalClient::settle(Claimant& claimant, const Digest& key, const Owner& owner, Report report) {

@@ -23,7 +23,7 @@ class LocalClient final : public StoreClient, private uv::TurnEnd {
 
     void arrive(Claimant& claimant, const KeyedRequest& request, const IdempotencyPolicy& policy,
                 Instant arrived) override;
-    void leave(Claimant& claimant) override;
+    void cancel_request(Claimant& claimant) override;
     void settle(Claimant& claimant, const Digest& key, const Owner& owner, Report report) override;
     void close() override;
 

@@ -9,8 +9,8 @@ void CommitDelay::finished(std::size_t commands, bool synced) {
 bool CommitDelay::begins() {
     yields_ = 0;
     if (!worthwhile_) return false;
-    if (pause_ > 0) {
-        --pause_;
+    if (backoff_ > 0) {
+        --backoff_;
         return false;
     }
     return true;
@@ -18,7 +18,7 @@ bool CommitDelay::begins() {
 
 bool CommitDelay::yielded(std::size_t more, Duration took) {
     if (took > kYieldTimeMax) {
-        pause_ = kPauseRounds;
+        backoff_ = kBackoffRounds;
         return false;
     }
     return more > 0 && ++yields_ < kYieldsMax;

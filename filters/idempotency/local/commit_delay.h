@@ -11,7 +11,7 @@
 // Invariants
 //   * A round begins at once if the previous round was smaller than kRoundSizeMin or did not sync.
 //   * A round has at most kYieldsMax yields.
-//   * A yield longer than kYieldTimeMax ran unrelated work, so yielding stops for kPauseRounds rounds.
+//   * A yield longer than kYieldTimeMax ran unrelated work, so yielding stops for kBackoffRounds rounds.
 #pragma once
 
 #include <chrono>
@@ -26,7 +26,7 @@ class CommitDelay {
     static constexpr std::size_t kRoundSizeMin = 8;
     static constexpr int kYieldsMax = 16;
     static constexpr Duration kYieldTimeMax = std::chrono::microseconds(1000);
-    static constexpr int kPauseRounds = 64;
+    static constexpr int kBackoffRounds = 64;
 
     // Records the end of a round. `synced` means that the round waited for the disk.
     void finished(std::size_t commands, bool synced);
@@ -37,8 +37,8 @@ class CommitDelay {
 
   private:
     bool worthwhile_ = false;
-    int yields_ = 0;  // of this round
-    int pause_ = 0;   // rounds
+    int yields_ = 0;   // of this round
+    int backoff_ = 0;  // rounds
 };
 
 }  // namespace outrider::idempotency

@@ -97,7 +97,7 @@ Result<std::unique_ptr<wal::FileLock>> LocalEngine::take_lock(const std::string&
             return Error{
                 fmt::format("{} is locked by {}: is another outrider using it? Each needs a path of its own",
                             settings_.path, locked.holder)};
-        env_.pause(kLockRetryInterval);
+        env_.delay(kLockRetryInterval);
     }
 }
 

@@ -34,7 +34,7 @@ class LocalEngine {
         std::uint64_t secret = 0;  // random, of this process
         // How long to retry the lock, which a killed predecessor may still hold.
         Duration lock_timeout = std::chrono::seconds(1);
-        std::function<void(Duration)> pause;
+        std::function<void(Duration)> delay;
         StoreMetrics metrics{};
         std::optional<Bytes> memory_limit{};  // of the process
         Bytes memory_in_use{};                // before this store opens

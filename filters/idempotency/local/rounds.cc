@@ -80,7 +80,7 @@ void LocalRounds::begin(Instant now) {
 void LocalRounds::apply(Command command) {
     const Ticket ticket = command.ticket;
     std::visit(Overloaded{[&](ClaimCommand& q) { apply_claim(ticket, std::move(q), std::nullopt); },
-                          [&](LeaveCommand&) { leave(ticket); },
+                          [&](CancelCommand&) { cancel_request(ticket); },
                           [&](SettleCommand& q) { apply_settle(ticket, std::move(q)); },
                           [&](ClientGone&) { client_gone(ticket.client); }},
                command.what);
@@ -112,10 +112,10 @@ void LocalRounds::apply_claim(Ticket ticket, ClaimCommand command, std::optional
     reply(ticket, parked_since, std::move(effects.result));
 }
 
-void LocalRounds::leave(Ticket ticket) {
+void LocalRounds::cancel_request(Ticket ticket) {
     const auto found = waiter_of_.find(ticket);
     if (found == waiter_of_.end()) return;  // already replied to
-    waiting_.leave(found->second);
+    waiting_.cancel_request(found->second);
     const Parked parked = take_parked(found->second);
     reply(ticket, parked.since, Conflict{ConflictReason::kInFlight, 0});
 }
@@ -123,7 +123,7 @@ void LocalRounds::leave(Ticket ticket) {
 void LocalRounds::client_gone(std::uint32_t client) {
     auto it = waiter_of_.lower_bound({client, 0});
     while (it != waiter_of_.end() && it->first.client == client) {
-        waiting_.leave(it->second);
+        waiting_.cancel_request(it->second);
         parked_.erase(number(it->second));
         it = waiter_of_.erase(it);
     }

@@ -50,7 +50,7 @@ struct ClaimCommand {
     Instant arrived{};
 };
 // Cancels the ClaimCommand with this ticket. Only a parked request gets a reply, which is Conflict.
-struct LeaveCommand {};
+struct CancelCommand {};
 struct SettleCommand {
     Digest key;
     Owner owner;
@@ -60,7 +60,7 @@ struct SettleCommand {
 struct ClientGone {};
 struct Command {
     Ticket ticket;
-    std::variant<ClaimCommand, LeaveCommand, SettleCommand, ClientGone> what;
+    std::variant<ClaimCommand, CancelCommand, SettleCommand, ClientGone> what;
 };
 
 struct SettledReply {
@@ -169,7 +169,7 @@ class LocalRounds {
     };
 
     void apply_claim(Ticket ticket, ClaimCommand command, std::optional<Instant> parked_since);
-    void leave(Ticket ticket);
+    void cancel_request(Ticket ticket);
     void apply_settle(Ticket ticket, SettleCommand command);
     void client_gone(std::uint32_t client);
     OwnerEffects settle(SettleCommand& command);

@@ -39,7 +39,7 @@ Result<std::unique_ptr<LocalStore>> LocalStore::open(const config::StoreSettings
                                                .wall = uv::read_wall_clock,
                                                .secret = uv::random_seed(),
                                                .lock_timeout = options.lock_timeout,
-                                               .pause = [](Duration d) { std::this_thread::sleep_for(d); },
+                                               .delay = [](Duration d) { std::this_thread::sleep_for(d); },
                                                .metrics = options.metrics,
                                                .memory_limit = memory_limit(),
                                                .memory_in_use = memory_in_use()});

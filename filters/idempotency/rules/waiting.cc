@@ -11,7 +11,7 @@ std::optional<WaiterId> WaitingList::park(const Digest& key, Instant until) {
     return id;
 }
 
-bool WaitingList::leave(WaiterId id) {
+bool WaitingList::cancel_request(WaiterId id) {
     const auto found = waiters_.find(id);
     if (found == waiters_.end()) return false;
     by_key_.erase({found->second.key, id});
@@ -26,7 +26,7 @@ std::vector<WaiterId> WaitingList::wake(const Digest& key) {
         woken.push_back(it->second);
     }
     for (const WaiterId id : woken) {
-        leave(id);
+        cancel_request(id);
     }
     return woken;
 }
@@ -35,7 +35,7 @@ std::vector<WaiterId> WaitingList::time_out(Instant now) {
     std::vector<WaiterId> over;
     while (!by_time_.empty() && by_time_.begin()->first <= now) {
         over.push_back(by_time_.begin()->second);
-        leave(over.back());
+        cancel_request(over.back());
     }
     return over;
 }

@@ -35,7 +35,7 @@ class WaitingList {
     // Returns nullopt when the list is full.
     std::optional<WaiterId> park(const Digest& key, Instant until);
     // Removes a waiter whose client has gone. Returns false if the id is not waiting.
-    bool leave(WaiterId id);
+    bool cancel_request(WaiterId id);
     // Removes and returns the waiters for `key`, in arrival order.
     std::vector<WaiterId> wake(const Digest& key);
     // Removes and returns the waiters that have timed out, earliest first.

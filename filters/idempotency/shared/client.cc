@@ -147,7 +147,7 @@ void SharedClient::deliver(PendingClaim& pending, const ClaimResult& result) {
 // Owners and clients
 // ---------------------------------------------------------------------------------------------------------
 
-void SharedClient::leave(Claimant& claimant) {
+void SharedClient::cancel_request(Claimant& claimant) {
     const auto found = pending_.find(static_cast<const PendingClaim*>(claimant.store_slot));
     if (found == pending_.end()) return;
     const PendingClaimRef pending = found->second;

@@ -41,7 +41,7 @@ class SharedClient final : public StoreClient,
 
     void arrive(Claimant& claimant, const KeyedRequest& request, const IdempotencyPolicy& policy,
                 Instant arrived) override;
-    void leave(Claimant& claimant) override;
+    void cancel_request(Claimant& claimant) override;
     void settle(Claimant& claimant, const Digest& key, const Owner& owner, Report report) override;
     void close() override;
 

@@ -108,7 +108,7 @@ bool WaitingDuplicates::park(const PendingClaimRef& pending, const InFlight& fou
 void WaitingDuplicates::remove(PendingClaim& pending) {
     if (!pending.waiter) return;
     const Digest key = pending.awaited;
-    list_.leave(*pending.waiter);
+    list_.cancel_request(*pending.waiter);
     WaitQueue* const queue = queue_of(key);
     if (queue != nullptr) {  // mostly the first
         auto& waiters = queue->waiters;

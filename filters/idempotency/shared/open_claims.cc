@@ -89,7 +89,7 @@ OpenClaims::Entry& OpenClaims::add(Claim claim, Generation generation, Instant s
 }
 
 void OpenClaims::erase(Entry& entry) {
-    leave_backlog(entry);
+    remove_from_backlog(entry);
     const std::uint64_t token = entry.claim.token.value;
     entries_.erase(token);
 }
@@ -218,7 +218,7 @@ void OpenClaims::retry_report(Entry& entry, Duration delay_min, bool owner_may_w
 }
 
 void OpenClaims::recheck(Entry& entry) {
-    leave_backlog(entry);
+    remove_from_backlog(entry);
     entry.delay = std::exchange(entry.rechecking, true) ? 2 * entry.delay : kRecheckDelayMin;
     if (entry.delay > kRecheckDelayMax || entries_.size() > kBacklogMax) return erase(entry);
     loop_.schedule(entry, entry.delay);
@@ -235,7 +235,7 @@ bool OpenClaims::enter_backlog(Entry& entry, std::size_t size_max) {
     return true;
 }
 
-void OpenClaims::leave_backlog(Entry& entry) {
+void OpenClaims::remove_from_backlog(Entry& entry) {
     if (!std::exchange(entry.in_backlog, false)) return;
     backlog_bytes_ -= reported_bytes(*entry.report);
     --backlog_size_;

@@ -70,7 +70,7 @@ class OpenClaims {
     void retry_report(Entry& entry, Duration delay_min, bool owner_may_wait);
     void recheck(Entry& entry);
     bool enter_backlog(Entry& entry, std::size_t size_max);
-    void leave_backlog(Entry& entry);
+    void remove_from_backlog(Entry& entry);
     void notify(Claimant& claimant, Instant reported, Settled settled, bool durable);
 
     uv::Loop& loop_;

@@ -458,8 +458,8 @@ TEST_F(ClientConnectionTest, TunnelEofIsReportedOnce) {
     server().send(kSwitch);
     server().half_close();
     ASSERT_TRUE(until([&] { return caller_.over(); }));
-    run_.in_event([&] { connection_->pause_response(); });
-    run_.in_event([&] { connection_->resume_response(); });
+    run_.in_event([&] { connection_->read_disable_response(); });
+    run_.in_event([&] { connection_->read_enable_response(); });
     run_.settle();
     EXPECT_EQ(caller_.heard, "connected;head 101;end;");
 }
@@ -579,7 +579,7 @@ TEST_F(ClientConnectionRealTime, AnUpstreamThatStopsReadingTimesOut) {
 TEST_F(ClientConnectionRealTime, TheReadTimeoutStopsWhileReadsAreDisabled) {
     open({.read_timeout = 30ms});
     send("PUT / HTTP/1.1\r\n\r\n", false);
-    caller_.at_head = [&] { connection_->pause_response(); };
+    caller_.at_head = [&] { connection_->read_disable_response(); };
     server().send("HTTP/1.1 200 OK\r\nContent-Length: 5\r\n\r\nhi");
     ASSERT_TRUE(until([&] { return caller_.heard == "connected;head 200;"; }));
     run_.in_event([&] { connection_->request_finished(); });
@@ -587,7 +587,7 @@ TEST_F(ClientConnectionRealTime, TheReadTimeoutStopsWhileReadsAreDisabled) {
     run_.loop().after(150ms, [&] { later = true; });
     ASSERT_TRUE(until([&] { return later || closed(); }));
     ASSERT_EQ(caller_.heard, "connected;head 200;");
-    run_.in_event([&] { connection_->resume_response(); });
+    run_.in_event([&] { connection_->read_enable_response(); });
     EXPECT_TRUE(until([&] { return closed(); }));
     EXPECT_EQ(caller_.heard, "connected;head 200;read timeout;");
 }
@@ -596,14 +596,14 @@ TEST_F(ClientConnectionTest, DisablingReadsAppliesBackpressureToTheUpstream) {
     constexpr std::size_t kBig = 8 * 1024 * 1024;
     open({}, 64 * 1024);
     send("GET / HTTP/1.1\r\n\r\n");
-    caller_.at_head = [&] { connection_->pause_response(); };
+    caller_.at_head = [&] { connection_->read_disable_response(); };
     server().send("HTTP/1.1 200 OK\r\nContent-Length: " + std::to_string(kBig) + "\r\n\r\n" +
                   std::string(kBig, 'x'));
     ASSERT_TRUE(until([&] { return caller_.heard == "connected;head 200;"; }));
     run_.settle();
     EXPECT_LE(caller_.body.size(), 128u * 1024);
     EXPECT_FALSE(server().all_sent());
-    run_.in_event([&] { connection_->resume_response(); });
+    run_.in_event([&] { connection_->read_enable_response(); });
     ASSERT_TRUE(until([&] { return caller_.over(); }));
     EXPECT_EQ(caller_.body.size(), kBig);
     EXPECT_EQ(idle_, 1);
@@ -611,7 +611,7 @@ TEST_F(ClientConnectionTest, DisablingReadsAppliesBackpressureToTheUpstream) {
 
 TEST_F(ClientConnectionTest, DetectsAnUpstreamCloseAlthoughReadsWereDisabled) {
     open();
-    caller_.at_body = [&] { connection_->pause_response(); };
+    caller_.at_body = [&] { connection_->read_disable_response(); };
     EXPECT_EQ(respond_with(kHi), "connected;head 200;end;");
     EXPECT_EQ(idle_, 1);
     server().half_close();

@@ -558,7 +558,7 @@ TEST_F(ServerConnectionRealTime, WithoutHalfCloseAClientIsGoneWhenTheGraceEnds) 
 
 TEST_F(ServerConnectionTest, ReportsAFinWhileReadsAreDisabled) {
     limits_.half_close = false;
-    scripts_["/p"].request = [](ScriptedExchange& e) { e.client.pause_request(); };
+    scripts_["/p"].request = [](ScriptedExchange& e) { e.client.read_disable_request(); };
     connect();
     client().send(cut(post("/p", "hello")));
     ASSERT_TRUE(wait_for("/p"));
@@ -566,7 +566,7 @@ TEST_F(ServerConnectionTest, ReportsAFinWhileReadsAreDisabled) {
     ASSERT_TRUE(until([&] { return story("/p").fins != 0; }));
     // Only reading shows whether the body is whole.
     ASSERT_NE(live("/p"), nullptr);
-    run_.in_event([&] { live("/p")->client.resume_request(); });
+    run_.in_event([&] { live("/p")->client.read_enable_request(); });
     EXPECT_TRUE(until([&] { return client().over() && closed(); }));
     EXPECT_EQ(story("/p").abort_reason, AbortReason::kClientGone);
 }
@@ -740,7 +740,7 @@ TEST_F(ServerConnectionTest, ABigResponseToASlowReaderIsBounded) {
 
 TEST_F(ServerConnectionTest, DisablingReadsAppliesBackpressureToTheClient) {
     constexpr std::size_t kBig = 8 * 1024 * 1024;
-    scripts_["/p"].request = [](ScriptedExchange& e) { e.client.pause_request(); };
+    scripts_["/p"].request = [](ScriptedExchange& e) { e.client.read_disable_request(); };
     scripts_["/p"].end = [](ScriptedExchange& e) { e.respond(200, "done"); };
     connect(64 * 1024);
     client().send(post("/p", std::string(kBig, 'x')));
@@ -748,7 +748,7 @@ TEST_F(ServerConnectionTest, DisablingReadsAppliesBackpressureToTheClient) {
     settle();
     EXPECT_LE(story("/p").body.size(), 128u * 1024);
     EXPECT_FALSE(client().all_sent());
-    run_.in_event([&] { live("/p")->client.resume_request(); });
+    run_.in_event([&] { live("/p")->client.read_enable_request(); });
     ASSERT_TRUE(until([&] { return client().received() == ok("done"); }));
     EXPECT_EQ(story("/p").body.size(), kBig);
 }
@@ -809,9 +809,9 @@ TEST_F(ServerConnectionTest, BytesBehindAnUpgradeBelongToTheTunnel) {
     ASSERT_TRUE(until([&] { return client().received().size() >= expected.size(); }));
     EXPECT_EQ(client().take(), expected);
     // Back-pressure holds in the tunnel as well.
-    run_.in_event([&] { live("/t")->client.pause_request(); });
+    run_.in_event([&] { live("/t")->client.read_disable_request(); });
     EXPECT_FALSE(connection().reading());
-    run_.in_event([&] { live("/t")->client.resume_request(); });
+    run_.in_event([&] { live("/t")->client.read_enable_request(); });
     EXPECT_TRUE(connection().reading());
 }
 
@@ -999,7 +999,7 @@ TEST_F(ServerConnectionRealTime, AStalledBodyTimesOutWithoutAMinimumRate) {
 TEST_F(ServerConnectionRealTime, TheMinimumRateIsNotEnforcedWhileReadsAreDisabled) {
     limits_.rate_window = 20ms;
     limits_.body_idle_timeout = 50ms;
-    scripts_["/p"].request = [](ScriptedExchange& e) { e.client.pause_request(); };
+    scripts_["/p"].request = [](ScriptedExchange& e) { e.client.read_disable_request(); };
     connect();
     const std::string request = post("/p", "hello");
     client().send(request.substr(0, request.size() - 5));
@@ -1009,7 +1009,7 @@ TEST_F(ServerConnectionRealTime, TheMinimumRateIsNotEnforcedWhileReadsAreDisable
     ASSERT_TRUE(until([&] { return later; }));
     ASSERT_EQ(story("/p").bad + story("/p").aborts, 0);
     client().send("hello");
-    run_.in_event([&] { live("/p")->client.resume_request(); });
+    run_.in_event([&] { live("/p")->client.read_enable_request(); });
     ASSERT_TRUE(until([&] { return story("/p").ends == 1; }));
 }
 

@@ -21,8 +21,8 @@
 #include "base/log.h"
 #include "base/wal/durable_file.h"
 #include "base/wal/posix_files.h"
-#include "control/node/environment/identity.h"
 #include "control/node/environment/frame.h"
+#include "control/node/environment/identity.h"
 #include "control/node/peers/peers.h"
 #include "control/node/process/production.h"
 

@@ -10,7 +10,7 @@ namespace {
 constexpr NamedField kBrowser{"User-Agent", "Mozilla/5.0"};
 constexpr NamedField kSameOrigin{"origin", "http://a.example:2379"};
 
-bool refused(const std::vector<NamedField>& fields, Visit visit = {}) {
+bool refused(const std::vector<NamedField>& fields, RequestOrigin visit = {}) {
     visit.authority = "a.example:2379";
     visit.fields = fields;
     return is_for_foreign_page(visit);

@@ -98,7 +98,7 @@ TEST(BatchQueue, AFullQueueRefusesAndDoesNotLinger) {
     BatchQueue queue({.linger = 1s, .waiting_max = 2});
     arrive(queue, 1, 2);
     EXPECT_EQ(queue.arrive(member(3), t0), Arrival::kFull);
-    queue.leave(MemberId{1});
+    queue.cancel_request(MemberId{1});
     EXPECT_EQ(queue.arrive(member(3), t0), Arrival::kQueued);
     EXPECT_THAT(next(queue), ElementsAre(2, 3));
 }
@@ -162,7 +162,7 @@ TEST(BatchQueue, SendsEachMemberOnceInOrderWithinTheBounds) {
                 EXPECT_EQ(arrival == Arrival::kTooLarge, m.bytes.value > 200 || m.items > limits.items_max);
                 if (arrival == Arrival::kQueued) waiting[m.id] = m;
             } else if (what < 7 && !waiting.empty()) {
-                queue.leave(waiting.begin()->first);
+                queue.cancel_request(waiting.begin()->first);
                 waiting.erase(waiting.begin());
             } else if (queue.calls_in_flight() != 0) {
                 queue.finished();

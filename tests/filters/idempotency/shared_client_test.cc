@@ -210,7 +210,7 @@ TEST_F(SharedClientTest, ReleasesTheClaimOfAPollWhoseRequestHasLeft) {
     TestCall call;
     arrive(call, InFlight{0s, digest("k")});
     const auto poll = next(backend->claims);
-    run.in_event([&] { client->leave(call); });
+    run.in_event([&] { client->cancel_request(call); });
     reply(poll, Claimed{{3}});
     EXPECT_EQ(next(backend->reports).generation, Generation{3});
     ASSERT_TRUE(run.until([&] { return call.results == 1; }));

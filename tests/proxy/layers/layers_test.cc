@@ -43,8 +43,8 @@ class Upstream::Response final : public ResponseSource {
         upstream_.running.push_back(this);
         request->sent = true;
     }
-    void pause() override { paused = true; }
-    void resume() override { paused = false; }
+    void read_disable() override { read_disabled = true; }
+    void read_enable() override { read_disabled = false; }
     void expire() override {
         if (late_) return;
         // A call lacks the budget for some late attempts.
@@ -56,7 +56,7 @@ class Upstream::Response final : public ResponseSource {
     void over() { std::erase(upstream_.running, this); }
 
     const Ref<Request> request;
-    bool paused = false;
+    bool read_disabled = false;
     bool begun = false;
     std::string sent_body;
 
@@ -76,7 +76,7 @@ class Store final : public idempotency::StoreClient {
                 const idempotency::IdempotencyPolicy&, Instant) override {
         open_.push_back({&claimant, request.key.hex(), false, {}});
     }
-    void leave(idempotency::Claimant&) override {}
+    void cancel_request(idempotency::Claimant&) override {}
     void settle(idempotency::Claimant& claimant, const idempotency::Digest& key, const idempotency::Owner&,
                 idempotency::Report report) override {
         open_.push_back({&claimant, key.hex(), true, std::move(report)});
@@ -135,7 +135,7 @@ class Client final : private ResponseSink {
     }
     void read_slowly(bool slowly) {
         blocked_ = slowly;
-        if (!slowly && source_) source_->resume();
+        if (!slowly && source_) source_->read_enable();
     }
 
   private:
@@ -149,7 +149,7 @@ class Client final : private ResponseSink {
         EXPECT_TRUE(begun_ && !over_);
         for (const std::string_view s : slices)
             body_.append(s);
-        if (blocked_) source_->pause();
+        if (blocked_) source_->read_disable();
     }
     void on_end(std::span<const http::Field>) override {
         EXPECT_TRUE(begun_ && !over_);

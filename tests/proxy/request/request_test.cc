@@ -1,8 +1,8 @@
 #include "proxy/request/request.h"
 
-#include <gtest/gtest.h>
-
 #include <atomic>
+
+#include <gtest/gtest.h>
 
 #include "proxy/request/worker_context.h"
 

@@ -236,7 +236,7 @@ TEST_F(PipelineDriverRealTime, AnIdleOneIsClosedInTime) {
 TEST_F(PipelineDriverRealTime, ASlowClientIsBoundedAndThoseBehindGoElsewhere) {
     open({.read = 10s, .stall = 50ms});
     send_requests(3);
-    request(0).at_head = [&] { request(0).stream->pause_response(); };
+    request(0).at_head = [&] { request(0).stream->read_disable_response(); };
     constexpr std::size_t kSize = 4 * 1024 * 1024;
     server_->send("HTTP/1.1 200 OK\r\nContent-Length: " + std::to_string(kSize) + "\r\n\r\n" +
                   std::string(kSize, 'b') + response("r1"));
@@ -244,7 +244,7 @@ TEST_F(PipelineDriverRealTime, ASlowClientIsBoundedAndThoseBehindGoElsewhere) {
     EXPECT_EQ(request(1).heard, "returned;");
     EXPECT_EQ(request(0).heard, "200;");
     EXPECT_LE(request(0).body.size(), http::PipelinedConnection::kHeldMax + 2 * uv::TcpStream::kLargeRead);
-    run_.in_event([&] { request(0).stream->resume_response(); });
+    run_.in_event([&] { request(0).stream->read_enable_response(); });
     ASSERT_TRUE(run_.until([&] { return gone_; }));
     EXPECT_EQ(request(0).heard, "200;end;") << "the slow one gets all of it";
     EXPECT_EQ(request(0).body.size(), kSize);

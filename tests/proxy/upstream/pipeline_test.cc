@@ -195,14 +195,14 @@ TEST(Pipeline, TheResponseToACancelledRequestIsDropped) {
     send(pipeline, 1);
     send(pipeline, 2);
     pipeline.push(PipelineRequestId{3}, false);
-    EXPECT_TRUE(pipeline.leave(PipelineRequestId{3})) << "it was not written";
-    EXPECT_FALSE(pipeline.leave(PipelineRequestId{1}));
+    EXPECT_TRUE(pipeline.cancel_request(PipelineRequestId{3})) << "it was not written";
+    EXPECT_FALSE(pipeline.cancel_request(PipelineRequestId{1}));
     EXPECT_EQ(pipeline.in_flight(), 2u);
     EXPECT_EQ(pipeline.response_head({}).to, std::nullopt);
     EXPECT_FALSE(pipeline.ended());
     EXPECT_EQ(pipeline.response_end().to, std::nullopt);
     EXPECT_EQ(pipeline.response_head({}).to, PipelineRequestId{2});
-    pipeline.leave(PipelineRequestId{2});
+    pipeline.cancel_request(PipelineRequestId{2});
     const Unfinished unfinished = pipeline.broke();
     EXPECT_THAT(unfinished.failed, IsEmpty());
     EXPECT_THAT(unfinished.resend, IsEmpty());

@@ -21,11 +21,11 @@ class KeyStore::Connection final : public idempotency::StoreClient {
         store_.submit({new_ticket(claimant),
                        idempotency::ClaimCommand{request, policy, {store_.world_.dice().next()}, arrived}});
     }
-    void leave(idempotency::Claimant& claimant) override {
+    void cancel_request(idempotency::Claimant& claimant) override {
         const auto slot = std::find(slots_.begin(), slots_.end(), &claimant);
         if (slot == slots_.end()) return;
         store_.submit(
-            {{id_, static_cast<std::uint32_t>(slot - slots_.begin())}, idempotency::LeaveCommand{}});
+            {{id_, static_cast<std::uint32_t>(slot - slots_.begin())}, idempotency::CancelCommand{}});
     }
     void settle(idempotency::Claimant& claimant, const idempotency::Digest& key,
                 const idempotency::Owner& owner, idempotency::Report report) override {

@@ -37,7 +37,7 @@ TEST(CommitDelay, ASlowYieldSuspendsYielding) {
     gathering.finished(64, true);
     ASSERT_TRUE(gathering.begins());
     EXPECT_FALSE(gathering.yielded(50, kSlow));
-    for (int i = 0; i < CommitDelay::kPauseRounds; ++i)
+    for (int i = 0; i < CommitDelay::kBackoffRounds; ++i)
         EXPECT_FALSE(gathering.begins()) << i;
     EXPECT_TRUE(gathering.begins());
 }

@@ -39,7 +39,7 @@ class EngineOnDisk {
     config::StoreSettings settings;
     Duration time{std::chrono::hours(1000)};  // of the world
     Duration wall_error{};                    // of the wall clock
-    Duration paused{};
+    Duration delayed{};
     Counter errors;
     std::optional<Bytes> memory_limit;
 
@@ -53,7 +53,7 @@ class EngineOnDisk {
                                                  return WallTime{(time + wall_error) / microseconds(1)};
                                              },
                                          .secret = 5,
-                                         .pause = [this](Duration d) { paused += d; },
+                                         .delay = [this](Duration d) { delayed += d; },
                                          .metrics = {.errors = &errors},
                                          .memory_limit = memory_limit});
         if (!opened) return opened.error().message;

@@ -335,7 +335,7 @@ TEST_F(LocalEngineTest, ADirectoryInUseIsTriedForASecondAndThenNamed) {
     const auto lock = disk_.lock("/log/store.lock");
     const std::string error = store_.start();
     EXPECT_NE(error.find("is another outrider using it?"), std::string::npos) << error;
-    EXPECT_EQ(store_.paused, Duration(1s));
+    EXPECT_EQ(store_.delayed, Duration(1s));
 }
 
 TEST_F(LocalEngineTest, APredecessorThatIsNotQuiteGoneIsWaitedFor) {
@@ -343,7 +343,7 @@ TEST_F(LocalEngineTest, APredecessorThatIsNotQuiteGoneIsWaitedFor) {
     auto opened = LocalEngine::open(store_.settings, {.files = &disk_,
                                                       .clock = [] { return Instant(1s); },
                                                       .wall = [] { return WallTime{1}; },
-                                                      .pause = [&](Duration) { lock.lock.reset(); }});
+                                                      .delay = [&](Duration) { lock.lock.reset(); }});
     EXPECT_TRUE(opened.ok());
 }
 

@@ -259,8 +259,8 @@ TEST_F(LocalRoundsTest, AWaiterThatLeavesGetsOneReplyAndFreesItsSlot) {
     ASSERT_NE(result<Conflict>(4), nullptr) << "three may wait";
     EXPECT_EQ(result<Conflict>(4)->why, ConflictReason::kInFlight);
     rounds_.begin(now_);
-    rounds_.apply({{1, 2}, LeaveCommand{}});
-    rounds_.apply({{1, 2}, LeaveCommand{}});
+    rounds_.apply({{1, 2}, CancelCommand{}});
+    rounds_.apply({{1, 2}, CancelCommand{}});
     ask(4, 1);
     commit();
     EXPECT_NE(result<Conflict>(2), nullptr);

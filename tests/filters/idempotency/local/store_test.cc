@@ -175,11 +175,11 @@ TEST_F(LocalStoreRealTime, WaitersThatLeaveOrTimeOutGetAReply) {
     EXPECT_EQ(late.heard<Conflict>()->why, ConflictReason::kWaitedTooLong);
     policy_.wait_timeout = 60s;
     ask(leaver, 1);
-    run_.in_event([&] { client_->leave(leaver); });
+    run_.in_event([&] { client_->cancel_request(leaver); });
     ASSERT_TRUE(got_replies(leaver));
     ASSERT_NE(leaver.heard<Conflict>(), nullptr);
     EXPECT_EQ(leaver.heard<Conflict>()->why, ConflictReason::kInFlight);
-    run_.in_event([&] { client_->leave(leaver); });  // nothing is outstanding
+    run_.in_event([&] { client_->cancel_request(leaver); });  // nothing is outstanding
     run_.settle();
     EXPECT_EQ(leaver.replies, 1);
 }
@@ -327,7 +327,7 @@ class Hammer {
             hammer_.client_->arrive(*this, {digest(key_), digest(99), digest(key_)},
                                     {.window = 1h, .attempt = 10min, .wait_timeout = 5min},
                                     hammer_.loop_.now());
-            if (hammer_.random_.below(20) == 0) hammer_.client_->leave(*this);
+            if (hammer_.random_.below(20) == 0) hammer_.client_->cancel_request(*this);
         }
         void on_claim_result(const ClaimResult& result) override {
             ++hammer_.replies;

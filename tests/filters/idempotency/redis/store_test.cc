@@ -241,7 +241,7 @@ TEST(RedisStore, WaitingEndsAtItsTimeoutAtTheBoundAndWhenTheClientLeaves) {
     EXPECT_EQ(slow.as<Conflict>()->why, ConflictReason::kWaitedTooLong);
     worker.run.in_event([&] {
         leaver.inside = true;
-        worker.client->leave(leaver);
+        worker.client->cancel_request(leaver);
         leaver.inside = false;
     });
     ASSERT_TRUE(worker.run.until([&] { return leaver.results == 1; }));
@@ -263,7 +263,7 @@ TEST(RedisStore, ACancelledPollerDoesNotBlockOtherWaiters) {
     server.pause();
     const std::uint64_t writes = other.backend->writes();
     ASSERT_TRUE(other.run.until([&] { return other.backend->writes() > writes; }));
-    other.run.in_event([&] { other.client->leave(leaver); });
+    other.run.in_event([&] { other.client->cancel_request(leaver); });
     ASSERT_TRUE(other.run.until([&] { return leaver.results == 1; }));
     server.resume();
     worker.settle(first, "k", completed_with("x"));

@@ -227,7 +227,7 @@ class World {
     void client_leaves() {
         if (waiting_.empty()) return;
         const auto [waiter, client] = *waiting_.begin();
-        EXPECT_TRUE(list_.leave(waiter));
+        EXPECT_TRUE(list_.cancel_request(waiter));
         waiting_.erase(waiter);
         clients_.erase(client);
     }

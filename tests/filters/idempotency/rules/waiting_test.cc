@@ -52,12 +52,12 @@ TEST(WaitingList, ACancelledWaiterIsNeitherWokenNorTimedOut) {
     WaitingList list(10);
     const WaiterId gone = *list.park(kA, t0 + 1s);
     const WaiterId stays = *list.park(kA, t0 + 2s);
-    EXPECT_TRUE(list.leave(gone));
-    EXPECT_FALSE(list.leave(gone));
+    EXPECT_TRUE(list.cancel_request(gone));
+    EXPECT_FALSE(list.cancel_request(gone));
     EXPECT_EQ(list.next_deadline(), t0 + 2s);
     EXPECT_THAT(list.time_out(t0 + 1s), IsEmpty());
     EXPECT_THAT(list.wake(kA), ElementsAre(stays));
-    EXPECT_FALSE(list.leave(stays));
+    EXPECT_FALSE(list.cancel_request(stays));
 }
 
 TEST(WaitingList, RefusesWhenFull) {
@@ -65,7 +65,7 @@ TEST(WaitingList, RefusesWhenFull) {
     const WaiterId first = *list.park(kA, t0);
     list.park(kB, t0);
     EXPECT_EQ(list.park(kA, t0), std::nullopt);
-    list.leave(first);
+    list.cancel_request(first);
     EXPECT_TRUE(list.park(kA, t0).has_value());
     EXPECT_EQ(WaitingList(0).park(kA, t0), std::nullopt);
 }
@@ -102,7 +102,7 @@ TEST(WaitingList, EachIsReturnedExactlyOnceUnlessItLeft) {
                 break;
             case 2:
                 if (waiting.empty()) break;
-                EXPECT_TRUE(list.leave(*waiting.begin()));
+                EXPECT_TRUE(list.cancel_request(*waiting.begin()));
                 waiting.erase(waiting.begin());
                 break;
             default:
