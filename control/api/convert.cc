@@ -251,7 +251,7 @@ std::string to_json(const google::protobuf::Message& message) {
     google::protobuf::util::JsonPrintOptions options;
     options.preserve_proto_field_names = true;
     const auto status = google::protobuf::util::MessageToJsonString(message, &text, options);
-    require(status.ok(), "a response must serialize to JSON, since its strings are UTF-8");
+    require(status.ok(), "a message must serialize to JSON, since its strings are UTF-8");
     return text;
 }
 
