@@ -11,6 +11,7 @@
 #include <vector>
 
 #include "config/text/document.h"
+#include "config/text/environment.h"
 
 namespace outrider::config {
 
