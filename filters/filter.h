@@ -107,7 +107,7 @@ struct Context {
     Additions response_fields;
 
     Flags flags;
-    bool dropped_forwarding = false;  // see proxy/snapshot/dropped_forwarding.h
+    bool dropped_forwarding = false;  // see proxy/snapshot/recent_warning.h
     KeyOutcome key_outcome = KeyOutcome::kNone;
     // Says why the request has no key, if that suggests a mistake in the route's `key`. Lives in the arena.
     std::string_view why_keyless;

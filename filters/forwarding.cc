@@ -136,15 +136,11 @@ class Forwarding final : public Filter {
     // Counts the entries of a Via list (RFC 9110 section 7.6.3) that were received by `name`.
     static unsigned count_via_hops(std::string_view list, std::string_view name) {
         unsigned times = 0;
-        while (!list.empty()) {
-            const std::size_t comma = list.find(',');
-            std::string_view entry = trim_ows(list.substr(0, comma));
+        for_each_list_element(list, [&](std::string_view entry) {
             const std::size_t space = entry.find(' ');
             entry = space == std::string_view::npos ? std::string_view() : trim_ows(entry.substr(space));
             times += static_cast<unsigned>(entry.substr(0, entry.find(' ')) == name);
-            if (comma == std::string_view::npos) break;
-            list.remove_prefix(comma + 1);
-        }
+        });
         return times;
     }
 
