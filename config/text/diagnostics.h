@@ -44,9 +44,6 @@ class Diagnostics {
 
     void error(Position at, std::string_view key, std::string_view reason);
     void warning(Position at, std::string_view key, std::string_view reason);
-    // These two report at position_of(key).
-    void error(std::string_view key, std::string_view reason) { error(position_of(key), key, reason); }
-    void warning(std::string_view key, std::string_view reason) { warning(position_of(key), key, reason); }
     bool has_errors() const { return errors_ > 0; }
     bool full() const { return list_.size() >= kDiagnosticsMax; }  // further diagnostics are dropped
 
@@ -55,6 +52,10 @@ class Diagnostics {
     // Returns the position of the key, or else of its nearest enclosing table in the file, or else 1:1.
     Position position_of(std::string_view key) const;
     bool located(std::string_view key) const { return positions_.find(key) != positions_.end(); }
+
+    // These two report at position_of(key).
+    void error(std::string_view key, std::string_view reason) { error(position_of(key), key, reason); }
+    void warning(std::string_view key, std::string_view reason) { warning(position_of(key), key, reason); }
 
     // Returns the diagnostics in file order, and empties the collector.
     std::vector<Diagnostic> take();
