@@ -7,7 +7,7 @@
 // Invariants
 //   * Indexes run without a gap from first_index() to next_index() - 1, through at least one segment.
 //   * A record that sync() has confirmed is delivered by every later open(), in order and unchanged, until
-//     release() or truncate_after() deletes it.
+//     release() deletes it.
 //   * A record that was appended but not synced may be missing after a crash, with all later records.
 //   * A record whose append() failed while failed() stayed false is never delivered.
 //   * What open() has delivered is durable: the caller may act on it.
@@ -19,7 +19,7 @@
 //     disk causes this. The partial batch is truncated and the truncation is synced, so appending works again
 //     when there is space.
 //   * failed() is true: an fsync or that truncation failed. No unconfirmed record will be confirmed, and
-//     every operation but reading is refused until the log is reopened. An fsync must not be retried: the
+//     every operation is refused until the log is reopened. An fsync must not be retried: the
 //     kernel marks the pages that it could not write as clean, so the second call succeeds without writing
 //     them (PostgreSQL's "fsyncgate" of 2018; wiki.postgresql.org/wiki/Fsync_Errors). For the same reason,
 //     open() rewrites and syncs the records that no later record proves durable. The page cache may show
@@ -59,8 +59,6 @@ struct WalOptions {
     // and 97 us with 1 MiB. fallocate(2) would not help: its blocks are marked as unwritten, so writing them
     // needs the journal again.
     std::uint64_t preallocate_bytes = std::uint64_t{256} << 10;
-    // The first index of a new log.
-    Index first_index{1};
 };
 
 // Holds a record to append. The user defines `type`.
@@ -93,7 +91,6 @@ struct Recovery {
         std::string reason;
     };
     std::uint64_t records = 0;
-    std::uint64_t segments = 0;
     std::optional<Torn> torn;
     bool created = false;  // there was no log
 };
@@ -119,13 +116,6 @@ class Wal {
     // Deletes, oldest first, the segments that hold only records below `before`, but never the last segment.
     // After an error with failed() false, some segments remain and the call may be retried.
     Result<void> release(Index before);
-    // Durably deletes every record after `index`, newest segment first; a crash in between leaves a longer
-    // log. `index` must be at least first_index() - 1. Other state in those records (a vote, a watermark) is
-    // deleted too. The caller must append such state again, and must tolerate a crash in between.
-    Result<void> truncate_after(Index index);
-
-    // Reads every record from `from` on (or from first_index()), synced or not.
-    Result<void> scan(Index from, const OnEntry& on_entry) const;
 
     Index first_index() const { return segments_.front().first_index; }
     Index next_index() const { return next_index_; }
@@ -165,7 +155,6 @@ class Wal {
     Result<void> write_header(File& file, SegmentHeader& header, std::uint64_t& size) const;
     Result<void> seal();
     Result<void> remove_segment(const Segment& segment);
-    Result<void> cut_active(Index index);
     // Writes `bytes`, then zeros up to `goal`. Returns the count written; less than bytes.size() is a
     // failure.
     File::Count write_ahead(File& file, std::uint64_t offset, std::string_view bytes,

@@ -86,7 +86,6 @@ Result<void> Wal::recover(const OnEntry& on_entry) {
             if (auto ended = recover_end(reader, step, buffer); !ended) return ended;
         }
     }
-    recovery_.segments = segments_.size();
 
     for (const std::string& leftover : leftovers) {
         if (const IoError failure = files_.remove(leftover)) return error("delete", leftover, failure);
@@ -94,7 +93,7 @@ Result<void> Wal::recover(const OnEntry& on_entry) {
     if (segments_.empty()) {
         recovery_.created = true;
         log_id_ = files_.random();
-        return create_segment(options_.first_index);
+        return create_segment(Index{1});
     }
     // The last owner may have ended between giving a segment its name and syncing the directory.
     if (const IoError failure = files_.sync_directory(directory_)) return error("sync", directory_, failure);
@@ -169,9 +168,6 @@ Result<void> Wal::check_place(std::size_t position, const SegmentHeader& header)
 
 Error Wal::damage(const Segment& segment, const SegmentReader::Step& step, Index index) const {
     std::string why = "and a later segment exists";
-    if (step.fault == RecordFault::kNone)
-        return Error{fmt::format("write-ahead log: {}: offset {}: record {} is gone",
-                                 path(segment.first_index), step.offset, index.value)};
     if (step.proof != 0)
         why = fmt::format("and the record at offset {} was written after this one was durable", step.proof);
     return Error{fmt::format("write-ahead log: {}: offset {}: record {} is damaged: {}, {}",

@@ -2,7 +2,7 @@
 //
 // Held here, after every end of the process and of the machine, between and within the log's operations:
 //   * the log opens, whatever unsynced bytes, sectors and names survived
-//   * every confirmed record that was not released or truncated is there, unchanged and in its place
+//   * every confirmed record that was not released is there, unchanged and in its place
 //   * nothing else is there, apart from a beginning of what was appended and not confirmed
 //   * what open() delivers stays
 //
@@ -59,9 +59,6 @@ class History {
             case 3:
                 release();
                 break;
-            case 4:
-                truncate();
-                break;
             case 5:
             case 6:
             case 7:
@@ -112,17 +109,6 @@ class History {
             ASSERT_LE(log_->first_index().value, released_);
             first_ = log_->first_index().value;
         }
-    }
-
-    void truncate() {
-        const std::uint64_t first = log_->first_index().value;
-        const std::uint64_t last = first - 1 + random_.below(log_->next_index().value - first + 1);
-        const bool done = log_->truncate_after({last}).ok();
-        confirmed_ = std::min(confirmed_, last + 1);
-        if (!done) return;
-        ASSERT_EQ(log_->next_index().value, last + 1);
-        records_.resize(last);
-        confirmed_ = log_->durable_index().value;
     }
 
     void end(bool power) {

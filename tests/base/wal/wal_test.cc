@@ -159,74 +159,6 @@ TEST(Wal, SpaceIsWrittenAheadWithinASegmentAndGivenBackAtItsEnd) {
     EXPECT_EQ(open(disk, options).records.size(), 9u);
 }
 
-TEST(Wal, TruncationLeavesExactlyTheRecordsUpToItsIndex) {
-    for (std::uint64_t last = 0; last <= 13; ++last) {
-        VirtualDisk disk(last);
-        Recovered opened = open(disk);
-        Wal& log = *opened.log;
-        std::vector<std::string> expected;
-        for (int i = 1; i <= 13; ++i) {
-            put_synced(log, kilobyte(i));
-            if (static_cast<std::uint64_t>(i) <= last)
-                expected.push_back(fmt::format("{}:1:{}", i, kilobyte(i)));
-        }
-        auto truncated = log.truncate_after({last});
-        ASSERT_TRUE(truncated) << truncated.error();
-        EXPECT_EQ(log.next_index(), Index{last + 1});
-        EXPECT_EQ(log.disk_bytes(), disk.used());
-        // Once with and once without something in their place.
-        for (const bool more : {false, true}) {
-            if (more) {
-                put_synced(log, "new");
-                expected.push_back(fmt::format("{}:1:new", last + 1));
-            }
-            std::vector<std::string> scanned;
-            ASSERT_TRUE(log.scan({1}, [&](const Entry& entry) {
-                scanned.push_back(fmt::format("{}:{}:{}", entry.index.value, entry.type, entry.payload));
-                return Result<void>();
-            }));
-            EXPECT_EQ(scanned, expected);
-        }
-        opened.log.reset();
-        disk.power_loss();
-        const Recovered again = open(disk);
-        ASSERT_TRUE(again.log) << again.error;
-        EXPECT_EQ(again.records, expected) << "after " << last;
-    }
-}
-
-TEST(Wal, TruncationKeepsToTheLog) {
-    VirtualDisk disk(1);
-    const Recovered opened = open(disk);
-    for (int i = 1; i <= 9; ++i)
-        put_synced(*opened.log, kilobyte(i));
-    ASSERT_TRUE(opened.log->release({5}));
-    EXPECT_TRUE(opened.log->truncate_after({100}));
-    EXPECT_EQ(opened.log->next_index(), Index{10});
-    EXPECT_EQ(opened.log->truncate_after({3}).error(),
-              "write-ahead log: cannot truncate after record 3: the log begins with 5");
-    EXPECT_FALSE(opened.log->failed());
-    EXPECT_TRUE(opened.log->truncate_after({4}));
-    EXPECT_EQ(opened.log->next_index(), Index{5});
-}
-
-TEST(Wal, AScanBeginsWhereItIsAsked) {
-    VirtualDisk disk(1);
-    const Recovered opened = open(disk);
-    for (int i = 1; i <= 9; ++i)
-        ASSERT_TRUE(put(*opened.log, kilobyte(i)));
-    for (std::uint64_t from = 0; from <= 10; ++from) {
-        std::vector<std::uint64_t> seen;
-        ASSERT_TRUE(opened.log->scan({from}, [&](const Entry& entry) {
-            seen.push_back(entry.index.value);
-            return Result<void>();
-        }));
-        const std::uint64_t first = std::max<std::uint64_t>(from, 1);
-        ASSERT_EQ(seen.size(), 10 - first);
-        EXPECT_EQ(seen.empty() ? first : seen.front(), first);
-    }
-}
-
 TEST(Wal, AFullDiskTakesNothingOfABatchAndWorksAgainWithSpace) {
     for (const std::uint64_t room : {0, 1, 100, 700, 1023}) {
         VirtualDisk disk(1);
@@ -312,7 +244,6 @@ TEST(Wal, AfterAFailedSyncNothingIsConfirmedUntilItIsOpenedAgain) {
     EXPECT_EQ(put(*opened.log, "more").error(), failed.error());
     EXPECT_EQ(opened.log->rotate().error(), failed.error());
     EXPECT_EQ(opened.log->release({9}).error(), failed.error());
-    EXPECT_EQ(opened.log->truncate_after({1}).error(), failed.error());
     opened.log.reset();
     const Recovered again = open(disk);
     ASSERT_TRUE(again.log) << again.error;
