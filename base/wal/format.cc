@@ -8,6 +8,7 @@
 
 #include "base/bytes.h"
 #include "base/check.h"
+#include "base/little_endian.h"
 
 namespace outrider::wal {
 namespace {
@@ -16,21 +17,6 @@ constexpr std::string_view kMagic("OUTRWAL\n", 8);
 constexpr std::string_view kSuffix = ".wal";
 constexpr std::size_t kIndexDigits = 20;
 constexpr std::uint32_t kLengthMask = 0xffffff;
-
-// Compilers turn these into one move on little-endian machines.
-template <typename T>
-void store(char* out, T value) {
-    for (std::size_t i = 0; i < sizeof(T); ++i)
-        out[i] = static_cast<char>(static_cast<unsigned char>(value >> (8 * i)));
-}
-
-template <typename T>
-T load(const char* in) {
-    T value = 0;
-    for (std::size_t i = 0; i < sizeof(T); ++i)
-        value |= static_cast<T>(static_cast<unsigned char>(in[i])) << (8 * i);
-    return value;
-}
 
 std::uint64_t seed_at(const SegmentHeader& header, std::uint64_t offset) {
     return header.check + offset;
@@ -44,13 +30,13 @@ std::uint32_t header_check(const char* record, std::uint64_t seed) {
 
 void encode(SegmentHeader& header, char* out) {
     std::memcpy(out, kMagic.data(), kMagic.size());
-    store<std::uint32_t>(out + 8, kFormatVersion);
-    store<std::uint32_t>(out + 12, 0);
-    store<std::uint64_t>(out + 16, header.log_id);
-    store<std::uint64_t>(out + 24, header.segment_id);
-    store<std::uint64_t>(out + 32, header.first_index.value);
+    store_little<std::uint32_t>(out + 8, kFormatVersion);
+    store_little<std::uint32_t>(out + 12, 0);
+    store_little<std::uint64_t>(out + 16, header.log_id);
+    store_little<std::uint64_t>(out + 24, header.segment_id);
+    store_little<std::uint64_t>(out + 32, header.first_index.value);
     header.check = XXH3_64bits(out, kSegmentHeaderBytes - 8);
-    store<std::uint64_t>(out + 40, header.check);
+    store_little<std::uint64_t>(out + 40, header.check);
 }
 
 Result<SegmentHeader> decode_segment_header(std::string_view segment) {
@@ -58,7 +44,7 @@ Result<SegmentHeader> decode_segment_header(std::string_view segment) {
     const char* in = segment.data();
     if (segment.substr(0, kMagic.size()) != kMagic) return Error{"this is not a write-ahead log's segment"};
     // Before the check: another version may check itself in another way.
-    const auto version = load<std::uint32_t>(in + 8);
+    const auto version = load_little<std::uint32_t>(in + 8);
     if (version != kFormatVersion) {
         return Error{
             fmt::format("the segment has format version {}; this version of outrider reads version {}. "
@@ -66,11 +52,11 @@ Result<SegmentHeader> decode_segment_header(std::string_view segment) {
                         version, kFormatVersion)};
     }
     SegmentHeader header;
-    header.log_id = load<std::uint64_t>(in + 16);
-    header.segment_id = load<std::uint64_t>(in + 24);
-    header.first_index.value = load<std::uint64_t>(in + 32);
-    header.check = load<std::uint64_t>(in + 40);
-    if (header.check != XXH3_64bits(in, kSegmentHeaderBytes - 8) || load<std::uint32_t>(in + 12) != 0)
+    header.log_id = load_little<std::uint64_t>(in + 16);
+    header.segment_id = load_little<std::uint64_t>(in + 24);
+    header.first_index.value = load_little<std::uint64_t>(in + 32);
+    header.check = load_little<std::uint64_t>(in + 40);
+    if (header.check != XXH3_64bits(in, kSegmentHeaderBytes - 8) || load_little<std::uint32_t>(in + 12) != 0)
         return Error{"the segment header's check is wrong"};
     return header;
 }
@@ -86,12 +72,12 @@ void encode(const SegmentHeader& segment, const RecordView& record, char* out) {
     if (body != 0) std::memset(out + total - kRecordAlignment, 0, kRecordAlignment);
     if (!record.payload.empty())
         std::memcpy(out + kRecordHeaderBytes, record.payload.data(), record.payload.size());
-    store<std::uint32_t>(out + 4, static_cast<std::uint32_t>(record.payload.size()) |
-                                      static_cast<std::uint32_t>(record.type) << 24);
-    store<std::uint32_t>(out + 8, record.ordinal);
-    store<std::uint32_t>(out + 12, record.durable);
-    store<std::uint64_t>(out + 16, XXH3_64bits_withSeed(out + kRecordHeaderBytes, body, seed));
-    store<std::uint32_t>(out, header_check(out, seed));
+    store_little<std::uint32_t>(out + 4, static_cast<std::uint32_t>(record.payload.size()) |
+                                             static_cast<std::uint32_t>(record.type) << 24);
+    store_little<std::uint32_t>(out + 8, record.ordinal);
+    store_little<std::uint32_t>(out + 12, record.durable);
+    store_little<std::uint64_t>(out + 16, XXH3_64bits_withSeed(out + kRecordHeaderBytes, body, seed));
+    store_little<std::uint32_t>(out, header_check(out, seed));
 }
 
 const char* to_string(RecordFault fault) {
@@ -119,18 +105,18 @@ RecordFault decode_record(const SegmentHeader& header, std::string_view segment,
     if (rest < kRecordHeaderBytes) return RecordFault::kHeaderCut;
     const char* in = segment.data() + offset;
     const std::uint64_t seed = seed_at(header, offset);
-    if (load<std::uint32_t>(in) != header_check(in, seed)) return RecordFault::kHeaderCheck;
-    const auto type_and_length = load<std::uint32_t>(in + 4);
+    if (load_little<std::uint32_t>(in) != header_check(in, seed)) return RecordFault::kHeaderCheck;
+    const auto type_and_length = load_little<std::uint32_t>(in + 4);
     out.offset = offset;
-    out.ordinal = load<std::uint32_t>(in + 8);
-    out.durable = load<std::uint32_t>(in + 12);
+    out.ordinal = load_little<std::uint32_t>(in + 8);
+    out.durable = load_little<std::uint32_t>(in + 12);
     out.type = static_cast<std::uint8_t>(type_and_length >> 24);
     if (out.ordinal != ordinal || out.durable < kSegmentHeaderBytes || out.durable > offset)
         return RecordFault::kMisplaced;
     const std::size_t length = type_and_length & kLengthMask;
     const std::size_t total = record_bytes(length);
     if (total > rest) return RecordFault::kPayloadCut;
-    if (load<std::uint64_t>(in + 16) !=
+    if (load_little<std::uint64_t>(in + 16) !=
         XXH3_64bits_withSeed(in + kRecordHeaderBytes, total - kRecordHeaderBytes, seed))
         return RecordFault::kPayloadCheck;
     // Padding is checked above; that it is zero makes every record's bytes unique.
@@ -146,10 +132,10 @@ std::optional<std::uint64_t> find_proof_of_durability(const SegmentHeader& heade
     for (std::uint64_t at = suspect + kRecordAlignment; at + kRecordHeaderBytes <= segment.size();
          at += kRecordAlignment) {
         const char* in = segment.data() + at;
-        const auto durable = load<std::uint32_t>(in + 12);
+        const auto durable = load_little<std::uint32_t>(in + 12);
         if (durable <= suspect || durable > at) continue;
-        if (load<std::uint32_t>(in + 8) <= ordinal) continue;
-        if (load<std::uint32_t>(in) == header_check(in, seed_at(header, at))) return at;
+        if (load_little<std::uint32_t>(in + 8) <= ordinal) continue;
+        if (load_little<std::uint32_t>(in) == header_check(in, seed_at(header, at))) return at;
     }
     return std::nullopt;
 }

@@ -3,19 +3,13 @@
 #include <xxhash.h>
 
 #include "base/check.h"
+#include "base/little_endian.h"
 #include "control/store/bugs.h"
 #include "control/store/snapshot.h"
 #include "control/store/varint.h"
 
 namespace outrider::store {
 namespace {
-
-std::uint64_t get_little(const char* in, int bytes) {
-    std::uint64_t value = 0;
-    for (int i = bytes - 1; i >= 0; --i)
-        value = value << 8 | static_cast<unsigned char>(in[i]);
-    return value;
-}
 
 bool earlier(const Record* a, const Record* b) {
     if (a->mod() != b->mod()) return a->mod() < b->mod();
@@ -38,18 +32,18 @@ Result<void> SnapshotReader::add(std::string_view bytes) {
     Result<void> result;
     while (result.ok() && pending_.size() - done >= kFrameHeaderBytes) {
         const char* header = pending_.data() + done;
-        const std::uint64_t size = get_little(header, 4);
+        const std::uint64_t size = load_little<std::uint32_t>(header);
         if (size == 0 || size > kFrameBytesMax) {
             result = frame_error("its length is out of bounds");
-        } else if (get_little(header + 4, 4) != ordinal_) {
+        } else if (load_little<std::uint32_t>(header + 4) != ordinal_) {
             result = frame_error("another frame was expected");
         } else if (pending_.size() - done - kFrameHeaderBytes < size) {
             break;
         } else {
             const std::string_view payload(header + kFrameHeaderBytes, size);
             check_ = XXH3_64bits_withSeed(payload.data(), payload.size(), check_ + ordinal_);
-            result = check_ == get_little(header + 8, 8) ? read_frame(payload)
-                                                         : frame_error("its checksum is wrong");
+            result = check_ == load_little<std::uint64_t>(header + 8) ? read_frame(payload)
+                                                                      : frame_error("its checksum is wrong");
             done += kFrameHeaderBytes + size;
             ++ordinal_;
         }

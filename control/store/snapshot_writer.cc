@@ -4,19 +4,12 @@
 #include <xxhash.h>
 
 #include "base/check.h"
+#include "base/little_endian.h"
 #include "control/store/bugs.h"
 #include "control/store/snapshot.h"
 #include "control/store/varint.h"
 
 namespace outrider::store {
-namespace {
-
-void put_little(char* out, std::uint64_t value, int bytes) {
-    for (int i = 0; i < bytes; ++i)
-        out[i] = static_cast<char>(value >> (8 * i));
-}
-
-}  // namespace
 
 SnapshotWriter::SnapshotWriter(Store& store)
     : store_(store), applied_index_(store.applied_index()), revision_(store.revision()) {
@@ -37,9 +30,9 @@ void SnapshotWriter::begin(char kind) {
 void SnapshotWriter::end() {
     check_ = XXH3_64bits_withSeed(payload_.data(), payload_.size(), check_ + ordinal_);
     char header[kFrameHeaderBytes];
-    put_little(header, payload_.size(), 4);
-    put_little(header + 4, ordinal_, 4);
-    put_little(header + 8, check_, 8);
+    store_little(header, static_cast<std::uint32_t>(payload_.size()));
+    store_little(header + 4, ordinal_);
+    store_little(header + 8, check_);
     ++ordinal_;
     ready_.append(header, sizeof header).append(payload_);
 }
@@ -132,9 +125,7 @@ bool SnapshotWriter::next(std::string& out) {
             at_end_ = true;
         }
     }
-    std::uint32_t size = 0;
-    for (int i = 3; i >= 0; --i)
-        size = size << 8 | static_cast<unsigned char>(ready_[taken_ + static_cast<std::size_t>(i)]);
+    const auto size = load_little<std::uint32_t>(ready_.data() + taken_);
     out.append(ready_, taken_, kFrameHeaderBytes + size);
     taken_ += kFrameHeaderBytes + size;
     return true;

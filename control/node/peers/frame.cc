@@ -5,21 +5,10 @@
 #include <xxhash.h>
 
 #include "base/check.h"
+#include "base/little_endian.h"
 
 namespace outrider::node {
 namespace {
-
-std::uint32_t read_little(const char* bytes) {
-    std::uint32_t value = 0;
-    for (unsigned i = 0; i < 4; ++i)
-        value |= std::uint32_t{static_cast<unsigned char>(bytes[i])} << (8 * i);
-    return value;
-}
-
-void write_little(char* out, std::uint32_t value) {
-    for (unsigned i = 0; i < 4; ++i)
-        out[i] = static_cast<char>(value >> (8 * i));
-}
 
 std::uint32_t check_of(std::string_view payload) {
     return static_cast<std::uint32_t>(XXH3_64bits(payload.data(), payload.size()));
@@ -31,8 +20,8 @@ void seal_frame(std::string& out, std::size_t at) {
     const std::string_view payload = std::string_view(out).substr(at + kPeerFrameHeaderBytes);
     require(!payload.empty() && payload.size() <= kPeerFrameBytesMax, "a frame to send is within its bounds");
     const std::uint32_t check = check_of(payload);
-    write_little(out.data() + at, static_cast<std::uint32_t>(payload.size()));
-    write_little(out.data() + at + 4, check);
+    store_little(out.data() + at, static_cast<std::uint32_t>(payload.size()));
+    store_little(out.data() + at + 4, check);
 }
 
 void append_frame(std::string_view payload, std::string& out) {
@@ -45,10 +34,6 @@ void append_frame(std::string_view payload, std::string& out) {
 void FrameReader::add(std::string_view bytes) {
     if (!error_.empty()) return;
     require(input_.empty(), "earlier input must be consumed before add()");
-    if (used_ != 0) {
-        pending_.erase(0, used_);
-        used_ = 0;
-    }
     input_ = bytes;
 }
 
@@ -70,7 +55,7 @@ Result<std::optional<std::string_view>> FrameReader::next() {
         if (!fill(kPeerFrameHeaderBytes)) return Next();
         header = pending_;
     }
-    const std::uint32_t size = read_little(header.data());
+    const std::uint32_t size = load_little<std::uint32_t>(header.data());
     if (size == 0 || size > payload_max_) {
         error_ = "not a valid frame: its length is " + std::to_string(size) + " bytes";
         return Error{error_};
@@ -89,7 +74,7 @@ Result<std::optional<std::string_view>> FrameReader::next() {
         used_ = kPeerFrameHeaderBytes + size;
         header = pending_;
     }
-    if (read_little(header.data() + 4) != check_of(payload)) {
+    if (load_little<std::uint32_t>(header.data() + 4) != check_of(payload)) {
         error_ = "a frame's checksum is wrong: the network damaged its bytes";
         return Error{error_};
     }

@@ -8,6 +8,7 @@
 
 #include "base/bytes.h"
 #include "base/check.h"
+#include "base/little_endian.h"
 #include "control/node/peers/wire.h"
 
 namespace outrider::node {
@@ -19,18 +20,6 @@ constexpr std::string_view kPrefix = "snapshot-";
 constexpr std::string_view kSuffix = ".snap";
 constexpr std::size_t kDigits = 20;
 
-void put_little(std::string& out, std::uint64_t value, unsigned bytes) {
-    for (unsigned i = 0; i < bytes; ++i)
-        out.push_back(static_cast<char>(value >> (8 * i)));
-}
-
-std::uint64_t get_little(std::string_view text, std::size_t at, unsigned bytes) {
-    std::uint64_t value = 0;
-    for (unsigned i = 0; i < bytes; ++i)
-        value |= std::uint64_t{static_cast<unsigned char>(text[at + i])} << (8 * i);
-    return value;
-}
-
 }  // namespace
 
 std::string encode(const SnapshotHead& head) {
@@ -41,10 +30,13 @@ std::string encode(const SnapshotHead& head) {
     require(message.SerializeToString(&header) && header.size() <= kSnapshotHeaderBytesMax,
             "a snapshot's header is small");
     std::string out(kMagic);
-    put_little(out, kSnapshotFormat, 4);
-    put_little(out, header.size(), 4);
+    out.resize(kFixedBytes);
+    store_little(out.data() + 8, kSnapshotFormat);
+    store_little(out.data() + 12, static_cast<std::uint32_t>(header.size()));
     out += header;
-    put_little(out, XXH3_64bits(out.data(), out.size()), 8);
+    const std::size_t end = out.size();
+    out.resize(end + 8);
+    store_little<std::uint64_t>(out.data() + end, XXH3_64bits(out.data(), end));
     return out;
 }
 
@@ -66,17 +58,17 @@ Result<bool> SnapshotParser::read_head() {
     if (pending_.size() < kFixedBytes) return false;
     if (std::string_view(pending_).substr(0, kMagic.size()) != kMagic)
         return Error{"not a snapshot of outrider"};
-    const std::uint64_t format = get_little(pending_, 8, 4);
+    const std::uint64_t format = load_little<std::uint32_t>(pending_.data() + 8);
     if (format > kSnapshotFormat)
         return Error{
             fmt::format("it has format {}, but this version reads formats up to {}: use the newer one",
                         format, kSnapshotFormat)};
-    const std::uint64_t size = get_little(pending_, 12, 4);
+    const std::uint64_t size = load_little<std::uint32_t>(pending_.data() + 12);
     if (size > kSnapshotHeaderBytesMax) return Error{"the header is damaged"};
     const std::size_t end = kFixedBytes + size;
     if (pending_.size() < end + 8) return false;
     proto::SnapshotHeader message;
-    if (get_little(pending_, end, 8) != XXH3_64bits(pending_.data(), end) ||
+    if (load_little<std::uint64_t>(pending_.data() + end) != XXH3_64bits(pending_.data(), end) ||
         !message.ParseFromArray(pending_.data() + kFixedBytes, static_cast<int>(size)))
         return Error{"the header is damaged"};
     auto meta = from_proto(message.meta());

@@ -1,0 +1,22 @@
+// Reads and writes the fixed-size unsigned numbers of files and frames, least significant byte first.
+#pragma once
+
+#include <cstddef>
+
+namespace outrider {
+
+template <typename T>
+void store_little(char* out, T value) {
+    for (std::size_t i = 0; i < sizeof(T); ++i)
+        out[i] = static_cast<char>(static_cast<unsigned char>(value >> (8 * i)));
+}
+
+template <typename T>
+T load_little(const char* in) {
+    T value = 0;
+    for (std::size_t i = 0; i < sizeof(T); ++i)
+        value |= static_cast<T>(static_cast<unsigned char>(in[i])) << (8 * i);
+    return value;
+}
+
+}  // namespace outrider
