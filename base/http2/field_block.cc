@@ -1,7 +1,5 @@
 #include "base/http2/field_block.h"
 
-#include <algorithm>
-
 #include "base/bytes.h"
 #include "base/http/grpc.h"
 

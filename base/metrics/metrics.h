@@ -151,7 +151,6 @@ class Histogram : public BasicHistogram<DurationScale> {
   public:
     // Below zero counts as zero.
     void observe(Duration d) { add(d.count() > 0 ? static_cast<std::uint64_t>(d.count()) : 0); }
-    std::uint64_t sum_nanoseconds() const { return sum(); }
 };
 
 class SizeHistogram : public BasicHistogram<SizeScale> {

@@ -1,6 +1,5 @@
 #include "base/wal/format.h"
 
-#include <array>
 #include <cstring>
 
 #include <fmt/format.h>

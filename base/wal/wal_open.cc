@@ -1,6 +1,5 @@
 // Opens a log: validates and reads its segments, and makes their end durable.
 #include <algorithm>
-#include <array>
 #include <utility>
 
 #include <fmt/format.h>

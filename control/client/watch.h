@@ -39,7 +39,6 @@ class Watch final : private Timer {
     Watch(Client& client, WatchOptions options, OnUpdate on_update, OnError on_error = {});
     ~Watch() override;
 
-    store::Revision seen() const { return cursor_.seen(); }
     bool streaming() const { return created_; }
     std::size_t endpoint() const { return endpoint_; }  // while streaming()
     bool ever_streamed() const { return ever_created_; }

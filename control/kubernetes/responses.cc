@@ -1,6 +1,5 @@
 #include "control/kubernetes/responses.h"
 
-#include <algorithm>
 #include <utility>
 
 #include <fmt/format.h>

@@ -7,7 +7,6 @@
 namespace outrider::leadership {
 
 enum class Bug : int {
-    kNone = 0,
     // A leader does not subtract the 5 % by which clocks may differ.
     kTrustsWholeLease = 201,
     // Breaks rule 1: a lease belongs to a name, so a restarted process inherits it.

@@ -1,8 +1,5 @@
 #include "control/leadership/placement.h"
 
-#include <algorithm>
-#include <numeric>
-
 #include <xxhash.h>
 
 namespace outrider::leadership {

@@ -1,7 +1,5 @@
 #include "control/mesh/mesh.h"
 
-#include <algorithm>
-
 #include "base/check.h"
 #include "base/log.h"
 

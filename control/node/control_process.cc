@@ -23,10 +23,6 @@
 #include "control/node/storage/storage.h"
 #include "control/node/storage/timed_files.h"
 
-#ifndef OUTRIDER_VERSION
-#define OUTRIDER_VERSION "0.0.0"
-#endif
-
 namespace outrider::node {
 namespace {
 

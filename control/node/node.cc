@@ -5,7 +5,6 @@
 
 #include <fmt/format.h>
 
-#include "base/check.h"
 #include "base/log.h"
 #include "base/random.h"
 #include "control/node/identity.h"

@@ -1,5 +1,4 @@
 // Changes the members, hands the leadership over, and finds out which members hear each other.
-#include <algorithm>
 #include <utility>
 
 #include "base/log.h"

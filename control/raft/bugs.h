@@ -7,7 +7,6 @@
 namespace outrider::raft {
 
 enum class Bug : int {
-    kNone = 0,
     // An entry of an earlier term is committed by counting replicas (thesis 3.6.2).
     kCommitOldTerm = 1,
     // A vote is granted but not persisted.

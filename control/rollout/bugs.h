@@ -6,7 +6,6 @@
 namespace outrider::rollout {
 
 enum class Bug : int {
-    kNone = 0,
     kYesBeforeSync = 401,          // the text is not durable
     kCommitUncompared = 402,       // a newcomer cannot vote
     kTrialWithoutLease = 403,      // `next` outlives ctl

@@ -1,8 +1,6 @@
 // The coordinator's transactions. coordinator_trial.cc has the votes and the canaries.
 #include "control/rollout/coordinator.h"
 
-#include <algorithm>
-
 #include <fmt/format.h>
 
 #include "control/rollout/bugs.h"

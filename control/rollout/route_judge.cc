@@ -1,7 +1,6 @@
 #include "control/rollout/route_judge.h"
 
 #include <algorithm>
-#include <cmath>
 
 #include <fmt/format.h>
 

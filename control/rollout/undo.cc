@@ -1,6 +1,5 @@
 #include "control/rollout/undo.h"
 
-#include <algorithm>
 #include <set>
 
 #include <fmt/format.h>

@@ -6,7 +6,6 @@
 namespace outrider::store {
 
 enum class Bug : int {
-    kNone = 0,
     // History loses the compacted revision, at which a watch may still start.
     kCompactionTakesBoundary = 101,
     // A synced watcher resumes at the current revision instead of after it.

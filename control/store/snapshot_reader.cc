@@ -2,7 +2,6 @@
 
 #include <xxhash.h>
 
-#include "base/check.h"
 #include "base/little_endian.h"
 #include "control/store/bugs.h"
 #include "control/store/snapshot.h"

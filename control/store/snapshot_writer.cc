@@ -1,6 +1,3 @@
-#include <algorithm>
-#include <cstring>
-
 #include <xxhash.h>
 
 #include "base/check.h"

@@ -97,7 +97,6 @@ class Store {
     // Reads and watches below this revision are refused. 0 means that nothing is compacted.
     Revision compacted() const { return compacted_; }
     std::uint64_t applied_index() const { return applied_index_; }
-    std::int64_t time_millis() const { return time_millis_; }
     const LeaseTable& leases() const { return leases_; }
     // Returns the command that the leader proposes for an expired lease (LeaseClock::expired).
     LeaseRevokeRequest expiry(LeaseId id) const;

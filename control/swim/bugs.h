@@ -6,7 +6,6 @@
 namespace outrider::swim {
 
 enum class Bug : int {
-    kNone = 0,
     kOneWitness = 501,        // declares death without a helper
     kNeverAsksTheDead = 502,  // a partition never heals
     // A full exchange imports the deaths from the other side of a partition.

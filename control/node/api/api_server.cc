@@ -8,10 +8,6 @@
 #include "control/node/api/watch_set.h"
 #include "control/node/identity.h"
 
-#ifndef OUTRIDER_VERSION
-#define OUTRIDER_VERSION "0.0.0"
-#endif
-
 namespace outrider::node {
 namespace {
 

@@ -1,7 +1,6 @@
 #include "control/node/storage/backup.h"
 
 #include <algorithm>
-#include <optional>
 #include <utility>
 
 #include <fmt/format.h>

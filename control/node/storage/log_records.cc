@@ -1,6 +1,5 @@
 #include "control/node/storage/log_records.h"
 
-#include <algorithm>
 #include <iterator>
 #include <utility>
 

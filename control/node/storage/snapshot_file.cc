@@ -6,7 +6,6 @@
 #include <fmt/format.h>
 #include <xxhash.h>
 
-#include "base/bytes.h"
 #include "base/check.h"
 #include "base/little_endian.h"
 #include "control/node/peers/wire.h"

@@ -4,8 +4,6 @@
 #include <array>
 #include <utility>
 
-#include <fmt/format.h>
-
 #include "base/check.h"
 #include "base/log.h"
 #include "base/wal/durable_file.h"

@@ -117,7 +117,7 @@ TEST(Histogram, CountsNegativeDurationsAsZero) {
     Histogram h;
     h.observe(-5ms);
     EXPECT_EQ(h.bucket(0), 1u);
-    EXPECT_EQ(h.sum_nanoseconds(), 0u);
+    EXPECT_EQ(h.sum(), 0u);
 }
 
 TEST(SizeHistogram, PutsEverySizeIntoTheFirstBucketThatHoldsIt) {
