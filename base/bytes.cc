@@ -1,5 +1,7 @@
 #include "base/bytes.h"
 
+#include <charconv>
+
 #include "base/hex.h"
 
 namespace outrider {
@@ -27,23 +29,9 @@ std::size_t utf8_sequence(std::string_view s) {
 }
 
 std::optional<std::uint64_t> parse_decimal(std::string_view s) {
-    if (s.empty()) return std::nullopt;
-    if (s.size() <= 18) {  // cannot overflow
-        std::uint64_t small = 0;
-        for (const char c : s) {
-            if (!ascii_digit(c)) return std::nullopt;
-            small = small * 10 + static_cast<std::uint64_t>(c - '0');
-        }
-        return small;
-    }
-    constexpr std::uint64_t kMax = 0x7FFF'FFFF'FFFF'FFFFu;
     std::uint64_t value = 0;
-    for (const char c : s) {
-        if (!ascii_digit(c)) return std::nullopt;
-        const auto digit = static_cast<std::uint64_t>(c - '0');
-        if (value > (kMax - digit) / 10) return std::nullopt;
-        value = value * 10 + digit;
-    }
+    const auto [end, error] = std::from_chars(s.data(), s.data() + s.size(), value);
+    if (error != std::errc() || end != s.data() + s.size() || value > INT64_MAX) return std::nullopt;
     return value;
 }
 

@@ -6,6 +6,8 @@
 #include <memory>
 #include <string_view>
 
+struct evp_md_ctx_st;
+
 namespace outrider {
 
 class Sha256 {
@@ -22,9 +24,9 @@ class Sha256 {
 
   private:
     struct Free {
-        void operator()(void* context) const;
+        void operator()(evp_md_ctx_st* context) const;
     };
-    std::unique_ptr<void, Free> context_;  // null: finished
+    std::unique_ptr<evp_md_ctx_st, Free> context_;  // null: finished
 };
 
 // HMAC-SHA256 (RFC 2104).

@@ -44,8 +44,9 @@ void render_child(ExpositionWriter& out, const LabelNames& names, const LabelVal
 
 // The count is the sum of the buckets, so that +Inf and _count agree while workers go on counting.
 template <typename Cell>
-void render_histogram(ExpositionWriter& out, const LabelNames& names, const LabelValues& values,
-                      const std::vector<Cell*>& cells) {
+    requires std::is_same_v<Cell, Histogram> || std::is_same_v<Cell, SizeHistogram>
+void render_child(ExpositionWriter& out, const LabelNames& names, const LabelValues& values,
+                  const std::vector<Cell*>& cells) {
     constexpr std::size_t kBounds = Cell::kBounds.size();
     std::uint64_t count = 0;
     for (std::size_t i = 0; i <= kBounds; ++i) {
@@ -59,16 +60,6 @@ void render_histogram(ExpositionWriter& out, const LabelNames& names, const Labe
         sum += cell->sum();
     out.sample("_sum", names, values, {}, {}, sum_text(*cells.front(), sum));
     out.sample("_count", names, values, {}, {}, std::to_string(count));
-}
-
-void render_child(ExpositionWriter& out, const LabelNames& names, const LabelValues& values,
-                  const std::vector<Histogram*>& cells) {
-    render_histogram(out, names, values, cells);
-}
-
-void render_child(ExpositionWriter& out, const LabelNames& names, const LabelValues& values,
-                  const std::vector<SizeHistogram*>& cells) {
-    render_histogram(out, names, values, cells);
 }
 
 void render_child(ExpositionWriter& out, const LabelNames& names, const LabelValues& values,

@@ -17,6 +17,7 @@
 
 #include "base/check.h"
 #include "base/log.h"
+#include "base/log_throttle.h"
 
 namespace outrider::uv {
 
@@ -29,8 +30,6 @@ constexpr int kProbeSeconds = 10;
 constexpr int kProbes = 3;
 constexpr unsigned kAcceptsPerTurn = 64;                             // for fairness; poll is level-triggered
 constexpr Duration kAcceptBackoff = std::chrono::milliseconds(100);  // when accept() lacks resources
-// The whole process logs once per interval, because a flood sheds thousands of connections per second.
-constexpr std::int64_t kShedReportMillis = 60'000;
 
 int open_spare_fd() {
     return ::open("/dev/null", O_RDONLY | O_CLOEXEC);
@@ -39,13 +38,11 @@ int open_spare_fd() {
 std::atomic<std::uint64_t> shared_max{~std::uint64_t{0}};  // OpenFiles::shared
 std::atomic<std::uint64_t> shed{0};
 std::atomic<std::uint64_t> shed_reported{0};
-std::atomic<std::int64_t> shed_report_due{0};
+LogThrottle shed_log;
 
 void count_shed(Instant now) {
     const std::uint64_t total = shed.fetch_add(1, std::memory_order_relaxed) + 1;
-    const std::int64_t millis = millis_of(now.time_since_epoch());
-    std::int64_t due = shed_report_due.load(std::memory_order_relaxed);
-    if (millis < due || !shed_report_due.compare_exchange_strong(due, millis + kShedReportMillis)) return;
+    if (!shed_log.allows(now)) return;
     log_warning(
         "out of file descriptors: connections are closed unserved, {} since the last such message (raise the "
         "limit of open files, or lower runtime.max_connections)",
