@@ -12,10 +12,6 @@ bool is_code(const AttemptEnd& end, api::Code code) {
     return end.code == static_cast<int>(code);
 }
 
-bool is_text(const AttemptEnd& end, std::string_view text) {
-    return end.text == text;
-}
-
 // Says whether a member refused the call because it cannot serve, before proposing anything.
 bool refused_before_proposal(const AttemptEnd& end) {
     // etcd raises these errors before it proposes. "unhealthy cluster" comes from membership changes.
@@ -24,12 +20,11 @@ bool refused_before_proposal(const AttemptEnd& end) {
         api::kUnhealthy.text,     "etcdserver: rpc not supported for learner",
         "etcdserver: not leader", "etcdserver: not capable",
     };
-    return std::any_of(std::begin(kTexts), std::end(kTexts),
-                       [&](std::string_view text) { return is_text(end, text); });
+    return std::ranges::count(kTexts, end.text) != 0;
 }
 
 bool is_refusal(const AttemptEnd& end, store::Status status) {
-    return is_text(end, api::problem_of(status).text);
+    return end.text == api::problem_of(status).text;
 }
 
 // Handles a refusal that does not justify a failover.
@@ -37,8 +32,7 @@ AttemptDecision decide_session_refusal(const AttemptEnd& end, bool maybe_applied
     if (is_refusal(end, store::Status::kSessionResponseGone)) return AttemptDecision::kUnknown;
     // The last two errors mean that another client uses the session.
     const bool lost = is_refusal(end, store::Status::kSessionUnknown) ||
-                      is_refusal(end, store::Status::kSessionStale) ||
-                      is_text(end, api::kSequenceReused.text);
+                      is_refusal(end, store::Status::kSessionStale) || end.text == api::kSequenceReused.text;
     if (lost) return maybe_applied ? AttemptDecision::kUnknown : AttemptDecision::kNewSession;
     const bool session_not_checked = is_refusal(end, store::Status::kNoSpace) || end.code == 0;
     return maybe_applied && session_not_checked ? AttemptDecision::kUnknown : AttemptDecision::kDeliver;
@@ -55,17 +49,8 @@ bool uncertain(const AttemptEnd& end) {
 }  // namespace
 
 bool without_effect(const AttemptEnd& end) {
-    switch (end.kind) {
-        case AttemptEnd::Kind::kNotSent:
-            return true;
-        case AttemptEnd::Kind::kResponded:
-            return end.http_status != 200 && (refused_before_proposal(end) || !uncertain(end));
-        case AttemptEnd::Kind::kLost:
-        case AttemptEnd::Kind::kMalformed:
-        case AttemptEnd::Kind::kTimedOut:
-            return false;
-    }
-    return false;
+    if (end.kind != AttemptEnd::Kind::kResponded) return end.kind == AttemptEnd::Kind::kNotSent;
+    return end.http_status != 200 && (refused_before_proposal(end) || !uncertain(end));
 }
 
 AttemptDecision decide(const AttemptEnd& end, Effect effect, bool maybe_applied) {

@@ -40,10 +40,6 @@ void Lease::stop() {
     client_.loop().cancel(*this);
 }
 
-void Lease::forget(CallId id) {
-    std::erase(calls_, id);
-}
-
 void Lease::choose_id() {
     id_.value = static_cast<std::int64_t>(client_.picker().random().next() >> 1) | 1;
     exists_ = false;
@@ -69,7 +65,7 @@ void Lease::grant() {
     auto id = std::make_shared<CallId>(0);
     *id = client_.call(request, {.timeout = {}, .lane = Lane::kLeases, .repeatable = true},
                        [this, sent, id](const Reply<v3::LeaseGrantResponse>& reply) {
-                           forget(*id);
+                           std::erase(calls_, *id);
                            on_granted(sent, reply);
                        });
     calls_.push_back(*id);
@@ -124,7 +120,7 @@ void Lease::renew() {
     }
     auto id = std::make_shared<CallId>(0);
     *id = client_.call(request, options, [this, sent, id](const Reply<v3::LeaseKeepAliveResponse>& reply) {
-        forget(*id);
+        std::erase(calls_, *id);
         on_renewed(sent, reply);
     });
     calls_.push_back(*id);

@@ -53,7 +53,6 @@ class Lease final : private Timer {
     void on_renewed(Instant sent, const Reply<v3::LeaseKeepAliveResponse>& reply);
     void begin(Instant sent, Duration ttl);
     void retry_later(const std::string& reason);
-    void forget(CallId id);
     void lose(const std::string& reason);
     void arm();
     void stop();

@@ -83,7 +83,8 @@ void Client::PendingCall::end_attempt(const AttemptEnd& end, std::string reason)
         return;
     }
     if (decision == AttemptDecision::kUnknown && effect_ == Effect::kSession) {
-        end_unknown(end, std::move(reason));
+        const std::string& endpoint = client_.endpoints_[endpoint_].text;
+        client_.finish(*this, {Outcome::kUnknown, end.code, std::move(reason), endpoint, {}});
         return;
     }
     if (decision == AttemptDecision::kUnknown || options_.endpoint != kAnyEndpoint || now >= deadline_ ||
@@ -113,16 +114,6 @@ void Client::PendingCall::deliver(const AttemptEnd& end, std::string reason) {
         reply.code = end.code;
         reply.reason = std::move(reason);
     }
-    client_.finish(*this, std::move(reply));
-}
-
-// Handles a refusal that says nothing about earlier copies, or says that the response was not stored.
-void Client::PendingCall::end_unknown(const AttemptEnd& end, std::string reason) {
-    RawReply reply;
-    reply.outcome = Outcome::kUnknown;
-    reply.endpoint = client_.endpoints_[endpoint_].text;
-    reply.code = end.code;
-    reply.reason = std::move(reason);
     client_.finish(*this, std::move(reply));
 }
 

@@ -53,7 +53,6 @@ class Client::PendingCall final : public http::ClientHandler, public Timer {
     // May destroy the call.
     void end_attempt(const AttemptEnd& end, std::string reason);
     void deliver(const AttemptEnd& end, std::string reason);
-    void end_unknown(const AttemptEnd& end, std::string reason);
     void note_reason(const AttemptEnd& end, const std::string& reason, Instant now);
     bool refusal_is_final(Instant now) const;
     void end_failed();

@@ -81,7 +81,6 @@ v3::WatchRequest WatchCursor::watch_request() const {
     create.set_range_end(options_.range.end);
     create.set_start_revision(next_.value);
     create.set_prev_kv(options_.prev_kv);
-    create.set_progress_notify(options_.progress_notify);
     create.set_fragment(true);
     return request;
 }
@@ -144,7 +143,7 @@ WatchUpdate WatchCursor::finish_read() {
     update.revision = read_revision_;
     const bool lost = began_ && (read_revision_ + 1 < next_ || read_cluster_id_ != cluster_id_);
     update.why = lost ? WatchUpdate::Why::kHistoryLost : why_;
-    const bool whole = update.why == WatchUpdate::Why::kHistoryLost || !options_.track_keys;
+    const bool whole = update.why == WatchUpdate::Why::kHistoryLost;
 
     Known now;
     std::size_t now_bytes = 0;
@@ -152,10 +151,8 @@ WatchUpdate WatchCursor::finish_read() {
     for (v3::KeyValue& kv : read_) {
         const auto before = known_.find(kv.key());
         const bool same = before != known_.end() && before->second == kv.mod_revision();
-        if (options_.track_keys) {
-            now.emplace_hint(now.end(), kv.key(), kv.mod_revision());
-            now_bytes += kv.key().size() + kEntryBytes;
-        }
+        now.emplace_hint(now.end(), kv.key(), kv.mod_revision());
+        now_bytes += kv.key().size() + kEntryBytes;
         if (whole || !same) puts.push_back(put_event(std::move(kv)));
     }
     for (const auto& [key, revision] : known_) {
@@ -248,10 +245,8 @@ void WatchCursor::deliver_up_to(std::size_t count, const Deliver& deliver) {
     pending_bytes_ = 0;
     for (const v3::Event& event : pending_)
         pending_bytes_ += bytes_of(event.kv()) + bytes_of(event.prev_kv());
-    if (options_.track_keys) {
-        for (const v3::Event& event : update.events)
-            remember(event);
-    }
+    for (const v3::Event& event : update.events)
+        remember(event);
     update.revision = {update.events.back().kv().mod_revision()};
     next_ = update.revision + 1;
     began_ = true;

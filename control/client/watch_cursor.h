@@ -71,9 +71,6 @@ class WatchCursor {
         First first = First::kState;
         store::Revision revision;
         bool prev_kv = false;
-        bool progress_notify = false;
-        // Turning this off saves memory, but a resync then delivers every key as a put, and no deletions.
-        bool track_keys = true;
         std::int64_t page_keys = 1'000;  // keys per read
         std::size_t state_bytes_max = std::size_t{256} << 20;
     };

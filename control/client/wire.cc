@@ -6,15 +6,6 @@
 
 namespace outrider::client {
 
-std::string to_json(const google::protobuf::Message& message) {
-    google::protobuf::util::JsonPrintOptions options;
-    options.preserve_proto_field_names = true;
-    std::string text;
-    const auto status = google::protobuf::util::MessageToJsonString(message, &text, options);
-    require(status.ok(), "a request must serialize to JSON, since its strings are UTF-8");
-    return text;
-}
-
 bool from_json(std::string_view text, google::protobuf::Message& message) {
     google::protobuf::util::JsonParseOptions options;
     options.ignore_unknown_fields = true;

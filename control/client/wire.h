@@ -9,6 +9,7 @@
 #include <type_traits>
 
 #include "base/result.h"
+#include "control/api/convert.h"
 #include "control/client/attempts.h"
 #include "control/proto/gateway.pb.h"
 #include "control/proto/session.pb.h"
@@ -72,7 +73,7 @@ struct Rpc<v3::LeaseKeepAliveRequest> {
 };
 inline constexpr const char* kWatchPath = "/v3/watch";
 
-std::string to_json(const google::protobuf::Message& message);
+using api::to_json;
 // Returns false if `text` is not the JSON of such a message.
 bool from_json(std::string_view text, google::protobuf::Message& message);
 
