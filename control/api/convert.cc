@@ -118,20 +118,18 @@ void write_op(const store::OpResponse& in, v3::ResponseOp& out) {
 }  // namespace
 
 store::RangeRequest from_proto(const v3::RangeRequest& in) {
-    store::RangeRequest out;
-    out.range = {in.key(), in.range_end()};
-    out.limit = in.limit();
-    out.revision = {in.revision()};
-    out.order = enum_of(in.sort_order(), store::RangeRequest::Order::kDescend);
-    out.target = enum_of(in.sort_target(), store::RangeRequest::Target::kValue);
-    out.keys_only = in.keys_only();
-    out.count_only = in.count_only();
-    out.serializable = in.serializable();
-    out.min_mod_revision = {in.min_mod_revision()};
-    out.max_mod_revision = {in.max_mod_revision()};
-    out.min_create_revision = {in.min_create_revision()};
-    out.max_create_revision = {in.max_create_revision()};
-    return out;
+    return {.range = {in.key(), in.range_end()},
+            .limit = in.limit(),
+            .revision = {in.revision()},
+            .order = enum_of(in.sort_order(), store::RangeRequest::Order::kDescend),
+            .target = enum_of(in.sort_target(), store::RangeRequest::Target::kValue),
+            .keys_only = in.keys_only(),
+            .count_only = in.count_only(),
+            .serializable = in.serializable(),
+            .min_mod_revision = {in.min_mod_revision()},
+            .max_mod_revision = {in.max_mod_revision()},
+            .min_create_revision = {in.min_create_revision()},
+            .max_create_revision = {in.max_create_revision()}};
 }
 
 void to_proto(const store::RangeRequest& in, v3::RangeRequest& out) {
@@ -151,14 +149,12 @@ void to_proto(const store::RangeRequest& in, v3::RangeRequest& out) {
 }
 
 store::PutRequest from_proto(const v3::PutRequest& in) {
-    store::PutRequest out;
-    out.key = in.key();
-    out.value = in.value();
-    out.lease = {in.lease()};
-    out.prev_kv = in.prev_kv();
-    out.ignore_value = in.ignore_value();
-    out.ignore_lease = in.ignore_lease();
-    return out;
+    return {.key = in.key(),
+            .value = in.value(),
+            .lease = {in.lease()},
+            .prev_kv = in.prev_kv(),
+            .ignore_value = in.ignore_value(),
+            .ignore_lease = in.ignore_lease()};
 }
 
 void to_proto(const store::PutRequest& in, v3::PutRequest& out) {
@@ -171,10 +167,7 @@ void to_proto(const store::PutRequest& in, v3::PutRequest& out) {
 }
 
 store::DeleteRequest from_proto(const v3::DeleteRangeRequest& in) {
-    store::DeleteRequest out;
-    out.range = {in.key(), in.range_end()};
-    out.prev_kv = in.prev_kv();
-    return out;
+    return {.range = {in.key(), in.range_end()}, .prev_kv = in.prev_kv()};
 }
 
 void to_proto(const store::DeleteRequest& in, v3::DeleteRangeRequest& out) {

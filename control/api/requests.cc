@@ -263,20 +263,17 @@ std::vector<std::string> strings(const Urls& urls) {
 Parsed parse_lease_call(Call call, Encoded body) {
     switch (call) {
         case Call::kLeaseGrant:
-            return parse_as<v3::LeaseGrantRequest>(body, [](const v3::LeaseGrantRequest& in) {
-                return store::LeaseGrantRequest{{in.id()}, in.ttl()};
-            });
+            return parse_as<v3::LeaseGrantRequest>(
+                body, [](const auto& in) { return store::LeaseGrantRequest{{in.id()}, in.ttl()}; });
         case Call::kLeaseRevoke:
-            return parse_as<v3::LeaseRevokeRequest>(body, [](const v3::LeaseRevokeRequest& in) {
-                return store::LeaseRevokeRequest{{in.id()}, false};
-            });
+            return parse_as<v3::LeaseRevokeRequest>(
+                body, [](const auto& in) { return store::LeaseRevokeRequest{{in.id()}, false}; });
         case Call::kLeaseKeepAlive:
             return parse_as<v3::LeaseKeepAliveRequest>(
-                body, [](const v3::LeaseKeepAliveRequest& in) { return LeaseKeepAlive{{in.id()}}; });
+                body, [](const auto& in) { return LeaseKeepAlive{{in.id()}}; });
         case Call::kLeaseTimeToLive:
-            return parse_as<v3::LeaseTimeToLiveRequest>(body, [](const v3::LeaseTimeToLiveRequest& in) {
-                return LeaseTimeToLive{{in.id()}, in.keys()};
-            });
+            return parse_as<v3::LeaseTimeToLiveRequest>(
+                body, [](const auto& in) { return LeaseTimeToLive{{in.id()}, in.keys()}; });
         default:
             return parse_empty<v3::LeaseLeasesRequest, LeaseLeases>(body);
     }
@@ -296,17 +293,15 @@ Parsed parse_election_call(Call call, Encoded body) {
     switch (call) {
         case Call::kLock:
             return parse_as<v3::LockRequest>(
-                body, [](const v3::LockRequest& in) { return Candidate{in.name(), {in.lease()}, {}}; });
+                body, [](const auto& in) { return Candidate{in.name(), {in.lease()}, {}}; });
         case Call::kUnlock:
-            return parse_as<v3::UnlockRequest>(body, [](const v3::UnlockRequest& in) {
-                return store::DeleteRequest{{in.key(), {}}, false};
-            });
+            return parse_as<v3::UnlockRequest>(
+                body, [](const auto& in) { return store::DeleteRequest{{in.key(), {}}, false}; });
         case Call::kCampaign:
-            return parse_as<v3::CampaignRequest>(body, [](const v3::CampaignRequest& in) {
-                return Candidate{in.name(), {in.lease()}, in.value()};
-            });
+            return parse_as<v3::CampaignRequest>(
+                body, [](const auto& in) { return Candidate{in.name(), {in.lease()}, in.value()}; });
         case Call::kProclaim:
-            return parse_leaders_change<v3::ProclaimRequest>(body, [](const v3::ProclaimRequest& in) {
+            return parse_leaders_change<v3::ProclaimRequest>(body, [](const auto& in) {
                 store::PutRequest put;
                 put.key = in.leader().key();
                 put.value = in.value();
@@ -314,34 +309,30 @@ Parsed parse_election_call(Call call, Encoded body) {
                 return put;
             });
         case Call::kResign:
-            return parse_leaders_change<v3::ResignRequest>(body, [](const v3::ResignRequest& in) {
-                return store::DeleteRequest{{in.leader().key(), {}}, false};
-            });
+            return parse_leaders_change<v3::ResignRequest>(
+                body, [](const auto& in) { return store::DeleteRequest{{in.leader().key(), {}}, false}; });
         default:
-            return parse_as<v3::LeaderRequest>(
-                body, [](const v3::LeaderRequest& in) { return leader_of(in.name()); });
+            return parse_as<v3::LeaderRequest>(body, [](const auto& in) { return leader_of(in.name()); });
     }
 }
 
 Parsed parse_member_call(Call call, Encoded body) {
     switch (call) {
         case Call::kMemberAdd:
-            return parse_as<v3::MemberAddRequest>(body, [](const v3::MemberAddRequest& in) {
-                return MemberAdd{strings(in.peerurls()), in.islearner()};
-            });
+            return parse_as<v3::MemberAddRequest>(
+                body, [](const auto& in) { return MemberAdd{strings(in.peerurls()), in.islearner()}; });
         case Call::kMemberRemove:
-            return parse_as<v3::MemberRemoveRequest>(
-                body, [](const v3::MemberRemoveRequest& in) { return MemberRemove{in.id()}; });
+            return parse_as<v3::MemberRemoveRequest>(body,
+                                                     [](const auto& in) { return MemberRemove{in.id()}; });
         case Call::kMemberUpdate:
-            return parse_as<v3::MemberUpdateRequest>(body, [](const v3::MemberUpdateRequest& in) {
-                return MemberUpdate{in.id(), strings(in.peerurls())};
-            });
+            return parse_as<v3::MemberUpdateRequest>(
+                body, [](const auto& in) { return MemberUpdate{in.id(), strings(in.peerurls())}; });
         case Call::kMemberPromote:
-            return parse_as<v3::MemberPromoteRequest>(
-                body, [](const v3::MemberPromoteRequest& in) { return MemberPromote{in.id()}; });
+            return parse_as<v3::MemberPromoteRequest>(body,
+                                                      [](const auto& in) { return MemberPromote{in.id()}; });
         default:
             return parse_as<v3::MemberListRequest>(
-                body, [](const v3::MemberListRequest& in) { return MemberList{in.linearizable()}; });
+                body, [](const auto& in) { return MemberList{in.linearizable()}; });
     }
 }
 
@@ -382,7 +373,7 @@ std::variant<Request, HttpResponse> parse_request(Call call, std::string_view by
             return parse_kv<v3::TxnRequest>(body);
         case Call::kCompaction:
             return parse_as<v3::CompactionRequest>(
-                body, [](const v3::CompactionRequest& in) { return store::CompactRequest{{in.revision()}}; });
+                body, [](const auto& in) { return store::CompactRequest{{in.revision()}}; });
         case Call::kLeaseGrant:
         case Call::kLeaseRevoke:
         case Call::kLeaseKeepAlive:
@@ -397,8 +388,8 @@ std::variant<Request, HttpResponse> parse_request(Call call, std::string_view by
         case Call::kHealth:
             return parse_empty<v3::HealthCheckRequest, StatusCall>(body);
         case Call::kMoveLeader:
-            return parse_as<v3::MoveLeaderRequest>(
-                body, [](const v3::MoveLeaderRequest& in) { return MoveLeader{in.targetid()}; });
+            return parse_as<v3::MoveLeaderRequest>(body,
+                                                   [](const auto& in) { return MoveLeader{in.targetid()}; });
         case Call::kHash:
             // The only field of HashKV's request is a revision.
             if (encoding == Encoding::kGrpc && bytes.size() > grpc::kPrefixSize)
@@ -420,7 +411,7 @@ std::variant<Request, HttpResponse> parse_request(Call call, std::string_view by
             return parse_empty<v3::SessionOpenRequest, SessionOpen>(body);
         case Call::kSessionClose:
             return parse_as<v3::SessionCloseRequest>(
-                body, [](const v3::SessionCloseRequest& in) { return SessionClose{in.session()}; });
+                body, [](const auto& in) { return SessionClose{in.session()}; });
         case Call::kAuthenticate:
             return parse_empty<v3::AuthenticateRequest, Authenticate>(body);
         case Call::kLock:

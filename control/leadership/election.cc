@@ -49,7 +49,7 @@ Election::Election(Settings settings, std::uint64_t boot, Token known, std::uint
 }
 
 void Election::on_message(const Message& message, Instant now, WallTime wall) {
-    advance(now, wall);
+    on_time(now, wall);
     if (message.group != settings_.group) return;
     if (message.members != settings_.members_text || message.lease != settings_.lease)
         return on_settings_mismatch(message);
@@ -73,12 +73,8 @@ void Election::on_message(const Message& message, Instant now, WallTime wall) {
     }
 }
 
-void Election::on_time(Instant now, WallTime wall) {
-    advance(now, wall);
-}
-
 // Handles everything that was due by `now`.
-void Election::advance(Instant now, WallTime wall) {
+void Election::on_time(Instant now, WallTime wall) {
     now_ = now;
     wall_ = token_at(wall);
     if (!votes(now)) {

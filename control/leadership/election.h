@@ -82,7 +82,6 @@ class Election final : public Candidacy {
 
   private:
     bool wants_rounds() const { return lead_ ? renews_ : healthy_ && !draining_ && eligible_; }
-    void advance(Instant now, WallTime wall);
     // The acceptor's role.
     void vote(const Message& message);
     void yield();

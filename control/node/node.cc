@@ -89,10 +89,9 @@ Result<void> Node::start() {
 
 void Node::close(std::function<void()> done) {
     closed_ = true;
-    for (Timer* timer : {static_cast<Timer*>(&raft_alarm_), static_cast<Timer*>(&lease_alarm_),
-                         static_cast<Timer*>(&housekeeping_), static_cast<Timer*>(&progress_alarm_),
-                         static_cast<Timer*>(&hand_over_alarm_), static_cast<Timer*>(&leave_alarm_)})
-        loop_.cancel(*timer);
+    for (Alarm* alarm :
+         {&raft_alarm_, &lease_alarm_, &housekeeping_, &progress_alarm_, &hand_over_alarm_, &leave_alarm_})
+        loop_.cancel(*alarm);
     for (const std::uint64_t sequence : requests_.all())
         refuse(sequence, api::kStopped);
     end_walks();
@@ -238,7 +237,8 @@ void Node::on_frame(raft::NodeId from, proto::Frame& frame) {
             on_forward(from, *frame.mutable_forward());
             break;
         case proto::Frame::kForwardRefused:
-            on_forward_refused(frame.forward_refused());
+            park_or_refuse(frame.forward_refused().sequence(),
+                           static_cast<raft::Refusal>(frame.forward_refused().refusal()));
             break;
         case proto::Frame::kLeaseAsk:
             on_lease_ask(from, frame.lease_ask());

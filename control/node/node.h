@@ -226,7 +226,7 @@ class Node final : private PeersHandler, private StorageHandler, private TurnHan
     void complete_read(const ReadItem& item);
     void tell_lease(const ReadItem& item, std::optional<std::int64_t> seconds);
     void on_forward(raft::NodeId from, proto::Forward& forward);
-    void on_forward_refused(const proto::ForwardRefused& refused);
+    void park_or_refuse(std::uint64_t sequence, raft::Refusal refusal);
     void on_lease_ask(raft::NodeId from, const proto::LeaseAsk& ask);
     void on_lease_tell(const proto::LeaseTell& tell);
     void refuse(std::uint64_t sequence, const api::Problem& problem);

@@ -171,13 +171,7 @@ void Node::refuse_proposal(const Proposal& proposal, raft::Refusal refusal) {
         peers_->send(proposal.from, outgoing_);
         return;
     }
-    RequestTable::Entry* entry = requests_.find(proposal.command.sequence);
-    if (proposal.command.client != client_id_ || entry == nullptr) return;
-    if (is_transient(refusal)) {
-        park(proposal.command.sequence, *entry);
-    } else {
-        refuse(proposal.command.sequence, problem_of(refusal));
-    }
+    if (proposal.command.client == client_id_) park_or_refuse(proposal.command.sequence, refusal);
 }
 
 void Node::on_forward(raft::NodeId from, proto::Forward& forward) {
@@ -194,14 +188,13 @@ void Node::on_forward(raft::NodeId from, proto::Forward& forward) {
     schedule_turn();
 }
 
-void Node::on_forward_refused(const proto::ForwardRefused& refused) {
-    RequestTable::Entry* entry = requests_.find(refused.sequence());
+void Node::park_or_refuse(std::uint64_t sequence, raft::Refusal refusal) {
+    RequestTable::Entry* entry = requests_.find(sequence);
     if (entry == nullptr) return;
-    const auto refusal = static_cast<raft::Refusal>(refused.refusal());
     if (is_transient(refusal)) {
-        park(refused.sequence(), *entry);
+        park(sequence, *entry);
     } else {
-        refuse(refused.sequence(), problem_of(refusal));
+        refuse(sequence, problem_of(refusal));
     }
 }
 

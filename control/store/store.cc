@@ -136,7 +136,7 @@ Response Store::execute(const LeaseRevokeRequest& request) {
     if (another && !bug(Bug::kExpiryTakesNextGrant)) return status_response(Status::kOk);
     Transaction transaction(*this);
     for (const std::string& key : leases_.keys(request.id))
-        transaction.erase_key(key);
+        transaction.erase({.range = {.key = key, .end = {}}});
     transaction.commit();
     leases_.remove(request.id);
     bytes_ -= kLeaseCharge;

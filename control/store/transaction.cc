@@ -64,10 +64,6 @@ Status Transaction::check(const PutRequest& put) const {
     return Status::kOk;
 }
 
-Status Transaction::check(const RangeRequest& range) const {
-    return store_.check_revision(range);
-}
-
 Status Transaction::check(const DeleteRequest& request) {
     plan(request);
     return room();
@@ -165,10 +161,6 @@ DeleteResponse Transaction::erase(const DeleteRequest& request) {
     return response;
 }
 
-void Transaction::erase_key(std::string_view key) {
-    erase({.range = {.key = std::string(key), .end = {}}, .prev_kv = false});
-}
-
 RangeResponse Transaction::range(const RangeRequest& request) const {
     RangeRequest unbounded = request;
     // The transaction's own changes are above revision_, so it reads the newest records.
@@ -214,7 +206,7 @@ Status Transaction::check(const Op& op, const Path& path, std::size_t& next) {
         if (const Status status = check(*put_op); status != Status::kOk) return status;
         plan(*put_op);
     } else if (const auto* range_op = std::get_if<RangeRequest>(&op.request)) {
-        if (const Status status = check(*range_op); status != Status::kOk) return status;
+        if (const Status status = store_.check_revision(*range_op); status != Status::kOk) return status;
         plan(*range_op);
     }
     return room();

@@ -44,11 +44,9 @@ class Transaction {
 
     // Returns the status with which put() would refuse; changes nothing.
     Status check(const PutRequest& put) const;
-    Status check(const RangeRequest& range) const;
     Status check(const DeleteRequest& request);
     PutResponse put(const PutRequest& put);
     DeleteResponse erase(const DeleteRequest& request);
-    void erase_key(std::string_view key);
     RangeResponse range(const RangeRequest& request) const;
     // Refuses the whole transaction, before any change, if one operation on the chosen path is refused.
     Response run(const TxnRequest& txn);

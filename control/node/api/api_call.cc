@@ -177,8 +177,7 @@ void BufferedCall::on_request_end(std::span<const http::Field>) {
 }
 
 store::Status BufferedCall::admit(const store::Command& command) const {
-    const store::Status status = store::Store::check(command, node().limits());
-    return status == store::Status::kOk ? node().store().admit(command, node().limits()) : status;
+    return node().store().admit(command, node().limits());
 }
 
 }  // namespace outrider::node

@@ -22,9 +22,9 @@ class Peers::Link final : public uv::TcpStream {
   public:
     // Creates an outbound link to `peer`.
     Link(Peers& owner, raft::NodeId peer)
-        : TcpStream(owner.loop_), owner_(owner), peer_(peer), dialled_(true), watch_(make_watch()) {}
+        : TcpStream(owner.loop_), owner_(owner), peer_(peer), dialled_(true) {}
     // Creates an inbound link, whose peer is not yet known.
-    explicit Link(Peers& owner) : TcpStream(owner.loop_), owner_(owner), watch_(make_watch()) {}
+    explicit Link(Peers& owner) : TcpStream(owner.loop_), owner_(owner) {}
 
     raft::NodeId peer() const { return peer_; }
     bool dialled() const { return dialled_; }
@@ -58,7 +58,7 @@ class Peers::Link final : public uv::TcpStream {
     // Restarts the timeout for the handshake or, once the link is open, for silence.
     void watch() {
         heard_ = loop().now();
-        loop().schedule(*watch_, open_ ? owner_.silence_timeout_ / 3 : owner_.silence_timeout_);
+        loop().schedule(watch_, open_ ? owner_.silence_timeout_ / 3 : owner_.silence_timeout_);
     }
     void queue(const proto::Frame& frame) {
         if (closing()) return;
@@ -81,7 +81,7 @@ class Peers::Link final : public uv::TcpStream {
     }
     void end(const std::string& why) {
         if (closing()) return;
-        loop().cancel(*watch_);
+        loop().cancel(watch_);
         close();
         owner_.ended(*this, why);
     }
@@ -89,9 +89,6 @@ class Peers::Link final : public uv::TcpStream {
   private:
     ~Link() override = default;
 
-    std::unique_ptr<Alarm> make_watch() {
-        return std::make_unique<Alarm>([this](Instant now) { on_watch(now); });
-    }
     void on_watch(Instant now) {
         if (closing()) return;
         if (now >= heard_ + owner_.silence_timeout_) {
@@ -99,8 +96,7 @@ class Peers::Link final : public uv::TcpStream {
             end(open_ ? "the peer was silent for too long" : "no response");
             return;
         }
-        loop().schedule(*watch_,
-                        open_ ? owner_.silence_timeout_ / 3 : heard_ + owner_.silence_timeout_ - now);
+        loop().schedule(watch_, open_ ? owner_.silence_timeout_ / 3 : heard_ + owner_.silence_timeout_ - now);
         if (!open_) return;
         proto::Frame frame;
         frame.mutable_ping();
@@ -186,7 +182,7 @@ class Peers::Link final : public uv::TcpStream {
     Instant heard_{};
     FrameReader reader_{kHandshakeBytesMax};
     std::string outgoing_;
-    std::unique_ptr<Alarm> watch_;
+    Alarm watch_{[this](Instant now) { on_watch(now); }};
 };
 
 }  // namespace outrider::node

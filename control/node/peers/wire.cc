@@ -44,8 +44,7 @@ struct BodyWriter {
         body.set_round(in.round);
     }
     void operator()(const HeartbeatResponse& in) const {
-        auto& body = *out.mutable_heartbeat_response();
-        body.set_round(in.round);
+        out.mutable_heartbeat_response()->set_round(in.round);
     }
     void operator()(const SnapshotChunk& in) const {
         auto& body = *out.mutable_snapshot_chunk();
@@ -111,14 +110,10 @@ Result<Body> body_from(proto::RaftMessage& in) {
             return Body(
                 AppendResponse{body.rejected(), {body.index()}, {body.hint_index()}, {body.hint_term()}});
         }
-        case proto::RaftMessage::kHeartbeat: {
-            const auto& body = in.heartbeat();
-            return Body(Heartbeat{{body.commit()}, body.round()});
-        }
-        case proto::RaftMessage::kHeartbeatResponse: {
-            const auto& body = in.heartbeat_response();
-            return Body(HeartbeatResponse{body.round()});
-        }
+        case proto::RaftMessage::kHeartbeat:
+            return Body(Heartbeat{{in.heartbeat().commit()}, in.heartbeat().round()});
+        case proto::RaftMessage::kHeartbeatResponse:
+            return Body(HeartbeatResponse{in.heartbeat_response().round()});
         case proto::RaftMessage::kSnapshotChunk:
             return snapshot_chunk(*in.mutable_snapshot_chunk());
         case proto::RaftMessage::kSnapshotResponse:
