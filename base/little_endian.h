@@ -1,4 +1,5 @@
 // Reads and writes the fixed-size unsigned numbers of files and frames, least significant byte first.
+// Compilers turn these loops into one move on little-endian machines.
 #pragma once
 
 #include <cstddef>

@@ -38,6 +38,7 @@ int open_spare_fd() {
 std::atomic<std::uint64_t> shared_max{~std::uint64_t{0}};  // OpenFiles::shared
 std::atomic<std::uint64_t> shed{0};
 std::atomic<std::uint64_t> shed_reported{0};
+// The whole process shares one throttle, because a flood sheds thousands of connections per second.
 LogThrottle shed_log;
 
 void count_shed(Instant now) {

@@ -195,19 +195,14 @@ Result<void> Wal::create_segment(Index first_index) {
     return {};
 }
 
-Result<void> Wal::remove_segment(const Segment& segment) {
-    const std::string file = path(segment.first_index);
-    if (const IoError failure = files_.remove(file)) return error("delete", file, failure);
-    // After each one: a crash that keeps an older segment and loses a newer one would leave a gap.
-    if (const IoError failure = files_.sync_directory(directory_)) return fail("sync", directory_, failure);
-    return {};
-}
-
 Result<void> Wal::release(Index before) {
     if (auto usable = refuse_if_failed(); !usable) return usable;
     while (segments_.size() > 1 && segments_[1].first_index <= before) {
-        const Segment oldest = segments_.front();
-        if (auto removed = remove_segment(oldest); !removed) return removed;
+        const std::string file = path(segments_.front().first_index);
+        if (const IoError failure = files_.remove(file)) return error("delete", file, failure);
+        // After each one: a crash that keeps an older segment and loses a newer one would leave a gap.
+        if (const IoError failure = files_.sync_directory(directory_))
+            return fail("sync", directory_, failure);
         segments_.pop_front();
     }
     return {};

@@ -154,7 +154,6 @@ class Wal {
     Result<void> create_segment(Index first_index);
     Result<void> write_header(File& file, SegmentHeader& header, std::uint64_t& size) const;
     Result<void> seal();
-    Result<void> remove_segment(const Segment& segment);
     // Writes `bytes`, then zeros up to `goal`. Returns the count written; less than bytes.size() is a
     // failure.
     File::Count write_ahead(File& file, std::uint64_t offset, std::string_view bytes,

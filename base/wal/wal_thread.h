@@ -72,7 +72,7 @@ class WalThread {
 
     // From any thread.
     [[nodiscard]] bool append(Batch batch, OnDone on_done);
-    // Runs any other operation (release, truncate_after, scan) after the earlier batches are appended and
+    // Runs any other operation (rotate, release) after the earlier batches are appended and
     // synced.
     [[nodiscard]] bool submit(Task task);
     std::uint64_t queued_bytes() const;

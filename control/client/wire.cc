@@ -2,8 +2,6 @@
 
 #include <google/protobuf/util/json_util.h>
 
-#include "base/check.h"
-
 namespace outrider::client {
 
 bool from_json(std::string_view text, google::protobuf::Message& message) {

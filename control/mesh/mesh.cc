@@ -8,7 +8,6 @@ namespace outrider::mesh {
 namespace {
 constexpr Duration kResolveInterval = std::chrono::seconds(5);
 constexpr Duration kDuplicateTimeout = 2 * kResolveInterval;
-constexpr Duration kWarningInterval = std::chrono::minutes(1);
 constexpr std::size_t kAddressesMax = 8;  // per member
 constexpr unsigned kNoticesPerSecondMax = 100;
 static_assert(kIdSize + 1 + 8 + kPayloadMax <= kContentMax);
@@ -164,8 +163,7 @@ void Mesh::on_datagram(const uv::SocketAddress& from, std::string_view datagram)
 
 void Mesh::on_duplicate(std::string_view name, Member& member, const uv::SocketAddress& from) {
     member.duplicate_until = loop_.now() + kDuplicateTimeout;
-    if (loop_.now() < member.duplicate_log_at) return;
-    member.duplicate_log_at = loop_.now() + kWarningInterval;
+    if (!member.duplicate_log.allows(loop_.now())) return;
     log_error("two processes run as member {}, at {} and at {}; both are ignored until you stop one", name,
               from.text(), member.confirmed->text());
 }
@@ -178,8 +176,7 @@ void Mesh::watch_for_secret_mismatch(const uv::SocketAddress& from, bool decrypt
         for (const uv::SocketAddress& address : member.found) {
             if (address.text() != from.text()) continue;
             member.undecrypted = decrypted ? 0 : member.undecrypted + 1;
-            if (member.undecrypted < kUndecryptedMin || loop_.now() < member.secret_warning_at) continue;
-            member.secret_warning_at = loop_.now() + kWarningInterval;
+            if (member.undecrypted < kUndecryptedMin || !member.secret_log.allows(loop_.now())) continue;
             saw_secret_mismatch_ = true;
             log_warning("cannot decrypt datagrams from member {} at {}: another secret, or another version?",
                         name, from.text());

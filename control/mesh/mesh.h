@@ -16,6 +16,7 @@
 #include <string_view>
 #include <vector>
 
+#include "base/log_throttle.h"
 #include "base/result.h"
 #include "base/timer_wheel.h"
 #include "base/uv/loop.h"
@@ -75,10 +76,10 @@ class Mesh : private Timer {
         std::optional<uv::SocketAddress> confirmed;  // source of the last Ack
         bool resolving = false;
         bool warned_of_name = false;
-        unsigned undecrypted = 0;     // datagrams in a row
-        Instant secret_warning_at{};  // rate-limits the warning
-        Instant duplicate_until{};    // two processes share its name
-        Instant duplicate_log_at{};
+        unsigned undecrypted = 0;  // datagrams in a row
+        LogThrottle secret_log;
+        Instant duplicate_until{};  // two processes share its name
+        LogThrottle duplicate_log;
     };
 
     void on_timeout(Instant now) override;

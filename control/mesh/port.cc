@@ -130,8 +130,7 @@ Port::Connection& Port::add_connection(Done done, Duration timeout) {
 void Port::on_datagram(const uv::SocketAddress& from, std::string_view datagram) {
     const Envelopes::Packet packet = envelopes_.unwrap(datagram);
     // Any host can send such datagrams, so the warning is rate-limited.
-    if (packet.dropped == "not_decrypted" && loop_.now() >= key_warning_at_) {
-        key_warning_at_ = loop_.now() + std::chrono::minutes(1);
+    if (packet.dropped == "not_decrypted" && key_log_.allows(loop_.now())) {
         log_warning("gossip: cannot decrypt a datagram from {}; compare gossip.keys of both sidecars",
                     from.text());
     }

@@ -11,6 +11,7 @@
 #include <string>
 #include <vector>
 
+#include "base/log_throttle.h"
 #include "base/uv/acceptor.h"
 #include "base/uv/udp_socket.h"
 #include "control/mesh/envelopes.h"
@@ -62,7 +63,7 @@ class Port {
     uv::Acceptor* acceptor_ = nullptr;
     std::vector<Connection*> connections_;  // oldest first; each deletes itself
     std::map<std::string_view, std::uint64_t> dropped_;
-    Instant key_warning_at_{};  // rate-limits the warning
+    LogThrottle key_log_;
 };
 
 }  // namespace outrider::mesh

@@ -209,7 +209,7 @@ class Node final : private PeersHandler, private StorageHandler, private TurnHan
     void end_walks();
 
     // node_requests.cc: waiting requests
-    std::uint64_t add(RequestTable::Entry entry);
+    void add(Request& request, Kind kind, RequestTable::Entry entry);
     void dispatch_all();
     void dispatch(std::uint64_t sequence, RequestTable::Entry& entry);
     // True if nothing was appended and the cause is temporary, so a retry is worthwhile.

@@ -8,10 +8,8 @@
 namespace outrider::node {
 void Node::change_members(Request& request, raft::ChangeMembership change) {
     RequestTable::Entry entry;
-    entry.request = &request;
-    entry.kind = Kind::kMembers;
     entry.change = std::move(change);
-    add(std::move(entry));
+    add(request, Kind::kMembers, std::move(entry));
 }
 
 // Runs only on the leader, which knows which members are connected. A voter is not removed if the remaining

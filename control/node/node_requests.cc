@@ -22,45 +22,37 @@ api::Problem problem_of(raft::Refusal refusal) {
 
 }  // namespace
 
-std::uint64_t Node::add(RequestTable::Entry entry) {
-    Request& request = *entry.request;
+void Node::add(Request& request, Kind kind, RequestTable::Entry entry) {
     if (closed_ || failed_) {
         request.on_refused(api::kStopped);
-        return 0;
+        return;
     }
     if (requests_.full()) {
         request.on_refused(api::kTooManyRequests);
-        return 0;
+        return;
     }
-    const std::uint64_t sequence = requests_.add(std::move(entry), loop_.now() + kRequestTimeout);
-    queue_.push_back(sequence);
+    entry.request = &request;
+    entry.kind = kind;
+    queue_.push_back(requests_.add(std::move(entry), loop_.now() + kRequestTimeout));
     schedule_turn();
-    return sequence;
 }
 
 void Node::propose(Request& request, store::Command command) {
     RequestTable::Entry entry;
-    entry.request = &request;
-    entry.kind = Kind::kCommand;
     entry.data = std::make_shared<const std::string>(api::encode_command(command));
     entry.command = std::move(command);
-    add(std::move(entry));
+    add(request, Kind::kCommand, std::move(entry));
 }
 
 void Node::read(Request& request) {
-    RequestTable::Entry entry;
-    entry.request = &request;
-    entry.kind = Kind::kRead;
-    add(std::move(entry));
+    add(request, Kind::kRead, {});
 }
 
 void Node::ask_lease(Request& request, store::LeaseId lease, bool renew) {
     RequestTable::Entry entry;
-    entry.request = &request;
-    entry.kind = Kind::kLease;
     entry.lease = lease;
     entry.renew = renew;
-    add(std::move(entry));
+    add(request, Kind::kLease, std::move(entry));
 }
 
 // ---- dispatch ----

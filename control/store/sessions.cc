@@ -64,14 +64,12 @@ void encode(Encoder& out, const TxnResponse& txn) {
 }
 
 KeyValue decode_kv(Decoder& in) {
-    KeyValue kv;
-    kv.key = in.text();
-    kv.create_revision = {in.signed_number()};
-    kv.mod_revision = {in.signed_number()};
-    kv.version = in.signed_number();
-    kv.value = in.text();
-    kv.lease = {in.signed_number()};
-    return kv;
+    return {.key = std::string(in.text()),
+            .create_revision = {in.signed_number()},
+            .mod_revision = {in.signed_number()},
+            .version = in.signed_number(),
+            .value = std::string(in.text()),
+            .lease = {in.signed_number()}};
 }
 
 std::vector<KeyValue> decode_kvs(Decoder& in) {
@@ -88,18 +86,11 @@ PutResponse decode_put(Decoder& in) {
 }
 
 DeleteResponse decode_delete(Decoder& in) {
-    DeleteResponse response;
-    response.deleted = in.signed_number();
-    response.prev_kvs = decode_kvs(in);
-    return response;
+    return {.deleted = in.signed_number(), .prev_kvs = decode_kvs(in)};
 }
 
 RangeResponse decode_range(Decoder& in) {
-    RangeResponse range;
-    range.kvs = decode_kvs(in);
-    range.more = in.byte() != 0;
-    range.count = in.signed_number();
-    return range;
+    return {.kvs = decode_kvs(in), .more = in.byte() != 0, .count = in.signed_number()};
 }
 
 TxnResponse decode_txn(Decoder& in, int depth) {
@@ -165,13 +156,9 @@ std::optional<Response> decode_stored_response(std::string_view bytes) {
         case 3:
             response.body = decode_txn(in, kResponseDepthMax);
             break;
-        case 4: {
-            LeaseGrantResponse grant;
-            grant.id = {in.signed_number()};
-            grant.ttl_seconds = in.signed_number();
-            response.body = grant;
+        case 4:
+            response.body = LeaseGrantResponse{.id = {in.signed_number()}, .ttl_seconds = in.signed_number()};
             break;
-        }
         default:
             in.fail();
     }

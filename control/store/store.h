@@ -2,7 +2,7 @@
 //
 //   log entry -> apply(index, command) -> response, and the written records (the watchers' events)
 //
-// Members that apply the same commands at the same indexes have the same state. Responses, hash(), snapshots
+// Members that apply the same commands at the same indexes have the same state. Responses, hashes, snapshots
 // (snapshot.h) and, once collected, bytes() are identical. The store reads no clock, random number, setting
 // or address. admit() enforces configurable limits before a command enters the log.
 //
@@ -121,10 +121,6 @@ class Store {
     void collect(std::size_t records);
     bool pinned() const { return walks_ > 0; }
 
-    // Hashes the records visible from compacted() up to `revision`. Members with the same compacted() agree
-    // on the hash, whatever they have applied since. This scans all records; HashWalk does so incrementally.
-    std::uint64_t hash(Revision revision) const;
-
   private:
     friend class HashWalk;
     friend class RangeRead;
@@ -183,7 +179,8 @@ class Store {
     mutable unsigned walks_ = 0;              // active walks pause collection
 };
 
-// Computes Store::hash incrementally while the store keeps applying commands.
+// Hashes the records visible from compacted() up to `revision`, while the store keeps applying commands.
+// Members with the same compacted() agree on the hash, whatever they have applied since.
 class HashWalk {
   public:
     HashWalk(const Store& store, Revision revision);

@@ -153,11 +153,4 @@ std::uint64_t HashWalk::digest() const {
     return XXH3_64bits_digest(state_->hash);
 }
 
-std::uint64_t Store::hash(Revision revision) const {
-    HashWalk walk(*this, revision);
-    while (walk.next(SIZE_MAX)) {
-    }
-    return walk.digest();
-}
-
 }  // namespace outrider::store

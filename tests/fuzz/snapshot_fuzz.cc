@@ -14,6 +14,7 @@
 
 #include "base/check.h"
 #include "control/store/snapshot.h"
+#include "tests/control/store/hash_of.h"
 
 namespace {
 using namespace outrider;
@@ -93,7 +94,7 @@ extern "C" int LLVMFuzzerTestOneInput(const std::uint8_t* data, std::size_t size
     const auto again = restore(bytes);
     require(again != nullptr, "a snapshot of ours is read");
     require(snapshot_of(*again) == bytes, "a restored store has the same snapshot");
-    require(again->hash(again->revision()) == store->hash(store->revision()),
+    require(hash_of(*again, again->revision()) == hash_of(*store, store->revision()),
             "a restored store has the same hash");
     use(*store);
     return 0;

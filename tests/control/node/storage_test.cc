@@ -11,6 +11,7 @@
 
 #include "control/node/storage/backup.h"
 #include "tests/base/wal/virtual_disk.h"
+#include "tests/control/store/hash_of.h"
 
 namespace outrider::node::storage_test {
 namespace {
@@ -344,7 +345,7 @@ TEST_F(StorageTest, ALeadersSnapshotIsInstalledFromItsChunks) {
     wait(last);
     ASSERT_TRUE(installed_);
     EXPECT_EQ(installed_->index, LogIndex{500});
-    EXPECT_EQ(installed_store_->hash(installed_store_->revision()), theirs.hash(theirs.revision()));
+    EXPECT_EQ(hash_of(*installed_store_, installed_store_->revision()), hash_of(theirs, theirs.revision()));
 
     raft::SnapshotChunk chunk;
     chunk.meta = meta;

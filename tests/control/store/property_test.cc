@@ -10,6 +10,7 @@
 #include "base/random.h"
 #include "control/store/watch_hub.h"
 #include "tests/control/store/commands.h"
+#include "tests/control/store/hash_of.h"
 
 namespace outrider::store::test::property_test {
 namespace {
@@ -222,15 +223,15 @@ void Property::lease() {
 void Property::snapshot_and_restore() {
     walk.reset();
     if (random.below(4) == 0) return;
-    const std::uint64_t hash = apply.store->hash(apply.store->revision());
+    const std::uint64_t hash = hash_of(*apply.store, apply.store->revision());
     const std::string now = snapshot(*apply.store);
-    ASSERT_EQ(apply.store->hash(apply.store->revision()), hash) << "collecting shows nowhere";
+    ASSERT_EQ(hash_of(*apply.store, apply.store->revision()), hash) << "collecting shows nowhere";
     auto copy = restore(now, 1 + random.below(100));
     ASSERT_NE(copy, nullptr);
     ASSERT_EQ(snapshot(*copy), now);
     ASSERT_EQ(copy->bytes(), apply.store->bytes());
     ASSERT_EQ(copy->record_count(), apply.store->record_count());
-    ASSERT_EQ(copy->hash(copy->revision()), apply.store->hash(apply.store->revision()));
+    ASSERT_EQ(hash_of(*copy, copy->revision()), hash_of(*apply.store, apply.store->revision()));
     if (random.below(2) == 0) {
         apply.store = std::move(copy);
         return;
@@ -263,7 +264,7 @@ void Property::walk_and_collect() {
         const auto from = static_cast<std::uint64_t>(model.compacted);
         const Revision revision{static_cast<std::int64_t>(
             from + random.below(static_cast<std::uint64_t>(model.revision) - from + 1))};
-        walk_digest = store.hash(revision);
+        walk_digest = hash_of(store, revision);
         walk = std::make_unique<HashWalk>(store, revision);
         return;
     }

@@ -3,6 +3,7 @@
 #include <gtest/gtest.h>
 
 #include "tests/control/store/commands.h"
+#include "tests/control/store/hash_of.h"
 
 namespace outrider::store::test::snapshot_test {
 namespace {
@@ -59,7 +60,7 @@ TEST(Snapshot, StoresThatGotTheSameByOtherWaysHaveTheSameBytes) {
     other.store = restore(snapshot(*other.store));
     other(CompactRequest{other.store->revision()});
     EXPECT_EQ(snapshot(*one.store), snapshot(*other.store));
-    EXPECT_EQ(one.store->hash(one.store->revision()), other.store->hash(other.store->revision()));
+    EXPECT_EQ(hash_of(*one.store, one.store->revision()), hash_of(*other.store, other.store->revision()));
 }
 
 TEST(Snapshot, AConcurrentCompactionDoesNotChangeIt) {
@@ -124,12 +125,12 @@ TEST(Hash, AgreesAmongMembersThatHaveAppliedMoreOrLess) {
     Driver one;
     fill(one);
     const Revision then = one.store->revision();
-    const std::uint64_t hash = one.store->hash(then);
+    const std::uint64_t hash = hash_of(*one.store, then);
     one(put("key1", "changed"));
     one(erase("key2"));
     one(put("new", ""));
-    EXPECT_EQ(one.store->hash(then), hash);
-    EXPECT_NE(one.store->hash(one.store->revision()), hash);
+    EXPECT_EQ(hash_of(*one.store, then), hash);
+    EXPECT_NE(hash_of(*one.store, one.store->revision()), hash);
 }
 
 }  // namespace
