@@ -19,8 +19,6 @@
 namespace outrider::filters {
 namespace {
 
-using BodyValue;
-
 IdempotencyKey key_of(const Context& c, const config::IdempotencySettings& settings, std::string_view key) {
     std::vector<idempotency::ScopeValue> own;
     std::vector<idempotency::ScopeValue> shared;

@@ -7,8 +7,6 @@
 
 #include <fmt/format.h>
 
-#include "base/check.h"
-
 namespace outrider::wal {
 namespace {
 
@@ -197,91 +195,15 @@ Result<void> Wal::create_segment(Index first_index) {
     return {};
 }
 
-Result<void> Wal::remove_segment(const Segment& segment) {
-    const std::string file = path(segment.first_index);
-    if (const IoError failure = files_.remove(file)) return error("delete", file, failure);
-    // After each one: a crash that keeps an older segment and loses a newer one would leave a gap.
-    if (const IoError failure = files_.sync_directory(directory_)) return fail("sync", directory_, failure);
-    return {};
-}
-
 Result<void> Wal::release(Index before) {
     if (auto usable = refuse_if_failed(); !usable) return usable;
     while (segments_.size() > 1 && segments_[1].first_index <= before) {
-        const Segment oldest = segments_.front();
-        if (auto removed = remove_segment(oldest); !removed) return removed;
+        const std::string file = path(segments_.front().first_index);
+        if (const IoError failure = files_.remove(file)) return error("delete", file, failure);
+        // After each one: a crash that keeps an older segment and loses a newer one would leave a gap.
+        if (const IoError failure = files_.sync_directory(directory_))
+            return fail("sync", directory_, failure);
         segments_.pop_front();
-    }
-    return {};
-}
-
-Result<void> Wal::truncate_after(Index index) {
-    if (auto usable = refuse_if_failed(); !usable) return usable;
-    if (index + 1 < first_index())
-        return Error{fmt::format("write-ahead log: cannot truncate after record {}: the log begins with {}",
-                                 index.value, first_index().value)};
-    if (index + 1 >= next_index_) return {};
-    const bool other_segment = segments_.back().first_index > index && segments_.size() > 1;
-    while (segments_.back().first_index > index && segments_.size() > 1) {
-        const Segment newest = segments_.back();
-        if (auto removed = remove_segment(newest); !removed) {
-            // The file that is open may be gone from the directory.
-            if (!failed_) failed_ = removed.error().message;
-            return removed;
-        }
-        segments_.pop_back();
-    }
-    if (other_segment) file_.reset();
-    if (auto cut = cut_active(index); !cut) {
-        if (!failed_) failed_ = cut.error().message;
-        return cut;
-    }
-    return {};
-}
-
-// Truncates the last segment after `index`, and makes it the active one.
-Result<void> Wal::cut_active(Index index) {
-    Segment& active = segments_.back();
-    Buffer buffer;
-    std::unique_ptr<File> file;
-    auto header = load(active, buffer, file);
-    if (!header) return header.error();
-    SegmentReader reader(*header, buffer.text, true);
-    std::uint64_t cut = kSegmentHeaderBytes;
-    while (reader.next_index() <= index) {
-        const SegmentReader::Step step = reader.next();
-        if (step.kind != SegmentReader::Kind::kRecord) return damage(active, step, reader.next_index());
-        cut = step.offset + record_bytes(step.record.payload.size());
-    }
-    const std::string name = path(active.first_index);
-    if (const IoError failure = file->truncate(cut)) return fail("cut", name, failure);
-    if (const IoError failure = file->sync_data()) return fail("sync", name, failure);
-    file_ = std::move(file);
-    header_ = *header;
-    active.bytes = end_ = durable_ = cut;
-    next_index_ = durable_index_ = index + 1;
-    return {};
-}
-
-Result<void> Wal::scan(Index from, const OnEntry& on_entry) const {
-    Buffer buffer;
-    for (std::size_t i = 0; i < segments_.size(); ++i) {
-        const bool last = i + 1 == segments_.size();
-        if (!last && segments_[i + 1].first_index <= from) continue;
-        std::unique_ptr<File> file;
-        auto header = load(segments_[i], buffer, file);
-        if (!header) return header.error();
-        SegmentReader reader(*header, buffer.text, last);
-        const Index stop = last ? next_index_ : segments_[i + 1].first_index;
-        while (reader.next_index() < stop) {
-            const Index index = reader.next_index();
-            const SegmentReader::Step step = reader.next();
-            if (step.kind != SegmentReader::Kind::kRecord) return damage(segments_[i], step, index);
-            if (index < from) continue;
-            Result<void> taken =
-                on_entry({index, step.record.type, step.record.payload, {header->first_index, step.offset}});
-            if (!taken) return taken;
-        }
     }
     return {};
 }

@@ -82,7 +82,11 @@ inline void describe(FieldVisitor& v, WeightedCluster& s) {
 }
 
 // The key `cluster` is the short form of `clusters` with one entry.
-Result<std::vector<WeightedCluster>> parse_single_cluster(std::string_view text);
+inline Result<std::vector<WeightedCluster>> parse_single_cluster(std::string_view text) {
+    Result<std::string> name = parse_name(text);
+    if (!name) return name.error();
+    return std::vector<WeightedCluster>{{std::move(*name)}};
+}
 inline std::string to_string(const std::vector<WeightedCluster>& single) {
     return single.empty() ? std::string() : single.front().name;
 }

@@ -26,12 +26,6 @@ Result<std::string> parse_any_text(std::string_view text) {
     return std::string(text);
 }
 
-Result<std::vector<WeightedCluster>> parse_single_cluster(std::string_view text) {
-    Result<std::string> name = parse_name(text);
-    if (!name) return name.error();
-    return std::vector<WeightedCluster>{{std::move(*name)}};
-}
-
 Result<std::string> parse_optional_node_name(std::string_view text) {
     return text.empty() ? Result<std::string>(std::string()) : parse_node_name(text);
 }

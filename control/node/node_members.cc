@@ -1,5 +1,4 @@
 // Changes the members, hands the leadership over, and finds out which members hear each other.
-#include <algorithm>
 #include <utility>
 
 #include "base/log.h"
@@ -9,10 +8,8 @@
 namespace outrider::node {
 void Node::change_members(Request& request, raft::ChangeMembership change) {
     RequestTable::Entry entry;
-    entry.request = &request;
-    entry.kind = Kind::kMembers;
     entry.change = std::move(change);
-    add(std::move(entry));
+    add(request, Kind::kMembers, std::move(entry));
 }
 
 // Runs only on the leader, which knows which members are connected. A voter is not removed if the remaining

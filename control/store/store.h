@@ -2,7 +2,7 @@
 //
 //   log entry -> apply(index, command) -> response, and the written records (the watchers' events)
 //
-// Members that apply the same commands at the same indexes have the same state. Responses, hash(), snapshots
+// Members that apply the same commands at the same indexes have the same state. Responses, hashes, snapshots
 // (snapshot.h) and, once collected, bytes() are identical. The store reads no clock, random number, setting
 // or address. admit() enforces configurable limits before a command enters the log.
 //
@@ -97,7 +97,6 @@ class Store {
     // Reads and watches below this revision are refused. 0 means that nothing is compacted.
     Revision compacted() const { return compacted_; }
     std::uint64_t applied_index() const { return applied_index_; }
-    std::int64_t time_millis() const { return time_millis_; }
     const LeaseTable& leases() const { return leases_; }
     // Returns the command that the leader proposes for an expired lease (LeaseClock::expired).
     LeaseRevokeRequest expiry(LeaseId id) const;
@@ -121,10 +120,6 @@ class Store {
     // Visits up to `records` records. Does nothing while a snapshot or hash walk is active (pinned()).
     void collect(std::size_t records);
     bool pinned() const { return walks_ > 0; }
-
-    // Hashes the records visible from compacted() up to `revision`. Members with the same compacted() agree
-    // on the hash, whatever they have applied since. This scans all records; HashWalk does so incrementally.
-    std::uint64_t hash(Revision revision) const;
 
   private:
     friend class HashWalk;
@@ -184,7 +179,8 @@ class Store {
     mutable unsigned walks_ = 0;              // active walks pause collection
 };
 
-// Computes Store::hash incrementally while the store keeps applying commands.
+// Hashes the records visible from compacted() up to `revision`, while the store keeps applying commands.
+// Members with the same compacted() agree on the hash, whatever they have applied since.
 class HashWalk {
   public:
     HashWalk(const Store& store, Revision revision);

@@ -63,6 +63,10 @@
 #include "base/result.h"
 #include "base/units.h"
 
+namespace outrider {
+class JsonReader;
+}
+
 namespace outrider::policy {
 
 enum class BatchFormat : std::uint8_t { kJsonArray, kNdjson, kJsonRpc, kJsonField, kLines, kInflux };
@@ -97,9 +101,6 @@ struct BatchItem {
         return {text.size() + (format == BatchFormat::kJsonRpc ? 24 : 2)};
     }
 };
-
-// Wraps simdjson's parser and the padded buffer that it needs.
-class JsonReader;
 
 class BatchAdmission {
   public:
