@@ -10,7 +10,7 @@ namespace outrider::http {
 
 // RFC 9110 section 5.6.2.
 inline constexpr bool is_token_char(char c) {
-    if (ascii_digit(c) || (ascii_lower(c) >= 'a' && ascii_lower(c) <= 'z')) return true;
+    if (ascii_digit(c) || ascii_letter(c)) return true;
     return std::string_view("!#$%&'*+-.^_`|~").find(c) != std::string_view::npos;
 }
 

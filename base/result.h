@@ -24,7 +24,6 @@ struct Error {
     // Add a code only when a caller must tell that failure from the others.
     enum class Code : std::uint8_t {
         kOther,
-        kSystem,    // a system call failed
         kNotFound,  // a server lacks the object
         kDamaged,   // stored data is corrupt
     };
@@ -43,7 +42,7 @@ struct Error {
 
 // Returns "what: No such file or directory" for an errno value. uv::os_error() takes libuv's numbers.
 inline Error errno_error(std::string_view what, int number) {
-    return Error{std::generic_category().message(number), Error::Code::kSystem}.with_context(what);
+    return Error{std::generic_category().message(number)}.with_context(what);
 }
 
 template <typename T>

@@ -5,7 +5,6 @@
 
 #include "base/process_limits.h"
 #include "config/resources.h"
-#include "config/settings/settings.h"
 #include "config/text/diagnostics.h"
 #include "config/text/document.h"
 #include "config/text/field_reader.h"

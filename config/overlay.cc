@@ -148,7 +148,8 @@ class Refusals {
         const std::string key = found.after ? indexed("route", *found.after) : "route";
         const char* const advice = allowed ? "; two such versions must not run side by side, so use --allow "
                                            : "; if that is meant, use --allow ";
-        diagnostics_.error(key, what + advice + std::string(found.guardrail) + (at_once ? " --now" : ""));
+        diagnostics_.lost_guardrail(
+            key, what + advice + std::string(found.guardrail) + (at_once ? " --now" : ""), found.guardrail);
     }
 
   private:

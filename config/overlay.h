@@ -7,8 +7,7 @@
 //   * A route reaches a guarded endpoint without its leader_guard, for requests that the file guards. A
 //     follower would write.
 //   * A proposal loses a guardrail (guardrails.h) that `--allow` does not name. It is compared with the
-//   version
-//     in use, and with the file as far as that version still has the file's guardrails.
+//     version in use, and with the file as far as that version still has the file's guardrails.
 #pragma once
 
 #include <string>

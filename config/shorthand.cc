@@ -68,7 +68,7 @@ Result<TypedAddress> parse_upstream(std::string_view text, const std::string& di
     Result<TypedAddress> to =
         parse_typed(spell_out(text, "localhost", "localhost", directory), parse_endpoint);
     // Servers print the wildcard address on which they listen, and users copy that line.
-    if (to && (to->address.host == "0.0.0.0" || to->address.host == "::")) to->address.host = "localhost";
+    if (to && is_wildcard(to->address.host)) to->address.host = "localhost";
     return to;
 }
 

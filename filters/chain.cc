@@ -1,4 +1,4 @@
-// The filter stack, outermost first. Configuration cannot reorder it. A new filter is one line and one file.
+// The filter stack, outermost first. Configuration cannot reorder it.
 #include <bit>
 
 #include "base/bytes.h"

@@ -8,7 +8,6 @@
 #include <cstdint>
 #include <memory>
 #include <optional>
-#include <span>
 #include <string_view>
 #include <variant>
 #include <vector>
@@ -17,7 +16,6 @@
 #include "base/http/message.h"
 #include "base/random.h"
 #include "base/time.h"
-#include "config/settings/settings.h"
 #include "filters/flags.h"
 #include "filters/head_edits.h"
 #include "filters/idempotency/rules/key.h"

@@ -137,10 +137,8 @@ FilterStatus accept_key(Context& c, const config::IdempotencySettings& settings,
 }
 
 FilterStatus read_key_field(Context& c, const config::IdempotencySettings& settings) {
-    const auto syntax = settings.syntax == config::KeySyntax::kStrict ? idempotency::KeySyntax::kStrict
-                                                                      : idempotency::KeySyntax::kLenient;
-    const idempotency::KeyField field =
-        idempotency::read_idempotency_key(lines_of(c, settings.key[0].name), syntax, settings.require);
+    const idempotency::KeyField field = idempotency::read_idempotency_key(lines_of(c, settings.key[0].name),
+                                                                          settings.syntax, settings.require);
     if (std::holds_alternative<idempotency::NoKey>(field)) return Continue{};
     if (std::holds_alternative<idempotency::MissingKey>(field)) return refuse_missing_key(c, {});
     if (const auto* malformed = std::get_if<idempotency::MalformedKey>(&field))

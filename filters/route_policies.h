@@ -6,9 +6,7 @@
 #pragma once
 
 #include <algorithm>
-#include <memory>
 #include <mutex>
-#include <utility>
 
 #include "base/metrics/metrics.h"
 #include "base/ref.h"

@@ -15,7 +15,6 @@
 
 #include <algorithm>
 #include <cstdint>
-#include <span>
 #include <string_view>
 
 #include "base/http1/client_stream.h"

@@ -13,11 +13,10 @@
 //   * responses match requests in order. A response without a sent request is discarded and ends the
 //     connection
 //   * a handler gets a complete response or on_failed(), and nothing after cancel_request(). It is never
-//   called from
-//     within push(), cancel_request(), read_disable() or read_enable()
+//     called from within push(), cancel_request(), read_disable() or read_enable()
 //   * bytes that arrive in the turn that collected a request are not its response, because it is still unsent
 //   * after read_disable(), a handler gets at most kHeldMax more bytes, plus the current read. Then reading
-//   stops
+//     stops
 // Source: RFC 9112 sections 9.3 to 9.6. Memory: an idle connection holds no buffer above kKeptMax.
 #pragma once
 

@@ -23,7 +23,6 @@
 #include "base/http/server_stream.h"
 #include "base/http1/body_writer.h"
 #include "base/http1/parser.h"
-#include "base/list.h"
 #include "base/pool.h"
 #include "base/timer_wheel.h"
 #include "base/uv/tcp_stream.h"

@@ -198,7 +198,6 @@ void ClientConnection::Request::on_stream_head(FieldBlock& block, bool more) {
 }
 
 void ClientConnection::Request::on_timeout(Instant now) {
-    const uv::Loop::Event event(connection_->loop());
     // A large body is still leaving, window by window.
     if (unsent_bytes() != 0 && payload_sent() != state_.sent_before) return arm_timeout();
     if (state_.response_ended) return detach_handler().on_response_end({});
@@ -366,7 +365,6 @@ void ClientConnection::on_write_error(int os_error) {
 }
 
 void ClientConnection::on_timeout(Instant) {
-    const uv::Loop::Event event(loop());
     if (!ready_ && !connect_failure_) {
         connect_failure_ =
             connected_ ? http::ClientFailure{.error = http::ClientError::kReadTimeout,

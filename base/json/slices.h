@@ -4,7 +4,6 @@
 // -march.)
 #pragma once
 
-#include <cstddef>
 #include <cstdint>
 #include <string>
 #include <string_view>

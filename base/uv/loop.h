@@ -234,7 +234,7 @@ class Loop {
 std::string error_text(int uv_error);
 // Returns "what: connection refused".
 inline Error os_error(std::string_view what, int uv_error) {
-    return Error{error_text(uv_error), Error::Code::kSystem}.with_context(what);
+    return Error{error_text(uv_error)}.with_context(what);
 }
 // Returns true if this process lacks a descriptor, port or memory. Such an error says nothing about the peer.
 bool is_resource_shortage(int uv_error);

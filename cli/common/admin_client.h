@@ -7,7 +7,6 @@
 #include "base/time.h"
 #include "cli/common/commands.h"
 #include "cli/common/http_call.h"
-#include "config/settings/settings.h"
 
 namespace CLI {
 class App;

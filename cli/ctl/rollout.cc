@@ -77,7 +77,6 @@ class RolloutRun final : private Timer {
         step();
     }
     void on_timeout(Instant) override {
-        const uv::Loop::Event event(run_.loop());
         if (command_) return step();
         run_.fail("the quorum granted no lease in time; nothing has changed");
     }

@@ -32,7 +32,7 @@ void check_endpoints(TableReader& table, const ClusterSettings& s) {
 void check_balance(TableReader& table, const ClusterSettings& s) {
     if (table.invalid("balance")) return;
     const bool keyed = table.has("hash_key");
-    const bool hashes = s.balance == Balance::kMaglev;
+    const bool hashes = s.balance == BalancerKind::kMaglev;
     if (hashes && !keyed) {
         table.error("balance",
                     "a hashing balancer needs hash_key = \"header:NAME\" (or query:NAME, "

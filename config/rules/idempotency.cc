@@ -72,7 +72,7 @@ void apply_webhook_rules(TableReader& table, IdempotencySettings& s) {
     };
     if (table.has("not_executed")) refuse("not_executed", "every status other than 2xx frees the key");
     if (table.has("on_unknown")) refuse("on_unknown", "a delivery that was cut frees its key by itself");
-    if (s.in_flight == InFlight::kConflict)
+    if (s.in_flight == InFlightPolicy::kConflict)
         refuse("in_flight", "a genuine delivery must wait while a forged one is in flight");
     if (!table.has("key") && !table.has("header")) {
         table.warning("mode",
@@ -159,7 +159,7 @@ void apply_idempotency_rules(TableReader& table, IdempotencySettings& s) {
     if (s.webhook()) apply_webhook_rules(table, s);
     check_methods(table, s.methods);
     check_scope(table, s);
-    if (s.in_flight == InFlight::kConflict && table.has("wait_timeout")) {
+    if (s.in_flight == InFlightPolicy::kConflict && table.has("wait_timeout")) {
         table.warning("wait_timeout", "has no effect: with in_flight = \"conflict\" no request waits");
     }
     warn_about_guarantees(table, s);

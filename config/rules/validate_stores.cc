@@ -108,7 +108,7 @@ class RouteWarnings {
 
     void times(const IdempotencySettings& s) {
         const std::string timeout = outrider::to_string(route_.timeout) + ")";
-        if (s.in_flight == InFlight::kWait && given("idempotency.wait_timeout") &&
+        if (s.in_flight == InFlightPolicy::kWait && given("idempotency.wait_timeout") &&
             s.wait_timeout > route_.timeout) {
             warning("idempotency.wait_timeout", "is above the route's timeout (" + timeout +
                                                     ", so a waiting request gets 504 instead of 409");

@@ -8,6 +8,7 @@
 #include <utility>
 #include <vector>
 
+#include "base/policy_kinds.h"
 #include "config/settings/tls.h"
 #include "config/text/fields.h"
 #include "config/text/syntax.h"
@@ -180,10 +181,9 @@ inline void describe(FieldVisitor& v, ChannelSettings& s) {
                     "other connections."});
 }
 
-enum class Balance : std::uint8_t { kRoundRobin, kLeastRequest, kMaglev };
-inline constexpr Choice<Balance> kBalances[] = {{"round-robin", Balance::kRoundRobin},
-                                                {"least-request", Balance::kLeastRequest},
-                                                {"maglev", Balance::kMaglev}};
+inline constexpr Choice<BalancerKind> kBalances[] = {{"round-robin", BalancerKind::kRoundRobin},
+                                                     {"least-request", BalancerKind::kLeastRequest},
+                                                     {"maglev", BalancerKind::kMaglev}};
 
 enum class Protocol : std::uint8_t { kHttp1, kHttp2 };
 inline constexpr Choice<Protocol> kProtocols[] = {{"http1", Protocol::kHttp1}, {"http2", Protocol::kHttp2}};
@@ -201,7 +201,7 @@ struct ClusterSettings {
     std::string name;
     std::vector<HostPort> endpoints;
     std::optional<Discover> discover;
-    Balance balance = Balance::kLeastRequest;
+    BalancerKind balance = BalancerKind::kLeastRequest;
     std::optional<Selector> hash_key;
     Duration connect_timeout = 2s;
     Duration read_timeout = 5min;

@@ -4,10 +4,8 @@
 #include <map>
 #include <optional>
 #include <string>
-#include <string_view>
 #include <vector>
 
-#include "base/result.h"
 #include "config/settings/settings.h"
 
 namespace outrider::config {

@@ -8,6 +8,7 @@
 #include <vector>
 
 #include "base/bytes.h"
+#include "base/policy_kinds.h"
 #include "base/tls/caller.h"
 #include "config/text/fields.h"
 #include "config/text/postgres_url.h"
@@ -20,13 +21,11 @@ enum class KeyMode : std::uint8_t { kRequest, kWebhook };
 inline constexpr Choice<KeyMode> kKeyModes[] = {{"request", KeyMode::kRequest},
                                                 {"webhook", KeyMode::kWebhook}};
 
-enum class KeySyntax : std::uint8_t { kStrict, kLenient };  // strict: RFC 9651 String only
 inline constexpr Choice<KeySyntax> kKeySyntaxes[] = {{"strict", KeySyntax::kStrict},
                                                      {"lenient", KeySyntax::kLenient}};
 
-enum class InFlight : std::uint8_t { kWait, kConflict };
-inline constexpr Choice<InFlight> kInFlights[] = {{"wait", InFlight::kWait},
-                                                  {"conflict", InFlight::kConflict}};
+inline constexpr Choice<InFlightPolicy> kInFlights[] = {{"wait", InFlightPolicy::kWait},
+                                                        {"conflict", InFlightPolicy::kConflict}};
 
 enum class OnStoreError : std::uint8_t { kReject, kForward };
 inline constexpr Choice<OnStoreError> kOnStoreErrors[] = {{"reject", OnStoreError::kReject},
@@ -46,7 +45,7 @@ struct IdempotencySettings {
     std::vector<Selector> scope{{Selector::Kind::kCredentials}};
     Duration window = 24h;
     std::string store;
-    InFlight in_flight = InFlight::kWait;
+    InFlightPolicy in_flight = InFlightPolicy::kWait;
     Duration wait_timeout = 10s;
     Bytes max_request{1024 * 1024};
     Bytes max_response{256 * 1024};

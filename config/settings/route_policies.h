@@ -7,6 +7,7 @@
 #include <string>
 #include <vector>
 
+#include "base/policy_kinds.h"
 #include "config/text/fields.h"
 #include "config/text/syntax.h"
 
@@ -155,7 +156,6 @@ inline void describe(FieldVisitor& v, CollapseSettings& s) {
                    "that the application's response depends on."});
 }
 
-enum class BatchFormat : std::uint8_t { kJsonArray, kNdjson, kJsonRpc, kJsonField, kLines, kInflux };
 inline constexpr Choice<BatchFormat> kBatchFormats[] = {
     {"lines", BatchFormat::kLines},          {"influx", BatchFormat::kInflux},
     {"json-field", BatchFormat::kJsonField}, {"json-array", BatchFormat::kJsonArray},

@@ -1,7 +1,6 @@
 // Tells which header fields carry credentials.
 #pragma once
 
-#include <string>
 #include <string_view>
 
 namespace outrider::config {

@@ -76,6 +76,11 @@ void Diagnostics::unknown_key(Position at, std::string_view key, const std::stri
     if (!overflowed_) list_.back().unknown_key = true;
 }
 
+void Diagnostics::lost_guardrail(std::string_view key, std::string_view reason, std::string_view guardrail) {
+    error(key, reason);
+    if (!overflowed_) list_.back().guardrail = guardrail;
+}
+
 void Diagnostics::add(Diagnostic::Severity severity, Position at, std::string_view key,
                       std::string_view reason) {
     if (severity == Diagnostic::Severity::kError) ++errors_;

@@ -35,6 +35,7 @@ struct Diagnostic {
     std::string key;  // empty for syntax errors
     std::string reason;
     bool unknown_key = false;
+    std::string guardrail{};  // the word of `--allow` that lifts this error, if any
 };
 // Returns one printable line: "file:line:col: key: reason" or "file:line:col: warning: key: reason".
 std::string to_string(const Diagnostic& d);
@@ -47,6 +48,7 @@ class Diagnostics {
     void warning(Position at, std::string_view key, std::string_view reason);
     // Reports the error "unknown key", followed by `hint`.
     void unknown_key(Position at, std::string_view key, const std::string& hint);
+    void lost_guardrail(std::string_view key, std::string_view reason, std::string_view guardrail);
     bool has_errors() const { return errors_ > 0; }
     bool full() const { return list_.size() >= kDiagnosticsMax; }  // further diagnostics are dropped
 

@@ -3,8 +3,6 @@
 #include <algorithm>
 #include <string>
 
-#include "config/text/toml_library.h"
-
 namespace outrider::config {
 namespace {
 

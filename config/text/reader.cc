@@ -148,14 +148,16 @@ bool TableReader::boolean(std::string_view key, bool& out) {
     return true;
 }
 
-bool TableReader::duration(std::string_view key, Duration& out, Range<Duration> range) {
+template <typename T>
+bool TableReader::quantity(std::string_view key, T& out, Range<T> range, Result<T> (*parse)(std::string_view),
+                           const char* expected) {
     const Member* member = find(key);
     std::string raw;
-    if (member == nullptr || !expect(*member, Value::Kind::kString, "a duration such as \"250ms\"") ||
+    if (member == nullptr || !expect(*member, Value::Kind::kString, expected) ||
         !expand(member->value, path_of(key), raw)) {
         return false;
     }
-    const Result<Duration> value = parse_duration(raw);
+    const Result<T> value = parse(raw);
     if (!value) {
         error(key, value.error().message);
         return false;
@@ -169,25 +171,12 @@ bool TableReader::duration(std::string_view key, Duration& out, Range<Duration> 
     return true;
 }
 
+bool TableReader::duration(std::string_view key, Duration& out, Range<Duration> range) {
+    return quantity(key, out, range, parse_duration, "a duration such as \"250ms\"");
+}
+
 bool TableReader::size(std::string_view key, Bytes& out, Range<Bytes> range) {
-    const Member* member = find(key);
-    std::string raw;
-    if (member == nullptr || !expect(*member, Value::Kind::kString, "a size such as \"64KiB\"") ||
-        !expand(member->value, path_of(key), raw)) {
-        return false;
-    }
-    const Result<Bytes> value = parse_bytes(raw);
-    if (!value) {
-        error(key, value.error().message);
-        return false;
-    }
-    if (value.value() < range.min || value.value() > range.max) {
-        error(key, raw + " is out of range (" + outrider::to_string(range.min) + " to " +
-                       outrider::to_string(range.max) + ")");
-        return false;
-    }
-    out = value.value();
-    return true;
+    return quantity(key, out, range, parse_bytes, "a size such as \"64KiB\"");
 }
 
 bool TableReader::number(std::string_view key, double& out, Range<double> range) {

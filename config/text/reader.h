@@ -134,6 +134,9 @@ class TableReader {
     std::string path_of(std::string_view key) const;
 
   private:
+    template <typename T>
+    bool quantity(std::string_view key, T& out, Range<T> range, Result<T> (*parse)(std::string_view),
+                  const char* expected);
     const Member* find(std::string_view key);
     bool expect(const Member& member, Value::Kind kind, std::string_view wanted);
     bool expand(const Value& value, const std::string& path, std::string& out);

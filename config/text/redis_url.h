@@ -12,7 +12,6 @@
 // Invariant: no error quotes any part of the URL, because in a malformed URL any part may be the password.
 #pragma once
 
-#include <string>
 #include <string_view>
 
 #include "base/result.h"

@@ -3,14 +3,12 @@
 #pragma once
 
 #include <cstdint>
-#include <span>
 #include <string>
 #include <string_view>
 #include <vector>
 
 #include "control/api/errors.h"
 #include "control/api/requests.h"
-#include "control/store/store.h"
 #include "control/store/watch_hub.h"
 
 namespace google::protobuf {

@@ -1,7 +1,6 @@
 #include "control/client/attempts.h"
 
 #include <algorithm>
-#include <iterator>
 
 #include "control/api/errors.h"
 

@@ -158,7 +158,6 @@ void Lease::arm() {
 }
 
 void Lease::on_timeout(Instant now) {
-    const uv::Loop::Event event(client_.loop());
     if (!keeper_) {
         if (exists_) {
             renew();

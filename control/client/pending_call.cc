@@ -196,7 +196,6 @@ void Client::PendingCall::on_failed(const http::ClientFailure& failure) {
 }
 
 void Client::PendingCall::on_timeout(Instant now) {
-    const uv::Loop::Event event(client_.loop_);
     if (ended_) {
         client_.finish(*this, std::move(*ended_));
     } else if (std::exchange(unsent_, false)) {

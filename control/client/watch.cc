@@ -34,7 +34,6 @@ void Watch::step() {
 }
 
 void Watch::on_timeout(Instant) {
-    const uv::Loop::Event event(client_.loop());
     switch (phase_) {
         case Phase::kBackoff:
             step();

@@ -76,7 +76,6 @@ class Core {
     LogIndex applied_index() const { return applied_; }
     const Log& log() const { return log_; }
     const Options& options() const { return options_; }
-    NodeId transferring_to() const { return transfer_ ? transfer_->to : kNoNode; }
     const std::vector<Progress>& peers() const { return peers_; }  // empty unless leader
     // Returns the last entry that every replicating peer already has, or last_index() on a non-leader. The
     // shell derives Compact::first_kept from it, within a limit of its own.

@@ -106,7 +106,6 @@ enum class Refusal : std::uint8_t {
     kLastVoter,
     kTooManyMembers,  // kMembersMax
 };
-const char* to_string(Refusal refusal);
 const char* to_string(Role role);
 
 // The result of Propose, ChangeMembership or TransferLeadership.

@@ -11,7 +11,6 @@
 
 #include "control/raft/bugs.h"
 #include "control/raft/core.h"
-#include "control/raft/quorum.h"
 
 namespace outrider::raft {
 

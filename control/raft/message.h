@@ -11,7 +11,6 @@
 #include <variant>
 #include <vector>
 
-#include "base/time.h"
 #include "control/raft/types.h"
 
 namespace outrider::raft {

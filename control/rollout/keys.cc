@@ -231,6 +231,7 @@ std::string encode(const Report& value) {
              {"why", cut_lines(value.why)}};
     if (!value.checked.sha256.empty()) out["sha256"] = value.checked.sha256;
     if (!value.warnings.empty()) out["warnings"] = cut_lines(value.warnings);
+    if (!value.guardrails.empty()) out["guardrails"] = cut_lines(value.guardrails);
     if (value.draining) out["draining"] = true;
     if (value.no_version) out["no_version"] = true;
     add_health(out, value.health);
@@ -249,6 +250,7 @@ void decode(std::string_view text, Report& out) {
     out.checked = as_id(in, "checked");
     out.why = as_lines(field(in, "why"), kLinesMax);
     out.warnings = as_lines(field(in, "warnings"), kLinesMax);
+    out.guardrails = as_lines(field(in, "guardrails"), kLinesMax);
     out.draining = as_flag(field(in, "draining"));
     out.no_version = as_flag(field(in, "no_version"));
     out.health = as_health(in);

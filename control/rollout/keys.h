@@ -6,7 +6,6 @@
 
 #include <cstdint>
 #include <map>
-#include <optional>
 #include <string>
 #include <string_view>
 #include <vector>
@@ -139,6 +138,7 @@ struct Report {
     OwnFile own_file{};
     std::uint64_t requests_per_minute = 0;  // at the time of the vote
     bool no_version = false;                // it is suspended, or its start waits
+    Lines guardrails{};                     // entry i: the word of `--allow` that lifts why[i], or ""
 };
 
 // rollouts/SERVICE/next

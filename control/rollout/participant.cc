@@ -168,12 +168,13 @@ void Participant::on_text(Instant now, const VersionId& id, std::optional<std::s
     }
 }
 
-void Participant::on_checked(std::uint64_t round, Lines why, Lines warnings) {
+void Participant::on_checked(std::uint64_t round, Lines why, Lines warnings, Lines guardrails) {
     for (auto& [id, candidate] : candidates_) {
         if (candidate.round != round) continue;
         candidate.stage = Candidate::Stage::kChecked;
         candidate.why = std::move(why);
         candidate.warnings = std::move(warnings);
+        candidate.guardrails = std::move(guardrails);
         return;
     }
 }
@@ -332,6 +333,7 @@ Report Participant::report() const {
                vote_.why,         vote_.warnings,     draining_,          meter_.counts()};
     out.requests_per_minute = meter_.per_minute_at_vote();
     out.own_file = own_file_;
+    out.guardrails = vote_.guardrails;
     out.no_version = !started_ || suspended();
     return out;
 }

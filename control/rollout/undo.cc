@@ -14,7 +14,7 @@ namespace {
 constexpr Duration kStragglerTimeout = 3s;
 
 struct GuardrailWord {
-    const char* allow;
+    std::string_view allow;
     const char* setting;  // a text without it lacks the guardrail
 };
 constexpr GuardrailWord kGuardrailWords[] = {
@@ -167,8 +167,7 @@ bool Undo::take_text() {
     return true;
 }
 
-// ---- guardrails
-// ---------------------------------------------------------------------------------------------
+// ---- guardrails -------------------------------------------------------------------------------------------
 
 // The quorum does not have the sidecars' own files, so only the sidecars can compare a text with them.
 std::optional<std::vector<Undo::Loss>> Undo::losses(std::uint64_t from) {
@@ -187,8 +186,8 @@ std::vector<Undo::Loss> Undo::losses_to_own_files(std::uint64_t from, const std:
         if (listed(view_.next->canaries, name)) continue;
         compared |= sidecar.report->serves == from;
         for (const GuardrailWord& guardrail : kGuardrailWords) {
-            if (listed(sidecar.report->own_file.weaker, guardrail.allow))
-                weaker[guardrail.allow].push_back(name);
+            const std::string word(guardrail.allow);
+            if (listed(sidecar.report->own_file.weaker, word)) weaker[word].push_back(name);
         }
     }
     std::vector<Loss> lost;
@@ -198,7 +197,7 @@ std::vector<Undo::Loss> Undo::losses_to_own_files(std::uint64_t from, const std:
     for (const GuardrailWord& guardrail : kGuardrailWords) {
         if (compared || text.find(guardrail.setting) == std::string::npos) continue;
         lost.push_back(
-            {guardrail.allow,
+            {std::string(guardrail.allow),
              fmt::format(
                  "no sidecar serves version {}, so none can tell whether its own file has that version's {}",
                  from, guardrail.allow)});
@@ -219,11 +218,11 @@ std::optional<std::vector<Undo::Loss>> Undo::ask_sidecars() {
             if (!sidecar.report->draining) silent.push_back(name);
             continue;
         }
-        for (const std::string& reason : sidecar.report->why) {
-            for (const GuardrailWord& guardrail : kGuardrailWords) {
-                if (reason.find(std::string("--allow ") + guardrail.allow) != std::string::npos)
-                    objections[guardrail.allow][reason].push_back(name);
-            }
+        const Report& report = sidecar.report.value;
+        for (std::size_t i = 0; i < std::min(report.why.size(), report.guardrails.size()); ++i) {
+            // The word goes into a printed command, so only a known one counts.
+            if (std::ranges::count(kGuardrailWords, report.guardrails[i], &GuardrailWord::allow) != 0)
+                objections[report.guardrails[i]][report.why[i]].push_back(name);
         }
     }
     const bool all_silent = silent.size() == view_.sidecars.size();

@@ -6,7 +6,7 @@
 // Invariants (tests/sim/sim_rollout.cc):
 //   * With a working quorum, no sidecar and no report can keep an undo from its commit.
 //   * An undo commits once at most, only a text that was in use, and weakens only the guardrails in
-//   Plan::allow.
+//     Plan::allow.
 //   * `abort` never changes the current version. Nor does an undo without `to` that follows an undone trial.
 #pragma once
 

@@ -33,7 +33,6 @@
 #include <span>
 #include <string>
 #include <unordered_set>
-#include <utility>
 #include <vector>
 
 #include "control/store/key_index.h"

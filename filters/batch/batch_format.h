@@ -60,6 +60,7 @@
 #include <utility>
 #include <vector>
 
+#include "base/policy_kinds.h"
 #include "base/result.h"
 #include "base/units.h"
 
@@ -68,8 +69,6 @@ class JsonReader;
 }
 
 namespace outrider::policy {
-
-enum class BatchFormat : std::uint8_t { kJsonArray, kNdjson, kJsonRpc, kJsonField, kLines, kInflux };
 
 // The members are the keys of [route.batch].
 struct BatchShape {

@@ -38,7 +38,6 @@
 #include <span>
 #include <string>
 #include <string_view>
-#include <vector>
 
 namespace outrider::policy {
 

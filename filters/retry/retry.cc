@@ -57,8 +57,7 @@ RetryDecision decide_retry(const RetryLimits& limits, const RetrySituation& situ
     return {.again = true, .wait = wait, .why = {}};
 }
 
-// Retry-After
-// ---------------------------------------------------------------------------------------------------------
+// ---- Retry-After ------------------------------------------------------------------------------------------
 
 namespace {
 

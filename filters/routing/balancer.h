@@ -30,6 +30,7 @@
 #include <string_view>
 #include <vector>
 
+#include "base/policy_kinds.h"
 #include "base/random.h"
 #include "base/time.h"
 #include "filters/routing/usable.h"
@@ -41,8 +42,6 @@ struct EndpointLoad {
     std::uint32_t in_flight = 0;
     double latency_ewma_us = 0;  // from ewma_update(); 0: no sample
 };
-
-enum class BalancerKind : std::uint8_t { kRoundRobin, kLeastRequest, kMaglev };
 
 class Balancer {
   public:
@@ -65,8 +64,7 @@ std::unique_ptr<Balancer> make_balancer(BalancerKind kind, const std::vector<std
 // an attacker must not predict.
 std::uint64_t key_hash(std::string_view key);
 
-// Least request
-// ---------------------------------------------------------------------------------------
+// ---- Least request ----------------------------------------------------------------------------------------
 
 // Latencies below this are alike: at loopback and rack distances their differences are noise.
 inline constexpr double kLatencyFloorUs = 1000;
@@ -88,8 +86,7 @@ double least_request_cost(const EndpointLoad& endpoint, const EndpointLoad& othe
 inline constexpr Duration kEwmaDecay = std::chrono::seconds(10);
 double ewma_update(double old_us, double sample_us, Duration dt);
 
-// Bounds
-// ----------------------------------------------------------------------------------------------
+// ---- Bounds -----------------------------------------------------------------------------------------------
 
 inline constexpr std::size_t kMaglevSmallEndpoints = 16;
 inline constexpr std::size_t kMaglevLargeEndpoints = 6553;

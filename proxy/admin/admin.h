@@ -25,7 +25,6 @@
 
 #include "base/http2/server.h"
 #include "base/result.h"
-#include "config/settings/settings.h"
 #include "proxy/server/admin_interface.h"
 
 namespace outrider::proxy {

@@ -9,7 +9,6 @@
 #include "proxy/leadership/election_backend.h"
 #include "proxy/rollout/rollouts.h"
 #include "proxy/server/server.h"
-#include "proxy/snapshot/leader_cluster.h"
 
 namespace outrider::proxy {
 

@@ -2,12 +2,10 @@
 #pragma once
 
 #include <map>
-#include <optional>
 #include <string>
 #include <vector>
 
 #include "base/time.h"
-#include "proxy/admin/admin_reply.h"
 #include "proxy/admin/store_monitor.h"
 #include "proxy/telemetry/alert.h"
 

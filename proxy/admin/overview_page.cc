@@ -3,7 +3,6 @@
 #include <string>
 
 #include "base/page/page.h"
-#include "base/uv/loop.h"
 #include "proxy/admin/overview.h"
 
 namespace outrider::proxy {

@@ -92,7 +92,7 @@ std::string advertised_address(const config::Settings& settings,
     });
     if (open == bound.rend()) return {};
     const std::string ip = open->second.ip();
-    return endpoint_id(ip == "0.0.0.0" || ip == "::" ? settings.node.address : ip, open->second.port());
+    return endpoint_id(config::is_wildcard(ip) ? settings.node.address : ip, open->second.port());
 }
 
 class Discovery::Cluster final : private Timer {

@@ -70,7 +70,7 @@ Gossip::~Gossip() {
 
 Result<void> Gossip::open() {
     std::string host = settings_.listen.host;
-    const bool everywhere = host == "0.0.0.0" || host == "::";
+    const bool everywhere = config::is_wildcard(host);
     if (everywhere && node_.address.find(':') != std::string::npos) host = "::";
     const auto address = uv::SocketAddress::to_listen(host, settings_.listen.port);
     if (!address) return address.error().with_context("gossip");

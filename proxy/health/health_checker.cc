@@ -4,7 +4,6 @@
 #include <optional>
 #include <utility>
 
-#include "base/log.h"
 #include "base/uv/acceptor.h"
 #include "filters/retry/attempt_result.h"
 #include "proxy/health/health_detector.h"

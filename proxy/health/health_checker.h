@@ -31,7 +31,6 @@
 
 #include "base/random.h"
 #include "base/uv/loop.h"
-#include "config/settings/settings.h"
 #include "proxy/health/cluster_health.h"
 #include "proxy/health/endpoint_address.h"
 #include "proxy/health/probe.h"

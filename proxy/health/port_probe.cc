@@ -9,6 +9,7 @@
 #include <sys/socket.h>
 #include <unistd.h>
 
+#include "base/uv/loop.h"
 #include "filters/retry/attempt_result.h"
 
 namespace outrider::proxy {
@@ -51,7 +52,9 @@ std::optional<bool> is_listening(const uv::SocketAddress& address) {
     const int error = fd < 0 ? errno : half_open(fd, address);
     if (fd >= 0) ::close(fd);
     if (error == 0) return true;
-    if (error == ETIMEDOUT || error == EMFILE || error == ENFILE || error == ENOBUFS) return std::nullopt;
+    // A host without IPv6 reports the same error as one without a free local port.
+    const bool no_ipv6 = error == EADDRNOTAVAIL && address.raw()->sa_family == AF_INET6;
+    if (error == ETIMEDOUT || (uv::is_resource_shortage(-error) && !no_ipv6)) return std::nullopt;
     if (address.is_localhost) return is_listening(ipv6_loopback(address));
     return false;
 }

@@ -73,7 +73,7 @@ void BatchLayer::Batch::write_head() {
     }
     filters::Context& context = request_->context;
     if (!settings.keeps_format()) {
-        const bool ndjson = settings.format == config::BatchFormat::kNdjson;
+        const bool ndjson = settings.format == BatchFormat::kNdjson;
         context.edits.added.add("Content-Type", ndjson ? "application/x-ndjson" : "application/json");
     }
     if (settings.path.empty()) return;
@@ -97,7 +97,7 @@ void BatchLayer::Batch::compose() {
         if (const std::optional<Instant> end = slot.request->attempt_end)
             request_->attempt_end = std::min(request_->attempt_end.value_or(*end), *end);
     }
-    request_->body.replace(policy::batch_body(layer_->format_, items()));
+    request_->body.replace(policy::batch_body(layer_->settings_.format, items()));
     http::RequestHead& head = request_->head();
     head.framing = http::Framing::kLength;
     head.content_length = request_->body.size();
@@ -142,7 +142,6 @@ void BatchLayer::Batch::expire_unless_awaited() {
 }
 
 void BatchLayer::Batch::on_timeout(Instant) {
-    const uv::Loop::Event event(layer_->worker_.loop());
     call_->expire();
 }
 
@@ -292,14 +291,13 @@ void BatchLayer::Batch::on_refused() {
         case policy::AfterRefusal::kSendHalves:
             return send_halves();
         case policy::AfterRefusal::kUnknown:
-            return fail_all(
-                {Failure::kBatchRefused,
-                 "The server responded " + std::to_string(status_) +
-                     " to a batch of several requests, and may have stored a part of it. This "
-                     "request may have taken effect, and was not sent again." +
-                     (layer_->settings_.format == config::BatchFormat::kInflux ? "" : kAtomicAdvice),
-                 {},
-                 true});
+            return fail_all({Failure::kBatchRefused,
+                             "The server responded " + std::to_string(status_) +
+                                 " to a batch of several requests, and may have stored a part of it. This "
+                                 "request may have taken effect, and was not sent again." +
+                                 (layer_->settings_.format == BatchFormat::kInflux ? "" : kAtomicAdvice),
+                             {},
+                             true});
     }
 }
 
@@ -323,7 +321,7 @@ void BatchLayer::Batch::split_response() {
     const config::BatchSettings& settings = layer_->settings_;
     // A server that says 204 has done the work and has no results. A failure would make clients send again.
     const bool positional =
-        settings.format == config::BatchFormat::kJsonArray || settings.format == config::BatchFormat::kNdjson;
+        settings.format == BatchFormat::kJsonArray || settings.format == BatchFormat::kNdjson;
     if (status_ == 204 && positional && !settings.envelope) return deliver_to_all({}, {});
     const auto split = layer_->splitter_.split(items(), response_body_);
     if (!split) return fail_all({Failure::kBatchResponse, split.error().message, {}, true});

@@ -8,27 +8,8 @@ namespace outrider::proxy {
 
 namespace {
 
-policy::BatchFormat format_of(config::BatchFormat format) {
-    switch (format) {
-        case config::BatchFormat::kJsonArray:
-            return policy::BatchFormat::kJsonArray;
-        case config::BatchFormat::kNdjson:
-            return policy::BatchFormat::kNdjson;
-        case config::BatchFormat::kJsonRpc:
-            return policy::BatchFormat::kJsonRpc;
-        case config::BatchFormat::kJsonField:
-            return policy::BatchFormat::kJsonField;
-        case config::BatchFormat::kLines:
-            return policy::BatchFormat::kLines;
-        case config::BatchFormat::kInflux:
-            return policy::BatchFormat::kInflux;
-    }
-    return policy::BatchFormat::kJsonArray;
-}
-
 policy::BatchShape shape_of(const config::BatchSettings& settings) {
-    return {format_of(settings.format), settings.envelope, settings.items, settings.results,
-            settings.renumber};
+    return {settings.format, settings.envelope, settings.items, settings.results, settings.renumber};
 }
 
 policy::FormatLimits limits_of(const config::BatchSettings& settings) {
@@ -41,7 +22,6 @@ BatchLayer::BatchLayer(WorkerContext& worker, const config::BatchSettings& setti
                        const BatchMetrics& metrics, Ref<Layer> next)
     : worker_(worker),
       settings_(settings),
-      format_(format_of(settings.format)),
       metrics_(metrics),
       next_(std::move(next)),
       admission_(shape_of(settings), limits_of(settings)),
@@ -90,7 +70,6 @@ void BatchLayer::on_turn_end() {
 }
 
 void BatchLayer::on_timeout(Instant) {
-    const uv::Loop::Event event(worker_.loop());
     for (const auto& [key, group] : groups_)
         changed(group);
 }
@@ -129,7 +108,7 @@ BatchLayer::Part::Part(BatchLayer& layer, const Ref<Request>& from, ResponseSink
       id_(policy::MemberId{layer.next_id_++}) {}
 
 policy::BatchQueue::Member BatchLayer::Part::member() const {
-    return {id_, item.bytes_in_call(layer_->format_), item.count};
+    return {id_, item.bytes_in_call(layer_->settings_.format), item.count};
 }
 
 void BatchLayer::Part::on_body_refused(bool too_large) {

@@ -20,7 +20,6 @@
 #include "base/list.h"
 #include "base/timer_wheel.h"
 #include "base/uv/loop.h"
-#include "config/settings/settings.h"
 #include "filters/batch/batch_format.h"
 #include "filters/batch/batch_policy.h"
 #include "proxy/request/response.h"
@@ -56,7 +55,6 @@ class BatchLayer final : public Layer, private uv::TurnEnd, private Timer {
 
     WorkerContext& worker_;
     const config::BatchSettings settings_;
-    const policy::BatchFormat format_;
     const BatchMetrics metrics_;
     const Ref<Layer> next_;
     policy::BatchAdmission admission_;

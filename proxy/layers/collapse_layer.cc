@@ -314,7 +314,6 @@ void CollapseLayer::Group::leave(Reader& reader) {
 }
 
 void CollapseLayer::Group::on_timeout(Instant) {
-    const uv::Loop::Event event(layer_->worker_.loop());
     if (call_) call_->expire();
 }
 

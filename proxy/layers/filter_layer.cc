@@ -68,10 +68,7 @@ class FilterLayer::StoppedRequest final : public Relay {
     }
 
   private:
-    void on_timeout(Instant) override {
-        const uv::Loop::Event event(layer_.worker_.loop());
-        start_inner(layer_);
-    }
+    void on_timeout(Instant) override { start_inner(layer_); }
 
     FilterLayer& layer_;
     const Stop stop_;
@@ -118,10 +115,7 @@ class FilterLayer::BufferingRequest final : public Relay, private WholeBody::Own
         layer_.worker_.loop().cancel(*this);
         body_.stop();
     }
-    void on_timeout(Instant) override {
-        const uv::Loop::Event event(layer_.worker_.loop());
-        expire();
-    }
+    void on_timeout(Instant) override { expire(); }
 
     FilterLayer& layer_;
     WholeBody body_;

@@ -164,7 +164,6 @@ class ForwardLayer::ForwardedRequest final : public Relay {
     }
     void on_failed(const Failed& failed) override;
     void on_timeout(Instant) override {
-        const uv::Loop::Event event(loop());
         if (calling_) {
             check_go_ahead();
         } else {
@@ -211,6 +210,7 @@ void ForwardLayer::ForwardedRequest::call_or_wait() {
             return fail(Failure::kTooManyPending);
         }
         waiting_ = true;
+        if (debug_log_enabled()) log_debug("request {}: waits for a leader", request_->context.request_id);
         if (request_->attempts == 0) cluster_.metrics().held->add();
         sink().on_progress(Progress::kWaiting);
     }

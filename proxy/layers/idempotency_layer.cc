@@ -63,7 +63,6 @@ std::string_view claim_text(const idempotency::ClaimResult& result) {
             [](const idempotency::OtherCredentials&) { return "used with other credentials"; },
             [](const idempotency::StoreFull&) { return "the store is full"; },
             [](const idempotency::StoreFailed&) { return "the store failed"; },
-            [](const idempotency::Unprotected&) { return "the store cannot protect the key"; },
         },
         result);
 }
@@ -242,6 +241,10 @@ void IdempotencyLayer::IdempotentRequest::on_whole_body() {
         key.shared,
         {request_->key_route().settings->name, std::string(key.text),
          std::string(request_->context.request_id)}};
+    if (debug_log_enabled()) {
+        log_debug("request {}: idempotency key: waits for the store, and for a duplicate in flight",
+                  request_->context.request_id);
+    }
     store().arrive(*this, keyed, request_->key_route().idempotency->policy, now());
 }
 
@@ -281,7 +284,6 @@ void IdempotencyLayer::IdempotentRequest::on_claim_result(const idempotency::Cla
                    [&](const idempotency::StoreFailed&) {
                        without_store(Failure::kKeyStoreFailed, kConflictRetryAfter);
                    },
-                   [&](const idempotency::Unprotected&) { without_store(Failure::kKeyStoreFailed, {}); },
                    [&](const idempotency::Wait&) {
                        require(false, "the store must queue duplicates and never return Wait");
                    },

@@ -309,7 +309,6 @@ void LeaderLayer::GuardedRequest::cancel_local_branch(std::string_view why) {
 }
 
 void LeaderLayer::GuardedRequest::on_timeout(Instant) {
-    const uv::Loop::Event event(loop());
     if (unfiltered_) {
         check_follower_read();
     } else {

@@ -118,7 +118,6 @@ void Leadership::Group::advance() {
 }
 
 void Leadership::Group::on_timeout(Instant) {
-    const uv::Loop::Event event(owner_.loop_);
     const Instant now = uv::read_boot_clock();
     if (handing_over()) advance_hand_over(now);
     // This sidecar may have forwarded waiting requests to itself, and those may still finish.

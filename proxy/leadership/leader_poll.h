@@ -13,7 +13,6 @@
 
 #include "base/http2/fetch.h"
 #include "base/uv/loop.h"
-#include "config/settings/settings.h"
 #include "proxy/snapshot/leader_state.h"
 #include "proxy/snapshot/snapshot.h"
 

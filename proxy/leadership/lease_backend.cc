@@ -183,7 +183,6 @@ class LeaseBackend final : public ElectionBackend, private Timer {
                         });
     }
     void on_timeout(Instant) override {
-        const uv::Loop::Event event(loop_);
         watch_backs_off_ = false;
         election_.refresh(uv::read_boot_clock());
         changed_();

@@ -153,7 +153,6 @@ bool Partitions::takes_part() const {
 }
 
 void Partitions::on_timeout(Instant) {
-    const uv::Loop::Event event(quorum_.loop());
     if (!roster_) return compare_count();
     roster_->set_status(own_status());
     quorum_.loop().schedule(*this, hand_over_next() ? kHandOverPoll : kIdlePoll);

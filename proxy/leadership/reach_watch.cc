@@ -45,7 +45,6 @@ ReachWatch::~ReachWatch() {
 }
 
 void ReachWatch::on_timeout(Instant) {
-    const uv::Loop::Event event(loop_);
     loop_.schedule(*this, reachability_.step_interval());
     const Instant now = uv::read_boot_clock();
     Addresses leaders;

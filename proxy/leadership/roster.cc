@@ -99,7 +99,6 @@ void Roster::write() {
 }
 
 void Roster::on_timeout(Instant) {
-    const uv::Loop::Event event(quorum_.loop());
     if (lease_) return write();
     grant();
 }

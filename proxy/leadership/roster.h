@@ -8,7 +8,6 @@
 // One watch delivers statuses and leaders. So a member learns of a status before a later change of `leader`.
 #pragma once
 
-#include <functional>
 #include <memory>
 #include <optional>
 #include <string>

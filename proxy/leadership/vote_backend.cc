@@ -134,7 +134,6 @@ class VoteBackend final : public ElectionBackend, private Timer {
         if (const Instant at = exchange_.wake_at(); at != Instant::max()) loop_.schedule(*this, at - now);
     }
     void on_timeout(Instant) override {
-        const uv::Loop::Event event(loop_);
         send_statuses();
         changed_();
     }

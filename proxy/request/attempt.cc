@@ -1,8 +1,6 @@
 #include "proxy/request/attempt.h"
 
-#include "base/bytes.h"
 #include "base/http/service_field.h"
-#include "proxy/request/call.h"
 #include "proxy/request/worker_context.h"
 #include "proxy/telemetry/trace_spans.h"
 
@@ -282,7 +280,6 @@ bool Attempt::suggests_other_service(const http::ClientFailure& failure) const {
 
 // Handles per_try_timeout.
 void Attempt::on_timeout(Instant) {
-    const uv::Loop::Event event(call_.worker().loop());
     // The body was too large to keep, so no retry could follow this attempt.
     if (head_sent_ && call_.request().body.lost()) return;
     if (head_sent_ && !call_.request().body.complete()) {  // still waiting for the client

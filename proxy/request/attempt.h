@@ -36,7 +36,6 @@ class Attempt final : private http::ClientHandler, private LateAttempt, private 
     bool in_flight() const { return active() && head_sent_; }
     http::ClientStream& stream() { return *stream_; }
     const http::ClientStream& stream() const { return *stream_; }
-    void read_disable_response() { stream_->read_disable_response(); }
 
     void sending();  // before the head is written
     // Makes the body wait for the endpoint's go-ahead (base/http/service_field.h), or for a timeout.

@@ -119,6 +119,8 @@ void Call::begin_attempt(AttemptOptions options) {
         return;
     }
     if (!options.released && cluster_->waiting() != 0) cluster_->release_waiting();
+    // A waiter that failed just now may have closed the connection that it shares with this request.
+    if (!has_sink()) return;
     Ref<Endpoint> endpoint;
     Admission admission = admit(endpoint);
     const bool busy = admission == Admission::kRequestsBusy || admission == Admission::kConnectionsBusy;
@@ -292,7 +294,6 @@ void Call::stop_waiting() {
 }
 
 void Call::on_timeout(Instant) {
-    const uv::Loop::Event event(worker_.loop());
     const Wait wait = wait_;
     if (wait == Wait::kQueue && held_by_pause()) return;
     // `hold` is over. If an endpoint is back, the request keeps its position in the list and waits for its

@@ -284,7 +284,7 @@ bool Call::end_if_caller_removed(bool response_flows) {
 }
 
 void Call::read_disable() {
-    if (responded() && attempt_.active()) attempt_.read_disable_response();
+    if (responded() && attempt_.active()) attempt_.stream().read_disable_response();
 }
 
 void Call::read_enable() {

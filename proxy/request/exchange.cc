@@ -3,7 +3,6 @@
 #include <algorithm>
 #include <cmath>
 
-#include "base/bytes.h"
 #include "base/debug_log.h"
 #include "base/http/field_names.h"
 #include "base/http/linger.h"
@@ -359,7 +358,6 @@ void Exchange::arm_timeout() {
 }
 
 void Exchange::on_timeout(Instant) {
-    const uv::Loop::Event event(worker_.loop());
     if (!detached() && client_->response_finished()) return;  // queued behind earlier responses
     if (delivery_.discards_upload) return client_->finish();
     const bool has_time = request_->time_left(worker_.loop().now()).value_or(Duration::max()) > Duration(0);

@@ -33,7 +33,6 @@ Exchange* Uploads::longest_stalled() {
 }
 
 void Uploads::on_timeout(Instant) {
-    const uv::Loop::Event event(loop_);
     for (unsigned i = 0; i < kEvictedPerTurnMax; ++i) {
         Exchange* const stalled = longest_stalled();
         if (stalled == nullptr || !loop_.budget().above(Budget::Level::kStalled)) {

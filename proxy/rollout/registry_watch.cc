@@ -61,7 +61,6 @@ void RegistryWatch::on_error(const std::string& reason) {
 
 // A watch that resumes without new events calls no callback, so a timer checks for recovery.
 void RegistryWatch::on_timeout(Instant) {
-    const uv::Loop::Event event(loop_);
     if (watch_.streaming()) {
         error_.clear();
         return publish();

@@ -76,7 +76,6 @@ void Rollouts::reloaded() {
 }
 
 void Rollouts::on_timeout(Instant now) {
-    const uv::Loop::Event event(loop_);
     if (!own_file_) look_at_own_file();
     end_lookups(now);
     Participant::Condition condition = hooks_.condition();
@@ -228,8 +227,10 @@ void Rollouts::carry_out(const Participant::Check& check) {
     if (check.trial) health_due_ = {};
     Findings found = hooks_.check(check);
     if (found.why.empty()) discovery_.prepare(found.clusters);
-    if (!found.why.empty() || !check.look_up)
-        return participant_->on_checked(check.round, std::move(found.why), std::move(found.warnings));
+    if (!found.why.empty() || !check.look_up) {
+        return participant_->on_checked(check.round, std::move(found.why), std::move(found.warnings),
+                                        std::move(found.guardrails));
+    }
     lookups_.push_back({check.round, std::move(found.warnings), loop_.now() + kResolveTimeout});
     end_lookups(loop_.now());
 }

@@ -3,7 +3,7 @@
 //
 // Invariants:
 //   * Hooks run from the loop, never from within a call of this class. Only `condition` and `health` run
-//   after leave().
+//     after leave().
 //   * The object lives until the loop has stopped. The quorum's client and discovery live until close()
 //     completes.
 #pragma once
@@ -29,6 +29,7 @@ class Rollouts final : private Timer {
         rollout::Lines why;  // empty: the version is good
         rollout::Lines warnings;
         std::vector<config::ClusterSettings> clusters;
+        rollout::Lines guardrails{};  // see rollout::Report
     };
     struct OwnFile {
         config::Variables variables;

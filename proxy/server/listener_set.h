@@ -15,7 +15,6 @@
 #include "base/uv/acceptor.h"
 #include "base/uv/service_manager.h"
 #include "base/uv/tcp_stream.h"
-#include "config/settings/settings.h"
 #include "proxy/server/pod.h"
 
 namespace outrider::proxy {

@@ -14,7 +14,7 @@ namespace {
 bool is_inside_pod(const config::HostPort& endpoint) {
     // The kernel connects the wildcard addresses to loopback.
     return config::is_unix_socket(endpoint.host) || config::is_loopback(endpoint.host) ||
-           endpoint.host == "0.0.0.0" || endpoint.host == "::";
+           config::is_wildcard(endpoint.host);
 }
 
 std::string port_problem(const Pod& pod, const config::Settings& settings) {

@@ -301,6 +301,8 @@ void Server::activate(std::shared_ptr<const Snapshot> snapshot) {
     for (auto& worker : workers_)
         worker->publish(snapshot_, endpoints);
     check_leaders_health();
+    // What is known of a cluster that got no requests until now is stale.
+    if (watches_application_) look_for_application();
 }
 
 Result<void> Server::open_gossip(const config::Settings& settings) {

@@ -70,6 +70,8 @@ Result<void> Server::open_rollouts(const config::Settings& settings) {
             found.clusters = std::move(loaded.settings->clusters);
         } else {
             found.why = std::move(result.messages);
+            for (const config::Diagnostic& error : loaded.diagnostics)
+                found.guardrails.push_back(error.guardrail);
         }
         return found;
     };

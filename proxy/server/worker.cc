@@ -7,7 +7,6 @@
 
 #include <unistd.h>
 
-#include "base/check.h"
 #include "base/http2/server_connection.h"
 #include "base/log.h"
 #include "config/resources.h"

@@ -179,8 +179,7 @@ idempotency::IdempotencyPolicy idempotency_policy(const config::RouteSettings& r
     idempotency::IdempotencyPolicy out;
     out.window = s.window;
     out.attempt = route.timeout + kLateResponseTime;
-    out.in_flight = s.in_flight == config::InFlight::kWait ? idempotency::InFlightPolicy::kWait
-                                                           : idempotency::InFlightPolicy::kConflict;
+    out.in_flight = s.in_flight;
     out.wait_timeout = std::min(s.wait_timeout, route.timeout);
     out.on_unknown = s.on_unknown == config::OnUnknown::kReject ? idempotency::OnUnknown::kReject
                                                                 : idempotency::OnUnknown::kReexecute;

@@ -9,14 +9,12 @@
 #include <deque>
 #include <functional>
 #include <memory>
-#include <optional>
 #include <set>
 #include <string>
 #include <vector>
 
 #include "base/http1/server_connection.h"
 #include "base/metrics/metrics.h"
-#include "base/uv/tcp_stream.h"
 #include "config/rules/reachable_clusters.h"
 #include "config/settings/settings.h"
 #include "filters/filter.h"

@@ -6,8 +6,7 @@
 //   * an HTTP/1.1 or pinned connection that has served a Downstream alone never serves another client
 //   * such a connection closes with the client connection, or after its last request if that ends later
 //   * pin_id() never changes. Requests that began before a pin keep the old Downstream, so they cannot reach
-//   an
-//     authenticated connection
+//     an authenticated connection
 #pragma once
 
 #include <atomic>

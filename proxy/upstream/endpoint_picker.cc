@@ -10,24 +10,12 @@
 
 namespace outrider::proxy {
 
-namespace {
-policy::BalancerKind kind_of(config::Balance balance) {
-    switch (balance) {
-        case config::Balance::kRoundRobin:
-            return policy::BalancerKind::kRoundRobin;
-        case config::Balance::kLeastRequest:
-            return policy::BalancerKind::kLeastRequest;
-        case config::Balance::kMaglev:
-            return policy::BalancerKind::kMaglev;
-    }
-    return policy::BalancerKind::kLeastRequest;
-}
-}  // namespace
+namespace {}  // namespace
 
 bool is_local_address(const uv::SocketAddress& address) {
     const std::string ip = address.ip();
     // The kernel connects the wildcard addresses to loopback.
-    return address.is_unix() || config::is_loopback(ip) || ip == "0.0.0.0" || ip == "::";
+    return address.is_unix() || config::is_loopback(ip) || config::is_wildcard(ip);
 }
 
 void EndpointPicker::configure(const config::ClusterSettings& settings,
@@ -81,7 +69,7 @@ void EndpointPicker::rebuild_balancer() {
     std::vector<std::string> ids;
     for (const Ref<Endpoint>& e : endpoints_)
         ids.push_back(e->address.id);
-    balancer_ = policy::make_balancer(kind_of(balance_), ids);
+    balancer_ = policy::make_balancer(balance_, ids);
 }
 
 void EndpointPicker::refresh_usable() {

@@ -64,7 +64,7 @@ class EndpointPicker {
     void refresh_usable();
 
     Random& random_;
-    config::Balance balance_{};
+    BalancerKind balance_{};
     std::uint32_t panic_percent_ = 0;
     std::vector<Ref<Endpoint>> endpoints_;
     std::vector<policy::EndpointLoad> loads_;  // parallel to endpoints_

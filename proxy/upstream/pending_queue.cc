@@ -74,7 +74,6 @@ bool PendingQueue::may_release(std::size_t released) {
 }
 
 void PendingQueue::on_timeout(Instant) {
-    const uv::Loop::Event event(loop_);
     release();
 }
 

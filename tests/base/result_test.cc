@@ -22,8 +22,7 @@ TEST(Error, PropagationToAnotherResultTypeKeepsTheCode) {
 }
 
 TEST(Error, ErrnoBecomesASystemError) {
-    EXPECT_EQ(errno_error("cannot open a", ENOENT),
-              (Error{"cannot open a: No such file or directory", Error::Code::kSystem}));
+    EXPECT_EQ(errno_error("cannot open a", ENOENT), (Error{"cannot open a: No such file or directory"}));
 }
 
 TEST(Error, FormatsAndPrintsAsItsMessage) {

@@ -100,7 +100,7 @@ Settings unusual_settings() {
     ClusterSettings a;
     a.name = "a";
     a.endpoints = {{"::1", 1}, {"a.example", 65535}};
-    a.balance = Balance::kMaglev;
+    a.balance = BalancerKind::kMaglev;
     a.hash_key = Selector{Selector::Kind::kQuery, "user"};
     a.connect_timeout = 1ms;
     a.read_timeout = 0s;
@@ -109,7 +109,7 @@ Settings unusual_settings() {
     ClusterSettings b;
     b.name = "b";
     b.discover = Discover{DiscoverKind::kDns, "b", 80};
-    b.balance = Balance::kRoundRobin;
+    b.balance = BalancerKind::kRoundRobin;
     a.health = HealthSettings{.path = "/up", .host = "a.example:81", .interval = 10ms, .timeout = 10ms};
     a.health->headers = {{"Authorization", "Bearer x"}, {"X-Forwarded-Proto", "https"}};
     a.health->expect_status = {"2xx", "429"};

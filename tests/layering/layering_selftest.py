@@ -65,11 +65,11 @@ class Layers(unittest.TestCase):
                 self.assertEqual([f"{file}:2: layer"], rules({file: f'\n#include "{header}"\n'}))
 
     def test_an_include_in_angle_brackets_or_from_beside_is_seen_too(self):
-        self.assertEqual(["base/units.cc:1: layer"], rules({"base/units.cc": "#include <cli/common/commands.h>\n"}))
+        self.assertEqual(["base/units.cc:1: layer"], rules({"base/units.cc": "#include <cli/keys.h>\n"}))
         self.assertEqual(["base/units.cc:1: layer"], rules({
             "base/units.cc": '#  include "uv/loop.h"\n', "base/uv/loop.h": "#pragma once\n"}))
-        self.assertEqual(["base/units.cc:1: layer"], rules({"base/units.cc": '#include "../cli/common/commands.h"\n',
-                                                           "cli/common/commands.h": ""}))
+        self.assertEqual(["base/units.cc:1: layer"], rules({"base/units.cc": '#include "../cli/keys.h"\n',
+                                                           "cli/keys.h": ""}))
 
     def test_an_include_in_a_comment_is_none(self):
         self.assertEqual([],

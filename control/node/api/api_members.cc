@@ -127,7 +127,6 @@ class MoveLeaderCall final : public BufferedCall, private Timer {
         poll();
     }
     void on_timeout(Instant) override {
-        const uv::Loop::Event event(server_.loop());
         if (active()) poll();
     }
     void poll() {

@@ -8,7 +8,6 @@
 #include <map>
 #include <memory>
 #include <string>
-#include <utility>
 
 #include "base/tls/session.h"
 #include "config/settings/settings.h"

@@ -32,7 +32,6 @@
 #include "base/uv/acceptor.h"
 #include "base/uv/loop.h"
 #include "base/uv/resolver.h"
-#include "config/settings/settings.h"
 #include "control/node/environment/alarm.h"
 #include "control/node/environment/environment.h"
 #include "control/node/environment/known_logs.h"

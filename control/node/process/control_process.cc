@@ -12,7 +12,6 @@
 
 #include "base/log.h"
 #include "base/metrics/metrics.h"
-#include "base/metrics/process_metrics.h"
 #include "base/uv/acceptor.h"
 #include "base/uv/loop.h"
 #include "base/wal/posix_files.h"
@@ -37,7 +36,7 @@ enum Shard : unsigned { kLoop, kLog, kShards };
 std::string api_address(const config::ControlSettings& settings) {
     if (settings.api_address) return config::to_string(*settings.api_address);
     config::HostPort address = settings.api_listen;
-    const bool any = address.host == "0.0.0.0" || address.host == "::";
+    const bool any = config::is_wildcard(address.host);
     const auto own = settings.peers.find(settings.name);
     if (any && own != settings.peers.end()) address.host = own->second.host;
     return config::to_string(address);

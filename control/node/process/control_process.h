@@ -1,8 +1,6 @@
 // `outrider control` runs one quorum node. It opens the data, listens, and shuts down gracefully on a signal.
 #pragma once
 
-#include <string>
-
 #include "config/settings/control.h"
 
 namespace outrider::node {

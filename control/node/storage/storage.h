@@ -31,7 +31,6 @@
 #include "control/node/environment/log_records.h"
 #include "control/node/storage/snapshot_file.h"
 #include "control/raft/effects.h"
-#include "control/store/snapshot.h"
 
 namespace outrider::node {
 

@@ -161,8 +161,7 @@ Result<void> LocalEngine::open_log() {
     return {};
 }
 
-// Rounds
-// ---------------------------------------------------------------------------------------------------------
+// ---- Rounds -----------------------------------------------------------------------------------------------
 
 std::size_t LocalEngine::round(std::span<Command> commands, std::vector<Reply>& replies) {
     const Instant now = env_.clock();

@@ -15,7 +15,6 @@
 #include <string>
 #include <vector>
 
-#include "base/metrics/metrics.h"
 #include "base/result.h"
 #include "base/time.h"
 #include "base/wal/files.h"

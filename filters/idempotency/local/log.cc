@@ -130,8 +130,7 @@ void LocalLog::maintain(std::optional<std::uint64_t> low_water) {
     trim(low_water, options_.clock());
 }
 
-// Reopening
-// ---------------------------------------------------------------------------------------------------------
+// ---- Reopening --------------------------------------------------------------------------------------------
 
 void LocalLog::reopen(Instant now) {
     if (const auto opened = reopen_wal(); !opened) {
@@ -168,8 +167,7 @@ Result<void> LocalLog::reopen_wal() {
     return {};
 }
 
-// Trimming
-// ---------------------------------------------------------------------------------------------------------
+// ---- Trimming ---------------------------------------------------------------------------------------------
 
 void LocalLog::trim(std::optional<std::uint64_t> low_water, Instant now) {
     if (trim_at_ && now < *trim_at_) return;

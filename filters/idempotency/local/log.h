@@ -14,7 +14,6 @@
 // Each error is logged once when it begins and once when it ends. problem() describes it meanwhile.
 #pragma once
 
-#include <cstddef>
 #include <cstdint>
 #include <functional>
 #include <memory>

@@ -86,8 +86,7 @@ void LocalRounds::apply(Command command) {
                command.what);
 }
 
-// Commands
-// ---------------------------------------------------------------------------------------------------------
+// ---- Commands ---------------------------------------------------------------------------------------------
 
 void LocalRounds::apply_claim(Ticket ticket, ClaimCommand command, std::optional<Instant> parked_since) {
     // An owner and this store end together, so the owner is alive for its whole attempt.
@@ -165,8 +164,7 @@ void LocalRounds::resolve(const Digest& key, Resolution resolution) {
     wake(key);
 }
 
-// Waiters
-// ---------------------------------------------------------------------------------------------------------
+// ---- Waiters ----------------------------------------------------------------------------------------------
 
 // Retries the waiters in order, ahead of later commands. The first may become the owner; the rest park again.
 void LocalRounds::wake(const Digest& key) {
@@ -190,8 +188,7 @@ void LocalRounds::reply(Ticket ticket, std::optional<Instant> parked_since, Clai
     replies_.push_back({ticket, parked, std::move(result), parked_since.has_value()});
 }
 
-// Records
-// ---------------------------------------------------------------------------------------------------------
+// ---- Records ----------------------------------------------------------------------------------------------
 
 void LocalRounds::write(const Record& record, Generation generation) {
     const std::size_t before = encoded_.size();
@@ -284,8 +281,7 @@ void LocalRounds::rewrite_key(const KeyGeneration& of) {
     if (state->owner.generation == of.generation) write(record_of(of.key, *state, anchor_), of.generation);
 }
 
-// Time and views
-// ---------------------------------------------------------------------------------------------------------
+// ---- Time and views ---------------------------------------------------------------------------------------
 
 std::optional<Instant> LocalRounds::next_due() const {
     std::optional<Instant> due = table_.next_due();

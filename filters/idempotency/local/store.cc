@@ -28,8 +28,7 @@ void describe_volume(const std::string& directory, StoreStatus& status) {
 
 }  // namespace
 
-// The main thread
-// ---------------------------------------------------------------------------------------------------------
+// ---- The main thread --------------------------------------------------------------------------------------
 
 Result<std::unique_ptr<LocalStore>> LocalStore::open(const config::StoreSettings& settings, uv::Loop& main,
                                                      const Options& options) {
@@ -97,8 +96,7 @@ void LocalStore::status(std::function<void(StoreStatus)> done) {
     });
 }
 
-// Any thread
-// ---------------------------------------------------------------------------------------------------------
+// ---- Any thread -------------------------------------------------------------------------------------------
 
 std::unique_ptr<StoreClient> LocalStore::connect(uv::Loop& loop, const StoreMetrics& metrics) {
     auto end = std::make_shared<ClientHandle>();
@@ -134,8 +132,7 @@ void LocalStore::wake_if_idle(std::unique_lock<std::mutex>& lock) {
     if (wake) wake_.notify_one();
 }
 
-// The store's thread
-// ---------------------------------------------------------------------------------------------------------
+// ---- The store's thread -----------------------------------------------------------------------------------
 
 void LocalStore::run() {
     std::vector<Command> commands;

@@ -21,7 +21,6 @@
 #include "base/result.h"
 #include "base/uv/loop.h"
 #include "base/wal/posix_files.h"
-#include "config/settings/settings.h"
 #include "filters/idempotency/local/commit_delay.h"
 #include "filters/idempotency/local/engine.h"
 #include "filters/idempotency/store.h"

@@ -87,8 +87,7 @@ Connection::~Connection() {
     close_socket();
 }
 
-// Connecting
-// ---------------------------------------------------------------------------------------------------------
+// ---- Connecting -------------------------------------------------------------------------------------------
 
 void Connection::connect() {
     connector_.emplace(loop_, settings_, [this](Result<Handle> connected) {
@@ -153,8 +152,7 @@ void Connection::on_socket_error() {
     disconnect(lost_problem(where_, PQerrorMessage(handle_.get())), true);
 }
 
-// Sending
-// ---------------------------------------------------------------------------------------------------------
+// ---- Sending ----------------------------------------------------------------------------------------------
 
 std::optional<Problem> Connection::refusal() const {
     if (queue_.size() < kQueuedMax && queued_bytes_ < kQueuedBytesMax) return down_;
@@ -210,8 +208,7 @@ void Connection::flush_output() {
     take_results();
 }
 
-// Receiving
-// ---------------------------------------------------------------------------------------------------------
+// ---- Receiving --------------------------------------------------------------------------------------------
 
 void Connection::read_input() {
     do {
@@ -290,8 +287,7 @@ void Connection::roll_back(Batch batch, std::size_t failed) {
     if (batch.calls[culprit].done) batch.calls[culprit].done(Failure{problem, false});
 }
 
-// Time
-// ---------------------------------------------------------------------------------------------------------
+// ---- Time -------------------------------------------------------------------------------------------------
 
 // All calls have the same timeout, so they expire in order.
 void Connection::arm_timer() {

@@ -31,7 +31,6 @@
 #include "base/random.h"
 #include "base/uv/loop.h"
 #include "base/uv/poll.h"
-#include "config/settings/settings.h"
 #include "filters/idempotency/postgres/connector.h"
 #include "filters/idempotency/postgres/problem.h"
 #include "filters/idempotency/postgres/statement.h"

@@ -5,12 +5,10 @@
 
 #include <cstdint>
 #include <functional>
-#include <memory>
 #include <string>
 
 #include "filters/idempotency/redis/link.h"
 #include "filters/idempotency/redis/notices.h"
-#include "filters/idempotency/redis/scripts.h"
 #include "filters/idempotency/shared/backend.h"
 #include "filters/idempotency/shared/counts.h"
 

@@ -15,7 +15,6 @@
 #include <utility>
 #include <vector>
 
-#include "config/settings/settings.h"
 #include "filters/idempotency/redis/info.h"
 #include "filters/idempotency/redis/scripts.h"
 

@@ -42,8 +42,7 @@ RedisLink::RedisLink(uv::Loop& loop, const config::StoreSettings& settings, Redi
 
 RedisLink::~RedisLink() = default;
 
-// Connecting
-// ---------------------------------------------------------------------------------------------------------
+// ---- Connecting -------------------------------------------------------------------------------------------
 
 void RedisLink::find() {
     loop_.cancel(*this);
@@ -167,8 +166,7 @@ void RedisLink::fail(RedisError kind, std::string_view error) {
     }
 }
 
-// Calls
-// ---------------------------------------------------------------------------------------------------------
+// ---- Calls ------------------------------------------------------------------------------------------------
 
 bool RedisLink::submit(std::unique_ptr<RedisCall>& call, std::string_view command) {
     const bool full = outstanding() >= kOutstandingMax || pending_bytes_ + command.size() > kOutstandingBytes;
@@ -240,8 +238,7 @@ void RedisLink::on_error(RedisError kind, std::string_view error) {
     }
 }
 
-// Redirects
-// ---------------------------------------------------------------------------------------------------------
+// ---- Redirects --------------------------------------------------------------------------------------------
 
 void RedisLink::on_redirect(PendingCall pending, const redisReply& reply, RedisRedirect redirect) {
     redirect_ = std::move(redirect);
@@ -258,8 +255,7 @@ void RedisLink::follow_redirect() {
     disconnect(++redirects_ <= kRedirectsAtOnce ? 0ns : kBackoffFirst);
 }
 
-// Replicas
-// ---------------------------------------------------------------------------------------------------------
+// ---- Replicas ---------------------------------------------------------------------------------------------
 
 void RedisLink::wait_for_replicas() {
     if (!unconfirmed_.empty()) send_wait(settings_.operation_timeout / 2);
@@ -305,8 +301,7 @@ void RedisLink::on_wait_reply(const redisReply& reply) {
     }
 }
 
-// Time limits
-// ---------------------------------------------------------------------------------------------------------
+// ---- Time limits ------------------------------------------------------------------------------------------
 
 Duration RedisLink::broken_after() const {
     return std::max(2 * settings_.operation_timeout, kBrokenAfterMin);

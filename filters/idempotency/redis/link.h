@@ -31,10 +31,8 @@
 #include <memory>
 #include <optional>
 #include <string>
-#include <vector>
 
 #include "base/random.h"
-#include "config/settings/settings.h"
 #include "filters/idempotency/redis/cluster.h"
 #include "filters/idempotency/redis/connection.h"
 #include "filters/idempotency/redis/error.h"

@@ -17,8 +17,7 @@ namespace outrider::idempotency {
 namespace {
 namespace lua {
 
-// Parts that scripts share
-// ---------------------------------------------------------------------------------------------------------
+// ---- Parts that scripts share -----------------------------------------------------------------------------
 
 // read() returns a key like KeyState. Its `phase` is like phase_at() in rules.cc, and nil if the key is
 // absent. Each index_call may fail, because a Redis user may lack the permissions for the index.
@@ -217,8 +216,7 @@ local function update_index()
 end
 )lua";
 
-// Scripts
-// ---------------------------------------------------------------------------------------------------------
+// ---- Scripts ----------------------------------------------------------------------------------------------
 
 constexpr std::string_view kArrive = R"lua(
 local k = read(digest)

@@ -41,8 +41,7 @@ const std::string& script_sha(RedisScript script) {
     return shas[static_cast<std::size_t>(script)];
 }
 
-// Commands
-// ---------------------------------------------------------------------------------------------------------
+// ---- Commands ---------------------------------------------------------------------------------------------
 
 namespace {
 void append_size(std::string& out, char type, std::uint64_t size) {
@@ -168,8 +167,7 @@ std::optional<Digest> RedisScripts::key_of_channel(std::string_view channel) con
     return parse_digest(channel.substr(begin.size()));
 }
 
-// Replies
-// ---------------------------------------------------------------------------------------------------------
+// ---- Replies ----------------------------------------------------------------------------------------------
 
 namespace {
 

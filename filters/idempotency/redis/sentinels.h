@@ -12,7 +12,6 @@
 #include <vector>
 
 #include "base/uv/loop.h"
-#include "config/settings/settings.h"
 #include "filters/idempotency/redis/master.h"
 #include "filters/idempotency/redis/sentinel_choice.h"
 

@@ -9,14 +9,14 @@
 #include "base/bytes.h"
 #include "base/hex.h"
 #include "base/http_syntax.h"
+#include "base/little_endian.h"
 #include "base/random.h"
 #include "base/sha256.h"
 #include "filters/idempotency/rules/multipart.h"
 
 namespace outrider::idempotency {
 
-// The field
-// ---------------------------------------------------------------------------------------------------------
+// ---- The field --------------------------------------------------------------------------------------------
 
 namespace {
 
@@ -206,8 +206,7 @@ std::string join_key(std::span<const std::string> values) {
     return key;
 }
 
-// Digests
-// ---------------------------------------------------------------------------------------------------------
+// ---- Digests ----------------------------------------------------------------------------------------------
 
 bool operator==(const Digest& a, const Digest& b) {
     return CRYPTO_memcmp(a.bytes.data(), b.bytes.data(), Digest::kSize) == 0;
@@ -251,10 +250,7 @@ class DigestWriter {
 
     void number(std::uint64_t value) {
         char bytes[8];
-        for (char& byte : bytes) {
-            byte = static_cast<char>(value & 0xff);
-            value >>= 8;
-        }
+        store_little(bytes, value);
         raw({bytes, sizeof bytes});
     }
     void part(std::string_view bytes) {

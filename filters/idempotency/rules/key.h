@@ -32,13 +32,12 @@
 #include <string_view>
 #include <variant>
 
+#include "base/policy_kinds.h"
 #include "base/result.h"
 
 namespace outrider::idempotency {
 
 inline constexpr std::size_t kIdempotencyKeyMax = 255;  // characters, without quotes and escapes
-
-enum class KeySyntax : std::uint8_t { kStrict, kLenient };
 
 // The possible contents of the key's field. The reason is a sentence for the client.
 struct NoKey {};

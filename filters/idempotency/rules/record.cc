@@ -6,6 +6,7 @@
 #include <limits>
 
 #include "base/check.h"
+#include "base/little_endian.h"
 #include "base/overloaded.h"
 
 namespace outrider::idempotency {
@@ -33,9 +34,7 @@ struct Writer {
     template <typename T>
     void number(T value) {
         char bytes[sizeof(T)];
-        for (std::size_t i = 0; i < sizeof(T); ++i) {
-            bytes[i] = static_cast<char>(static_cast<std::uint64_t>(value) >> (8 * i) & 0xff);
-        }
+        store_little(bytes, value);
         out.append(bytes, sizeof bytes);
     }
     void type(Type type) { number(static_cast<std::uint8_t>(type)); }
@@ -94,11 +93,7 @@ struct Reader {
     template <typename T>
     T number() {
         const std::string_view taken = bytes(sizeof(T));
-        std::uint64_t value = 0;
-        for (std::size_t i = 0; i < taken.size(); ++i) {
-            value |= std::uint64_t{static_cast<std::uint8_t>(taken[i])} << (8 * i);
-        }
-        return static_cast<T>(value);
+        return taken.empty() ? T{} : static_cast<T>(load_little<std::make_unsigned_t<T>>(taken.data()));
     }
     Digest digest() {
         Digest digest;

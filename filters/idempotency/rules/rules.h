@@ -42,16 +42,15 @@
 #include <string_view>
 #include <variant>
 
+#include "base/policy_kinds.h"
 #include "base/time.h"
 #include "filters/idempotency/rules/key.h"
 #include "filters/idempotency/rules/label.h"
 
 namespace outrider::idempotency {
 
-// Policy of a route
-// ---------------------------------------------------------------------------------------------------------
+// ---- Policy of a route ------------------------------------------------------------------------------------
 
-enum class InFlightPolicy : std::uint8_t { kWait, kConflict };
 // What becomes of a key whose owner reported no response.
 enum class OnUnknown : std::uint8_t {
     kReject,
@@ -73,8 +72,7 @@ struct IdempotencyPolicy {
     OnUnknown on_unknown = OnUnknown::kReject;
 };
 
-// The key
-// ---------------------------------------------------------------------------------------------------------
+// ---- The key ----------------------------------------------------------------------------------------------
 
 // Identifies one exchange. A token is random, and unique among the live exchanges of all processes.
 struct OwnerToken {
@@ -143,8 +141,7 @@ KeyPhase phase_at(const KeyState& key, Instant now);
 // Expects a key whose phase_at() is kUnknown.
 UnknownReason why_unknown(const KeyState& key);
 
-// A request arrives
-// ---------------------------------------------------------------------------------------------------------
+// ---- A request arrives ------------------------------------------------------------------------------------
 
 struct Arrival {
     KeyedRequest request;
@@ -194,11 +191,9 @@ struct StoreFull {
     Instant room_at{};  // next expiry, at least `now`
 };
 struct StoreFailed {};  // 503
-// Forward the request as if it had no key: it is neither recorded nor retryable.
-struct Unprotected {};
 
 using ClaimResult = std::variant<Forward, Replay, Wait, Conflict, Mismatch, OutcomeUnknown, OtherCredentials,
-                                 StoreFull, StoreFailed, Unprotected>;
+                                 StoreFull, StoreFailed>;
 
 // The record to write. Nothing that follows from the step may leave the process before it is durable.
 enum class Write : std::uint8_t {
@@ -223,8 +218,7 @@ ArrivalStep arrive(KeyState& key, const Arrival& arrival, const IdempotencyPolic
 ClaimResult result_for_held_operation(const KeyState& holder, const Arrival& arrival,
                                       const IdempotencyPolicy& policy);
 
-// The owner reports
-// ---------------------------------------------------------------------------------------------------------
+// ---- The owner reports ------------------------------------------------------------------------------------
 
 enum class Settled : std::uint8_t {
     kRecorded,                 // send the response once durable
@@ -262,8 +256,7 @@ OwnerStep released(KeyState& key, const Owner& owner, Instant now);
 // The request was sent, and no complete response arrived.
 OwnerStep aborted(KeyState& key, const Owner& owner, Instant now);
 
-// Expiry and operator actions
-// ---------------------------------------------------------------------------------------------------------
+// ---- Expiry and operator actions --------------------------------------------------------------------------
 
 // Makes a key with an expired lease unknown, and returns true; the caller then wakes the waiters. Nothing is
 // written, since an in-flight record is read as unknown anyway.

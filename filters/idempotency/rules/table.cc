@@ -35,8 +35,7 @@ IdempotencyTable::IdempotencyTable(TableLimits limits, ClockAnchor anchor, std::
     require(limits.reserve.value >= kUnknownIndexBytes, "a key in flight must have room to become unknown");
 }
 
-// Requests and owners
-// ---------------------------------------------------------------------------------------------------------
+// ---- Requests and owners ----------------------------------------------------------------------------------
 
 // Returns nullopt if the request may claim its key.
 std::optional<ArrivalEffects> IdempotencyTable::evaluate(Entry* own, const Arrival& arrival,
@@ -142,8 +141,7 @@ ResolveEffects IdempotencyTable::resolve(const Digest& key, Resolution resolutio
     return effects;
 }
 
-// Time
-// ---------------------------------------------------------------------------------------------------------
+// ---- Time -------------------------------------------------------------------------------------------------
 
 Advanced IdempotencyTable::advance(Instant now, std::size_t steps_max) {
     Advanced advanced;
@@ -185,8 +183,7 @@ bool IdempotencyTable::make_room(const Entry* entry, std::uint64_t held, Instant
     }
 }
 
-// The log
-// ---------------------------------------------------------------------------------------------------------
+// ---- The log ----------------------------------------------------------------------------------------------
 
 void IdempotencyTable::located(const Digest& key, Generation generation, std::uint64_t position) {
     Entry* const entry = lookup(key);
@@ -251,8 +248,7 @@ void IdempotencyTable::unlink(Entry& entry) {
     node.located = false;
 }
 
-// Listings
-// ---------------------------------------------------------------------------------------------------------
+// ---- Listings ---------------------------------------------------------------------------------------------
 
 void IdempotencyTable::visit_unknown(const std::optional<Digest>& after, const Visitor& visit) const {
     for (auto it = after ? unknown_.upper_bound(*after) : unknown_.begin(); it != unknown_.end(); ++it) {
@@ -274,8 +270,7 @@ std::optional<ScanPosition> IdempotencyTable::scan(ScanPosition from, std::size_
     return ScanPosition{buckets, next};
 }
 
-// Entries
-// ---------------------------------------------------------------------------------------------------------
+// ---- Entries ----------------------------------------------------------------------------------------------
 
 IdempotencyTable::Entry* IdempotencyTable::lookup(const Digest& key) {
     const auto found = entries_.find(key);
@@ -352,8 +347,7 @@ void IdempotencyTable::erase(Entry& entry) {
     entries_.erase(Digest(entry.first));
 }
 
-// The heap
-// ---------------------------------------------------------------------------------------------------------
+// ---- The heap ---------------------------------------------------------------------------------------------
 
 void IdempotencyTable::due_place(std::size_t index, Due due) {
     due_[index] = due;

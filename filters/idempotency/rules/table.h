@@ -11,7 +11,7 @@
 //   * After a restart, recover() every record in log order, before the first arrival.
 //   * Report each Forward once. Use released() only if NO attempt sent a byte; use aborted() if in doubt.
 //   * Check attempt_end again before sending a request, since the claim may have taken long to become
-//   durable.
+//     durable.
 //
 // Invariants
 //   * bytes() is at most bytes_max, except that recover() accepts the whole log. A new key that does not fit
@@ -30,7 +30,6 @@
 #include <optional>
 #include <set>
 #include <unordered_map>
-#include <unordered_set>
 #include <utility>
 #include <vector>
 

@@ -13,7 +13,7 @@
 //   * Otherwise the callback runs exactly once, within operation_timeout, on the loop, inside a Loop::Event.
 //     A reply that comes later is dropped. Destroying the backend drops all outstanding callbacks.
 //   * No callback, and no function of the Listener, runs from within a call to the backend or its
-//   constructor.
+//     constructor.
 //   * A callback may call the backend, but never destroys it.
 //   * A reply other than CommandFailed is as durable as the store's settings make it.
 //   * The server executes the commands of one connection in order.
@@ -46,8 +46,7 @@ struct CommandFailed {
     bool full = false;
 };
 
-// Replies to claim()
-// ---------------------------------------------------------------------------------------------------------
+// ---- Replies to claim() -----------------------------------------------------------------------------------
 
 struct Claimed {
     Generation generation;  // not 0
@@ -70,8 +69,7 @@ struct DoneWithoutResponse {
 using ClaimReply = std::variant<CommandFailed, Claimed, InFlight, Mismatch, Unknown, DoneWithoutResponse,
                                 Replay, OtherCredentials>;
 
-// Replies to renew() and settle()
-// ---------------------------------------------------------------------------------------------------------
+// ---- Replies to renew() and settle() ----------------------------------------------------------------------
 
 // Another transaction has locked the key, and nothing changed. The client sends the command again soon.
 struct Busy {};

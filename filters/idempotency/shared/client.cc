@@ -52,8 +52,7 @@ void SharedClient::on_backend_down() {
     --counts_->connected;
 }
 
-// Claims
-// ---------------------------------------------------------------------------------------------------------
+// ---- Claims -----------------------------------------------------------------------------------------------
 
 void SharedClient::arrive(Claimant& claimant, const KeyedRequest& request, const IdempotencyPolicy& policy,
                           Instant arrived) {
@@ -144,8 +143,7 @@ void SharedClient::deliver(PendingClaim& pending, const ClaimResult& result) {
     claimant->on_claim_result(result);
 }
 
-// Owners and clients
-// ---------------------------------------------------------------------------------------------------------
+// ---- Owners and clients -----------------------------------------------------------------------------------
 
 void SharedClient::cancel_request(Claimant& claimant) {
     const auto found = pending_.find(static_cast<const PendingClaim*>(claimant.store_slot));

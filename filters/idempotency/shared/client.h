@@ -20,7 +20,6 @@
 
 #include "base/callback_scope.h"
 #include "base/random.h"
-#include "config/settings/settings.h"
 #include "filters/idempotency/shared/backend.h"
 #include "filters/idempotency/shared/counts.h"
 #include "filters/idempotency/shared/duplicates.h"

@@ -114,8 +114,7 @@ void OpenClaims::resume() {
     }
 }
 
-// Renewal
-// ---------------------------------------------------------------------------------------------------------
+// ---- Renewal ----------------------------------------------------------------------------------------------
 
 void OpenClaims::hold(Claim claim, Generation generation, Instant sent) {
     Entry& entry = add(std::move(claim), generation, sent);
@@ -146,8 +145,7 @@ void OpenClaims::on_renew_reply(Entry& entry, Instant sent, const RenewReply& re
     }
 }
 
-// Reports
-// ---------------------------------------------------------------------------------------------------------
+// ---- Reports ----------------------------------------------------------------------------------------------
 
 bool OpenClaims::settle(Claimant& claimant, OwnerToken token, Report report) {
     const auto found = entries_.find(token.value);

@@ -11,6 +11,36 @@
 namespace outrider::raft {
 namespace {
 
+const char* to_string(Refusal refusal) {
+    switch (refusal) {
+        case Refusal::kNone:
+            return "accepted";
+        case Refusal::kNotLeader:
+            return "this node is not the leader";
+        case Refusal::kTransferring:
+            return "leadership is being transferred";
+        case Refusal::kTooLarge:
+            return "the command is larger than command_bytes_max";
+        case Refusal::kUncommittedFull:
+            return "too many bytes are waiting to be committed";
+        case Refusal::kChangeInProgress:
+            return "the last change of members is not committed yet";
+        case Refusal::kNotReady:
+            return "this leader has not committed an entry of its own term yet";
+        case Refusal::kNotCaughtUp:
+            return "the learner has not caught up yet";
+        case Refusal::kAlreadyMember:
+            return "the node is a member already";
+        case Refusal::kNotMember:
+            return "there is no such member";
+        case Refusal::kLastVoter:
+            return "the last voter cannot be removed";
+        case Refusal::kTooManyMembers:
+            return "there are too many members";
+    }
+    return "unknown";
+}
+
 // Remembers every command.
 class Lines : public StateMachine {
   public:

@@ -51,11 +51,12 @@ class UndoTest : public testing::Test {
         set(keys_.next(), encode(next), lease);
     }
     void report(const std::string& name, std::uint64_t serves, const VersionId& checked = {}, Lines why = {},
-                Lines weaker = {}) {
+                Lines weaker = {}, Lines guardrails = {}) {
         Report value;
         value.serves = serves;
         value.checked = checked;
         value.why = std::move(why);
+        value.guardrails = std::move(guardrails);
         value.own_file.weaker = std::move(weaker);
         set(keys_.registry() + name, "{}", kSidecars);
         set(keys_.reports() + name, encode(value), kSidecars);
@@ -180,7 +181,9 @@ TEST_F(UndoTest, AsksTheSidecarsBeforeItReplacesTheirOwnFiles) {
     report("a", 2);
     report("dead", 2);
     const auto object = [this] {
-        if (const auto next = view().next) report("a", 2, next->id, {"unwell", "add --allow callers"});
+        if (const auto next = view().next)
+            report("a", 2, next->id, {"unwell", "odd", "add --allow callers"}, {},
+                   {"", "; rm -r", "callers"});
     };
     EXPECT_TRUE(has(run({}, object), "undo --allow callers --to 1"));
     EXPECT_EQ(current_text(), "");

@@ -118,7 +118,7 @@ TEST_F(BatchFilter, OnlyEqualForwardedFieldsShareABatch) {
 }
 
 TEST_F(BatchFilter, FormatsThatKeepTheRequestsFormCompareQueryAndContentType) {
-    for (const auto format : {config::BatchFormat::kLines, config::BatchFormat::kJsonField}) {
+    for (const auto format : {BatchFormat::kLines, BatchFormat::kJsonField}) {
         one_.route.batch->format = format;
         check(
             one_, *filter_,

@@ -395,7 +395,7 @@ TEST_F(Layers, KeysAroundBatches) {
 // Refused calls are halved, and the response to a call of one passes through to a client that may pause.
 TEST_F(Layers, KeysAroundAtomicBatchesOfLines) {
     settings_.batch =
-        config::BatchSettings{.format = config::BatchFormat::kLines, .atomic = true, .max_in_flight = 2};
+        config::BatchSettings{.format = BatchFormat::kLines, .atomic = true, .max_in_flight = 2};
     const auto new_stack = [&] {
         const Ref<Layer> batches(
             new BatchLayer(worker_, *settings_.batch, batch_metrics_, Ref<Layer>(upstream_.get())));

@@ -56,7 +56,6 @@ struct Namer {
     std::string operator()(const OtherCredentials&) const { return "409 other credentials"; }
     std::string operator()(const StoreFull&) const { return "full"; }
     std::string operator()(const StoreFailed&) const { return "503"; }
-    std::string operator()(const Unprotected&) const { return "unprotected"; }
 };
 
 // One key, driven like a script; each request is a new exchange with its own token.
