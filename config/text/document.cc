@@ -3,6 +3,8 @@
 #include <algorithm>
 #include <string>
 
+#include "config/text/toml_library.h"
+
 namespace outrider::config {
 namespace {
 

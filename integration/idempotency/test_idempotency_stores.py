@@ -500,7 +500,7 @@ def test_a_removed_redis_raises_no_alert():
     with StoreKind("redis") as store, endpoints(numbered()) as (app,), \
          sidecar_with(store, keyed_body(app.port)) as sidecar:
         def alerts():
-            return [one for one in sidecar.json("/overview")["alerts"] if "store" in one["what"]]
+            return [one for one in sidecar.json("/overview")["alerts"] if one["what"].startswith("Store ")]
 
         store.redis.kill()
         wait_until(alerts, 30, "the alert of the failed store")

@@ -1,6 +1,7 @@
 // Collects the process's metrics, and sums its workers' reports.
 #include <algorithm>
 
+#include "base/metrics/process_metrics.h"
 #include "proxy/gossip/gossip.h"
 #include "proxy/rollout/rollouts.h"
 #include "proxy/server/server.h"

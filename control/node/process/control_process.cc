@@ -12,6 +12,7 @@
 
 #include "base/log.h"
 #include "base/metrics/metrics.h"
+#include "base/metrics/process_metrics.h"
 #include "base/uv/acceptor.h"
 #include "base/uv/loop.h"
 #include "base/wal/posix_files.h"
