@@ -53,7 +53,9 @@ def test_an_ejected_endpoint_is_an_alert_with_its_time_and_reason(pair):
 def test_a_route_that_fails_is_an_alert_with_its_figures(pair):
     eject(pair)
     alert = wait_until(lambda: [a for a in overview(pair)["alerts"] if a["failing"]], 15, "the alert")[0]
-    assert re.fullmatch(r"Route pay: [123] of \d+ requests failed in the last minute", alert["what"])
+    # The figures may have been sampled after any of the requests, also after the first.
+    figures = r"(1 of 1 request|[123] of \d+ requests)"
+    assert re.fullmatch(f"Route pay: {figures} failed in the last minute", alert["what"])
 
 
 def test_the_newest_failures_say_who_failed_and_keep_no_query(pair):
