@@ -87,6 +87,8 @@ endforeach()
 sim_program(sim_swim_bugs sim_swim.cc runner.cc ${swim} LINKS outrider_node)
 sim_program(sim_rollout_bugs sim_rollout.cc runner.cc ${rollout} LINKS outrider_node)
 sim_program(sim_proxy_bugs runner.cc ${retry} LINKS sim_proxy_world)
+# The clean retry rules share one object file with the filters. The linker keeps the first definition.
+target_link_options(sim_proxy_bugs PRIVATE LINKER:--allow-multiple-definition)
 if(PYTHON3)
   outrider_add_test(sim_bite second release
                     COMMAND ${PYTHON3} -B tests/sim/bite.py --no-build --build ${CMAKE_BINARY_DIR})
