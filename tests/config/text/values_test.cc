@@ -168,7 +168,7 @@ TEST(ConfigValues, OfARoutesTarget) {
            {"cluster = \"app\"\nrewrite = { prefix = \"/v2\", host = \"b.example:81\" }", ""},
            {"cluster = \"app\"\nrewrite = { prefix = \"v2\" }", "must begin with '/'"},
            {"cluster = \"app\"\nrewrite = { host = \"b example\" }", "is not a host or host:port"},
-           {"cluster = \"app\"\nfault = { abort = 503, percent = 0.5 }", ""},
+           {"cluster = \"app\"\nfault = { abort = 503, percent = 0.5 }", "injects faults into 0.5%"},
            {"cluster = \"app\"\nfault = { abort = 503, percent = 101 }", "101 is out of range (0 to 100)"},
            {"cluster = \"app\"\nfault = { abort = 503, percent = nan }", "nan is out of range"},
            {"cluster = \"shadow\"", "there is no cluster named 'shadow'; add a [[cluster]] with that name"}});
