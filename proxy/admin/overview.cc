@@ -1,6 +1,7 @@
 #include "proxy/admin/overview.h"
 
 #include <algorithm>
+#include <utility>
 
 #include "base/uv/acceptor.h"
 #include "proxy/admin/traffic_alerts.h"
@@ -172,8 +173,10 @@ void Overview::sample_routes(Instant now) {
         all += outcomes->read();
     minute_.sample(TrafficHour::number(now), {all});
     std::erase_if(hours_, [&](const auto& hour) { return !charted.contains(hour.first); });
+    // Workers serve before the first sample, so the first charts count from zero.
+    const bool first = hours_.empty();
     for (const auto& [name, totals] : charted) {
-        const auto [hour, added] = hours_.try_emplace(name, now, totals);
+        const auto [hour, added] = hours_.try_emplace(name, now, first ? OutcomeCounts{} : totals);
         if (!added) hour->second.sample(now, totals);
     }
 }
@@ -183,10 +186,8 @@ void Overview::sample() {
     const Snapshot& snapshot = server_.snapshot();
     sample_routes(now);
     const std::int64_t number = TrafficHour::number(now);
-    if (snapshot.generation != generation_) {
-        if (generation_ != 0) reloads_.push_back({number, snapshot.generation});
-        generation_ = snapshot.generation;
-    }
+    if (std::exchange(generation_, snapshot.generation) != snapshot.generation)
+        reloads_.push_back({number, snapshot.generation});
     std::erase_if(reloads_,
                   [&](const Reload& reload) { return reload.point <= number - TrafficHour::kPoints; });
     stores_.poll(server_.stores(), now);

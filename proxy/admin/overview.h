@@ -65,7 +65,7 @@ class Overview {
         std::uint64_t generation;
     };
     std::vector<Reload> reloads_;  // of the last hour
-    std::uint64_t generation_ = 0;
+    std::uint64_t generation_ = 1;  // of the last sample, or of the start
     StoreMonitor stores_;
     AlertHistory history_;
 };
