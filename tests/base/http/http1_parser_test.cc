@@ -1,4 +1,4 @@
-#include <ctime>
+#include <chrono>
 #include <random>
 #include <string>
 
@@ -6,6 +6,7 @@
 
 #include "base/expect.h"
 #include "base/http1/parser.h"
+#include "tests/base/cpu_time.h"
 
 namespace outrider::http::http1_parser_test {
 namespace {
@@ -374,23 +375,25 @@ TEST(Http1Request, ConnectionNamesEveryLineOfAFieldOnce) {
     EXPECT_EQ(seen.fields, (decltype(seen.fields){{"Host", "a"}, {"X-A", "1"}, {"X-BB", "4"}}));
 }
 
-// With the largest limits, searching all fields for each option took half a second. The bound leaves room for
-// a busy machine.
-TEST(Http1RequestAtScale, ManyConnectionOptionsParseQuickly) {
+// Returns the CPU time for a head of 1 MiB with `fields` fields, whose Connection fills the rest.
+std::chrono::duration<double> time_for_connection_options(int fields) {
     std::string head = "GET / HTTP/1.1\r\nHost: a\r\n";
-    for (int i = 0; i < 990; ++i)
+    for (int i = 0; i < fields; ++i)
         head += "zz:\r\n";
     head += "Connection: ";
     while (head.size() < (1 << 20) - 8)
         head += "zy,";
     head += "zz\r\n\r\n";
     const ParserLimits limits{.head_bytes_max = 1 << 20, .fields_max = 1000};
-    const std::clock_t began = std::clock();
+    const auto began = cpu_time();
     const Seen seen = whole(head, {.limits = limits});
-    const double seconds = static_cast<double>(std::clock() - began) / CLOCKS_PER_SEC;
     EXPECT_EQ(seen.fields, (decltype(seen.fields){{"Host", "a"}}));
-    if (is_sanitized_build()) return;  // its time says nothing about the release build
-    EXPECT_LT(seconds, 0.15);
+    return cpu_time() - began;
+}
+
+// Searching all fields for each option took half a second. A ratio holds on a slow or busy machine too.
+TEST(Http1RequestAtScale, TheTimeForConnectionOptionsDoesNotGrowWithTheFields) {
+    EXPECT_LT(time_for_connection_options(990) / time_for_connection_options(1), 4);
 }
 
 Feed response(bool to_head = false, bool eof = false) {
