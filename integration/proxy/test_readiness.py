@@ -142,6 +142,22 @@ def test_an_unreachable_cluster_changes_neither_readiness_nor_a_pause(way):
             assert sidecar.json("/pause", "POST")["clusters"] == ["green"]
 
 
+def test_a_reload_probes_a_cluster_that_becomes_reachable_again():
+    """A new dependency counts only once it has responded, and a stale probe is no response."""
+    port = free_port()
+    with app() as green:
+        clusters = cluster("green", green.port) + cluster("blue", port, limits={"hold": "0s"})
+        with Sidecar(route(cluster="blue") + clusters) as sidecar:
+            with ScriptedUpstream(port=port):
+                becomes_ready(sidecar)
+                assert sidecar.reload(route(cluster="green") + clusters)[0] == 200
+                assert reason(sidecar) == ""
+            assert sidecar.reload(route(cluster="blue") + clusters)[0] == 200
+            # Unlike /ready, this call observes readiness without a probe of its own.
+            assert sidecar.json("/health/ok", "POST") == {"ready": True}
+            assert reason(sidecar) == ""
+
+
 def test_each_cluster_of_a_range_counts_for_readiness():
     ranges = {"key": "path:1", "from": {"": "low", "m": "high"}}
     with app() as low:
