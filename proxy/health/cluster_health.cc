@@ -207,31 +207,18 @@ std::optional<Instant> ClusterHealth::end_ejections(Instant now) {
     return next;
 }
 
-void ClusterHealth::mark_refused(EndpointHealth& endpoint, std::string_view reason, Instant now,
-                                 WallTime wall) {
+void ClusterHealth::mark_refused(EndpointHealth& endpoint, bool misdirected, std::string_view reason,
+                                 Instant now, WallTime wall) {
     {
         const std::lock_guard lock(mutex_);
-        if (endpoint.removed_ || endpoint.unhealthy() || endpoint.cold()) return;
+        const bool known = misdirected ? endpoint.misdirected() : endpoint.unhealthy();
+        if (endpoint.removed_ || known || endpoint.cold()) return;
         endpoint.unhealthy_reason_ = reason;
         endpoint.checked_since_ = wall;
         log_warning("cluster {}: {} is unhealthy: {}", name_, endpoint.id_, reason);
-        endpoint.set(EndpointHealth::kUnhealthy | EndpointHealth::kRefused);
-        keep_one_usable(now);
-        version_.fetch_add(1, std::memory_order_release);
-    }
-    on_changed_(name_);
-}
-
-void ClusterHealth::on_misdirected(EndpointHealth& endpoint, std::string_view reason, Instant now,
-                                   WallTime wall) {
-    {
-        const std::lock_guard lock(mutex_);
-        if (endpoint.removed_ || endpoint.misdirected() || endpoint.cold()) return;
-        endpoint.unhealthy_reason_ = reason;
-        endpoint.checked_since_ = wall;
-        log_warning("cluster {}: {} is unhealthy: {}", name_, endpoint.id_, reason);
-        endpoint.set(EndpointHealth::kUnhealthy | EndpointHealth::kRefused | EndpointHealth::kMisdirected);
-        endpoint.generation_.fetch_add(1, std::memory_order_relaxed);
+        endpoint.set(EndpointHealth::kUnhealthy | EndpointHealth::kRefused |
+                     (misdirected ? EndpointHealth::kMisdirected : 0));
+        if (misdirected) endpoint.generation_.fetch_add(1, std::memory_order_relaxed);
         keep_one_usable(now);
         version_.fetch_add(1, std::memory_order_release);
     }

@@ -139,15 +139,17 @@ class ClusterHealth {
     void on_refused(EndpointHealth& endpoint, std::string_view reason, Instant now, WallTime wall) {
         if (endpoint.unhealthy()) return;
         endpoint.generation_.fetch_add(1, std::memory_order_relaxed);
-        mark_refused(endpoint, reason, now, wall);
+        mark_refused(endpoint, /*misdirected=*/false, reason, now, wall);
     }
     // The endpoint may only be overloaded, so its connections stay.
     void on_connect_timeout(EndpointHealth& endpoint, std::string_view reason, Instant now, WallTime wall) {
-        if (!endpoint.unhealthy()) mark_refused(endpoint, reason, now, wall);
+        if (!endpoint.unhealthy()) mark_refused(endpoint, /*misdirected=*/false, reason, now, wall);
     }
     // A sidecar of another service has refused a request. Unlike other refusals, this one also counts in
     // panic.
-    void on_misdirected(EndpointHealth& endpoint, std::string_view reason, Instant now, WallTime wall);
+    void on_misdirected(EndpointHealth& endpoint, std::string_view reason, Instant now, WallTime wall) {
+        mark_refused(endpoint, /*misdirected=*/true, reason, now, wall);
+    }
     // Asks the health checker to probe an endpoint that has closed a new connection, unless it does so
     // already. Returns probes_ended() as it is until that probe ends. on_changed announces the end.
     std::uint32_t request_probe(const EndpointAddress& endpoint);
@@ -155,7 +157,8 @@ class ClusterHealth {
   private:
     void eject(EndpointHealth& endpoint, std::uint32_t streak, std::string_view reason, Instant now,
                WallTime wall);
-    void mark_refused(EndpointHealth& endpoint, std::string_view reason, Instant now, WallTime wall);
+    void mark_refused(EndpointHealth& endpoint, bool misdirected, std::string_view reason, Instant now,
+                      WallTime wall);
     void end_probation(EndpointHealth& endpoint);
     // These need the lock.
     bool usable_without(const EndpointHealth* endpoint) const;

@@ -13,7 +13,7 @@ static_assert((1U << kLevelMax) >= kOutlierEjectionsMax);
 }  // namespace
 
 OutlierPolicy::OutlierPolicy(OutlierLimits limits) {
-    take_limits(limits);
+    configure(limits);
 }
 
 OutlierHandle OutlierPolicy::add() {
@@ -46,10 +46,7 @@ bool OutlierPolicy::on_failure_streak(OutlierHandle handle, Instant now) {
     Endpoint& endpoint = at(handle);
     if (endpoint.ejected) return false;
     decay_level(endpoint, now);
-    if (ejected_ >= max_ejected()) {
-        ++refused_;
-        return false;
-    }
+    if (ejected_ >= max_ejected()) return false;
     const std::uint32_t times = std::min(1U << endpoint.level, kOutlierEjectionsMax);
     endpoint.until = now + limits_.ejection * times;
     endpoint.level = std::min(endpoint.level + 1, kLevelMax);
@@ -57,7 +54,6 @@ bool OutlierPolicy::on_failure_streak(OutlierHandle handle, Instant now) {
     endpoint.probation = false;
     ++endpoint.times;
     ++ejected_;
-    ++ejections_;
     return true;
 }
 
@@ -98,16 +94,6 @@ void OutlierPolicy::uneject(Endpoint& endpoint, Instant now) {
     --ejected_;
 }
 
-bool OutlierPolicy::ejected(OutlierHandle handle) const {
-    return at(handle).ejected;
-}
-
-std::optional<Instant> OutlierPolicy::ejected_until(OutlierHandle handle) const {
-    const Endpoint& endpoint = at(handle);
-    if (!endpoint.ejected) return std::nullopt;
-    return endpoint.until;
-}
-
 std::uint64_t OutlierPolicy::times_ejected(OutlierHandle handle) const {
     return at(handle).times;
 }
@@ -118,15 +104,11 @@ std::size_t OutlierPolicy::max_ejected() const {
 }
 
 void OutlierPolicy::configure(OutlierLimits limits) {
-    take_limits(limits);
-    release_excess();
-}
-
-void OutlierPolicy::take_limits(OutlierLimits limits) {
     require(limits.consecutive_failures > 0, "consecutive_failures is at least 1");
     require(limits.ejection > Duration(0), "an ejection is longer than 0");
     require(limits.max_ejected_percent <= 100, "max_ejected_percent is at most 100");
     limits_ = limits;
+    release_excess();
 }
 
 OutlierPolicy::Endpoint& OutlierPolicy::at(OutlierHandle handle) {

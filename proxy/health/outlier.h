@@ -12,7 +12,6 @@
 //   * A returning endpoint is on probation: threshold() is 1 until a success. So an endpoint that is still
 //     broken does not fail another consecutive_failures requests.
 //   * Responses that arrive while an endpoint is ejected (requests that were in flight) change nothing.
-//   * Every ejection that the cap forbids is counted in refused().
 #pragma once
 
 #include <cstddef>
@@ -58,17 +57,10 @@ class OutlierPolicy {
     // Ends the ejection of one endpoint before its time, because no other endpoint is usable.
     void return_early(OutlierHandle handle, Instant now);
 
-    bool ejected(OutlierHandle handle) const;
-    // Returns the end of the ejection, if any. It is Instant::min() when due early (see above).
-    std::optional<Instant> ejected_until(OutlierHandle handle) const;
     // Counts the endpoint's ejections since add().
     std::uint64_t times_ejected(OutlierHandle handle) const;
 
-    std::size_t size() const { return size_; }
-    std::size_t ejected_count() const { return ejected_; }
     std::size_t max_ejected() const;
-    std::uint64_t ejections() const { return ejections_; }
-    std::uint64_t refused() const { return refused_; }
 
     // Current ejections keep their end time.
     void configure(OutlierLimits limits);
@@ -84,7 +76,6 @@ class OutlierPolicy {
         std::uint64_t times = 0;
     };
 
-    void take_limits(OutlierLimits limits);
     void uneject(Endpoint& endpoint, Instant now);
     Endpoint& at(OutlierHandle handle);
     const Endpoint& at(OutlierHandle handle) const;
@@ -96,8 +87,6 @@ class OutlierPolicy {
     std::vector<std::uint32_t> free_;
     std::size_t size_ = 0;
     std::size_t ejected_ = 0;
-    std::uint64_t ejections_ = 0;
-    std::uint64_t refused_ = 0;
 };
 
 // The panic threshold: true when usable / total < panic_percent / 100, and never with 0 per cent. The caller

@@ -18,22 +18,40 @@ std::vector<OutlierHandle> add(OutlierPolicy& policy, std::size_t n) {
     return handles;
 }
 
+// These three let time pass for a copy of the policy, and watch which endpoints return.
+std::optional<Instant> ejected_until(OutlierPolicy policy, OutlierHandle handle) {
+    while (const std::optional<Instant> next = policy.next_return()) {
+        for (const OutlierHandle returned : policy.return_due(*next)) {
+            if (returned == handle) return next;
+        }
+    }
+    return std::nullopt;
+}
+
+bool ejected(const OutlierPolicy& policy, OutlierHandle handle) {
+    return ejected_until(policy, handle).has_value();
+}
+
+std::size_t ejected_count(OutlierPolicy policy) {
+    return policy.return_due(Instant::max()).size();
+}
+
 TEST(Outlier, AnEjectionExpires) {
     OutlierPolicy policy({.ejection = 30s});
     const auto e = add(policy, 2);
     EXPECT_FALSE(policy.next_return());
     EXPECT_TRUE(policy.on_failure_streak(e[0], t0));
-    EXPECT_TRUE(policy.ejected(e[0]));
-    EXPECT_FALSE(policy.ejected(e[1]));
-    EXPECT_EQ(policy.ejected_until(e[0]), t0 + 30s);
+    EXPECT_TRUE(ejected(policy, e[0]));
+    EXPECT_FALSE(ejected(policy, e[1]));
+    EXPECT_EQ(ejected_until(policy, e[0]), t0 + 30s);
     EXPECT_EQ(policy.next_return(), t0 + 30s);
     EXPECT_TRUE(policy.return_due(t0 + 30s - 1ns).empty());
     EXPECT_EQ(policy.return_due(t0 + 30s), std::vector{e[0]});
-    EXPECT_FALSE(policy.ejected(e[0]));
-    EXPECT_FALSE(policy.ejected_until(e[0]));
+    EXPECT_FALSE(ejected(policy, e[0]));
+    EXPECT_FALSE(ejected_until(policy, e[0]));
     EXPECT_FALSE(policy.next_return());
     EXPECT_EQ(policy.times_ejected(e[0]), 1u);
-    EXPECT_EQ(policy.ejections(), 1u);
+    EXPECT_EQ(policy.times_ejected(e[1]), 0u);
 }
 
 TEST(Outlier, EjectionsInARowDoubleUpToTenTimesTheFirst) {
@@ -42,7 +60,7 @@ TEST(Outlier, EjectionsInARowDoubleUpToTenTimesTheFirst) {
     Instant now = t0;
     for (const Duration expected : {30s, 60s, 120s, 240s, 300s, 300s, 300s}) {
         ASSERT_TRUE(policy.on_failure_streak(e[0], now));
-        EXPECT_EQ(*policy.ejected_until(e[0]) - now, expected);
+        EXPECT_EQ(*ejected_until(policy, e[0]) - now, expected);
         now = *policy.next_return();
         policy.return_due(now);
     }
@@ -66,7 +84,7 @@ TEST(Outlier, HealthyTimeShortensTheNextEjection) {
         }
         now += row.well;
         policy.on_failure_streak(e[0], now);
-        EXPECT_EQ(*policy.ejected_until(e[0]) - now, row.next) << seconds_of(row.well);
+        EXPECT_EQ(*ejected_until(policy, e[0]) - now, row.next) << seconds_of(row.well);
     }
 }
 
@@ -76,7 +94,7 @@ TEST(Outlier, AnEndpointThatReturnsIsOnProbationUntilASuccess) {
     EXPECT_EQ(policy.threshold(e[0]), 5u);
     policy.on_failure_streak(e[0], t0);
     policy.on_success(e[0]);  // a response after the ejection
-    EXPECT_TRUE(policy.ejected(e[0]));
+    EXPECT_TRUE(ejected(policy, e[0]));
     policy.return_due(t0 + 30s);
     EXPECT_EQ(policy.threshold(e[0]), 1u);
     EXPECT_EQ(policy.threshold(e[1]), 5u);
@@ -92,7 +110,7 @@ TEST(Outlier, AnEjectionThatEndsEarlyLeavesTheEndpointOnProbation) {
     policy.on_failure_streak(e[0], t0);
     policy.return_early(e[0], t0 + 1s);
     policy.return_early(e[1], t0 + 1s);  // was not out
-    EXPECT_EQ(policy.ejected_count(), 0u);
+    EXPECT_EQ(ejected_count(policy), 0u);
     EXPECT_EQ(policy.threshold(e[0]), 1u);
     EXPECT_EQ(policy.threshold(e[1]), 5u);
     EXPECT_FALSE(policy.next_return());
@@ -103,9 +121,8 @@ TEST(Outlier, FailuresOfAnEjectedEndpointChangeNothing) {
     const auto e = add(policy, 4);
     EXPECT_TRUE(policy.on_failure_streak(e[0], t0));
     EXPECT_FALSE(policy.on_failure_streak(e[0], t0 + 1s));
-    EXPECT_EQ(policy.ejected_until(e[0]), t0 + 30s);
+    EXPECT_EQ(ejected_until(policy, e[0]), t0 + 30s);
     EXPECT_EQ(policy.times_ejected(e[0]), 1u);
-    EXPECT_EQ(policy.refused(), 0u);
 }
 
 TEST(Outlier, MaxEjectedPercentIsEnforced) {
@@ -122,8 +139,7 @@ TEST(Outlier, MaxEjectedPercentIsEnforced) {
             out += policy.on_failure_streak(handle, t0) ? 1 : 0;
         }
         EXPECT_EQ(out, row.out) << row.endpoints << " at " << row.percent;
-        EXPECT_EQ(policy.ejected_count(), row.out);
-        EXPECT_EQ(policy.refused(), row.endpoints - row.out);
+        EXPECT_EQ(ejected_count(policy), row.out);
     }
 }
 
@@ -136,7 +152,7 @@ TEST(Outlier, ARefusedEjectionDoesNotCountAsHealthyTime) {
     EXPECT_FALSE(policy.on_failure_streak(e[0], t0 + 50s));
     EXPECT_EQ(policy.return_due(t0 + 60s), std::vector{e[1]});
     EXPECT_TRUE(policy.on_failure_streak(e[0], t0 + 79s));
-    EXPECT_EQ(policy.ejected_until(e[0]), t0 + 79s + 60s);
+    EXPECT_EQ(ejected_until(policy, e[0]), t0 + 79s + 60s);
 }
 
 TEST(Outlier, AShrinkingClusterUnejectsAboveTheCap) {
@@ -146,15 +162,15 @@ TEST(Outlier, AShrinkingClusterUnejectsAboveTheCap) {
     policy.on_failure_streak(e[1], t0);
     policy.remove(e[2]);
     EXPECT_EQ(policy.max_ejected(), 1u);
-    EXPECT_EQ(policy.ejected_until(e[1]), Instant::min());
-    EXPECT_EQ(policy.ejected_until(e[0]), t0 + 31s);
+    EXPECT_EQ(ejected_until(policy, e[1]), Instant::min());
+    EXPECT_EQ(ejected_until(policy, e[0]), t0 + 31s);
     EXPECT_EQ(policy.return_due(t0 + 2s), std::vector{e[1]});
     policy.remove(e[3]);
     EXPECT_TRUE(policy.return_due(t0 + 3s).empty()) << "one of two may be out";
     policy.remove(e[1]);
     EXPECT_EQ(policy.next_return(), Instant::min());
     EXPECT_EQ(policy.return_due(t0 + 4s), std::vector{e[0]}) << "the only one";
-    EXPECT_EQ(policy.ejected_count(), 0u);
+    EXPECT_EQ(ejected_count(policy), 0u);
 }
 
 TEST(Outlier, NewLimitsHoldAtOnceButEndsStay) {
@@ -177,14 +193,14 @@ TEST(Outlier, AHandleThatIsReusedStartsFresh) {
     auto e = add(policy, 3);
     policy.on_failure_streak(e[0], t0);
     policy.remove(e[0]);
-    EXPECT_EQ(policy.ejected_count(), 0u);
+    EXPECT_EQ(ejected_count(policy), 0u);
     EXPECT_FALSE(policy.next_return());
     const OutlierHandle again = policy.add();
     EXPECT_EQ(again, e[0]);
-    EXPECT_FALSE(policy.ejected(again));
+    EXPECT_FALSE(ejected(policy, again));
     EXPECT_EQ(policy.times_ejected(again), 0u);
     EXPECT_TRUE(policy.on_failure_streak(again, t0));
-    EXPECT_EQ(policy.ejected_until(again), t0 + 30s);
+    EXPECT_EQ(ejected_until(policy, again), t0 + 30s);
 }
 
 TEST(Outlier, TheCapHoldsThroughAnyHistory) {
@@ -205,8 +221,7 @@ TEST(Outlier, TheCapHoldsThroughAnyHistory) {
             if (what > 1 && !handles.empty())
                 policy.on_failure_streak(handles[random.below(handles.size())], now);
             if (policy.next_return() && *policy.next_return() <= now) policy.return_due(now);
-            ASSERT_EQ(policy.size(), handles.size());
-            ASSERT_LE(policy.ejected_count(), policy.max_ejected()) << "seed " << seed;
+            ASSERT_LE(ejected_count(policy), policy.max_ejected()) << "seed " << seed;
         }
     }
 }
