@@ -7,6 +7,16 @@
 #include "base/backoff.h"
 
 namespace outrider::policy {
+namespace {
+
+constexpr Duration kTtlMin = std::chrono::seconds(1);
+constexpr Duration kTtlMax = std::chrono::minutes(5);
+constexpr Duration kBackoffMin = std::chrono::seconds(1);
+constexpr Duration kBackoffMax = std::chrono::seconds(30);
+constexpr Duration kEarlyMin = std::chrono::milliseconds(250);
+constexpr Duration kEarlyMax = std::chrono::seconds(2);
+
+}  // namespace
 
 DnsRefresh::Step DnsRefresh::on_resolved(Instant now, std::vector<std::string> endpoints, Duration ttl,
                                          Random& random) {
@@ -16,21 +26,21 @@ DnsRefresh::Step DnsRefresh::on_resolved(Instant now, std::vector<std::string> e
     endpoints.erase(std::unique(endpoints.begin(), endpoints.end()), endpoints.end());
     const bool changed = endpoints != endpoints_;
     if (changed) endpoints_ = std::move(endpoints);
-    return {.next = plan(now, std::clamp(ttl, limits_.ttl_min, limits_.ttl_max), random), .changed = changed};
+    return {.next = plan(now, std::clamp(ttl, kTtlMin, kTtlMax), random), .changed = changed};
 }
 
 DnsRefresh::Step DnsRefresh::on_failure(Instant now, Random& random) {
     if (failures_ < std::numeric_limits<std::uint32_t>::max()) ++failures_;
-    const Duration wait = backoff(failures_, limits_.backoff_min, limits_.backoff_max, random);
-    return {.next = plan(now, std::max(wait, limits_.backoff_min), random), .changed = false};
+    const Duration wait = backoff(failures_, kBackoffMin, kBackoffMax, random);
+    return {.next = plan(now, std::max(wait, kBackoffMin), random), .changed = false};
 }
 
 Instant DnsRefresh::plan(Instant now, Duration wait, Random& random) {
     // Only a quiet time shortens the pause again. Endpoints that flap, or that change with each result, do
     // not.
-    const bool was_quiet = now >= std::min(due_, early_ + 5 * limits_.early_max);
+    const bool was_quiet = now >= std::min(due_, early_ + 5 * kEarlyMax);
     early_lookups_ = was_quiet ? 0 : early_lookups_ + 1;
-    early_ = now + backoff(early_lookups_, limits_.early_min, limits_.early_max, random);
+    early_ = now + backoff(early_lookups_, kEarlyMin, kEarlyMax, random);
     due_ = now + wait;
     return due_;
 }

@@ -7,9 +7,9 @@
 //   * An empty result is treated as a failure.
 //   * endpoints() holds "ip:port", sorted and without duplicates. So a server that rotates its records
 //     changes nothing.
-//   * After a result, next - now = ttl, clamped to [ttl_min, ttl_max].
-//   * After n consecutive failures, next - now is uniform in [max(backoff_min, cap / 2), cap] with cap =
-//     min(backoff_max, 2^n * backoff_min). The defaults give 1-2 s, 2-4, 4-8, 8-16, then 15-30. The jitter
+//   * After a result, next - now = ttl, clamped to [kTtlMin, kTtlMax].
+//   * After n consecutive failures, next - now is uniform in [max(kBackoffMin, cap / 2), cap] with cap =
+//     min(kBackoffMax, 2^n * kBackoffMin). That gives 1-2 s, 2-4, 4-8, 8-16, then 15-30. The jitter
 //     keeps a fleet from querying a recovering server in lockstep.
 //   * While all endpoints are unhealthy, the name has probably moved, so it is resolved early. The pause
 //     after a lookup is then 125-250 ms, and doubles up to 1-2 s. So a request that is held for 5 s sees at
@@ -25,19 +25,8 @@
 
 namespace outrider::policy {
 
-struct DnsRefreshLimits {
-    Duration ttl_min = std::chrono::seconds(1);
-    Duration ttl_max = std::chrono::minutes(5);
-    Duration backoff_min = std::chrono::seconds(1);
-    Duration backoff_max = std::chrono::seconds(30);
-    Duration early_min = std::chrono::milliseconds(250);
-    Duration early_max = std::chrono::seconds(2);
-};
-
 class DnsRefresh {
   public:
-    explicit DnsRefresh(DnsRefreshLimits limits = {}) : limits_(limits) {}
-
     struct Step {
         Instant next;          // when to resolve again
         bool changed = false;  // endpoints() changed: rebuild the balancer
@@ -51,18 +40,15 @@ class DnsRefresh {
 
     // Returns the last good endpoints, or none before the first result.
     const std::vector<std::string>& endpoints() const { return endpoints_; }
-    // Counts the failures since the last good result.
-    std::uint32_t failures() const { return failures_; }
 
   private:
     Instant plan(Instant now, Duration wait, Random& random);
 
-    DnsRefreshLimits limits_;
     Instant due_{};
     Instant early_{};
     unsigned early_lookups_ = 0;  // in a row
     std::vector<std::string> endpoints_;
-    std::uint32_t failures_ = 0;
+    std::uint32_t failures_ = 0;  // in a row
 };
 
 }  // namespace outrider::policy

@@ -92,7 +92,7 @@ TEST(DnsRefresh, FailuresKeepTheLastGoodEndpoints) {
         EXPECT_FALSE(refresh.on_failure(t0, random).changed);
     }
     EXPECT_EQ(refresh.endpoints(), kTwo);
-    EXPECT_EQ(refresh.failures(), 100u);
+    EXPECT_GE(refresh.next({}), t0 + 15s);
 }
 
 TEST(DnsRefresh, AResultEndsTheBackoff) {
@@ -102,7 +102,6 @@ TEST(DnsRefresh, AResultEndsTheBackoff) {
         refresh.on_failure(t0, random);
     }
     refresh.on_resolved(t0, kTwo, 5s, random);
-    EXPECT_EQ(refresh.failures(), 0u);
     EXPECT_LE(refresh.on_failure(t0, random).next, t0 + 2s);
 }
 
@@ -120,14 +119,7 @@ TEST(DnsRefresh, AnEmptyResultIsAFailure) {
     refresh.on_resolved(t0, kTwo, 5s, random);
     EXPECT_FALSE(refresh.on_resolved(t0, {}, 5min, random).changed);
     EXPECT_EQ(refresh.endpoints(), kTwo);
-    EXPECT_EQ(refresh.failures(), 1u);
-}
-
-TEST(DnsRefresh, OddLimitsStayInTheirBounds) {
-    Random random(1);
-    DnsRefresh refresh({.ttl_min = 1s, .ttl_max = 1s, .backoff_min = 5s, .backoff_max = 5s});
-    EXPECT_EQ(refresh.on_failure(t0, random).next, t0 + 5s);
-    EXPECT_EQ(refresh.on_failure(t0, random).next, t0 + 5s);
+    EXPECT_LE(refresh.next({}), t0 + 2s) << "the backoff of a first failure, not the TTL";
 }
 
 }  // namespace
