@@ -169,7 +169,6 @@ void AccessLogWriter::stop() {
         const std::lock_guard lock(mutex_);
         stopping_ = true;
     }
-    stop_requested_.store(true, std::memory_order_relaxed);
     wake_.notify_one();
     thread_.join();
     if (unreported_ != 0) log_warning("access log: {} lines dropped", unreported_);
@@ -231,14 +230,11 @@ void AccessLogWriter::write_out(Buffer& buffer) {
         if (done > 0) torn_ = bytes[done - 1] != '\n';
     }
     // Lines are counted only after an error: scanning every byte would cost more than writing the lines did.
-    const std::uint64_t lines =
-        error == 0 ? buffer.lines
-                   : static_cast<std::uint64_t>(
-                         std::count(bytes.begin(), bytes.begin() + static_cast<std::ptrdiff_t>(done), '\n'));
-    written_.fetch_add(lines, std::memory_order_relaxed);
     if (error != 0) {
-        lost_.fetch_add(buffer.lines - lines, std::memory_order_relaxed);
-        report(error, buffer.lines - lines, buffer.at);
+        const auto written = std::ranges::count(bytes.substr(0, done), '\n');
+        const std::uint64_t lost = buffer.lines - static_cast<std::uint64_t>(written);
+        lost_.fetch_add(lost, std::memory_order_relaxed);
+        report(error, lost, buffer.at);
     }
     buffer.used = 0;
     buffer.lines = 0;
@@ -273,7 +269,7 @@ bool AccessLogWriter::wait_writable() {
         const int n = ::poll(&poll, 1, static_cast<int>(millis_of(kPollSlice)));
         if (n > 0) return true;  // errors come with the write
         if (n < 0 && errno != EINTR) return false;
-        if (!stop_requested_.load(std::memory_order_relaxed)) continue;
+        if (!stopping_.load(std::memory_order_relaxed)) continue;
         waited += kPollSlice;
         if (stop_timed_out_ || waited >= options_.stop_timeout) {
             stop_timed_out_ = true;  // later buffers do not wait

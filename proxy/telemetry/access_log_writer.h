@@ -73,8 +73,7 @@ class AccessLogWriter {
     // Blocks until all queued buffers are written or dropped. Only tests and tools need this.
     void sync();
 
-    // Both are thread-safe. Neither counts the lines that workers still hold.
-    std::uint64_t written_lines() const { return written_.load(std::memory_order_relaxed); }
+    // It is thread-safe, and does not count the lines that workers still hold.
     std::uint64_t dropped_lines() const;
 
   private:
@@ -107,11 +106,9 @@ class AccessLogWriter {
     int reopened_fd_ = -1;
     std::uint64_t handed_over_ = 0;
     std::uint64_t finished_ = 0;
-    bool stopping_ = false;
 
-    // Mirrors `stopping_`, for the writer thread to read while it waits for a reader.
-    std::atomic<bool> stop_requested_{false};
-    std::atomic<std::uint64_t> written_{0};
+    // It is set under the mutex. The writer thread reads it without the mutex while it waits for a reader.
+    std::atomic<bool> stopping_{false};
     std::atomic<std::uint64_t> lost_{0};  // lost to write errors
 
     // Only the writer thread uses these.

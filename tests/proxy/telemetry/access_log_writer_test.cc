@@ -86,9 +86,9 @@ TEST_F(AccessLogWriterTest, StopWritesWhatEveryWorkerHolds) {
     for (int i = 0; i < 3; ++i)
         append(*writer, 0, i);
     append(*writer, 1, 100);
-    EXPECT_EQ(writer->written_lines(), 0u);
+    EXPECT_EQ(lines_of(read_file(path_)).size(), 0u);
     writer->stop();
-    EXPECT_EQ(writer->written_lines(), 4u);
+    EXPECT_EQ(lines_of(read_file(path_)).size(), 4u);
     EXPECT_EQ(writer->dropped_lines(), 0u);
     const auto lines = lines_of(read_file(path_));
     ASSERT_EQ(lines.size(), 4u);
@@ -102,14 +102,14 @@ TEST_F(AccessLogWriterTest, WritesOldLinesWhenTheyAreDue) {
     append(*writer, 0, 1, t0 + 50ms);
     worker.flush_if_due(t0 + 249ms);
     writer->sync();
-    EXPECT_EQ(writer->written_lines(), 0u);
+    EXPECT_EQ(lines_of(read_file(path_)).size(), 0u);
     worker.flush_if_due(t0 + 250ms);
     writer->sync();
-    EXPECT_EQ(writer->written_lines(), 1u);
+    EXPECT_EQ(lines_of(read_file(path_)).size(), 1u);
     append(*writer, 0, 2, t0 + 300ms);  // counts from its own first line
     worker.flush_if_due(t0 + 499ms);
     writer->sync();
-    EXPECT_EQ(writer->written_lines(), 1u);
+    EXPECT_EQ(lines_of(read_file(path_)).size(), 1u);
 }
 
 TEST_F(AccessLogWriterTest, LosesNothingWhileWorkersAppendAndTheFileIsRotated) {
@@ -192,8 +192,9 @@ TEST_F(AccessLogWriterTest, AFifoWithoutAReaderIsAnErrorAtOnce) {
     append(*writer, 0, 1);
     writer->worker(0).flush(t0);
     writer->sync();
-    EXPECT_EQ(writer->written_lines(), 1u);
-    EXPECT_TRUE(whole(lines_of(read_to_end(reader)).at(0)));
+    const auto received = lines_of(read_to_end(reader));
+    ASSERT_EQ(received.size(), 1u);
+    EXPECT_TRUE(whole(received[0]));
 
     ::close(reader);
     EXPECT_FALSE(writer->reopen().ok());  // the old descriptor stays
@@ -223,7 +224,6 @@ void drop_then_read(AccessLogWriter& writer, int read_fd, int write_fd, int coun
         last = number;
         ++lines;
     }
-    EXPECT_EQ(lines, writer.written_lines());
     EXPECT_EQ(lines + writer.dropped_lines(), static_cast<std::size_t>(count));
 }
 
@@ -254,7 +254,6 @@ TEST_F(AccessLogWriterTest, StopTimesOutOnAStalledReader) {
     ::close(pipe[1]);
     const auto lines = lines_of(read_to_end(pipe[0]));
     ::close(pipe[0]);
-    EXPECT_EQ(lines.size(), writer->written_lines());
     EXPECT_EQ(lines.size() + writer->dropped_lines(), static_cast<std::size_t>(count));
 }
 
@@ -294,7 +293,6 @@ TEST_F(AccessLogWriterTest, CountsLinesThatAFullDiskRefusesAndSaysSoOnceAMinute)
     }
     writer->stop();
     EXPECT_EQ(writer->dropped_lines(), 4u);
-    EXPECT_EQ(writer->written_lines(), 0u);
     const auto lines = log.lines();
     ASSERT_EQ(lines.size(), 2u);
     EXPECT_THAT(lines[0], HasSubstr("access log: 1 lines dropped: cannot write to /dev/full: No space"));
