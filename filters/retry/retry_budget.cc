@@ -95,14 +95,4 @@ bool RetryBudget::try_own(Instant now) {
     return true;
 }
 
-std::uint64_t RetryBudget::requests_in_window(Instant now) {
-    advance(now);
-    return requests_;
-}
-
-std::uint64_t RetryBudget::retries_in_window(Instant now) {
-    advance(now);
-    return retries_;
-}
-
 }  // namespace outrider::policy

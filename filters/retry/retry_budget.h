@@ -56,10 +56,6 @@ class RetryBudget {
     // allows as much.
     void set_floor(std::function<bool(Instant now, bool granted)> floor) { floor_ = std::move(floor); }
 
-    // These return the counts that try_retry() uses.
-    std::uint64_t requests_in_window(Instant now);
-    std::uint64_t retries_in_window(Instant now);
-
   private:
     struct Bucket {
         std::uint32_t requests = 0;

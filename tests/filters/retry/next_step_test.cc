@@ -6,6 +6,8 @@
 
 #include <gtest/gtest.h>
 
+#include "tests/filters/retry/budget_window.h"
+
 namespace outrider::policy::next_step_test {
 namespace {
 using namespace std::chrono_literals;
@@ -360,7 +362,7 @@ TEST_F(NextStep, NoInputResendsAnUnsafeRequestThatMayHaveBeenExecuted) {
         }
     }
     EXPECT_EQ(reasons.size(), 8u) << "every kind of resend was reached";
-    EXPECT_EQ(budget.retries_in_window(t0), route_retries);
+    EXPECT_EQ(retries_in_window(budget, t0), route_retries);
 }
 
 }  // namespace

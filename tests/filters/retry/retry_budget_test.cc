@@ -7,6 +7,7 @@
 #include <gtest/gtest.h>
 
 #include "base/random.h"
+#include "tests/filters/retry/budget_window.h"
 
 namespace outrider::policy::retry_budget_test {
 namespace {
@@ -80,16 +81,15 @@ TEST(RetryBudget, AFloorThatTwoShareAddsNothingToWhatTheRatioAllows) {
 TEST(RetryBudget, RequestsCountForASecondAtMostAndRetriesForASecondAtLeast) {
     const struct {
         Duration later;
-        std::uint64_t requests;
-        std::uint64_t retries;
+        std::int64_t requests;
+        std::int64_t retries;
     } rows[] = {{0ms, 10, 2},   {980ms, 10, 2}, {999ms, 10, 2}, {1000ms, 0, 2},
                 {1019ms, 0, 2}, {1020ms, 0, 0}, {1h, 0, 0}};
     for (const auto& row : rows) {
         RetryBudget budget(0.2, 0);
         requests(budget, t0, 10);
         EXPECT_EQ(grants(budget, t0, 10), 2);
-        EXPECT_EQ(budget.requests_in_window(t0 + row.later), row.requests) << millis_of(row.later);
-        EXPECT_EQ(budget.retries_in_window(t0 + row.later), row.retries) << millis_of(row.later);
+        EXPECT_EQ(window_balance(budget, t0 + row.later), row.requests - row.retries) << millis_of(row.later);
     }
 }
 
@@ -253,14 +253,13 @@ TEST(RetryBudget, AJumpFarAheadClearsAndTimeBackwardsIsTakenAsTheLatest) {
     requests(budget, t0, 100);
     EXPECT_EQ(grants(budget, t0, 100), 20);
     const Instant far = t0 + 24h * 36500;
-    EXPECT_EQ(budget.requests_in_window(far), 0u);
-    EXPECT_EQ(budget.retries_in_window(far), 0u);
+    EXPECT_EQ(window_balance(budget, far), 0);
     EXPECT_EQ(grants(budget, far, 100), 1) << "saved for a century, still one";
     EXPECT_EQ(grants(budget, t0, 100), 0);
     requests(budget, t0, 100);
-    EXPECT_EQ(budget.requests_in_window(far), 100u);
+    EXPECT_EQ(window_balance(budget, far), 100 - 1);
     EXPECT_EQ(grants(budget, t0 - 5s, 100), 19);
-    EXPECT_EQ(budget.retries_in_window(far + 2s), 0u);
+    EXPECT_EQ(retries_in_window(budget, far + 2s), 0u);
 }
 
 TEST(RetryBudget, TimesBeforeTheEpochAreTimesLikeOthers) {
@@ -268,7 +267,7 @@ TEST(RetryBudget, TimesBeforeTheEpochAreTimesLikeOthers) {
     const Instant before{-5ms};
     requests(budget, before, 10);
     EXPECT_EQ(grants(budget, Instant{5ms}, 10), 5);
-    EXPECT_EQ(budget.retries_in_window(Instant{2s}), 0u);
+    EXPECT_EQ(retries_in_window(budget, Instant{2s}), 0u);
 }
 
 }  // namespace

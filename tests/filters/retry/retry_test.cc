@@ -6,6 +6,8 @@
 
 #include <gtest/gtest.h>
 
+#include "tests/filters/retry/budget_window.h"
+
 namespace outrider::policy::retry_test {
 namespace {
 using namespace std::chrono_literals;
@@ -29,7 +31,7 @@ struct RetryCase : testing::Test {
     Random random{1};
 
     RetryDecision decide() { return decide_retry(limits, situation, result, budget, t0, random); }
-    std::uint64_t charged() { return budget.retries_in_window(t0); }
+    std::uint64_t charged() { return retries_in_window(budget, t0); }
 };
 
 TEST_F(RetryCase, OnlyListedOutcomesAreRetried) {

@@ -1,0 +1,29 @@
+// Finds out what a RetryBudget has counted, from the retries that copies of it grant.
+#pragma once
+
+#include <cstdint>
+
+#include "filters/retry/retry_budget.h"
+
+namespace outrider::policy {
+
+// Returns the requests in the window less its retries. With a ratio of 1, each request pays for one retry.
+inline std::int64_t window_balance(RetryBudget budget, Instant now) {
+    budget.configure(1, 0);
+    std::int64_t balance = 0;
+    while (!budget.try_retry(now)) {
+        budget.on_request(now);
+        --balance;
+    }
+    do {
+        ++balance;
+    } while (budget.try_retry(now));
+    return balance;
+}
+
+// The budget must have no requests in its window.
+inline std::uint64_t retries_in_window(const RetryBudget& budget, Instant now) {
+    return static_cast<std::uint64_t>(-window_balance(budget, now));
+}
+
+}  // namespace outrider::policy
