@@ -103,4 +103,8 @@ void Candidacy::end_lead(bool released) {
     try_after(0ms, kTryWithin);
 }
 
+void Candidacy::try_after(Duration delay_min, Duration delay_max) {
+    try_at_ = now_ + uniform(delay_min, delay_max, random_);
+}
+
 }  // namespace outrider::leadership

@@ -85,15 +85,16 @@ class Candidacy {
     // This jitter spares most elections a second candidate. Progress does not depend on it.
     static constexpr Duration kTryWithin = std::chrono::milliseconds(20);
 
-    Candidacy(Token known, std::uint64_t seed, Instant now) : random_(seed), now_(now), tokens_(known) {}
+    Candidacy(Token known, std::uint64_t seed, Instant now)
+        : random_(seed), now_(now), tokens_(known), try_at_(now) {}
 
     // Abandons the round in progress, if any.
     virtual void abort_round() = 0;
     // Called after lead_ is reset. With `released` the lease is still running, so the other members must be
     // notified.
     virtual void lead_ended(bool released) = 0;
-    // Schedules the next round after a random delay within these bounds, but not before it could succeed.
-    virtual void try_after(Duration delay_min, Duration delay_max) = 0;
+    // Schedules the next round after a random delay within these bounds. An override may delay it further.
+    virtual void try_after(Duration delay_min, Duration delay_max);
 
     bool may_lead() const { return healthy_ && !draining_ && now_ >= aside_until_; }
     void end_lead(bool released);
@@ -106,6 +107,7 @@ class Candidacy {
     bool healthy_ = false, draining_ = false;
     bool eligible_ = true;
     Instant aside_until_{};
+    Instant try_at_{};  // the next round
 
   private:
     void step_down(HandOver kind);

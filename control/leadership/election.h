@@ -127,7 +127,6 @@ class Election final : public Candidacy {
     Ballot ballot_ = 0;          // the latest of this process
     std::uint64_t counter_ = 0;  // highest ballot counter seen
     int failures_ = 0;           // since the last success
-    Instant try_at_{};           // the next round
     std::optional<Round> round_;
     MajorityClock clocks_;
 };

@@ -15,10 +15,7 @@ constexpr int kFailuresMax = 4;
 }  // namespace
 
 KeyElection::KeyElection(Settings settings, std::uint64_t seed, Instant now)
-    : Candidacy(0, seed, now),
-      settings_(std::move(settings)),
-      takeover_delay_(settings_.takeover_delay),
-      try_at_(now) {
+    : Candidacy(0, seed, now), settings_(std::move(settings)), takeover_delay_(settings_.takeover_delay) {
     // With a takeover delay, the process waits for the watch instead of reading at once.
     if (takeover_delay_ != 0s) try_after(0s, settings_.poll);
 }
@@ -256,10 +253,6 @@ void KeyElection::abort_round() {
 void KeyElection::lead_ended(bool) {
     step_ = Step::kNone;
     if (!bug(Bug::kKeysReuseEndedLease)) drop_lease();
-}
-
-void KeyElection::try_after(Duration delay_min, Duration delay_max) {
-    try_at_ = now_ + uniform(delay_min, delay_max, random_);
 }
 
 }  // namespace outrider::leadership

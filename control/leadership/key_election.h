@@ -103,7 +103,6 @@ class KeyElection final : public Candidacy {
 
     void abort_round() override;
     void lead_ended(bool released) override;
-    void try_after(Duration delay_min, Duration delay_max) override;
 
     const Settings settings_;
     std::vector<Request> requests_;
@@ -112,7 +111,6 @@ class KeyElection final : public Candidacy {
     std::optional<Leader> heard_;        // another process that leads
     std::optional<Instant> free_since_;  // no known leader since then
     Duration takeover_delay_{};
-    Instant try_at_{};  // the next round
     int failures_ = 0;  // since the last success
     bool informed_ = false;
 

@@ -20,8 +20,7 @@ constexpr const char* kSuccessorWanted = "wanted";
 LeaseElection::LeaseElection(Settings settings, std::uint64_t seed, Instant now)
     : Candidacy(0, seed, now),
       settings_(std::move(settings)),
-      identity_(holder_identity(settings_.self, bug(Bug::kHolderIsName) ? 0 : random_.next())),
-      try_at_(now) {}
+      identity_(holder_identity(settings_.self, bug(Bug::kHolderIsName) ? 0 : random_.next())) {}
 
 void LeaseElection::advance_to(Instant now) {
     now_ = now;
@@ -238,9 +237,5 @@ void LeaseElection::plan_next_step() {
 // next_step() finds that the Lease names a process that does not lead. A renewal in flight ends first, so
 // that the release has its version.
 void LeaseElection::lead_ended(bool) {}
-
-void LeaseElection::try_after(Duration delay_min, Duration delay_max) {
-    try_at_ = now_ + uniform(delay_min, delay_max, random_);
-}
 
 }  // namespace outrider::leadership

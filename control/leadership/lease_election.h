@@ -92,7 +92,6 @@ class LeaseElection final : public Candidacy {
 
     void abort_round() override {}
     void lead_ended(bool released) override;
-    void try_after(Duration delay_min, Duration delay_max) override;
 
     const Settings settings_;
     const std::string identity_;
@@ -117,7 +116,6 @@ class LeaseElection final : public Candidacy {
     Instant renew_at_{};
     WallTime written_at_{};
 
-    Instant try_at_{};  // the next request
     int failures_ = 0;  // in a row
     // These describe the request in flight.
     Step step_ = Step::kNone;
