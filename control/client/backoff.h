@@ -16,7 +16,6 @@ class Backoff {
 
     Duration next(Random& random) { return backoff(failures_++, options_.first, options_.max, random); }
     void reset() { failures_ = 0; }
-    unsigned failures() const { return failures_; }
 
   private:
     BackoffOptions options_;

@@ -141,7 +141,6 @@ void Lease::on_renewed(Instant sent, const Reply<v3::LeaseKeepAliveResponse>& re
     }
     if (reply.ok()) {
         keeper_->renewal_acked(sent, ttl, now);
-        ++renewals_;
     } else {
         last_reason_ = reply.reason;
         keeper_->renewal_failed(now);

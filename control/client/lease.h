@@ -40,7 +40,6 @@ class Lease final : private Timer {
     store::LeaseId id() const { return id_; }
     bool held() const { return keeper_.has_value(); }
     Instant expires() const { return keeper_ ? keeper_->expires() : Instant::min(); }
-    std::uint64_t renewals() const { return renewals_; }
     // Revokes the lease, which deletes its keys at once. `done` learns whether the cluster confirmed, and may
     // run after this object is destroyed.
     void release(std::function<void(bool)> done = {});
@@ -69,7 +68,6 @@ class Lease final : private Timer {
     std::string last_reason_;
     // The lease was granted, but the response was lost. A renewal will return its TTL.
     bool exists_ = false;
-    std::uint64_t renewals_ = 0;
 };
 
 }  // namespace outrider::client

@@ -178,7 +178,10 @@ TEST(Lease, SurvivesMemberFailuresAndIsRevokedOnRelease) {
     bench.must(request);
     const Instant before = lease.expires();
     cluster.kill(bench.current(cluster));
-    ASSERT_TRUE(bench.run.until([&] { return lease.renewals() >= 2 || !lost.empty(); }));
+    for (int renewal = 0; renewal < 2; ++renewal) {
+        const Instant expires = lease.expires();
+        ASSERT_TRUE(bench.run.until([&] { return lease.expires() > expires || !lost.empty(); }));
+    }
     EXPECT_EQ(lost, "");
     EXPECT_GT(lease.expires(), before);
     EXPECT_EQ(bench.value("leased"), "x");
