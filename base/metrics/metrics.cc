@@ -156,7 +156,7 @@ void* CellArena::take(std::size_t bytes) {
 }
 
 bool FamilyBase::full(std::size_t children) {
-    if (children < info_.children_max) return false;
+    if (children < Registry::kChildrenMax) return false;
     if (!warned_) {
         warned_ = true;
         log_warning("metric {} has {} label combinations; further ones count as \"other\"", info_.name,
@@ -228,7 +228,7 @@ Family<Cell>& Registry::family(std::string_view name, std::string_view help, Met
     }
     auto& slot = families_[full];
     if (!slot) {
-        metrics_detail::FamilyInfo info{full, std::string(help), kind, std::move(labels), children_max_};
+        metrics_detail::FamilyInfo info{full, std::string(help), kind, std::move(labels)};
         slot = std::make_unique<Family<Cell>>(std::move(info), shards_);
         return static_cast<Family<Cell>&>(*slot);
     }

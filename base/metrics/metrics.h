@@ -9,7 +9,7 @@
 //     configuration, and pass the references to the worker in its snapshot
 //   * a reference to a cell is valid as long as the registry. Children are never removed, so a counter never
 //     falls when a route is removed and added again
-//   * a family holds at most children_max children. Further label values are counted in one child whose label
+//   * a family holds at most kChildrenMax children. Further label values are counted in one child whose label
 //     values are all "other"
 #pragma once
 
@@ -246,7 +246,6 @@ struct FamilyInfo {
     std::string help;
     MetricKind kind;
     LabelNames labels;
-    std::size_t children_max;
 };
 
 class FamilyBase {
@@ -318,8 +317,6 @@ class Registry {
     std::string render(ExpositionFormat format) const;
 
     unsigned shards() const { return static_cast<unsigned>(shards_.size()); }
-    // Lets tests lower the bound. It applies to families created afterwards.
-    void set_children_max(std::size_t n) { children_max_ = n; }
 
     static std::string full_name(std::string_view name);
 
@@ -330,7 +327,6 @@ class Registry {
     std::vector<metrics_detail::CellArena> shards_;
     std::map<std::string, std::unique_ptr<metrics_detail::FamilyBase>> families_;
     std::vector<std::function<void(Samples&)>> collectors_;
-    std::size_t children_max_ = kChildrenMax;
 };
 
 }  // namespace outrider

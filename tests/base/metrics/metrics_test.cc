@@ -255,14 +255,15 @@ TEST(Registry, ReturnsTheSameCellForTheSameLabels) {
 
 TEST(Registry, LabelCardinalityIsBounded) {
     Registry registry(1);
-    registry.set_children_max(2);
     auto& family = registry.counter("a_total", "A.", {"x", "y"});
-    for (const char* x : {"1", "2", "3", "4", "1"})
-        family.at({x, "y"}, 0).add();
-    EXPECT_EQ(family.children(), 3u);
-    EXPECT_THAT(registry.render(kText), HasSubstr("outrider_a_total{x=\"1\",y=\"y\"} 2\n"
-                                                  "outrider_a_total{x=\"2\",y=\"y\"} 1\n"
-                                                  "outrider_a_total{x=\"other\",y=\"other\"} 2\n"));
+    for (std::size_t x = 1; x <= Registry::kChildrenMax + 2; ++x)
+        family.at({std::to_string(x), "y"}, 0).add();
+    family.at({"1", "y"}, 0).add();
+    EXPECT_EQ(family.children(), Registry::kChildrenMax + 1);
+    const std::string text = registry.render(kText);
+    EXPECT_THAT(text, HasSubstr("outrider_a_total{x=\"1\",y=\"y\"} 2\n"));
+    EXPECT_THAT(text, HasSubstr("outrider_a_total{x=\"2\",y=\"y\"} 1\n"));
+    EXPECT_THAT(text, HasSubstr("outrider_a_total{x=\"other\",y=\"other\"} 2\n"));
 }
 
 TEST(Registry, IsReadWhileEveryShardCounts) {
