@@ -42,6 +42,13 @@ std::string to_lower(std::string_view s) {
     return out;
 }
 
+std::string joined(const std::vector<std::string>& parts, std::string_view separator) {
+    std::string out;
+    for (std::size_t i = 0; i < parts.size(); ++i)
+        out.append(i == 0 ? std::string_view() : separator).append(parts[i]);
+    return out;
+}
+
 void append_json_escaped(std::string& out, std::string_view s) {
     while (!s.empty()) {
         const auto c = static_cast<unsigned char>(s.front());
@@ -63,6 +70,12 @@ void append_json_escaped(std::string& out, std::string_view s) {
         }
         s.remove_prefix(1);
     }
+}
+
+std::string json_escaped(std::string_view s) {
+    std::string out;
+    append_json_escaped(out, s);
+    return out;
 }
 
 std::optional<std::string> percent_decoded(std::string_view s) {

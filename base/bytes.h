@@ -7,6 +7,7 @@
 #include <optional>
 #include <string>
 #include <string_view>
+#include <vector>
 
 namespace outrider {
 
@@ -37,10 +38,18 @@ inline constexpr std::string_view trim_ows(std::string_view s) {
     return s;
 }
 
+// Returns the text before the first separator, or all of it, and removes it and the separator from `rest`.
+inline constexpr std::string_view take_until(std::string_view& rest, char separator) {
+    const std::string_view piece = rest.substr(0, rest.find(separator));
+    rest.remove_prefix(piece.size() < rest.size() ? piece.size() + 1 : piece.size());
+    return piece;
+}
+
 // Accepts decimal digits only: no sign, white space or suffix. Returns nullopt above 2^63-1.
 std::optional<std::uint64_t> parse_decimal(std::string_view s);
 
 std::string to_lower(std::string_view s);
+std::string joined(const std::vector<std::string>& parts, std::string_view separator);
 
 // Decodes %XX escapes (RFC 3986 section 2.1). Returns nullopt if a '%' lacks its two hex digits.
 std::optional<std::string> percent_decoded(std::string_view s);
@@ -49,11 +58,8 @@ std::optional<std::string> percent_decoded(std::string_view s);
 template <typename F>
 void for_each_list_element(std::string_view list, F&& f) {
     while (!list.empty()) {
-        const std::size_t comma = list.find(',');
-        const std::string_view element = trim_ows(list.substr(0, comma));
+        const std::string_view element = trim_ows(take_until(list, ','));
         if (!element.empty()) f(element);
-        if (comma == std::string_view::npos) return;
-        list.remove_prefix(comma + 1);
     }
 }
 
@@ -63,5 +69,6 @@ std::size_t utf8_sequence(std::string_view s);
 // Appends s as the inside of a JSON string: quotes, backslashes and control bytes escaped, bytes that
 // are not UTF-8 replaced by U+FFFD.
 void append_json_escaped(std::string& out, std::string_view s);
+std::string json_escaped(std::string_view s);
 
 }  // namespace outrider

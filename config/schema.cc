@@ -18,9 +18,7 @@ void visit_defaults(FieldPrinter& printer) {
 }
 
 std::string json_string(std::string_view text) {
-    std::string out = "\"";
-    append_json_escaped(out, text);
-    return out + "\"";
+    return '"' + json_escaped(text) + '"';
 }
 
 // Builds an indented JSON object from values that are already JSON.

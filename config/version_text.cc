@@ -4,6 +4,7 @@
 #include <deque>
 #include <map>
 
+#include "base/bytes.h"
 #include "config/sections.h"
 #include "config/text/credentials.h"
 #include "config/text/environment.h"

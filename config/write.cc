@@ -3,6 +3,7 @@
 #include <string>
 #include <vector>
 
+#include "base/bytes.h"
 #include "config/load.h"
 #include "config/text/diagnostics.h"
 #include "config/text/field_printer.h"

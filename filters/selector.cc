@@ -122,13 +122,10 @@ Value cookie_value(const Context& c, std::string_view name) {
         if (f.id != http::FieldId::kCookie || f.dropped) continue;
         std::string_view rest = c.request->value(f);
         while (!rest.empty()) {
-            const std::size_t end = rest.find(';');
-            const std::string_view pair = trim_ows(rest.substr(0, end));
+            const std::string_view pair = trim_ows(take_until(rest, ';'));
             const std::size_t equals = pair.find('=');
             if (equals != std::string_view::npos && pair.substr(0, equals) == name)
                 return pair.substr(equals + 1);
-            if (end == std::string_view::npos) break;
-            rest.remove_prefix(end + 1);
         }
     }
     return {};

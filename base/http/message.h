@@ -11,6 +11,8 @@
 #include <span>
 #include <string_view>
 
+#include "base/bytes.h"
+
 namespace outrider::http {
 
 // The fields that some part of outrider acts on; everything else is kOther. Order is of no meaning.
@@ -177,8 +179,7 @@ struct ResponseHead : Head {
 template <typename F>
 void for_each_parameter(std::string_view query, F&& f) {
     while (!query.empty()) {
-        const std::string_view pair = query.substr(0, query.find('&'));
-        query.remove_prefix(std::min(pair.size() + 1, query.size()));
+        const std::string_view pair = take_until(query, '&');
         const std::size_t equals = pair.find('=');
         std::optional<std::string_view> value;
         if (equals != std::string_view::npos) value = pair.substr(equals + 1);

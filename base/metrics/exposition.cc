@@ -38,12 +38,9 @@ int parse_weight(std::string_view q) {
 
 MediaRange parse_range(std::string_view element) {
     MediaRange range;
-    std::size_t semicolon = element.find(';');
-    range.type = trim_ows(element.substr(0, semicolon));
-    while (semicolon != std::string_view::npos) {
-        element.remove_prefix(semicolon + 1);
-        semicolon = element.find(';');
-        const std::string_view parameter = trim_ows(element.substr(0, semicolon));
+    range.type = trim_ows(take_until(element, ';'));
+    while (!element.empty()) {
+        const std::string_view parameter = trim_ows(take_until(element, ';'));
         const std::size_t equals = parameter.find('=');
         if (equals == std::string_view::npos) continue;
         const std::string_view name = parameter.substr(0, equals);

@@ -179,10 +179,7 @@ class Resolver::Impl {
             *channel = nullptr;
             return status;
         }
-        std::string servers;
-        for (const std::string& server : options.servers) {
-            servers += (servers.empty() ? "" : ",") + server;
-        }
+        const std::string servers = joined(options.servers, ",");
         if (!servers.empty()) status = ares_set_servers_ports_csv(*channel, servers.c_str());
         return status;
     }

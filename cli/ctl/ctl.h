@@ -36,6 +36,9 @@ struct CtlOptions {
 };
 using CtlOptionsPtr = std::shared_ptr<CtlOptions>;
 
+// Prints the reason to stderr, and returns `code`.
+int ctl_failed(const std::string& reason, int code = 1);
+
 // Adds `ctl` with all its commands. A command runs when it is parsed, and sets `code`.
 void add_ctl(CLI::App& app, int& code);
 

@@ -8,9 +8,7 @@ namespace outrider::cli {
 namespace {
 
 std::string joined(const google::protobuf::RepeatedPtrField<std::string>& texts) {
-    std::string out;
-    for (const std::string& text : texts)
-        out += (out.empty() ? "" : ",") + text;
+    const std::string out = outrider::joined({texts.begin(), texts.end()}, ",");
     return out.empty() ? "-" : out;
 }
 
@@ -193,15 +191,11 @@ class StatusRun {
         std::string text;
         for (std::size_t i = 0; i < endpoints_.size(); ++i) {
             const auto& reply = results_[i].reply;
-            std::string endpoint;
-            append_json_escaped(endpoint, endpoints_[i]);
-            text += "{\"endpoint\":\"" + endpoint + "\",";
+            text += "{\"endpoint\":\"" + json_escaped(endpoints_[i]) + "\",";
             if (reply.ok()) {
                 text += "\"status\":" + client::to_json(reply.body) + "}\n";
             } else {
-                std::string reason;
-                append_json_escaped(reason, reply.reason);
-                text += "\"error\":\"" + reason + "\"}\n";
+                text += "\"error\":\"" + json_escaped(reply.reason) + "\"}\n";
             }
         }
         run_.print(text);

@@ -70,16 +70,12 @@ void print_comparison(const CtlRun& run, rollout::Plan& plan, std::uint64_t numb
 }  // namespace
 
 int read_version(const std::string& path, const std::string& service, config::VersionText& out) {
-    const auto complain = [](const std::string& reason, int code) {
-        std::fprintf(stderr, "outrider ctl: %s\n", reason.c_str());
-        return code;
-    };
     const Result<std::string> file = config::read_file(path);
-    if (!file) return complain(path + " " + file.error().message, 2);
-    if (file->size() > rollout::kTextBytesMax) return complain(path + " is larger than 512 KiB", 1);
+    if (!file) return ctl_failed(path + " " + file.error().message, 2);
+    if (file->size() > rollout::kTextBytesMax) return ctl_failed(path + " is larger than 512 KiB");
     out = config::version_from(path, *file, service);
     for (const config::Diagnostic& mistake : out.mistakes)
-        complain(config::to_string(mistake), 1);
+        ctl_failed(config::to_string(mistake));
     return out.mistakes.empty() ? 0 : 1;
 }
 

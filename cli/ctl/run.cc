@@ -74,10 +74,14 @@ void CtlRun::open_session(std::function<void(bool once)> done) {
                   });
 }
 
+int ctl_failed(const std::string& reason, int code) {
+    std::fprintf(stderr, "outrider ctl: %s\n", reason.c_str());
+    return code;
+}
+
 void CtlRun::fail(const std::string& reason) {
     if (finished_) return;
-    std::fprintf(stderr, "outrider ctl: %s\n", printable_lines(reason).c_str());
-    finish(1);
+    finish(ctl_failed(printable_lines(reason)));
 }
 
 std::string CtlRun::reason_of(client::Outcome outcome, int code, const std::string& endpoint,

@@ -26,25 +26,20 @@ struct SidecarCommand {
     std::string avoid_for = "1h";
 };
 
-int sidecar_failed(const std::string& reason) {
-    std::fprintf(stderr, "outrider ctl: %s\n", reason.c_str());
-    return 1;
-}
-
 // Returns the response body, or prints the reason and returns nullopt.
 std::optional<Json> call_sidecar(const SidecarCommand& command, const char* method, const std::string& path) {
     const auto address = admin_address(command.target);
     if (!address) {
-        sidecar_failed(address.error().message);
+        ctl_failed(address.error().message);
         return std::nullopt;
     }
     const auto response = admin_call(*address, method, path, command.options->timeout_value());
     const Json body = response ? Json::parse(response->body, nullptr, false) : Json();
     if (body.is_object() && response->status == 200) return body;
-    sidecar_failed(!response ? "no sidecar responds at " + config::to_string(*address) + ": " +
-                                   response.error().message
-                   : body.is_object() ? body.value("detail", response->body)
-                                      : response->body);
+    ctl_failed(!response
+                   ? "no sidecar responds at " + config::to_string(*address) + ": " + response.error().message
+               : body.is_object() ? body.value("detail", response->body)
+                                  : response->body);
     return std::nullopt;
 }
 
@@ -91,7 +86,7 @@ int transfer_lead(const SidecarCommand& command) {
 int print_gossip_key() {
     std::array<unsigned char, 32> key{};
     std::array<unsigned char, 45> base64{};
-    if (RAND_bytes(key.data(), key.size()) != 1) return sidecar_failed("the system gives no random bytes");
+    if (RAND_bytes(key.data(), key.size()) != 1) return ctl_failed("the system gives no random bytes");
     EVP_EncodeBlock(base64.data(), key.data(), key.size());
     std::puts(reinterpret_cast<const char*>(base64.data()));
     return 0;
@@ -100,7 +95,7 @@ int print_gossip_key() {
 int list_gossip_members(const SidecarCommand& command) {
     const auto response = call_sidecar(command, "GET", "/members");
     if (!response) return 1;
-    if (!response->contains("self")) return sidecar_failed("this sidecar has no [gossip]");
+    if (!response->contains("self")) return ctl_failed("this sidecar has no [gossip]");
     if (command.options->json) {
         std::printf("%s\n", response->dump().c_str());
         return 0;

@@ -40,11 +40,6 @@ struct SnapshotRestore {
     std::int64_t bump_revision = node::kRevisionBump;
 };
 
-int ctl_failed(const std::string& reason) {
-    std::fprintf(stderr, "outrider ctl: %s\n", reason.c_str());
-    return 1;
-}
-
 std::string refusal_text(const HttpResponse& response) {
     const auto refusal = client::refusal_from(response.status, response.body);
     const std::string text = printable_text(refusal.message());
@@ -159,13 +154,11 @@ Result<std::string> target_of(const std::string& named, bool force) {
 
 void print(const std::string& file, const node::BackupStatus& status, bool json) {
     if (json) {
-        std::string escaped;
-        append_json_escaped(escaped, file);
         fmt::print(
             "{{\"file\":\"{}\",\"cluster_id\":\"{}\",\"revision\":{},\"compacted\":{},\"applied_index\":{},"
             "\"keys\":{},\"leases\":{},\"bytes\":{},\"sha256\":\"{}\"}}\n",
-            escaped, status.cluster_id, status.revision, status.compacted, status.applied_index, status.keys,
-            status.leases, status.bytes, status.sha256);
+            json_escaped(file), status.cluster_id, status.revision, status.compacted, status.applied_index,
+            status.keys, status.leases, status.bytes, status.sha256);
         return;
     }
     fmt::print(
@@ -174,11 +167,6 @@ void print(const std::string& file, const node::BackupStatus& status, bool json)
         "sha256    {}\n",
         file, status.cluster_id, status.revision, status.compacted, status.keys, status.leases, status.bytes,
         status.sha256);
-}
-
-std::string folder_of(const std::string& path) {
-    const std::size_t slash = path.rfind('/');
-    return slash == std::string::npos ? "." : slash == 0 ? "/" : path.substr(0, slash);
 }
 
 Result<config::ControlSettings> settings_of(const SnapshotRestore& restore) {
@@ -231,8 +219,9 @@ int snapshot_save(const SnapshotSave& save, bool json) {
     if (!status) return fail_save(status.error().message);
     if (const wal::IoError error = files.rename(part, *target))
         return fail_save(fmt::format("cannot rename {}: {}", part, error.text()));
-    if (const wal::IoError error = files.sync_directory(folder_of(*target)))
-        return ctl_failed(fmt::format("snapshot save: cannot sync {}: {}", folder_of(*target), error.text()));
+    if (const wal::IoError error = files.sync_directory(node::parent_of(*target)))
+        return ctl_failed(
+            fmt::format("snapshot save: cannot sync {}: {}", node::parent_of(*target), error.text()));
     print(save.file, *status, json);
     return 0;
 }

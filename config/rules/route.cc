@@ -114,9 +114,7 @@ void apply_target_rules(TableReader& route, RouteSettings& s) {
     if (given.empty()) {
         route.error_here("a route needs one of cluster, clusters, ranges, respond or redirect");
     } else if (given.size() > 1) {
-        std::string all;
-        for (const std::string& key : given)
-            all += (all.empty() ? "" : ", ") + key;
+        const std::string all = joined(given, ", ");
         route.error(given[1],
                     "only one of cluster, clusters, ranges, respond and redirect may be given "
                     "(there are: " +

@@ -27,15 +27,11 @@ bool is_label(std::string_view label) {
 
 bool is_dns_name(std::string_view name) {
     if (!name.empty() && name.back() == '.') name.remove_suffix(1);
-    if (name.empty() || name.size() > kDnsNameMax) return false;
+    if (name.empty() || name.back() == '.' || name.size() > kDnsNameMax) return false;
     std::string_view last;
     while (!name.empty()) {
-        const std::size_t dot = name.find('.');
-        last = name.substr(0, dot);
+        last = take_until(name, '.');
         if (!is_label(last)) return false;
-        if (dot == std::string_view::npos) break;
-        name.remove_prefix(dot + 1);
-        if (name.empty()) return false;
     }
     // No top-level domain is a number (RFC 3696 section 2): "10.0.0.256" is a mistyped address.
     return !std::all_of(last.begin(), last.end(), ascii_digit);

@@ -46,13 +46,6 @@ std::string string_literal(std::string_view text) {
     return toml_string(escape_environment(text));
 }
 
-std::string joined(const std::vector<std::string>& parts, std::string_view separator) {
-    std::string out;
-    for (std::size_t i = 0; i < parts.size(); ++i)
-        out.append(i == 0 ? std::string_view() : separator).append(parts[i]);
-    return out;
-}
-
 std::string inline_table(const std::vector<std::string>& assignments) {
     return assignments.empty() ? "{}" : "{ " + joined(assignments, ", ") + " }";
 }

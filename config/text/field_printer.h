@@ -28,7 +28,6 @@ struct PrintedField {
 std::string toml_string(std::string_view text);
 // Returns a TOML string that reads back as `text`, even if that contains "${".
 std::string string_literal(std::string_view text);
-std::string joined(const std::vector<std::string>& parts, std::string_view separator);
 // Returns "{ a, b }" for the assignments a and b.
 std::string inline_table(const std::vector<std::string>& assignments);
 

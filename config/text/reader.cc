@@ -2,6 +2,7 @@
 
 #include <algorithm>
 
+#include "base/bytes.h"
 #include "base/check.h"
 #include "config/text/environment.h"
 #include "config/text/suggest.h"
@@ -220,10 +221,7 @@ std::optional<std::size_t> TableReader::word_index(std::string_view key,
     if (!text(key, raw)) return std::nullopt;
     const auto it = std::find(words.begin(), words.end(), raw);
     if (it != words.end()) return static_cast<std::size_t>(it - words.begin());
-    std::string all;
-    for (const std::string& word : words)
-        all += (all.empty() ? "" : ", ") + word;
-    error(key, in_quotes(raw) + " is not one of: " + all + did_you_mean(raw, words));
+    error(key, in_quotes(raw) + " is not one of: " + joined(words, ", ") + did_you_mean(raw, words));
     return std::nullopt;
 }
 

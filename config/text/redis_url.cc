@@ -20,23 +20,14 @@ std::string scheme_of(const RedisUrl& url) {
 }
 
 Result<std::string> decode(std::string_view text) {
-    std::string out;
-    for (std::size_t i = 0; i < text.size(); ++i) {
-        if (text[i] != '%') {
-            out += text[i];
-            continue;
-        }
-        const std::optional<std::string> escaped = percent_decoded(text.substr(i, 3));
-        if (!escaped) {
-            return Error{
-                "the user or password has a '%' without two hexadecimal digits; a '%' itself is written %25"};
-        }
-        const auto byte = static_cast<unsigned char>(escaped->front());
-        if (byte < 0x20 || byte == 0x7f) return Error{"the user or password has a control character"};
-        out += static_cast<char>(byte);
-        i += 2;
+    const std::optional<std::string> out = percent_decoded(text);
+    if (!out) {
+        return Error{
+            "the user or password has a '%' without two hexadecimal digits; a '%' itself is written %25"};
     }
-    return out;
+    if (std::ranges::any_of(*out, [](unsigned char byte) { return byte < 0x20 || byte == 0x7f; }))
+        return Error{"the user or password has a control character"};
+    return *out;
 }
 
 // Escapes all but the unreserved characters of RFC 3986 section 2.3, so the result is also safe in TOML.
@@ -148,11 +139,8 @@ Result<RedisUrl> parse_redis_url(std::string_view text) {
         return Error{
             "the URL has a '?' or '#'; it takes neither query nor fragment (in a password: %3F, %23)"};
     }
-    const std::size_t slash = text.find('/');
-    if (Result<void> read = read_hosts(text.substr(0, slash), out); !read) return read.error();
-    const std::string_view path =
-        slash == std::string_view::npos ? std::string_view() : text.substr(slash + 1);
-    if (Result<void> read = read_path(path, out); !read) return read.error();
+    if (Result<void> read = read_hosts(take_until(text, '/'), out); !read) return read.error();
+    if (Result<void> read = read_path(text, out); !read) return read.error();
     return out;
 }
 

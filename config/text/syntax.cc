@@ -362,10 +362,8 @@ Result<ServicePort> parse_service_port(std::string_view text) {
 }
 
 Result<Discover> parse_discover(std::string_view text) {
-    const std::size_t colon = text.find(':');
-    const std::string_view kind = text.substr(0, colon);
-    const std::string_view rest =
-        colon == std::string_view::npos ? std::string_view() : text.substr(colon + 1);
+    std::string_view rest = text;
+    const std::string_view kind = take_until(rest, ':');
     if (kind == "dns") {
         Result<HostPort> where = parse_host_port(rest);
         if (!where) return where.error();

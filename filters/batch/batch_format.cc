@@ -278,9 +278,7 @@ Result<BatchSplitter::Parts> BatchSplitter::split_ndjson(std::string_view held, 
     if (count != items) return wrong_count(count, items, "lines");
     Parts parts;
     while (parts.parts.size() < count) {
-        const std::size_t end = std::min(held.find('\n'), held.size());
-        const std::string_view line = trim_json(held.substr(0, end));
-        held.remove_prefix(std::min(end + 1, held.size()));
+        const std::string_view line = trim_json(take_until(held, '\n'));
         if (const auto element = json_->parse(line)) {
             parts.parts.push_back(read_element(shape_.envelope, *element, line));
         } else {

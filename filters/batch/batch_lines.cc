@@ -7,12 +7,6 @@
 namespace outrider::policy {
 namespace {
 
-std::string_view take_line(std::string_view& body) {
-    const std::string_view line = body.substr(0, body.find('\n'));
-    body.remove_prefix(std::min(line.size() + 1, body.size()));
-    return line;
-}
-
 bool is_binary_byte(char c) {
     return static_cast<unsigned char>(c) < 0x20 && c != '\t' && c != '\r' && c != '\n';
 }
@@ -68,7 +62,7 @@ std::size_t joinable_lines(std::string_view body) {
     if (ends_open(body) || ends_statement(body)) return 0;
     std::size_t lines = 0;
     while (!body.empty())
-        lines += take_line(body).find_first_not_of(" \t\r") != std::string_view::npos ? 1 : 0;
+        lines += take_until(body, '\n').find_first_not_of(" \t\r") != std::string_view::npos ? 1 : 0;
     return lines;
 }
 
@@ -76,7 +70,7 @@ std::size_t joinable_points(std::string_view body) {
     if (joinable_lines(body) == 0) return 0;
     std::size_t points = 0;
     while (!body.empty()) {
-        const std::string_view line = trim_ows(take_line(body));
+        const std::string_view line = trim_ows(take_until(body, '\n'));
         if (line.empty()) continue;
         // InfluxDB looks for strings and escapes even in a comment.
         if (line.front() == '#' && line.find_first_of("\"\\") == std::string_view::npos) continue;

@@ -31,12 +31,10 @@ bool forbids_sharing(const FieldView& field) {
     if (!iequals(field.name, "Cache-Control")) return false;
     bool own = false;
     for_each_list_element(field.value, [&](std::string_view directive) {
-        const std::string_view name = directive_name(directive);
+        const std::string_view name = trim_ows(take_until(directive, '='));
         own |= iequals(name, "no-cache") || iequals(name, "no-store");
         if (!iequals(name, "max-age")) return;
-        const std::size_t equals = directive.find('=');
-        const std::string_view age =
-            equals == std::string_view::npos ? "" : trim_ows(directive.substr(equals + 1));
+        const std::string_view age = trim_ows(directive);
         own |= age.find_first_not_of("0\"") == std::string_view::npos;
     });
     return own;

@@ -2,7 +2,6 @@
 
 #include "proxy/layers/relay.h"
 #include "proxy/layers/whole_body.h"
-#include "proxy/request/worker_context.h"
 
 namespace outrider::proxy {
 

@@ -15,18 +15,12 @@ namespace outrider::proxy {
 
 namespace {
 
-std::string_view take_element(std::string_view& list) {
-    const std::string_view element = list.substr(0, list.find(','));
-    list.remove_prefix(std::min(list.size(), element.size() + 1));
-    return element;
-}
-
 // Compares the elements in constant time.
 bool share_an_element(std::string_view said, std::string_view known) {
     for (std::size_t i = 0; i < config::kSecretsMax && !said.empty(); ++i) {
-        const std::string_view one = take_element(said);
+        const std::string_view one = take_until(said, ',');
         for (std::string_view rest = known; !rest.empty();) {
-            const std::string_view other = take_element(rest);
+            const std::string_view other = take_until(rest, ',');
             if (one.size() == other.size() && CRYPTO_memcmp(one.data(), other.data(), one.size()) == 0)
                 return true;
         }

@@ -2,6 +2,7 @@
 
 #include <gmock/gmock.h>
 
+#include "base/bytes.h"
 #include "base/random.h"
 #include "config/rules/shadowed_routes.h"
 #include "config/text/field_printer.h"

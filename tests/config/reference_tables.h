@@ -5,6 +5,7 @@
 #include <string>
 #include <utility>
 
+#include "base/bytes.h"
 #include "config/settings/settings.h"
 #include "config/text/field_printer.h"
 

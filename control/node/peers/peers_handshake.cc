@@ -10,16 +10,6 @@
 #include "control/node/peers/peers.h"
 
 namespace outrider::node {
-namespace {
-
-// Escapes text from another process, so that it cannot forge log lines.
-std::string escaped(std::string_view text) {
-    std::string out;
-    append_json_escaped(out, text);
-    return out;
-}
-
-}  // namespace
 
 proto::Hello Peers::hello(raft::NodeId to) const {
     proto::Hello out;
@@ -65,7 +55,7 @@ bool Peers::on_hello(Link& link, const proto::Hello& hello) {
     const Peer* known = find(from);
     const bool listed = known != nullptr && known->listed;
     if (hello.name().size() > kNameBytesMax || hello.api_address().size() > kNameBytesMax ||
-        escaped(hello.name()) != hello.name()) {
+        json_escaped(hello.name()) != hello.name()) {
         why = fmt::format(
             "the node's name or address is longer than {} bytes or has characters that are not allowed",
             kNameBytesMax);
@@ -179,7 +169,8 @@ bool Peers::may_stop_this_node(const Link& link) const {
 }
 
 void Peers::on_reject(Link& link, const proto::Reject& reject) {
-    const std::string reason = escaped(reject.reason().substr(0, 500));
+    // The text comes from another process, and must not forge log lines.
+    const std::string reason = json_escaped(reject.reason().substr(0, 500));
     const Peer* known = find(link.peer());  // null before any Hello
     if (reject.cause() == proto::Reject::LOST_LOG && known != nullptr && may_stop_this_node(link) &&
         !closing_)

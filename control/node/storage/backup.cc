@@ -87,13 +87,13 @@ Result<void> must_be_absent(wal::FileSystem& files, const std::string& directory
     return Error{fmt::format("{} already exists: {}", directory, advice)};
 }
 
+}  // namespace
+
 std::string parent_of(const std::string& path) {
     const std::size_t slash = path.rfind('/');
     if (slash == std::string::npos) return ".";
     return slash == 0 ? "/" : path.substr(0, slash);
 }
-
-}  // namespace
 
 Result<BackupPiece> parse_backup_line(std::string_view line) {
     constexpr std::string_view kBegin = "{\"result\":";

@@ -34,6 +34,9 @@ struct BackupPiece {
 };
 Result<BackupPiece> parse_backup_line(std::string_view line);
 
+// Returns the directory to sync after a backup or a restored directory is renamed to `path`.
+std::string parent_of(const std::string& path);
+
 // Reads and verifies the whole file. A backup that passes can be restored.
 Result<BackupStatus> read_backup(wal::FileSystem& files, const std::string& file);
 
