@@ -19,6 +19,14 @@ std::string check_address(const std::string& text) {
     return error_message(admin_address({text, {}}));
 }
 
+http::FetchRequest admin_request(const std::string& method, const std::string& path, Duration timeout) {
+    return {.method = method,
+            .path = path,
+            .fields = kAdminField,
+            .timeout = timeout,
+            .body_bytes_max = kBodyMax};
+}
+
 }  // namespace
 
 void add_admin_options(CLI::App& command, AdminTarget& target) {
@@ -59,23 +67,13 @@ config::HostPort reachable_address(config::HostPort address) {
 
 Result<HttpResponse> admin_call(const config::HostPort& address, const std::string& method,
                                 const std::string& path, Duration timeout) {
-    return http_call(reachable_address(address),
-                     {.method = method,
-                      .path = path,
-                      .fields = kAdminField,
-                      .timeout = timeout,
-                      .body_bytes_max = kBodyMax},
+    return http_call(reachable_address(address), admin_request(method, path, timeout),
                      {.server = "outrider"});
 }
 
 http::Fetch start_admin_call(uv::Loop& loop, const config::HostPort& address, const std::string& method,
                              const std::string& path, Duration timeout, const HttpCallDone& done) {
-    return start_http_call(loop, reachable_address(address),
-                           {.method = method,
-                            .path = path,
-                            .fields = kAdminField,
-                            .timeout = timeout,
-                            .body_bytes_max = kBodyMax},
+    return start_http_call(loop, reachable_address(address), admin_request(method, path, timeout),
                            {.server = "outrider"}, done);
 }
 
