@@ -70,6 +70,8 @@ struct IdempotencyPolicy {
     InFlightPolicy in_flight = InFlightPolicy::kWait;
     Duration wait_timeout = std::chrono::seconds(10);
     OnUnknown on_unknown = OnUnknown::kReject;
+    // If true, the window counts from the recorded response. A key that is not done expires at attempt_end.
+    bool window_from_response = false;
 };
 
 // ---- The key ----------------------------------------------------------------------------------------------
@@ -266,6 +268,8 @@ bool lapse(KeyState& key, Instant now);
 enum class Resolution : std::uint8_t {
     kExecuted,     // the key becomes done
     kNotExecuted,  // the key becomes absent
+    // Like kNotExecuted, but also for a key that is done, such as one that stores a failure of a bad release.
+    kForceNotExecuted,
 };
 // Only kResolved changes the key.
 enum class Resolved : std::uint8_t {
