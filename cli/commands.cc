@@ -213,13 +213,14 @@ int drain(const AdminTarget& target, bool inbound, Duration timeout, Duration wa
     return wait > 0s ? failed("still running after " + to_string(wait)) : 0;
 }
 
-int reload(const AdminTarget& target, Duration timeout) {
+int reload(const AdminTarget& target, Duration timeout, bool allow_keys) {
     // A file with mistakes names no admin endpoint, and the sidecar would refuse it anyway.
     if (!target.config_path.empty() && print_errors(config::load_file(target.config_path)))
         return failed("the sidecar was not asked to reload");
     const auto address = admin_address(target);
     if (!address) return failed(address.error().message);
-    const auto response = admin_call(*address, "POST", "/reload", timeout);
+    const auto response =
+        admin_call(*address, "POST", allow_keys ? "/reload?allow=keys" : "/reload", timeout);
     if (!response) {
         const char* const hint =
             target.config_path.empty() ? "" : "; a change of [admin] in the file needs a restart";

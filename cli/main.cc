@@ -129,6 +129,7 @@ class CommandLine {
     std::string wait_ = "0s";
     bool inbound_ = false;
     std::string reload_timeout_ = "30s";
+    std::string reload_allow_;
     std::string wait_timeout_ = "60s";
     std::vector<std::string> command_;
     std::vector<std::string> clusters_;
@@ -155,6 +156,10 @@ void CommandLine::add_run() {
     run->add_option(
            "--keys", shorthand_.keys,
            "Keep idempotency keys in this directory, or at this postgres://, redis:// or rediss:// URL")
+        ->needs(to)
+        ->check(not_empty);
+    run->add_option("--service", shorthand_.service,
+                    "The service's name, the same for all replicas; required if --keys is a URL")
         ->needs(to)
         ->check(not_empty);
     run->add_option("--admin", shorthand_.admin, "Admin endpoint (default 127.0.0.1:9901, or any free port)")
@@ -240,7 +245,13 @@ void CommandLine::add_admin_commands() {
     cli::add_admin_options(*reload, target_);
     reload->add_option("--timeout", reload_timeout_, "Wait at most this long for the response")
         ->check(check_duration);
-    reload->callback([this] { code_ = cli::reload(target_, *outrider::parse_duration(reload_timeout_)); });
+    reload
+        ->add_option("--allow", reload_allow_,
+                     "`keys` accepts a file with which live idempotency keys are lost")
+        ->check(CLI::IsMember({"keys"}));
+    reload->callback([this] {
+        code_ = cli::reload(target_, *outrider::parse_duration(reload_timeout_), !reload_allow_.empty());
+    });
 }
 
 void CommandLine::add_wait_and_pause() {

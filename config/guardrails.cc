@@ -106,8 +106,10 @@ std::string_view keys_lost(const Route& old, const Route* now, const std::string
     if (now == nullptr) return "loses requests that have keys, so a retry gets 404 instead of its response";
     if (!now->idempotency) return "loses its idempotency keys";
     const IdempotencySettings &was = *old.idempotency, &is = *now->idempotency;
-    if (old.name != now->name) return "forgets its keys, which are stored under the route's name";
     if (was.store != is.store) return "forgets its keys, because its store changes";
+    if (was.key_namespace != is.key_namespace)
+        return "forgets its keys, because its namespace changes (in a shared store the default is "
+               "node.service)";
     if (!same_selectors(was.scope, is.scope)) return "forgets its keys, because its scope changes";
     if (!same_selectors(was.key, is.key)) return "forgets its keys, because its key changes";
     if (was.mode != is.mode) return "forgets its keys, because its mode changes";

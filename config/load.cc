@@ -49,6 +49,7 @@ Settings read_sections(TableReader& root, TableReader& routing, const std::strin
     const auto by_name = [](const auto& a, const auto& b) { return a.name < b.name; };
     std::sort(settings.stores.begin(), settings.stores.end(), by_name);
     std::sort(settings.leadership.begin(), settings.leadership.end(), by_name);
+    default_namespaces(settings);
     return settings;
 }
 

@@ -171,6 +171,8 @@ void check_guardrails(const Routing& own, const Routing& version, const Proposal
         const Value document = parse_document(proposal.in_use, ignored);
         Settings in_use = settings_in_use(own.document, document, env);
         in_use.node = own.settings.node;
+        in_use.stores = own.settings.stores;
+        default_namespaces(in_use);
         for (const Weakening& found : weakenings(in_use, version.settings)) {
             said.push_back(explain(found, document, version.document));
             refusals.add(found, said.back());

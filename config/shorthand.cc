@@ -1,6 +1,8 @@
 #include "config/shorthand.h"
 
+#include <algorithm>
 #include <cstddef>
+#include <iterator>
 #include <string_view>
 
 #include "base/bytes.h"
@@ -88,15 +90,40 @@ bool reaches(const HostPort& to, const HostPort& listen) {
                                       (listen.host == "0.0.0.0" && plain(to.host) == "127.0.0.1"));
 }
 
-// Returns the keys of the store's table.
-Result<std::string> store_for(const std::string& keys, const std::string& directory, const EnvLookup& env) {
+// Returns what the user has probably meant in place of a directory, or null. A directory would seem to work,
+// but each replica would have its own keys.
+const char* mistaken_for_directory(std::string_view text) {
+    constexpr std::string_view kKinds[] = {"memory", "log",      "local", "file",  "pg",     "psql",
+                                           "db",     "database", "cache", "mysql", "sqlite", "etcd",
+                                           "none",   "off",      "on",    "true",  "false"};
+    if (text.find('$') != std::string_view::npos || text.find_first_of("%{<~") == 0)
+        return "a variable that was not expanded";
+    const std::string_view first = text.substr(0, text.find('/'));
+    if (text.starts_with("//")) return "a host";
+    if (first.empty() || first.starts_with('.')) return nullptr;
+    const std::string lower = to_lower(first);
+    const auto has = [&](std::string_view word) { return lower.find(word) != std::string::npos; };
+    if (has(".") || has("@") || lower == "localhost" || parse_decimal(first)) return "a host";
+    if (has("redis") || has("valkey") || has("postgres") ||
+        std::find(std::begin(kKinds), std::end(kKinds), to_lower(text)) != std::end(kKinds))
+        return "a kind of store, or its host";
+    const bool capitals = std::none_of(text.begin(), text.end(), [](char c) { return c >= 'a' && c <= 'z'; });
+    return capitals || lower.ends_with("_url") ? "the name of a variable" : nullptr;
+}
+
+struct StoreTable {
+    std::string lines;
+    bool shared = true;
+};
+
+Result<StoreTable> store_for(const std::string& keys, const std::string& directory, const EnvLookup& env) {
     const Expansion expanded = expand_environment(keys, env);
     if (!expanded.errors.empty() || expanded.text.empty())
         return Error{"a ${NAME} is malformed, or its environment variable is not set"};
     // libpq's keyword=value form has a password too, so it must not become a directory either.
     if (is_for_postgres(expanded.text)) {
         if (const Result<PostgresUrl> url = parse_postgres_url(expanded.text); !url) return url.error();
-        return "kind = \"postgres\"\nurl  = " + toml_string(keys) + "\n";
+        return StoreTable{"kind = \"postgres\"\nurl  = " + toml_string(keys) + "\n"};
     }
     // A colon before the first slash ends a scheme (RFC 3986 section 4.2). So a mistyped URL never becomes a
     // directory.
@@ -105,11 +132,16 @@ Result<std::string> store_for(const std::string& keys, const std::string& direct
             return Error{"expected a directory, or a postgres://, redis:// or rediss:// URL"};
         }
         if (const Result<RedisUrl> url = parse_redis_url(expanded.text); !url) return url.error();
-        return "kind = \"redis\"\nurl  = " + toml_string(keys) + "\n";
+        return StoreTable{"kind = \"redis\"\nurl  = " + toml_string(keys) + "\n"};
+    }
+    if (const char* const meant = mistaken_for_directory(expanded.text)) {
+        return Error{std::string("the value looks like ") + meant +
+                     "; write a postgres:// or redis:// URL, '${NAME}' for a URL in the environment, or "
+                     "./NAME for a directory"};
     }
     const Result<std::string> path = parse_directory(absolute_path(expanded.text, directory));
     if (!path) return path.error();
-    return "kind = \"log\"\npath = " + string_literal(*path) + "\n";
+    return StoreTable{"kind = \"log\"\npath = " + string_literal(*path) + "\n", false};
 }
 
 }  // namespace
@@ -128,16 +160,25 @@ Result<std::string> file_for(const Shorthand& options, const std::string& direct
     std::string text = "[[listener]]\nname   = \"inbound\"\n";
     text += "listen = " + string_literal(to_string(*listen)) + "\n";
     text += "\n[[route]]\nname     = \"app\"";
-    if (!options.keys.empty()) text += "    # keys are stored under this name";
     text += "\nlistener = \"inbound\"\ncluster  = \"app\"\n";
     if (!options.keys.empty()) text += "\n[route.idempotency]\nstore = \"keys\"\n";
     text += "\n[[cluster]]\nname      = \"app\"\n";
     text += "endpoints = [" + string_literal(to_string(to->address)) + "]\n";
     if (to->https) text += "tls       = \"public\"\n";
     if (!options.keys.empty()) {
-        const Result<std::string> store = store_for(options.keys, directory, env);
+        const Result<StoreTable> store = store_for(options.keys, directory, env);
         if (!store) return store.error().with_context("--keys");
-        text += "\n[store.keys]\n" + *store;
+        if (store->shared && options.service.empty()) {
+            return Error{
+                "--service: missing; other services may use the same Redis or PostgreSQL, so give all "
+                "replicas of this service one name, for example --service shop"};
+        }
+        text += "\n[store.keys]\n" + store->lines;
+    }
+    if (!options.service.empty()) {
+        const Result<std::string> service = parse_node_name(options.service);
+        if (!service) return service.error().with_context("--service");
+        text += "\n[node]\nservice = " + string_literal(*service) + "\n";
     }
     if (!options.admin.empty()) {
         const Result<HostPort> admin = parse_own_address(options.admin, directory);

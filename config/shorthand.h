@@ -3,7 +3,6 @@
 // Invariants:
 //   * The sidecar serves this very text, and --print-config prints it. So a file that grows from the text
 //     finds the same idempotency keys.
-//   * Stored keys contain the route's name, so that name never changes.
 //   * No error quotes a URL, which may contain a password.
 #pragma once
 
@@ -16,10 +15,11 @@ namespace outrider::config {
 
 // Holds the options as the user typed them. An empty one was not given.
 struct Shorthand {
-    std::string to;        // 3000, :3000, HOST:PORT, an http or https URL, or a socket's path
-    std::string listen{};  // likewise, without https
-    std::string keys{};    // a directory or a URL
-    std::string admin{};   // like `listen`
+    std::string to;         // 3000, :3000, HOST:PORT, an http or https URL, or a socket's path
+    std::string listen{};   // likewise, without https
+    std::string keys{};     // a directory or a URL
+    std::string admin{};    // like `listen`
+    std::string service{};  // node.service
 };
 
 // Relative paths are resolved against the absolute `directory`, so the text means the same in any directory.

@@ -95,7 +95,7 @@ void write_stand_ins(Value& value, std::string_view key) {
 }
 
 // An invalid value keeps its default. The sidecars report such mistakes.
-Settings routing_settings(Value document) {
+Settings routing_settings(Value document, std::string_view service) {
     write_stand_ins(document, "");
     Diagnostics ignored("");
     const EnvLookup no_environment;
@@ -103,7 +103,12 @@ Settings routing_settings(Value document) {
     const Value nothing;
     TableReader root(context, nothing, "");
     TableReader routing(context, document, "");
-    return read_sections(root, routing, "");
+    Settings settings = read_sections(root, routing, "");
+    for (RouteSettings& route : settings.routes) {
+        if (route.idempotency && route.idempotency->key_namespace.empty())
+            route.idempotency->key_namespace = service;
+    }
+    return settings;
 }
 
 std::vector<std::string> section_names() {
@@ -308,10 +313,11 @@ std::string explain(const Weakening& found, const Value& before, const Value& af
     return was + " " + std::string(found.reason) + (is == was ? "" : " (see the new " + is + ")");
 }
 
-std::vector<LostGuardrail> lost_guardrails(std::string_view before, std::string_view after) {
+std::vector<LostGuardrail> lost_guardrails(std::string_view before, std::string_view after,
+                                           std::string_view service) {
     const Value was = document_of(before), is = document_of(after);
     std::vector<LostGuardrail> out;
-    for (const Weakening& found : weakenings(routing_settings(was), routing_settings(is)))
+    for (const Weakening& found : weakenings(routing_settings(was, service), routing_settings(is, service)))
         out.push_back({std::string(found.guardrail), explain(found, was, is)});
     return out;
 }

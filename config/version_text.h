@@ -37,8 +37,10 @@ struct LostGuardrail {
 };
 
 // Compares two texts as guardrails.h does. Each is a whole file or a stored version. A text that is empty or
-// not TOML has no routes.
-std::vector<LostGuardrail> lost_guardrails(std::string_view before, std::string_view after);
+// not TOML has no routes. Only a sidecar knows whether `service` is a route's default namespace, so a change
+// between the two is left to the sidecars' check.
+std::vector<LostGuardrail> lost_guardrails(std::string_view before, std::string_view after,
+                                           std::string_view service = {});
 
 // Returns a sentence that names the routes as the two documents write them.
 std::string explain(const Weakening& found, const Value& before, const Value& after);

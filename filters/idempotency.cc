@@ -31,8 +31,9 @@ IdempotencyKey key_of(const Context& c, const config::IdempotencySettings& setti
     }
     // The identity's range key and partition key enter the digests that the idempotency layer computes.
     const RequestIdentity identity = identity_of(c);
-    return {idempotency::sender_key_digest({identity.host, identity.caller, own}, c.key_route().name, key),
-            idempotency::key_digest(shared, c.key_route().name, key), c.arena->copy(key)};
+    return {
+        idempotency::sender_key_digest({identity.host, identity.caller, own}, settings.key_namespace, key),
+        idempotency::key_digest(shared, settings.key_namespace, key), c.arena->copy(key)};
 }
 
 // All that chooses the application's handler belongs to a delivery's key. Otherwise a forgery could take the
@@ -50,7 +51,7 @@ IdempotencyKey delivery_key_of(const Context& c, const config::IdempotencySettin
             scope.push_back({c.arena->copy(config::to_string(entry)), select_verbatim(entry, c)});
     }
     const idempotency::Digest digest =
-        idempotency::sender_key_digest({identity.host, {}, scope}, c.key_route().name, key);
+        idempotency::sender_key_digest({identity.host, {}, scope}, settings.key_namespace, key);
     return {digest, digest, c.arena->copy(key)};
 }
 

@@ -52,7 +52,8 @@ class KeyedPeer(Peer):
             lines = variant.store.replace("{DIRECTORY}", self.directory)
             store = (
                 f"\n[store.bench]\n{lines.replace('{REDIS}', str(place.redis.port if place.redis else 0))}\n")
-        keyed = f'\n[route.idempotency]\nstore = "bench"\nwindow = "{window}"\n' if store else ""
+        keyed = (f'\n[route.idempotency]\nstore = "bench"\nnamespace = "bench"\nwindow = "{window}"\n'
+                 if store else "")
         port = free_port(taken)
         path = os.path.join(place.run, f"{slug}-{window}.toml")
         with open(path, "w") as config:

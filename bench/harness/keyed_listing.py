@@ -34,7 +34,7 @@ class Cutter:
         """Returns a listener, a route and a cluster that lead to this application."""
         return (f'\n[[listener]]\nname = "cut"\nlisten = "127.0.0.1:{self.port}"\n'
                 '\n[[route]]\nname = "cut"\nlistener = "cut"\ncluster = "cut"\n'
-                'idempotency = { store = "bench" }\n'
+                'idempotency = { store = "bench", namespace = "cut" }\n'
                 f'\n[[cluster]]\nname = "cut"\nendpoints = ["127.0.0.1:{self.server.getsockname()[1]}"]\n')
 
     def cut(self, key):

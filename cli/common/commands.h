@@ -40,7 +40,7 @@ int probe(const AdminTarget& target, const std::string& path, Duration timeout);
 // With `inbound`, the sidecar serves outgoing calls until SIGTERM.
 int drain(const AdminTarget& target, bool inbound, Duration timeout, Duration wait);
 // Asks the sidecar to read its file again, and prints the mistakes and warnings.
-int reload(const AdminTarget& target, Duration timeout);
+int reload(const AdminTarget& target, Duration timeout, bool allow_keys);
 // Waits until the sidecar itself is ready, then execs `command`. That may be the application, so the wait
 // does not include the application.
 int wait_and_exec(const AdminTarget& target, Duration timeout, const std::vector<std::string>& command);

@@ -51,7 +51,8 @@ void print_comparison(const CtlRun& run, rollout::Plan& plan, std::uint64_t numb
         return line.find("${") != std::string::npos;
     });
     rollout::Lines lost;
-    for (const config::LostGuardrail& one : config::lost_guardrails(current, version.text)) {
+    for (const config::LostGuardrail& one :
+         config::lost_guardrails(current, version.text, plan.keys.service)) {
         lost.push_back(fmt::format("{}; this needs --allow {}{}", one.text, one.guardrail,
                                    config::needs_now(one.guardrail) ? " --now" : ""));
         const bool allowed =

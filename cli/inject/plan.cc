@@ -24,6 +24,13 @@ std::string lease_name(const Workload& workload) {
     return name.substr(0, name.find_last_not_of("-.", kLeaseNameMax - 10) + 1) + "-" + short_digest(name);
 }
 
+// Labels and Services may span several applications, and would then merge their keys.
+std::string service_name(const Workload& workload) {
+    if (std::string given = workload.annotation(kServiceAnnotation); !given.empty()) return given;
+    const std::string name = name_of(workload.object());
+    return is_object_name(name) ? name : "";
+}
+
 // Returns `url`, unless the input has the Secret and shows a better key.
 std::string key_in_secret(const Workload& workload, const std::string& name) {
     const Manifest* const secret = workload.beside("Secret", name);
@@ -65,6 +72,7 @@ InjectPlan earlier_options(const Workload& workload) {
 bool take_options(const Workload& workload, const InjectOptions& options, InjectPlan& plan) {
     const InjectPlan earlier = plan;
     plan.image = options.image;
+    plan.service = service_name(workload);
     // --leader never turns a cold standby into a hot one, because then several programs would run.
     if (options.leader && !plan.standby) plan.standby = config::Standby::kHot;
     if (options.exec) plan.standby = config::Standby::kCold;

@@ -15,6 +15,7 @@ namespace outrider::cli {
 
 inline constexpr const char* kFileAnnotation = "outrider/config";
 inline constexpr const char* kUpstreamAnnotation = "outrider/upstream";
+inline constexpr const char* kServiceAnnotation = "outrider/service";
 inline constexpr const char* kStandbyAnnotation = "outrider/standby";
 // Keeps the probes that --exec removes, because each injection makes the health check from them.
 inline constexpr const char* kProbesAnnotation = "outrider/probes";
@@ -23,7 +24,8 @@ inline constexpr const char* kStatusPortName = "outrider-status";
 inline constexpr const char* kProbeKeys[] = {"startupProbe", "readinessProbe", "livenessProbe"};
 
 struct InjectPlan {
-    std::string image;  // empty: stays
+    std::string image;    // empty: stays
+    std::string service;  // node.service, the keys' namespace
     // The Secret with the store's URL. Both are empty without one.
     std::string keys_secret;
     std::string keys_key;

@@ -97,6 +97,10 @@ std::string leadership_table(const InjectPlan& plan) {
                        plan.cold() ? "standby = \"cold\"\n" : "");
 }
 
+std::string service_line(const InjectPlan& plan) {
+    return "service = " + config::string_literal(plan.service) + "\n";
+}
+
 std::string shared_store_table() {
     return fmt::format("\n[store.keys]\nurl = \"${{{}}}\"\n", kKeysVariable);
 }
@@ -106,7 +110,6 @@ std::string routing_tables(const Workload& workload, const InjectPlan& plan) {
     const bool shared = !plan.keys_secret.empty();
     const bool keys = shared || !plan.standby;
     std::string text = fmt::format("\n[[listener]]\nname   = \"inbound\"\nlisten = \"[::]:{}\"\n", plan.port);
-    // Stored keys contain the route's name. A canary must find them too, so all workloads use one name.
     text += "\n[[route]]\nname         = \"app\"\nlistener     = \"inbound\"\ncluster      = \"app\"\n";
     if (plan.standby) text += "leader_guard = " + config::string_literal(plan.lease) + "\n";
     if (keys) text += "idempotency  = { store = \"keys\" }\n";
@@ -129,7 +132,7 @@ std::string short_digest(std::string_view text) {
 }
 
 std::string write_sidecar_file(const Workload& workload, const InjectPlan& plan) {
-    std::string text = "[node]\nname    = \"${POD_NAME}\"\naddress = \"${POD_IP}\"\n";
+    std::string text = "[node]\nname    = \"${POD_NAME}\"\naddress = \"${POD_IP}\"\n" + service_line(plan);
     text += fmt::format("\n[admin]\nlisten        = \"127.0.0.1:{}\"\nstatus_listen = \"[::]:{}\"\n",
                         plan.admin_port, plan.status_port);
     if (plan.cold())
@@ -144,8 +147,9 @@ bool is_unedited(const std::string& file) {
 }
 
 std::string lines_for_options(const InjectPlan& plan) {
-    std::string text;
-    if (plan.standby) text += "\n[node]\naddress = \"${POD_IP}\"\n" + leadership_table(plan);
+    std::string text = "\n[node]\n";
+    if (!plan.keys_secret.empty()) text += service_line(plan);
+    if (plan.standby) text += "address = \"${POD_IP}\"\n" + leadership_table(plan);
     if (!plan.keys_secret.empty()) text += shared_store_table();
     text += "\n# In the application's [[route]]:\n";
     if (plan.standby) text += "leader_guard = " + config::string_literal(plan.lease) + "\n";

@@ -29,6 +29,12 @@ void warn_about_keys(const Workload& workload, const InjectPlan& plan) {
             "idempotency keys are off, because the next leader would not know them: a request that is sent "
             "twice is executed twice. Add --keys-secret NAME for a shared store");
     }
+    if (!plan.keys_secret.empty() && !plan.own_file && workload.annotation(kServiceAnnotation).empty()) {
+        workload.note(fmt::format(
+            "the keys belong to the service {0}. A canary or a renamed copy of this workload finds them only "
+            "with the pod annotation `{1}: {0}`",
+            plan.service, kServiceAnnotation));
+    }
     const std::string pods = several_pods(workload);
     if (pods.empty() || !plan.settings) return;
     for (const config::StoreSettings& store : plan.settings->stores) {

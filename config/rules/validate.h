@@ -12,6 +12,9 @@ namespace outrider::config {
 // reported as invalid are empty in `settings`, and are not reported again.
 void validate(const Settings& settings, Diagnostics& diagnostics);
 
+// Gives node.service to each route whose keys are in a shared store and have no namespace.
+void default_namespaces(Settings& settings);
+
 // These check [store.NAME] and [route.idempotency].
 void check_stores(const Settings& settings, Diagnostics& diagnostics);
 void warn_about_stores(const Settings& settings, Diagnostics& diagnostics);

@@ -4,7 +4,9 @@
 #include <map>
 #include <set>
 #include <string>
+#include <utility>
 
+#include "base/bytes.h"
 #include "base/units.h"
 #include "config/rules/validate.h"
 
@@ -76,6 +78,62 @@ void check_paths(const Settings& settings, Diagnostics& diagnostics) {
     }
 }
 
+// Returns the setting that suggests that the routes lead to different services, or null.
+const char* sign_of_two_services(const RouteSettings& a, const RouteSettings& b) {
+    const auto clusters = [](const RouteSettings& route) {
+        std::set<std::string> names;
+        for (const WeightedCluster& choice : route.clusters)
+            names.insert(choice.name);
+        return names;
+    };
+    const auto headers = [](const RouteSettings& route) {
+        std::set<std::pair<std::string, std::string>> lines;
+        for (const HeaderMatch& header : route.match.headers)
+            lines.emplace(to_lower(header.name), header.value);
+        return lines;
+    };
+    if (a.listener != b.listener) return "listener";
+    if (clusters(a) != clusters(b)) return "clusters";
+    return headers(a) != headers(b) ? "match.headers" : nullptr;
+}
+
+// Returns a sentence for each store whose routes may lead to different services.
+std::map<std::string, std::string> mixed_stores(const Settings& settings) {
+    std::map<std::string, const RouteSettings*> first;
+    std::map<std::string, std::string> out;
+    for (const RouteSettings& route : settings.routes) {
+        if (!route.idempotency) continue;
+        const RouteSettings& model = *first.try_emplace(route.idempotency->store, &route).first->second;
+        if (const char* const setting = sign_of_two_services(model, route)) {
+            out.try_emplace(route.idempotency->store, "the routes " + in_quotes(model.name) + " and " +
+                                                          in_quotes(route.name) +
+                                                          " share this store, but differ in " + setting);
+        }
+    }
+    return out;
+}
+
+// Two services in one namespace would each miss the requests whose keys the other has seen.
+void check_namespaces(const Settings& settings, Diagnostics& diagnostics) {
+    const std::map<std::string, std::string> mixed = mixed_stores(settings);
+    for (std::size_t i = 0; i < settings.routes.size(); ++i) {
+        const auto& keys = settings.routes[i].idempotency;
+        const StoreSettings* const store = keys ? find_store(settings, keys->store) : nullptr;
+        if (store == nullptr) continue;
+        const std::string key = indexed("route", i) + ".idempotency.namespace";
+        const auto difference = mixed.find(store->name);
+        if (is_shared(store->kind) && keys->key_namespace.empty()) {
+            diagnostics.error(key, "missing; other services may use " + path_of(*store) +
+                                       " too, so set namespace, or node.service, to this service's name");
+        } else if (difference != mixed.end() && !diagnostics.located(key)) {
+            diagnostics.error(key, "missing; " + difference->second +
+                                       ". Give each service its own namespace, and the routes of one service "
+                                       "the same; namespace = \"" +
+                                       keys->key_namespace + "\" keeps this route's stored keys");
+        }
+    }
+}
+
 class RouteWarnings {
   public:
     RouteWarnings(const Settings& settings, std::size_t index, Diagnostics& diagnostics)
@@ -85,7 +143,6 @@ class RouteWarnings {
           diagnostics_(diagnostics) {}
 
     void run(const IdempotencySettings& s) {
-        name();
         times(s);
         bodies(s);
         methods(s);
@@ -98,13 +155,6 @@ class RouteWarnings {
     }
     // A default is not warned about: it means "as far as the route allows".
     bool given(const std::string& key) const { return diagnostics_.located(path_ + "." + key); }
-
-    void name() {
-        if (given("name")) return;
-        warning("name", "missing; keys are stored under the route's name, and the default name (" +
-                            in_quotes(route_.name) +
-                            ") changes when a route is added above: retries may then be executed again");
-    }
 
     void times(const IdempotencySettings& s) {
         const std::string timeout = outrider::to_string(route_.timeout) + ")";
@@ -173,8 +223,18 @@ class RouteWarnings {
 
 }  // namespace
 
+void default_namespaces(Settings& settings) {
+    for (RouteSettings& route : settings.routes) {
+        if (!route.idempotency || !route.idempotency->key_namespace.empty()) continue;
+        const StoreSettings* const store = find_store(settings, route.idempotency->store);
+        if (store != nullptr && is_shared(store->kind))
+            route.idempotency->key_namespace = settings.node.service;
+    }
+}
+
 void check_stores(const Settings& settings, Diagnostics& diagnostics) {
     check_paths(settings, diagnostics);
+    check_namespaces(settings, diagnostics);
     for (std::size_t i = 0; i < settings.routes.size(); ++i) {
         const RouteSettings& route = settings.routes[i];
         if (!route.idempotency) continue;

@@ -45,6 +45,7 @@ struct IdempotencySettings {
     std::vector<Selector> scope{{Selector::Kind::kCredentials}};
     Duration window = 24h;
     std::string store;
+    std::string key_namespace;  // see default_namespaces()
     InFlightPolicy in_flight = InFlightPolicy::kWait;
     Duration wait_timeout = 10s;
     Bytes max_request{1024 * 1024};
@@ -133,6 +134,13 @@ inline void describe(FieldVisitor& v, IdempotencySettings& s) {
             {.required = "store = \"local\", a [store.local]",
              .values = "a store's name",
              .doc = "The store for this route's keys."});
+    v.field("namespace", s.key_namespace, parse_optional_node_name,
+            {.unset = "`node.service` with `redis` and `postgres`, which need one of the two; else empty",
+             .values = "up to 253 letters, digits, `_`, `.`, `-`",
+             .doc = "Routes and sidecars with the same store and namespace [share their "
+                    "keys](../explanations/idempotency.md#a-key-belongs-to-a-service). Required if the "
+                    "routes of one store differ in listener, clusters or `match.headers`. Empty means the "
+                    "default."});
     v.field(
         "in_flight", s.in_flight, kInFlights,
         {.doc = "What happens to a retry while the first request is in flight. With `wait` it waits and gets "

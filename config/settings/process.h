@@ -25,9 +25,11 @@ inline void describe(FieldVisitor& v, NodeSettings& s) {
             {.unset = "the host name",
              .values = "up to 253 letters, digits, `_`, `.`, `-`",
              .doc = "The name in `Via`, `Proxy-Status` and `/server_info`. Empty means the default."});
-    v.field("service", s.service, parse_optional_node_name,
-            {.doc = "The service beside which this sidecar runs; shown in `/server_info`. Required with "
-                    "`[control]`, unless the quorum serves leadership alone."});
+    v.field(
+        "service", s.service, parse_optional_node_name,
+        {.doc = "The service beside which this sidecar runs; shown in `/server_info`. Required with "
+                "`[control]`, unless the quorum serves leadership alone. In Redis and PostgreSQL it is the "
+                "default `namespace` of idempotency keys, so all replicas need the same one."});
     v.field(
         "address", s.address, parse_host,
         {.values = "an IP address or a DNS name, without port",

@@ -350,12 +350,15 @@ def listed(sidecar, *words):
 
 
 def digest_of(key, route="all", host="test", scope=(("credentials", None),)):
-    """Computes the key's digest independently, as filters/idempotency/rules/key.h specifies it."""
+    """Computes the key's digest independently, as filters/idempotency/rules/key.h specifies it.
+
+    `route` is the namespace; see harness.sidecar.route().
+    """
     def part(text):
         return len(text).to_bytes(8, "little") + text.encode()
 
     scope = (("host", host), *scope)
-    out = part("outrider key 1") + len(scope).to_bytes(8, "little")
+    out = part("outrider key 2") + len(scope).to_bytes(8, "little")
     for name, value in scope:
         out += part(name) + (b"0" if value is None else b"1" + part(value))
     return hashlib.sha256(out + part(route) + part(key)).hexdigest()

@@ -46,6 +46,10 @@ def listener(port, name="inbound", host="127.0.0.1", **keys):
 
 
 def route(name="all", **keys):
+    """Returns a [[route]] table. Its keys get its name as their namespace; `"namespace": None` omits that."""
+    if keys.get("idempotency"):
+        named = {"namespace": name, **keys["idempotency"]}
+        keys["idempotency"] = {key: value for key, value in named.items() if value is not None}
     return toml_table("[[route]]", {"name": name, "listener": "inbound", **keys})
 
 
@@ -149,12 +153,15 @@ class Sidecar(Process):
     def rejected(self):
         return self.json("/server_info")["config"]["rejected"]
 
-    def reload(self, body=None):
-        """Rewrites the file and returns the status and JSON body of POST /reload."""
+    def reload(self, body=None, allow="keys"):
+        """Rewrites the file and returns the status and JSON body of POST /reload.
+
+        Tests that share a sidecar leave their keys behind, so by default the reload may lose keys.
+        """
         if body is not None:
             self.body = body
         self.write()
-        response = self.admin("/reload", "POST")
+        response = self.admin(f"/reload?allow={allow}", "POST")
         return response.status, json.loads(response.body)
 
     def get(self, target="/", host="test", fields=(), method="GET", body=None, port=None):

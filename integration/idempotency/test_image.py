@@ -65,7 +65,8 @@ def test_the_entry_point_keeps_keys_in_postgres_by_name_and_over_tls(image):
     options = ["--user", "12345", "--passwd=false", "--add-host", "ledger.internal:127.0.0.1",
                "--volume", f"{pki.ROOT.ca}:/etc/ssl/certs/ca-certificates.crt:ro"]
     with server, endpoints(echo) as (app,), \
-            Container(*options, image, "run", "--to", f"127.0.0.1:{app.port}", "--keys", url) as sidecar:
+            Container(*options, image, "run", "--to", f"127.0.0.1:{app.port}", "--keys", url,
+                      "--service", "shop") as sidecar:
         key = fresh_key()
         first = sidecar.post(key)
         assert first.status == 200, sidecar.log()
@@ -75,7 +76,7 @@ def test_the_entry_point_keeps_keys_in_postgres_by_name_and_over_tls(image):
 
 def test_the_static_program_says_that_it_lacks_the_store(image):
     static = [*RUN, "--entrypoint", "outrider-static", image]
-    refused = output_of(*static, "run", "--to", "3000", "--keys", "postgres://db/shop")
+    refused = output_of(*static, "run", "--to", "3000", "--keys", "postgres://db/shop", "--service", "shop")
     assert refused.returncode != 0 and "this static binary lacks the PostgreSQL store" in refused.stderr
     assert output_of(*static, "schema", "postgres").stdout == SCHEMA.read_text()
 

@@ -75,7 +75,7 @@ def test_https_is_served_although_the_admin_port_is_taken():
 def test_keys_may_be_in_a_redis_with_tls():
     with app() as upstream, Server(tls=ROOT.issue("localhost"), password="sesame") as redis, \
             WithoutFile("--to", upstream.port, "--keys", f"rediss://:sesame@localhost:{redis.port}",
-                        environment={"SSL_CERT_FILE": str(ROOT.ca)}) as sidecar:
+                        "--service", "shop", environment={"SSL_CERT_FILE": str(ROOT.ca)}) as sidecar:
         wait_until(lambda: pay(sidecar).status == 200)
         assert pay(sidecar).one("idempotent-replayed") == b"true"
         assert len(upstream.heads) == 1
@@ -83,7 +83,7 @@ def test_keys_may_be_in_a_redis_with_tls():
 
 def test_without_a_file_a_reload_is_refused_and_a_password_is_never_shown():
     url = f"redis://:sesame@127.0.0.1:{free_port()}"
-    with app() as upstream, WithoutFile("--to", upstream.port, "--keys", url) as sidecar:
+    with app() as upstream, WithoutFile("--to", upstream.port, "--keys", url, "--service", "shop") as sidecar:
         refused = pay(sidecar)
         assert refused.status == 503
         sidecar.signal(signal.SIGHUP)
@@ -99,7 +99,8 @@ def test_without_a_file_a_reload_is_refused_and_a_password_is_never_shown():
 @pytest.mark.parametrize("arguments, words", [
     (["--to", "8080"], "--listen"), (["--to", "1", "-c", "file"], "excludes"),
     (["--to", "1", "--port", "80"], "--port"),
-    (["-c", "file", "--keys", "keys"], "requires --to"), (["--to", "1", "--keys", ""], "--keys")])
+    (["-c", "file", "--keys", "keys"], "requires --to"), (["--to", "1", "--keys", ""], "--keys"),
+    (["--to", "1", "--keys", "redis://cache"], "--service"), (["--to", "1", "--keys", "redis"], "./NAME")])
 def test_wrong_options_exit_with_2(arguments, words):
     result = run("run", *arguments)
     assert result.returncode == 2 and words in result.stderr and not result.stdout, result

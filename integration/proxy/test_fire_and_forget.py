@@ -156,7 +156,8 @@ def keyed_group(store):
     group = Group(hold="1m")
     guard = 'leader_guard = "ledger"\n'
     for sidecar in group.sidecars:
-        sidecar.body = sidecar.body.replace(guard, guard + 'idempotency = { store = "keys" }\n')
+        sidecar.body = sidecar.body.replace(
+            guard, guard + 'idempotency = { store = "keys", namespace = "ledger" }\n')
         sidecar.body += store.table()
     return group
 

@@ -41,7 +41,8 @@ def test_a_follower_lets_a_client_repeat_a_call_with_a_key_after_the_leaders_dea
         group = grpc_group(hold="15s")
         for sidecar in group.sidecars:
             sidecar.body = sidecar.body.replace("leader_guard", 'idempotency = { store = "keys", '
-                                                'in_flight = "conflict" }\nleader_guard') + store.table()
+                                                'namespace = "g", in_flight = "conflict" }\nleader_guard')
+            sidecar.body += store.table()
         with group:
             leader = group.leader()
             follower = next(one for one in group.sidecars if one is not leader)

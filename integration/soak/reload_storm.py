@@ -66,7 +66,8 @@ def policies(rng, path):
                              "max_items": rng.choice([2, 100]), "linger": rng.choice(["0s", "5ms"])})
     if path in ("/pay", "/orders"):
         maybe(0.7, "idempotency",
-              {"store": rng.choice(["keys", "log"]), "in_flight": rng.choice(["wait", "conflict"])})
+              {"store": rng.choice(["keys", "log"]), "namespace": path[1:],
+               "in_flight": rng.choice(["wait", "conflict"])})
     return keys
 
 

@@ -362,14 +362,16 @@ AdminReply Admin::server_info(const AdminRequest&) {
 
 void Admin::reload(const AdminRequest& request, const Done& done) {
     const bool dry_run = !query_parameter(request.query, "dry_run").empty();
-    const ReloadResult result = server_.reload(dry_run);
-    const AdminReply reply = json_reply({{"ok", result.ok},
-                                         {"dry_run", dry_run},
-                                         {"generation", result.generation},
-                                         {"messages", result.messages}},
-                                        result.ok ? 200 : 422);
-    // A worker handles its messages in order, so its report proves that it uses the new configuration.
-    server_.collect_reports([reply, done](const WorkerReport&) { done(reply); });
+    const bool allow_keys = query_parameter(request.query, "allow") == "keys";
+    server_.reload({dry_run, allow_keys}, [this, dry_run, done](const ReloadResult& result) {
+        const AdminReply reply = json_reply({{"ok", result.ok},
+                                             {"dry_run", dry_run},
+                                             {"generation", result.generation},
+                                             {"messages", result.messages}},
+                                            result.ok ? 200 : 422);
+        // A worker handles its messages in order, so its report proves that it uses the new configuration.
+        server_.collect_reports([reply, done](const WorkerReport&) { done(reply); });
+    });
 }
 
 AdminReply Admin::drain(const AdminRequest& request) {

@@ -399,7 +399,7 @@ int Server::run() {
 void Server::on_signal(int signum) {
     switch (signum) {
         case SIGHUP:
-            reload(false);
+            reload({}, [](const ReloadResult&) {});
             break;
         case SIGUSR1:
             if (access_log_) {

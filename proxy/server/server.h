@@ -4,6 +4,7 @@
 #pragma once
 
 #include <functional>
+#include <map>
 #include <memory>
 #include <optional>
 #include <string>
@@ -43,6 +44,13 @@ namespace outrider::proxy {
 class Gossip;
 class Rollouts;
 
+struct ReloadRequest {
+    bool dry_run = false;
+    bool allow_keys = false;  // live keys may be lost
+    // The reload notes, by the store's name, what Stores::may_hold_keys() has found.
+    std::map<std::string, bool> holds_keys{};
+};
+
 struct ReloadResult {
     bool ok = false;
     std::vector<std::string> messages;  // as `validate` prints them
@@ -63,7 +71,8 @@ class Server {
     int run();
 
     // --- for admin and signals
-    ReloadResult reload(bool dry_run);
+    // `done` runs at once, unless a store must say whether it has keys. It never runs after the shutdown.
+    void reload(const ReloadRequest& request, const std::function<void(const ReloadResult&)>& done);
     void begin_drain(Drain::Scope scope = Drain::Scope::kAll);
     void shutdown_now();
     void set_health_override(bool failing);
@@ -128,6 +137,11 @@ class Server {
     // Runs every check of a configuration, and changes nothing. A dry run and a rollout's check are just
     // this.
     ReloadResult check(const config::LoadResult& loaded) const;
+    // Says why no file is read now. Empty: a reload may go on.
+    std::string reload_obstacle(bool dry_run) const;
+    void reload_after_search(const std::string& store, ReloadRequest request,
+                             const std::function<void(const ReloadResult&)>& done);
+    void record_reload(const ReloadResult& result, std::string text);
     Result<void> check_parts(const config::Settings& next) const;
     // Switches to a configuration, unless check() refuses it or a new socket or store cannot be opened.
     ReloadResult use(config::LoadResult& loaded);

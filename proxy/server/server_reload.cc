@@ -2,8 +2,10 @@
 #include <filesystem>
 #include <map>
 #include <tuple>
+#include <utility>
 
 #include "base/log.h"
+#include "config/guardrails.h"
 #include "config/rules/validate.h"
 #include "config/text/source.h"
 #include "config/text/variables.h"
@@ -59,39 +61,87 @@ std::string leadership_differs(const config::Settings& now, const config::Settin
            "group, then start them with the new file";
 }
 
+// Says, by the store's name, how the first of its routes would lose its keys.
+std::map<std::string, std::string> key_losses(const config::Settings& now, const config::Settings& next) {
+    std::map<std::string, std::string> out;
+    if (now.stores.empty() || now.routes == next.routes) return out;
+    for (const config::Weakening& found : config::weakenings(now, next)) {
+        if (found.guardrail != config::kKeys) continue;
+        const config::RouteSettings& route = now.routes[found.before];
+        out.try_emplace(route.idempotency->store, "route '" + route.name + "' " + std::string(found.reason));
+    }
+    return out;
+}
+
 }  // namespace
 
-ReloadResult Server::reload(bool dry_run) {
+std::string Server::reload_obstacle(bool dry_run) const {
+    if (dry_run || !rollouts_) return {};
+    const auto& participant = rollouts_->participant();
+    if (!participant.started())
+        return "this sidecar still waits for its service's version; reload when it is ready";
+    if (participant.voting() && !participant.presence().view().next->id.dry_run())
+        return "a rollout is in progress (check or trial); reload after it ends";
+    return {};
+}
+
+void Server::reload(const ReloadRequest& request, const std::function<void(const ReloadResult&)>& done) {
     ReloadResult result{false, {}, snapshot_->generation};
     if (fixed_text_) {
         result.messages.emplace_back(
             "this sidecar was started with --to and has no file; save the output of --print-config, and "
             "restart with -c FILE");
-        if (!dry_run) log_warning("reload refused: {}", result.messages.back());
-        return result;
+        if (!request.dry_run) log_warning("reload refused: {}", result.messages.back());
+        return done(result);
+    }
+    if (draining() && !request.dry_run) {
+        result.messages.emplace_back("draining: the configuration is not changed any more");
+        return done(result);
     }
     std::string text;
-    if (dry_run) return check(load_own_file(text));
-    if (draining()) {
-        result.messages.emplace_back("draining: the configuration is not changed any more");
-        return result;
-    }
-    if (rollouts_ && !rollouts_->participant().started()) {
-        result.messages.emplace_back(
-            "this sidecar still waits for its service's version; reload when it is ready");
-    } else if (rollouts_ && rollouts_->participant().voting() &&
-               !rollouts_->participant().presence().view().next->id.dry_run()) {
-        result.messages.emplace_back("a rollout is in progress (check or trial); reload after it ends");
+    config::LoadResult loaded;
+    if (std::string why = reload_obstacle(request.dry_run); !why.empty()) {
+        result.messages.push_back(std::move(why));
     } else {
-        config::LoadResult loaded = load_own_file(text);
-        result = use(loaded);
+        loaded = load_own_file(text);
     }
+    std::map<std::string, std::string> losses;
+    if (loaded.settings && !request.allow_keys) losses = key_losses(snapshot_->settings, *loaded.settings);
+    // The file's other mistakes come first, and need no store.
+    if (!losses.empty() && !check(loaded).ok) losses.clear();
+    for (const auto& [store, loss] : losses) {
+        const auto known = request.holds_keys.find(store);
+        if (known == request.holds_keys.end()) return reload_after_search(store, request, done);
+        if (!known->second) continue;
+        result.messages.push_back(loss + ". Store " + store +
+                                  " may hold live keys, whose retries could be executed again; if that is "
+                                  "meant, use `outrider reload --allow keys`");
+    }
+    if (result.messages.empty()) result = request.dry_run ? check(loaded) : use(loaded);
+    if (!request.dry_run) record_reload(result, std::move(text));
+    done(result);
+}
+
+// The reload begins anew, because the file and the configuration in use may change during the search.
+void Server::reload_after_search(const std::string& store, ReloadRequest request,
+                                 const std::function<void(const ReloadResult&)>& done) {
+    stores_->may_hold_keys(store, [this, store, request = std::move(request), done](bool holds) mutable {
+        if (finishing_) return;
+        request.holds_keys[store] = holds;
+        // A store may report while Stores closes it, and a reload changes Stores.
+        loop_.post([this, request, done] {
+            if (!finishing_) reload(request, done);
+        });
+    });
+}
+
+void Server::record_reload(const ReloadResult& result, std::string text) {
     if (!result.ok) {
         ++rejected_;
         rejection_ = {rejection_ ? rejection_->since : loop_.wall(), result.messages};
         for (const std::string& m : result.messages)
             log_error("reload refused: {}", m);
-        return result;
+        return;
     }
     rejection_.reset();
     own_text_ = std::move(text);
@@ -99,7 +149,6 @@ ReloadResult Server::reload(bool dry_run) {
     if (rollouts_) rollouts_->reloaded();
     (void)set_log_level(snapshot_->settings.log.level);
     log_info("configuration generation {} is in use", result.generation);
-    return result;
 }
 
 std::string Server::file_difference() const {

@@ -99,18 +99,24 @@ const std::string kPay = "name = 'pay'\nmatch.path_prefix = '/pay'\nidempotency.
 
 TEST(Guardrails, KeysKeepTheirNamesAndTheirLifetime) {
     for (const char* const change :
-         {"scope = ['source']", "header = 'Key'", "key = ['json:/id']", "mode = 'webhook'",
+         {"scope = ['source']", "header = 'Key'", "key = ['json:/id']", "mode = 'webhook'", "namespace = 'n'",
           "methods = ['POST']", "window = '23h'", "on_unknown = 'reexecute'"})
         EXPECT_EQ(lost(route(kPay), route(kPay + "idempotency." + change)), "keys") << change;
     for (const char* const change : {"window = '48h'", "header = 'idempotency-key'", "require = true",
                                      "methods = ['PUT', 'PATCH', 'POST']", "max_response = '1MiB'"})
         EXPECT_EQ(lost(route(kPay), route(kPay + "idempotency." + change)), "") << change;
-    for (const char* const keys :
-         {"name = 'other'\nidempotency.store = 'a'", "name = 'pay'\nidempotency.store = 'b'", "name = 'pay'"})
+    for (const char* const keys : {"name = 'pay'\nidempotency.store = 'b'", "name = 'pay'"})
         EXPECT_EQ(lost(route(kPay), route(keys)), "keys") << keys;
     const std::string unnamed = route("idempotency.store = 'a'");
-    EXPECT_EQ(lost(unnamed, route("match.methods = ['GET']") + unnamed), "keys");
+    EXPECT_EQ(lost(unnamed, route("match.methods = ['GET']") + unnamed), "");
+    EXPECT_EQ(lost(unnamed, route(kPay) + unnamed), "") << "a path gets a route of its own";
     EXPECT_EQ(lost(route(), route(kPay)), "");
+}
+
+TEST(Guardrails, ATextLeavesTheServicesNameAsANamespaceToTheSidecars) {
+    const std::string named = route(kPay + "idempotency.namespace = 'shop'");
+    EXPECT_EQ(lost_guardrails(route(kPay), named, "shop").size(), 0U);
+    EXPECT_EQ(lost_guardrails(route(kPay), named, "mail").size(), 1U);
 }
 
 TEST(Guardrails, ARouteWithKeysLosesNoRequestThatHasAKey) {
@@ -179,7 +185,7 @@ RouteSettings keyed_route(const std::string& name, MatchSettings match) {
     RouteSettings out;
     out.name = name;
     out.match = std::move(match);
-    out.idempotency.emplace();
+    out.idempotency.emplace().key_namespace = name;
     return out;
 }
 

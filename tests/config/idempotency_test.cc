@@ -27,7 +27,8 @@ std::string route_with(std::string_view lines) {
 }
 // A store named "s" with these lines, used by a route; they begin at line 15.
 std::string storing(std::string_view lines) {
-    return file_with_route("name = \"pay\"\ncluster = \"app\"\nidempotency = { store = \"s\" }") +
+    return file_with_route(
+               "name = \"pay\"\ncluster = \"app\"\nidempotency = { store = \"s\", namespace = \"n\" }") +
            "\n[store.s]\n" + std::string(lines) + "\n";
 }
 std::string in_redis(std::string_view url) {
@@ -233,7 +234,7 @@ std::string fenced(std::string_view lines) {
                "name = \"pay\"\ncluster = \"app\"\n[route.idempotency]\nstore = \"s\"\non_unknown = "
                "\"fence\"\n" +
                std::string(lines)) +
-           "[store.s]\nkind = \"postgres\"\nurl = \"postgres://db/shop\"\n";
+           "[store.s]\nkind = \"postgres\"\nurl = \"postgres://db/shop\"\n[node]\nservice = \"shop\"\n";
 }
 
 TEST(ConfigIdempotency, FenceRefusesWhatSendsARequestWithoutItsOwnClaim) {
@@ -316,7 +317,7 @@ TEST(ConfigIdempotency, RetriesArePointedOutOnlyWhereTheyCanExecuteAKeyTwice) {
                          "warning: route[1].retry: may send a PUT or DELETE twice"}});
 }
 
-TEST(ConfigIdempotency, ARouteNeedsAClusterAndAName) {
+TEST(ConfigIdempotency, ARouteNeedsAClusterButNoName) {
     const std::string listener = "[[listener]]\nname = \"in\"\nlisten = \"127.0.0.1:0\"\n";
     EXPECT_THAT(lines_of(parse_text(listener + "[[route]]\nname = \"a\"\nlistener = \"in\"\nrespond = {}\n" +
                                     "[route.idempotency]\nstore = \"s\"\n" + kMemoryStore)),
@@ -324,8 +325,7 @@ TEST(ConfigIdempotency, ARouteNeedsAClusterAndAName) {
                             "has no cluster"));
     EXPECT_THAT(lines_of(parse_text(file_with_route("cluster = \"app\"\nidempotency = { store = \"s\" }") +
                                     kMemoryStore)),
-                ElementsAre(HasSubstr("f.toml:5:1: warning: route[1].name: missing; keys are stored under "
-                                      "the route's name, and the default name ('route-1') changes")));
+                IsEmpty());
 }
 
 TEST(ConfigIdempotency, ABodyThatTheListenerRefusesIsPointedOut) {
@@ -344,6 +344,53 @@ TEST(ConfigIdempotency, ABodyThatTheListenerRefusesIsPointedOut) {
                 IsEmpty());
     EXPECT_THAT(lines_of(parse_text(file("max_body_bytes = \"64KiB\"", ""))), IsEmpty());
     EXPECT_THAT(lines_of(parse_text(file("", ", max_request = \"16MiB\""))), IsEmpty());
+}
+
+TEST(ConfigIdempotency, OnlyASharedStoreNeedsANamespaceAndTakesTheServicesName) {
+    const auto file = [](const std::string& keys, const std::string& store, const std::string& service) {
+        return file_with_route("cluster = 'app'\nidempotency.store = 's'\n" + keys) + "[store.s]\n" + store +
+               "\n[node]\nservice = '" + service + "'\n";
+    };
+    for (const char* const shared : {"url = 'redis://h'", "url = 'postgres://h/db'"}) {
+        EXPECT_EQ(idempotency_of(file("", shared, "shop")).key_namespace, "shop");
+        EXPECT_EQ(idempotency_of(file("idempotency.namespace = 'n'", shared, "shop")).key_namespace, "n");
+        EXPECT_EQ(idempotency_of(file("idempotency.namespace = 'n'", shared, "")).key_namespace, "n");
+        for (const char* const keys : {"", "idempotency.namespace = ''"}) {
+            EXPECT_THAT(lines_of(parse_text(file(keys, shared, ""))),
+                        ElementsAre(HasSubstr("so set namespace, or node.service")));
+        }
+    }
+    for (const char* const local : {"kind = 'memory'", "kind = 'log'\npath = '/k'"})
+        EXPECT_EQ(idempotency_of(file("", local, "shop")).key_namespace, "");
+}
+
+TEST(ConfigIdempotency, RoutesThatMayLeadToTwoServicesNameTheirNamespaces) {
+    const auto errors = [](const std::string& first, const std::string& second) {
+        std::vector<std::string> lines = lines_of(parse_text(
+            file_with_route("cluster = 'app'\nmatch.path = '/a'\nidempotency.store = 's'\n" + first) +
+            "[[route]]\nidempotency.store = 's'\n" + second + "\n" + kMemoryStore +
+            "[[listener]]\nname = 'out'\nlisten = '127.0.0.1:1'\n"
+            "[[cluster]]\nname = 'mail'\nendpoints = ['mail:80']\n"));
+        std::erase_if(lines,
+                      [](const std::string& line) { return line.find("warning") != std::string::npos; });
+        return lines;
+    };
+    const std::string alike = "listener = 'in'\ncluster = 'app'\n";
+    const std::string named = "idempotency.namespace = 'n'";
+    EXPECT_THAT(errors("", alike + "match = { host = 'h', methods = ['POST'] }"), IsEmpty());
+    EXPECT_THAT(
+        errors("match.headers = { A = '1', B = '2' }", alike + "match.headers = { b = '2', a = '1' }"),
+        IsEmpty());
+    const std::pair<std::string, std::string> others[] = {
+        {"listener = 'out'\ncluster = 'app'\n", "differ in listener"},
+        {"listener = 'in'\ncluster = 'mail'\n", "differ in clusters"},
+        {alike + "match.headers.A = '1'\n", "differ in match.headers"}};
+    for (const auto& [other, why] : others) {
+        EXPECT_THAT(errors("", other), ElementsAre(HasSubstr(why), HasSubstr(why)));
+        EXPECT_THAT(errors("", other + named), ElementsAre(HasSubstr("route[1].idempotency.namespace")));
+        EXPECT_THAT(errors(named, other + named), IsEmpty());
+        EXPECT_THAT(errors("idempotency.namespace = ''", other + named), IsEmpty());
+    }
 }
 
 TEST(ConfigStore, EachKindHasItsDefaults) {
@@ -535,7 +582,7 @@ TEST(ConfigStore, HoldsAtLeastFourResponses) {
         return file_with_route(
                    "name = \"pay\"\ncluster = \"app\"\nidempotency = { store = \"s\", max_response = \"" +
                    std::string(max_response) + "\" }") +
-               "[store.s]\n" + store;
+               "[store.s]\n" + store + "[node]\nservice = \"shop\"\n";
     };
     EXPECT_THAT(lines_of(parse_text(file("257KiB", "kind = \"memory\"\nmax_memory = \"1MiB\"\n"))),
                 ElementsAre("f.toml:9:45: route[1].idempotency.max_response: 257KiB is above a quarter of "

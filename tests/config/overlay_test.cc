@@ -91,10 +91,21 @@ TEST(Layers, OnlyAllowWithItsNameRemovesCallers) {
 
 TEST(Layers, ForgettingKeysNeedsBothAllowAndNow) {
     const std::string own = kStore + route("name = 'pay'\nidempotency.store = 'a'");
-    const std::string renamed = route("name = 'other'\nidempotency.store = 'a'") + kApp;
+    const std::string renamed = route("idempotency = { store = 'a', namespace = 'other' }") + kApp;
     EXPECT_THAT(errors(own, renamed, Proposal{"", {}, false}), HasSubstr("use --allow keys --now"));
     EXPECT_THAT(errors(own, renamed, Proposal{"", {"keys"}, true}), HasSubstr("must not run side by side"));
     EXPECT_EQ(errors(own, renamed, Proposal{"", {"keys"}, false}), "");
+}
+
+TEST(Layers, TheVersionInUseHasTheDefaultNamespaceOfTheOwnFile) {
+    const std::string own = "[node]\nservice = 'shop'\n[store.a]\nurl = 'redis://h'\n" + route();
+    const std::string in_use = route("idempotency.store = 'a'") + kApp;
+    const auto named = [](const std::string& name) {
+        return route("idempotency = { store = 'a', namespace = '" + name + "' }") + kApp;
+    };
+    EXPECT_EQ(errors(own, in_use, Proposal{in_use}), "");
+    EXPECT_EQ(errors(own, named("shop"), Proposal{in_use}), "");
+    EXPECT_THAT(errors(own, named("mail"), Proposal{in_use}), HasSubstr("its namespace changes"));
 }
 
 TEST(Layers, AProposalIsComparedWithTheVersionInUseAndWithTheOwnFile) {

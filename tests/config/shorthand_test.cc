@@ -54,8 +54,7 @@ TEST(ConfigShorthand, ListensOnLoopbackUnlessToldOtherwise) {
         EXPECT_EQ(to_string(settings_for({"3000", typed}).listeners.at(0).listen), meant);
 }
 
-// An update with another name would not find the keys in a user's store.
-TEST(ConfigShorthand, StoresKeysUnderAFixedNameAndAnAbsolutePath) {
+TEST(ConfigShorthand, StoresKeysAtAnAbsolutePath) {
     const Settings settings = settings_for({.to = "3000", .keys = "my \"keys\""});
     EXPECT_EQ(settings.routes.at(0).name, "app");
     EXPECT_EQ(settings.routes.at(0).idempotency.value().store, settings.stores.at(0).name);
@@ -63,15 +62,52 @@ TEST(ConfigShorthand, StoresKeysUnderAFixedNameAndAnAbsolutePath) {
     EXPECT_EQ(settings.stores.at(0).path, "/srv/my \"keys\"");
 }
 
+TEST(ConfigShorthand, AMistakeNeverBecomesADirectory) {
+    for (const char* keys : {"$DATABASE_URL",
+                             "DATABASE_URL",
+                             "database_url",
+                             "$(KEYS_URL)",
+                             "%KEYS%",
+                             "{{ .Values.keys }}",
+                             "/var/$APP/keys",
+                             "~/keys",
+                             "redis",
+                             "Postgres",
+                             "postgresql",
+                             "memory",
+                             "log",
+                             "valkey",
+                             "shop-redis",
+                             "redis/0",
+                             "localhost",
+                             "localhost/shop",
+                             "db.internal",
+                             "10.0.0.5",
+                             "db.example.com/shop",
+                             "sesame@db/shop",
+                             "//db/shop",
+                             "6379"}) {
+        const Result<std::string> text =
+            file_for({.to = "3000", .keys = keys, .service = "shop"}, "/srv", shorthand_environment);
+        ASSERT_FALSE(text.ok()) << keys;
+        EXPECT_TRUE(text.error().message.starts_with("--keys: the value looks like")) << text.error();
+        EXPECT_EQ(text.error().message.find("sesame"), std::string::npos);
+    }
+    for (const char* keys :
+         {"keys", "data/keys", ".keys", "./redis", "../db.internal", "/var/lib/KEYS", "log/keys"})
+        EXPECT_EQ(settings_for({.to = "3000", .keys = keys}).stores.at(0).kind, StoreKind::kLog) << keys;
+}
+
 TEST(ConfigShorthand, LeavesAPasswordInTheEnvironment) {
-    const Shorthand options{.to = "3000", .keys = "redis://:${PASSWORD}@cache/1"};
+    const Shorthand options{.to = "3000", .keys = "redis://:${PASSWORD}@cache/1", .service = "shop"};
+    EXPECT_EQ(settings_for(options).routes.at(0).idempotency.value().key_namespace, "shop");
     EXPECT_EQ(settings_for(options).stores.at(0).url.password, "sesame");
     EXPECT_EQ(file_for(options, "/", shorthand_environment)->find("sesame"), std::string::npos);
 }
 
 TEST(ConfigShorthand, TakesBothFormsOfLibpqForPostgres) {
     for (const char* keys : {"postgres://me:${PASSWORD}@db/shop", "host=/run/db password=${PASSWORD}"}) {
-        const Shorthand options{.to = "3000", .keys = keys};
+        const Shorthand options{.to = "3000", .keys = keys, .service = "shop"};
         const StoreSettings store = settings_for(options).stores.at(0);
         EXPECT_EQ(store.kind, StoreKind::kPostgres);
         EXPECT_NE(store.postgres_url.text.find("sesame"), std::string::npos);
@@ -100,6 +136,9 @@ TEST(ConfigShorthand, NamesTheWrongOptionAndNoPassword) {
         {{"3000", "", "password=open sesame"}, "--keys: "},
         {{"3000", "", "redis://:${sesame@cache"}, "--keys: "},
         {{"3000", "", "${UNSET}"}, "not set"},
+        {{"3000", "", "redis://:sesame@cache"}, "--service: missing"},
+        {{"3000", "", "postgres://me:sesame@db"}, "--service: missing"},
+        {{"3000", "", "", "", "a b"}, "--service: "},
         {{"3000", "", "", "nonsense"}, "--admin: "}};
     for (const auto& [options, words] : cases) {
         const Result<std::string> text = file_for(options, "/srv", shorthand_environment);

@@ -1,4 +1,7 @@
 // Tests how the filter scopes a key by the head and the route. key_test.cc tests the syntax of keys.
+#include <set>
+
+#include "filters/request_identity.h"
 #include "tests/filters/filter_fixture.h"
 
 namespace outrider::filters::idempotency_filter_test {
@@ -86,12 +89,43 @@ TEST_F(IdempotencyFilter, AKeyBelongsToTheHost) {
     EXPECT_NE(kept("", "tenant-a"), kept("", "tenant-b")) << "whatever the scope says";
 }
 
-TEST_F(IdempotencyFilter, ADefaultPortMakesNoDifference) {
-    for (const std::string host : {"h", "[::1]", "[::80]"}) {
-        EXPECT_EQ(kept("", host + ":80"), kept("", host));
-        EXPECT_EQ(kept("", host + ":443"), kept("", host));
-        EXPECT_NE(kept("", host + ":8080"), kept("", host));
+TEST_F(IdempotencyFilter, AKeyBelongsToItsNamespaceAndNotToItsRoute) {
+    for (const config::KeyMode mode : {config::KeyMode::kRequest, config::KeyMode::kWebhook}) {
+        one_.route.idempotency->mode = mode;
+        const std::string digest = kept(), operation = shared();
+        one_.route.name += "-renamed";
+        EXPECT_EQ(kept(), digest);
+        EXPECT_EQ(shared(), operation);
+        one_.route.idempotency->key_namespace += "other";
+        EXPECT_NE(kept(), digest);
+        EXPECT_NE(shared(), operation);
     }
+}
+
+TEST_F(IdempotencyFilter, TheAddressOfAReplicaMakesNoDifference) {
+    const std::string nameless = kept("", "10.0.0.1");
+    for (const char* const host : {"10.0.0.2:8080", "[::1]", "[fd00::80]:81", "localhost", "LOCALHOST:3000"})
+        EXPECT_EQ(kept("", host), nameless) << host;
+    for (const char* const host : {"h", "10.0.0.1.example", "a.localhost", "localhost2", "10"})
+        EXPECT_NE(kept("", host), nameless) << host;
+    one_.listener.trust_forwarded = true;
+    EXPECT_EQ(kept("X-Forwarded-Host: shop:8443\r\n", "10.0.0.1:80"), kept("", "shop"));
+    EXPECT_EQ(kept("X-Forwarded-Host: shop,fd00::1\r\n", "10.0.0.2"), kept("", "shop"));
+    EXPECT_NE(kept("X-Forwarded-Host: a\r\n", "10.0.0.1"), kept("X-Forwarded-Host: b\r\n", "10.0.0.1"));
+    EXPECT_NE(kept("X-Forwarded-Host: shop\r\n", "a"), kept("X-Forwarded-Host: shop\r\n", "b"));
+}
+
+TEST_F(IdempotencyFilter, CollapsingAndBatchingStillTellAddressesAndPortsApart) {
+    std::set<std::string> identities;
+    for (const char* const host : {"10.0.0.1", "10.0.0.2", "localhost", "h:1", "h:2"}) {
+        kept("", host);
+        EXPECT_TRUE(identities.insert(identity_of(one_.context).text()).second) << host;
+    }
+}
+
+TEST_F(IdempotencyFilter, APortMakesNoDifference) {
+    for (const char* const host : {"h:80", "h:443", "h:8080", "h:"})
+        EXPECT_EQ(kept("", host), kept("", "h")) << host;
     one_.listener.trust_forwarded = true;
     EXPECT_EQ(kept("X-Forwarded-Host: H:443\r\n"), kept());
     EXPECT_EQ(kept("X-Forwarded-Host: public:443\r\n"), kept("X-Forwarded-Host: public\r\n", "h:80"));
@@ -110,12 +144,11 @@ TEST_F(IdempotencyFilter, AForgedAddressDoesNotChooseTheScope) {
     EXPECT_NE(kept("X-Forwarded-For: 192.0.2.7\r\n"), kept("X-Forwarded-For: 192.0.2.8\r\n"));
 }
 
-TEST_F(IdempotencyFilter, AScopeEntersTheDigestAsEarlierVersionsStoredIt) {
+TEST_F(IdempotencyFilter, AScopeEntersTheDigestAsItIsWritten) {
     scope() = {{Selector::Kind::kHeader, "X-User"}, {Selector::Kind::kQuery, "shop"}};
     const idempotency::ScopeValue stored[] = {
         {"host", "h"}, {"header:X-User", "a, b"}, {"query:shop", std::nullopt}};
-    EXPECT_EQ(kept("X-User: a\r\nX-User: b\r\n"),
-              idempotency::key_digest(stored, one_.route.name, "1").hex());
+    EXPECT_EQ(kept("X-User: a\r\nX-User: b\r\n"), idempotency::key_digest(stored, "", "1").hex());
 }
 
 TEST_F(IdempotencyFilter, AHostThatATrustedProxyForwardsCounts) {

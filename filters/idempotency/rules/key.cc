@@ -4,6 +4,7 @@
 #include <cstring>
 #include <vector>
 
+#include <arpa/inet.h>
 #include <openssl/crypto.h>
 
 #include "base/bytes.h"
@@ -270,57 +271,64 @@ class DigestWriter {
 
 }  // namespace
 
-Digest key_digest(std::span<const ScopeValue> scope, std::string_view route, std::string_view key) {
-    DigestWriter writer("outrider key 1");
+Digest key_digest(std::span<const ScopeValue> scope, std::string_view key_namespace, std::string_view key) {
+    DigestWriter writer("outrider key 2");
     writer.number(scope.size());
     for (const ScopeValue& entry : scope) {
         writer.part(to_lower(entry.name));
         writer.optional_part(entry.value);
     }
-    writer.part(route);
+    writer.part(key_namespace);
     writer.part(key);
     return writer.finish();
 }
 
 namespace {
 
-// Both ports count as default ports: a balancer in front may have ended TLS.
-std::string_view without_default_port(std::string_view host) {
-    for (const std::string_view port : {":80", ":443", ":"}) {
-        if (host.ends_with(port)) return host.substr(0, host.size() - port.size());
-    }
-    return host;
+bool is_address(int family, std::string_view text) {
+    in6_addr ignored{};
+    return inet_pton(family, std::string(text).c_str(), &ignored) == 1;
 }
 
-// Removes default ports, and then the names that repeat the first one.
-std::string normal_hosts(std::string_view hosts) {
-    constexpr std::string_view kSeparator = ", ";
-    std::size_t end = hosts.find(kSeparator);
-    const std::string_view first = without_default_port(hosts.substr(0, end));
-    std::string normal(first);
-    while (end != std::string_view::npos) {
-        hosts.remove_prefix(end + kSeparator.size());
-        end = hosts.find(kSeparator);
-        const std::string_view next = without_default_port(hosts.substr(0, end));
-        if (next != first) normal.append(kSeparator).append(next);
-    }
-    return normal;
+// Returns the authority without its port, or nothing if the authority names only a machine.
+std::string_view name_in(std::string_view authority) {
+    // X-Forwarded-Host may have an IPv6 address without brackets.
+    if (is_address(AF_INET6, authority)) return {};
+    const std::size_t colon = authority.find_last_not_of("0123456789");
+    const bool has_port = colon != std::string_view::npos && authority[colon] == ':';
+    const std::string_view host = has_port ? authority.substr(0, colon) : authority;
+    if (host.starts_with('[') && is_address(AF_INET6, host.substr(1, host.find_first_of("%]") - 1)))
+        return {};
+    return host == "localhost" || is_address(AF_INET, host) ? std::string_view() : host;
+}
+
+// Lists the names among the hosts, without those that repeat the first name.
+std::string host_names(std::string_view hosts) {
+    std::string names;
+    std::string_view first;
+    for_each_list_element(hosts, [&](std::string_view authority) {
+        const std::string_view name = name_in(authority);
+        if (name.empty() || name == first) return;
+        if (first.empty()) first = name;
+        names.append(names.empty() ? "" : ", ").append(name);
+    });
+    return names;
 }
 
 }  // namespace
 
-Digest sender_key_digest(const Sender& sender, std::string_view route, std::string_view key) {
-    const std::string host = normal_hosts(sender.host);
+Digest sender_key_digest(const Sender& sender, std::string_view key_namespace, std::string_view key) {
+    const std::string host = host_names(sender.host);
     std::vector<ScopeValue> scope;
     scope.reserve(sender.scope.size() + 2);
     scope.push_back({"host", host});
     scope.insert(scope.end(), sender.scope.begin(), sender.scope.end());
     if (!sender.caller.empty()) scope.push_back({"caller", sender.caller});
-    return key_digest(scope, route, key);
+    return key_digest(scope, key_namespace, key);
 }
 
 Digest operation_digest(const Digest& shared_key, const Digest& fingerprint, std::string_view partition) {
-    DigestWriter writer("outrider operation 1");
+    DigestWriter writer("outrider operation 2");
     writer.raw(shared_key.raw());
     writer.raw(fingerprint.raw());
     writer.part(partition);

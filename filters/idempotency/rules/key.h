@@ -12,14 +12,14 @@
 //
 // Digests are SHA-256, since an attacker chooses the input. Every part except a body is preceded by its
 // length in 8 bytes, little-endian, and each kind begins with its own tag. So no two inputs encode alike.
-//   key          "outrider key 1", number of scope values, for each: name in lower case, '1' and value
-//                or '0'; route; key
+//   key          "outrider key 2", number of scope values, for each: name in lower case, '1' and value
+//                or '0'; namespace; key
 //   fingerprint  "outrider fingerprint 1", method, path and query, '1' and content type or '0'; body (no
 //                length: it comes last)
 //   multipart    "outrider multipart 1", method, path and query, the content type without its boundary's
 //                value; each section between the body's delimiters (multipart.h)
 //   delivery     "outrider delivery 1" and nothing else: the fingerprint of every webhook delivery
-//   operation    "outrider operation 1", the bytes of the shared key, the bytes of the fingerprint, partition
+//   operation    "outrider operation 2", the bytes of the shared key, the bytes of the fingerprint, partition
 // Digests are stored. A new layout needs a new number, and makes every recorded key look new.
 #pragma once
 
@@ -89,17 +89,18 @@ struct ScopeValue {
     friend bool operator==(const ScopeValue&, const ScopeValue&) = default;
 };
 
-Digest key_digest(std::span<const ScopeValue> scope, std::string_view route, std::string_view key);
+Digest key_digest(std::span<const ScopeValue> scope, std::string_view key_namespace, std::string_view key);
 
 // A Sender describes who sent a key.
 struct Sender {
-    std::string_view host;              // lower case, ", "-separated
+    std::string_view host;              // lower case, comma-separated
     std::string_view caller;            // from its certificate, or empty
     std::span<const ScopeValue> scope;  // in configured order, without "caller"
 };
 
-// Returns the digest under which a store keeps a sender's key. A host's default port is no part of it.
-Digest sender_key_digest(const Sender& sender, std::string_view route, std::string_view key);
+// Returns the digest under which a store keeps a sender's key. A port, an IP address and "localhost" are no
+// part of it, because a balancer may write the address of each replica into Host.
+Digest sender_key_digest(const Sender& sender, std::string_view key_namespace, std::string_view key);
 
 // Identifies what a request does, regardless of its sender. `shared_key` is the key_digest() of only those
 // scope values that separate callers fully. `partition` is the value of the partition_by header field.

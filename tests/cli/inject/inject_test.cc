@@ -210,6 +210,19 @@ TEST(InjectKeys, TheSecretsUrlChoosesTheStore) {
     EXPECT_EQ(out.settings.stores.at(0).kind, config::StoreKind::kPostgres);
 }
 
+TEST(InjectKeys, TheKeysBelongToTheWorkloadOrToTheServiceThatItsAnnotationNames) {
+    const auto key_namespace = [](const std::string& text) {
+        return Output(text, {.keys_secret = "keys"}).settings.routes.at(0).idempotency.value().key_namespace;
+    };
+    const std::string canary = replaced(deployment(), "name: shop", "name: canary");
+    EXPECT_EQ(key_namespace(deployment()), "shop");
+    EXPECT_EQ(key_namespace(canary), "canary");
+    EXPECT_EQ(key_namespace(replaced(
+                  canary, "      labels:", "      annotations: { outrider/service: shop }\n      labels:")),
+              "shop");
+    EXPECT_TRUE(Output(deployment(), {.keys_secret = "keys"}).says("`outrider/service: shop`"));
+}
+
 TEST(InjectKeys, TheKeyComesFromTheOptionOrFromTheSecret) {
     const auto key = [](const std::string& more, const std::string& option) {
         return Output(deployment() + more, {.keys_secret = option})
@@ -325,7 +338,8 @@ TEST(InjectConfig, OtherOptionsNeedTheirLinesInTheFile) {
         return deployment() + config_map(own_file("[::]:${OUTRIDER_PORT}", "${UPSTREAM}", rest));
     };
     const std::string tables =
-        "[node]\naddress = '${POD_IP}'\n[leadership.shop]\nbackend = 'kubernetes'\nstandby = 'cold'\n"
+        "[node]\nservice = 'shop'\naddress = '${POD_IP}'\n[leadership.shop]\nbackend = 'kubernetes'\nstandby "
+        "= 'cold'\n"
         "[store.keys]\nkind = 'postgres'\nurl = '${KEYS_URL}'\n";
     const std::string guard = "leader_guard = 'shop'\n";
     const std::string store = "idempotency.store = 'keys'\n";

@@ -16,7 +16,8 @@ using testing::HasSubstr;
 using testing::Not;
 
 std::string with_store(std::string_view lines) {
-    return file_with_route("name = \"pay\"\ncluster = \"app\"\nidempotency = { store = \"s\" }") +
+    return file_with_route(
+               "name = \"pay\"\ncluster = \"app\"\nidempotency = { store = \"s\", namespace = \"n\" }") +
            "[store.s]\nkind = \"postgres\"\n" + std::string(lines) + "\n";
 }
 

@@ -15,7 +15,8 @@ using testing::Not;
 
 // A file whose only store, used by its only route, has this URL on line 15.
 std::string in_redis(std::string_view url) {
-    return file_with_route("name = \"pay\"\ncluster = \"app\"\nidempotency = { store = \"s\" }") +
+    return file_with_route(
+               "name = \"pay\"\ncluster = \"app\"\nidempotency = { store = \"s\", namespace = \"n\" }") +
            "[store.s]\nkind = \"redis\"\nurl = \"" + std::string(url) + "\"\n";
 }
 
