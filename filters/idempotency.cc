@@ -147,6 +147,8 @@ FilterStatus read_key_field(Context& c, const config::IdempotencySettings& setti
 }
 
 FilterStatus read_key_parts(Context& c, const config::IdempotencySettings& settings) {
+    // The FilterLayer could not buffer the body.
+    if (!c.why_keyless.empty()) return Continue{};
     // A gRPC stream or a tunnel may never end, and holds no JSON.
     if (settings.key_in_body() && c.body == nullptr && !c.grpc && !c.request->upgrade) return NeedBody{};
     const BodyValue key = select_key_parts(c, settings);

@@ -20,7 +20,7 @@ enum class KeyOutcome : std::uint8_t {
     kMissing,           // 400: required key is missing
     kKeyless,           // forwarded: `key` selected nothing
     kMalformed,         // 400: invalid or disallowed key
-    kTooLarge,          // 413: a body above max_request
+    kTooLarge,          // 413: too large to find a key
     kStoreError,        // 503: store failed or full
     kUnprotected,       // on_store_error = "forward"
 };

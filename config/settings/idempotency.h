@@ -140,10 +140,12 @@ inline void describe(FieldVisitor& v, IdempotencySettings& s) {
     v.field("wait_timeout", s.wait_timeout, {1ms, 5min},
             {.doc = "Only with `in_flight = \"wait\"`: 409 after so long. The route's `timeout` bounds it "
                     "too (then 504)."});
-    v.field("max_request", s.max_request, {Bytes{0}, Bytes{16 * kMiB}},
-            {.doc = "The largest body of a request with a key; a larger one gets 413. Outrider buffers the "
-                    "whole body, because the same key with another body gets 422. Memory: up to this for "
-                    "each such request in flight. With `webhook` the default is 16MiB."});
+    v.field(
+        "max_request", s.max_request, {Bytes{0}, Bytes{16 * kMiB}},
+        {.doc = "How much of a body is buffered and compared, because the same key with another body gets "
+                "422. Of a larger body only these bytes and the declared length are compared; the rest "
+                "streams. A `json:` key is not read from a larger body. Memory: up to this for each "
+                "such request in flight. With `webhook` the default is 16MiB."});
     v.field("max_response", s.max_response, {Bytes{0}, Bytes{16 * kMiB}},
             {.doc = "The largest response body that is stored. A larger one is forwarded but not stored: "
                     "retries get 409, which says that the request completed. At most a quarter of the "

@@ -63,36 +63,23 @@ def test_trailers_of_a_request_reach_the_application(subject):
 
 
 @pytest.mark.parametrize("framing", ["length", "chunked"])
-def test_a_body_above_max_request(subject, framing):
-    with endpoints(echo) as (app,):
-        sidecar = subject.serve(app.port, idempotency={"max_request": "1000B"})
-        for size, good in ((1000, True), (1001, False)):
-            key, body = fresh_key(), b"x" * size
-            with sidecar_client(sidecar) as client:
-                response = client.request(chunked_bytes(key, body)
-                                          if framing == "chunked" else post_bytes(key, body=body))
-                if good:
-                    assert (response.status, response.body) == (200, body)
-                    continue
-                problem_of(response, 413, "too-large")
-                if not OVER_HTTP2:
-                    assert response.closes
-                    client.assert_closed()
-            assert state_of(sidecar, key) == "absent"
-        assert heads(app) == 1
-        subject.wait_for_outcomes(first=1, too_large=1)
-        assert post(sidecar, body=b"x" * 5000).status == 200, "without a key the bound is not theirs"
-
-
-def test_a_length_above_max_request_is_refused_before_the_body(subject):
-    with endpoints(echo) as (app,):
-        sidecar = subject.serve(app.port, idempotency={"max_request": "1000B"})
+def test_a_body_at_and_above_max_request(subject, framing):
+    """test_keys_streams.py has larger uploads."""
+    def send(key, body):
         with sidecar_client(sidecar) as client:
-            response = client.request(
-                b"POST /pay HTTP/1.1\r\nHost: t\r\nIdempotency-Key: %s\r\nExpect: 100-continue\r\n"
-                b"Content-Length: 1001\r\n\r\n" % fresh_key().encode())
-            problem_of(response, 413, "too-large")
-            assert response.interim == []
+            return client.request(chunked_bytes(key, body)
+                                  if framing == "chunked" else post_bytes(key, body=body))
+
+    with endpoints(echo) as (app,):
+        sidecar = subject.serve(app.port, idempotency={"max_request": "1000B"})
+        for size, other_last_byte in ((1000, 422), (1001, 200)):
+            key, body = fresh_key(), b"x" * size
+            first = send(key, body)
+            assert (first.status, first.body) == (200, body)
+            assert_replay(send(key, body), first)
+            assert send(key, body[:-1] + b"y").status == other_last_byte
+        assert heads(app) == 2
+        subject.wait_for_outcomes(first=2, replayed=3, mismatch=1)
 
 
 def test_expect_100_continue(subject):

@@ -156,6 +156,7 @@ def test_a_delivery_may_have_16_mib_and_its_response_any_size(subject):
         with RawClient(sidecar.port, timeout=120) as client:
             assert len(client.request(post_bytes(body=event(key).rjust(16 << 20))).body) == 300_000
         assert_status_replayed(post(sidecar, body=event(key)), 200)
+        subject.serve(app.port, idempotency={**WEBHOOK, "require": True})
         with RawClient(sidecar.port) as client:
             client.send(b"POST /pay HTTP/1.1\r\nHost: test\r\nContent-Length: %d\r\n\r\n" % ((16 << 20) + 1))
             problem_of(client.response(), 413, "too-large")

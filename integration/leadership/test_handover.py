@@ -132,6 +132,25 @@ def test_a_client_that_expects_100_gets_only_that(group):
     assert (response.body, response.interim) == (digest(body), [])
 
 
+def test_a_keyed_upload_passes_a_follower_and_is_replayed(group):
+    leader, follower, other = group.roles()
+    fields, body = key(), os.urandom(8 << 20)
+    responses = [sidecar.get("/", method="POST", body=body, fields=fields)
+                 for sidecar in (follower, other, leader)]
+    assert [(one.body, one.one("idempotent-replayed")) for one in responses] == [
+        (digest(body), replayed) for replayed in (None, b"true", b"true")]
+
+
+def test_a_hand_over_waits_for_a_keyed_upload_that_has_left(group, keep):
+    old, follower, _ = group.roles()
+    client, body = keep(RawClient(follower.port)), os.urandom(3 << 20)
+    client.send(request_bytes("/upload", method="POST", body=body, fields=key())[:-10])
+    wait_until(lambda: old.ledger.has("/upload"))
+    start_transfer(keep, old)
+    assert client.request(body[-10:], b"POST").body == digest(body)
+    group.leader(besides=(old,))
+
+
 def test_a_hand_over_does_not_wait_for_a_keyed_body_that_has_not_left(group, keep):
     old, follower, _ = group.roles()
     uploads = []

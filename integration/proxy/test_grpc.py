@@ -276,7 +276,8 @@ def test_what_a_key_refuses(subject):
             got = call(sidecar, idempotency_key=key)
             assert (got.code, int(got.trailers["grpc-retry-pushback-ms"])) == (10, 1000)
             assert call(sidecar, b"other", idempotency_key=key).code == 3
-            assert call(sidecar, b"x" * 5000, idempotency_key=fresh_key()).code == 8
+            large = b"x" * 200_000
+            assert call(sidecar, large, idempotency_key=fresh_key())[:2] == (0, [large])
             server.scripts[0].go.set()
             assert result(first).code == 0
         key = fresh_key()

@@ -252,7 +252,7 @@ constexpr Problem kProblems[] = {
         hint("the key's outcome is unknown", "route.idempotency.on_unknown", kResolveKeys),
         "urn:outrider:idempotency:unknown", grpc::Code::kFailedPrecondition),
     row(kKeyBodyTooLarge, 413, "http_request_error", Flag::kDPE, kFinal,
-        "The body is larger than a request with an idempotency key may have.",
+        "The body is too large to read the required idempotency key from it.",
         hint("the body is too large for a key", "route.idempotency.max_request", kRaiseSize),
         "urn:outrider:idempotency:too-large"),
     row(kKeyBodiesHeld, 503, "connection_limit_reached", Flag::kOM, kRetry,

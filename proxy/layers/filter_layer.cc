@@ -104,6 +104,11 @@ class FilterLayer::BufferingRequest final : public Relay, private WholeBody::Own
     }
     void on_body_refused(bool too_large) override {
         stop_waiting();
+        if (too_large && !request_->context.keys()->require) {
+            request_->context.key_outcome = filters::KeyOutcome::kKeyless;
+            request_->context.why_keyless = "the body is larger than max_request";
+            return start_inner(layer_);
+        }
         request_->context.key_outcome =
             too_large ? filters::KeyOutcome::kTooLarge : filters::KeyOutcome::kStoreError;
         if (!too_large) return sink().on_failed({Failure::kKeyBodiesHeld});

@@ -8,7 +8,6 @@
 #include "base/log.h"
 #include "base/log_throttle.h"
 #include "base/overloaded.h"
-#include "base/units.h"
 #include "filters/idempotency/rules/not_executed.h"
 #include "filters/request_identity.h"
 #include "proxy/layers/relay.h"
@@ -26,15 +25,28 @@ constexpr Duration kConflictRetryAfter = std::chrono::seconds(1);
 // A full store gets room when its oldest key expires, which may take a day. An operator can make room sooner.
 constexpr Duration kFullRetryAfterMax = std::chrono::minutes(1);
 
+// A response of unknown length that ends within this time is sent whole, after its record.
+constexpr Duration kStreamAfter = std::chrono::milliseconds(100);
+
+// A field that a filter has removed counts too: the fingerprint covers what the client sent.
+std::optional<std::string_view> sent_content_type(const http::RequestHead& head) {
+    for (const http::FieldRef& f : head.all()) {
+        if (f.id == http::FieldId::kContentType) return head.value(f);
+    }
+    return std::nullopt;
+}
+
+std::size_t whole_body_max(const filters::Context& context) {
+    return idempotency::whole_body_max(sent_content_type(*context.request).value_or(""),
+                                       context.keys()->max_request.value);
+}
+
+// `body` is the whole body, or the start of an upload.
 idempotency::Digest fingerprint_of(const filters::Context& context, std::string_view range_key,
                                    std::string_view body) {
     if (context.keys()->webhook()) return idempotency::delivery_fingerprint();
     const http::RequestHead& head = *context.request;
-    std::optional<std::string_view> content_type;
-    // A field that a filter has removed counts too: the fingerprint covers what the client sent.
-    for (const http::FieldRef& f : head.all()) {
-        if (f.id == http::FieldId::kContentType && !content_type) content_type = head.value(f);
-    }
+    const std::optional<std::string_view> content_type = sent_content_type(head);
     std::string_view target = head.path_and_query();
     // A retry may use either form of the path.
     if (const config::RouteSettings* const slash_route = context.slash_route)
@@ -42,7 +54,11 @@ idempotency::Digest fingerprint_of(const filters::Context& context, std::string_
             {slash_route->match.path, slash_route->match.path_prefix, target.substr(head.path().size())});
     // No target has a line break.
     if (!range_key.empty()) target = context.arena->join({target, "\n", range_key});
-    return idempotency::request_fingerprint(head.method_text(), target, content_type, body);
+    if (body.size() <= whole_body_max(context))
+        return idempotency::request_fingerprint(head.method_text(), target, content_type, body);
+    const std::uint64_t length = head.framing == http::Framing::kLength ? head.content_length : 0;
+    return idempotency::upload_fingerprint(head.method_text(), target, content_type,
+                                           {body, length, context.keys()->max_request.value});
 }
 
 // Outrider checks no signature, so the replay of a delivery must show nothing but the status.
@@ -130,11 +146,14 @@ class IdempotencyLayer::IdempotentRequest final : public Relay,
                                                   private idempotency::Claimant {
   public:
     IdempotentRequest(IdempotencyLayer& layer, const Ref<Request>& request, ResponseSink& sink)
-        : Relay(request, sink), layer_(layer), body_in_(*this, request, sink, settings().max_request.value) {}
+        : Relay(request, sink),
+          layer_(layer),
+          body_in_(*this, request, sink, whole_body_max(request->context)) {}
 
-    void start() override { body_in_.start(); }
+    void start() override { body_in_.collect(); }
     void read_disable() override {
-        if (has_sink() && !ended_) Relay::read_disable();
+        // A slow client must not hold the key of a response that is buffered anyway.
+        if (has_sink() && !ended_ && (too_large_ || status_ == 0)) Relay::read_disable();
     }
     void expire() override;
 
@@ -157,8 +176,9 @@ class IdempotencyLayer::IdempotentRequest final : public Relay,
     Instant now() const { return loop().now(); }
 
     // The claim.
-    void on_whole_body() override;
+    void on_whole_body() override { claim(); }
     void on_body_refused(bool too_large) override;
+    void claim();
     void on_claim_result(const idempotency::ClaimResult& result) override;
     void forward(const idempotency::Forward& allowed);
     void replay_response(const idempotency::Replay& replay);
@@ -171,15 +191,16 @@ class IdempotencyLayer::IdempotentRequest final : public Relay,
 
     // The owner's response.
     void on_progress(Progress) override {}
-    bool on_early_end(std::span<const http::Field>) override { return false; }
+    bool on_early_end(std::span<const http::Field> trailers) override;
     void on_head(http::ResponseHead& head) override;
     void on_body(std::span<const std::string_view> slices, SliceLifetime valid) override;
     void on_end(std::span<const http::Field> trailers) override;
     void on_failed(const Failed& failed) override;
-    bool blocked() const override { return streaming_ && sink().blocked(); }
+    bool blocked() const override { return too_large_ && sink().blocked(); }
     std::size_t response_limit() const override { return uv::TcpStream::kRead; }
     void stream();
     void stream_body(std::span<const std::string_view> slices);
+    void send_last_byte();
 
     // The report.
     idempotency::Report report_at_end() const;
@@ -210,9 +231,10 @@ class IdempotencyLayer::IdempotentRequest final : public Relay,
     std::string head_;                     // http::serialize_head()
     std::string body_;
     std::shared_ptr<const idempotency::StoredResponse> record_;  // head and body, once complete
-    // True if the head or the trailers exceed max_response, so that the response is not recorded.
-    bool head_too_large_ = false;
-    // A response above max_response streams to the client, except for its last byte.
+    // True if the response exceeds max_response or the budget, so that it is not recorded.
+    bool too_large_ = false;
+    // True once the head is passed on. The body follows as it comes, except for the last byte of a known
+    // length.
     bool streaming_ = false;
     std::optional<char> last_;  // the withheld byte
     // The trailers of a streamed response live in the request's arena.
@@ -228,9 +250,10 @@ ResponseHandle IdempotencyLayer::handle(const Ref<Request>& request, ResponseSin
 
 // ---- the claim --------------------------------------------------------------------------------------------
 
-void IdempotencyLayer::IdempotentRequest::on_whole_body() {
+void IdempotencyLayer::IdempotentRequest::claim() {
     const filters::RequestIdentity identity = filters::identity_of(request_->context);
     stage_ = Stage::kClaiming;
+    request_->claims_key = true;
     const filters::IdempotencyKey& key = *request_->context.key;
     const idempotency::Digest fingerprint =
         fingerprint_of(request_->context, identity.range_key, request_->body.text());
@@ -249,13 +272,9 @@ void IdempotencyLayer::IdempotentRequest::on_whole_body() {
 }
 
 void IdempotencyLayer::IdempotentRequest::on_body_refused(bool too_large) {
-    if (!too_large) {
-        refuse(KeyOutcome::kStoreError, Failure::kKeyBodiesHeld);
-        return;
-    }
-    refuse(KeyOutcome::kTooLarge, Failure::kKeyBodyTooLarge,
-           "The body is larger than " + outrider::to_string(settings().max_request) +
-               ", this route's limit for a request with an idempotency key.");
+    // The rest of an upload waits in its connection until the key is claimed.
+    if (too_large) return claim();
+    refuse(KeyOutcome::kStoreError, Failure::kKeyBodiesHeld);
 }
 
 void IdempotencyLayer::IdempotentRequest::on_claim_result(const idempotency::ClaimResult& result) {
@@ -377,47 +396,49 @@ void IdempotencyLayer::IdempotentRequest::on_head(http::ResponseHead& head) {
         if (head.content_length <= settings().max_response.value) body_.reserve(head.content_length);
     }
     head_ = http::serialize_head(head);
-    if (head_.size() <= settings().max_response.value) return;
+    too_large_ = head_.size() > settings().max_response.value;
     // A response without a body is only its head, so the head waits for the record as a last byte would.
-    head_too_large_ = code_ || has_no_body(*request_, head.status);
-    if (!head_too_large_) stream();
+    if (code_ || has_no_body(*request_, head.status) || length_ == 0U) return;
+    if (too_large_) return stream();
+    if (!length_ && has_sink()) loop().schedule(*this, kStreamAfter);
 }
 
 void IdempotencyLayer::IdempotentRequest::on_body(std::span<const std::string_view> slices, SliceLifetime) {
-    if (!streaming_) {
-        std::size_t more = 0;
-        for (const std::string_view s : slices)
-            more += s.size();
-        const bool fits = head_.size() + body_.size() + more <= settings().max_response.value;
-        if (fits && request_->reserve_bytes(more)) {
-            for (const std::string_view s : slices)
-                body_.append(s);
-            return;
-        }
+    std::size_t more = 0;
+    for (const std::string_view s : slices)
+        more += s.size();
+    too_large_ = too_large_ || head_.size() + body_.size() + more > settings().max_response.value ||
+                 !request_->reserve_bytes(more);
+    if (too_large_) {
         stream();
+        request_->release_bytes(std::exchange(body_, {}).size());
+    } else {
+        for (const std::string_view s : slices)
+            body_.append(s);
     }
-    stream_body(slices);
+    if (streaming_) stream_body(slices);
 }
 
-// Switches to streaming, because the response is too large to store. The buffered bytes are sent now.
+// Passes on the head and the buffered bytes, unless that has happened.
 void IdempotencyLayer::IdempotentRequest::stream() {
-    streaming_ = true;
-    const std::string body = std::exchange(body_, {});
-    request_->release_bytes(body.size());
-    if (!has_sink()) return;
+    if (std::exchange(streaming_, true) || !has_sink()) return;
     http::StoredHead kept;
     if (!kept.parse(head_, status_)) return fail_sink(unstorable_head());
     kept.head().framing = length_ ? http::Framing::kLength : http::Framing::kUntilClose;
     kept.head().content_length = length_.value_or(0);
     sink().on_head(kept.head());
-    const std::string_view piece = body;
+    const std::string_view piece = body_;
     stream_body({&piece, 1});
 }
 
-// Sends all but the last byte.
+// The last byte would end a response of known length, so that byte waits for the record.
 void IdempotencyLayer::IdempotentRequest::stream_body(std::span<const std::string_view> slices) {
     for (const std::string_view s : slices) {
         if (s.empty()) continue;
+        if (!length_) {
+            sink().on_body({&s, 1}, SliceLifetime::kReturn);
+            continue;
+        }
         const char before = last_.value_or('\0');
         const std::string_view pieces[] = {{&before, last_ ? 1U : 0U}, s.substr(0, s.size() - 1)};
         last_ = s.back();
@@ -425,20 +446,35 @@ void IdempotencyLayer::IdempotentRequest::stream_body(std::span<const std::strin
     }
 }
 
+void IdempotencyLayer::IdempotentRequest::send_last_byte() {
+    if (const std::optional<char> last = std::exchange(last_, std::nullopt)) {
+        const std::string_view piece(&*last, 1);
+        sink().on_body({&piece, 1}, SliceLifetime::kReturn);
+    }
+}
+
+// The application has accepted an upload before its end. The client may wait for this response before it goes
+// on. The record waits for on_end(), because the upload may still break off.
+bool IdempotencyLayer::IdempotentRequest::on_early_end(std::span<const http::Field> trailers) {
+    if (request_->body.complete()) return false;
+    stream();
+    send_last_byte();
+    return sink().on_early_end(trailers);
+}
+
 void IdempotencyLayer::IdempotentRequest::on_end(std::span<const http::Field> trailers) {
     if (request_->context.grpc && !code_) {
         code_ = grpc::code_of(trailers);
         http::append_trailers(head_, trailers);
-        head_too_large_ = head_.size() + body_.size() > settings().max_response.value;
+        too_large_ |= head_.size() + body_.size() > settings().max_response.value;
     }
     if (streaming_) {
         for (const http::Field& f : trailers)
             trailers_.push_back({request_->arena.copy(f.name), request_->arena.copy(f.value)});
-    } else {
-        if (!length_) body_.shrink_to_fit();  // stored for the key's window
-        record_ = std::make_shared<const idempotency::StoredResponse>(
-            idempotency::StoredResponse{std::move(head_), std::move(body_)});
     }
+    if (!length_) body_.shrink_to_fit();  // stored for the key's window
+    record_ = std::make_shared<const idempotency::StoredResponse>(
+        idempotency::StoredResponse{std::move(head_), std::move(body_)});
     ended_ = true;
     if (stage_ == Stage::kOwner) report_response(report_at_end());
     finish_if_ready();
@@ -449,6 +485,8 @@ void IdempotencyLayer::IdempotentRequest::on_end(std::span<const http::Field> tr
 void IdempotencyLayer::IdempotentRequest::on_failed(const Failed& failed) {
     failed_ = failed;
     ended_ = true;
+    // An unsent upload may yet go to another leader, so the bytes that arrive during the report must be kept.
+    if (!request_->body.complete()) release_inner();
     if (stage_ == Stage::kOwner)
         report(failed.may_have_executed ? idempotency::Report(idempotency::Aborted{})
                                         : idempotency::Released{});
@@ -473,7 +511,7 @@ idempotency::Report IdempotencyLayer::IdempotentRequest::report_at_end() const {
     idempotency::Completion completion;
     if (settings().webhook()) {
         completion.response = status_only(status_);
-    } else if (!head_too_large_) {
+    } else if (!too_large_) {
         completion.response = record_;
     }
     // A replay needs the status of the head. Otherwise report the HTTP status that the gRPC code maps to.
@@ -506,10 +544,7 @@ void IdempotencyLayer::IdempotentRequest::finish_if_ready() {
     if (failed_) {
         fail_sink(*failed_);
     } else if (streaming_) {
-        if (last_) {
-            const std::string_view last(&*last_, 1);
-            sink().on_body({&last, 1}, SliceLifetime::kReturn);
-        }
+        send_last_byte();
         take_sink().on_end(trailers_);
     } else {
         http::StoredHead kept;
@@ -522,6 +557,10 @@ void IdempotencyLayer::IdempotentRequest::finish_if_ready() {
 
 void IdempotencyLayer::IdempotentRequest::expire() {
     if (request_->late || ended_) return;
+    // As without a key, the default timeout does not cut a response that its client is receiving.
+    const bool by_default = !request_->route->settings->timeout_given &&
+                            request_->context.time_left == request_->key_route().settings->timeout;
+    if (by_default && streaming_ && request_->body.complete()) return;
     if (inner_) return inner_->expire();
     abandon_claim();
     fail_sink({Failure::kRouteTimeout, {}, {}, false});
@@ -544,8 +583,11 @@ void IdempotencyLayer::IdempotentRequest::cancel() {
     // The operation continues without its client.
     request_->outlives_client = true;
     layer_.worker_.detached_requests().push_back(owner_link());
-    if (stage_ == Stage::kOwner) return continue_without_client();
-    abandon_claim();
+    if (stage_ != Stage::kOwner) return abandon_claim();
+    if (request_->body.complete()) return continue_without_client();
+    // The upload has broken off. An application may act on the part that it got.
+    Relay::cancel();
+    report(request_->sent ? idempotency::Report(idempotency::Aborted{}) : idempotency::Released{});
 }
 
 void IdempotencyLayer::IdempotentRequest::abandon_claim() {
@@ -554,6 +596,7 @@ void IdempotencyLayer::IdempotentRequest::abandon_claim() {
 
 // Sets the timer for the request's timeout, or for attempt_end if the request is late.
 void IdempotencyLayer::IdempotentRequest::continue_without_client() {
+    loop().cancel(*this);
     inner_->read_enable();
     if (!request_->late) {
         if (const auto left = request_->time_left(now())) loop().schedule(*this, *left);
@@ -566,6 +609,9 @@ void IdempotencyLayer::IdempotentRequest::continue_without_client() {
 }
 
 void IdempotencyLayer::IdempotentRequest::on_timeout(Instant) {
+    if (ended_) return;
+    // While there is a client, the timer measures only kStreamAfter.
+    if (has_sink()) return stream();
     if (stage_ != Stage::kOwner) return;
     if (!request_->late) return inner_->expire();
     inner_.reset();

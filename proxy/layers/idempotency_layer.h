@@ -4,9 +4,13 @@
 //     body -> claim --Forward--> owner --response, failure--> report --recorded--> the client's response
 //                   \--anything else--> the client's response
 //
-// The last byte of a response is sent when its record is durable. Until then the layer buffers a response of
-// up to max_response, or the last byte of a larger one. If the first request's client disconnects, the
-// request continues, and the layer still reports its outcome to the store.
+// The end of a response is sent when its record is durable. Until then the layer buffers the response. It
+// passes on the rest of one that exceeds max_response, or that has no length and lasts 100 ms. If the first
+// request's client disconnects, the request continues, and the layer still reports its outcome to the store.
+//
+// A body above max_request is an upload: its start claims the key, and its rest streams. If it breaks off,
+// the key is unknown. A success that ends before its upload is sent at once, and recorded when the upload
+// ends.
 //
 // A response that the key will not store, such as a refusal, is reported at its head. Its body cannot hold
 // the key, and goes on only for its client.

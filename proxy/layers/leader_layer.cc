@@ -8,6 +8,7 @@
 #include "base/debug_log.h"
 #include "base/http/field_names.h"
 #include "base/log.h"
+#include "filters/idempotency/rules/key.h"
 #include "filters/routing/balancer.h"
 #include "filters/selector.h"
 #include "proxy/layers/relay.h"
@@ -126,7 +127,11 @@ bool has_key(const Request& request) {
 std::size_t collected_body_max(const Request& request) {
     const config::RouteSettings& route = *request.route->settings;
     std::size_t bytes = RequestBody::kBeforeGoAhead;
-    if (request.forwards_key) bytes = std::max<std::size_t>(bytes, request.context.keys()->max_request.value);
+    if (request.forwards_key) {
+        bytes =
+            std::max(bytes, idempotency::whole_body_max(request.head().value_of(http::FieldId::kContentType),
+                                                        request.context.keys()->max_request.value));
+    }
     if (route.batch) bytes = std::max<std::size_t>(bytes, route.batch->max_bytes.value);
     return bytes;
 }
@@ -222,10 +227,12 @@ void LeaderLayer::GuardedRequest::serve_locally(Request::Branch branch, const Le
     start_inner(*layer_.local_);
 }
 
-// A hand-over does not wait for a body that a layer still collects, for a key or a batch. No key is claimed
-// and no batch is joined before the body is complete.
+// A hand-over does not wait for a body that a layer still collects, for a key or a batch. No batch is joined
+// before the body is complete. An upload that claims its key must settle it before it changes its branch.
 void LeaderLayer::GuardedRequest::on_leader_change(const LeaderChange& change) {
-    if (!unfiltered_ || response_began_ || request_->sent || request_->body.complete()) return leave_list();
+    if (!unfiltered_ || response_began_ || request_->sent || request_->body.complete() ||
+        request_->claims_key)
+        return leave_list();
     if (request_->hooks->check_change(change, {})) on_failed({Failure::kNotLeading});
 }
 

@@ -65,6 +65,7 @@ void Call::start() {
     if (request_->sent && hooks_ && hooks_->pinned_endpoint().has_value()) history_.attempts = 1;
     if (!admitted_by_sink()) return;
     if (hooks_) held_until_ = hooks_->hold_until();
+    keeps_body_ = request_->no_implicit_retry && request_->body.complete();
     const bool may_resend =
         request_->retryable() || request_->no_implicit_retry || protocol_ == config::Protocol::kHttp2;
     // The LeaderLayer has set the bound for a forwarded body.
@@ -75,10 +76,10 @@ void Call::start() {
     begin_attempt();
 }
 
-// The body of a batch or of a request with a key is already buffered, under a bound of its own.
+// The whole body of a batch or of a request with a key is already buffered, under a bound of its own.
 std::size_t Call::kept_body_max() const {
     static const std::size_t usual = config::RetrySettings{}.max_body.value;
-    if (request_->no_implicit_retry) return std::numeric_limits<std::size_t>::max();
+    if (keeps_body_) return std::numeric_limits<std::size_t>::max();
     return route().retry ? route().retry->max_body.value : usual;
 }
 
@@ -471,6 +472,8 @@ bool Call::continue_late(Failure timeout) {
     if (!request_->owns_key() || !attempt_.in_flight() || response_ == Response::kTunnel ||
         upload_ == Upload::kOutlivesResponse)
         return false;
+    // The client's error ends its upload, so the upstream would wait in vain.
+    if (!request_->body.complete()) return false;
     if (worker_.budget().above(Budget::Level::kStalled, kLateAttemptBytes) ||
         !request_->reserve_bytes(kLateAttemptBytes))
         return false;
@@ -492,7 +495,9 @@ void Call::unregister() {
 void Call::fail(Failure failure, std::string_view detail, std::optional<Duration> retry_after) {
     unregister();
     cancel(false);
-    if (upload_ == Upload::kOutlivesResponse) return sink().on_end({});  // only the upload is cut
+    // Only the upload is cut. But a key must not store a success for a part of a body.
+    if (upload_ == Upload::kOutlivesResponse && (!request_->owns_key() || request_->body.complete()))
+        return sink().on_end({});
     debug("fails: {}", problem_for(failure).detail);
     sink().on_failed({failure, std::string(detail), retry_after, request_->sent});
 }

@@ -7,7 +7,8 @@
 //   * a call never forgets an attempt that may have been executed: a "not executed" response clears only its
 //     own attempt
 //   * body bytes in either direction are written at once, or reads from their source are disabled
-//   * a timeout does not end a sent attempt of a request that owns a key; the attempt becomes late, and no
+//   * a timeout does not end a sent attempt of a whole request that owns a key; the attempt becomes late, and
+//   no
 //     further one begins
 //   * when a call ends, it cancels its attempt and leaves the cluster's queue
 //
@@ -180,6 +181,7 @@ class Call final : public ResponseSource, private RequestBody::Reader, private W
     Wait wait_ = Wait::kNone;
     Response response_ = Response::kNone;
     Upload upload_ = Upload::kEndsWithResponse;
+    bool keeps_body_ = false;  // a key or batch buffered it
     bool was_held_ = false;    // was in the cluster's queue
     bool was_paused_ = false;  // by `outrider pause`
     bool fresh_ = false;       // next attempt connects afresh

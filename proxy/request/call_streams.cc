@@ -69,8 +69,8 @@ void Call::attempt_ready() {
 // Only the first requests of a connection can meet another service, so later ones copy and wait for nothing.
 // Returns true if the body may be too large to keep, so that the attempt must ask for a go-ahead.
 bool Call::keep_body_for_refusal() {
-    // The body of a batch or of a request with a key is kept anyway. The ForwardLayer has its own go-ahead.
-    if (request_->no_implicit_retry || request_->route->forwards) return false;
+    // The ForwardLayer has its own go-ahead.
+    if (keeps_body_ || request_->route->forwards) return false;
     RequestBody& body = request_->body;
     const bool may_be_refused = !attempt_.endpoint()->address.service.empty() && !attempt_.stream().reused();
     // A body that an earlier attempt has left waiting needs a go-ahead on any connection.
@@ -85,9 +85,11 @@ bool Call::keep_body_for_refusal() {
 }
 
 // A buffered body counts as memory until the upstream's socket has taken it. After that only a key or a batch
-// keeps the body. Any other exchange may go on for hours without it.
+// keeps a whole body. Any other exchange may go on for hours without it.
 void Call::attempt_drained() {
-    if (!request_->no_implicit_retry) request_->release_bytes(request_->reserved_bytes());
+    // The reserved bytes include a response that is buffered for its key.
+    if (keeps_body_ || (request_->owns_key() && responded())) return;
+    request_->release_bytes(request_->reserved_bytes());
 }
 
 // The deadline fields state only a total limit, because the upstream ends its whole response at that time.

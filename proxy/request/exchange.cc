@@ -239,13 +239,15 @@ void Exchange::discard_upload(std::span<const http::Field> trailers) {
     delivery_.discards_upload = true;
     request_->body.drop();
     request_->body.read_enable();
-    worker_.loop().schedule(*this, http::Linger::kMin);
+    // Many clients read only after their last byte, so a replay waits as long as the first upload could take.
+    if (!context().flags.has(filters::Flag::kIR)) worker_.loop().schedule(*this, http::Linger::kMin);
 }
 
 void Exchange::on_end(std::span<const http::Field> trailers) {
     if (detached()) return discard_response();
     const http::RequestHead& head = request_->head();
-    if (delivery_.keeps_receiving && !client_->request_complete() && !head.http2 && head.keep_alive)
+    if (delivery_.keeps_receiving && !client_->request_complete() && !head.http2 &&
+        (head.keep_alive || context().flags.has(filters::Flag::kIR)))
         return discard_upload(trailers);
     if (context().grpc) record_grpc_code(grpc::code_of(trailers));
     client_->finish(trailers);

@@ -239,6 +239,8 @@ struct RequestSending {
     // Overrides retryable(). If it is unset, the method decides.
     std::optional<bool> repeatable;
     bool is_batch = false;  // the BatchLayer made the request
+    // True once the store was asked for the request's key. An upload is still incomplete then.
+    bool claims_key = false;
     // True for a request with an idempotency key, and for a batch. Only [route.retry] resends such a
     // request, and it uses only a connection that is known to be open.
     bool no_implicit_retry = false;

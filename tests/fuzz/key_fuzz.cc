@@ -50,6 +50,10 @@ void check_multipart(std::string_view input) {
     const bool closed = outrider::idempotency::split_multipart(
         body, type->boundary, [&](std::string_view section) { joined.append(section).append(delimiter); });
     if (closed) require(joined == std::string(body) + delimiter, "sections and boundary determine the body");
+    if (!closed) {
+        joined.resize(joined.size() - delimiter.size());
+        require(body.starts_with(joined), "the sections of an upload's start are a prefix of that start");
+    }
 }
 
 }  // namespace

@@ -345,6 +345,36 @@ Digest request_fingerprint(std::string_view method, std::string_view path_and_qu
     return writer.finish();
 }
 
+std::size_t whole_body_max(std::string_view content_type, std::size_t max_request) {
+    return multipart_type(content_type) ? max_request + max_request / 16 + 1024 : max_request;
+}
+
+Digest upload_fingerprint(std::string_view method, std::string_view path_and_query,
+                          const std::optional<std::string_view>& content_type, const Upload& upload) {
+    const std::optional<MultipartType> type = multipart_type(content_type.value_or(""));
+    DigestWriter writer("outrider upload 1");
+    writer.part(method);
+    writer.part(path_and_query);
+    writer.optional_part(type ? std::optional<std::string_view>(type->rest) : content_type);
+    // The sizes of the reads decide how many further bytes have arrived.
+    const std::string_view start =
+        upload.start.substr(0, whole_body_max(content_type.value_or(""), upload.max_request));
+    std::size_t left = upload.max_request;
+    std::uint64_t boundary_bytes = 0;
+    if (type) {
+        split_multipart(start, type->boundary, [&](std::string_view section) {
+            if (left == 0) return;
+            writer.part(section.substr(0, left));
+            left -= std::min(left, section.size());
+            boundary_bytes += type->boundary.size();  // a delimiter ends each section
+        });
+    } else {
+        writer.part(start);
+    }
+    writer.number(upload.length - std::min(upload.length, boundary_bytes));
+    return writer.finish();
+}
+
 Digest delivery_fingerprint() {
     return DigestWriter("outrider delivery 1").finish();
 }

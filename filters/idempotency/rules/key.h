@@ -18,6 +18,9 @@
 //                length: it comes last)
 //   multipart    "outrider multipart 1", method, path and query, the content type without its boundary's
 //                value; each section between the body's delimiters (multipart.h)
+//   upload       "outrider upload 1", method, path and query, '1' and the content type without a boundary's
+//                value or '0'; each section of the compared bytes; the declared length without boundaries, or
+//                0
 //   delivery     "outrider delivery 1" and nothing else: the fingerprint of every webhook delivery
 //   operation    "outrider operation 1", the bytes of the shared key, the bytes of the fingerprint, partition
 // Digests are stored. A new layout needs a new number, and makes every recorded key look new.
@@ -133,6 +136,21 @@ struct KeyedRequest {
 // rewrite. A multipart boundary is no part of the fingerprint, because SDKs choose a new one for each retry.
 Digest request_fingerprint(std::string_view method, std::string_view path_and_query,
                            const std::optional<std::string_view>& content_type, std::string_view body);
+
+// Returns the size of the largest body for request_fingerprint(). A larger body is an upload. Boundaries do
+// not count towards `max_request`, so a multipart body gets some room for them.
+std::size_t whole_body_max(std::string_view content_type, std::size_t max_request);
+
+struct Upload {
+    std::string_view start;    // above whole_body_max()
+    std::uint64_t length = 0;  // as declared, or 0
+    std::size_t max_request = 0;
+};
+
+// Hashes an upload's declared length and its first `max_request` bytes, both without multipart boundaries.
+// The parts after these bytes are not known. So a boundary may change its length only if no such part exists.
+Digest upload_fingerprint(std::string_view method, std::string_view path_and_query,
+                          const std::optional<std::string_view>& content_type, const Upload& upload);
 
 // All deliveries with one key count as the same request, because signatures and counters differ among them.
 Digest delivery_fingerprint();

@@ -75,6 +75,9 @@ bool split_multipart(std::string_view body, std::string_view boundary,
         section(after);
         return true;
     }
+    // The text may end within a delimiter, whose bytes must not count as content.
+    const std::string_view rest = body.substr(begin);
+    section(rest.substr(0, rest.size() - std::min(rest.size(), delimiter.size())));
     return false;
 }
 

@@ -21,8 +21,8 @@ struct MultipartType {
 std::optional<MultipartType> multipart_type(std::string_view content_type);
 
 // Passes the text before, between and after the occurrences of "--boundary" that are delimiters. Returns
-// false if the close delimiter is missing; the sections then mean nothing. The time is linear in the body's
-// size.
+// false if the close delimiter is missing; the last section is then unfinished. The time is linear in the
+// body's size.
 bool split_multipart(std::string_view body, std::string_view boundary,
                      FunctionRef<void(std::string_view)> section);
 

@@ -48,7 +48,8 @@ std::string route_toml(Scenario& scenario, Dice& dice) {
     if (scenario.stores_keys) {
         out += "[route.idempotency]\nstore = \"keys\"\n";
         out += text_setting("in_flight", dice.one_of({"wait", "conflict"}));
-        if (dice.chance(0.2)) out += text_setting("max_response", "1KiB");
+        if (dice.chance(0.2))
+            out += text_setting("max_response", "1KiB") + text_setting("max_request", "1KiB");
         out += "[store.keys]\nkind = \"memory\"\nmax_memory = \"4MiB\"\n";
     }
     return out;

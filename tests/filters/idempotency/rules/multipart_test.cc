@@ -73,5 +73,49 @@ TEST(MultipartFingerprint, AnyOtherRequestIsHashedVerbatim) {
         EXPECT_TRUE(keeps(body, "multipart/mixed; boundary=@")) << body;
 }
 
+constexpr std::size_t kMaxRequest = 200;
+
+// Only the first `arrived` bytes are known.
+std::string upload_print(const std::string& text, const std::string& boundary, std::size_t arrived = 2000) {
+    const std::string type = filled("multipart/form-data; boundary=@", boundary);
+    const std::string body = filled(text, boundary);
+    EXPECT_GT(arrived, whole_body_max(type, kMaxRequest));
+    const std::string_view start = std::string_view(body).substr(0, arrived);
+    return upload_fingerprint("POST", "/", type, {start, body.size(), kMaxRequest}).hex();
+}
+
+std::string form(std::size_t field_size, char last = 'f') {
+    return "--@||" + std::string(field_size, 'f') + last + "|--@||" + std::string(3000, 'x') + "|--@--|";
+}
+
+TEST(UploadFingerprint, TheBoundaryMakesNoDifferenceWhereverMaxRequestCutsIt) {
+    for (std::size_t size = 0; size < 2 * kMaxRequest; ++size) {
+        EXPECT_EQ(upload_print(form(size), std::string(40, 'a')),
+                  upload_print(form(size), std::string(40, 'b'), 2500))
+            << size;
+    }
+}
+
+TEST(UploadFingerprint, TheBoundaryMayChangeItsLengthIfNoPartBeginsAfterMaxRequest) {
+    for (std::size_t size = 0; size < kMaxRequest - 9; ++size)
+        EXPECT_EQ(upload_print(form(size), "a"), upload_print(form(size), std::string(70, 'b'))) << size;
+}
+
+TEST(UploadFingerprint, BoundariesThatExceedTheirRoomMayStillChange) {
+    for (std::size_t shift = 0; shift < 80; ++shift) {
+        std::string text(shift, 'p');
+        for (int part = 0; part < 50; ++part)
+            text += "|--@||";
+        EXPECT_EQ(upload_print(text, std::string(70, 'a')), upload_print(text, std::string(70, 'b'), 2500));
+    }
+}
+
+TEST(UploadFingerprint, TheLengthAndEachComparedByteMakeADifference) {
+    EXPECT_NE(upload_print(form(10), "a"), upload_print(form(10) + "x", "a"));
+    // Four bytes precede the field's value.
+    EXPECT_NE(upload_print(form(kMaxRequest - 5), "a"), upload_print(form(kMaxRequest - 5, 'g'), "a"));
+    EXPECT_EQ(upload_print(form(kMaxRequest - 4), "a"), upload_print(form(kMaxRequest - 4, 'g'), "a"));
+}
+
 }  // namespace
 }  // namespace outrider::idempotency::multipart_test

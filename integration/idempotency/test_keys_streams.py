@@ -1,0 +1,322 @@
+"""A key makes no stream and no upload fail that works without a key."""
+import hashlib
+import random
+import threading
+
+import pytest
+
+from harness import clock, free_port
+from harness.clock import DEADLINE
+from harness.keyed import (ALL_KINDS, KeyedSubject, StoreKind, fresh_key, keyed_body, post, post_bytes,
+                           posted, problem_of, sidecar_with, state_of, waiting)
+from harness.resilience import Turns, endpoints, heads, status, wait_until_idle
+from harness.sidecar import wait_until
+from harness.uploads import MIB, head_of
+from harness.wire import RawClient, Truncated, chunked
+
+LIMIT = 4096
+SMALL = {"max_request": f"{LIMIT}B"}
+BODY = random.Random(1).randbytes(3 * MIB)
+STREAM_HEAD = b"HTTP/1.1 200 OK\r\nContent-Type: text/event-stream\r\nTransfer-Encoding: chunked\r\n\r\n"
+EVENT = b"data: word\n\n"
+EVENT_CHUNK = b"%x\r\n%s\r\n" % (len(EVENT), EVENT)
+
+every_store = pytest.mark.parametrize("process", ALL_KINDS, indirect=True)
+both_protocols = pytest.mark.parametrize("http2", [False, True], ids=["http1", "http2"])
+
+
+@pytest.fixture(scope="module")
+def process(request):
+    with StoreKind(getattr(request, "param", "memory")) as store:
+        subject = KeyedSubject(store).start()
+        yield subject
+        subject.sidecar.stop()
+
+
+@pytest.fixture
+def subject(process):
+    yield process
+    wait_until_idle(process.sidecar)
+
+
+def replayed(response):
+    assert response.one("idempotent-replayed") == b"true", response
+    return response.status, response.body
+
+
+# ---- streams -----------------------------------------------------------------------------------------------
+
+
+class Events:
+    """Sends one event, and the rest of the response after open()."""
+
+    def __init__(self, rest=EVENT_CHUNK + b"0\r\n\r\n"):
+        self.rest = rest
+        self.opened = threading.Event()
+        self.open = self.opened.set
+
+    def __call__(self, exchange):
+        exchange.read_body()
+        exchange.send(STREAM_HEAD + EVENT_CHUNK)
+        assert self.opened.wait(DEADLINE)
+        exchange.send(self.rest)
+        if not self.rest:
+            exchange.connection.close()
+
+
+def first_event(client):
+    """Waits for the head and every byte of the first event, and returns the head."""
+    head = client.wire.response_head()
+    while EVENT not in client.wire.buffer:
+        assert client.wire.fill()
+    return head
+
+
+def whole_body(client, head):
+    return client.wire.body_of(head, close_delimited=False).body
+
+
+@every_store
+def test_a_stream_is_passed_on_and_replayed(subject):
+    with endpoints(events := Events()) as (app,):
+        sidecar, key = subject.serve(app.port), fresh_key()
+        with posted(sidecar, key) as client, RawClient(sidecar.port) as duplicate:
+            head = first_event(client)
+            duplicate.send(post_bytes(key))
+            wait_until(lambda: waiting(sidecar) == 1)
+            events.open()
+            assert whole_body(client, head) == 2 * EVENT
+            assert state_of(sidecar, key) == "done", "the end waits for the record"
+            assert replayed(duplicate.response()) == (200, 2 * EVENT)
+        assert heads(app) == 1
+
+
+def test_a_stream_above_max_response_is_not_stored(subject):
+    with endpoints(events := Events(chunked(b"x" * 2000))) as (app,):
+        sidecar, key = subject.serve(app.port, idempotency={"max_response": "1KiB"}), fresh_key()
+        with posted(sidecar, key) as client:
+            head = first_event(client)
+            events.open()
+            assert whole_body(client, head) == EVENT + b"x" * 2000
+        problem_of(post(sidecar, key), 409, "done")
+
+
+def test_a_stream_that_breaks_looks_cut_and_leaves_its_key_unknown(subject):
+    with endpoints(events := Events(b"")) as (app,):
+        sidecar, key = subject.serve(app.port), fresh_key()
+        with posted(sidecar, key) as client:
+            head = first_event(client)
+            events.open()
+            with pytest.raises(Truncated):
+                whole_body(client, head)
+        problem_of(post(sidecar, key), 409, "unknown")
+
+
+@pytest.mark.parametrize("leaves", [True, False])
+def test_a_stream_is_stored_although_its_client_does_not_read(subject, leaves):
+    rest = b"x" * (12 * MIB)
+    with endpoints(events := Events(chunked(rest))) as (app,):
+        sidecar, key = subject.serve(app.port, idempotency={"max_response": "16MiB"}), fresh_key()
+        with RawClient(sidecar.port, receive_buffer=4096) as client:
+            client.send(post_bytes(key))
+            first_event(client)
+            if leaves:
+                client.reset()
+            events.open()
+            wait_until(lambda: state_of(sidecar, key) == "done")
+        assert replayed(post(sidecar, key)) == (200, EVENT + rest)
+
+
+@pytest.mark.parametrize("timeout", [{}, {"timeout": "5m"}], ids=["default", "given"])
+def test_only_a_given_timeout_cuts_a_stream(timeout):
+    with endpoints(events := Events()) as (app,), StoreKind("memory") as store, \
+         sidecar_with(store, keyed_body(app.port, **timeout) + 'read_timeout = "1h"\n') as sidecar, \
+         posted(sidecar, key := fresh_key()) as client:
+        head = first_event(client)
+        clock.advance(330 if timeout else 600)
+        assert state_of(sidecar, key) == ("in_flight" if timeout else "unknown")
+        events.open()
+        if timeout:
+            with pytest.raises(Truncated):
+                whole_body(client, head)
+        else:
+            assert whole_body(client, head) == 2 * EVENT
+        assert replayed(post(sidecar, key)) == (200, 2 * EVENT)
+
+
+# ---- uploads -----------------------------------------------------------------------------------------------
+
+
+def digest(body):
+    return hashlib.sha256(body).hexdigest().encode()
+
+
+def digests(exchange):
+    exchange.reply(201, digest(exchange.read_body()))
+
+
+def upload_head(key, length=len(BODY), fields=()):
+    return head_of(length, "/pay", [("Idempotency-Key", key), *fields])
+
+
+def upload(sidecar, key, body, framing="length", http2=False):
+    """Sends the whole request before it reads, as most clients do."""
+    request = upload_head(key, len(body)) + body if framing == "length" else (
+        b"POST /pay HTTP/1.1\r\nHost: test\r\nIdempotency-Key: %s\r\nTransfer-Encoding: chunked\r\n\r\n%s"
+        % (key.encode(), chunked(body)))
+    with RawClient(sidecar.port, http2=http2) as client:
+        response = client.request(request)
+        assert client.send_error is None
+        return response
+
+
+def changed(body, at):
+    return body[:at] + bytes([body[at] ^ 1]) + body[at + 1:]
+
+
+@every_store
+def test_an_upload_is_executed_once_and_unknown_if_it_breaks_off(subject):
+    with endpoints(digests) as (app,):
+        sidecar, key, broken = subject.serve(app.port), fresh_key(), fresh_key()
+        assert upload(sidecar, key, BODY).body == digest(BODY)
+        assert replayed(upload(sidecar, key, BODY)) == (201, digest(BODY))
+        with RawClient(sidecar.port) as client:
+            client.send(upload_head(broken) + BODY[:2 * MIB])
+            wait_until(lambda: heads(app) == 2)
+        wait_until(lambda: app.truncated)
+        problem_of(upload(sidecar, broken, BODY), 409, "unknown")
+        assert heads(app) == 2
+
+
+@both_protocols
+@pytest.mark.parametrize("framing", ["length", "chunked"])
+def test_the_declared_length_and_the_first_bytes_identify_an_upload(subject, framing, http2):
+    body = BODY[:200_000]
+    with endpoints(digests) as (app,):
+        sidecar, key = subject.serve(app.port, idempotency=SMALL), fresh_key()
+        assert upload(sidecar, key, body, framing, http2).body == digest(body)
+        assert replayed(upload(sidecar, key, changed(body, LIMIT), framing)) == (201, digest(body))
+        problem_of(upload(sidecar, key, changed(body, LIMIT - 1), framing), 422, "reused")
+        assert upload(sidecar, key, body + b"x", framing).status == (422 if framing == "length" else 201)
+        assert heads(app) == 1
+
+
+def test_a_multipart_upload_may_change_its_boundary(subject):
+    def send(boundary, name=b"a"):
+        body = b"--%s\r\n\r\n%s\r\n--%s\r\n\r\n%s\r\n--%s--\r\n" % (boundary, name, boundary, BODY, boundary)
+        return post(sidecar, key, body=body,
+                    fields=[("Content-Type", "multipart/form-data; boundary=" + boundary.decode())])
+
+    with endpoints(digests) as (app,):
+        sidecar, key = subject.serve(app.port), fresh_key()
+        first = send(b"one")
+        assert replayed(send(b"a-longer-one")) == (201, first.body)
+        problem_of(send(b"one", b"b"), 422, "reused")
+
+
+def test_an_upload_that_expects_100_gets_one(subject):
+    with endpoints(digests) as (app,):
+        sidecar, key = subject.serve(app.port), fresh_key()
+        for _ in range(2):
+            with RawClient(sidecar.port) as client:
+                client.send(upload_head(key, fields=[("Expect", "100-continue")]))
+                assert client.wire.response_head().status == 100
+                response = client.request(BODY, b"POST")
+                assert (response.body, response.interim) == (digest(BODY), [])
+        assert heads(app) == 1
+
+
+@pytest.mark.parametrize("fields", [[], [("Connection", "close")]], ids=["keep-alive", "close"])
+def test_a_replay_comes_at_once_and_waits_for_a_slow_upload(subject, fields):
+    with endpoints(digests) as (app,):
+        sidecar, key = subject.serve(app.port, idempotency=SMALL), fresh_key()
+        upload(sidecar, key, BODY)
+        with RawClient(sidecar.port) as client:
+            client.send(upload_head(key, fields=fields) + BODY[:MIB])
+            assert replayed(client.response()) == (201, digest(BODY))
+            clock.advance(8)
+            sidecar.json("/clusters")
+            client.send(BODY[MIB:])
+            assert client.send_error is None
+            if not fields:
+                assert client.request(post_bytes(fresh_key())).status == 201
+
+
+@both_protocols
+def test_an_upload_that_never_left_frees_its_key(subject, http2):
+    sidecar = subject.serve(free_port(), idempotency=SMALL, cluster_keys={"limits": {"hold": "1m"}})
+    with RawClient(sidecar.port, http2=http2) as client:
+        client.send(upload_head(key := fresh_key()) + BODY[:2 * LIMIT])
+        wait_until(lambda: state_of(sidecar, key) == "in_flight")
+        client.reset()
+    wait_until(lambda: state_of(sidecar, key) == "absent")
+
+
+def test_an_upload_that_times_out_is_cut_for_the_application_too(subject):
+    with endpoints(digests) as (app,):
+        sidecar, key = subject.serve(app.port, idempotency=SMALL, timeout="4s"), fresh_key()
+        with clock.stopped(), RawClient(sidecar.port) as client:
+            client.send(upload_head(key) + BODY[:MIB])
+            assert app.wait_for(lambda: app.heads)
+            clock.advance(4.1)
+            assert client.response().status == 504
+        assert state_of(sidecar, key) == "unknown"
+        wait_until(lambda: app.truncated)
+
+
+def test_an_upload_is_not_kept_for_a_retry(subject):
+    with endpoints(Turns(status(429), digests)) as (app,):
+        sidecar = subject.serve(app.port, upstream_deduplicates=True, retry={"on": ["429"]})
+        assert upload(sidecar, key := fresh_key(), BODY).status == 429
+        assert upload(sidecar, key, BODY).body == digest(BODY)
+
+
+@pytest.mark.parametrize("code, state", [(400, "done"), (403, "absent")])
+def test_an_early_refusal_ends_an_upload(subject, code, state):
+    def refuses(exchange):
+        exchange.reply(code, b"no")
+        exchange.connection.wait_closed()
+
+    with endpoints(refuses) as (app,):
+        sidecar, key = subject.serve(app.port, idempotency=SMALL), fresh_key()
+        with RawClient(sidecar.port) as client:
+            assert client.request(upload_head(key) + BODY[:2 * LIMIT]).status == code
+        assert state_of(sidecar, key) == state
+
+
+@both_protocols
+@pytest.mark.parametrize("ends", [True, False])
+def test_an_early_success_is_stored_only_if_its_upload_ends(subject, ends, http2):
+    body = BODY[:200_000]
+    with endpoints(lambda exchange: exchange.reply(202, b"later")) as (app,):
+        sidecar, key = subject.serve(app.port, idempotency=SMALL), fresh_key()
+        with RawClient(sidecar.port, http2=http2) as client:
+            assert client.request(upload_head(key, len(body)) + body[:2 * LIMIT]).body == b"later"
+            assert state_of(sidecar, key) == "in_flight"
+            if ends:
+                client.send(body[2 * LIMIT:])
+                assert wait_until(lambda: app.requests)[0].body == body
+        if ends:
+            assert replayed(upload(sidecar, key, body)) == (202, b"later")
+        else:
+            problem_of(upload(sidecar, key, body), 409, "unknown")
+
+
+def test_a_large_delivery_with_its_key_in_a_field_is_executed_once(subject):
+    with endpoints(digests) as (app,):
+        sidecar = subject.serve(app.port, idempotency={"mode": "webhook", "key": ["header:Id"], **SMALL})
+        fields = [("Id", fresh_key())]
+        assert post(sidecar, body=BODY, fields=fields).body == digest(BODY)
+        assert replayed(post(sidecar, body=BODY, fields=fields)) == (201, b"")
+
+
+@pytest.mark.parametrize("framing", ["length", "chunked"])
+def test_a_key_is_not_read_from_an_upload(subject, framing):
+    body = b'{"id":"a"}'.ljust(200_000)
+    with endpoints(digests) as (app,):
+        sidecar = subject.serve(app.port, idempotency={"key": ["json:/id"], **SMALL})
+        assert [upload(sidecar, "unused", body, framing).body for _ in range(2)] == [digest(body)] * 2
+        subject.wait_for_outcomes(keyless=2)
+        wait_until(lambda: "the body is larger than max_request" in str(sidecar.json("/overview")["alerts"]))
+        subject.serve(app.port, idempotency={"key": ["json:/id"], "require": True, **SMALL})
+        problem_of(upload(sidecar, "unused", body, framing), 413, "too-large")
