@@ -36,6 +36,7 @@ struct KeysOptions {
     bool json = false;
     bool executed = false;
     bool not_executed = false;
+    bool force = false;
 };
 
 std::string url_component(std::string_view text) {
@@ -125,10 +126,11 @@ class KeysClient {
         return matches;
     }
 
-    Result<void> resolve(const KeyEntry& entry, bool executed) const {
+    Result<void> resolve(const KeyEntry& entry, const KeysOptions& options) const {
         const auto response =
             call("POST", "/idempotency/" + entry.value("store", "") + "/" + entry.value("id", "") +
-                             "/resolve?outcome=" + (executed ? "executed" : "not-executed"));
+                             "/resolve?outcome=" + (options.executed ? "executed" : "not-executed") +
+                             (options.force ? "&force" : ""));
         if (!response) return response.error();
         if (response->status != 200) return Error{response->detail()};
         return {};
@@ -278,7 +280,7 @@ int resolve_entries(const KeysClient& client, const KeysOptions& options) {
     }
     if (ambiguous) return failed("nothing was changed; name one entry by its id, or add --store");
     for (const auto& [key, entry] : chosen) {
-        if (const auto resolved = client.resolve(entry, options.executed); !resolved) {
+        if (const auto resolved = client.resolve(entry, options); !resolved) {
             code = keys_failed(key + ": " + resolved.error().message);
             continue;
         }
@@ -340,11 +342,14 @@ void add_keys(CLI::App& app, int& code) {
     auto* outcome = resolve->add_option_group("outcome", "What the application's records show");
     outcome->add_flag("--executed", options->executed, "The request took effect: no retry is executed")
         ->disable_flag_override();
-    outcome
-        ->add_flag("--not-executed", options->not_executed,
-                   "The request had no effect: the next retry is executed")
-        ->disable_flag_override();
+    auto* not_executed = outcome
+                             ->add_flag("--not-executed", options->not_executed,
+                                        "The request had no effect: the next retry is executed")
+                             ->disable_flag_override();
     outcome->require_option(1);
+    resolve->add_flag("--force", options->force, "Also free keys that are done, and delete their responses")
+        ->disable_flag_override()
+        ->needs(not_executed);
 }
 
 }  // namespace outrider::cli

@@ -160,6 +160,30 @@ def test_only_an_unknown_key_is_resolved(subject):
 
 
 @every_store
+def test_force_frees_a_stored_failure_and_no_request_that_may_still_run(subject):
+    gate = Gate(BOOKS)
+    with endpoints(Turns(status(500), status(500), closes, gate)) as (app,):
+        sidecar, key, other, running = subject.serve(app.port), fresh_key(), fresh_key(), fresh_key()
+        assert [post(sidecar, one).status for one in (key, other)] == [500, 500]
+        assert "--force" in resolve(sidecar, key, "--not-executed", code=1)
+        assert "until" in resolve(sidecar, cut(sidecar), "--not-executed", "--force", code=1)
+        with posted(sidecar, running) as client:
+            wait_until(lambda: gate.waiting == 1)
+            assert "in flight" in resolve(sidecar, running, "--not-executed", "--force", code=1)
+            gate.open()
+            assert client.response().status == 201
+        resolve(sidecar, key, other, "--not-executed", "--force")
+        wait_until(lambda: re.search(f'resolved key "{key}" .* as not-executed, by force; .* status 500',
+                                     sidecar.log(limit=None)))
+        if subject.store.kind == "log":
+            subject.restart()
+        first = post(sidecar, key)
+        assert first.status == 201
+        assert_replay(post(sidecar, key), first)
+        assert post(sidecar, other, fields=[("Authorization", "new")]).status == 201, "the operation is free"
+
+
+@every_store
 def test_a_key_of_several_entries_changes_nothing(subject):
     with endpoints(closes) as (app,):
         sidecar, key = subject.serve(app.port), fresh_key()
@@ -237,6 +261,7 @@ def test_mistakes_change_nothing(subject):
         subject.store.pass_time(ATTEMPT)
         for words in (["resolve", key], ["resolve", key, "--executed", "--not-executed"],
                       ["resolve", key, "--executed=false"], ["resolve", "--executed"], ["show", ""],
+                      ["resolve", key, "--executed", "--force"], ["resolve", key, "--force"],
                       ["list", "--state", "lost"]):
             assert keys_command(sidecar, *words).returncode == 2, words
         for words in (["show", "absent"], ["list", "--store", "absent"]):
@@ -247,6 +272,8 @@ def test_mistakes_change_nothing(subject):
         for fields in ([("Origin", "http://evil.example")], [("Via", "1.1 proxy")]):
             assert sidecar.admin(path + "?outcome=executed", "POST", fields).status == 403
         assert [sidecar.admin(path, method).status for method in ("POST", "GET")] == [400, 405]
+        for query in ("?force", "?outcome=executed&force", "?outcome=not-executed&force=false"):
+            assert sidecar.admin(path + query, "POST").status == 400
         assert [sidecar.admin("/idempotency/" + rest).status
                 for rest in ("keys?state=lost", "keys/%zz", "absent")] == [400, 400, 404]
         assert state_of(sidecar, key) == "unknown"

@@ -293,7 +293,8 @@ const std::vector<Admin::Route>& Admin::routes() {
         {"/idempotency/{store}/{key}", "GET", "one entry, by the client's key or by its id", &Admin::show_key,
          kHtml},
         {"/idempotency/{store}/{key}/resolve", "POST",
-         "?outcome=executed or not-executed records what became of an unknown key's request",
+         "?outcome=executed or not-executed records what became of an unknown key's request; "
+         "not-executed with &force also frees a key that is done",
          &Admin::resolve_key, kHtml},
         {"/idempotency/{store}/{key}/forget", "POST",
          "the same as resolve?outcome=not-executed: the next retry is executed", &Admin::forget_key, kHtml},

@@ -68,6 +68,13 @@ std::string_view outcome_name(Resolution resolution) {
     return resolution == Resolution::kExecuted ? "executed" : "not-executed";
 }
 
+// The log is the only record of a key that was freed.
+std::string force_text(const KeyView& entry, Resolution resolution) {
+    if (resolution != Resolution::kForceNotExecuted) return {};
+    if (entry.status == 0) return ", by force";
+    return ", by force; the key was done with status " + std::to_string(entry.status);
+}
+
 AdminReply resolved_reply(const std::string& store, const KeyView& entry, Resolution resolution,
                           Resolved resolved) {
     switch (resolved) {
@@ -81,7 +88,8 @@ AdminReply resolved_reply(const std::string& store, const KeyView& entry, Resolu
                                  entry.phase == idempotency::KeyPhase::kInFlight
                                      ? "the key is in flight; only an unknown key can be resolved. If its "
                                        "sidecar was killed, try again in 20 s"
-                                     : "the key's outcome is known; only an unknown key can be resolved");
+                                     : "the key's outcome is known; only an unknown key can be resolved. If "
+                                       "its request had no effect, free it with --not-executed --force");
         case Resolved::kTooEarly:
             return admin_problem(409, "the application may execute the request until " +
                                           entry_json(store, entry).value("attempt_end", "its attempt_end") +
@@ -105,8 +113,8 @@ void resolve_entry(Server& server, const AdminRequest& request, Resolution resol
                 return done(admin_problem(503, resolved.error().message));
             }
             if (*resolved == Resolved::kResolved) {
-                log_info("store {}: an operator resolved {} as {}", name, entry_text(entry),
-                         outcome_name(resolution));
+                log_info("store {}: an operator resolved {} as {}{}", name, entry_text(entry),
+                         outcome_name(resolution), force_text(entry, resolution));
             }
             done(resolved_reply(name, entry, resolution, *resolved));
         });
@@ -159,6 +167,11 @@ void Admin::show_key(const AdminRequest& request, const Done& done) {
 
 void Admin::resolve_key(const AdminRequest& request, const Done& done) {
     const std::string outcome = query_parameter(request.query, "outcome");
+    if (const std::string force = query_parameter(request.query, "force"); !force.empty()) {
+        if (outcome != "not-executed" || (force != "1" && force != "true"))
+            return done(admin_problem(400, "to free a key that is done, add ?outcome=not-executed&force"));
+        return resolve_entry(server_, request, Resolution::kForceNotExecuted, done);
+    }
     for (const Resolution resolution : {Resolution::kExecuted, Resolution::kNotExecuted}) {
         if (outcome == outcome_name(resolution)) return resolve_entry(server_, request, resolution, done);
     }

@@ -218,7 +218,7 @@ Result<Resolved> LocalEngine::resolve(const Digest& key, Resolution resolution, 
     }
     rounds_->take_replies(replies);
     if (resolved == Resolved::kResolved && !written)
-        return written.error().with_context("the key is still unknown, because the log cannot be written");
+        return written.error().with_context("the key is unchanged, because the log cannot be written");
     return resolved;
 }
 

@@ -56,7 +56,7 @@ class LocalEngine {
 
     KeyView inspect(const Digest& key) const { return rounds_->inspect(key, env_.clock()); }
     Result<KeyPage> list(const KeyQuery& query) const { return rounds_->list(query, env_.clock()); }
-    // Runs a round of its own, and appends to `replies`. After an error the key is still unknown.
+    // Runs a round of its own, and appends to `replies`. After an error the key is unchanged.
     Result<Resolved> resolve(const Digest& key, Resolution resolution, std::vector<Reply>& replies);
     StoreStatus status() const;
     // Makes everything written durable, whatever [store.NAME].sync says.

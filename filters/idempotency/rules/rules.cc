@@ -171,12 +171,13 @@ bool lapse(KeyState& key, Instant now) {
 Resolved resolve(KeyState& key, Resolution resolution, Instant now) {
     const KeyPhase phase = phase_at(key, now);
     if (phase == KeyPhase::kAbsent) return Resolved::kAbsent;
-    if (phase != KeyPhase::kUnknown) return Resolved::kNotUnknown;
+    const bool forced = phase == KeyPhase::kDone && resolution == Resolution::kForceNotExecuted;
+    if (phase != KeyPhase::kUnknown && !forced) return Resolved::kNotUnknown;
     if (resolution == Resolution::kExecuted) {
         make_done(key, {});
         return Resolved::kResolved;
     }
-    if (now < key.attempt_end) return Resolved::kTooEarly;
+    if (!forced && now < key.attempt_end) return Resolved::kTooEarly;
     key = KeyState{};
     return Resolved::kResolved;
 }

@@ -8,6 +8,7 @@
 //   unknown --renewed by an owner that has not reported-------------> in flight
 //   unknown, from attempt_end on --arrives, kReexecute--------------> in flight (next generation)
 //                                --resolved as not executed---------> absent
+//   done --resolved as not executed, by force--> absent
 //   done, unknown --expires--> absent
 //
 // An owner is the exchange that got Forward. A claim has three times, each at or after the one before:
@@ -29,7 +30,7 @@
 //   * At most one owner can record: the one whose token and generation the key holds.
 //   * Only an absent or expired key yields Forward, or an unknown key with OnUnknown::kReexecute. A caller
 //     that makes each claim durable first forwards a key at most once in its window.
-//   * Before attempt_end, only its owner's release lets a key be executed again.
+//   * Before attempt_end, only its owner's release or an operator's force lets a key be executed again.
 //   * A different fingerprint or operation is a mismatch in every state.
 //   * A result depends on `now` only through the claim's three times and wait_timeout. It does not matter
 //     whether lapse() was called in time.

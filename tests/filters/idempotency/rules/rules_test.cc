@@ -235,6 +235,20 @@ TEST_F(IdempotencyCase, AnOperatorResolvesOnlyUnknownKeys) {
     }
 }
 
+TEST_F(IdempotencyCase, ForceFreesADoneKeyButNoRequestThatMayStillRun) {
+    const auto force = [&](Duration now) { return resolve(key, Resolution::kForceNotExecuted, t0 + now); };
+    EXPECT_EQ(force(0s), Resolved::kAbsent);
+    arrive_at(0s);
+    EXPECT_EQ(force(1s), Resolved::kNotUnknown);
+    complete(owner, 1s, 500, "x");
+    EXPECT_EQ(force(2s), Resolved::kResolved);
+    EXPECT_EQ(key.phase, KeyPhase::kAbsent);
+    arrive_at(3s);
+    abort_at(owner, 4s);
+    EXPECT_EQ(force(3s + policy.attempt - 1ns), Resolved::kTooEarly);
+    EXPECT_EQ(force(3s + policy.attempt), Resolved::kResolved);
+}
+
 TEST_F(IdempotencyCase, NotExecutedWaitsForTheEndOfTheAttempt) {
     policy.lease = 5s;
     for (const bool reported : {false, true}) {
