@@ -313,7 +313,7 @@ void CommandLine::add_top() {
 
 void CommandLine::add_demo() {
     auto* demo = app_.add_subcommand(
-        "demo", "See what outrider does: a restart under load, a payment sent three times");
+        "demo", "See what outrider does: a restart under load, a payment sent three times, a double click");
     demo->add_option("--port", demo_options_.port, "The sidecar's port (another one when taken)");
     demo->add_option("--admin-port", demo_options_.admin_port, "The admin endpoint's port (likewise)");
     auto* demo_leader = demo->add_subcommand(

@@ -110,10 +110,12 @@ std::string_view keys_lost(const Route& old, const Route* now, const std::string
     if (was.store != is.store) return "forgets its keys, because its store changes";
     if (!same_selectors(was.scope, is.scope)) return "forgets its keys, because its scope changes";
     if (!same_selectors(was.key, is.key)) return "forgets its keys, because its key changes";
-    if (was.mode != is.mode) return "forgets its keys, because its mode changes";
+    // Content mode keeps the keys that clients send.
+    if (was.mode != is.mode && (was.webhook() || !is.content()))
+        return "forgets its keys, because its mode changes";
     if (std::find(is.methods.begin(), is.methods.end(), method) == is.methods.end())
         return "forgets the keys of one of its methods";
-    if (is.window < was.window) return "forgets its keys sooner, because its window is shorter";
+    if (is.key_window() < was.key_window()) return "forgets its keys sooner, because its window is shorter";
     if (is.on_unknown == OnUnknown::kReexecute && was.on_unknown != is.on_unknown)
         return "forgets the keys whose outcome is unknown, because on_unknown is \"reexecute\"";
     return {};

@@ -35,6 +35,7 @@ struct IdempotencyKey {
     idempotency::Digest digest;  // see idempotency::sender_key_digest()
     idempotency::Digest shared;  // see idempotency::operation_digest()
     std::string_view text;       // see KeyLabel::key
+    bool from_content = false;   // the request is its key
 };
 
 // The part of a context that the call of a batch takes over from one of its requests.

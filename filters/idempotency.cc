@@ -120,7 +120,8 @@ FilterStatus refuse_missing_key(Context& c, std::string_view reason) {
     return Refuse{Refusal::kKeyMissing, {}, {}, c.arena->copy(reason)};
 }
 
-FilterStatus accept_key(Context& c, const config::IdempotencySettings& settings, std::string_view key) {
+FilterStatus accept_key(Context& c, const config::IdempotencySettings& settings, std::string_view key,
+                        bool from_content = false) {
     if (c.request->upgrade)
         return refuse_malformed_key(c,
                                     "An upgrade of the connection cannot be made under an idempotency key.");
@@ -131,15 +132,31 @@ FilterStatus accept_key(Context& c, const config::IdempotencySettings& settings,
     static_assert(std::is_trivially_destructible_v<IdempotencyKey>);
     std::size_t room = sizeof(IdempotencyKey) + alignof(IdempotencyKey);
     void* place = c.arena->take(room);
-    c.key = new (std::align(alignof(IdempotencyKey), sizeof(IdempotencyKey), place, room))
-        IdempotencyKey(settings.webhook() ? delivery_key_of(c, settings, key) : key_of(c, settings, key));
+    c.key = new (std::align(alignof(IdempotencyKey), sizeof(IdempotencyKey), place, room)) IdempotencyKey(
+        settings.webhook() || from_content ? delivery_key_of(c, settings, key) : key_of(c, settings, key));
+    c.key->from_content = from_content;
     return Continue{};
+}
+
+// Makes the request its own key. Like a delivery's key, that key shares no operation with any other key.
+FilterStatus read_content(Context& c, const config::IdempotencySettings& settings) {
+    if (c.request->method_text() != "POST") return Continue{};
+    // A gRPC stream or a tunnel may never end. The filter layer sets the outcome if the body does not fit.
+    if (c.grpc || c.request->upgrade || !names_person(c)) c.key_outcome = KeyOutcome::kUnprotected;
+    if (c.key_outcome == KeyOutcome::kUnprotected) return Continue{};
+    if (c.body == nullptr) return NeedBody{};
+    // These lines stand in for the target, which delivery_key_of() adds.
+    const std::string head = std::string(c.caller).append("\n").append(content_fields(c));
+    const idempotency::Digest content = idempotency::request_fingerprint(
+        "POST", head, c.request->value_of(http::FieldId::kContentType), *c.body);
+    return accept_key(c, settings, content.hex(), true);
 }
 
 FilterStatus read_key_field(Context& c, const config::IdempotencySettings& settings) {
     const idempotency::KeyField field = idempotency::read_idempotency_key(lines_of(c, settings.key[0].name),
                                                                           settings.syntax, settings.require);
-    if (std::holds_alternative<idempotency::NoKey>(field)) return Continue{};
+    if (std::holds_alternative<idempotency::NoKey>(field))
+        return settings.content() ? read_content(c, settings) : Continue{};
     if (std::holds_alternative<idempotency::MissingKey>(field)) return refuse_missing_key(c, {});
     if (const auto* malformed = std::get_if<idempotency::MalformedKey>(&field))
         return refuse_malformed_key(c, malformed->reason);

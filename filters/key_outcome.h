@@ -22,7 +22,7 @@ enum class KeyOutcome : std::uint8_t {
     kMalformed,         // 400: invalid or disallowed key
     kTooLarge,          // 413: a body above max_request
     kStoreError,        // 503: store failed or full
-    kUnprotected,       // on_store_error = "forward"
+    kUnprotected,       // store failed, or content unusable
 };
 
 inline constexpr std::array<std::string_view, 14> kKeyOutcomes{

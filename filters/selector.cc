@@ -87,15 +87,56 @@ Value field_value(const Context& c, std::string_view name, Lines lines) {
     }
 }
 
+// Removes the first pair from the value of a Cookie field, and returns that pair.
+std::string_view take_cookie(std::string_view& rest) {
+    const std::string_view pair = rest.substr(0, rest.find(';'));
+    rest.remove_prefix(std::min(pair.size() + 1, rest.size()));
+    return trim_ows(pair);
+}
+
+// Returns the pairs that the route's `cookies` names, as the client sent them. A logout leaves an empty
+// value, which identifies nobody.
+std::string named_cookies(const Context& c) {
+    std::string pairs;
+    if (!c.keys() || c.keys()->cookies.empty()) return pairs;
+    for (const http::FieldRef& f : c.edits.received_fields()) {
+        if (f.id != http::FieldId::kCookie || f.dropped) continue;
+        for (std::string_view rest = c.request->value(f); !rest.empty();) {
+            const std::string_view pair = take_cookie(rest);
+            const std::string_view name = pair.substr(0, pair.find('='));
+            const bool has_value = pair.find_first_not_of('"', name.size() + 1) != std::string_view::npos;
+            if (has_value && std::ranges::count(c.keys()->cookies, trim_ows(name)) != 0)
+                pairs.append(pair).append(";");
+        }
+    }
+    return pairs;
+}
+
+// Sorts "name: value" lines by name, and joins them. The lines of one field keep their order.
+std::string sorted_lines(std::vector<std::string> lines) {
+    const auto name_of = [](const std::string& line) {
+        return std::string_view(line).substr(0, line.find(':'));
+    };
+    std::stable_sort(lines.begin(), lines.end(),
+                     [&](const std::string& a, const std::string& b) { return name_of(a) < name_of(b); });
+    std::string text;
+    for (const std::string& line : lines)
+        text.append(text.empty() ? "" : "\n").append(line);
+    return text;
+}
+
 // Returns every field that identifies the caller, as "name: value" lines. The lines are sorted by name, so
 // that a retry may reorder its fields. The key's own field and fields that change on a retry are excluded;
 // otherwise the retry would execute again. Untrusted fields count too: stored digests contain them, and a
 // further credential can only keep more requests apart.
 std::optional<std::string_view> credentials(const Context& c) {
     std::vector<std::string> lines;
+    const std::string cookies = named_cookies(c);
+    if (!cookies.empty()) lines.push_back("cookie: " + cookies);
     for (const http::FieldRef& f : c.edits.received_fields()) {
         const std::string_view name = c.request->name(f);
         if (f.dropped || !config::identifies_caller(name) || config::varies_per_request(name)) continue;
+        if (f.id == http::FieldId::kCookie && !cookies.empty()) continue;
         // A retry may carry a newer session.
         if (iequals(name, http::kSessionField)) continue;
         // A member that forwards the request drops these fields, and a retry may pass through a member.
@@ -106,29 +147,17 @@ std::optional<std::string_view> credentials(const Context& c) {
     }
     if (c.pin_id != 0) lines.push_back("connection: " + std::to_string(c.pin_id));
     if (lines.empty()) return {};
-    const auto name_of = [](const std::string& line) {
-        return std::string_view(line).substr(0, line.find(':'));
-    };
-    std::stable_sort(lines.begin(), lines.end(),
-                     [&](const std::string& a, const std::string& b) { return name_of(a) < name_of(b); });
-    std::string text = std::move(lines.front());
-    for (std::size_t i = 1; i < lines.size(); ++i)
-        text.append("\n").append(lines[i]);
-    return c.arena->copy(text);
+    return c.arena->copy(sorted_lines(std::move(lines)));
 }
 
 Value cookie_value(const Context& c, std::string_view name) {
     for (const http::FieldRef& f : c.edits.received_fields()) {
         if (f.id != http::FieldId::kCookie || f.dropped) continue;
-        std::string_view rest = c.request->value(f);
-        while (!rest.empty()) {
-            const std::size_t end = rest.find(';');
-            const std::string_view pair = trim_ows(rest.substr(0, end));
+        for (std::string_view rest = c.request->value(f); !rest.empty();) {
+            const std::string_view pair = take_cookie(rest);
             const std::size_t equals = pair.find('=');
             if (equals != std::string_view::npos && pair.substr(0, equals) == name)
                 return pair.substr(equals + 1);
-            if (end == std::string_view::npos) break;
-            rest.remove_prefix(end + 1);
         }
     }
     return {};
@@ -149,7 +178,47 @@ std::string_view decoded(std::string_view text, Arena& arena) {
     return plain ? arena.copy(*plain) : text;
 }
 
+// True for a request id or a trace field, which clients, balancers and agents write anew for each request.
+bool is_tracing_field(std::string_view lower_name) {
+    constexpr std::string_view kParts[] = {
+        "request-id",  "requestid",    "correlation", "trace-id",   "traceid",         "trace-context",
+        "traceparent", "sentry-trace", "x-b3-",       "x-datadog-", "x-envoy-",        "newrelic",
+        "cf-ray",      "x-amz-cf-id",  "x-azure-ref", "x-varnish",  "x-request-start", "amz-sdk-"};
+    const auto has = [lower_name](std::string_view part) {
+        return lower_name.find(part) != std::string_view::npos;
+    };
+    return lower_name == "b3" || lower_name == "baggage" || std::ranges::any_of(kParts, has);
+}
+
 }  // namespace
+
+bool names_person(const Context& context) {
+    const config::IdempotencySettings& keys = *context.keys();
+    if (!keys.cookies.empty() && named_cookies(context).empty()) return false;
+    return std::ranges::none_of(keys.scope, [&](const config::Selector& entry) {
+        return config::can_name_person(entry) && select_verbatim(entry, context).value_or("").empty();
+    });
+}
+
+std::string content_fields(const Context& context) {
+    // A redirect to https must not be replayed to the request that follows it.
+    std::vector<std::string> lines{std::string("scheme: ").append(client_scheme(context))};
+    if (!is_untrusted(context, "X-Forwarded-For"))
+        lines.push_back(std::string("for: ").append(
+            field_value(context, "X-Forwarded-For", Lines::kJoined).value_or("")));
+    for (const http::FieldRef& f : context.edits.received_fields()) {
+        // The other fields with an id concern one hop, or count in a normal form.
+        if (f.dropped ||
+            (f.id != http::FieldId::kOther && f.id != http::FieldId::kAccept && f.id != http::FieldId::kDate))
+            continue;
+        std::string name = to_lower(context.request->name(f));
+        if (is_tracing_field(name) || is_untrusted(context, name) ||
+            rules_control(context.route->request_headers, name))
+            continue;
+        lines.push_back(std::move(name.append(": ").append(context.request->value(f))));
+    }
+    return sorted_lines(std::move(lines)).append("\n\n").append(credentials(context).value_or(""));
+}
 
 Value select_verbatim(const config::Selector& selector, const Context& context) {
     const http::RequestHead& request = *context.request;

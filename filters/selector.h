@@ -12,6 +12,7 @@
 #pragma once
 
 #include <optional>
+#include <string>
 #include <string_view>
 
 #include "filters/filter.h"
@@ -26,6 +27,13 @@ std::string_view select_key(const config::Selector& selector, const Context& con
 // Returns the value as the client spelt it, with the lines of a field joined (RFC 9110 section 5.3). An
 // absent value differs from an empty one. Stored digests of idempotency keys depend on these bytes.
 std::optional<std::string_view> select_verbatim(const config::Selector& selector, const Context& context);
+
+// True if the request has every value by which its route's `cookies` and `scope` identify one person.
+bool names_person(const Context& context);
+
+// Returns the credentials and the other fields that the upstream gets, as sorted lines. The fields in which
+// two copies of one request differ are left out, and so are Host and Content-Type.
+std::string content_fields(const Context& context);
 
 // True if the application could read a different value than select_key(): the key is repeated, or its name
 // has another spelling. Such a request could write an account at a leader that does not own the account.

@@ -1,5 +1,5 @@
-// outrider demo shows a restart under load and a payment that is sent three times, then lets the user
-// experiment.
+// outrider demo shows a restart under load, a payment that is sent three times and a double click, then
+// lets the user experiment.
 #include "cli/demo/demo.h"
 
 #include <atomic>
@@ -34,7 +34,11 @@ std::string sidecar_config(std::uint16_t port, std::uint16_t admin, const std::s
            "\"\n\n[drain]\ndelay = \"0s\"\n\n[[listener]]\nname = \"inbound\"\n"
            "listen = \"127.0.0.1:" +
            std::to_string(port) +
-           "\"\n\n[[route]]\nname = \"ledger\"\nlistener = \"inbound\"\n"
+           "\"\n\n[[route]]\nname = \"transfers\"\nlistener = \"inbound\"\n"
+           "match = { path = \"/transfers\" }\ncluster = \"ledger\"\ntimeout = \"15s\"\n\n"
+           "[route.idempotency]                 # a double click takes effect once, without a key\n"
+           "store = \"keys\"\nmode = \"content\"\ncookies = [\"session\"]\n\n"
+           "[[route]]\nname = \"ledger\"\nlistener = \"inbound\"\n"
            "cluster = \"ledger\"\ntimeout = \"15s\"\n\n"
            "[route.idempotency]                 # a POST with an Idempotency-Key takes effect once\n"
            "store = \"keys\"\n\n[[cluster]]\nname = \"ledger\"\nendpoints = [\"" +
@@ -76,26 +80,44 @@ void restart_under_load(std::uint16_t port, Child& ledger, Child& sidecar, const
                 succeeded.load(), kRequests, kRequests - succeeded.load());
 }
 
+int count_transfers(std::uint16_t ledger_port) {
+    const std::string all = send_request(ledger_port, "GET", "/transfers").body;
+    int count = 0;
+    for (std::size_t i = all.find("\"amount\""); i != std::string::npos; i = all.find("\"amount\"", i + 1))
+        ++count;
+    return count;
+}
+
 // Sends the same payment three times under one key, as a client does that has lost the response.
-void pay_three_times(std::uint16_t port, const std::string& ledger) {
-    const auto ledger_port = static_cast<std::uint16_t>(std::stoi(ledger.substr(ledger.rfind(':') + 1)));
-    const auto transfers = [&] {
-        const std::string all = send_request(ledger_port, "GET", "/transfers").body;
-        int count = 0;
-        for (std::size_t i = all.find("\"amount\""); i != std::string::npos;
-             i = all.find("\"amount\"", i + 1))
-            ++count;
-        return count;
-    };
+void pay_three_times(std::uint16_t port, std::uint16_t ledger_port) {
     std::printf("2. A payment, sent three times with one Idempotency-Key.\n");
-    const int before = transfers();
+    const int before = count_transfers(ledger_port);
     for (int i = 1; i <= 3; ++i) {
         const HttpResponse response =
             send_request(port, "POST", "/transfers", kPayment, payment_fields("demo"));
         std::printf("   response %d: %d %s\n", i, response.status,
                     response.body.substr(0, response.body.find('\n')).c_str());
     }
-    std::printf("   The ledger booked %d: the retries got the stored response.\n", transfers() - before);
+    std::printf("   The ledger booked %d: the retries got the stored response.\n",
+                count_transfers(ledger_port) - before);
+}
+
+// Sends the same payment twice at once, with a session and without a key, as a browser does.
+void click_twice(std::uint16_t port, std::uint16_t ledger_port) {
+    const auto booked_through = [ledger_port](std::uint16_t to) {
+        const auto click = [to] {
+            send_request(to, "POST", "/transfers", kPayment,
+                         "Content-Type: application/json\r\nCookie: session=alice\r\n");
+        };
+        const int before = count_transfers(ledger_port);
+        std::thread first(click);
+        click();
+        first.join();
+        return count_transfers(ledger_port) - before;
+    };
+    std::printf("\n3. A double click: the same payment twice, without a key.\n");
+    std::printf("   Without the sidecar, the ledger booked %d.\n", booked_through(ledger_port));
+    std::printf("   With mode = \"content\", the ledger booked %d.\n", booked_through(port));
 }
 
 void print_what_to_try(std::uint16_t port, std::uint16_t admin, const fs::path& folder) {
@@ -151,7 +173,10 @@ int demo(const DemoOptions& options) {
                 "http://127.0.0.1:%u.\n\n",
                 address->c_str(), port);
             restart_under_load(port, ledger, sidecar, *address);
-            if (interrupted == 0) pay_three_times(port, *address);
+            const auto ledger_port =
+                static_cast<std::uint16_t>(std::stoi(address->substr(address->rfind(':') + 1)));
+            if (interrupted == 0) pay_three_times(port, ledger_port);
+            if (interrupted == 0) click_twice(port, ledger_port);
             if (interrupted == 0) print_what_to_try(port, admin, folder);
             wait_for_end(ledger, sidecar);
         }

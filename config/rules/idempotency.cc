@@ -7,6 +7,7 @@
 
 #include "base/bytes.h"
 #include "config/rules/rules.h"
+#include "config/text/credentials.h"
 
 namespace outrider::config {
 namespace {
@@ -50,6 +51,10 @@ void check_scope(TableReader& table, const IdempotencySettings& s) {
                       "and request gets that caller's response");
     }
     warn_about_repeats(table, "scope", s.scope);
+    const bool compared =
+        std::count(s.scope.begin(), s.scope.end(), Selector{Selector::Kind::kCredentials}) != 0;
+    if (table.valid("cookies") && !s.content() && (s.webhook() || !compared))
+        table.warning("cookies", "has no effect: this route's mode or scope compares no credentials");
 }
 
 void apply_key_rules(TableReader& table, IdempotencySettings& s) {
@@ -81,6 +86,28 @@ void apply_webhook_rules(TableReader& table, IdempotencySettings& s) {
     }
     // A sender cannot make its events smaller, so the default is the largest value.
     if (!table.has("max_request")) s.max_request = Bytes{16 * kMiB};
+}
+
+void apply_content_rules(TableReader& table, IdempotencySettings& s) {
+    const auto refuse = [&](const char* key, const char* because) {
+        table.error(key, std::string("cannot be used with mode = \"content\": ") + because);
+    };
+    if (s.require) refuse("require", "a request without a key is its own key");
+    if (s.on_unknown == OnUnknown::kFence) refuse("on_unknown", "\"fence\" requires a key from the client");
+    if (!s.key_has_syntax()) refuse("key", "a client's own key must be in one header field");
+    if (std::count(s.methods.begin(), s.methods.end(), "POST") == 0)
+        refuse("methods", "this mode covers only POST, and the list lacks POST");
+    if (!table.has("cookies") && !table.invalid("scope") &&
+        std::none_of(s.scope.begin(), s.scope.end(), can_name_person)) {
+        table.error(
+            "mode",
+            "\"content\" must tell people apart, or two equal requests of two people become one; name "
+            "what identifies one person, such as cookies = [\"sessionid\"] or scope = "
+            "[\"header:Authorization\"]. An address, or all cookies together, may be shared");
+    }
+    if (!table.has("window")) s.window = 10s;
+    // A browser does not retry a 409, so a copy waits as long as it may.
+    if (!table.has("wait_timeout")) s.wait_timeout = 5min;
 }
 
 // Servers and their libraries send these statuses while a handler is at work, or after it has failed.
@@ -157,6 +184,7 @@ void check_redis_connection(TableReader& table, const StoreSettings& s) {
 void apply_idempotency_rules(TableReader& table, IdempotencySettings& s) {
     apply_key_rules(table, s);
     if (s.webhook()) apply_webhook_rules(table, s);
+    if (s.content()) apply_content_rules(table, s);
     check_methods(table, s.methods);
     check_scope(table, s);
     if (s.in_flight == InFlightPolicy::kConflict && table.has("wait_timeout")) {

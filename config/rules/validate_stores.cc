@@ -113,7 +113,7 @@ class RouteWarnings {
             warning("idempotency.wait_timeout", "is above the route's timeout (" + timeout +
                                                     ", so a waiting request gets 504 instead of 409");
         }
-        if (s.window < route_.timeout) {
+        if (s.key_window() < route_.timeout) {
             warning("idempotency.window", "is below the route's timeout (" + timeout +
                                               ": a key is always kept for at least this timeout");
         }
@@ -183,6 +183,11 @@ void check_stores(const Settings& settings, Diagnostics& diagnostics) {
             diagnostics.error(path + ".timeout",
                               "idempotency requires a timeout above 0s, because the timeout limits how long "
                               "a request may own its key");
+        }
+        if (route.idempotency->content() && route.match.path.empty() && route.match.path_prefix.size() <= 1) {
+            diagnostics.error(path + ".idempotency.mode",
+                              "\"content\" is only right where two equal requests mean one; give the route a "
+                              "match.path, or a match.path_prefix other than \"/\"");
         }
         if (const StoreSettings* store = find_store(settings, route.idempotency->store)) {
             check_response_fits(*route.idempotency, *store, path + ".idempotency.max_response", diagnostics);

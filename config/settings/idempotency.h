@@ -17,9 +17,9 @@
 
 namespace outrider::config {
 
-enum class KeyMode : std::uint8_t { kRequest, kWebhook };
-inline constexpr Choice<KeyMode> kKeyModes[] = {{"request", KeyMode::kRequest},
-                                                {"webhook", KeyMode::kWebhook}};
+enum class KeyMode : std::uint8_t { kRequest, kWebhook, kContent };
+inline constexpr Choice<KeyMode> kKeyModes[] = {
+    {"request", KeyMode::kRequest}, {"webhook", KeyMode::kWebhook}, {"content", KeyMode::kContent}};
 
 inline constexpr Choice<KeySyntax> kKeySyntaxes[] = {{"strict", KeySyntax::kStrict},
                                                      {"lenient", KeySyntax::kLenient}};
@@ -35,6 +35,8 @@ enum class OnUnknown : std::uint8_t { kReject, kReexecute, kFence };
 inline constexpr Choice<OnUnknown> kOnUnknowns[] = {
     {"reject", OnUnknown::kReject}, {"reexecute", OnUnknown::kReexecute}, {"fence", OnUnknown::kFence}};
 
+inline constexpr Duration kKeyWindow = 24h;
+
 struct IdempotencySettings {
     std::vector<Selector> key{{Selector::Kind::kHeader, "Idempotency-Key"}};
     std::string header;  // its rule moves it to `key`
@@ -43,7 +45,8 @@ struct IdempotencySettings {
     bool require = false;
     std::vector<std::string> methods{"POST", "PATCH"};
     std::vector<Selector> scope{{Selector::Kind::kCredentials}};
-    Duration window = 24h;
+    std::vector<std::string> cookies;
+    Duration window = kKeyWindow;
     std::string store;
     InFlightPolicy in_flight = InFlightPolicy::kWait;
     Duration wait_timeout = 10s;
@@ -67,6 +70,9 @@ struct IdempotencySettings {
     std::string policy_url;
 
     bool webhook() const { return mode == KeyMode::kWebhook; }
+    bool content() const { return mode == KeyMode::kContent; }
+    // Returns the window of a key that a client has sent. The short window of content mode must not cut it.
+    Duration key_window() const { return content() ? std::max(window, kKeyWindow) : window; }
     // True if the key is one header field in the syntax of Idempotency-Key. Other keys have no syntax.
     bool key_has_syntax() const {
         return !webhook() && key.size() == 1 && key[0].kind == Selector::Kind::kHeader;
@@ -99,7 +105,8 @@ inline void describe(FieldVisitor& v, IdempotencySettings& s) {
             {.doc = "`request` is for callers that repeat a request byte for byte. "
                     "[`webhook`](../recipes/webhooks.md) "
                     "compares neither credentials nor bodies, keeps a key only after a 2xx, and replays "
-                    "only the status."});
+                    "only the status. With [`content`](../recipes/double-clicks.md), a POST without a key is "
+                    "its own key."});
     v.field("syntax", s.syntax, kKeySyntaxes,
             {.shown = s.key_has_syntax(),
              .doc = "Only for a key in one header field, and not with `webhook`: `strict` takes only what "
@@ -125,10 +132,18 @@ inline void describe(FieldVisitor& v, IdempotencySettings& s) {
                 "and `[\"header:X-User\"]` replays after a token was refreshed. Name what something in front "
                 "has checked. `source` is the client's address, which behind a proxy is the proxy's. `[]`: "
                 "all callers share their keys (a warning says so)."});
+    v.list(
+        "cookies", s.cookies, parse_cookie_name, {1, 16},
+        {.unset = "all",
+         .values = "names of cookies",
+         .doc = "The cookies that are credentials, such as `[\"session\"]`. Other cookies may then change "
+                "between a request and its retry. If a request has none of these, all its cookies count."});
     v.field("window", s.window, {1s, 30 * 24h},
             {.doc = "How long outrider remembers a key, from its first request on. Make it longer than any "
                     "client retries, because a later retry is executed again. Memory and disk use grow with "
-                    "it. A key is always kept for at least the route's `timeout` plus 60 s."});
+                    "it. A key is always kept for at least the route's `timeout` plus 60 s. With `content`, "
+                    "this is how long after a response an equal request is a copy, 10s by default; a key "
+                    "that a client sends is then kept for at least 24h."});
     v.field("store", s.store, parse_name,
             {.required = "store = \"local\", a [store.local]",
              .values = "a store's name",
@@ -139,7 +154,7 @@ inline void describe(FieldVisitor& v, IdempotencySettings& s) {
                 "the same response. With `conflict` it gets 409 at once, and the client must retry later."});
     v.field("wait_timeout", s.wait_timeout, {1ms, 5min},
             {.doc = "Only with `in_flight = \"wait\"`: 409 after so long. The route's `timeout` bounds it "
-                    "too (then 504)."});
+                    "too (then 504). With `content` the default is 5m."});
     v.field("max_request", s.max_request, {Bytes{0}, Bytes{16 * kMiB}},
             {.doc = "The largest body of a request with a key; a larger one gets 413. Outrider buffers the "
                     "whole body, because the same key with another body gets 422. Memory: up to this for "

@@ -50,4 +50,15 @@ bool varies_per_request(std::string_view header) {
     return false;
 }
 
+bool can_name_person(const Selector& entry) {
+    using enum Selector::Kind;
+    if (entry.kind != kHeader) return entry.kind == kQuery || entry.kind == kCaller;
+    const std::string name = cgi_name(entry.name);
+    constexpr std::string_view kShared[] = {
+        "cookie",           "host",      "origin",          "referer",
+        "user-agent",       "forwarded", "x-forwarded-for", "x-forwarded-host",
+        "x-forwarded-proto"};
+    return !name.ends_with("-ip") && std::count(std::begin(kShared), std::end(kShared), name) == 0;
+}
+
 }  // namespace outrider::config

@@ -3,6 +3,8 @@
 
 #include <string_view>
 
+#include "config/text/values.h"
+
 namespace outrider::config {
 
 // Matches Authorization, Cookie, and names that contain "token", "secret", "password", "signature", "session"
@@ -15,5 +17,9 @@ bool carries_credentials(std::string_view name);
 bool identifies_caller(std::string_view name);
 // Matches fields that differ between the requests of one caller: signatures, CSRF tokens, nonces.
 bool varies_per_request(std::string_view name);
+
+// True for an entry of `scope` that can name one person. Many people share an address, a browser's name, or
+// the cookie consent=yes, which is also a credential.
+bool can_name_person(const Selector& entry);
 
 }  // namespace outrider::config

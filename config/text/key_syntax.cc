@@ -64,6 +64,11 @@ Result<std::string> parse_vary(std::string_view text) {
     return name;
 }
 
+Result<std::string> parse_cookie_name(std::string_view text) {
+    if (parse_header_name(text)) return std::string(text);
+    return Error{"is not the name of a cookie; write the name without '=' and the value"};
+}
+
 Result<std::string> parse_key_header(std::string_view text) {
     Result<std::string> name = parse_header_name(text);
     if (!name) return name;

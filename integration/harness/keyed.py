@@ -296,7 +296,8 @@ def problem_of(response, status, kind):
 
 def own_fields(response):
     """Returns the application's response fields in order, without per-connection and per-request fields."""
-    own = (b"connection", b"via", b"x-request-id", b"date", b"idempotent-replayed", b"keep-alive")
+    own = (b"connection", b"via", b"x-request-id", b"date", b"idempotent-replayed", b"keep-alive",
+           b"x-should-retry")
     return [(name.lower(), value) for name, value in response.fields if name.lower() not in own]
 
 

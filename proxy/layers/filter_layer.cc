@@ -96,7 +96,7 @@ class FilterLayer::BufferingRequest final : public Relay, private WholeBody::Own
         stop_waiting();
         const std::string_view text = request_->body.text();
         // The parser frees its memory within this event, so the budget only needs room for it now.
-        const std::size_t parser_bytes = memory_to_read(text);
+        const std::size_t parser_bytes = request_->context.keys()->content() ? 0 : memory_to_read(text);
         if (!request_->reserve_bytes(parser_bytes)) return on_body_refused(false);
         request_->release_bytes(parser_bytes);
         request_->context.body = &text;
@@ -104,6 +104,11 @@ class FilterLayer::BufferingRequest final : public Relay, private WholeBody::Own
     }
     void on_body_refused(bool too_large) override {
         stop_waiting();
+        // The client has not asked for protection, so the request must not fail for lack of it.
+        if (request_->context.keys()->content()) {
+            request_->context.key_outcome = filters::KeyOutcome::kUnprotected;
+            return start_inner(layer_);
+        }
         request_->context.key_outcome =
             too_large ? filters::KeyOutcome::kTooLarge : filters::KeyOutcome::kStoreError;
         if (!too_large) return sink().on_failed({Failure::kKeyBodiesHeld});

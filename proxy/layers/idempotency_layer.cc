@@ -28,7 +28,7 @@ constexpr Duration kFullRetryAfterMax = std::chrono::minutes(1);
 
 idempotency::Digest fingerprint_of(const filters::Context& context, std::string_view range_key,
                                    std::string_view body) {
-    if (context.keys()->webhook()) return idempotency::delivery_fingerprint();
+    if (context.keys()->webhook() || context.key->from_content) return idempotency::delivery_fingerprint();
     const http::RequestHead& head = *context.request;
     std::optional<std::string_view> content_type;
     // A field that a filter has removed counts too: the fingerprint covers what the client sent.
@@ -102,6 +102,13 @@ bool redirects_to_other_form(const Request& request, const http::ResponseHead& h
     const bool one_form = !match.path.empty() || (path.ends_with('/') && match.path_prefix == path);
     return (borrowed || one_form) &&
            policy::differ_in_last_slash(last_segment(head.value_of("Location")), last_segment(path));
+}
+
+bool frees_key(const Request& request, const http::ResponseHead& head, std::optional<grpc::Code> code) {
+    // The key of a content has its exact target, so no redirect to the path's other form meets that key.
+    if (request.context.key->from_content) return head.status >= 400;
+    return request.not_executed(head.status, head.find("Retry-After") != nullptr, code) ||
+           redirects_to_other_form(request, head);
 }
 
 // A response that says "not executed" says nothing about another attempt, and a replay would hide that
@@ -245,7 +252,8 @@ void IdempotencyLayer::IdempotentRequest::on_whole_body() {
         log_debug("request {}: idempotency key: waits for the store, and for a duplicate in flight",
                   request_->context.request_id);
     }
-    store().arrive(*this, keyed, request_->key_route().idempotency->policy, now());
+    const RouteIdempotency& route = *request_->key_route().idempotency;
+    store().arrive(*this, keyed, key.from_content ? route.content_policy : route.policy, now());
 }
 
 void IdempotencyLayer::IdempotentRequest::on_body_refused(bool too_large) {
@@ -310,8 +318,13 @@ void IdempotencyLayer::IdempotentRequest::replay_response(const idempotency::Rep
     request_->context.key_outcome = waited ? KeyOutcome::kWaited : KeyOutcome::kReplayed;
     request_->context.flags.set(filters::Flag::kIR);
     request_->context.response_fields.add("Idempotent-Replayed", "true");
-    for (http::FieldRef& f : kept.head().all())
-        f.dropped |= iequals(kept.head().name(f), "Idempotent-Replayed");
+    // SDKs retry these statuses, but each retry would get the same replay.
+    const bool futile = replay.status >= 500 || replay.status == 409;
+    if (futile) request_->context.response_fields.add("X-Should-Retry", "false");
+    for (http::FieldRef& f : kept.head().all()) {
+        const std::string_view name = kept.head().name(f);
+        f.dropped |= iequals(name, "Idempotent-Replayed") || (futile && iequals(name, "X-Should-Retry"));
+    }
     deliver_stored(*this, kept, replay.response->body, has_no_body(*request_, replay.status));
 }
 
@@ -333,6 +346,9 @@ void IdempotencyLayer::IdempotentRequest::on_conflict(const idempotency::Conflic
 void IdempotencyLayer::IdempotentRequest::on_unknown(const idempotency::OutcomeUnknown& unknown) {
     if (settings().webhook())
         return refuse(KeyOutcome::kUnknown, Failure::kKeyDeliveryOpen, {}, unknown.until - now());
+    // The first copy's sidecar was lost, and the application may be at work until the key expires.
+    if (request_->context.key->from_content)
+        return refuse(KeyOutcome::kUnknown, Failure::kKeyInFlight, {}, unknown.until - now());
     const bool aborted = unknown.why == idempotency::UnknownReason::kAborted;
     refuse(KeyOutcome::kUnknown, aborted ? Failure::kKeyUnknownAborted : Failure::kKeyUnknownLost);
 }
@@ -365,8 +381,7 @@ void IdempotencyLayer::IdempotentRequest::on_head(http::ResponseHead& head) {
     // A body that stalls, breaks off or is not read must not hold a key that will not store it.
     if (in_flight_upstream(*request_, head)) {
         report_response(idempotency::Released{});
-    } else if (request_->not_executed(status_, head.find("Retry-After") != nullptr, code_) ||
-               redirects_to_other_form(*request_, head)) {
+    } else if (frees_key(*request_, head, code_)) {
         report_response(report_of_refusal(*request_));
     }
 
@@ -489,6 +504,13 @@ void IdempotencyLayer::IdempotentRequest::report_response(idempotency::Report re
 
 void IdempotencyLayer::IdempotentRequest::report(idempotency::Report result) {
     stage_ = Stage::kReport;
+    // Only a 2xx or 3xx keeps the key of a content, even if its body breaks off. No operator resolves such
+    // keys.
+    if (request_->context.key->from_content && std::holds_alternative<idempotency::Aborted>(result)) {
+        result = idempotency::Released{};
+        if (status_ >= 200 && status_ < 400)
+            result = idempotency::Completed{{static_cast<std::uint16_t>(status_), nullptr}};
+    }
     store().settle(*this, request_->context.key->digest, owner_, std::move(result));
 }
 

@@ -113,6 +113,7 @@ std::optional<leadership::Position> follower_read_position(const Request& reques
 // the leader reads a key from the body.
 bool has_key(const Request& request) {
     const auto& keys = request.context.keys();
+    if (keys && keys->content() && request.head().method_text() == "POST") return true;
     const auto may_be_present = [&](const config::Selector& part) {
         if (part.kind == config::Selector::Kind::kHeader) return request.head().find(part.name) != nullptr;
         return part.kind == config::Selector::Kind::kJson ||

@@ -3,6 +3,7 @@
 #include <algorithm>
 #include <cmath>
 
+#include "base/bytes.h"
 #include "base/debug_log.h"
 #include "base/http/field_names.h"
 #include "base/http/linger.h"
@@ -15,6 +16,41 @@
 #include "proxy/snapshot/routing.h"
 
 namespace outrider::proxy {
+namespace {
+
+// True if the field carries a key, and a page of another origin can send the field only after a preflight.
+bool is_preflighted_key(const filters::Context& context, std::string_view name) {
+    if (iequals(name, "Idempotency-Key")) return true;
+    if (context.route == nullptr || !context.keys() || !context.keys()->key_in_field(name)) return false;
+    constexpr std::string_view kWithoutPreflight[] = {"accept",       "accept-language", "content-language",
+                                                      "content-type", "cookie",          "origin",
+                                                      "range",        "referer",         "user-agent"};
+    return std::ranges::count(kWithoutPreflight, to_lower(name)) == 0;
+}
+
+// Lets a page read outrider's refusal of a request with a key. The application has allowed the page's origin
+// in its response to the preflight (Fetch standard, "CORS protocol").
+void allow_origin(filters::Context& context) {
+    std::string_view origin;
+    bool preflighted = false;
+    for (const http::FieldRef& f : context.edits.received_fields()) {
+        if (iequals(context.request->name(f), "Origin")) origin = context.request->value(f);
+        preflighted |= is_preflighted_key(context, context.request->name(f));
+    }
+    if (origin.empty() || !preflighted) return;
+    const auto add = [&context](std::string_view name, std::string_view value) {
+        // A browser rejects a second line beside that of a header rule.
+        const auto same = [name](const auto& rule) { return iequals(rule.first, name); };
+        if (context.route == nullptr || std::ranges::none_of(context.route->response_headers.add, same))
+            context.response_fields.add(name, value);
+    };
+    add("Access-Control-Allow-Origin", origin);
+    add("Access-Control-Allow-Credentials", "true");
+    context.response_fields.add("Access-Control-Expose-Headers", "Retry-After, X-Should-Retry");
+    context.response_fields.add("Vary", "Origin");
+}
+
+}  // namespace
 
 void Exchange::begin(http::ServerStream& client, Ref<Downstream> downstream,
                      const Ref<WorkerSnapshot>& configuration, const ListenerEntry& listener) {
@@ -305,6 +341,8 @@ void Exchange::respond_with_problem(const Problem& problem, const Failed& failed
         static_cast<std::int64_t>(std::ceil(seconds_of(failed.retry_after.value_or(Duration(0)))));
     const std::string retry_text = std::to_string(std::max<std::int64_t>(1, seconds));
     if (problem.retry_after) fields.add("Retry-After", retry_text);
+    if (problem.status == 409 && !problem.retry_after) fields.add("X-Should-Retry", "false");
+    allow_origin(context());
     send_local_response(status, body);
 }
 

@@ -177,7 +177,7 @@ constexpr Duration kLateResponseTime = std::chrono::seconds(60);
 idempotency::IdempotencyPolicy idempotency_policy(const config::RouteSettings& route) {
     const config::IdempotencySettings& s = *route.idempotency;
     idempotency::IdempotencyPolicy out;
-    out.window = s.window;
+    out.window = s.key_window();
     out.attempt = route.timeout + kLateResponseTime;
     out.in_flight = s.in_flight;
     out.wait_timeout = std::min(s.wait_timeout, route.timeout);
@@ -191,7 +191,10 @@ idempotency::IdempotencyPolicy idempotency_policy(const config::RouteSettings& r
 std::shared_ptr<const RouteIdempotency> route_idempotency(const config::RouteSettings& route,
                                                           const SnapshotParts& parts) {
     auto out = std::make_shared<RouteIdempotency>();
-    out->policy = idempotency_policy(route);
+    out->policy = out->content_policy = idempotency_policy(route);
+    out->content_policy.window = route.idempotency->window;
+    out->content_policy.window_from_response = true;
+    out->content_policy.on_unknown = idempotency::OnUnknown::kRelease;
     out->store = parts.store(route.idempotency->store);
     auto& requests = parts.registry.counter(
         "idempotency_requests_total", "Requests with an idempotency key, or without one that was expected.",

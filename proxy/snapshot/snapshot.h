@@ -97,6 +97,7 @@ struct ConcurrencyView {
 // Holds a route's [route.idempotency] state.
 struct RouteIdempotency {
     idempotency::IdempotencyPolicy policy;
+    idempotency::IdempotencyPolicy content_policy;  // see IdempotencyKey::from_content
     std::shared_ptr<idempotency::Store> store;
     std::vector<std::array<Counter*, filters::kKeyOutcomes.size()>> metrics;  // per worker, by outcome
     std::vector<Counter*> late_responses;                                     // per worker

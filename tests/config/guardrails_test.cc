@@ -113,6 +113,13 @@ TEST(Guardrails, KeysKeepTheirNamesAndTheirLifetime) {
     EXPECT_EQ(lost(route(), route(kPay)), "");
 }
 
+TEST(Guardrails, ContentModeKeepsTheKeysOfClients) {
+    const std::string content = route(kPay + "idempotency.mode = 'content'\nidempotency.cookies = ['s']");
+    EXPECT_EQ(lost(route(kPay), content), "");
+    EXPECT_EQ(lost(route(kPay + "idempotency.window = '48h'"), content), "keys");
+    EXPECT_EQ(lost(content, route(kPay)), "keys");
+}
+
 TEST(Guardrails, ARouteWithKeysLosesNoRequestThatHasAKey) {
     const std::string old = route("match.path = '/pay/old'");
     for (const std::string& after : {old + route("match.path = '/new'") + route(kPay) + route(),

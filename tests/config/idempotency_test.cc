@@ -138,6 +138,59 @@ TEST(ConfigIdempotency, TheSettingsOfAWebhookLoadAgainAsTheyArePrinted) {
     EXPECT_EQ(idempotency_of(to_toml(*result.settings)), idempotency_of(file));
 }
 
+TEST(ConfigIdempotency, Cookies) {
+    check(keyed, {{R"(cookies = ["session", "__Host-id"])", ""},
+                  {R"(cookies = ["session=1"])", "cookies[1]: is not the name of a cookie"},
+                  {R"(cookies = [])", "cookies: is empty"},
+                  {R"(cookies = ["a"], scope = ["header:X-User"])", "cookies: has no effect"}});
+}
+
+std::string by_content(std::string_view keys) {
+    return with_memory("match = { path = \"/orders\" }\nidempotency = { store = \"s\", mode = \"content\", " +
+                       std::string(keys) + " }");
+}
+
+TEST(ConfigIdempotency, ContentModeMustTellPeopleApart) {
+    const char* const refused = "mode: \"content\" must tell people apart";
+    check(by_content, {{R"(cookies = ["sessionid"])", ""},
+                       {R"(scope = ["header:Authorization"])", ""},
+                       {R"(scope = ["credentials", "query:user"])", ""},
+                       {R"(window = "5s")", refused},
+                       {R"(scope = ["credentials", "source"])", refused},
+                       {R"(scope = ["header:cookie", "header:X-Real-IP", "header:User-Agent"])", refused}});
+}
+
+TEST(ConfigIdempotency, ContentModeRefusesWhatContradictsIt) {
+    check(by_content, {{R"(cookies = ["s"], require = true)", "require: cannot be used with mode"},
+                       {R"(cookies = ["s"], key = ["json:/id"])", "key: cannot be used with mode"},
+                       {R"(cookies = ["s"], methods = ["PUT"])", "methods: cannot be used with mode"}});
+}
+
+std::string content_route_with(std::string_view lines) {
+    return with_memory(std::string(lines) + "\n" +
+                       R"(idempotency = { store = "s", mode = "content", cookies = ["s"] })");
+}
+
+TEST(ConfigIdempotency, ContentModeNeedsAPath) {
+    const char* const refused = "is only right where two equal requests mean one";
+    check(content_route_with, {{R"(match = { path = "/" })", ""},
+                               {R"(match = { path_prefix = "/orders" })", ""},
+                               {R"(match = { path_prefix = "/" })", refused},
+                               {R"(match = { host = "shop.example" })", refused}});
+}
+
+TEST(ConfigIdempotency, TheShortWindowOfContentModeSparesTheKeysOfClients) {
+    const std::string file = by_content(R"(cookies = ["s"])");
+    const IdempotencySettings s = idempotency_of(file);
+    EXPECT_EQ(s.window, Duration(10s));
+    EXPECT_EQ(s.key_window(), Duration(24h));
+    EXPECT_EQ(s.wait_timeout, Duration(5min));
+    EXPECT_EQ(idempotency_of(by_content(R"(cookies = ["s"], window = "2d")")).key_window(), Duration(48h));
+    const LoadResult result = parse_text(file);
+    ASSERT_TRUE(result.settings);
+    EXPECT_EQ(idempotency_of(to_toml(*result.settings)), s);
+}
+
 TEST(ConfigIdempotency, Values) {
     check(
         keyed,

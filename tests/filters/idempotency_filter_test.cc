@@ -154,5 +154,74 @@ TEST_F(IdempotencyFilter, AScopeInTheFileReplacesTheCredentials) {
     EXPECT_EQ(kept("X-User: a\r\nConnection: X-User\r\n"), kept()) << "the application does not see it";
 }
 
+TEST_F(IdempotencyFilter, OnlyTheNamedCookiesAreCredentialsIfARequestHasOne) {
+    one_.route.idempotency->cookies = {"session", "admin"};
+    const std::string alice = kept("Cookie: session=a; _ga=1\r\n");
+    EXPECT_EQ(kept("Cookie: _ga=2\r\nCookie: session=a\r\n"), alice);
+    for (const std::string other :
+         {"session=b", "session=a; admin=1", "session=a; session=b", "session=a; session =b"})
+        EXPECT_NE(kept("Cookie: " + other + "\r\n"), alice) << other;
+    EXPECT_NE(kept("Cookie: session=a\r\nAuthorization: b\r\n"), alice);
+    for (const std::string nobody : {"", "session=; ", "session; ", "xsession=a; "})
+        EXPECT_NE(kept("Cookie: " + nobody + "id=1\r\n"), kept("Cookie: " + nobody + "id=2\r\n")) << nobody;
+}
+
+class ContentKey : public IdempotencyFilter {
+  protected:
+    ContentKey() {
+        one_.route.idempotency->mode = config::KeyMode::kContent;
+        one_.route.idempotency->cookies = {"s"};
+        one_.body = "a=1";
+    }
+    // Returns the key's digest, or the outcome of a request without a key.
+    std::string of(const std::string& fields = "", const std::string& cookie = "s=alice",
+                   const std::string& line = "POST /orders") {
+        one_.ask(*filter_, line + " HTTP/1.1\r\nHost: h\r\n" + fields + "Cookie: " + cookie);
+        const Context& c = one_.context;
+        return c.key != nullptr ? c.key->digest.hex() : std::string(key_outcome_name(c.key_outcome));
+    }
+};
+
+TEST_F(ContentKey, AllThatTheApplicationGetsCounts) {
+    const std::string first = of();
+    EXPECT_TRUE(one_.context.key->from_content);
+    for (const std::string name : {"Accept", "Content-Type", "X-Cart", "X-CSRFToken", "Authorization"})
+        EXPECT_NE(of(name + ": a\r\n"), of(name + ": b\r\n")) << name;
+    EXPECT_NE(of("", "s=bob"), first);
+    EXPECT_NE(of("", "s=alice", "POST /orders?a"), first);
+    one_.body = "a=2";
+    EXPECT_NE(of(), first);
+    one_.listener.trust_forwarded = true;
+    for (const std::string field :
+         {"X-Forwarded-Proto: https", "X-Forwarded-For: 192.0.2.1", "X-Forwarded-Prefix: /a"})
+        EXPECT_NE(of(field + "\r\n"), of()) << field;
+}
+
+TEST_F(ContentKey, IdsTracesAndDroppedFieldsDoNotCount) {
+    one_.route.request_headers.remove = {"X-Removed"};
+    for (const std::string name :
+         {"X-Request-Id", "X-Correlation-Id", "traceparent", "tracestate", "baggage", "b3", "X-B3-SpanId",
+          "X-Amzn-Trace-Id", "sentry-trace", "X-Forwarded-For", "X-Real-IP", "X-Removed"})
+        EXPECT_EQ(of(name + ": a\r\n"), of()) << name;
+    EXPECT_EQ(of("Connection: X-Hop\r\nX-Hop: 1\r\n"), of());
+    EXPECT_EQ(of("", "_ga=1; s=alice"), of());
+    EXPECT_EQ(of("A: 1\r\nB: 2\r\n"), of("b: 2\r\na: 1\r\n"));
+}
+
+TEST_F(ContentKey, ARequestThatNamesNobodyIsUnprotected) {
+    for (const std::string cookie : {"consent=yes", "s=", "s=\"\"", "S=alice"})
+        EXPECT_EQ(of("", cookie), "unprotected") << cookie;
+    scope().push_back({Selector::Kind::kHeader, "X-Tenant"});
+    EXPECT_EQ(of("X-Tenant: a\r\n", "consent=yes"), "unprotected");
+    EXPECT_EQ(of("X-Tenant:\r\n"), "unprotected");
+    EXPECT_NE(of("X-Tenant: a\r\n"), "unprotected");
+}
+
+TEST_F(ContentKey, OnlyAPostWithoutAKeyIsItsOwnKey) {
+    EXPECT_EQ(of("", "s=alice", "PATCH /orders"), "");
+    of("Idempotency-Key: 1\r\n");
+    EXPECT_FALSE(one_.context.key->from_content);
+}
+
 }  // namespace
 }  // namespace outrider::filters::idempotency_filter_test

@@ -97,12 +97,15 @@ ArrivalStep arrive(KeyState& key, const Arrival& arrival, const IdempotencyPolic
     require(next > key.owner.generation, "a claim's generation must exceed all earlier ones");
     const bool reexecution = phase == KeyPhase::kUnknown;
     const Instant attempt_end = arrival.now + policy.attempt;
-    const Instant window_end = std::max(arrival.now + policy.window, attempt_end);
+    const Instant window_start = policy.window_from_response ? attempt_end : arrival.now;
+    const Instant window_end = std::max(window_start + policy.window, attempt_end);
+    const bool ends_with_attempt = policy.on_unknown == OnUnknown::kRelease || policy.window_from_response;
     key = KeyState{.phase = KeyPhase::kInFlight,
                    .why = reexecution ? why_unknown(key) : UnknownReason{},
                    .reexecution = reexecution,
                    .reported = false,
                    .rejected = false,
+                   .window_from_response = policy.window_from_response,
                    .status = 0,
                    .fingerprint = arrival.request.fingerprint,
                    .operation = arrival.request.operation,
@@ -110,7 +113,7 @@ ArrivalStep arrive(KeyState& key, const Arrival& arrival, const IdempotencyPolic
                    .claimed = arrival.now,
                    .lease_end = std::min(arrival.now + policy.lease, attempt_end),
                    .attempt_end = attempt_end,
-                   .expires = policy.on_unknown == OnUnknown::kRelease ? attempt_end : window_end,
+                   .expires = ends_with_attempt ? attempt_end : window_end,
                    .window_end = window_end,
                    .label = PackedLabel(arrival.request.label),
                    .response = nullptr};
@@ -135,6 +138,10 @@ OwnerStep completed(KeyState& key, const Owner& owner, Completion completion, In
     if (!resolved && !may_settle(key, owner, now)) return {};
     // The execution before a re-execution may have taken effect, and an operator has seen an effect.
     if (key.reexecution || resolved) completion.rejected = false;
+    if (std::exchange(key.window_from_response, false) && now < key.attempt_end) {
+        key.window_end -= key.attempt_end - now;
+        key.attempt_end = now;
+    }
     make_done(key, std::move(completion));
     const bool stored = key.response != nullptr;
     return {Write::kState, stored ? Settled::kRecorded : Settled::kRecordedWithoutResponse, true};

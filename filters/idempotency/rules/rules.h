@@ -13,9 +13,10 @@
 // An owner is the exchange that got Forward. A claim has three times, each at or after the one before:
 //   lease_end    says how long the owner counts as alive. The owner renews the lease.
 //   attempt_end  says how long the application may be at work, even if the owner is lost. It is fixed with
-//                the claim; only a release brings it forward.
+//                the claim; only a release, or a response with window_from_response, brings it forward.
 //   expires      ends the window, which counts from the claim: "remembered for `window` after the first
 //                request". With OnUnknown::kRelease a key expires at attempt_end, unless it is done.
+//                With window_from_response the same holds, and the window counts from the response.
 //
 // The generation says whether another request has taken over. So a response after the lease is still recorded
 // if no request took over, and a former owner's response changes nothing. Generations grow with each claim of
@@ -118,6 +119,7 @@ struct KeyState {
     bool reexecution = false;            // in flight, previously unknown
     bool reported = false;               // its owner released or aborted
     bool rejected = false;               // done: see Completion
+    bool window_from_response = false;   // not done: see window_end
     std::uint16_t status = 0;            // done; 0: an operator's resolution
     Digest fingerprint;
     Digest operation;
@@ -126,7 +128,9 @@ struct KeyState {
     Instant lease_end{};  // in flight
     Instant attempt_end{};
     Instant expires{};
-    Instant window_end{};  // becomes `expires` when done
+    // This becomes `expires` when the key is done. With window_from_response it is one window after
+    // attempt_end, and the response brings it forward.
+    Instant window_end{};
     PackedLabel label{};
     // Only a done key has a response. Null means that the response cannot be replayed.
     std::shared_ptr<const StoredResponse> response;

@@ -221,6 +221,23 @@ TEST_F(IdempotencyCase, AnUnknownOutcomeIsRejectedUntilTheWindowIsOver) {
     EXPECT_EQ(arrive_at(1h), "forward 4");
 }
 
+TEST_F(IdempotencyCase, AWindowMayCountFromTheResponse) {
+    policy.window = 10s;
+    policy.window_from_response = true;
+    arrive_at(0s);
+    const KeyState in_flight = key;
+    for (const Duration response : {1s, 25s}) {
+        key = in_flight;
+        complete(in_flight.owner, response, 200, "x");
+        EXPECT_EQ(arrive_at(response + 10s - 1ns), "replay 200 x");
+        EXPECT_EQ(phase_at(key, t0 + response + 10s), KeyPhase::kAbsent);
+        EXPECT_LE(key.attempt_end, key.expires) << "a record needs this order";
+    }
+    key = in_flight;
+    EXPECT_EQ(phase_at(key, t0 + 30s - 1ns), KeyPhase::kInFlight);
+    EXPECT_EQ(phase_at(key, t0 + 30s), KeyPhase::kAbsent);
+}
+
 // "… or an operator's decision ends"
 TEST_F(IdempotencyCase, AnOperatorResolvesOnlyUnknownKeys) {
     for (const Resolution resolution : {Resolution::kExecuted, Resolution::kNotExecuted}) {
