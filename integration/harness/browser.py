@@ -20,9 +20,9 @@ KEYS = {"Tab": "\ue004", "Enter": "\ue007", "Left": "\ue012"}
 
 
 class Browser:
-    """One window. `scripts=False`: JavaScript is off."""
+    """One window. `scripts=False`: JavaScript is off. `awaits_pages=False`: no call waits for a page."""
 
-    def __init__(self, width=1200, height=900, scripts=True, dark=False):
+    def __init__(self, width=1200, height=900, scripts=True, dark=False, awaits_pages=True):
         self.port = free_port()
         self.home = tempfile.TemporaryDirectory(prefix="outrider-browser-", ignore_cleanup_errors=True)
         self.driver = subprocess.Popen(
@@ -40,6 +40,7 @@ class Browser:
             options = {"args": arguments,
                        "prefs": {} if scripts else {"profile.managed_default_content_settings.javascript": 2}}
             started = self._call("POST", "/session", {"capabilities": {"alwaysMatch": {
+                "pageLoadStrategy": "normal" if awaits_pages else "none",
                 "goog:chromeOptions": options, "goog:loggingPrefs": {"browser": "ALL"}}}})
             self.session = f"/session/{started['sessionId']}"
             # A window has a minimum width, but an emulated phone does not.
@@ -103,6 +104,11 @@ class Browser:
         actions = [{"type": kind, "value": KEYS[key]} for key in keys for kind in ("keyDown", "keyUp")]
         self._call("POST", f"{self.session}/actions",
                    {"actions": [{"type": "key", "id": "keys", "actions": actions}]})
+
+    def click(self, x, y, count=1):
+        """`count=2`: the second click of a double click."""
+        for kind in ("mousePressed", "mouseReleased"):
+            self.command("Input.dispatchMouseEvent", type=kind, x=x, y=y, button="left", clickCount=count)
 
     def console_errors(self):
         """Returns the console's messages: script errors and Content-Security-Policy violations."""

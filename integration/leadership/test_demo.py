@@ -61,6 +61,7 @@ def test_a_payment_with_a_key_takes_effect_once():
                 said += line
             port = int(re.search(r"sidecar in front of it on http://127\.0\.0\.1:(\d+)", said)[1])
             assert "Idempotency-Key" in said
+            assert re.findall(r"ledger booked (\d+)", said) == ["1", "2", "1"], said
             first, second = pay(port), pay(port)
             assert (first.status, second.status) == (201, 201)
             assert second.one("idempotent-replayed") == b"true"

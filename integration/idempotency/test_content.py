@@ -1,0 +1,202 @@
+"""`mode = "content"`: a POST without a key is its own key. What depends on the store runs with each kind."""
+import contextlib
+
+import pytest
+
+from harness.keyed import (ALL_KINDS, KeyedSubject, StoreKind, assert_replay, fresh_key, keyed_body, post,
+                           posted, problem_of, sidecar_with, waiting)
+from harness.ledger_group import Group
+from harness.resilience import GENEROUS_RETRY, Gate, Turns, closes, echo, endpoints, heads, status
+from harness.sidecar import wait_until
+from harness.wire import RawClient
+
+WINDOW = 100
+CONTENT = {"mode": "content", "cookies": ["session"], "window": f"{WINDOW}s"}
+PAY = {"path": "/pay"}
+ORDERS = status(303, b"", [(b"Location", b"/orders/1"), (b"Set-Cookie", b"a=1"), (b"Set-Cookie", b"b=2")])
+
+every_store = pytest.mark.parametrize("subject", ALL_KINDS, indirect=True)
+any_store = pytest.mark.parametrize("subject", ["memory"], indirect=True)
+
+
+class Subject(KeyedSubject):
+    def serve(self, port, idempotency=None, **keys):
+        return super().serve(port, idempotency={**CONTENT, **(idempotency or {})}, match=PAY, **keys)
+
+
+@pytest.fixture(scope="module")
+def subjects():
+    made = {}
+    with contextlib.ExitStack() as stack:
+        def subject_of(kind):
+            if kind not in made:
+                made[kind] = Subject(stack.enter_context(StoreKind(kind, movable_clock=True))).start()
+                stack.callback(made[kind].sidecar.stop)
+            return made[kind]
+
+        yield subject_of
+
+
+@pytest.fixture
+def subject(request, subjects):
+    return subjects(request.param)
+
+
+def person():
+    return [("Cookie", f"consent=yes; session={fresh_key()}")]
+
+
+@every_store
+def test_a_copy_gets_the_response_of_a_first_request_whose_client_has_gone(subject):
+    gate = Gate(ORDERS)
+    with endpoints(gate) as (app,):
+        sidecar, alice = subject.serve(app.port), person()
+        with posted(sidecar, fields=alice):
+            wait_until(lambda: gate.waiting == 1)
+        with posted(sidecar, fields=alice + [("X-Request-Id", "2"), ("Cookie", "_ga=2")]) as copy:
+            wait_until(lambda: waiting(sidecar) == 1)
+            gate.open()
+            response = copy.response()
+        assert (response.status, response.one("location")) == (303, b"/orders/1")
+        assert response.all("set-cookie") == [b"a=1", b"b=2"]
+        assert heads(app) == 1
+        subject.wait_for_outcomes(first=1, waited=1)
+
+
+@every_store
+def test_the_window_ends_before_the_attempt_would(subject):
+    with endpoints(ORDERS) as (app,):
+        sidecar, alice, key = subject.serve(app.port), person(), fresh_key()
+        first, keyed = post(sidecar, fields=alice), post(sidecar, key, fields=alice)
+        subject.store.pass_time(WINDOW // 2)
+        assert_replay(post(sidecar, fields=alice), first)
+        subject.store.pass_time(WINDOW // 2 + 1)
+        again = post(sidecar, fields=alice)
+        assert_replay(post(sidecar, fields=alice), again)
+        subject.store.pass_time(23 * 3600)
+        assert_replay(post(sidecar, key, fields=alice), keyed)
+        assert heads(app) == 3
+
+
+@every_store
+def test_the_window_counts_from_the_response(subject):
+    gate = Gate(ORDERS)
+    with endpoints(gate) as (app,):
+        sidecar, alice = subject.serve(app.port, cluster_keys={"read_timeout": "1h"}, timeout="1h"), person()
+        with posted(sidecar, fields=alice) as client:
+            wait_until(lambda: gate.waiting == 1)
+            subject.store.pass_time(2 * WINDOW)
+            gate.open()
+            first = client.response()
+        assert_replay(post(sidecar, fields=alice), first)
+
+
+@every_store
+def test_only_a_2xx_or_3xx_keeps_the_key(subject):
+    codes = [400, 409, 422, 500, 503]
+    with endpoints(Turns(*map(status, codes), closes, ORDERS)) as (app,):
+        sidecar, alice = subject.serve(app.port), person()
+        assert [post(sidecar, fields=alice).status for _ in range(len(codes) + 1)] == codes + [502]
+        first = post(sidecar, fields=alice)
+        assert_replay(post(sidecar, fields=alice), first)
+
+
+@every_store
+def test_two_people_never_become_one(subject):
+    with endpoints(ORDERS) as (app,):
+        sidecar = subject.serve(app.port)
+        for fields in [person(), person()] + [[("Cookie", "consent=yes")], []] * 2:
+            response = post(sidecar, fields=fields)
+            assert (response.status, response.one("idempotent-replayed")) == (303, None)
+        subject.wait_for_outcomes(first=2, unprotected=4)
+
+
+@every_store
+def test_a_request_with_a_key_follows_the_usual_rules(subject):
+    with endpoints(status(500)) as (app,):
+        sidecar, alice, key = subject.serve(app.port), person(), fresh_key()
+        first = post(sidecar, key, fields=alice)
+        assert_replay(post(sidecar, key, fields=alice), first)
+        problem_of(post(sidecar, key, body=b"amount=2", fields=alice), 422, "reused")
+        post(sidecar, fresh_key(), fields=alice)
+        assert heads(app) == 2
+
+
+@any_store
+def test_a_success_that_breaks_off_keeps_the_key(subject):
+    def breaks_off(exchange):
+        exchange.read_body()
+        exchange.send(b"HTTP/1.1 201 Created\r\nContent-Length: 100\r\n\r\norder")
+        exchange.connection.half_close()
+
+    with endpoints(breaks_off) as (app,):
+        sidecar, alice = subject.serve(app.port), person()
+        assert post(sidecar, fields=alice).status == 502
+        problem_of(post(sidecar, fields=alice), 409, "done")
+
+
+@any_store
+def test_the_sidecar_does_not_retry_a_post_because_its_key_is_free(subject):
+    with endpoints(status(500)) as (app,):
+        sidecar = subject.serve(app.port, retry={**GENEROUS_RETRY, "on": ["5xx"]}, upstream_deduplicates=True)
+        assert (post(sidecar, fields=person()).status, heads(app)) == (500, 1)
+
+
+@any_store
+def test_a_body_above_max_request_is_forwarded_unprotected(subject):
+    body = b"x" * 300_000
+    with endpoints(echo) as (app,):
+        sidecar, alice = subject.serve(app.port, {"max_request": "1KiB"}), person()
+        head = f"POST /pay HTTP/1.1\r\nHost: test\r\nCookie: {alice[0][1]}\r\nTransfer-Encoding: chunked\r\n"
+        chunked = head.encode() + b"\r\n%x\r\n%s\r\n0\r\n\r\n" % (len(body), body)
+        for _ in range(2):
+            assert post(sidecar, body=body, fields=alice).body == body
+            with RawClient(sidecar.port) as client:
+                assert client.request(chunked).body == body
+        subject.wait_for_outcomes(unprotected=4)
+
+
+@any_store
+def test_a_copy_may_have_another_multipart_boundary(subject):
+    def upload(boundary, content):
+        body = f"--{boundary}\r\nContent-Type: text/plain\r\n\r\n{content}\r\n--{boundary}--\r\n"
+        return post(sidecar, body=body.encode(),
+                    fields=alice + [("Content-Type", f"multipart/form-data; boundary={boundary}")])
+
+    with endpoints(ORDERS) as (app,):
+        sidecar, alice = subject.serve(app.port), person()
+        first = upload("a", "one")
+        assert_replay(upload("longer", "one"), first)
+        assert upload("a", "two").one("idempotent-replayed") is None
+
+
+def test_after_kill_9_a_response_is_replayed_and_a_lost_attempt_holds_its_key_until_attempt_end():
+    gate = Gate(lambda exchange: None)
+    with StoreKind("log", movable_clock=True) as store, endpoints(Turns(ORDERS, gate, ORDERS)) as (app,):
+        with sidecar_with(store, keyed_body(app.port, CONTENT, match=PAY, timeout="100s")) as sidecar:
+            alice, bob = person(), person()
+            first = post(sidecar, fields=alice)
+            with posted(sidecar, fields=bob):
+                wait_until(lambda: gate.waiting == 1)
+                sidecar.kill()
+            gate.open()
+            sidecar.start()
+            assert_replay(post(sidecar, fields=alice), first)
+            problem_of(post(sidecar, fields=bob), 409, "in-flight")
+            store.pass_time(161)
+            assert post(sidecar, fields=bob).status == 303
+
+
+def test_a_copy_through_a_follower_is_the_same_request():
+    group = Group(hold="20s")
+    keyed = ("[route.match]\npath = '/pay'\n[route.idempotency]\nstore = 'keys'\nnamespace = 'shop'\n"
+             "mode = 'content'\ncookies = ['session']\nwindow = '1h'\n[[cluster]]")
+    with StoreKind("redis") as store:
+        for sidecar in group.sidecars:
+            sidecar.body = sidecar.body.replace("[[cluster]]", keyed) + store.table()
+        with group:
+            group.leader()
+            alice = person()
+            responses = [post(one, fields=alice) for one in group.sidecars]
+            assert [one.one("idempotent-replayed") for one in responses] == [None, b"true", b"true"]
+            assert len(group.written) == 1
