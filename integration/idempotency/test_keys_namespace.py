@@ -64,6 +64,7 @@ def test_a_reload_that_would_lose_live_keys_is_refused(kind):
         changes = [(keyed(namespace="other") + same, "its namespace changes"),
                    (keyed(store="more") + same + more, "its store changes"),
                    (keyed(scope=["source"]) + same, "its scope changes"),
+                   (keyed(cookies=["session"]) + same, "its cookies change"),
                    (keyed(header="X-Key") + same, "its key changes"),
                    (route("pay", match={"path": "/pay"}, cluster="app") + keyed() + same, "loses its idem"),
                    (route(cluster="app") + cluster("app", app.port), "loses its idem")]

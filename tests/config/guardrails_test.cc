@@ -119,6 +119,21 @@ TEST(Guardrails, ATextLeavesTheServicesNameAsANamespaceToTheSidecars) {
     EXPECT_EQ(lost_guardrails(route(kPay), named, "mail").size(), 1U);
 }
 
+TEST(Guardrails, ContentModeKeepsTheKeysOfClients) {
+    const std::string content = route(kPay + "idempotency.mode = 'content'\nidempotency.cookies = ['s']");
+    const std::string request = kPay + "idempotency.cookies = ['s']\n";
+    EXPECT_EQ(lost(route(request), content), "");
+    EXPECT_EQ(lost(route(request + "idempotency.window = '48h'"), content), "keys");
+    EXPECT_EQ(lost(content, route(request)), "keys");
+}
+
+TEST(Guardrails, OtherCookiesAreOtherCredentials) {
+    const auto with = [](const std::string& list) { return route(kPay + "idempotency.cookies = " + list); };
+    EXPECT_EQ(lost(route(kPay), with("['a']")), "keys");
+    EXPECT_EQ(lost(with("['a']"), with("['a', 'b']")), "keys");
+    EXPECT_EQ(lost(with("['a', 'b']"), with("['b', 'a']")), "");
+}
+
 TEST(Guardrails, ARouteWithKeysLosesNoRequestThatHasAKey) {
     const std::string old = route("match.path = '/pay/old'");
     for (const std::string& after : {old + route("match.path = '/new'") + route(kPay) + route(),
