@@ -282,8 +282,8 @@ void Exchange::discard_upload(std::span<const http::Field> trailers) {
 void Exchange::on_end(std::span<const http::Field> trailers) {
     if (detached()) return discard_response();
     const http::RequestHead& head = request_->head();
-    if (delivery_.keeps_receiving && !client_->request_complete() && !head.http2 &&
-        (head.keep_alive || context().flags.has(filters::Flag::kIR)))
+    const bool worth_reading = (!head.http2 && head.keep_alive) || context().flags.has(filters::Flag::kIR);
+    if (delivery_.keeps_receiving && !client_->request_complete() && worth_reading)
         return discard_upload(trailers);
     if (context().grpc) record_grpc_code(grpc::code_of(trailers));
     client_->finish(trailers);
