@@ -1,5 +1,5 @@
 // Reads and writes the fixed-size unsigned numbers of files and frames, least significant byte first.
-// Compilers turn these loops into one move on little-endian machines.
+// Each loop becomes one move on a little-endian machine. GCC needs the pragma for that at -O2.
 #pragma once
 
 #include <cstddef>
@@ -8,6 +8,7 @@ namespace outrider {
 
 template <typename T>
 void store_little(char* out, T value) {
+#pragma GCC unroll 8
     for (std::size_t i = 0; i < sizeof(T); ++i)
         out[i] = static_cast<char>(static_cast<unsigned char>(value >> (8 * i)));
 }
@@ -15,6 +16,7 @@ void store_little(char* out, T value) {
 template <typename T>
 T load_little(const char* in) {
     T value = 0;
+#pragma GCC unroll 8
     for (std::size_t i = 0; i < sizeof(T); ++i)
         value |= static_cast<T>(static_cast<unsigned char>(in[i])) << (8 * i);
     return value;

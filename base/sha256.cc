@@ -1,5 +1,7 @@
 #include "base/sha256.h"
 
+#include <utility>
+
 #include <openssl/evp.h>
 #include <openssl/hmac.h>
 
@@ -17,27 +19,28 @@ const EVP_MD* sha256() {
 
 }  // namespace
 
-void Sha256::Free::operator()(EVP_MD_CTX* context) const {
-    EVP_MD_CTX_free(context);
-}
+// OpenSSL 3 deprecates these calls in favour of EVP, which allocates twice for each digest. That costs more
+// than the hashing of a short text, and a request with a key needs four digests.
+#pragma GCC diagnostic push
+#pragma GCC diagnostic ignored "-Wdeprecated-declarations"
 
-Sha256::Sha256() : context_(EVP_MD_CTX_new()) {
-    require(context_ != nullptr, "there must be memory for a SHA-256 context");
-    require(EVP_DigestInit_ex(context_.get(), sha256(), nullptr) == 1, "SHA-256 must start");
+Sha256::Sha256() : context_() {
+    require(SHA256_Init(&context_) == 1, "SHA-256 must start");
 }
 
 void Sha256::add(std::string_view bytes) {
-    require(context_ != nullptr, "nothing follows Sha256::finish()");
-    require(EVP_DigestUpdate(context_.get(), bytes.data(), bytes.size()) == 1, "SHA-256 must take bytes");
+    require(!finished_, "nothing follows Sha256::finish()");
+    require(SHA256_Update(&context_, bytes.data(), bytes.size()) == 1, "SHA-256 must take bytes");
 }
 
 Sha256::Digest Sha256::finish() {
-    require(context_ != nullptr, "Sha256::finish() is called once");
+    require(!std::exchange(finished_, true), "Sha256::finish() is called once");
     Digest digest;
-    require(EVP_DigestFinal_ex(context_.get(), digest.data(), nullptr) == 1, "SHA-256 must end");
-    context_.reset();
+    require(SHA256_Final(digest.data(), &context_) == 1, "SHA-256 must end");
     return digest;
 }
+
+#pragma GCC diagnostic pop
 
 Sha256::Digest hmac_sha256(std::string_view key, std::string_view text) {
     Sha256::Digest out{};

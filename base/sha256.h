@@ -3,10 +3,9 @@
 
 #include <array>
 #include <cstddef>
-#include <memory>
 #include <string_view>
 
-struct evp_md_ctx_st;
+#include <openssl/sha.h>
 
 namespace outrider {
 
@@ -16,17 +15,13 @@ class Sha256 {
     using Digest = std::array<unsigned char, kBytes>;
 
     Sha256();
-    Sha256(Sha256&&) noexcept = default;
-    Sha256& operator=(Sha256&&) noexcept = default;
 
     void add(std::string_view bytes);
     Digest finish();  // once; nothing may follow
 
   private:
-    struct Free {
-        void operator()(evp_md_ctx_st* context) const;
-    };
-    std::unique_ptr<evp_md_ctx_st, Free> context_;  // null: finished
+    SHA256_CTX context_;
+    bool finished_ = false;
 };
 
 // HMAC-SHA256 (RFC 2104).

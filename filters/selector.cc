@@ -135,6 +135,10 @@ std::optional<std::string_view> credentials(const Context& c) {
     if (!cookies.empty()) lines.push_back("cookie: " + cookies);
     for (const http::FieldRef& f : c.edits.received_fields()) {
         const std::string_view name = c.request->name(f);
+        // The search of a name is slow, so the fields that every request has are excluded first.
+        using enum http::FieldId;
+        if (f.id == kHost || f.id == kAccept || f.id == kContentType || f.id == kContentLength) continue;
+        if (iequals(name, "Idempotency-Key") || c.keys()->key_in_field(name)) continue;
         if (f.dropped || !config::identifies_caller(name) || config::varies_per_request(name)) continue;
         if (f.id == http::FieldId::kCookie && !cookies.empty()) continue;
         // A retry may carry a newer session.
@@ -142,7 +146,6 @@ std::optional<std::string_view> credentials(const Context& c) {
         // A member that forwards the request drops these fields, and a retry may pass through a member.
         const bool guarded = !c.route->leader_guard.empty() || !c.key_route().leader_guard.empty();
         if (guarded && !c.trusted() && http::is_forwarding_field(name)) continue;
-        if (c.keys()->key_in_field(name) || iequals(name, "Idempotency-Key")) continue;
         lines.push_back(to_lower(name).append(": ").append(c.request->value(f)));
     }
     if (c.pin_id != 0) lines.push_back("connection: " + std::to_string(c.pin_id));

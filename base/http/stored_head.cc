@@ -8,6 +8,7 @@ namespace outrider::http {
 namespace {
 
 constexpr std::string_view kLineEnd = "\r\n";
+constexpr std::size_t kUsualFields = 16;
 
 // The sender chooses the framing, so a record with a framing field is invalid.
 bool is_framing_field(FieldId id) {
@@ -37,6 +38,7 @@ void append_trailers(std::string& text, std::span<const Field> trailers) {
 bool StoredHead::parse(std::string_view text, int status) {
     head_ = ResponseHead();
     fields_.clear();
+    fields_.reserve(kUsualFields);
     trailers_.clear();
     if (status < 200 || status > 999 || text.size() > UINT32_MAX) return false;
     head_.bytes = text.data();

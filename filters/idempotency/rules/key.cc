@@ -5,7 +5,6 @@
 #include <vector>
 
 #include <arpa/inet.h>
-#include <openssl/crypto.h>
 
 #include "base/bytes.h"
 #include "base/hex.h"
@@ -61,13 +60,11 @@ struct ItemReader {
     std::string string() {
         std::string value;
         expect('"');
-        while (ok && !next_is('"')) {
-            const bool escaped = take('\\');
-            ok = !rest.empty() && printable(rest.front()) &&
-                 (!escaped || rest.front() == '"' || rest.front() == '\\');
-            if (!ok) break;
-            value += rest.front();
-            rest.remove_prefix(1);
+        const auto plain = [](char c) { return printable(c) && c != '"' && c != '\\'; };
+        for (value = take_while(plain); take('\\'); value += take_while(plain)) {
+            const char escaped = next_is('"') ? '"' : '\\';
+            expect(escaped);
+            value += escaped;
         }
         expect('"');
         return value;
@@ -210,7 +207,10 @@ std::string join_key(std::span<const std::string> values) {
 // ---- Digests ----------------------------------------------------------------------------------------------
 
 bool operator==(const Digest& a, const Digest& b) {
-    return CRYPTO_memcmp(a.bytes.data(), b.bytes.data(), Digest::kSize) == 0;
+    std::uint64_t difference = 0;
+    for (std::size_t at = 0; at < Digest::kSize; at += sizeof difference)
+        difference |= load_little<std::uint64_t>(&a.raw()[at]) ^ load_little<std::uint64_t>(&b.raw()[at]);
+    return difference == 0;
 }
 
 std::string Digest::hex() const {
