@@ -2,6 +2,7 @@
 
 import statistics
 
+from harness import log_floor
 from harness.keyed import PLAIN
 from harness.measure import FOREIGN_MAX
 from harness.report import (disturbed, failures, median, number, print_goals, print_instructions,
@@ -156,7 +157,8 @@ def checks(records):
         each = sorted(a["rps"] / b["rps"] for a, b in zip(log, plain))
         value = median(log, "rps") / median(plain, "rps")
         found.append(("log, group commit, fresh keys: throughput / without", "at least 0.60",
-                      f"{value:.2f} (rounds {each[0]:.2f}–{each[-1]:.2f})", value >= THROUGHPUT_MIN))
+                      f"{value:.2f} (rounds {each[0]:.2f}–{each[-1]:.2f}){log_floor.text(records, plain)}",
+                      value >= THROUGHPUT_MIN))
     log, plain = runs("rate", "first use", "log"), runs("rate", "first use", PLAIN)
     disk = median([r for r in records if r["part"] == "disk"], "p50")
     if log and plain and disk:
