@@ -15,6 +15,7 @@ namespace {
 constexpr std::string_view kMagic("OUTRWAL\n", 8);
 constexpr std::string_view kSuffix = ".wal";
 constexpr std::size_t kIndexDigits = 20;
+constexpr std::uint64_t kSectorBytes = 512;
 constexpr std::uint32_t kLengthMask = 0xffffff;
 
 std::uint64_t seed_at(const SegmentHeader& header, std::uint64_t offset) {
@@ -39,9 +40,11 @@ void encode(SegmentHeader& header, char* out) {
 }
 
 Result<SegmentHeader> decode_segment_header(std::string_view segment) {
-    if (segment.size() < kSegmentHeaderBytes) return Error{"the segment's header is cut"};
+    if (segment.size() < kSegmentHeaderBytes)
+        return Error{"the segment's header is cut", Error::Code::kDamaged};
     const char* in = segment.data();
-    if (segment.substr(0, kMagic.size()) != kMagic) return Error{"this is not a write-ahead log's segment"};
+    if (segment.substr(0, kMagic.size()) != kMagic)
+        return Error{"this is not a write-ahead log's segment", Error::Code::kDamaged};
     // Before the check: another version may check itself in another way.
     const auto version = load_little<std::uint32_t>(in + 8);
     if (version != kFormatVersion) {
@@ -58,6 +61,20 @@ Result<SegmentHeader> decode_segment_header(std::string_view segment) {
     if (header.check != XXH3_64bits(in, kSegmentHeaderBytes - 8) || load_little<std::uint32_t>(in + 12) != 0)
         return Error{"the segment header's check is wrong", Error::Code::kDamaged};
     return header;
+}
+
+std::optional<SegmentHeader> guess_segment_header(std::string_view segment, Index first_index) {
+    if (segment.size() < kSegmentHeaderBytes) return std::nullopt;
+    const char* in = segment.data();
+    // Either the stored check or the bytes that it covers may be intact.
+    for (const std::uint64_t check :
+         {load_little<std::uint64_t>(in + 40), std::uint64_t{XXH3_64bits(in, kSegmentHeaderBytes - 8)}}) {
+        const SegmentHeader header{.first_index = first_index, .check = check};
+        RecordView first;
+        if (decode_record(header, segment, kSegmentHeaderBytes, 0, first) == RecordFault::kNone)
+            return header;
+    }
+    return std::nullopt;
 }
 
 void encode(const SegmentHeader& segment, const RecordView& record, char* out) {
@@ -137,6 +154,30 @@ std::optional<std::uint64_t> find_proof_of_durability(const SegmentHeader& heade
         if (load_little<std::uint32_t>(in) == header_check(in, seed_at(header, at))) return at;
     }
     return std::nullopt;
+}
+
+std::optional<RecordView> find_next_record(const SegmentHeader& header, std::string_view segment,
+                                           std::uint64_t suspect, std::uint32_t ordinal) {
+    for (std::uint64_t at = suspect + kRecordAlignment; at + kRecordHeaderBytes <= segment.size();
+         at += kRecordAlignment) {
+        const auto found = load_little<std::uint32_t>(segment.data() + at + 8);
+        // The skipped records must fit into the skipped bytes.
+        if (found < ordinal || found - ordinal > (at - suspect) / kRecordHeaderBytes) continue;
+        RecordView record;
+        if (decode_record(header, segment, at, found, record) == RecordFault::kNone) return record;
+    }
+    return std::nullopt;
+}
+
+bool looks_torn(std::string_view segment, std::uint64_t offset, RecordFault fault) {
+    if (fault == RecordFault::kHeaderCut || fault == RecordFault::kPayloadCut) return true;
+    const std::uint32_t length = load_little<std::uint32_t>(segment.data() + offset + 4) & kLengthMask;
+    const std::uint64_t end = offset + record_bytes(fault == RecordFault::kPayloadCheck ? length : 0);
+    for (std::uint64_t at = offset, rest = 0; at < end; at += rest) {
+        rest = kSectorBytes - at % kSectorBytes;
+        if (segment.substr(at, rest).find_first_not_of('\0') == std::string_view::npos) return true;
+    }
+    return false;
 }
 
 std::string segment_name(Index first_index) {

@@ -3,6 +3,7 @@
 // A log is a directory. Its records lie in segment files named by the index of their first record, as twenty
 // decimal digits and ".wal" (00000000000000000001.wal). The directory also has "lock" (empty or a process id;
 // see files.h). NAME.wal.tmp is a segment whose creation was interrupted: it holds no record and is deleted.
+// NAME.wal.damaged is a damaged segment that was released: it is kept for the operator, and never read.
 // Every integer is little-endian and unsigned. Offsets count from the beginning of a segment.
 //
 // Segment header, 48 bytes
@@ -54,6 +55,7 @@
 namespace outrider::wal {
 
 inline constexpr std::uint32_t kFormatVersion = 1;
+inline constexpr std::string_view kDamagedSuffix = ".damaged";
 inline constexpr std::size_t kSegmentHeaderBytes = 48;
 inline constexpr std::size_t kRecordHeaderBytes = 24;
 inline constexpr std::size_t kRecordAlignment = 8;
@@ -94,6 +96,10 @@ void encode(SegmentHeader& header, char* out);
 // The error names what is wrong with the bytes, without the file's name.
 Result<SegmentHeader> decode_segment_header(std::string_view segment);
 
+// Returns what a damaged header must have been, as far as its records need it; the ids are 0. Fails unless
+// the first record confirms the seed. A client might know any other seed, such as that of a zeroed header.
+std::optional<SegmentHeader> guess_segment_header(std::string_view segment, Index first_index);
+
 // Writes record_bytes(payload.size()) to out. Requires what the format says of each field.
 void encode(const SegmentHeader& segment, const RecordView& record, char* out);
 
@@ -115,6 +121,13 @@ RecordFault decode_record(const SegmentHeader& header, std::string_view segment,
 // header's ordinal must be above `ordinal`.
 std::optional<std::uint64_t> find_proof_of_durability(const SegmentHeader& header, std::string_view segment,
                                                       std::uint64_t suspect, std::uint32_t ordinal);
+
+// Returns the first sound record after `suspect` whose ordinal is at least `ordinal`.
+std::optional<RecordView> find_next_record(const SegmentHeader& header, std::string_view segment,
+                                           std::uint64_t suspect, std::uint32_t ordinal);
+
+// True if an interrupted write explains `fault` at `offset`: the record is cut, or has a blank sector.
+bool looks_torn(std::string_view segment, std::uint64_t offset, RecordFault fault);
 
 std::string segment_name(Index first_index);
 // Returns nullopt if `name` is not a segment's name.

@@ -14,6 +14,10 @@ bool all_zero(std::string_view bytes) {
 
 }  // namespace
 
+std::uint32_t records_at_most(std::string_view bytes) {
+    return static_cast<std::uint32_t>((bytes.find_last_not_of('\0') + 1) / kRecordHeaderBytes + 1);
+}
+
 SegmentReader::Step SegmentReader::next() {
     Step step;
     const RecordFault fault = decode_record(header_, segment_, offset_, ordinal_, step.record);
@@ -27,6 +31,20 @@ SegmentReader::Step SegmentReader::next() {
     return step;
 }
 
+std::uint32_t SegmentReader::skip_damage() {
+    const std::uint32_t before = ordinal_;
+    if (const std::optional<RecordView> found = find_next_record(header_, segment_, offset_, ordinal_)) {
+        offset_ = found->offset;
+        ordinal_ = found->ordinal;
+    } else {
+        ordinal_ += records_at_most(segment_.substr(offset_));
+        segment_ = segment_.substr(0, offset_);
+    }
+    // A damaged segment is never truncated, so its tail must read as it will when another segment follows.
+    last_ = false;
+    return ordinal_ - before;
+}
+
 SegmentReader::Step SegmentReader::end_of_records(RecordFault fault) const {
     Step step;
     step.offset = offset_;
@@ -37,7 +55,9 @@ SegmentReader::Step SegmentReader::end_of_records(RecordFault fault) const {
         return step;
     }
     const auto proof = find_proof_of_durability(header_, segment_, offset_, ordinal_);
-    step.kind = proof ? Kind::kCorrupt : Kind::kTorn;
+    const bool corrupt = proof || (skips_damage_ && (!looks_torn(segment_, offset_, fault) ||
+                                                     find_next_record(header_, segment_, offset_, ordinal_)));
+    step.kind = corrupt ? Kind::kCorrupt : Kind::kTorn;
     step.proof = proof.value_or(0);
     return step;
 }

@@ -16,6 +16,9 @@
 // truncated. No single-copy log can tell the difference (Alagappan et al., "Protocol-Aware Recovery for
 // Consensus-Based Storage", FAST '18, section 3.3.3); a quorum has other copies.
 //
+// A log without other copies skips damage instead of refusing it, so a false suspicion costs only an alert.
+// With `skips_damage`, a tail is therefore torn only if it looks_torn() (format.h) and has no sound record.
+//
 // A segment header is never torn, because a segment is named only once its header is durable (wal.h). A bad
 // header is corruption.
 #pragma once
@@ -26,6 +29,9 @@
 #include "base/wal/format.h"
 
 namespace outrider::wal {
+
+// Returns how many records may lie in unreadable bytes; at least one.
+std::uint32_t records_at_most(std::string_view bytes);
 
 class SegmentReader {
   public:
@@ -42,11 +48,14 @@ class SegmentReader {
     };
 
     // `header` is what decode_segment_header() read from `segment`; both outlive the reader.
-    SegmentReader(const SegmentHeader& header, std::string_view segment, bool last)
-        : header_(header), segment_(segment), last_(last) {}
+    SegmentReader(const SegmentHeader& header, std::string_view segment, bool last, bool skips_damage = false)
+        : header_(header), segment_(segment), last_(last), skips_damage_(skips_damage) {}
 
     // After any result but kRecord, further calls return the same result.
     Step next();
+    // Call this after kCorrupt. Goes on at the next sound record, or at the end. Returns how many records
+    // may have been in between, and skips their indexes.
+    std::uint32_t skip_damage();
 
     // The index of the next record, or of the first that is missing.
     Index next_index() const { return header_.first_index + ordinal_; }
@@ -59,6 +68,7 @@ class SegmentReader {
     const SegmentHeader& header_;
     std::string_view segment_;
     bool last_;
+    bool skips_damage_;
     std::uint64_t offset_ = kSegmentHeaderBytes;
     std::uint32_t ordinal_ = 0;
     std::uint64_t proven_durable_ = kSegmentHeaderBytes;

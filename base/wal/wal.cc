@@ -39,6 +39,11 @@ std::uint64_t Wal::disk_bytes() const {
     return sum;
 }
 
+std::optional<Index> Wal::end_of_segment(Index index) const {
+    const auto next = std::ranges::upper_bound(segments_, index, {}, &Segment::first_index);
+    return next == segments_.end() ? std::nullopt : std::optional(next->first_index);
+}
+
 std::uint64_t Wal::preallocation_goal(std::uint64_t end) const {
     if (options_.preallocate_bytes == 0) return end;
     const std::uint64_t step = options_.preallocate_bytes;
@@ -137,7 +142,7 @@ Result<void> Wal::sync() {
 
 Result<void> Wal::rotate() {
     if (auto usable = refuse_if_failed(); !usable) return usable;
-    if (end_ == kSegmentHeaderBytes) return {};  // nothing in it yet
+    if (last_segment_empty()) return {};
     if (auto sealed = seal(); !sealed) return sealed;
     return create_segment(next_index_);
 }
@@ -199,7 +204,12 @@ Result<void> Wal::release(Index before) {
     if (auto usable = refuse_if_failed(); !usable) return usable;
     while (segments_.size() > 1 && segments_[1].first_index <= before) {
         const std::string file = path(segments_.front().first_index);
-        if (const IoError failure = files_.remove(file)) return error("delete", file, failure);
+        if (segments_.front().damaged) {
+            if (const IoError failure = files_.rename(file, file + std::string(kDamagedSuffix)))
+                return error("rename", file, failure);
+        } else if (const IoError failure = files_.remove(file)) {
+            return error("delete", file, failure);
+        }
         // After each one: a crash that keeps an older segment and loses a newer one would leave a gap.
         if (const IoError failure = files_.sync_directory(directory_))
             return fail("sync", directory_, failure);

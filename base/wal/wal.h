@@ -27,6 +27,9 @@
 //     '20). A device that reports ENOSPC only at fsync (thin volumes, NFS) also causes this state.
 //   * open() fails: the directory is locked or unusable, or its contents are inconsistent. The message names
 //     the file and the offset. No durable record is modified.
+//
+// With options.skip_damage, open() delivers the sound records around damage and missing segments, so indexes
+// have gaps. A damaged segment never changes, and each open() reports it again until release() renames it.
 #pragma once
 
 #include <cstdint>
@@ -59,6 +62,8 @@ struct WalOptions {
     // and 97 us with 1 MiB. fallocate(2) would not help: its blocks are marked as unwritten, so writing them
     // needs the journal again.
     std::uint64_t preallocate_bytes = std::uint64_t{256} << 10;
+    // If false, open() refuses a damaged log.
+    bool skip_damage = false;
 };
 
 // Holds a record to append. The user defines `type`.
@@ -81,6 +86,8 @@ struct Entry {
 };
 // An error ends the reading, and is returned as it is. open() has then changed no segment.
 using OnEntry = std::function<Result<void>(const Entry&)>;
+// Runs after the last record was delivered. An error is returned as it is, and no segment has changed.
+using OnEnd = std::function<Result<void>()>;
 
 // The findings of open(), for the application's log.
 struct Recovery {
@@ -90,7 +97,13 @@ struct Recovery {
         std::uint64_t bytes = 0;  // cut off
         std::string reason;
     };
+    struct Damage {
+        Index segment;
+        std::uint64_t offset = 0;       // of the first loss
+        std::uint64_t records_max = 0;  // lost
+    };
     std::uint64_t records = 0;
+    std::vector<Damage> damaged;  // one for each segment
     std::optional<Torn> torn;
     bool created = false;  // there was no log
 };
@@ -100,7 +113,8 @@ class Wal {
     // Creates the directory if it is missing, locks it, and delivers every record to `on_entry` in order. On
     // failure the caller must discard the delivered records. `files` must outlive the log.
     static Result<std::unique_ptr<Wal>> open(FileSystem& files, const std::string& directory,
-                                             const WalOptions& options, const OnEntry& on_entry);
+                                             const WalOptions& options, const OnEntry& on_entry,
+                                             const OnEnd& on_end = {});
 
     Wal(const Wal&) = delete;
     Wal& operator=(const Wal&) = delete;
@@ -114,11 +128,15 @@ class Wal {
     // Ends the segment, synced, and begins another, so that release() can free all that was written so far.
     Result<void> rotate();
     // Deletes, oldest first, the segments that hold only records below `before`, but never the last segment.
+    // A damaged segment gets kDamagedSuffix instead.
     // After an error with failed() false, some segments remain and the call may be retried.
     Result<void> release(Index before);
 
     Index first_index() const { return segments_.front().first_index; }
     Index next_index() const { return next_index_; }
+    // Returns the first index of the segment that follows the one with `index`, or nullopt for the last.
+    std::optional<Index> end_of_segment(Index index) const;
+    bool last_segment_empty() const { return end_ == kSegmentHeaderBytes; }
     // Records below are durable.
     Index durable_index() const { return durable_index_; }
     // The size of the segments' files, with the space written ahead.
@@ -132,6 +150,7 @@ class Wal {
     struct Segment {
         Index first_index;
         std::uint64_t bytes = 0;  // of its file
+        bool damaged = false;
     };
     // A segment's bytes; used again for the next, since fresh memory costs more than reading.
     struct Buffer {
@@ -143,12 +162,17 @@ class Wal {
     Wal(FileSystem& files, std::string directory, const WalOptions& options)
         : files_(files), directory_(std::move(directory)), options_(options) {}
 
-    Result<void> recover(const OnEntry& on_entry);
+    Result<void> recover(const OnEntry& on_entry, const OnEnd& on_end);
     Result<void> list_segments(std::vector<std::string>& leftovers);
-    Result<SegmentHeader> load(const Segment& segment, Buffer& buffer, std::unique_ptr<File>& file) const;
+    Result<void> load(Segment& segment, Buffer& buffer);
+    // These two return how the segment ends, and set durable_ to what its records prove.
+    Result<SegmentReader::Step> read_segment(std::size_t position, std::string_view bytes,
+                                             const OnEntry& on_entry);
+    Result<SegmentReader::Step> read_records(Segment& segment, std::string_view bytes,
+                                             const OnEntry& on_entry);
     Result<void> check_place(std::size_t position, const SegmentHeader& header) const;
-    Result<void> recover_end(const SegmentReader& reader, const SegmentReader::Step& end,
-                             const Buffer& buffer);
+    void note_damage(Segment& segment, std::uint64_t offset, std::uint64_t records_max);
+    Result<void> recover_end(const SegmentReader::Step& end, const Buffer& buffer);
     Error damage(const Segment& segment, const SegmentReader::Step& step, Index index) const;
 
     Result<void> create_segment(Index first_index);

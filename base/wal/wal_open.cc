@@ -22,7 +22,8 @@ WalOptions within_limits(WalOptions options) {
 }  // namespace
 
 Result<std::unique_ptr<Wal>> Wal::open(FileSystem& files, const std::string& directory,
-                                       const WalOptions& options, const OnEntry& on_entry) {
+                                       const WalOptions& options, const OnEntry& on_entry,
+                                       const OnEnd& on_end) {
     std::unique_ptr<Wal> log(new Wal(files, directory, within_limits(options)));
     if (const IoError failure = files.make_directory(directory)) return log->error("use", directory, failure);
     const std::string lock_path = fmt::format("{}/{}", directory, kLockName);
@@ -32,7 +33,7 @@ Result<std::unique_ptr<Wal>> Wal::open(FileSystem& files, const std::string& dir
         return Error{fmt::format("write-ahead log: {} is in use by {}; two must not share a log", directory,
                                  locked.holder)};
     log->lock_ = std::move(locked.lock);
-    if (auto recovered = log->recover(on_entry); !recovered) return recovered.error();
+    if (auto recovered = log->recover(on_entry, on_end); !recovered) return recovered.error();
     return log;
 }
 
@@ -55,53 +56,95 @@ Result<void> Wal::list_segments(std::vector<std::string>& leftovers) {
     return {};
 }
 
-Result<void> Wal::recover(const OnEntry& on_entry) {
+Result<void> Wal::recover(const OnEntry& on_entry, const OnEnd& on_end) {
     std::vector<std::string> leftovers;
     if (auto listed = list_segments(leftovers); !listed) return listed;
 
     Buffer buffer;
+    Result<SegmentReader::Step> tail = SegmentReader::Step{};
     for (std::size_t i = 0; i < segments_.size(); ++i) {
-        const bool last = i + 1 == segments_.size();
-        auto header = load(segments_[i], buffer, file_);
-        if (!header) return header.error();
-        segments_[i].bytes = buffer.text.size();
-        if (auto placed = check_place(i, *header); !placed) return placed;
-        header_ = *header;
-        log_id_ = header_.log_id;
-
-        SegmentReader reader(header_, buffer.text, last);
-        SegmentReader::Step step = reader.next();
-        for (; step.kind == SegmentReader::Kind::kRecord; step = reader.next()) {
-            Result<void> taken = on_entry({header_.first_index + step.record.ordinal,
-                                           step.record.type,
-                                           step.record.payload,
-                                           {header_.first_index, step.offset}});
-            if (!taken) return taken;
-        }
-        next_index_ = reader.next_index();
-        recovery_.records += next_index_.value - header_.first_index.value;
-        if (step.kind == SegmentReader::Kind::kCorrupt) return damage(segments_[i], step, next_index_);
-        if (last) {
-            if (auto ended = recover_end(reader, step, buffer); !ended) return ended;
-        }
+        if (auto loaded = load(segments_[i], buffer); !loaded) return loaded;
+        tail = read_segment(i, buffer.text, on_entry);
+        if (!tail) return tail.error();
     }
+    if (auto accepted = on_end ? on_end() : Result<void>(); !accepted) return accepted;
 
     for (const std::string& leftover : leftovers) {
         if (const IoError failure = files_.remove(leftover)) return error("delete", leftover, failure);
     }
-    if (segments_.empty()) {
-        recovery_.created = true;
-        log_id_ = files_.random();
-        return create_segment(Index{1});
-    }
+    if (log_id_ == 0) log_id_ = files_.random();
+    recovery_.created = segments_.empty();
+    if (segments_.empty()) return create_segment(Index{1});
+    if (auto ended = recover_end(*tail, buffer); !ended) return ended;
+    if (segments_.back().damaged) return create_segment(next_index_);
     // The last owner may have ended between giving a segment its name and syncing the directory.
     if (const IoError failure = files_.sync_directory(directory_)) return error("sync", directory_, failure);
     return {};
 }
 
+Result<SegmentReader::Step> Wal::read_segment(std::size_t position, std::string_view bytes,
+                                              const OnEntry& on_entry) {
+    Segment& segment = segments_[position];
+    // The previous segment was cut, or the one after that is missing.
+    if (options_.skip_damage && position > 0 && next_index_ < segment.first_index) {
+        note_damage(segments_[position - 1], segments_[position - 1].bytes,
+                    segment.first_index.value - next_index_.value);
+    }
+    // Indexes that were skipped at a damaged end are an upper bound.
+    if (position > 0 && segments_[position - 1].damaged) next_index_ = segment.first_index;
+
+    const Result<SegmentHeader> header = decode_segment_header(bytes);
+    if (header) {
+        if (auto placed = check_place(position, *header); !placed) return placed.error();
+        header_ = *header;
+        log_id_ = header_.log_id;
+        return read_records(segment, bytes, on_entry);
+    }
+    if (!options_.skip_damage || header.error().code != Error::Code::kDamaged) {
+        return header.error().with_context(
+            fmt::format("write-ahead log: {}: offset 0", path(segment.first_index)));
+    }
+    const std::optional<SegmentHeader> guessed = guess_segment_header(bytes, segment.first_index);
+    const std::uint32_t lost = guessed ? 0 : records_at_most(bytes);
+    note_damage(segment, 0, lost);
+    next_index_ = segment.first_index + lost;
+    if (!guessed) return SegmentReader::Step{};
+    header_ = *guessed;
+    return read_records(segment, bytes, on_entry);
+}
+
+Result<SegmentReader::Step> Wal::read_records(Segment& segment, std::string_view bytes,
+                                              const OnEntry& on_entry) {
+    SegmentReader reader(header_, bytes, &segment == &segments_.back() && !segment.damaged,
+                         options_.skip_damage);
+    for (;;) {
+        const SegmentReader::Step step = reader.next();
+        next_index_ = reader.next_index();
+        if (step.kind == SegmentReader::Kind::kRecord) {
+            ++recovery_.records;
+            const Result<void> taken = on_entry({header_.first_index + step.record.ordinal,
+                                                 step.record.type,
+                                                 step.record.payload,
+                                                 {header_.first_index, step.offset}});
+            if (!taken) return taken.error();
+        } else if (step.kind != SegmentReader::Kind::kCorrupt) {
+            durable_ = reader.proven_durable();
+            return step;
+        } else if (options_.skip_damage) {
+            note_damage(segment, step.offset, reader.skip_damage());
+        } else {
+            return damage(segment, step, next_index_);
+        }
+    }
+}
+
+void Wal::note_damage(Segment& segment, std::uint64_t offset, std::uint64_t records_max) {
+    if (!std::exchange(segment.damaged, true)) recovery_.damaged.push_back({segment.first_index, offset, 0});
+    recovery_.damaged.back().records_max += records_max;
+}
+
 // Truncates a torn tail and makes the delivered records durable. wal.h ("Errors") explains the rewrite.
-Result<void> Wal::recover_end(const SegmentReader& reader, const SegmentReader::Step& end,
-                              const Buffer& buffer) {
+Result<void> Wal::recover_end(const SegmentReader::Step& end, const Buffer& buffer) {
     Segment& active = segments_.back();
     const std::string name = path(active.first_index);
     if (end.kind == SegmentReader::Kind::kTorn) {
@@ -110,7 +153,7 @@ Result<void> Wal::recover_end(const SegmentReader& reader, const SegmentReader::
             return error("cut the torn end of", name, failure);
         active.bytes = end.offset;
     }
-    const std::uint64_t proven = reader.proven_durable();
+    const std::uint64_t proven = durable_;
     if (proven < end.offset) {
         const std::string_view again = buffer.text.substr(proven, end.offset - proven);
         const File::Count count = write_ahead(*file_, proven, again, end.offset);
@@ -122,7 +165,7 @@ Result<void> Wal::recover_end(const SegmentReader& reader, const SegmentReader::
     return {};
 }
 
-Result<SegmentHeader> Wal::load(const Segment& segment, Buffer& buffer, std::unique_ptr<File>& file) const {
+Result<void> Wal::load(Segment& segment, Buffer& buffer) {
     const std::string name = path(segment.first_index);
     FileSystem::Opened opened = files_.open(name, FileSystem::OpenMode::kExisting);
     if (opened.error) return error("open", name, opened.error);
@@ -138,21 +181,21 @@ Result<SegmentHeader> Wal::load(const Segment& segment, Buffer& buffer, std::uni
     const File::Count read = opened.file->read_at(0, {buffer.bytes.get(), size.bytes});
     if (read.error) return error(fmt::format("read at offset {} of", read.bytes), name, read.error);
     buffer.text = {buffer.bytes.get(), read.bytes};
-    auto header = decode_segment_header(buffer.text);
-    if (!header) return header.error().with_context(fmt::format("write-ahead log: {}: offset 0", name));
-    if (header->first_index != segment.first_index)
-        return Error{fmt::format(
-            "write-ahead log: {}: offset 32: the segment begins with record {}, not as its name says", name,
-            header->first_index.value)};
-    file = std::move(opened.file);
-    return header;
+    segment.bytes = read.bytes;
+    file_ = std::move(opened.file);
+    return {};
 }
 
 // A segment must belong to this log and follow the previous segment, whose end is next_index_, without a gap.
 Result<void> Wal::check_place(std::size_t position, const SegmentHeader& header) const {
+    const std::string name = path(segments_[position].first_index);
+    if (header.first_index != segments_[position].first_index)
+        return Error{fmt::format(
+            "write-ahead log: {}: offset 32: the segment begins with record {}, not as its name says", name,
+            header.first_index.value)};
     if (position == 0) return {};
-    const std::string name = path(header.first_index);
-    if (header.log_id != log_id_)
+    // The id is still unknown if all earlier headers were damaged.
+    if (log_id_ != 0 && header.log_id != log_id_)
         return Error{fmt::format(
             "write-ahead log: {}: offset 16: the segment belongs to another log ({:016x}, not {:016x})", name,
             header.log_id, log_id_)};

@@ -6,6 +6,7 @@
 //   * Records are contiguous.
 //   * Truncated where the reader says, the segment reads clean and holds the same records.
 //   * No later segment turns damage into an end.
+//   * Skipping damage ends, delivers only valid records in order, and loses none before the damage.
 //
 // In the first byte, bit 0 marks the log's last segment. Bit 1 repairs the header's checksum, and bit 2
 // repairs the records' checksums, so the fuzzer reaches the code behind them. The segment follows.
@@ -107,6 +108,24 @@ Reading read(const SegmentHeader& header, const std::string& bytes, bool last) {
     return out;
 }
 
+void read_around_damage(const SegmentHeader& header, const std::string& bytes, bool last, std::size_t sound) {
+    SegmentReader reader(header, bytes, last, true);
+    std::size_t records = 0;
+    std::uint64_t next = kSegmentHeaderBytes;
+    for (auto step = reader.next(); step.kind == Kind::kRecord || step.kind == Kind::kCorrupt;
+         step = reader.next()) {
+        require(step.offset >= next, "the reader only moves forward");
+        next = step.offset + 1;
+        if (step.kind == Kind::kCorrupt) {
+            reader.skip_damage();
+            continue;
+        }
+        check_record(header, step.record, bytes);
+        ++records;
+    }
+    require(records >= sound, "the records before the damage are delivered");
+}
+
 }  // namespace
 
 extern "C" int LLVMFuzzerTestOneInput(const std::uint8_t* data, std::size_t size) {
@@ -119,6 +138,8 @@ extern "C" int LLVMFuzzerTestOneInput(const std::uint8_t* data, std::size_t size
     const auto header = decode_segment_header(bytes);
     if (!header) {
         require(!header.error().message.empty(), "a refusal has a reason");
+        if (const auto guessed = guess_segment_header(bytes, {1}))
+            read_around_damage(*guessed, bytes, last, 1);
         return 0;
     }
     std::string again(kSegmentHeaderBytes, '\0');
@@ -128,6 +149,7 @@ extern "C" int LLVMFuzzerTestOneInput(const std::uint8_t* data, std::size_t size
             "a header is written again as the same bytes");
 
     const Reading reading = read(*header, bytes, last);
+    read_around_damage(*header, bytes, last, reading.offsets.size());
     const Reading other = read(*header, bytes, !last);
     require(reading.offsets == other.offsets, "the records do not depend on what follows the segment");
     require((reading.end.kind == Kind::kEnd) == (other.end.kind == Kind::kEnd),

@@ -7,6 +7,7 @@
 
 #include <fmt/format.h>
 #include <gtest/gtest.h>
+#include <xxhash.h>
 
 #include "tests/base/wal/virtual_disk.h"
 
@@ -426,6 +427,86 @@ TEST_F(WalDamage, AnotherFormatVersionIsRefused) {
               "write-ahead log: d/00000000000000000001.wal: offset 0: the segment has format version 7; this "
               "version of outrider reads version 1. Start the version of outrider that wrote the segment");
     EXPECT_EQ(disk.read(path(1)), bytes);
+}
+
+constexpr WalOptions kSkipping{.segment_bytes = 4096, .preallocate_bytes = 0, .skip_damage = true};
+
+TEST_F(WalDamage, AnyWrongBitCostsAtMostOneRecordAndIsReportedUntilTheFileIsSetAside) {
+    const std::vector<std::string> all = open(disk).records;
+    for (const int index : {1, 9}) {
+        // The step is odd, so that it meets each byte of a word.
+        for (std::size_t at = 0; at < disk.read(path(index)).size(); at += at < 80 ? 1 : 13) {
+            if (at >= 8 && at < 12) continue;  // the format version
+            SCOPED_TRACE(fmt::format("segment {}, offset {}", index, at));
+            VirtualDisk copy(2);
+            for (const std::string& name : disk.paths())
+                copy.put(name, disk.read(name));
+            std::string bytes = disk.read(path(index));
+            bytes[at] = static_cast<char>(bytes[at] ^ 1);
+            copy.put(path(index), bytes);
+            for (std::size_t start = 0; start < 2; ++start) {
+                const Recovered opened = open(copy, kSkipping);
+                ASSERT_TRUE(opened.log) << opened.error;
+                const auto sound = std::ranges::count_if(opened.records, [&](const std::string& one) {
+                    return std::ranges::count(all, one) == 1;
+                });
+                ASSERT_EQ(sound, at < kSegmentHeaderBytes ? 11 : 10);
+                ASSERT_EQ(opened.records.size(), static_cast<std::size_t>(sound) + start);
+                ASSERT_EQ(opened.log->recovery().damaged.size(), 1u);
+                put_synced(*opened.log, "new");
+                if (start == 0) continue;
+                ASSERT_TRUE(opened.log->rotate());
+                ASSERT_TRUE(opened.log->release(opened.log->next_index()));
+            }
+            ASSERT_EQ(copy.read(path(index) + ".damaged"), bytes);
+            ASSERT_TRUE(open(copy, kSkipping).log->recovery().damaged.empty());
+        }
+    }
+}
+
+TEST_F(WalDamage, AMissingSegmentIsSkippedAndCounted) {
+    disk.erase(path(5));
+    const Recovered opened = open(disk, kSkipping);
+    EXPECT_EQ(opened.records.size(), 7u);
+    ASSERT_EQ(opened.log->recovery().damaged.size(), 1u);
+    EXPECT_EQ(opened.log->recovery().damaged[0].records_max, 4u);
+}
+
+TEST_F(WalDamage, AnInterruptedWriteIsNoDamage) {
+    const std::string bytes = disk.read(path(9));
+    for (const std::string& torn : {bytes.substr(0, 512), bytes.substr(0, 512) + std::string(1024, '\0')}) {
+        disk.put(path(9), torn);
+        const Recovered opened = open(disk, kSkipping);
+        EXPECT_TRUE(opened.log->recovery().torn);
+        EXPECT_TRUE(opened.log->recovery().damaged.empty());
+    }
+}
+
+// A client knows the seeds that a zeroed header would yield, and may know where its payload lies.
+TEST(Wal, APayloadThatImitatesARecordIsNeverDelivered) {
+    const std::string zeros(kSegmentHeaderBytes + kRecordHeaderBytes, '\0');
+    std::string payload(2 * record_bytes(6), '\0');
+    std::size_t at = 0;
+    for (const std::uint64_t seed : {std::uint64_t{0}, std::uint64_t{XXH3_64bits(zeros.data(), 40)}}) {
+        encode({.first_index = {1}, .check = seed},
+               {.offset = zeros.size() + at, .ordinal = 1, .durable = 48, .type = 1, .payload = "forged"},
+               &payload[at]);
+        at += record_bytes(6);
+    }
+    for (const std::size_t first_blank : {std::size_t{0}, kSegmentHeaderBytes}) {
+        VirtualDisk disk(1);
+        {
+            const Recovered opened = open(disk);
+            put_synced(*opened.log, payload);
+            put_synced(*opened.log, "true");
+        }
+        const std::string name = kDirectory + "/" + segment_name({1});
+        disk.put(name, disk.read(name).replace(first_blank, zeros.size() - first_blank, zeros, first_blank));
+        const Recovered opened = open(disk, kSkipping);
+        ASSERT_TRUE(opened.log) << opened.error;
+        EXPECT_EQ(opened.records, std::vector<std::string>(first_blank == 0 ? 0 : 1, "2:1:true"));
+        EXPECT_EQ(opened.log->recovery().damaged.size(), 1u);
+    }
 }
 
 TEST(Wal, ARecordThatTheReaderRefusesLeavesATornEndUntruncated) {
