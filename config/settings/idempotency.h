@@ -320,12 +320,14 @@ inline void describe(FieldVisitor& v, StoreSettings& s) {
         {.shown = log,
          .doc =
              "Only `log`: the size of one file of the log. A file is deleted when all its keys have expired, "
-             "so smaller files free the disk sooner. The default is at most an eighth of the memory limit."});
+             "so smaller files free the disk sooner. A file also ends at a quarter of `max_memory`, and "
+             "after a 24th of the longest `window`. The default is at most an eighth of the memory limit."});
     v.field(
         "max_memory", s.max_memory, {Bytes{kMiB}, Bytes{1024 * kGiB}},
         {.shown = !shared,
          .doc = "Only `memory` and `log`: the memory for all keys and responses. The default is lower "
-                "[under a memory limit](../explanations/limits.md#memory-limits). When the memory is full, "
+                "[under a memory limit](../explanations/limits.md#memory-limits). A full store gives up its "
+                "largest responses, whose retries then get 409. When keys alone fill it, "
                 "`on_store_error` decides about new keys until old ones expire. You need the rate of "
                 "requests with a key × `window` × (the size of a response + 600 bytes), and at least "
                 "four times the largest `max_response` of the store's routes."});

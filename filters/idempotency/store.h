@@ -108,7 +108,7 @@ struct StoreStatus {
     std::string kind;  // memory | log | redis | postgres
     bool ok = true;
     std::string problem;  // a sentence, unless ok
-    // Sentences about settings with which a working store may lose keys.
+    // Sentences about settings with which a working store may lose keys, or about a log's damaged files.
     std::vector<std::string> risks;
     // Unset if the store could not count them.
     std::optional<std::uint64_t> unknown;

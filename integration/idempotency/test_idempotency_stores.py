@@ -187,6 +187,16 @@ def test_responses_beyond_the_memory_are_not_kept_but_their_keys_are():
         assert store_page(sidecar)["memory_bytes"] <= 1 << 20
 
 
+@pytest.mark.parametrize("kind", ["memory", "log"])
+def test_a_flood_of_responses_stops_no_new_key(kind):
+    with StoreKind(kind, max_memory="1MiB") as store, endpoints(numbered(20_000)) as (app,), \
+            sidecar_with(store, keyed_body(app.port)) as sidecar:
+        keys = [fresh_key() for _ in range(150)]
+        assert {post(sidecar, key).status for key in keys} == {200}
+        assert {post(sidecar, key).status for key in keys} == {200, 409}
+        assert heads(app) == len(keys)
+
+
 def outcomes(sidecar):
     metrics = scrape(sidecar)
     return {dict(pairs)["outcome"]: value for (name, pairs), value in metrics.samples.items()
@@ -401,13 +411,21 @@ def test_a_log_of_another_version():
         assert segment.name in said and "version" in said and "*.wal" not in said, said
 
 
-def test_corruption_in_the_middle_of_the_log_is_refused():
-    with filled_log() as (store, segment, _, _):
-        flip(segment, 48 + 24 + 60)  # in the first record's payload
-        said = refused_start(store)
-        assert segment.name in said and "offset" in said, said
-        assert f"move all *.wal files out of {segment.parent}" in said and "executed again" in said, said
-        flip(segment, 48 + 24 + 60)
+def test_a_damaged_log_is_served_and_kept_with_an_alert():
+    def alerts():
+        return [one for one in sidecar.json("/overview")["alerts"] if "damaged" in one["what"]]
+
+    with filled_log() as (store, segment, app, keys):
+        flip(segment, segment.read_bytes().index(b"execution 100"))
+        damaged, kept = segment.read_bytes(), segment.with_suffix(".wal.damaged")
+        for _ in range(2):
+            with sidecar_with(store, keyed_body(app.port)) as sidecar:
+                assert [key for key in keys if post(sidecar, key).status != 200] == [keys[99]]
+                problem_of(post(sidecar, keys[99]), 409, "unknown")
+                (alert,) = wait_until(alerts, DEADLINE, "the alert")
+                assert segment.name in alert["details"][0] and "executed again" in alert["action"]
+                wait_until(kept.exists, DEADLINE, "the damaged file's new name")
+        assert heads(app) == len(keys) and kept.read_bytes() == damaged
 
 
 def test_a_torn_tail_is_truncated():

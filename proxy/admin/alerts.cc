@@ -404,7 +404,14 @@ void check_store(std::vector<Alert>& out, const StoreReport& store) {
              "Requests with an idempotency key are refused, or run unprotected, until it works again.",
              {status.problem}});
     }
-    if (!status.risks.empty()) {
+    if (!status.risks.empty() && status.kind == "log") {
+        out.push_back(
+            {"damaged " + name, false, "Store " + name + " may have lost keys: its log is damaged",
+             "Each lost record belongs to one key, whose retry may be executed again or get 409. Check "
+             "the disk, and look for duplicates in the application. Then delete the *.damaged files, "
+             "which ends this alert.",
+             status.risks});
+    } else if (!status.risks.empty()) {
         out.push_back(
             {"risks " + name, false, "Store " + name + " may lose keys",
              "Change these settings of the store's server: the retry of a lost key is executed again.",
@@ -414,7 +421,8 @@ void check_store(std::vector<Alert>& out, const StoreReport& store) {
         percent >= kStoreFullPercent) {
         out.push_back({"full " + name, false, "Store " + name + " is " + std::to_string(percent) + " % full",
                        std::string("Raise ") + (status.kind == "redis" ? "Redis's maxmemory" : "max_memory") +
-                           ", or shorten the routes' window. A full store refuses new keys with 503."});
+                           ", or shorten the routes' window. A full store loses responses, and refuses new "
+                           "keys with 503."});
     }
     if (const auto percent = percent_of(status.volume_bytes, status.volume_bytes_max);
         percent >= kStoreFullPercent) {

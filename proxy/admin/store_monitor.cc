@@ -124,7 +124,7 @@ void StoreMonitor::collect(Samples& samples) const {
             samples.gauge("idempotency_unknown_keys", "Keys whose request may or may not have taken effect.",
                           static_cast<double>(*status.unknown), labels);
         }
-        samples.gauge("idempotency_store_risks", "Settings with which the store may lose keys.",
+        samples.gauge("idempotency_store_risks", "Settings and damaged files that may lose keys.",
                       static_cast<double>(status.risks.size()), labels);
         if (status.volume_bytes_max != 0) {
             samples.gauge("idempotency_store_volume_bytes",
@@ -137,7 +137,7 @@ void StoreMonitor::collect(Samples& samples) const {
         if (status.memory_bytes_max == 0) continue;
         samples.gauge("idempotency_store_bytes", "Memory that the store uses.",
                       static_cast<double>(status.memory_bytes), labels);
-        samples.gauge("idempotency_store_max_bytes", "Memory at which the store refuses new keys.",
+        samples.gauge("idempotency_store_max_bytes", "Memory at which the store is full.",
                       static_cast<double>(status.memory_bytes_max), labels);
     }
 }

@@ -2,8 +2,10 @@
 
 #include <algorithm>
 #include <cerrno>
+#include <ctime>
 #include <utility>
 
+#include <fmt/chrono.h>
 #include <fmt/format.h>
 
 #include "base/log.h"
@@ -12,7 +14,12 @@ namespace outrider::idempotency {
 namespace {
 
 constexpr std::size_t kBucketsMax = std::size_t{4} << 20;
-constexpr std::size_t kMoveBytes = std::size_t{512} << 10;  // in one round
+constexpr std::uint64_t kMoveBytes = std::uint64_t{512} << 10;  // in one round
+// A key may outlive its window by this much, for a late response.
+constexpr Duration kLateTime = std::chrono::seconds(60);
+constexpr Duration kSegmentAgeMin = std::chrono::seconds(1);
+// A sweep may rewrite every key, so it must be rare even with a short window.
+constexpr Duration kSweepDelay = std::chrono::seconds(19);
 constexpr Duration kLockRetryInterval = std::chrono::milliseconds(20);
 
 std::string hint(const wal::IoError& error) {
@@ -50,6 +57,11 @@ std::uint64_t largest_segment(wal::FileSystem& files, const std::string& directo
     return largest;
 }
 
+// The log is deleted and read by whole segments, so their size must follow max_memory.
+std::uint64_t segment_bytes_of(const config::StoreSettings& settings) {
+    return std::min(settings.segment_bytes.value, settings.max_memory.value / 4);
+}
+
 RoundLimits limits_of(const config::StoreSettings& settings) {
     RoundLimits limits;
     limits.table.bytes_max = settings.max_memory;
@@ -57,6 +69,7 @@ RoundLimits limits_of(const config::StoreSettings& settings) {
     // never pauses to grow.
     limits.table.keys_expected =
         std::min<std::size_t>(kBucketsMax, settings.max_memory.value / (2 * IdempotencyTable::key_bytes()));
+    limits.round_bytes = std::min<std::size_t>(limits.round_bytes, settings.max_memory.value / 4);
     limits.waiting_max = settings.max_waiting;
     limits.log = settings.kind == config::StoreKind::kLog;
     return limits;
@@ -116,6 +129,23 @@ Error LocalEngine::too_large_for_memory() const {
         settings_.path, to_string(*env_.memory_limit))};
 }
 
+// Nothing is appended while a key of 0.2 lives, so those keys are at the log's front.
+Result<void> LocalEngine::refuse_obsolete_keys(std::uint64_t last_position) const {
+    if (rounds_->low_water().value_or(last_position + 1) > last_position) return {};
+    Instant end = started_;
+    rounds_->table().visit_oldest([&](const Digest&, const KeyState& state) {
+        end = std::max(end, state.expires);
+        return true;
+    });
+    const auto left = std::chrono::ceil<std::chrono::seconds>(end - started_);
+    const std::time_t until = env_.wall().unix_seconds() + left.count() + 1;
+    return Error{fmt::format(
+        "the log in {0} holds live keys of outrider 0.2, which this version cannot find. Give 0.2 no new "
+        "keys, and wait until they have expired at {1:%FT%TZ}. Or give them up: move all *.wal files out "
+        "of {0}; a retry of one of their requests is then executed again",
+        settings_.path, fmt::gmtime(until))};
+}
+
 Result<void> LocalEngine::open_log() {
     if (const wal::IoError failure = env_.files->make_directory(settings_.path))
         return Error{fmt::format("cannot use {}: {}{}", settings_.path, failure.text(), hint(failure))};
@@ -128,26 +158,38 @@ Result<void> LocalEngine::open_log() {
     // The log is read one whole segment at a time.
     const std::uint64_t segment_bytes = env_.memory_limit ? largest_segment(*env_.files, settings_.path) : 0;
     if (!has_memory_for(segment_bytes)) return too_large_for_memory();
+    std::uint64_t last_obsolete = 0;
+    const auto on_record = [&](std::string_view bytes, std::uint64_t position,
+                               bool obsolete) -> Result<void> {
+        if (obsolete) last_obsolete = position;
+        // Once the keys do not fit, the table stays as it is until the end.
+        if (!has_memory_for(segment_bytes)) return {};
+        return rounds_->recover(bytes, position, started_);
+    };
+    const auto on_end = [&]() -> Result<void> {
+        if (!has_memory_for(segment_bytes)) return too_large_for_memory();
+        return refuse_obsolete_keys(last_obsolete);
+    };
     auto opened = LocalLog::open(*env_.files,
                                  {.store = settings_.name,
                                   .directory = settings_.path,
-                                  .segment_bytes = settings_.segment_bytes.value,
+                                  .segment_bytes = segment_bytes_of(settings_),
                                   .sync = settings_.sync == config::SyncMode::kGroup,
                                   .clock = env_.clock,
                                   .sync_seconds = env_.metrics.wal_sync,
                                   .errors = env_.metrics.errors},
-                                 [&](std::string_view bytes, std::uint64_t position) -> Result<void> {
-                                     // Once the keys do not fit, the table stays as it is until the end.
-                                     if (!has_memory_for(segment_bytes)) return {};
-                                     return rounds_->recover(bytes, position, started_);
-                                 });
+                                 on_record, on_end);
     if (!opened) return opened.error();
-    if (!has_memory_for(segment_bytes)) return too_large_for_memory();
     log_ = std::move(*opened);
+    // A damaged segment leaves the log when its keys have moved.
+    if (!log_->recovery().damaged.empty()) rounds_->move_below(log_->write_ahead_log().next_index().value);
+    // The last segment's age is unknown, and restarts must not keep that segment young.
+    const std::optional<OldestKey> oldest = rounds_->table().oldest();
+    log_->rotate_by(oldest ? oldest->claimed + segment_age_max(started_) : started_);
     if (rounds_->bytes() > settings_.max_memory.value) {
         log_warning(
-            "store {}: the keys in the log need {}, and max_memory is {}; all are kept, but new keys are "
-            "refused until older ones expire. {}",
+            "store {}: the keys in the log need {}, and max_memory is {}; all are kept without their "
+            "responses, but new keys are refused until older ones expire. {}",
             settings_.name, to_string(in_whole_mebibytes(rounds_->bytes())), to_string(settings_.max_memory),
             env_.memory_limit
                 ? "Raise max_memory; its default follows the memory limit of " + to_string(*env_.memory_limit)
@@ -170,6 +212,7 @@ std::size_t LocalEngine::round(std::span<Command> commands, std::vector<Reply>& 
     std::size_t taken = 0;
     while (taken < commands.size() && taken < kCommandsMax && (taken == 0 || !rounds_->full()))
         rounds_->apply(std::move(commands[taken++]));
+    last_round_bytes_ = rounds_->record_bytes();
     synced_ = log_ != nullptr && rounds_->changes() != 0 && settings_.sync == config::SyncMode::kGroup;
     static_cast<void>(commit());
     rounds_->take_replies(replies);
@@ -178,8 +221,28 @@ std::size_t LocalEngine::round(std::span<Command> commands, std::vector<Reply>& 
 
 void LocalEngine::rewrite_if_due(Instant now) {
     rounds_->set_wall(now, env_.wall());
+    // A segment that is too old must not get this round's records.
+    if (log_ && !log_->failed() && log_->next_due().value_or(Instant::max()) <= now) maintain();
     if (!log_ || log_->failed()) return;
-    if (rounds_->rewrite(now, log_wants_moves() ? kMoveBytes : 0)) static_cast<void>(commit());
+    const std::size_t pace = std::min(kMoveBytes, settings_.max_memory.value / 4) + last_round_bytes_;
+    if (rounds_->rewrite(now, log_wants_moves() ? pace : 0)) static_cast<void>(commit());
+}
+
+// Returns a 24th of the longest window, which the remaining time of the youngest key reveals.
+Duration LocalEngine::segment_age_max(Instant now) const {
+    return std::max((rounds_->table().last_window_end() - now - kLateTime) / 24, kSegmentAgeMin);
+}
+
+// A response that dies just after a sweep was planned waits for that sweep and for the next one.
+void LocalEngine::sweep(Instant now) {
+    const wal::Wal& segments = log_->write_ahead_log();
+    if (sweep_ && sweep_->record >= segments.first_index()) {
+        if (now < sweep_->at) return;
+        if (const auto end = segments.end_of_segment(sweep_->record)) rounds_->move_below(end->value);
+    }
+    sweep_.reset();
+    const wal::Index dead{rounds_->table().newest_dead_response()};
+    if (dead >= segments.first_index()) sweep_ = Sweep{dead, now + segment_age_max(now) + kSweepDelay};
 }
 
 // True when most of the log is garbage and a few long-lived keys pin its front (log cleaning as in Rosenblum
@@ -187,8 +250,8 @@ void LocalEngine::rewrite_if_due(Instant now) {
 // memory than disk, so one pass brings the log below the bound.
 bool LocalEngine::log_wants_moves() const {
     return log_ && log_->problem().empty() &&
-           (rounds_->needs_restamp() ||
-            log_->disk_bytes() > 4 * settings_.segment_bytes.value + 2 * rounds_->bytes());
+           (rounds_->must_move() ||
+            log_->disk_bytes() > 4 * segment_bytes_of(settings_) + 2 * rounds_->bytes());
 }
 
 Result<void> LocalEngine::commit() {
@@ -223,7 +286,12 @@ Result<Resolved> LocalEngine::resolve(const Digest& key, Resolution resolution, 
 }
 
 void LocalEngine::maintain() {
-    if (log_) log_->maintain(rounds_->low_water());
+    if (!log_) return;
+    log_->maintain(rounds_->low_water());
+    if (log_->failed()) return;
+    const Instant now = env_.clock();
+    log_->rotate_by(now + segment_age_max(now));
+    sweep(now);
 }
 
 std::optional<Instant> LocalEngine::next_due() const {
@@ -234,6 +302,7 @@ std::optional<Instant> LocalEngine::next_due() const {
     };
     if (log_) also(log_->next_due());
     if (log_ && !log_->failed()) also(rounds_->rewrite_due());
+    if (log_ && !log_->failed() && sweep_) also(sweep_->at);
     return due;
 }
 
@@ -250,6 +319,7 @@ StoreStatus LocalEngine::status() const {
         status.problem = "max_memory is full: new keys are refused until older keys expire";
     status.ok = status.problem.empty();
     if (!log_) return status;
+    status.risks = log_->damage();
     status.disk_bytes = log_->disk_bytes();
     status.segments = log_->segments();
     return status;

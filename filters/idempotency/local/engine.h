@@ -4,6 +4,11 @@
 // A round first rewrites records that failed earlier or must move off the log's front. These get a separate
 // write, so that they cannot make claims fail for lack of space. The round then expires keys and leases, and
 // applies commands until there is enough to write.
+//
+// Bounds of the log
+//   * Its files take at most six times max_memory. Keys move above three times, as fast as new records come.
+//   * A response leaves the disk at most 40 s and a twelfth of the longest window after its key has expired.
+//     Segments end by age, so their keys expire together. A sweep moves the keys that still pin a response.
 #pragma once
 
 #include <cstddef>
@@ -40,9 +45,8 @@ class LocalEngine {
     };
     static constexpr std::size_t kCommandsMax = 8192;  // per round
 
-    // Opens a store of kind memory or log. The error is a whole sentence. A log is read whole or not at all.
-    // Above max_memory the store opens and refuses new keys; near the process's memory limit it does not
-    // open.
+    // Opens a store of kind memory or log. The error is a whole sentence. If the keys alone exceed
+    // max_memory, the store opens and refuses new ones; near the process's memory limit it does not open.
     static Result<std::unique_ptr<LocalEngine>> open(const config::StoreSettings& settings, Environment env);
 
     // Applies a prefix of `commands` (at least one, if any) and returns its length. Appends to `replies`.
@@ -66,13 +70,22 @@ class LocalEngine {
     const LocalLog* log() const { return log_.get(); }
 
   private:
+    // At `at`, the keys move out of the segment that has `record`, and out of the earlier ones.
+    struct Sweep {
+        wal::Index record;
+        Instant at{};
+    };
+
     LocalEngine(const config::StoreSettings& settings, Environment env);
 
     Result<std::unique_ptr<wal::FileLock>> take_lock(const std::string& file) const;
     Result<void> open_log();
     bool has_memory_for(std::uint64_t segment_bytes) const;
     Error too_large_for_memory() const;
+    Result<void> refuse_obsolete_keys(std::uint64_t last_position) const;
     void make_rounds();
+    Duration segment_age_max(Instant now) const;
+    void sweep(Instant now);
     void rewrite_if_due(Instant now);
     bool log_wants_moves() const;
     Result<void> commit();
@@ -85,6 +98,8 @@ class LocalEngine {
     std::unique_ptr<LocalLog> log_;    // kind log
     std::uint64_t next_position_ = 1;  // kind memory
     bool synced_ = false;
+    std::size_t last_round_bytes_ = 0;
+    std::optional<Sweep> sweep_;
 };
 
 }  // namespace outrider::idempotency

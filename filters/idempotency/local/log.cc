@@ -11,31 +11,24 @@
 namespace outrider::idempotency {
 namespace {
 
-// Marks the layout of rules/record.h. Another user of a log in this directory would use another number.
-constexpr std::uint8_t kRecordType = 1;
-// A log without live keys is rotated and trimmed above this size, so that dead records do not linger.
-constexpr std::uint64_t kDeadBytesMax = std::uint64_t{1} << 20;
+// Marks the layout of rules/record.h with the digests of rules/key.h. Version 0.2 had other digests.
+constexpr std::uint8_t kRecordType = 2;
+constexpr std::uint8_t kObsoleteRecordType = 1;
 
-// Other errors, such as a missing permission or a newer format, have cures that keep the keys.
-Error with_advice_on_damage(Error error, const std::string& directory) {
-    if (error.code != Error::Code::kDamaged) return error;
-    error.message = fmt::format(
-        "{}. Check the disk, and keep the files. To start without them, move all *.wal files out of {}. "
-        "That forgets every key, so a retry of an executed request is executed again. If that must not "
-        "happen, first wait until clients have stopped retrying, at most for the routes' `window`",
-        error, directory);
-    return error;
+std::string loss_text(const wal::Recovery::Damage& damage) {
+    return fmt::format("at most {} of its records are lost, from offset {} on", damage.records_max,
+                       damage.offset);
 }
 
 }  // namespace
 
 Result<std::unique_ptr<LocalLog>> LocalLog::open(wal::FileSystem& files, Options options,
-                                                 const OnRecord& on_record) {
+                                                 const OnRecord& on_record, const wal::OnEnd& on_end) {
     std::unique_ptr<LocalLog> log(new LocalLog(files, std::move(options)));
     const auto take = [&](const wal::Entry& entry) -> Result<void> {
         const Result<void> taken =
-            entry.type == kRecordType
-                ? on_record(entry.payload, entry.index.value)
+            entry.type == kRecordType || entry.type == kObsoleteRecordType
+                ? on_record(entry.payload, entry.index.value, entry.type == kObsoleteRecordType)
                 : Error{fmt::format("its type {} is unknown to this version", entry.type)};
         if (taken) return {};
         return Error{
@@ -45,13 +38,41 @@ Result<std::unique_ptr<LocalLog>> LocalLog::open(wal::FileSystem& files, Options
                         taken.error()),
             taken.error().code};
     };
-    auto opened = wal::Wal::open(files, log->options_.directory, log->wal_options(), take);
-    if (!opened) return with_advice_on_damage(opened.error(), log->options_.directory);
-    log->wal_ = std::move(*opened);
-    log->recovery_ = log->wal_->recovery();
-    log->log_id_ = log->wal_->log_id();
-    log->confirmed_ = log->wal_->next_index();
+    auto opened = wal::Wal::open(files, log->options_.directory, log->wal_options(), take, on_end);
+    if (!opened) return opened.error();
+    log->adopt(std::move(*opened));
     return log;
+}
+
+void LocalLog::adopt(std::unique_ptr<wal::Wal> wal) {
+    wal_ = std::move(wal);
+    recovery_ = wal_->recovery();
+    log_id_ = wal_->log_id();
+    confirmed_ = wal_->next_index();
+    for (const wal::Recovery::Damage& damage : recovery_.damaged) {
+        log_error(
+            "store {}: {}/{} is damaged: {}, so a retry may be executed again. All other records stay in "
+            "use, and the file is kept with the suffix {}",
+            options_.store, options_.directory, wal::segment_name(damage.segment), loss_text(damage),
+            wal::kDamagedSuffix);
+    }
+}
+
+// The files themselves carry the alert, so a restart does not hide a loss.
+std::vector<std::string> LocalLog::damage() const {
+    std::vector<std::string> names;
+    static_cast<void>(files_.list(options_.directory, names));
+    std::sort(names.begin(), names.end());
+    std::vector<std::string> sentences;
+    for (const std::string& name : names) {
+        std::string loss = name.ends_with(wal::kDamagedSuffix) ? "an earlier start has logged the loss" : "";
+        for (const wal::Recovery::Damage& damage : recovery_.damaged) {
+            if (name.starts_with(wal::segment_name(damage.segment))) loss = loss_text(damage);
+        }
+        if (!loss.empty())
+            sentences.push_back(fmt::format("{}/{} is damaged: {}", options_.directory, name, loss));
+    }
+    return sentences;
 }
 
 Result<std::uint64_t> LocalLog::write(std::span<const std::string_view> records) {
@@ -115,7 +136,12 @@ void LocalLog::finish() {
 }
 
 std::optional<Instant> LocalLog::next_due() const {
-    return failed() ? reopen_at_ : trim_at_;
+    if (failed()) return reopen_at_;
+    return trim_at_ ? trim_at_ : rotate_at_;
+}
+
+void LocalLog::rotate_by(Instant time) {
+    if (!failed() && !wal_->last_segment_empty()) rotate_at_ = std::min(time, rotate_at_.value_or(time));
 }
 
 void LocalLog::maintain(std::optional<std::uint64_t> low_water) {
@@ -125,8 +151,6 @@ void LocalLog::maintain(std::optional<std::uint64_t> low_water) {
         if (now >= *reopen_at_) reopen(now);
         return;
     }
-    // The clock is read only if there is something to do.
-    if (!trim_at_ && wal_->segment_count() == 1 && (low_water || wal_->disk_bytes() <= kDeadBytesMax)) return;
     trim(low_water, options_.clock());
 }
 
@@ -145,7 +169,6 @@ void LocalLog::reopen(Instant now) {
     }
     reopen_at_.reset();
     reopen_after_ = std::min(2 * reopen_after_, kReopenMax);  // until a write succeeds
-    confirmed_ = wal_->next_index();
     log_info("store {}: the write-ahead log in {} is open again", options_.store, options_.directory);
     problem_logged_ = false;
     problem_.clear();
@@ -163,7 +186,7 @@ Result<void> LocalLog::reopen_wal() {
                         "{}, not {}); new keys are refused until outrider is restarted",
                         options_.directory, (*opened)->next_index().value, confirmed_.value)};
     }
-    wal_ = std::move(*opened);
+    adopt(std::move(*opened));
     return {};
 }
 
@@ -172,7 +195,7 @@ Result<void> LocalLog::reopen_wal() {
 void LocalLog::trim(std::optional<std::uint64_t> low_water, Instant now) {
     if (trim_at_ && now < *trim_at_) return;
     trim_at_.reset();
-    const auto trimmed = release_segments(low_water);
+    const auto trimmed = release_segments(low_water, now);
     if (trimmed) {
         if (!trim_problem_.empty())
             log_info("store {}: segments of the log in {} are deleted again", options_.store,
@@ -188,13 +211,18 @@ void LocalLog::trim(std::optional<std::uint64_t> low_water, Instant now) {
     trim_at_ = now + kTrimRetryInterval;
 }
 
-Result<void> LocalLog::release_segments(std::optional<std::uint64_t> low_water) {
+Result<void> LocalLog::release_segments(std::optional<std::uint64_t> low_water, Instant now) {
     const wal::Index before = low_water ? wal::Index{*low_water} : wal_->next_index();
+    // Moved keys must be durable before their old segment goes, even without options.sync.
+    if (const auto end = wal_->end_of_segment(wal_->first_index()); end && *end <= before) {
+        if (auto synced = wal_->sync(); !synced) return synced;
+    }
+    // Deletion comes first, because a rotation needs room on the disk.
     if (auto released = wal_->release(before); !released) return released;
-    // Only the active segment is left. Without live keys, all of that segment is garbage.
-    if (low_water || wal_->disk_bytes() <= kDeadBytesMax) return {};
+    if (now < rotate_at_.value_or(Instant::max())) return {};
     if (auto rotated = wal_->rotate(); !rotated) return rotated;
-    return wal_->release(wal_->next_index());
+    rotate_at_.reset();
+    return wal_->release(before);
 }
 
 }  // namespace outrider::idempotency

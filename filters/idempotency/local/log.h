@@ -11,6 +11,7 @@
 //     IdempotencyTable). If the reopened log lacks confirmed records or has another id, the log stays unused
 //     until a restart.
 //   * Segments cannot be deleted: deletion is retried after kTrimRetryInterval.
+//   * Records are damaged: the sound ones are delivered. damage() names the file until it is deleted.
 // Each error is logged once when it begins and once when it ends. problem() describes it meanwhile.
 #pragma once
 
@@ -21,6 +22,7 @@
 #include <span>
 #include <string>
 #include <string_view>
+#include <vector>
 
 #include "base/metrics/metrics.h"
 #include "base/result.h"
@@ -48,11 +50,14 @@ class LocalLog {
         Histogram* sync_seconds = nullptr;
         Counter* errors = nullptr;
     };
-    using OnRecord = std::function<Result<void>(std::string_view bytes, std::uint64_t position)>;
+    // `obsolete` marks a record of version 0.2. It has the same layout, but no request has its digests.
+    using OnRecord =
+        std::function<Result<void>(std::string_view bytes, std::uint64_t position, bool obsolete)>;
 
-    // Delivers every record, and fails at the first error of `on_record`. `files` must outlive the log.
+    // Delivers every record, and then calls `on_end`. An error of either callback leaves the files untouched.
+    // `files` must outlive the log.
     static Result<std::unique_ptr<LocalLog>> open(wal::FileSystem& files, Options options,
-                                                  const OnRecord& on_record);
+                                                  const OnRecord& on_record, const wal::OnEnd& on_end);
 
     // Appends and syncs. Returns the first record's position.
     Result<std::uint64_t> write(std::span<const std::string_view> records);
@@ -60,35 +65,45 @@ class LocalLog {
     bool failed() const { return wal_ == nullptr || wal_->failed(); }
     // Trims the records below `low_water` (nullopt: all records). Reopens a failed log when that is due.
     void maintain(std::optional<std::uint64_t> low_water);
+    // Lets maintain() end the last segment at `time` or earlier, if that segment has records.
+    void rotate_by(Instant time);
     // Makes all written records durable, whatever options.sync says.
     void finish();
-    // Returns when maintain() has a retry due.
+    // Returns when maintain() has a retry or a rotation due.
     std::optional<Instant> next_due() const;
+
+    // Expects a log that has not failed.
+    const wal::Wal& write_ahead_log() const { return *wal_; }
+    // Returns a sentence for each damaged file in the directory. It reads the directory.
+    std::vector<std::string> damage() const;
 
     std::uint64_t disk_bytes() const { return wal_ != nullptr ? wal_->disk_bytes() : 0; }
     std::uint64_t segments() const { return wal_ != nullptr ? wal_->segment_count() : 0; }
     // Returns an empty string when there is no problem.
     const std::string& problem() const { return problem_.empty() ? trim_problem_ : problem_; }
-    // For measuring and tests.
     const wal::Recovery& recovery() const { return recovery_; }
 
   private:
     LocalLog(wal::FileSystem& files, Options options) : files_(files), options_(std::move(options)) {}
 
+    void adopt(std::unique_ptr<wal::Wal> wal);
     Result<void> sync();
     void write_failed(const std::string& what);
     void written();
     void reopen(Instant now);
     Result<void> reopen_wal();
     void trim(std::optional<std::uint64_t> low_water, Instant now);
-    Result<void> release_segments(std::optional<std::uint64_t> low_water);
-    wal::WalOptions wal_options() const { return {.segment_bytes = options_.segment_bytes}; }
+    Result<void> release_segments(std::optional<std::uint64_t> low_water, Instant now);
+    wal::WalOptions wal_options() const {
+        return {.segment_bytes = options_.segment_bytes, .skip_damage = true};
+    }
 
     wal::FileSystem& files_;
     const Options options_;
     std::unique_ptr<wal::Wal> wal_;  // null after a failed reopen
     wal::Recovery recovery_;
     std::uint64_t log_id_ = 0;
+    std::optional<Instant> rotate_at_;
     wal::Index confirmed_;  // write() confirmed everything below
     std::string problem_;
     bool problem_logged_ = false;  // in the application log

@@ -58,12 +58,12 @@ void LocalRounds::set_wall(Instant now, WallTime wall) {
     if (std::chrono::abs(ahead) < kClockStep) return;
     anchor_ = {now, wall};
     table_.set_anchor(anchor_);
-    if (ahead > Duration(0)) restamp_before_ = next_position_;
+    if (ahead > Duration(0)) move_below(next_position_);
 }
 
-bool LocalRounds::needs_restamp() const {
+bool LocalRounds::must_move() const {
     const auto oldest = table_.oldest();
-    return oldest && oldest->position < restamp_before_;
+    return oldest && oldest->position < move_below_;
 }
 
 void LocalRounds::begin(Instant now) {
@@ -245,6 +245,7 @@ void LocalRounds::end_round() {
 }
 
 void LocalRounds::take_replies(std::vector<Reply>& out) {
+    if (out.empty()) out.swap(replies_);
     std::move(replies_.begin(), replies_.end(), std::back_inserter(out));
     replies_.clear();
 }

@@ -16,6 +16,7 @@
 //   * At most waiting_max requests are parked. A round exceeds round_bytes by at most one record.
 #pragma once
 
+#include <algorithm>
 #include <compare>
 #include <cstddef>
 #include <cstdint>
@@ -99,9 +100,11 @@ class LocalRounds {
     Result<void> recover(std::string_view bytes, std::uint64_t position, Instant now);
 
     // Reports the wall clock. After a forward step or a suspend, the log's records would expire that much too
-    // early on a restart. needs_restamp() is then true until rewrite() has rewritten them all.
+    // early on a restart. So all keys must then move.
     void set_wall(Instant now, WallTime wall);
-    bool needs_restamp() const;
+    // Makes must_move() true until rewrite() has moved every key whose record is below `position`.
+    void move_below(std::uint64_t position) { move_below_ = std::max(move_below_, position); }
+    bool must_move() const;
 
     // Starts a round: expires keys and leases, and times out parked requests.
     void begin(Instant now);
@@ -115,6 +118,7 @@ class LocalRounds {
     // long-lived keys lets the first segments be deleted. Replaces apply(). Returns true if it added records.
     bool rewrite(Instant now, std::size_t move_bytes);
 
+    std::size_t record_bytes() const { return encoded_.size(); }
     bool full() const { return encoded_.size() >= limits_.round_bytes; }
     // Returns the records to append, in order. They are valid until the round ends.
     std::vector<std::string_view> records() const;
@@ -139,6 +143,7 @@ class LocalRounds {
     Result<KeyPage> list(const KeyQuery& query, Instant now) const;
     // Fills in what is known from memory.
     void describe(StoreStatus& status) const;
+    const IdempotencyTable& table() const { return table_; }
     std::uint64_t bytes() const { return table_.bytes(); }
     std::size_t unwritten() const { return unwritten_.size(); }
     // True if the last new key did not fit.
@@ -190,8 +195,7 @@ class LocalRounds {
     std::map<Ticket, WaiterId> waiter_of_;
 
     std::uint64_t next_position_ = 0;  // above every log position
-    // Records below this position were stamped by a clock that was behind.
-    std::uint64_t restamp_before_ = 0;
+    std::uint64_t move_below_ = 0;
     std::vector<KeyGeneration> unwritten_;
     std::optional<Instant> rewrite_at_;  // while there is something unwritten
 

@@ -16,13 +16,13 @@ constexpr std::uint64_t kUnknownIndexBytes = 6 * sizeof(void*);
 // Counts the entry, the map's link, cached hash and bucket, the heap slot, and the allocator's header.
 // The index of operations adds a node of four words, and a bucket.
 std::uint64_t IdempotencyTable::key_bytes() {
-    return sizeof(Entry) + 3 * sizeof(void*) + sizeof(Due) + 2 * sizeof(void*) + 5 * sizeof(void*);
+    return sizeof(Entry) + 3 * sizeof(void*) + sizeof(DueHeap::Slot) + 2 * sizeof(void*) + 5 * sizeof(void*);
 }
 
-// Counts the bytes, the shared pointer's counts and the headers of three allocations.
+// Counts the bytes, the shared pointer's counts, the heap slot and the headers of three allocations.
 std::uint64_t IdempotencyTable::response_bytes(const StoredResponse& response) {
-    return sizeof(StoredResponse) + 8 * sizeof(void*) + response.headers.capacity() +
-           response.body.capacity();
+    return sizeof(StoredResponse) + sizeof(LargestHeap::Slot) + 8 * sizeof(void*) +
+           response.headers.capacity() + response.body.capacity();
 }
 
 IdempotencyTable::IdempotencyTable(TableLimits limits, ClockAnchor anchor, std::uint64_t secret)
@@ -67,7 +67,7 @@ ArrivalEffects IdempotencyTable::arrive(const Arrival& arrival, const Idempotenc
     if (entry == nullptr) {
         entry = &*entries_.try_emplace(key).first;
         bytes_ += key_bytes();
-        due_add(*entry);
+        due_.add(*entry, Instant::max());
     }
     count(*entry, false);
     const ArrivalStep step = outrider::idempotency::arrive(entry->second.state, arrival, policy, next);
@@ -81,8 +81,9 @@ OwnerEffects IdempotencyTable::completed(const Digest& key, const Owner& owner, 
     Entry* const entry = lookup(key);
     if (entry == nullptr || entry->second.state.expired(now)) return {};
     if (completion.response != nullptr) {
-        const std::uint64_t needed = entry->second.state.label.bytes() + response_bytes(*completion.response);
-        if (!make_room(entry, needed, now)) completion.response.reset();
+        const std::uint64_t size = response_bytes(*completion.response);
+        if (!make_room(entry, entry->second.state.label.bytes() + size, now, size))
+            completion.response.reset();
     }
     count(*entry, false);
     return settle(*entry, owner,
@@ -135,6 +136,7 @@ ResolveEffects IdempotencyTable::resolve(const Digest& key, Resolution resolutio
     ResolveEffects effects = would_resolve(key, resolution, now);
     if (effects.resolved != Resolved::kResolved) return effects;
     Entry& entry = *lookup(key);
+    note_dead_response(entry.second);
     count(entry, false);
     outrider::idempotency::resolve(entry.second.state, resolution, now);
     reinsert(entry);
@@ -154,13 +156,13 @@ Advanced IdempotencyTable::advance(Instant now, std::size_t steps_max) {
 std::optional<Instant> IdempotencyTable::next_due() const {
     if (!lapsed_.empty()) return Instant::min();
     if (due_.empty()) return std::nullopt;
-    return due_.front().at;
+    return due_.top().rank;
 }
 
 // Expires one lease or one window. Returns false if none is due.
 bool IdempotencyTable::step_due(Instant now, std::size_t& expired) {
-    if (due_.empty() || due_.front().at > now) return false;
-    Entry& entry = *due_.front().entry;
+    if (due_.empty() || due_.top().rank > now) return false;
+    Entry& entry = *due_.top().entry;
     if (!entry.second.state.lease_passed(now)) {
         erase(entry);
         ++expired;
@@ -174,13 +176,27 @@ bool IdempotencyTable::step_due(Instant now, std::size_t& expired) {
 }
 
 // A step may end the lease of `entry` itself, which then holds less than before.
-bool IdempotencyTable::make_room(const Entry* entry, std::uint64_t held, Instant now) {
+bool IdempotencyTable::make_room(const Entry* entry, std::uint64_t held, Instant now, std::uint64_t spared) {
     for (std::size_t expired = 0;;) {
         const std::uint64_t before = entry != nullptr ? key_bytes() + held_bytes(entry->second.state) : 0;
         const std::uint64_t after = key_bytes() + held;
         if (after <= before || bytes_ - before + after <= limits_.bytes_max.value) return true;
-        if (!step_due(now, expired)) return false;
+        if (step_due(now, expired)) continue;
+        // No response is given up in vain.
+        if (bytes_ - before + after > limits_.bytes_max.value + largest_bytes_) return false;
+        if (!give_up_largest_response(spared)) return false;
     }
+}
+
+// Nothing is written: recover() keeps the same bound, and a response that a restart brings back does no harm.
+bool IdempotencyTable::give_up_largest_response(std::uint64_t spared) {
+    if (largest_.empty()) return false;
+    Entry& entry = *largest_.top().entry;
+    if (response_bytes(*entry.second.state.response) <= spared) return false;
+    count(entry, false);
+    entry.second.state.response.reset();
+    count(entry, true);
+    return true;
 }
 
 // ---- The log ----------------------------------------------------------------------------------------------
@@ -214,17 +230,26 @@ void IdempotencyTable::recover(const Record& record, std::uint64_t position, Ins
         const bool others = released != nullptr && entry != nullptr &&
                             entry->second.state.owner.generation != released->generation;
         if (entry != nullptr && !others) erase(*entry);
+        if (std::holds_alternative<DoneRecord>(record)) newest_dead_response_ = position;
         return;
     }
     if (entry == nullptr) {
         entry = &*entries_.try_emplace(key).first;
         bytes_ += key_bytes();
-        due_add(*entry);
+        due_.add(*entry, Instant::max());
     }
     count(*entry, false);
     entry->second.state = std::move(state);
     reinsert(*entry);
     link_newest(*entry, position);
+    while (bytes_ > limits_.bytes_max.value && give_up_largest_response(0)) {
+    }
+}
+
+// A response that was given up may still be in the log, so every key that is done counts.
+void IdempotencyTable::note_dead_response(const Node& node) {
+    if (node.state.phase == KeyPhase::kDone)
+        newest_dead_response_ = std::max(newest_dead_response_, node.position);
 }
 
 // The list is ordered by position. The key located last is always the newest, so no search is needed.
@@ -296,7 +321,7 @@ std::uint64_t IdempotencyTable::held_bytes(const KeyState& state) const {
     return label + (state.response != nullptr ? response_bytes(*state.response) : 0);
 }
 
-void IdempotencyTable::count(const Entry& entry, bool in) {
+void IdempotencyTable::count(Entry& entry, bool in) {
     const KeyState& state = entry.second.state;
     if (state.holds_operation()) {
         if (in) {
@@ -307,12 +332,24 @@ void IdempotencyTable::count(const Entry& entry, bool in) {
     }
     if (state.phase == KeyPhase::kUnknown && in) unknown_.insert(&entry);
     if (state.phase == KeyPhase::kUnknown && !in) unknown_.erase(&entry);
+    if (state.response != nullptr) count_response(entry, in);
     const std::uint64_t held = held_bytes(state);
     bytes_ = in ? bytes_ + held : bytes_ - held;
     const auto step = [in](std::size_t& number) { number = in ? number + 1 : number - 1; };
     if (state.phase == KeyPhase::kInFlight) step(counts_.in_flight);
     if (state.phase == KeyPhase::kDone) step(counts_.done);
     if (state.phase == KeyPhase::kUnknown) step(counts_.unknown);
+}
+
+void IdempotencyTable::count_response(Entry& entry, bool in) {
+    const std::uint64_t size = response_bytes(*entry.second.state.response);
+    if (size < key_bytes()) return;
+    largest_bytes_ = in ? largest_bytes_ + size : largest_bytes_ - size;
+    if (in) {
+        largest_.add(entry, {-static_cast<std::int64_t>(size), entry.second.state.claimed});
+    } else {
+        largest_.remove(entry);
+    }
 }
 
 void IdempotencyTable::add_holder(const Entry& entry) {
@@ -334,7 +371,8 @@ void IdempotencyTable::reinsert(Entry& entry) {
     if (entry.second.state.phase == KeyPhase::kAbsent) {
         erase(entry);
     } else {
-        due_moved(entry);
+        due_.rerank(entry, entry.second.state.due());
+        last_window_end_ = std::max(last_window_end_, entry.second.state.window_end);
     }
 }
 
@@ -342,60 +380,10 @@ void IdempotencyTable::erase(Entry& entry) {
     count(entry, false);
     bytes_ -= key_bytes();
     unlink(entry);
-    due_remove(entry);
+    due_.remove(entry);
+    note_dead_response(entry.second);
     // The key is copied, because the map may read it after the entry is gone.
     entries_.erase(Digest(entry.first));
-}
-
-// ---- The heap ---------------------------------------------------------------------------------------------
-
-void IdempotencyTable::due_place(std::size_t index, Due due) {
-    due_[index] = due;
-    due.entry->second.due_index = index;
-}
-
-void IdempotencyTable::due_up(std::size_t index) {
-    const Due moving = due_[index];
-    while (index > 0) {
-        const std::size_t parent = (index - 1) / 2;
-        if (due_[parent].at <= moving.at) break;
-        due_place(index, due_[parent]);
-        index = parent;
-    }
-    due_place(index, moving);
-}
-
-void IdempotencyTable::due_down(std::size_t index) {
-    const Due moving = due_[index];
-    for (;;) {
-        std::size_t child = 2 * index + 1;
-        if (child >= due_.size()) break;
-        if (child + 1 < due_.size() && due_[child + 1].at < due_[child].at) ++child;
-        if (moving.at <= due_[child].at) break;
-        due_place(index, due_[child]);
-        index = child;
-    }
-    due_place(index, moving);
-}
-
-void IdempotencyTable::due_add(Entry& entry) {
-    entry.second.due_index = due_.size();
-    due_.push_back({Instant::max(), &entry});
-}
-
-void IdempotencyTable::due_moved(Entry& entry) {
-    due_[entry.second.due_index].at = entry.second.state.due();
-    due_up(entry.second.due_index);
-    due_down(entry.second.due_index);
-}
-
-void IdempotencyTable::due_remove(Entry& entry) {
-    const std::size_t index = entry.second.due_index;
-    const Due last = due_.back();
-    due_.pop_back();
-    if (last.entry == &entry) return;
-    due_place(index, last);
-    due_moved(*last.entry);
 }
 
 }  // namespace outrider::idempotency

@@ -14,10 +14,11 @@
 //     durable.
 //
 // Invariants
-//   * bytes() is at most bytes_max, except that recover() accepts the whole log. A new key that does not fit
-//     gets StoreFull. A response that does not fit is not stored, and duplicates get Conflict. Each key in
-//     flight sets `reserve` aside to make that rare: an early refusal is better than an unreplayable
-//     response. Expired keys are removed first; nothing else is ever evicted.
+//   * bytes() is at most bytes_max, except that recover() accepts every key. Expired keys make room first.
+//     Then stored responses are given up, the largest first, and their duplicates get Conflict. A response
+//     that is smaller than key_bytes() would free too little, and stays.
+//   * A new key that still does not fit gets StoreFull. A new response displaces only a larger one, or is not
+//     stored. Each key in flight sets `reserve` aside for its response.
 //   * A key is dropped only when it has expired, or its owner or an operator says that it was not executed.
 //   * A key is in the index of operations exactly while it holds one, and in the index of unknown keys
 //     exactly while its state says so.
@@ -126,6 +127,11 @@ class IdempotencyTable {
     // Visits keys from the oldest position on, until `visit` returns false.
     void visit_oldest(const Visitor& visit) const;
 
+    // Returns the highest position whose response belongs to no key any more, or 0.
+    std::uint64_t newest_dead_response() const { return newest_dead_response_; }
+    // No key outlives this time.
+    Instant last_window_end() const { return last_window_end_; }
+
     // Visits the unknown keys above `after`, in the order of their digests. A passed lease counts from
     // advance() on.
     void visit_unknown(const std::optional<Digest>& after, const Visitor& visit) const;
@@ -158,7 +164,8 @@ class IdempotencyTable {
         Entry* older = nullptr;
         Entry* newer = nullptr;
         std::uint64_t position = 0;
-        std::size_t due_index = 0;  // in due_
+        std::size_t due_index = 0;      // in due_
+        std::size_t largest_index = 0;  // in largest_
         bool located = false;
     };
 
@@ -181,38 +188,74 @@ class IdempotencyTable {
     };
     using Holders = std::unordered_multiset<const Entry*, ByOperation, ByOperation>;
 
-    // The time is beside the pointer, so that a walk through the heap reads no entries.
-    struct Due {
-        Instant at{};
-        Entry* entry = nullptr;
+    // A binary heap of entries, with the lowest rank on top. Each entry stores its place in `kIndex`.
+    template <typename Rank, std::size_t Node::* kIndex>
+    class Heap {
+      public:
+        // The rank is beside the pointer, so that a walk through the heap reads no entries.
+        struct Slot {
+            Rank rank{};
+            Entry* entry = nullptr;
+        };
+        bool empty() const { return slots_.empty(); }
+        const Slot& top() const { return slots_.front(); }
+        void add(Entry& entry, Rank rank) {
+            slots_.emplace_back();
+            sift(slots_.size() - 1, {rank, &entry});
+        }
+        void rerank(Entry& entry, Rank rank) { sift(entry.second.*kIndex, {rank, &entry}); }
+        void remove(const Entry& entry) {
+            const Slot last = slots_.back();
+            slots_.pop_back();
+            if (last.entry != &entry) sift(entry.second.*kIndex, last);
+        }
+
+      private:
+        // Puts `moving` where it belongs, above or below the vacant slot at `index`.
+        void sift(std::size_t index, Slot moving) {
+            const auto fill = [&](const Slot& slot) {
+                slots_[index] = slot;
+                slot.entry->second.*kIndex = index;
+            };
+            for (; index > 0 && moving.rank < slots_[(index - 1) / 2].rank; index = (index - 1) / 2)
+                fill(slots_[(index - 1) / 2]);
+            for (std::size_t child = 2 * index + 1; child < slots_.size(); child = 2 * index + 1) {
+                if (child + 1 < slots_.size() && slots_[child + 1].rank < slots_[child].rank) ++child;
+                if (moving.rank <= slots_[child].rank) break;
+                fill(slots_[child]);
+                index = child;
+            }
+            fill(moving);
+        }
+
+        std::vector<Slot> slots_;
     };
+    using DueHeap = Heap<Instant, &Node::due_index>;
+    // Ranks by the negated size of the response, and then by the claim: an old key is the least likely retry.
+    using LargestHeap = Heap<std::pair<std::int64_t, Instant>, &Node::largest_index>;
 
     Entry* lookup(const Digest& key);
     Entry* lookup_live(const Digest& key, Instant now);
     std::optional<ArrivalEffects> evaluate(Entry* own, const Arrival& arrival,
                                            const IdempotencyPolicy& policy);
     OwnerEffects settle(Entry& entry, const Owner& owner, OwnerStep step);
-    // Expires keys until held_bytes() of `entry` may become `held`. The entry is live, or null for a new key.
-    bool make_room(const Entry* entry, std::uint64_t held, Instant now);
+    // Frees memory until held_bytes() of `entry` may become `held`. The entry is live, or null for a new key.
+    // Responses of at most `spared` bytes stay.
+    bool make_room(const Entry* entry, std::uint64_t held, Instant now, std::uint64_t spared = 0);
+    bool give_up_largest_response(std::uint64_t spared);
     bool step_due(Instant now, std::size_t& expired);
     // Takes an entry out of the counts and the indexes before its state changes, or puts it back afterwards.
-    void count(const Entry& entry, bool in);
+    void count(Entry& entry, bool in);
+    void count_response(Entry& entry, bool in);
     void add_holder(const Entry& entry);
     void remove_holder(const Entry& entry);
     std::uint64_t held_bytes(const KeyState& state) const;
     void reinsert(Entry& entry);  // after a state change
     void erase(Entry& entry);
+    void note_dead_response(const Node& node);
 
     void link_newest(Entry& entry, std::uint64_t position);
     void unlink(Entry& entry);
-
-    // These maintain a binary heap ordered by due(). Each entry stores its heap index.
-    void due_add(Entry& entry);  // due_moved() must follow
-    void due_remove(Entry& entry);
-    void due_moved(Entry& entry);
-    void due_place(std::size_t index, Due due);
-    void due_up(std::size_t index);
-    void due_down(std::size_t index);
 
     TableLimits limits_;
     ClockAnchor anchor_;
@@ -222,13 +265,18 @@ class IdempotencyTable {
     // A change of state takes an entry out of holders_ and puts it back. This saves the allocation.
     Holders::node_type spare_holder_;
     std::set<const Entry*, ByKey> unknown_;
-    std::vector<Due> due_;
+    DueHeap due_;
+    // Holds the entries whose responses may be given up. Together these responses take largest_bytes_.
+    LargestHeap largest_;
+    std::uint64_t largest_bytes_ = 0;
     std::vector<Digest> lapsed_;  // not yet returned by advance()
     Entry* oldest_ = nullptr;
     Entry* newest_ = nullptr;
     KeyCounts counts_;
     std::uint64_t bytes_ = 0;
     Generation last_generation_;
+    std::uint64_t newest_dead_response_ = 0;
+    Instant last_window_end_{};
 };
 
 }  // namespace outrider::idempotency

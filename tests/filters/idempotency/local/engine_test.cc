@@ -1,6 +1,9 @@
 // A local store on a disk that is full, fails, is locked, or holds what it does not know.
 #include "filters/idempotency/local/engine.h"
 
+#include <algorithm>
+
+#include <gmock/gmock.h>
 #include <gtest/gtest.h>
 
 #include "base/wal/wal.h"
@@ -36,6 +39,18 @@ class LocalEngineTest : public testing::Test {
     bool durable(const Reply& reply) { return std::get<SettledReply>(reply.what).durable; }
     bool complete(std::uint64_t key, const Owner& owner, std::string body) {
         return durable(store_.tell(key, owner, Completed{{200, response(std::move(body))}}));
+    }
+    // Returns the file that has this text, or an empty string.
+    std::string file_with(const std::string& text) {
+        for (const std::string& path : disk_.paths())
+            if (disk_.read(path).find(text) != std::string::npos) return path;
+        return {};
+    }
+    void damage(const std::string& text) {
+        const std::string path = file_with(text);
+        std::string bytes = disk_.read(path);
+        bytes[bytes.find(text)] ^= 1;
+        disk_.put(path, bytes);
     }
 };
 
@@ -212,6 +227,53 @@ TEST_F(LocalEngineTest, ALogWithoutALiveKeyIsRotatedAndTrimmed) {
     EXPECT_EQ(store_.engine->status().segments, 1u);
 }
 
+TEST_F(LocalEngineTest, AFloodOfResponsesStopsNoKeyAndTheLogAndARestartStayBounded) {
+    store_.settings.max_memory = {1 << 20};
+    store_.settings.segment_bytes = {64 << 20};
+    start();
+    complete(0, claim(0), "early");
+    std::uint64_t disk_max = 0;
+    for (std::uint64_t key = 1; key < 400;) {
+        // Each response is smaller than the earlier ones, so each is written.
+        std::vector<Command> reports;
+        for (int i = 0; i < 10; ++i, ++key) {
+            const Completed report{{200, response(std::string(80'000 - key, 'x'))}};
+            reports.push_back({{1, 0}, SettleCommand{digest(key), claim(key), report}});
+        }
+        store_.round(std::move(reports));
+        disk_max = std::max(disk_max, store_.engine->status().disk_bytes);
+    }
+    EXPECT_LE(disk_max, 6u << 20);
+    restart();
+    EXPECT_LE(store_.engine->status().memory_bytes, 1u << 20);
+    EXPECT_EQ(store_.engine->status().done, 401u);
+    EXPECT_NE(result_in<Replay>(store_.ask(0)), nullptr);
+    EXPECT_NE(result_in<Conflict>(store_.ask(1)), nullptr);
+    claim(1000);
+}
+
+TEST_F(LocalEngineTest, OnAQuietServiceAResponseLeavesTheDiskSoonAfterItsWindow) {
+    enum class Event : std::uint8_t { kNone, kRestart, kMove };
+    store_.settings.segment_bytes = {64 << 20};
+    start();
+    std::uint64_t key = 0;
+    for (const Event event : {Event::kNone, Event::kRestart, Event::kMove}) {
+        for (int minute = 0; minute < 140; ++minute, ++key) {
+            complete(key, claim(key), "receipt " + std::to_string(key) + ".");
+            if (event == Event::kRestart) restart();
+            // A step of the clock moves old keys into a segment of young ones.
+            if (event == Event::kMove && minute == 30) store_.wall_error += 2s;
+            store_.pass_time(1min);
+            if (key >= 66) {
+                ASSERT_EQ(file_with("receipt " + std::to_string(key - 66) + "."), "") << key;
+                ASSERT_NE(result_in<Replay>(store_.ask(key - 58)), nullptr) << key;
+            }
+        }
+    }
+    store_.pass_time(66min);
+    EXPECT_EQ(file_with("receipt"), "");
+}
+
 TEST_F(LocalEngineTest, AMillionExpiriesDoNotStopService) {
     store_.settings.kind = config::StoreKind::kMemory;
     store_.policy.window = 60s;
@@ -293,17 +355,85 @@ TEST_F(LocalEngineTest, AResolutionThatCannotBeWrittenIsAnErrorAndLeavesTheKeyUn
 
 TEST_F(LocalEngineTest, ALogAboveMaxMemoryKeepsAllKeysAndRefusesNewOnes) {
     start();
-    for (std::uint64_t key = 0; key < 30; ++key)
-        complete(key, claim(key), std::string(100 << 10, 'x'));
-    store_.settings.max_memory = {2 << 20};
+    complete(0, claim(0), std::string(100 << 10, 'x'));
+    for (std::uint64_t key = 1; key < 2000; ++key)
+        complete(key, claim(key), "tiny");
+    store_.settings.max_memory = {1 << 20};
     store_.memory_limit = Bytes{4 << 20};
     const LogText log;
     restart();
-    EXPECT_EQ(log.count("need 3MiB, and max_memory is 2MiB"), 1u) << log.text();
+    EXPECT_EQ(log.count("need 2MiB, and max_memory is 1MiB"), 1u) << log.text();
     EXPECT_EQ(log.count("memory limit of 4MiB"), 1u) << log.text();
-    for (std::uint64_t key = 0; key < 30; ++key)
+    EXPECT_NE(result_in<Conflict>(store_.ask(0)), nullptr);
+    for (std::uint64_t key = 1; key < 2000; ++key)
         EXPECT_NE(result_in<Replay>(store_.ask(key)), nullptr);
-    EXPECT_NE(result_in<StoreFull>(store_.ask(30)), nullptr);
+    EXPECT_NE(result_in<StoreFull>(store_.ask(2000)), nullptr);
+}
+
+TEST_F(LocalEngineTest, ADamagedLogServesItsOtherKeysAndReportsTheLossUntilItsFileIsDeleted) {
+    start();
+    for (std::uint64_t key = 0; key < 100; ++key)
+        complete(key, claim(key), "receipt " + std::to_string(key) + ".");
+    store_.stop();
+    damage("receipt 50.");
+    const std::string name = file_with("seceipt 50.");
+    const std::string bytes = disk_.read(name);
+    for (int life = 0; life < 3; ++life) {
+        restart();
+        EXPECT_THAT(store_.engine->status().risks, testing::ElementsAre(testing::HasSubstr(name)));
+        if (life == 0) continue;  // stops before any key has moved
+        store_.pass_time(1s);
+        for (std::uint64_t key = 0; key < 100; ++key)
+            EXPECT_EQ(result_in<Replay>(store_.ask(key)) != nullptr, key != 50) << key;
+        EXPECT_NE(result_in<OutcomeUnknown>(store_.ask(50)), nullptr);
+        EXPECT_EQ(disk_.read(name + ".damaged"), bytes);
+    }
+    disk_.erase(name + ".damaged");
+    EXPECT_THAT(store_.engine->status().risks, testing::IsEmpty());
+}
+
+// No later record proves that this claim was durable, but its request was forwarded.
+TEST_F(LocalEngineTest, ADamagedClaimAtTheEndOfTheLogIsNotTakenForATornWrite) {
+    start();
+    store_.tell(1, claim(1), Released{});
+    claim(2);
+    store_.stop();
+    damage("order-2");
+    start();
+    EXPECT_EQ(store_.engine->status().risks.size(), 1u);
+}
+
+TEST_F(LocalEngineTest, LiveKeysOfVersion02AreRefusedAndLeftUntouched) {
+    const auto ignore = [](const wal::Entry&) { return Result<void>(); };
+    const auto in = [&](Duration d) { return WallTime{(store_.time + d) / 1us}; };
+    const auto stored = [&](std::uint64_t key, Duration window) {
+        return StoredKey{digest(key), digest(99), {key}, in(0s), in(30s), in(window), in(window)};
+    };
+    {
+        auto log = wal::Wal::open(disk_, "/log", {.preallocate_bytes = 0}, ignore);
+        for (const Record& record :
+             {Record(DoneRecord{stored(1, 2h), 200, response("one")}),
+              Record(InFlightRecord{stored(2, 9h), {}}), Record(ReleasedRecord{digest(2), {2}})}) {
+            std::string bytes;
+            append_record(bytes, record);
+            const wal::Record old{1, bytes};
+            ASSERT_TRUE((*log)->append({&old, 1}).ok());
+        }
+        ASSERT_TRUE((*log)->sync().ok());
+    }
+    const std::string name = file_with("one");
+    const std::string bytes = disk_.read(name) + "torn";
+    disk_.put(name, bytes);
+    // The test's clock begins 1000 hours after 1970.
+    EXPECT_THAT(store_.start(), testing::AllOf(testing::HasSubstr("live keys of outrider 0.2"),
+                                               testing::HasSubstr("at 1970-02-11T18:00:01Z"),
+                                               testing::HasSubstr("move all *.wal files out of /log")));
+    EXPECT_EQ(disk_.read(name), bytes);
+    store_.time += 2h;
+    start();
+    complete(1, claim(1), "new");
+    restart();
+    EXPECT_NE(result_in<Replay>(store_.ask(1)), nullptr);
 }
 
 TEST_F(LocalEngineTest, ALogAboveTheMemoryLimitIsNotOpenedAndLosesNoKey) {

@@ -1,5 +1,6 @@
 #include "filters/idempotency/rules/table.h"
 
+#include <algorithm>
 #include <map>
 #include <set>
 #include <string>
@@ -198,7 +199,9 @@ TEST_F(IdempotencyTableCase, AtItsBoundNewKeysAreRefusedAndKnownOnesAreServed) {
     EXPECT_TRUE(std::holds_alternative<Wait>(arrive(table, 1, t0 + 2s).result));
     EXPECT_EQ(finish(table, 1, first, 600, t0 + 3s), Settled::kRecorded);
     EXPECT_TRUE(std::holds_alternative<Replay>(arrive(table, 1, t0 + 4s).result));
+    // The response of 1 would not make enough room, so it stays.
     EXPECT_TRUE(std::holds_alternative<StoreFull>(arrive(table, 3, t0 + 5s).result));
+    EXPECT_NE(table.find(digest_of(1))->response, nullptr);
 }
 
 TEST_F(IdempotencyTableCase, AtItsBoundWhatIsExpiredGoesFirstAndNothingElse) {
@@ -206,10 +209,9 @@ TEST_F(IdempotencyTableCase, AtItsBoundWhatIsExpiredGoesFirstAndNothingElse) {
     finish(table, 1, claim(table, 1, t0), 800, t0);
     finish(table, 2, claim(table, 2, t0 + 1s), 800, t0 + 1s);
     const Owner live = claim(table, 3, t0 + 1h - 10s);
-    EXPECT_TRUE(std::holds_alternative<StoreFull>(arrive(table, 4, t0 + 1h - 1ns).result));
     EXPECT_TRUE(std::holds_alternative<Forward>(arrive(table, 4, t0 + 1h).result));
     EXPECT_EQ(table.find(digest_of(1)), nullptr);
-    EXPECT_NE(table.find(digest_of(2)), nullptr);
+    EXPECT_NE(table.find(digest_of(2))->response, nullptr);
     EXPECT_NE(table.find(digest_of(3)), nullptr);
     EXPECT_EQ(finish(table, 3, live, 800, t0 + 1h), Settled::kRecorded);
 }
@@ -241,11 +243,38 @@ TEST_F(IdempotencyTableCase, AReexecutionNeedsRoomForItsResponseToo) {
     policy.on_unknown = OnUnknown::kReexecute;
     IdempotencyTable table(limits_for(2, 1000), kAnchor, 1);
     table.aborted(digest_of(1), claim(table, 1, t0), t0);
-    policy.window = 40s;
     finish(table, 2, claim(table, 2, t0), 1500, t0);
-    EXPECT_TRUE(std::holds_alternative<StoreFull>(arrive(table, 1, t0 + 30s).result));
-    EXPECT_EQ(table.find(digest_of(1))->phase, KeyPhase::kUnknown);
-    EXPECT_TRUE(std::get<Forward>(arrive(table, 1, t0 + 40s).result).reexecution);
+    EXPECT_NE(table.find(digest_of(2))->response, nullptr);
+    EXPECT_TRUE(std::get<Forward>(arrive(table, 1, t0 + 30s).result).reexecution);
+    EXPECT_EQ(table.find(digest_of(2))->response, nullptr);
+}
+
+TEST_F(IdempotencyTableCase, ResponsesGoByFallingSizeAndAgeBeforeAKeyIsRefused) {
+    IdempotencyTable table({.bytes_max = {100'000}, .reserve = {64}}, kAnchor, 1);
+    const std::vector<std::size_t> sizes{9000, 20'000, 5000, 9000, 30'000, 10};
+    for (std::uint64_t key = 0; key < sizes.size(); ++key)
+        finish(table, key, claim(table, key, t0 + key * 1s), sizes[key], t0 + key * 1s);
+    std::vector<std::uint64_t> given_up;
+    for (std::uint64_t fresh = 100; std::holds_alternative<Forward>(arrive(table, fresh, t0 + 9s).result);
+         ++fresh) {
+        for (std::uint64_t key = 0; key < sizes.size(); ++key) {
+            if (table.find(digest_of(key))->response == nullptr && std::ranges::count(given_up, key) == 0)
+                given_up.push_back(key);
+        }
+    }
+    EXPECT_THAT(given_up, ElementsAre(4, 1, 0, 3, 2)) << "a tiny response stays";
+    const Conflict duplicate = std::get<Conflict>(arrive(table, 4, t0 + 9s).result);
+    EXPECT_EQ(duplicate.why, ConflictReason::kDoneNotReplayable);
+    EXPECT_EQ(duplicate.status, 200);
+}
+
+TEST_F(IdempotencyTableCase, AResponseDisplacesOnlyALargerOne) {
+    IdempotencyTable table({.bytes_max = {100'000}, .reserve = {64}}, kAnchor, 1);
+    EXPECT_EQ(finish(table, 1, claim(table, 1, t0), 60'000, t0), Settled::kRecorded);
+    EXPECT_EQ(finish(table, 2, claim(table, 2, t0), 70'000, t0), Settled::kRecordedWithoutResponse);
+    EXPECT_NE(table.find(digest_of(1))->response, nullptr);
+    EXPECT_EQ(finish(table, 3, claim(table, 3, t0), 50'000, t0), Settled::kRecorded);
+    EXPECT_EQ(table.find(digest_of(1))->response, nullptr);
 }
 
 TEST_F(IdempotencyTableCase, ALabelCountsTowardsTheBound) {
