@@ -112,4 +112,11 @@ std::string to_string(Bytes b) {
     return shortest(b.value, kByteUnits, "0B");
 }
 
+std::string with_commas(std::uint64_t number) {
+    std::string text = std::to_string(number);
+    for (std::size_t at = text.size(); at > 3; text.insert(at, ","))
+        at -= 3;
+    return text;
+}
+
 }  // namespace outrider

@@ -26,5 +26,7 @@ Result<Bytes> parse_bytes(std::string_view text);
 // The shortest exact form that the parsers above read back ("1500ms", "64KiB").
 std::string to_string(Duration d);
 std::string to_string(Bytes b);
+// Writes 3200 as "3,200".
+std::string with_commas(std::uint64_t number);
 
 }  // namespace outrider

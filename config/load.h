@@ -33,6 +33,8 @@ LoadResult load_file(const std::string& path);
 // Writes the settings as TOML with every default spelled out, as /config shows them. With kShow, parse()
 // returns the same settings.
 std::string to_toml(const Settings& settings, Secrets secrets = Secrets::kHide);
+// Writes one [[route]] with its secrets hidden. It leaves out the keys in which the route equals `defaults`.
+std::string to_toml(const RouteSettings& route, const RouteSettings& defaults);
 
 // Lists the keys and tables ("runtime.workers", "admin") that differ and are declared with `restart`.
 std::vector<std::string> changes_needing_restart(const Settings& running, const Settings& next);

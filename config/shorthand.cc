@@ -129,7 +129,7 @@ Result<std::string> file_for(const Shorthand& options, const std::string& direct
     text += "listen = " + string_literal(to_string(*listen)) + "\n";
     text += "\n[[route]]\nname     = \"app\"";
     if (!options.keys.empty()) text += "    # keys are stored under this name";
-    text += "\nlistener = \"inbound\"\ncluster  = \"app\"\n";
+    text += "\nlistener = \"inbound\"\ncluster  = \"app\"\nobserve_duplicates = true\n";
     if (!options.keys.empty()) text += "\n[route.idempotency]\nstore = \"keys\"\n";
     text += "\n[[cluster]]\nname      = \"app\"\n";
     text += "endpoints = [" + string_literal(to_string(to->address)) + "]\n";

@@ -1,5 +1,6 @@
 // Writes settings as TOML, and compares the settings that a reload cannot apply.
 #include <map>
+#include <sstream>
 #include <string>
 #include <vector>
 
@@ -116,6 +117,22 @@ std::string to_toml(const Settings& settings, Secrets secrets) {
     TomlWriter writer(secrets, "", false);
     print_settings(writer, settings);
     return writer.text().substr(1);  // without the first empty line
+}
+
+std::string to_toml(const RouteSettings& route, const RouteSettings& defaults) {
+    const auto whole = [](RouteSettings settings) {
+        TomlWriter writer(Secrets::kHide, "route", false);
+        describe(writer, settings);
+        return writer.text();
+    };
+    const std::string omitted = std::string("\n").append(whole(defaults));
+    std::string out = "[[route]]\n";
+    std::istringstream lines(whole(route));
+    for (std::string line; std::getline(lines, line);) {
+        const bool is_key = !line.empty() && line.front() != '[';
+        if (!is_key || omitted.find('\n' + line + '\n') == std::string::npos) out.append(line).append("\n");
+    }
+    return out;
 }
 
 std::vector<std::string> changes_needing_restart(const Settings& running, const Settings& next) {

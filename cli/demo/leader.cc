@@ -53,13 +53,6 @@ void narrate(const std::string& event, const std::string& measured = {}) {
     std::fflush(stdout);
 }
 
-std::string with_commas(std::size_t number) {
-    std::string text = std::to_string(number);
-    for (std::size_t at = text.size(); at > 3; text.insert(at, ","))
-        at -= 3;
-    return text;
-}
-
 struct Member {
     std::string name;
     std::uint16_t port = 0;

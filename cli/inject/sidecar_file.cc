@@ -109,6 +109,7 @@ std::string routing_tables(const Workload& workload, const InjectPlan& plan) {
     // Stored keys contain the route's name. A canary must find them too, so all workloads use one name.
     text += "\n[[route]]\nname         = \"app\"\nlistener     = \"inbound\"\ncluster      = \"app\"\n";
     if (plan.standby) text += "leader_guard = " + config::string_literal(plan.lease) + "\n";
+    text += "observe_duplicates = true\n";
     if (keys) text += "idempotency  = { store = \"keys\" }\n";
     text += "\n[[cluster]]\nname      = \"app\"\n";
     const std::string upstream = config::to_string(*plan.upstream);

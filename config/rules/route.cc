@@ -153,6 +153,8 @@ void require_cluster(TableReader& route) {
         route.error("buffer_body", "collects request bodies for a cluster; this route has no cluster");
     if (route.has("upgrade_with_body"))
         route.error("upgrade_with_body", "passes upgrades on to a cluster; this route has no cluster");
+    if (route.has("observe_duplicates"))
+        route.error("observe_duplicates", "counts requests that reach a cluster; this route has no cluster");
 }
 
 }  // namespace

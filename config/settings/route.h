@@ -214,6 +214,7 @@ struct RouteSettings {
     bool upgrade_with_body = false;
     bool safe = false;
     bool upstream_deduplicates = false;
+    bool observe_duplicates = false;
     RewriteSettings rewrite;
     HeaderRules request_headers;   // headers.request
     HeaderRules response_headers;  // headers.response
@@ -289,6 +290,11 @@ inline void describe(FieldVisitor& v, RouteSettings& s) {
                     "POST that has a key](../explanations/idempotency.md#retries-by-the-sidecar). "
                     "It needs no store. With an upstream that ignores keys, such a request is executed "
                     "twice."});
+    v.field("observe_duplicates", s.observe_duplicates,
+            {.shown = !s.clusters.empty(),
+             .doc = "Counts the POST and PATCH requests that [reach the application more than "
+                    "once](../recipes/duplicates.md). It changes, delays and stores no request. Needs a "
+                    "cluster."});
     v.list(
         "callers", s.callers, tls::parse_caller_pattern, kCallersCount,
         {.unset = "everybody",

@@ -8,7 +8,7 @@ import pytest
 from harness import clock, not_applicable
 from harness.browser import MISSING, Browser
 from harness.on_call import EVIL, eject, equipped_sidecar, evil_sidecar, half_healthy
-from harness.sidecar import wait_until
+from harness.sidecar import Sidecar, app, cluster, route, wait_until
 
 pytestmark = [
     pytest.mark.nightly,
@@ -69,6 +69,18 @@ def test_the_keyboard_alone_opens_a_route(pair, browser):
     wait_until(lambda: browser.run("return data.time") > before, 10, "a newer answer")
     assert "the application returned 500" in browser.text("#routes")  # it stays open
     assert browser.run("return document.activeElement.tagName") == "SUMMARY"
+
+
+def test_the_page_shows_repeats_with_their_lines(browser):
+    with app() as upstream, \
+            Sidecar(route(cluster="app", observe_duplicates=True) + cluster("app", upstream.port)) as sidecar:
+        browser.open(f"http://127.0.0.1:{sidecar.admin_port}/")
+        for _ in range(2):
+            sidecar.get("/orders", method="POST", body=b"one")
+        wait_until(lambda: "POST /orders: 1 of 2 requests were repeats" in browser.text(), what="the repeat")
+        assert 'mode = "content"' in browser.text("#duplicates pre")
+        assert "only this replica" in browser.text("#duplicates") and browser.text("h1") == "All is well"
+        assert browser.console_errors() == []
 
 
 def test_the_page_says_when_the_sidecar_does_not_respond(pair, browser):

@@ -3,6 +3,7 @@
 #include <algorithm>
 
 #include "base/uv/acceptor.h"
+#include "proxy/admin/repeats_report.h"
 #include "proxy/admin/traffic_alerts.h"
 #include "proxy/server/server.h"
 
@@ -278,6 +279,7 @@ Json Overview::overview_json(const WorkerReport& report, Points points) {
     out["stores"] = Json::array();
     for (const StoreReport& store : stores_.reports())
         out["stores"].push_back(store_json(store.name, store.status, server_.loop().wall()));
+    out["duplicates"] = repeats_json(server_.snapshot());
     out["rollout"] = rollout_json(server_);
     out["leaders"] = leaders_summary_json(server_);
     out["members"] = members_summary_json(server_, kMembersListedMax);

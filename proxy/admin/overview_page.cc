@@ -69,7 +69,8 @@ std::string tables(const Json& overview) {
                 pick(endpoint, {"endpoint", "state", "reason", "since", "requests", "failures"}));
         append_html_value(out, endpoints);
     }
-    for (const auto& [key, title] : {std::pair{"rollout", "Version"},
+    for (const auto& [key, title] : {std::pair{"duplicates", "Duplicates"},
+                                     {"rollout", "Version"},
                                      {"leaders", "Leaders"},
                                      {"members", "Members of gossip"},
                                      {"certificates", "Certificates"}}) {

@@ -163,6 +163,15 @@ function routes() {
     })), shown.length < data.routes.length ? h('p', {class: 'note'}, h('a', {href: '/routes'}, `and ${count(data.routes.length - shown.length)} more`)) : null];
 }
 
+function duplicates() {
+  const d = data.duplicates;
+  if (!d?.requests) return null;
+  return [h('h2', {}, 'Duplicates'), h('div', {class: 'card plain'}, h('p', {}, d.summary),
+    d.paths.map(p => h('div', {class: 'repeats', id: `repeats ${p.route} ${p.method} ${p.path}`},
+      h('b', {}, p.summary), h('p', {class: 'soft'}, p.advice), p.lines ? h('pre', {}, p.lines) : null))),
+    h('p', {class: 'note'}, d.note)];
+}
+
 const TONES = {healthy: 'good', cold: 'soft', new: 'warn', avoided: 'warn', unhealthy: 'bad', ejected: 'bad'};
 function clusters() {
   if (!data.clusters.length) return null;
@@ -222,7 +231,8 @@ function draw(first = false) {
   const page = document.getElementById('page');
   const part = (id, content) => h('section', {id}, content);
   update(page, h('main', {id: 'page', class: first ? 'first' : lost ? 'stale' : null}, part('now', top_part()),
-    first ? null : [part('hour', traffic()), part('routes', routes()), part('clusters', clusters()), part('peers', peers()), part('more', extras())]));
+    first ? null : [part('hour', traffic()), part('routes', routes()), part('clusters', clusters()),
+      part('duplicates', duplicates()), part('peers', peers()), part('more', extras())]));
 }
 
 // Appends the new points. Point numbers continue across a restart of the sidecar, so the history stays.

@@ -160,6 +160,7 @@ void Exchange::route_request() {
     if (!allows_caller(route, context().caller) || !allows_caller(slash_route, context().caller))
         return fail({Failure::kCallerNotAllowed});
     if (slash_route != nullptr) request_->use_keys_of(*slash_route);
+    if (!route->observed.empty()) request_->begin_observation();
     response_ = request_->configuration->routes[route->index].stack->handle(request_, *this);
     response_->start();
 }

@@ -172,6 +172,7 @@ void Request::count() {
     if (!context.why_keyless.empty() && client->head_status / 100 == 2)
         key_route().idempotency->keyless.record(key_route().settings->name, context.why_keyless,
                                                 context.received);
+    if (observed) end_observation();
     if (branch != Branch::kNone) {
         const GuardMetrics& guard = route->guard[worker];
         Counter* const outcome = context.flags.has(filters::Flag::kNL)   ? guard.no_leader

@@ -208,6 +208,7 @@ struct RequestClient {
     // True for another member's poll or a caller's probe, which is neither counted nor logged.
     bool is_poll = false;
     bool from_sidecar = false;  // it named this service
+    bool observed = false;      // see Request::begin_observation()
     // Holds the code of a gRPC call and the HTTP status that the code counts as.
     struct GrpcResult {
         grpc::Code code;
@@ -278,6 +279,7 @@ class Request final : public RefCounted, public RequestState {
     filters::Context context;
     Arena arena;
     RequestBody body;
+    BodyHash body_hash;  // only while `observed`
 
     uv::Loop& loop() const;
     http::RequestHead& head() { return *context.request; }
@@ -339,6 +341,8 @@ class Request final : public RefCounted, public RequestState {
     // copied, so `part` must outlive this request.
     void begin_batch(const Request& part);
 
+    // Marks a POST or PATCH as `observed`. The route must have `observe_duplicates`.
+    void begin_observation();
     // Counts and logs the request, once. The exchange must have ended.
     void count();
 
@@ -349,6 +353,8 @@ class Request final : public RefCounted, public RequestState {
   private:
     void on_unused() override;
     void log_line() const;
+    void end_observation() const;
+    std::uint64_t content_digest(RepeatObserver& observer) const;
     FailedRequest as_failure() const;
 
     WorkerContext& worker_;

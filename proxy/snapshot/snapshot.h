@@ -31,6 +31,7 @@
 #include "proxy/snapshot/recent_warning.h"
 #include "proxy/snapshot/shared_count.h"
 #include "proxy/telemetry/outcomes.h"
+#include "proxy/telemetry/repeats.h"
 
 namespace outrider::proxy {
 
@@ -120,6 +121,13 @@ struct GuardMetrics {
     Counter* lost = nullptr;
 };
 
+// The counters of one worker for `observe_duplicates`.
+struct ObservedMetrics {
+    Counter* first = nullptr;
+    Counter* repeat = nullptr;
+    Counter* not_forwarded = nullptr;
+};
+
 struct RouteEntry {
     std::size_t index = 0;  // among all routes
     const config::RouteSettings* settings = nullptr;
@@ -140,6 +148,8 @@ struct RouteEntry {
     std::shared_ptr<const RouteIdempotency> idempotency;  // null without
     std::vector<Counter*> collapsed;                      // per worker; empty without [route.collapse]
     std::vector<BatchMetrics> batch;                      // per worker; empty without [route.batch]
+    // Indexed by [worker][has a key]. It is empty without `observe_duplicates`.
+    std::vector<std::array<ObservedMetrics, 2>> observed;
     // A guarded or forwarding route has its group's leader state, or one for each partition.
     std::vector<std::shared_ptr<LeaderState>> leader_states;
     // A forwarding route, ROUTE@leader, counts and logs the forwarded requests of ROUTE. It matches nothing.
@@ -207,6 +217,8 @@ struct Snapshot {
     std::vector<ClusterEntry> clusters;
     std::vector<Http2Metrics> http2;         // per worker
     std::shared_ptr<OutcomeTable> outcomes;  // shared by all snapshots
+    // It is null unless a route has `observe_duplicates`, and is kept over reloads.
+    std::shared_ptr<RepeatObserver> repeats;
     // The sidecar cannot serve its service's version, so it uses no route and responds 503.
     bool suspended = false;
 

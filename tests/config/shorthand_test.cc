@@ -63,6 +63,11 @@ TEST(ConfigShorthand, StoresKeysUnderAFixedNameAndAnAbsolutePath) {
     EXPECT_EQ(settings.stores.at(0).path, "/srv/my \"keys\"");
 }
 
+TEST(ConfigShorthand, ObservesDuplicatesWithAndWithoutKeys) {
+    EXPECT_TRUE(settings_for({"3000"}).routes.at(0).observe_duplicates);
+    EXPECT_TRUE(settings_for({.to = "3000", .keys = "./keys"}).routes.at(0).observe_duplicates);
+}
+
 TEST(ConfigShorthand, LeavesAPasswordInTheEnvironment) {
     const Shorthand options{.to = "3000", .keys = "redis://:${PASSWORD}@cache/1"};
     EXPECT_EQ(settings_for(options).stores.at(0).url.password, "sesame");

@@ -1,0 +1,218 @@
+"""`observe_duplicates`: which requests count as repeats, what the page says, and that its lines stop them."""
+import contextlib
+import json
+import re
+import tomllib
+
+import pytest
+
+from harness import clock, ledger_group
+from harness.exposition import scrape
+from harness.keyed import post, post_bytes
+from harness.sidecar import Sidecar, app, cluster, route, run, wait_until
+from harness.wire import RawClient, chunked
+
+ADA = [("Cookie", "session=ada")]
+STORE = '\n[store.keys]\nkind = "memory"\n'
+
+
+def respond(exchange):
+    exchange.reply(500 if exchange.read_body() == b"fail" else 200)
+
+
+@contextlib.contextmanager
+def observing(more="", workers=1, **keys):
+    with app(script=respond) as upstream:
+        body = route("app", cluster="app", observe_duplicates=True, **keys) + cluster("app", upstream.port)
+        with Sidecar(body + more, workers=workers) as sidecar:
+            sidecar.upstream = upstream
+            yield sidecar
+
+
+def duplicates(sidecar, requests):
+    """Returns the overview's part, once it has counted so many requests."""
+    wait_until(lambda: sidecar.json("/overview")["duplicates"]["requests"] == requests, what="the count")
+    return sidecar.json("/overview")["duplicates"]
+
+
+def twice(sidecar, *arguments, **options):
+    return [post(sidecar, *arguments, **options).status for _ in range(2)]
+
+
+def with_lines(sidecar, lines):
+    """Returns the sidecar's routes as a user edits them."""
+    return sidecar.body.replace("[[route]]", lines.replace("SESSION_COOKIE", "session") + "\n[[route]]", 1)
+
+
+def paste(sidecar, lines):
+    status, result = sidecar.reload(with_lines(sidecar, lines))
+    assert status == 200, result
+
+
+def test_repeats_are_found_across_workers_protocols_and_framings_and_all_are_forwarded():
+    body = bytes(range(256)) * 300
+    with observing(workers=2) as sidecar, RawClient(sidecar.port) as one, RawClient(sidecar.port) as two, \
+            RawClient(sidecar.port, http2=True) as three:
+        request = post_bytes(target="/orders/17/pay", body=body, fields=ADA)
+        assert one.request(request).status == three.request(request).status == 200
+        head = request.split(b"Content-Length")[0] + b"Transfer-Encoding: chunked\r\n\r\n"
+        assert two.request(head + chunked(body)).status == 200
+        post(sidecar, target="/orders/18/pay", body=body, fields=ADA)
+        found = duplicates(sidecar, 4)
+        assert [path["summary"] for path in found["paths"]] == [
+            "POST /orders/{id}/pay: 2 of 4 requests were repeats, and both copies succeeded; none had a key"]
+        assert [seen.body for seen in sidecar.upstream.requests] == [body] * 4
+        assert "only this replica" in found["note"] and sidecar.json("/overview")["alerts"] == []
+        page = sidecar.admin("/", fields=[("Accept", "text/html")]).body.decode()
+        assert found["paths"][0]["summary"] in page.split("</noscript>")[0]
+        wait_until(lambda: scrape(sidecar).value("outrider_observed_requests_total", route="app", key="no",
+                                                 outcome="repeat") == 2)
+
+
+def test_only_the_same_key_or_the_same_credentials_method_target_and_body_are_a_repeat():
+    with observing() as sidecar, clock.stopped():
+        for method in ("GET", "PUT", "DELETE"):
+            twice(sidecar, method=method)
+        token = [("Authorization", "Bearer a")]
+        others = [{}, {"method": "PATCH"}, {"target": "/pay?x"}, {"body": b"amount=2"}, {"body": b""},
+                  {"fields": ADA}, {"fields": [("Cookie", "session=bob")]}, {"fields": token},
+                  {"fields": ADA + token}, {"key": "one"}, {"key": "two"}]
+        for options in others:
+            post(sidecar, **options)
+        found = duplicates(sidecar, len(others))
+        assert (found["repeats"], found["with_key"], found["paths"]) == (0, 2, [])
+        clock.advance(9.9)
+        post(sidecar, fields=token + [("X-Request-Id", "other"), ("X-CSRF-Token", "new")] + ADA)
+        assert duplicates(sidecar, len(others) + 1)["repeats"] == 1
+        clock.advance(0.2)
+        post(sidecar)
+        assert duplicates(sidecar, len(others) + 2)["repeats"] == 1
+        post(sidecar, "one", body=b"fail")
+        assert duplicates(sidecar, len(others) + 3)["paths"][0]["summary"].endswith(
+            "2 of 13 requests were repeats, and both copies of 1 succeeded; 1 had a key")
+
+
+def test_a_copy_whose_client_has_left_counts():
+    def hang_at_first(exchange):
+        exchange.read_body()
+        if len(exchange.upstream.requests) == 1:
+            exchange.connection.wait_closed()
+        else:
+            exchange.reply()
+
+    with observing() as sidecar:
+        sidecar.upstream.script = hang_at_first
+        with RawClient(sidecar.port) as first:
+            first.send(post_bytes())
+            wait_until(lambda: sidecar.upstream.requests)
+            assert post(sidecar).status == 200
+            first.reset()
+        assert "both copies reached the application" in duplicates(sidecar, 2)["paths"][0]["summary"]
+
+
+def test_replays_and_refusals_are_no_repeats():
+    with observing(STORE, idempotency={"store": "keys"}, rate_limit={"rate": 0.001, "burst": 3}) as sidecar:
+        assert twice(sidecar, "one") + twice(sidecar) == [200, 200, 200, 429]
+        found = duplicates(sidecar, 4)
+        assert (found["repeats"], found["with_key"], len(sidecar.upstream.requests)) == (0, 2, 2)
+        wait_until(
+            lambda: scrape(sidecar).sum("outrider_observed_requests_total", outcome="not_forwarded") == 2)
+
+
+def test_only_the_named_cookies_are_credentials():
+    with observing(STORE, idempotency={"store": "keys", "cookies": ["session"]}) as sidecar:
+        for cookies in ("session=ada; _ga=1", "session=ada; _ga=2", "session=bob; _ga=2"):
+            post(sidecar, fields=[("Cookie", cookies)])
+        assert duplicates(sidecar, 3)["repeats"] == 1
+
+
+def test_the_parts_of_a_batch_count():
+    with observing(batch={"format": "lines"}) as sidecar:
+        assert twice(sidecar, body=b"row\n") == [200, 200]
+        assert duplicates(sidecar, 2)["repeats"] == 1
+
+
+def test_the_list_is_bounded_and_sorted_and_survives_a_reload():
+    with observing() as sidecar:
+        for letter in "abcdefghijklk":
+            twice(sidecar, target=f"/{letter}?token=sesame")
+        assert sidecar.reload()[0] == 200
+        found = duplicates(sidecar, 26)
+        assert (len(found["paths"]), found["paths"][0]["path"], found["repeats"]) == (10, "/k", 14)
+        assert "sesame" not in json.dumps(found)
+
+
+@pytest.mark.parametrize("target, key, keys", [
+    ("/orders", None, {}),
+    ("/orders/7/pay", None, {"timeout": "0s"}),
+    ("/7", "one", {}),
+    ("/orders/", None, {"idempotency": {"store": "keys", "namespace": "shop", "max_request": "2MiB"}}),
+    ("/shop/orders/", None, {"match": {"path_prefix": "/shop/"}, "rewrite": {"prefix": "/v2/"}}),
+    ("/shop/7", None, {"match": {"path_prefix": "/shop"}, "rewrite": {"prefix": "/"}})])
+def test_the_pasted_lines_stop_the_repeats(target, key, keys):
+    with observing(STORE if "idempotency" in keys else "", **keys) as sidecar:
+        # A live key must neither be lost nor make the reload fail.
+        post(sidecar, "earlier", target=target, fields=ADA)
+        twice(sidecar, key, target=target, fields=ADA)
+        (path,) = duplicates(sidecar, 3)["paths"]
+        paste(sidecar, path["lines"])
+        assert twice(sidecar, key, target=target, fields=ADA) == [200, 200]
+        assert [seen.target for seen in sidecar.upstream.requests] == [sidecar.upstream.requests[0].target] * 4
+        (path,) = duplicates(sidecar, 5)["paths"]
+        assert (path["repeats"], path["lines"]) == (1, "") and "now gets these requests" in path["advice"]
+        if "idempotency" in keys:
+            assert post(sidecar, "earlier", target=target, fields=ADA).one("idempotent-replayed") == b"true"
+
+
+def test_the_lines_keep_all_settings_and_hide_secrets():
+    headers = {"request": {"set": {"Authorization": "Bearer sesame", "X-Zone": "a"}, "remove": ["X-Debug"]}}
+    with observing(match={"host": "test"}, timeout="7s", buffer_body="1KiB", headers=headers,
+                   rewrite={"host": "inner"}, retry={"attempts": 2}, concurrency={"max": 9},
+                   rate_limit={"rate": 500}) as sidecar:
+        twice(sidecar)
+        (path,) = duplicates(sidecar, 2)["paths"]
+        assert b"sesame" not in sidecar.admin("/overview").body and "***" in path["advice"]
+        paste(sidecar, path["lines"].replace('cookies = ["SESSION_COOKIE"]', 'scope = ["header:X-User"]'))
+        new, present = tomllib.loads(sidecar.admin("/config?format=toml").body.decode())["route"]
+        keys = new.pop("idempotency")
+        assert (keys["mode"], keys["window"]) == ("content", "10s")
+        match = {"host": "test", "path": "/pay", "methods": ["POST"]}
+        assert new == present | {"name": "app-post-pay", "match": match}
+
+
+def test_a_second_path_uses_the_store_of_the_first():
+    with observing() as sidecar:
+        twice(sidecar, target="/a")
+        paste(sidecar, duplicates(sidecar, 2)["paths"][0]["lines"])
+        twice(sidecar, target="/b")
+        (lines,) = [path["lines"] for path in duplicates(sidecar, 4)["paths"] if path["path"] == "/b"]
+        assert "[store" not in lines
+        paste(sidecar, lines)
+
+
+def test_no_lines_are_offered_where_content_mode_cannot_help():
+    with observing() as sidecar:
+        twice(sidecar, method="PATCH")
+        twice(sidecar, target="/7/pay")
+        paths = duplicates(sidecar, 4)["paths"]
+        assert [(path["lines"], "Idempotency-Key" in path["advice"]) for path in paths] == [("", True)] * 2
+
+
+@pytest.mark.slow
+def test_only_the_leader_counts_and_its_lines_name_a_shared_store(tmp_path, monkeypatch):
+    group = ledger_group.Group()
+    for sidecar in group.sidecars:
+        sidecar.body = sidecar.body.replace("[[route]]", "[[route]]\nobserve_duplicates = true")
+    with group:
+        leader = group.leader()
+        for sidecar in group.sidecars:
+            assert ledger_group.post(sidecar, b"one").status == 200
+        (path,) = duplicates(leader, 3)["paths"]
+        assert path["repeats"] == 2
+        assert sum(sidecar.json("/overview")["duplicates"]["requests"] for sidecar in group.sidecars) == 3
+        edited = tmp_path / "edited.toml"
+        edited.write_text(leader.text().replace(leader.body, with_lines(leader, path["lines"])))
+    monkeypatch.setenv("KEYS_URL", "redis://127.0.0.1:1")
+    result = run("validate", "-c", edited)
+    assert result.returncode == 0, result.stderr
+    assert re.search(r'^leader_guard = "ledger"$', path["lines"], re.M)

@@ -1,0 +1,141 @@
+#include "proxy/telemetry/repeats.h"
+
+#include <cstdint>
+#include <string>
+#include <string_view>
+#include <thread>
+#include <utility>
+#include <vector>
+
+#include <gtest/gtest.h>
+
+namespace outrider::proxy::repeats_test {
+namespace {
+using namespace std::chrono_literals;
+
+constexpr Instant kStart{1000s};
+
+ObservedRequest post(std::uint64_t content, Duration at = 0s, std::string_view path = "/orders") {
+    return {.route = "app",
+            .method = "POST",
+            .path = path,
+            .digest = chained_hash(content, "body"),
+            .succeeded = true,
+            .began = kStart + at,
+            .ended = kStart + at};
+}
+
+std::string folded(std::string_view path) {
+    std::string out = "stale";
+    fold_ids(path, out);
+    return out;
+}
+
+TEST(Repeats, FoldsIdsAndKeepsWords) {
+    for (const char* path :
+         {"/", "/orders/", "/api/v2/line-items", "/shop.v1.Orders/PlaceOrder", "/a//b.php"})
+        EXPECT_EQ(folded(path), path);
+    for (const char* id :
+         {"7", "ord_7", "cus_NffrFeUfNV2Hib", "0b0e7c1e-52f4-4c2b-9d0e-6f1c3a8e5b77", "a@b.example",
+          "QwErTyUiOpAs", "%C3%A4", "<b>", "\xff", "abcdefghijklmnopqrstuvwxyzabcdefg"})
+        EXPECT_EQ(folded(std::string("/orders/").append(id).append("/pay")), "/orders/{id}/pay") << id;
+}
+
+TEST(Repeats, BoundsAFoldedPath) {
+    for (const char* piece : {"/", "/1", "/word"}) {
+        std::string path;
+        while (path.size() < 8000)
+            path += piece;
+        EXPECT_LE(folded(path).size(), 200u);
+        EXPECT_TRUE(folded(path).ends_with(kFoldedId));
+    }
+}
+
+TEST(Repeats, HashesABodyAlikeHoweverItIsCut) {
+    const std::string body(3000, 'x');
+    BodyHash hash;
+    const auto value = [&](std::uint64_t seed, const std::vector<std::string_view>& slices) {
+        hash.start(seed);
+        hash.add(slices);
+        return hash.value();
+    };
+    const std::string_view all = body;
+    EXPECT_EQ(value(1, {all}), value(1, {all.substr(0, 1), {}, all.substr(1, 700), all.substr(701)}));
+    EXPECT_NE(value(1, {all}), value(1, {all.substr(1), "y"}));
+    EXPECT_NE(value(1, {all}), value(2, {all}));
+}
+
+TEST(Repeats, CountsTheWindowFromTheEndOfTheEarlierCopy) {
+    RepeatObserver observer(2, 1);
+    ObservedRequest slow = post(1);
+    slow.ended += 30s;
+    EXPECT_FALSE(observer.record(0, slow));
+    EXPECT_TRUE(observer.record(1, post(1, 40s)));
+    EXPECT_FALSE(observer.record(0, post(1, 50s + 1ns)));
+    EXPECT_FALSE(observer.record(0, post(2, 51s)));
+}
+
+TEST(Repeats, FindsAKeyAfterAnyTime) {
+    RepeatObserver observer(1, 1);
+    for (const auto& [at, repeat] : {std::pair(0h, false), std::pair(5h, true)}) {
+        ObservedRequest request = post(1, at);
+        request.has_key = true;
+        EXPECT_EQ(observer.record(0, request), repeat);
+    }
+    EXPECT_EQ(observer.repeated_paths().at(0).repeats_with_key, 1u);
+}
+
+TEST(Repeats, SaysWhetherBothCopiesSucceeded) {
+    RepeatObserver observer(1, 1);
+    for (const bool succeeded : {false, true, false, true}) {
+        ObservedRequest request = post(1);
+        request.succeeded = succeeded;
+        observer.record(0, request);
+    }
+    EXPECT_EQ(observer.totals().repeats, 3u);
+    EXPECT_EQ(observer.totals().both_succeeded, 1u);
+}
+
+TEST(Repeats, AFullTableForgetsItsOldestDigests) {
+    RepeatObserver observer(1, 1);
+    constexpr std::uint64_t kMany = 8 * RepeatObserver::kDigestsMax;
+    for (std::uint64_t i = 0; i < kMany; ++i)
+        ASSERT_FALSE(observer.record(0, post(i, Duration(i))));
+    EXPECT_TRUE(observer.record(0, post(kMany - 100, 1s)));
+    EXPECT_FALSE(observer.record(0, post(0, 1s)));
+}
+
+TEST(Repeats, AFloodOfPathsLeavesThePathWithTheMostRepeats) {
+    RepeatObserver observer(1, 1);
+    for (int i = 0; i < 3; ++i)
+        observer.record(0, post(0));
+    for (std::uint64_t i = 1; i < 4000; ++i) {
+        std::string path = "/";
+        for (std::uint64_t rest = i; rest != 0; rest /= 26)
+            path += static_cast<char>('a' + rest % 26);
+        observer.record(0, post(i, 0s, path));
+        observer.record(0, post(i, 0s, path));
+    }
+    const std::vector<PathRepeats> paths = observer.repeated_paths();
+    EXPECT_EQ(paths.size(), RepeatObserver::kPathsMax);
+    EXPECT_EQ(paths.at(0).path, "/orders");
+    EXPECT_EQ(paths.at(0).requests, 3u);
+    EXPECT_EQ(observer.totals().repeats, 4001u);
+}
+
+TEST(Repeats, WorkersThatRaceFindEachRepeatOnce) {
+    RepeatObserver observer(2, 1);
+    const auto work = [&](unsigned worker) {
+        for (std::uint64_t i = 0; i < 1000; ++i)
+            observer.record(worker, post(i));
+    };
+    std::thread other(work, 1);
+    work(0);
+    EXPECT_LE(observer.repeated_paths().size(), 1u);
+    other.join();
+    EXPECT_EQ(observer.repeated_paths().at(0).requests, 2000u);
+    EXPECT_EQ(observer.repeated_paths().at(0).repeats, 1000u);
+}
+
+}  // namespace
+}  // namespace outrider::proxy::repeats_test
