@@ -274,6 +274,7 @@ TEST(ConfigPolicies, WhatAClusterIsNeededForIsRefusedWithoutOne) {
           {{"retry = {}", "route[1].retry: repeats requests to a cluster; this route has no cluster"},
            {"concurrency = {}", "route[1].concurrency: limits requests to a cluster"},
            {"upgrade_with_body = true", "route[1].upgrade_with_body: passes upgrades on to a cluster"},
+           {"observe_duplicates = true", "route[1].observe_duplicates: counts requests that reach a cluster"},
            {"buffer_body = \"1MiB\"", "route[1].buffer_body: collects request bodies for a cluster"},
            {"rate_limit = { rate = 5 }", ""},
            {"fault = { abort = 503 }", "warning: route[1].fault: injects"}});

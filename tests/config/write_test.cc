@@ -60,7 +60,7 @@ Settings unusual_settings() {
     forward.match = {"*.a.example", "", "/pay", {"GET", "M-SEARCH"}, {{"X-A", "${x} \\ \" \t."}, {"B", ""}}};
     forward.clusters = {{"a", 0}, {"b", 9}};
     forward.timeout = 0s;
-    forward.upgrade_with_body = true;
+    forward.upgrade_with_body = forward.observe_duplicates = true;
     forward.buffer_body = Bytes{4096};
     forward.timeout_given = forward.safe = true;
     forward.rewrite = {"/", "b.example:81"};

@@ -41,6 +41,7 @@ downwardAPI: { items: [{ path: sidecar.toml, fieldRef: { fieldPath: "metadata.an
     EXPECT_EQ(config::to_string(out.settings.listeners.at(0).listen), "[::]:8080");
     EXPECT_EQ(config::to_string(out.settings.clusters.at(0).endpoints.at(0)), "localhost:8000");
     EXPECT_TRUE(out.settings.routes.at(0).idempotency);
+    EXPECT_TRUE(out.settings.routes.at(0).observe_duplicates);
     EXPECT_EQ(out.settings.stores.at(0).kind, config::StoreKind::kMemory);
 }
 
