@@ -48,6 +48,7 @@ struct IdempotencySettings {
     std::vector<std::string> cookies;
     Duration window = kKeyWindow;
     std::string store;
+    std::string key_namespace;  // see default_namespaces()
     InFlightPolicy in_flight = InFlightPolicy::kWait;
     Duration wait_timeout = 10s;
     Bytes max_request{1024 * 1024};
@@ -148,6 +149,13 @@ inline void describe(FieldVisitor& v, IdempotencySettings& s) {
             {.required = "store = \"local\", a [store.local]",
              .values = "a store's name",
              .doc = "The store for this route's keys."});
+    v.field("namespace", s.key_namespace, parse_optional_node_name,
+            {.unset = "`node.service` with `redis` and `postgres`, which need one of the two; else empty",
+             .values = "up to 253 letters, digits, `_`, `.`, `-`",
+             .doc = "Routes and sidecars with the same store and namespace [share their "
+                    "keys](../explanations/idempotency.md#a-key-belongs-to-a-service). Required if the "
+                    "routes of one store differ in listener, clusters or `match.headers`. Empty means the "
+                    "default."});
     v.field(
         "in_flight", s.in_flight, kInFlights,
         {.doc = "What happens to a retry while the first request is in flight. With `wait` it waits and gets "
@@ -155,10 +163,12 @@ inline void describe(FieldVisitor& v, IdempotencySettings& s) {
     v.field("wait_timeout", s.wait_timeout, {1ms, 5min},
             {.doc = "Only with `in_flight = \"wait\"`: 409 after so long. The route's `timeout` bounds it "
                     "too (then 504). With `content` the default is 5m."});
-    v.field("max_request", s.max_request, {Bytes{0}, Bytes{16 * kMiB}},
-            {.doc = "The largest body of a request with a key; a larger one gets 413. Outrider buffers the "
-                    "whole body, because the same key with another body gets 422. Memory: up to this for "
-                    "each such request in flight. With `webhook` the default is 16MiB."});
+    v.field(
+        "max_request", s.max_request, {Bytes{0}, Bytes{16 * kMiB}},
+        {.doc = "How much of a body is buffered and compared, because the same key with another body gets "
+                "422. Of a larger body only these bytes and the declared length are compared; the rest "
+                "streams. A `json:` key is not read from a larger body. Memory: up to this for each "
+                "such request in flight. With `webhook` the default is 16MiB."});
     v.field("max_response", s.max_response, {Bytes{0}, Bytes{16 * kMiB}},
             {.doc = "The largest response body that is stored. A larger one is forwarded but not stored: "
                     "retries get 409, which says that the request completed. At most a quarter of the "

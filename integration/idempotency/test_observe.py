@@ -157,7 +157,8 @@ def test_the_pasted_lines_stop_the_repeats(target, key, keys):
         (path,) = duplicates(sidecar, 3)["paths"]
         paste(sidecar, path["lines"])
         assert twice(sidecar, key, target=target, fields=ADA) == [200, 200]
-        assert [seen.target for seen in sidecar.upstream.requests] == [sidecar.upstream.requests[0].target] * 4
+        targets = [seen.target for seen in sidecar.upstream.requests]
+        assert targets == targets[:1] * 4
         (path,) = duplicates(sidecar, 5)["paths"]
         assert (path["repeats"], path["lines"]) == (1, "") and "now gets these requests" in path["advice"]
         if "idempotency" in keys:
@@ -188,6 +189,15 @@ def test_a_second_path_uses_the_store_of_the_first():
         (lines,) = [path["lines"] for path in duplicates(sidecar, 4)["paths"] if path["path"] == "/b"]
         assert "[store" not in lines
         paste(sidecar, lines)
+
+
+def test_the_lines_name_an_empty_namespace_in_a_store_of_two_services():
+    other = route("other", cluster="other", match={"path": "/other"},
+                  idempotency={"store": "keys", "namespace": "other"}) + cluster("other", 1)
+    with observing(other + STORE, match={"path_prefix": "/pay"},
+                   idempotency={"store": "keys", "namespace": ""}) as sidecar:
+        twice(sidecar)
+        paste(sidecar, duplicates(sidecar, 2)["paths"][0]["lines"])
 
 
 def test_no_lines_are_offered_where_content_mode_cannot_help():
