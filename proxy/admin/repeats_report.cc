@@ -71,7 +71,8 @@ std::string choose_store(config::RouteSettings& route, const config::Settings& s
     if (route.idempotency) return {};
     config::IdempotencySettings& keys = route.idempotency.emplace();
     for (const config::RouteSettings& other : settings.routes) {
-        if (!other.idempotency || !same_service(route, other) || other.leader_guard != route.leader_guard) continue;
+        if (!other.idempotency || !same_service(route, other) || other.leader_guard != route.leader_guard)
+            continue;
         keys.store = other.idempotency->store;
         keys.key_namespace = other.idempotency->key_namespace;
         keys.max_response = other.idempotency->max_response;
@@ -157,7 +158,8 @@ Remedy remedy_for(const config::Settings& settings, const config::RouteSettings&
     std::string lines = config::to_toml(route, defaults).append(store);
     // In a store of several services, each route must name its namespace, even the empty one.
     const auto is_foreign = [&](const config::RouteSettings& other) {
-        return other.idempotency && other.idempotency->store == route.idempotency->store && !same_service(route, other);
+        return other.idempotency && other.idempotency->store == route.idempotency->store &&
+               !same_service(route, other);
     };
     if (route.idempotency->key_namespace.empty() && std::ranges::any_of(settings.routes, is_foreign))
         lines.insert(lines.find("\nstore = "), "\nnamespace = \"\"");
