@@ -65,8 +65,8 @@ def test_repeats_are_found_across_workers_protocols_and_framings_and_all_are_for
         assert "only this replica" in found["note"] and sidecar.json("/overview")["alerts"] == []
         page = sidecar.admin("/", fields=[("Accept", "text/html")]).body.decode()
         assert found["paths"][0]["summary"] in page.split("</noscript>")[0]
-        wait_until(lambda: scrape(sidecar).value("outrider_observed_requests_total", route="app", key="no",
-                                                 outcome="repeat") == 2)
+        assert scrape(sidecar).value("outrider_observed_requests_total", route="app", key="no",
+                                     outcome="repeat") == 2
 
 
 def test_only_the_same_key_or_the_same_credentials_method_target_and_body_are_a_repeat():
@@ -115,8 +115,7 @@ def test_replays_and_refusals_are_no_repeats():
         assert twice(sidecar, "one") + twice(sidecar) == [200, 200, 200, 429]
         found = duplicates(sidecar, 4)
         assert (found["repeats"], found["with_key"], len(sidecar.upstream.requests)) == (0, 2, 2)
-        wait_until(
-            lambda: scrape(sidecar).sum("outrider_observed_requests_total", outcome="not_forwarded") == 2)
+        assert scrape(sidecar).sum("outrider_observed_requests_total", key="yes", outcome="other") == 2
 
 
 def test_only_the_named_cookies_are_credentials():

@@ -21,6 +21,8 @@ using Json = nlohmann::ordered_json;
 // These build the contents of /clusters, /routes and /server_info.
 Json clusters_json(const Server& server, const std::vector<ClusterReport>& reports);
 Json routes_json(const Snapshot& snapshot);
+// Returns null unless a route has `observe_duplicates`.
+Json repeats_json(const Snapshot& snapshot);
 Json server_json(Server& server);
 // Builds the contents of /rollout, or null without rollouts.
 Json rollout_json(Server& server);

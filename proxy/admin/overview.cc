@@ -3,7 +3,6 @@
 #include <algorithm>
 
 #include "base/uv/acceptor.h"
-#include "proxy/admin/repeats_report.h"
 #include "proxy/admin/traffic_alerts.h"
 #include "proxy/server/server.h"
 

@@ -1,5 +1,7 @@
-#include "proxy/admin/repeats_report.h"
-
+// Builds the overview's part on repeats: the totals, the paths with the most, and the lines that stop them.
+//
+// The lines are a copy of the path's route with a narrower match and with [route.idempotency]. They hide what
+// /config hides. They never guess what identifies a person, because a wrong guess could make two people one.
 #include <algorithm>
 #include <cstdint>
 #include <string>
@@ -14,9 +16,13 @@
 #include "config/rules/shadowed_routes.h"
 #include "config/text/credentials.h"
 #include "config/text/diagnostics.h"
+#include "proxy/admin/admin_reply.h"
+#include "proxy/snapshot/snapshot.h"
 
 namespace outrider::proxy {
 namespace {
+
+constexpr std::size_t kRepeatedPathsMax = 10;
 
 // A browser abandons the first copy of a double click, whose response then stays unknown. So the sentence
 // never claims that a copy has failed.
@@ -86,26 +92,14 @@ std::string choose_store(config::RouteSettings& route, const config::Settings& s
                            : "url = \"${KEYS_URL}\"  # a Redis or PostgreSQL, for all members");
 }
 
-// Returns why mode = "content" cannot stop the path's repeats, or null. `route` is narrowed to that path.
-const char* content_obstacle(const config::RouteSettings& route, const PathRepeats& p) {
+// `route` must be narrowed to the path.
+bool content_mode_helps(const config::RouteSettings& route, const PathRepeats& p) {
     const auto& keys = route.idempotency;
-    if (p.repeats_with_key == p.repeats) {
-        return "The route has a store. Either the first response freed the key, or the route's `key` or "
-               "`methods` do not cover these requests.";
-    }
-    if (p.method != "POST" || p.grpc)
-        return "Only an Idempotency-Key from the client can stop these repeats.";
-    if (keys && keys->content()) {
-        return "The route compares content. Either the first copy failed, or these requests lack what "
-               "`cookies` "
-               "or `scope` names, differ in a header field, or exceed `max_request`.";
-    }
-    if (keys && (!keys->key_has_syntax() || keys->require || std::ranges::count(keys->methods, "POST") == 0))
-        return "These requests lack the key that the route expects. Check the route's `key` and `methods`.";
-    if (route.match.path.empty() && route.match.path_prefix.size() <= 1)
-        return "No route can match this path alone, so only an Idempotency-Key from the client can stop "
-               "these.";
-    return nullptr;
+    if (keys &&
+        (keys->content() || !keys->key_has_syntax() || std::ranges::count(keys->methods, "POST") == 0))
+        return false;
+    return p.repeats > p.repeats_with_key && p.method == "POST" && !p.grpc && !(keys && keys->require) &&
+           (!route.match.path.empty() || route.match.path_prefix.size() > 1);
 }
 
 // Returns the advice that goes with content mode.
@@ -135,8 +129,12 @@ Remedy remedy_for(const config::Settings& settings, const config::RouteSettings&
     config::RouteSettings route = present;
     route.match.methods = {p.method};
     narrow_to_path(route, p.path);
-    const char* const obstacle = content_obstacle(route, p);
-    if (obstacle != nullptr && (present.idempotency || p.repeats_with_key == 0)) return {obstacle};
+    const bool by_content = content_mode_helps(route, p);
+    if (!by_content && present.idempotency)
+        return {
+            "Either the first copy failed, or this route's `key`, `cookies` or `scope` miss these requests."};
+    if (!by_content && p.repeats_with_key == 0)
+        return {"Only an Idempotency-Key from the client can stop these."};
     for (const config::RouteSettings* above = settings.routes.data(); above != &present; ++above) {
         if (above->listener == route.listener && above->idempotency &&
             config::shadows(above->match, route.match))
@@ -144,7 +142,7 @@ Remedy remedy_for(const config::Settings& settings, const config::RouteSettings&
     }
     const std::string store = choose_store(route, settings);
     std::string advice = fmt::format("To stop them, put these lines directly above route {}.", present.name);
-    if (obstacle == nullptr) advice += use_content_mode(route);
+    if (by_content) advice += use_content_mode(route);
     const std::string suffix = cgi_name(p.method + route.match.path + route.match.path_prefix);
     route.name = unused_name(fmt::format("{:.20}-{:.40}", present.name, suffix), settings.routes);
 
@@ -194,16 +192,23 @@ Json repeated_paths_json(const Snapshot& snapshot) {
 
 Json repeats_json(const Snapshot& snapshot) {
     if (!snapshot.repeats) return nullptr;
-    const RepeatCounts all = snapshot.repeats->totals();
-    return {
-        {"summary",
-         fmt::format("POST and PATCH requests: {}. With a key: {}. Repeats that reached the application: {}.",
-                     with_commas(all.requests), with_commas(all.with_key), with_commas(all.repeats))},
-        {"note", "This page sees only this replica, since its start. Repeats may be intended."},
-        {"requests", all.requests},
-        {"with_key", all.with_key},
-        {"repeats", all.repeats},
-        {"paths", repeated_paths_json(snapshot)}};
+    std::uint64_t requests = 0;
+    std::uint64_t with_key = 0;
+    std::uint64_t repeats = 0;
+    for (const ListenerEntry& listener : snapshot.listeners) {
+        for (const RouteEntry& route : listener.routes) {
+            for (const auto& [keyless, keyed] : route.observed) {
+                requests += keyless[0]->value() + keyless[1]->value() + keyed[0]->value() + keyed[1]->value();
+                with_key += keyed[0]->value() + keyed[1]->value();
+                repeats += keyless[1]->value() + keyed[1]->value();
+            }
+        }
+    }
+    return {{"note", "This page sees only this replica, since its start. Repeats may be intended."},
+            {"requests", requests},
+            {"with_key", with_key},
+            {"repeats", repeats},
+            {"paths", repeated_paths_json(snapshot)}};
 }
 
 }  // namespace outrider::proxy

@@ -159,28 +159,17 @@ std::vector<GuardMetrics> guard_metrics(Registry& registry, unsigned workers, co
     return metrics;
 }
 
-std::vector<std::array<ObservedMetrics, 2>> observed_metrics(const std::string& route,
-                                                             const SnapshotParts& parts) {
+void add_observed_metrics(RouteEntry& entry, const SnapshotParts& parts) {
     auto& requests = parts.registry.counter(
-        "observed_requests_total", "POST and PATCH requests on routes with observe_duplicates, by outcome.",
-        {"route", "key", "outcome"});
-    std::vector<std::array<ObservedMetrics, 2>> metrics;
+        "observed_requests_total", "Requests that observe_duplicates saw.", {"route", "key", "outcome"});
+    entry.observed.resize(parts.workers);
     for (unsigned w = 0; w < parts.workers; ++w) {
-        const auto outcomes = [&](std::string_view key) {
-            return ObservedMetrics{&requests.at({route, key, "first"}, w),
-                                   &requests.at({route, key, "repeat"}, w),
-                                   &requests.at({route, key, "not_forwarded"}, w)};
-        };
-        metrics.push_back({outcomes("no"), outcomes("yes")});
+        for (const std::size_t has_key : {0U, 1U}) {
+            const std::string_view key = has_key != 0 ? "yes" : "no";
+            entry.observed[w][has_key] = {&requests.at({entry.settings->name, key, "other"}, w),
+                                          &requests.at({entry.settings->name, key, "repeat"}, w)};
+        }
     }
-    return metrics;
-}
-
-std::shared_ptr<RepeatObserver> repeat_observer(const config::Settings& settings,
-                                                const SnapshotParts& parts) {
-    if (std::ranges::none_of(settings.routes, &config::RouteSettings::observe_duplicates)) return {};
-    if (parts.previous != nullptr && parts.previous->repeats) return parts.previous->repeats;
-    return std::make_shared<RepeatObserver>(parts.workers, parts.seed);
 }
 
 policy::RetryLimits retry_limits(const config::RetrySettings& s) {
@@ -395,7 +384,7 @@ RouteEntry build_route(const Snapshot& snapshot, const config::RouteSettings& ro
             entry.collapsed.push_back(&collapsed.at({listener.name, route.name}, w));
     }
     if (route.batch) entry.batch = batch_metrics(registry, workers, listener.name, route.name);
-    if (route.observe_duplicates) entry.observed = observed_metrics(route.name, parts);
+    if (route.observe_duplicates) add_observed_metrics(entry, parts);
     if (const std::string& group = route.leader_guard; !group.empty()) {
         entry.leader_states = parts.leader_states(group);
         for (const config::LeadershipSettings& settings : snapshot.settings.leadership) {
@@ -513,7 +502,10 @@ std::shared_ptr<const Snapshot> build_snapshot(config::Settings settings, std::u
     snapshot->outcomes =
         parts.previous != nullptr ? parts.previous->outcomes : std::make_shared<OutcomeTable>();
     snapshot->outcomes->trim();
-    snapshot->repeats = repeat_observer(snapshot->settings, parts);
+    if (std::ranges::any_of(snapshot->settings.routes, &config::RouteSettings::observe_duplicates)) {
+        if (parts.previous != nullptr) snapshot->repeats = parts.previous->repeats;
+        if (!snapshot->repeats) snapshot->repeats = std::make_shared<RepeatObserver>(workers, parts.seed);
+    }
     snapshot->http2 = http2_metrics(registry, workers);
     auto& connections =
         registry.gauge("http_downstream_connections", "Open client connections.", {"listener"});

@@ -122,13 +122,6 @@ struct GuardMetrics {
     Counter* lost = nullptr;
 };
 
-// The counters of one worker for `observe_duplicates`.
-struct ObservedMetrics {
-    Counter* first = nullptr;
-    Counter* repeat = nullptr;
-    Counter* not_forwarded = nullptr;
-};
-
 struct RouteEntry {
     std::size_t index = 0;  // among all routes
     const config::RouteSettings* settings = nullptr;
@@ -149,8 +142,8 @@ struct RouteEntry {
     std::shared_ptr<const RouteIdempotency> idempotency;  // null without
     std::vector<Counter*> collapsed;                      // per worker; empty without [route.collapse]
     std::vector<BatchMetrics> batch;                      // per worker; empty without [route.batch]
-    // Indexed by [worker][has a key]. It is empty without `observe_duplicates`.
-    std::vector<std::array<ObservedMetrics, 2>> observed;
+    // Indexed by [worker][has a key][is a repeat]. It is empty without `observe_duplicates`.
+    std::vector<std::array<std::array<Counter*, 2>, 2>> observed;
     // A guarded or forwarding route has its group's leader state, or one for each partition.
     std::vector<std::shared_ptr<LeaderState>> leader_states;
     // A forwarding route, ROUTE@leader, counts and logs the forwarded requests of ROUTE. It matches nothing.

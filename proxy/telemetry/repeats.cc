@@ -16,6 +16,7 @@ namespace {
 
 constexpr std::size_t kPathWordMax = 32;  // bytes
 constexpr std::size_t kPathWordCapitalsMax = 4;
+constexpr std::size_t kPathsInBucket = 8;
 constexpr std::size_t kFoldedPathMax = 160;  // bytes
 
 // A word has no digits, except those of a version: "v2", "shop.v1.Orders". Many capitals suggest a token.
@@ -39,7 +40,7 @@ std::uint64_t chained_hash(std::uint64_t earlier, std::string_view text) {
 }
 
 void BodyHash::start(std::uint64_t seed) {
-    if (!state_) state_.reset(XXH3_createState());
+    if (!state_) state_.reset(XXH3_createState(), XXH3_freeState);
     require(state_ != nullptr, "there is memory for the state of a hash");
     XXH3_64bits_reset_withSeed(state_.get(), seed);
 }
@@ -53,10 +54,6 @@ std::uint64_t BodyHash::value() const {
     return XXH3_64bits_digest(state_.get());
 }
 
-void BodyHash::Free::operator()(XXH3_state_s* state) const {
-    XXH3_freeState(state);
-}
-
 void fold_ids(std::string_view path, std::string& out) {
     out.clear();
     while (!path.empty()) {
@@ -68,14 +65,6 @@ void fold_ids(std::string_view path, std::string& out) {
         out += !full && is_path_word(segment) ? segment : kFoldedId;
         path.remove_prefix(segment.size());
     }
-}
-
-void RepeatCounts::add(const RepeatCounts& other) {
-    requests += other.requests;
-    with_key += other.with_key;
-    repeats += other.repeats;
-    repeats_with_key += other.repeats_with_key;
-    both_succeeded += other.both_succeeded;
 }
 
 bool RepeatObserver::is_credential(unsigned worker, std::string_view name) {
@@ -110,52 +99,36 @@ bool RepeatObserver::record(unsigned worker, const ObservedRequest& request) {
     const std::uint64_t id =
         chained_hash(chained_hash(chained_hash(seed_, request.route), request.method), cell.folded);
     const std::lock_guard lock(cell.mutex);
-    auto& rows = cell.rows[id % cell.rows.size()];
-    auto* row = std::ranges::find(rows, id, &Row::id);
+    const auto rows = std::span(cell.rows).subspan(id * kPathsInBucket % kPathsMax, kPathsInBucket);
+    auto row = std::ranges::find(rows, id, &PathRepeats::id);
     if (row == rows.end()) {
-        row =
-            std::ranges::min_element(rows, {}, [](const Row& r) { return std::pair(r.repeats, r.requests); });
-        // The row keeps the memory of its texts, so that a flood of paths allocates little.
-        static_cast<RepeatCounts&>(*row) = {};
-        row->id = id;
-        row->route = request.route;
-        row->method = request.method;
-        row->path = cell.folded;
+        row = std::ranges::min_element(rows, {}, [](auto& r) { return std::pair(r.repeats, r.requests); });
+        *row = {std::string(request.route), std::string(request.method), cell.folded, request.grpc, id};
     }
-    const bool repeat = earlier.has_value();
-    const RepeatCounts one{1, request.has_key, repeat, repeat && request.has_key,
-                           request.succeeded && earlier.value_or(false)};
-    row->grpc = request.grpc;
-    row->add(one);
-    cell.totals.add(one);
-    return repeat;
-}
-
-RepeatCounts RepeatObserver::totals() const {
-    RepeatCounts sum;
-    for (const Cell& cell : cells_) {
-        const std::lock_guard lock(cell.mutex);
-        sum.add(cell.totals);
-    }
-    return sum;
+    ++row->requests;
+    if (request.has_key) ++row->with_key;
+    if (!earlier) return false;
+    ++row->repeats;
+    if (request.has_key) ++row->repeats_with_key;
+    if (request.succeeded && *earlier) ++row->both_succeeded;
+    return true;
 }
 
 std::vector<PathRepeats> RepeatObserver::repeated_paths() const {
-    std::map<std::uint64_t, PathRepeats> sums;
+    using P = PathRepeats;
+    std::vector<PathRepeats> out;
+    std::map<std::uint64_t, std::size_t> places;
     for (const Cell& cell : cells_) {
         const std::lock_guard lock(cell.mutex);
-        for (const auto& rows : cell.rows) {
-            for (const Row& row : rows) {
-                if (row.requests == 0) continue;
-                const auto [found, added] = sums.try_emplace(row.id, row);
-                if (!added) found->second.add(row);
-            }
+        for (const PathRepeats& row : cell.rows) {
+            const auto [place, added] = places.try_emplace(row.id, out.size());
+            if (added) out.push_back(row);
+            for (auto count :
+                 {&P::requests, &P::with_key, &P::repeats, &P::repeats_with_key, &P::both_succeeded})
+                out[place->second].*count += added ? 0 : row.*count;
         }
     }
-    std::vector<PathRepeats> out;
-    for (auto& [id, sum] : sums) {
-        if (sum.repeats != 0) out.push_back(std::move(sum));
-    }
+    std::erase_if(out, [](const PathRepeats& sum) { return sum.repeats == 0; });
     std::ranges::stable_sort(out, std::greater{}, &PathRepeats::repeats);
     return out;
 }

@@ -37,10 +37,7 @@ class BodyHash {
     std::uint64_t value() const;
 
   private:
-    struct Free {
-        void operator()(XXH3_state_s* state) const;
-    };
-    std::unique_ptr<XXH3_state_s, Free> state_;
+    std::shared_ptr<XXH3_state_s> state_;
 };
 
 inline constexpr std::string_view kFoldedId = "{id}";
@@ -61,20 +58,17 @@ struct ObservedRequest {
     Instant ended{};
 };
 
-struct RepeatCounts {
+struct PathRepeats {
+    std::string route;
+    std::string method;
+    std::string path;  // folded
+    bool grpc = false;
+    std::uint64_t id = 0;  // hashes the three texts
     std::uint64_t requests = 0;
     std::uint64_t with_key = 0;
     std::uint64_t repeats = 0;
     std::uint64_t repeats_with_key = 0;
     std::uint64_t both_succeeded = 0;
-    void add(const RepeatCounts& other);
-};
-
-struct PathRepeats : RepeatCounts {
-    std::string route;
-    std::string method;
-    std::string path;  // folded
-    bool grpc = false;
 };
 
 class RepeatObserver {
@@ -92,7 +86,6 @@ class RepeatObserver {
     bool record(unsigned worker, const ObservedRequest& request);
     // Returns the paths that have repeats, the one with the most first.
     std::vector<PathRepeats> repeated_paths() const;
-    RepeatCounts totals() const;
 
   private:
     struct Seen {
@@ -106,16 +99,12 @@ class RepeatObserver {
     struct alignas(64) Lock {
         std::mutex mutex;
     };
-    struct Row : PathRepeats {
-        std::uint64_t id = 0;
-    };
     struct alignas(64) Cell {
         // Each entry is the hash of a field's name, and its lowest bit is the answer.
         std::array<std::uint64_t, 512> names{};
         std::string folded;
-        mutable std::mutex mutex;  // guards the members below
-        RepeatCounts totals;
-        std::array<std::array<Row, 8>, kPathsMax / 8> rows;
+        mutable std::mutex mutex;  // guards `rows`
+        std::array<PathRepeats, kPathsMax> rows;
     };
 
     // Remembers the request. If it is a repeat, the result says whether an earlier copy has succeeded.

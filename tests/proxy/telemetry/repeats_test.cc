@@ -92,8 +92,8 @@ TEST(Repeats, SaysWhetherBothCopiesSucceeded) {
         request.succeeded = succeeded;
         observer.record(0, request);
     }
-    EXPECT_EQ(observer.totals().repeats, 3u);
-    EXPECT_EQ(observer.totals().both_succeeded, 1u);
+    EXPECT_EQ(observer.repeated_paths().at(0).repeats, 3u);
+    EXPECT_EQ(observer.repeated_paths().at(0).both_succeeded, 1u);
 }
 
 TEST(Repeats, AFullTableForgetsItsOldestDigests) {
@@ -120,7 +120,6 @@ TEST(Repeats, AFloodOfPathsLeavesThePathWithTheMostRepeats) {
     EXPECT_EQ(paths.size(), RepeatObserver::kPathsMax);
     EXPECT_EQ(paths.at(0).path, "/orders");
     EXPECT_EQ(paths.at(0).requests, 3u);
-    EXPECT_EQ(observer.totals().repeats, 4001u);
 }
 
 TEST(Repeats, WorkersThatRaceFindEachRepeatOnce) {
