@@ -2,6 +2,7 @@
 
 import statistics
 
+from harness import keyed_redis
 from harness.keyed import PLAIN
 from harness.measure import FOREIGN_MAX
 from harness.report import (disturbed, failures, median, number, print_goals, print_instructions,
@@ -36,7 +37,7 @@ def print_all(records):
               f"files of the log {mib(record['peak'])} at most, "
               f"{mib(record['left'])} in {record['segments']} segments when "
               f"all had expired ({record['keys_left']} keys left)")
-    print_goals(checks(records))
+    print_goals([*checks(records), *keyed_redis.report(records)])
 
 
 def mib(size):
