@@ -102,9 +102,9 @@ AGE_ENTRIES = """
 for _, name in ipairs(redis.call('KEYS', '*')) do
   local kind = redis.call('TYPE', name).ok
   if kind == 'hash' then
-    for _, field in ipairs({'claimed', 'lease_end', 'renewed_until', 'window_end', 'expires'}) do
-      if redis.call('HEXISTS', name, field) == 1 then redis.call('HINCRBY', name, field, '-' .. ARGV[1]) end
-    end
+    local state = {struct.unpack('<sBBBHdddddd', redis.call('HGET', name, 'state'))}
+    for i = 7, 11 do state[i] = state[i] - ARGV[1] end
+    redis.call('HSET', name, 'state', struct.pack('<sBBBHdddddd', unpack(state, 1, 11)))
   elseif kind == 'zset' then
     for _, member in ipairs(redis.call('ZRANGE', name, 0, -1)) do
       redis.call('ZINCRBY', name, '-' .. ARGV[1], member)

@@ -4,9 +4,11 @@ Version 0.1 wrote SEGMENT and OLD_HASH, for requests like pay(). Never regenerat
 """
 import base64
 
-from harness.keyed import StoreKind, digest_of, keyed_body, post, problem_of, sidecar_with
+import pytest
+
+from harness.keyed import StoreKind, keyed_body, post, problem_of, store_page
 from harness.resilience import endpoints, heads, status
-from harness.sidecar import listener, run
+from harness.sidecar import Sidecar, listener, run, wait_until
 
 # The segment has two records and a torn third one, which a log of this format would lose.
 SEGMENT = base64.b64decode(
@@ -21,19 +23,19 @@ OLD_HASH = {"fingerprint": bytes.fromhex("4803ff66a1f6d88496f519f7af515a65e676c9
             "token": "8111060022816815685", "generation": "21", "again": "0", "claimed": "1798229882983476",
             "lease_end": "1798230187983476", "expires": "7159436282983476", "phase": "done", "status": "201",
             "headers": "Reason\r\n", "body": "first"}
+HASH_OF_0_2 = {**OLD_HASH, "operation": "0" * 64, "renewed_until": "1798229902983476",
+               "window_end": OLD_HASH["expires"], "route": "all", "key": "plain", "request_id": ""}
+FORMER_NAME = "outrider:" + "a" * 64
 
 
 def pay(sidecar, key, token="a"):
     return post(sidecar, key, fields=[("Authorization", "Bearer " + token)])
 
 
-def name_of(key):
-    return "outrider:" + digest_of(key, scope=[("credentials", "authorization: Bearer a")])
-
-
-def put_hash(redis, name, fields):
+def put_former_key(redis, fields):
     words = [word for pair in fields.items() for word in pair]
-    assert redis.ask("HSET", name, *words) == b":%d" % len(fields)
+    assert redis.ask("HSET", FORMER_NAME, *words) == b":%d" % len(fields)
+    redis.ask("SET", "outrider:generation", fields["generation"])
 
 
 def dump_of(redis, name):
@@ -53,26 +55,25 @@ def test_a_log_of_another_format_is_refused_and_not_truncated(tmp_path):
         assert list(store.directory.glob("*.wal*")) == [segment] and segment.read_bytes() == SEGMENT
 
 
-def test_a_redis_key_of_another_format_is_refused_and_unchanged():
+@pytest.mark.parametrize("former", [OLD_HASH, HASH_OF_0_2], ids=["0.1", "0.2"])
+def test_a_redis_key_of_another_format_is_refused_and_unchanged(former):
     with StoreKind("redis") as store, endpoints(status(201)) as (app,):
-        put_hash(store.redis, name_of("plain"), OLD_HASH)
-        before = dump_of(store.redis, name_of("plain"))
-        with sidecar_with(store, keyed_body(app.port)) as sidecar:
-            assert pay(sidecar, "plain").status == 503
-            sidecar.wait_for_log("holds keys in a format that this version does not read")
-            assert heads(app) == 0
+        put_former_key(store.redis, former)
+        before = dump_of(store.redis, FORMER_NAME)
+        with Sidecar(keyed_body(app.port) + store.table()) as sidecar:
+            sidecar.wait_for_log("the keys live at least until 2196-11-14")
+            problem_of(pay(sidecar, "new"), 503, "store")
+            assert "`DEL outrider:generation`" in store_page(sidecar)["problem"]
+            assert heads(app) == 0 and store.redis.ask("DBSIZE") == b":2"
+            store.redis.ask("DEL", "outrider:generation")
+            wait_until(lambda: pay(sidecar, "new").status == 201)
+        assert before.startswith(b"+") and dump_of(store.redis, FORMER_NAME) == before
+
+
+def test_expired_redis_keys_of_0_2_are_no_obstacle():
+    with StoreKind("redis") as store, endpoints(status(201)) as (app,):
+        put_former_key(store.redis, {**HASH_OF_0_2, "expires": "1"})
+        store.redis.ask("EVAL", "for i = 1, 5000 do redis.call('SET', 'cache:' .. i, '') end", "0")
+        with Sidecar(keyed_body(app.port) + store.table()) as sidecar:
+            wait_until(lambda: sidecar.admin("/ready").status == 200)
             assert pay(sidecar, "new").status == 201
-        assert before.startswith(b"+") and dump_of(store.redis, name_of("plain")) == before
-
-
-def test_redis_fields_that_are_no_longer_written_are_still_read():
-    with StoreKind("redis") as store, endpoints(status(201)) as (app,):
-        put_hash(store.redis, name_of("alias"), {**OLD_HASH, "alias_of": "0" * 64})
-        with sidecar_with(store, keyed_body(app.port)) as sidecar:
-            assert pay(sidecar, "upload").status == 201
-            script = ("return redis.call('HSET', KEYS[1], 'operation', 'with its boundary', "
-                      "'multipart_operation', redis.call('HGET', KEYS[1], 'operation'))")
-            assert store.redis.ask("EVAL", script, "1", name_of("upload")) == b":1"
-            assert pay(sidecar, "upload").one("idempotent-replayed") == b"true"
-            problem_of(pay(sidecar, "upload", token="b"), 409, "other-credentials")
-            assert pay(sidecar, "alias").status == 201 and heads(app) == 2

@@ -134,7 +134,7 @@ def test_a_redis_that_may_forget_is_a_problem_unless_the_loss_is_accepted(progra
                 for risk in risks:
                     assert risk in str(page) and any(risk in line for line in logged), (page, logged)
             # A single server needs no hash tag.
-            assert not safe.ask("KEYS", "*{*") and safe.ask("EXISTS", "outrider:generation")
+            assert not safe.ask("KEYS", "*{*") and safe.ask("EXISTS", "outrider:v2:generation")
 
 
 def test_a_list_of_independent_servers_is_refused(program, upstream):
@@ -183,6 +183,16 @@ def test_a_cluster_is_followed_through_a_migration_that_never_doubles(program, u
             assert {entry["key"] for entry in listed(sidecar)} == set("abcdef")
 
 
+def test_a_cluster_with_a_live_key_of_0_2_is_refused_until_it_is_given_up(program, upstream):
+    with Cluster(2, program=program) as nodes:
+        nodes.owner.ask("INCR", "outrider:{keys}:generation")
+        nodes.owner.ask("HSET", "outrider:{keys}:" + "a" * 64, "phase", "done", "expires", 4102444800000000)
+        with sidecar_for(upstream, {"keys": {"url": f"redis://{nodes.others[0].address}"}}) as sidecar:
+            assert_refused(sidecar, "keys", "`DEL outrider:{keys}:generation`.* until 2100-01-01T00:00:00Z")
+            nodes.owner.ask("DEL", "outrider:{keys}:generation")
+            assert_works(sidecar, "keys")
+
+
 @pytest.mark.slow
 def test_a_request_leaves_only_when_the_replica_has_its_key(program, upstream):
     with Server(program=program) as master, \
@@ -218,7 +228,8 @@ def test_a_resolution_waits_for_the_replica_and_its_return_needs_no_request(prog
         with sidecar_for(upstream, {"keys": store}) as sidecar:
             paid(sidecar, "cut")
             (entry,) = listed(sidecar)
-            master.ask("HSET", "outrider:" + entry["id"], "phase", "unknown")
+            name = "outrider:v2:" + entry["id"]
+            master.ask("HSET", name, "state", master.ask("HGET", name, "state").replace("done", "unknown", 1))
             replica.signal(signal.SIGSTOP)
             done = keys_command(sidecar, "resolve", entry["id"], "--executed")
             assert done.returncode != 0
@@ -239,7 +250,7 @@ def test_a_redis_that_takes_no_writes_still_counts_unknown_keys(program, upstrea
     with Server(program=program) as server, \
             sidecar_for(upstream, {"keys": {"url": f"redis://{server.address}"}}) as sidecar:
         paid(sidecar, "first")
-        server.ask("INCR", "outrider:generation")  # the index is now behind
+        server.ask("ZADD", "outrider:v2:unknown", 1, "expired")  # the index is now behind
         server.ask("CONFIG", "SET", "min-replicas-to-write", "1")
         page = store_page(sidecar)
         assert page["unknown"] == 0 and "permissions" not in str(page), page

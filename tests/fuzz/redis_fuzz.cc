@@ -22,6 +22,7 @@ extern "C" int LLVMFuzzerTestOneInput(const std::uint8_t* data, std::size_t size
         read_inspect(*reply);
         read_list(*reply);
         read_count_unknown(*reply);
+        read_find_former(*reply);
         reports_claim_or_response(*reply);
         read_redirect(*reply, from, size % 2 == 0);
         read_cluster_nodes(*reply, from);

@@ -14,6 +14,7 @@ struct Known {
 };
 
 constexpr std::array kKnown{
+    Known{"OUTRIDER_FORMAT ", RedisError::kFormat},
     Known{"NOSCRIPT", RedisError::kNoScript},
     Known{"WRONGPASS", RedisError::kCredentials},
     Known{"NOAUTH", RedisError::kCredentials},
@@ -54,8 +55,6 @@ std::string quoted(std::string_view error) {
 }  // namespace
 
 RedisError classify_redis_error(std::string_view error) {
-    // The scripts raise this error, and each version of Redis wraps it differently.
-    if (error.find("OUTRIDER_FORMAT") != std::string_view::npos) return RedisError::kFormat;
     if (const auto script = error.find(kInScript);
         error.starts_with("ERR") && script != std::string_view::npos) {
         error.remove_prefix(script + kInScript.size());
@@ -142,9 +141,10 @@ std::string describe_redis_error(RedisError kind, std::string_view where, std::s
             return redis + " refuses the connection: " + quoted(error);
         case RedisError::kFormat:
             return redis +
-                   " holds keys in a format that this version does not read: run the version of outrider "
-                   "that "
-                   "wrote them until they expire, or change the store's prefix once no client retries";
+                   " was used by outrider 0.2, and takes no new key while a key of 0.2 may live: stop all "
+                   "sidecars of 0.2, and then wait until their keys have expired, or give the keys up with "
+                   "the Redis command `DEL " +
+                   quoted(error.substr(error.rfind(' ') + 1)) + "`, so that retries are executed again";
         case RedisError::kOther:
             break;
     }

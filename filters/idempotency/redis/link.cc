@@ -107,6 +107,7 @@ void RedisLink::on_handshake_reply(const redisReply& reply) {
 
 void RedisLink::become_ready() {
     state_ = State::kReady;
+    ++connections_;
     loop_.cancel(move_timer_);
     scripts_ = RedisScripts(handshake_->prefix());
     cluster_ = handshake_->cluster();

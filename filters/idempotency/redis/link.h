@@ -93,6 +93,8 @@ class RedisLink final : private RedisConnection::Listener, private Timer {
     void on_error(RedisError kind, std::string_view error);
 
     std::uint64_t writes() const { return connection_ != nullptr ? connection_->writes() : 0; }
+    // This changes with each connection, also after a redirect. A SCAN's cursor is valid for only one server.
+    std::uint64_t connections() const { return connections_; }
     std::size_t outstanding() const { return calls_.size() + held_.size() + unconfirmed_.size(); }
 
   private:
@@ -191,6 +193,7 @@ class RedisLink final : private RedisConnection::Listener, private Timer {
 
     bool error_reported_ = false;  // reported while ready
     bool tried_ = false;
+    std::uint64_t connections_ = 0;
     unsigned failures_ = 0;  // consecutive; a reply resets it
 };
 

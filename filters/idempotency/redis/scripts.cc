@@ -2,6 +2,7 @@
 
 #include <algorithm>
 #include <array>
+#include <bit>
 #include <charconv>
 #include <limits>
 #include <span>
@@ -9,6 +10,8 @@
 
 #include <fmt/format.h>
 #include <openssl/evp.h>
+
+#include "base/little_endian.h"
 
 namespace outrider::idempotency {
 namespace {
@@ -24,9 +27,27 @@ std::uint64_t micros_of(Duration d) {
     return static_cast<std::uint64_t>(std::chrono::ceil<std::chrono::microseconds>(d).count());
 }
 
-std::string_view script_word(OnUnknown policy) {
-    if (policy == OnUnknown::kReexecute) return "reexecute";
-    return policy == OnUnknown::kRelease ? "release" : "reject";
+template <typename T>
+void append_packed(std::string& out, T value) {
+    out.resize(out.size() + sizeof value);
+    store_little(out.data() + out.size() - sizeof value, value);
+}
+
+// Lua's numbers are doubles, and a script unpacks them faster than it parses text.
+void append_doubles(std::string& out, std::initializer_list<std::uint64_t> numbers) {
+    for (const std::uint64_t number : numbers)
+        append_packed(out, std::bit_cast<std::uint64_t>(static_cast<double>(number)));
+}
+
+std::string claim_field(const Claim& claim) {
+    const KeyedRequest& request = claim.request;
+    std::string field =
+        fmt::format("{}{}{:016x}", request.operation.hex(), request.fingerprint.raw(), claim.token.value);
+    for (const std::string* part : {&request.label.key, &request.label.route, &request.label.request_id}) {
+        append_packed(field, static_cast<std::uint32_t>(part->size()));
+        field += *part;
+    }
+    return field;
 }
 
 }  // namespace
@@ -70,24 +91,19 @@ RedisCommand& RedisCommand::number(std::uint64_t value) {
     return word({digits, static_cast<std::size_t>(end - digits)});
 }
 
-// Every script names the counter as its second key. While a cluster moves the store's slot, Redis then
-// refuses a script unless one server has both keys.
 RedisCommand RedisScripts::begin(std::string& out, RedisScript script, ScriptBy by, const Digest& key,
                                  std::size_t arguments) const {
     out.clear();
-    RedisCommand command(out, 7 + arguments);
+    RedisCommand command(out, 6 + arguments);
     if (by == ScriptBy::kSha) {
         command.word("EVALSHA").word(script_sha(script));
     } else {
         command.word("EVAL").word(script_text(script));
     }
-    command.number(3);
+    command.number(2);
     append_size(out, '$', prefix_.size() + 2 * Digest::kSize);
     out.append(prefix_).append(key.hex()).append("\r\n");
-    for (const std::string_view name : {"generation", "absent0"}) {
-        append_size(out, '$', prefix_.size() + name.size());
-        out.append(prefix_).append(name).append("\r\n");
-    }
+    command.word(prefix_ + "absent0");
     if (now_micros != 0) {
         command.number(now_micros);
     } else {
@@ -97,54 +113,50 @@ RedisCommand RedisScripts::begin(std::string& out, RedisScript script, ScriptBy 
 }
 
 RedisCommand RedisScripts::begin(std::string& out, RedisScript script, ScriptBy by, const Claim& claim,
-                                 std::size_t arguments) const {
-    const KeyedRequest& request = claim.request;
-    return begin(out, script, by, request.key, 10 + arguments)
-        .number(claim.token.value)
-        .word(request.fingerprint.raw())
-        .word(request.operation.hex())
-        .number(micros_of(claim.policy.lease))
-        .number(micros_of(claim.policy.attempt))
-        .number(micros_of(claim.policy.window))
-        .word(script_word(claim.policy.on_unknown))
-        .word(request.label.route)
-        .word(request.label.key)
-        .word(request.label.request_id);
+                                 std::initializer_list<std::uint64_t> owner, std::size_t arguments) const {
+    const IdempotencyPolicy& policy = claim.policy;
+    const std::uint64_t attempt = micros_of(policy.attempt);
+    const std::uint64_t window = micros_of(policy.window);
+    std::string numbers;
+    append_doubles(numbers,
+                   {micros_of(policy.lease), attempt, window, policy.window_from_response,
+                    policy.on_unknown == OnUnknown::kRelease, policy.on_unknown == OnUnknown::kReexecute});
+    append_doubles(numbers, owner);
+    const std::uint64_t life = policy.window_from_response ? attempt + window : std::max(attempt, window);
+    return begin(out, script, by, claim.request.key, 3 + arguments)
+        .word(claim_field(claim))
+        .word(numbers)
+        .number((life + 999) / 1000);
 }
 
 void RedisScripts::arrive(std::string& out, const Claim& claim, ScriptBy by) const {
-    begin(out, RedisScript::kArrive, by, claim, 0);
+    begin(out, RedisScript::kArrive, by, claim, {}, 0);
 }
 
 void RedisScripts::renew(std::string& out, const Claim& claim, Generation generation, Duration age,
                          ScriptBy by) const {
-    begin(out, RedisScript::kRenew, by, claim, 2).number(generation.value).number(micros_of(age));
+    begin(out, RedisScript::kRenew, by, claim, {generation.value, micros_of(age), 0, 0, 0}, 0);
 }
 
 void RedisScripts::settle(std::string& out, const Settlement& settlement, ScriptBy by) const {
-    const auto report = [&](RedisScript script, std::size_t arguments) {
-        return begin(out, script, by, settlement.claim, 3 + arguments)
-            .number(settlement.generation.value)
-            .number(micros_of(settlement.age))
-            .word(settlement.again ? "1" : "0");
+    const auto report = [&](RedisScript script, const Completion& completion) {
+        const StoredResponse* const response = completion.response.get();
+        RedisCommand command = begin(out, script, by, settlement.claim,
+                                     {settlement.generation.value, micros_of(settlement.age),
+                                      settlement.again, completion.status, completion.rejected},
+                                     response != nullptr ? 2 : 0);
+        if (response != nullptr) command.word(response->headers).word(response->body);
     };
-    const Completed* const completed = std::get_if<Completed>(&settlement.report);
-    if (completed == nullptr) {
-        const bool released = std::holds_alternative<Released>(settlement.report);
-        report(released ? RedisScript::kReleased : RedisScript::kAborted, 0);
-        return;
-    }
-    const StoredResponse* const response = completed->completion.response.get();
-    report(RedisScript::kCompleted, 5)
-        .number(completed->completion.status)
-        .word(response != nullptr ? "1" : "0")
-        .word(response != nullptr ? std::string_view(response->headers) : "")
-        .word(response != nullptr ? std::string_view(response->body) : "")
-        .word(completed->completion.rejected ? "1" : "0");
+    if (const auto* completed = std::get_if<Completed>(&settlement.report))
+        return report(RedisScript::kCompleted, completed->completion);
+    const bool released = std::holds_alternative<Released>(settlement.report);
+    report(released ? RedisScript::kReleased : RedisScript::kAborted, {});
 }
 
 void RedisScripts::resolve(std::string& out, const Digest& key, Resolution resolution, ScriptBy by) const {
-    begin(out, RedisScript::kResolve, by, key, 1).word(resolution == Resolution::kExecuted ? "1" : "0");
+    const std::string_view freed = resolution == Resolution::kForceNotExecuted ? "force" : "not_executed";
+    begin(out, RedisScript::kResolve, by, key, 1)
+        .word(resolution == Resolution::kExecuted ? "executed" : freed);
 }
 
 void RedisScripts::inspect(std::string& out, const Digest& key, ScriptBy by) const {
@@ -161,10 +173,13 @@ void RedisScripts::count_unknown(std::string& out, ScriptBy by) const {
     begin(out, RedisScript::kCountUnknown, by, Digest{}, 0);
 }
 
+void RedisScripts::find_former(std::string& out, std::string_view position, ScriptBy by) const {
+    begin(out, RedisScript::kFindFormer, by, Digest{}, 1).word(position);
+}
+
 std::optional<Digest> RedisScripts::key_of_channel(std::string_view channel) const {
-    const std::string begin = prefix_ + "done:";
-    if (!channel.starts_with(begin)) return std::nullopt;
-    return parse_digest(channel.substr(begin.size()));
+    if (!channel.starts_with(prefix_)) return std::nullopt;
+    return parse_digest(channel.substr(prefix_.size()));
 }
 
 // ---- Replies ----------------------------------------------------------------------------------------------
@@ -193,6 +208,11 @@ class Fields {
         if (n != 0 && (n < 100 || n > 999)) return std::nullopt;
         return static_cast<std::uint16_t>(n);
     }
+    // Reads the digest at the end of a key's name.
+    std::optional<Digest> digest(std::size_t i) const {
+        const std::string_view name = text(i);
+        return parse_digest(name.substr(name.size() - std::min(name.size(), 2 * Digest::kSize)));
+    }
     bool has(std::size_t size) const { return reply_.type == REDIS_REPLY_ARRAY && reply_.elements == size; }
 
   private:
@@ -213,7 +233,7 @@ std::optional<UnknownReason> why_of(std::int64_t value) {
 std::optional<KeyView> read_key_view(const redisReply& reply) {
     const Fields fields(reply);
     const std::string_view phase = fields.text(0);
-    const auto id = parse_digest(fields.text(1));
+    const auto id = fields.digest(1);
     const auto why = why_of(fields.number(2));
     if (!fields.has(14) || !id || !why) return std::nullopt;
     KeyView view;
@@ -249,7 +269,8 @@ std::string_view text_of(const redisReply& reply) {
 }
 
 bool reports_claim_or_response(const redisReply& reply) {
-    if (reply.type == REDIS_REPLY_ARRAY) return Fields(reply).text(0) == "claimed";
+    if (reply.type == REDIS_REPLY_INTEGER) return true;
+    if (reply.type == REDIS_REPLY_ARRAY) return Fields(reply).text(0) == "reclaimed";
     return reply.type == REDIS_REPLY_STRING && text_of(reply).starts_with("recorded");
 }
 
@@ -260,14 +281,16 @@ std::optional<RedisFailure> error_of(const redisReply& reply) {
 
 RedisResult<ClaimReply> read_arrive(const redisReply& reply) {
     if (auto error = error_of(reply)) return std::move(*error);
+    if (reply.type == REDIS_REPLY_INTEGER && reply.integer > 0)
+        return Claimed{{static_cast<std::uint64_t>(reply.integer)}};
     const Fields fields(reply);
     if (reply.type != REDIS_REPLY_ARRAY) return not_understood();
     const std::string_view what = fields.text(0);
-    if (what == "claimed" && fields.has(3) && fields.number(1) > 0) {
-        return Claimed{{static_cast<std::uint64_t>(fields.number(1))}, fields.number(2) != 0};
+    if (what == "reclaimed" && fields.has(2) && fields.number(1) > 0) {
+        return Claimed{{static_cast<std::uint64_t>(fields.number(1))}, true};
     }
     if (what == "in_flight" && fields.has(3)) {
-        if (const auto key = parse_digest(fields.text(2))) return InFlight{fields.micros(1), *key};
+        if (const auto key = fields.digest(2)) return InFlight{fields.micros(1), *key};
     }
     if (what == "other_credentials") return OtherCredentials{};
     if (what == "mismatch") return Mismatch{};
@@ -332,11 +355,19 @@ RedisResult<KeyPage> read_list(const redisReply& reply) {
     return page;
 }
 
-RedisResult<std::optional<std::uint64_t>> read_count_unknown(const redisReply& reply) {
+RedisResult<std::uint64_t> read_count_unknown(const redisReply& reply) {
     if (auto error = error_of(reply)) return std::move(*error);
-    if (text_of(reply) == "forbidden") return std::optional<std::uint64_t>();
     if (reply.type != REDIS_REPLY_INTEGER || reply.integer < 0) return not_understood();
-    return std::optional(static_cast<std::uint64_t>(reply.integer));
+    return static_cast<std::uint64_t>(reply.integer);
+}
+
+RedisResult<FormerKeys> read_find_former(const redisReply& reply) {
+    if (auto error = error_of(reply)) return std::move(*error);
+    constexpr std::int64_t kLastSecond = 253'402'300'799;  // of the year 9999
+    const Fields fields(reply);
+    if (!fields.has(3)) return not_understood();
+    return FormerKeys{std::string(fields.text(0)), std::clamp<std::int64_t>(fields.number(1), 0, kLastSecond),
+                      std::string(fields.text(2))};
 }
 
 }  // namespace outrider::idempotency

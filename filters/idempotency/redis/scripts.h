@@ -1,37 +1,38 @@
 // The life cycle of a key in Redis. Each transition is one Lua script (redis/lua.cc), which does what
 // rules/rules.cc does, atomically and by Redis's clock. This file has their commands and reply parsers. Pure.
 //
-// In Redis
-//   PREFIX<64 hex digits>  a hash: phase (in_flight | done | unknown), fingerprint (32 bytes), token,
-//                          generation, operation (64 hex digits), claimed, renewed_until, lease_end, expires,
-//                          window_end, again (in flight: a reexecution), why (unknown, or again), status,
-//                          headers, body, resolved (done), and the label: route, key, request_id.
-//                          Times are microseconds of Redis's clock. Redis deletes the hash at `expires`.
-//                          Two more fields are read, but no longer written: a hash with alias_of is no key,
-//                          and multipart_operation replaces operation
-//   PREFIXoperation:<hex>  a hash with one field, key: the digest of the key that holds the operation. It
-//                          counts only while that key lives and names the operation
-//   PREFIXvoid:<token>     a hash that says that this claim was removed, and not lost. It is written only if
-//                          a command of the owner may still arrive: by a resolution as not executed, and by
-//                          a release after a command in doubt. It expires within a window
+// In Redis, format 2. PREFIX is the store's prefix, followed by "v2:".
+//   PREFIX<64 hex digits>  a hash, which Redis deletes at window_end. It is also the channel that is notified
+//                          when the key is settled or resolved. Numbers are little-endian. The fields are
+//                            state    the phase and a zero byte; why, reexecution and window_from_response in
+//                                     a byte each; the status in two; and six doubles: generation, claimed,
+//                                     lease_end, attempt_end, expires, window_end. Times are microseconds of
+//                                     Redis's clock
+//                            claim    operation (64 hex digits), fingerprint (32 bytes), token (16 hex
+//                                     digits); key, route and request_id, each after its size in 4 bytes
+//                            headers, body  the response, if it is stored
+//   PREFIXoperation:<hex>  the name of the key that holds the operation. It counts only while that key lives
+//                          and names the operation
+//   PREFIXvoid:<token>     says that this claim was removed, and not lost. It is written only if a command of
+//                          the owner may still arrive: by a resolution as not executed, and by a release
+//                          after a command in doubt. It expires within a window
 //   PREFIXabsent0          never exists. Each script declares it, and so cannot start while the slot of a
 //                          cluster migrates (redis/cluster.h)
-//   PREFIXgeneration       a counter, never deleted: generations grow with each claim of any key
-//   PREFIXdone:<digest>    a channel, notified when a key is settled or resolved
-// The layout is a stored format: a field's meaning never changes. The field lease_end is the rules'
-// attempt_end, and their lease_end is renewed_until. A key that was resolved as executed has the status 200
-// and resolved = 1. A hash without window_end has another format: a script that meets one fails with
-// RedisError::kFormat, and leaves the hash as it is.
+//   PREFIXgeneration       a counter, never deleted: generations grow with each claim of any key. It also
+//                          shows a later format that this format has been used
+// The layout never changes under its number.
 //
-// The index serves operators. No rule depends on it, a claim succeeds even if Redis forbids its commands, and
-// a listing checks each member against its hash.
-//   PREFIXleases           a sorted set: the digests of the keys in flight, by the end of their lease
-//   PREFIXunknown          a sorted set: the digests of the unknown keys, by `expires`
-//   PREFIXlabel:<hex>      a sorted set for the SHA-1 of a client's key: its digests, by window_end
-//   PREFIXindex            a hash. `claims` counts the claims that the index has seen. If the generation is
-//                          ahead, the index has missed claims, and a SCAN adds their keys. `cursor` and
-//                          `missed` are that SCAN's position and the difference at its start
+// The index serves operators. No rule depends on it, and a listing checks each member against its hash.
+//   PREFIXleases           a sorted set: the names of the keys in flight, by the end of their lease
+//   PREFIXunknown          a sorted set: the names of the unknown keys, by `expires`
+//   PREFIXlabel:<key>      the name of the first key that has this client's key
+//   PREFIXlabels:<key>     a sorted set: the names of any further such keys, by window_end
 // The scripts use names that are not in KEYS; all names have the store's prefix.
+//
+// Version 0.2 has the same names without "v2:", and each of its claims increments its own counter. While that
+// counter exists, kArrive claims no key. So one GET also notices a sidecar of 0.2 that still runs.
+// kFindFormer scans the database in steps, and writes nothing while a key of 0.2 lives. It deletes the
+// counter after a whole SCAN during which it found no such key, and the counter did not change.
 //
 // Redis's clock decides for all sidecars when a lease, an attempt or a window ends. It is a wall clock. After
 // a forward step, attempts end early and a working owner may be replaced; after a backward step, keys are
@@ -46,6 +47,7 @@
 #pragma once
 
 #include <cstdint>
+#include <initializer_list>
 #include <optional>
 #include <string>
 #include <string_view>
@@ -68,9 +70,10 @@ enum class RedisScript : std::uint8_t {
     kResolve,
     kInspect,
     kList,
-    kCountUnknown
+    kCountUnknown,
+    kFindFormer
 };
-inline constexpr std::size_t kRedisScripts = 9;
+inline constexpr std::size_t kRedisScripts = 10;
 
 std::string_view script_text(RedisScript script);
 const std::string& script_sha(RedisScript script);  // SHA-1 in hex, for EVALSHA
@@ -91,7 +94,7 @@ enum class ScriptBy : std::uint8_t { kSha, kText };  // kText: after NOSCRIPT
 // Writes the commands of one store.
 class RedisScripts {
   public:
-    explicit RedisScripts(std::string prefix) : prefix_(std::move(prefix)) {}
+    explicit RedisScripts(const std::string& prefix) : prefix_(prefix + "v2:") {}
 
     // Each replaces what is in `out`.
     void arrive(std::string& out, const Claim& claim, ScriptBy by) const;
@@ -102,8 +105,9 @@ class RedisScripts {
     // These two also bring the index up to date, in bounded steps.
     void list(std::string& out, const KeyQuery& query, ScriptBy by) const;
     void count_unknown(std::string& out, ScriptBy by) const;
+    void find_former(std::string& out, std::string_view position, ScriptBy by) const;
 
-    std::string channel(const Digest& key) const { return prefix_ + "done:" + key.hex(); }
+    std::string channel(const Digest& key) const { return prefix_ + key.hex(); }
     // Parses the key from one of this store's channel names.
     std::optional<Digest> key_of_channel(std::string_view channel) const;
     const std::string& prefix() const { return prefix_; }
@@ -115,7 +119,7 @@ class RedisScripts {
     RedisCommand begin(std::string& out, RedisScript script, ScriptBy by, const Digest& key,
                        std::size_t arguments) const;
     RedisCommand begin(std::string& out, RedisScript script, ScriptBy by, const Claim& claim,
-                       std::size_t arguments) const;
+                       std::initializer_list<std::uint64_t> owner, std::size_t arguments) const;
 
     std::string prefix_;
 };
@@ -130,6 +134,13 @@ struct RedisFailure {
 template <typename T>
 using RedisResult = std::variant<RedisFailure, T>;
 
+// One step of the search for live keys of version 0.2.
+struct FormerKeys {
+    std::string position;    // empty: none lives
+    std::int64_t until = 0;  // Unix seconds; 0: none found yet
+    std::string counter;     // its name in Redis
+};
+
 // These three never return CommandFailed or Busy.
 RedisResult<ClaimReply> read_arrive(const redisReply& reply);
 RedisResult<RenewReply> read_renew(const redisReply& reply);
@@ -138,8 +149,8 @@ RedisResult<SettleReply> read_settle(const redisReply& reply);
 RedisResult<Resolved> read_resolve(const redisReply& reply);
 RedisResult<KeyView> read_inspect(const redisReply& reply);
 RedisResult<KeyPage> read_list(const redisReply& reply);
-// Returns no count if Redis forbids the commands of the index.
-RedisResult<std::optional<std::uint64_t>> read_count_unknown(const redisReply& reply);
+RedisResult<std::uint64_t> read_count_unknown(const redisReply& reply);
+RedisResult<FormerKeys> read_find_former(const redisReply& reply);
 
 // True if the script has made a claim or recorded a response. If a fail-over loses either, a request may be
 // executed again. The loss of any other write leaves a key in flight or unknown.

@@ -1,9 +1,16 @@
 #include "filters/idempotency/redis/store.h"
 
+#include <atomic>
+#include <ctime>
+#include <functional>
 #include <list>
 #include <optional>
+#include <utility>
+
+#include <fmt/chrono.h>
 
 #include "base/check.h"
+#include "base/log.h"
 #include "base/tls/context.h"
 #include "base/uv/identity_files.h"
 #include "filters/idempotency/redis/backend.h"
@@ -54,7 +61,8 @@ class ScriptQuery : public AdminQuery {
 using InspectQuery = ScriptQuery<KeyView, read_inspect>;
 using ListQuery = ScriptQuery<KeyPage, read_list>;
 using ResolveQuery = ScriptQuery<Resolved, read_resolve>;
-using CountQuery = ScriptQuery<std::optional<std::uint64_t>, read_count_unknown>;
+using CountQuery = ScriptQuery<std::uint64_t, read_count_unknown>;
+using FormerQuery = ScriptQuery<FormerKeys, read_find_former>;
 
 // If a fail-over lost this resolution, the key would be unknown again, and kReexecute would repeat its
 // request.
@@ -113,9 +121,8 @@ class StatusParts {
         status_ = std::move(status);
         part_done();
     }
-    void add_count(const Result<std::optional<std::uint64_t>>& count) {
+    void add_count(const Result<std::uint64_t>& count) {
         if (count) unknown_ = count.value();
-        forbidden_ = count && !unknown_;
         part_done();
     }
 
@@ -123,19 +130,12 @@ class StatusParts {
     void part_done() {
         if (--missing_ != 0) return;
         status_.unknown = unknown_;
-        if (status_.ok && forbidden_) {
-            status_.ok = false;
-            status_.problem =
-                "Redis refuses the commands that count and list unknown keys; give its user the permissions "
-                "in docs/recipes/idempotency-redis.md";
-        }
         done_(std::move(status_));
     }
 
     std::function<void(StoreStatus)> done_;
     StoreStatus status_;
     std::optional<std::uint64_t> unknown_;
-    bool forbidden_ = false;
     int missing_ = 2;
 };
 
@@ -152,6 +152,7 @@ class RedisStore final : public Store, private RedisLink::Listener, private Time
             tls::Context::system();  // spares workers the disk read
         }
         if (settings.url.sentinel) sentinels_.emplace(main, shared_->settings, shared_->master);
+        find_former_keys();
     }
 
     std::unique_ptr<StoreClient> connect(uv::Loop& loop, const StoreMetrics& metrics) override {
@@ -160,7 +161,9 @@ class RedisStore final : public Store, private RedisLink::Listener, private Time
         };
         return std::make_unique<SharedClient>(loop, shared_->settings, shared_, metrics, make_backend);
     }
-    bool settled(unsigned clients) const override { return shared_->tried >= clients; }
+    bool settled(unsigned clients) const override {
+        return shared_->tried >= clients && (starting_steps_ == 0 || shared_->connected == 0);
+    }
     std::uint64_t backlog() const override { return shared_->backlog; }
     void inspect(const Digest& key, std::function<void(Result<KeyView>)> done) override {
         submit(std::make_unique<InspectQuery>(
@@ -186,13 +189,17 @@ class RedisStore final : public Store, private RedisLink::Listener, private Time
         }
     }
     void status(std::function<void(StoreStatus)> done) override {
+        if (!finding_) find_former_keys();
         const auto parts = std::make_shared<StatusParts>(std::move(done));
         // The page must not hang during an outage that the workers have already reported.
         const bool down =
             shared_->clients != 0 && shared_->connected == 0 && !shared_->error_log.problem().empty();
-        submit(std::make_unique<StatusQuery>(
-                   *shared_, [parts](StoreStatus server) { parts->add_server(std::move(server)); }),
-               !down);
+        const auto add_server = [this, parts](StoreStatus server) {
+            if (server.ok || former_.until != 0) server.problem = former_problem_;
+            server.ok = server.problem.empty();
+            parts->add_server(std::move(server));
+        };
+        submit(std::make_unique<StatusQuery>(*shared_, add_server), !down);
         submit(std::make_unique<CountQuery>([parts](const auto& count) { parts->add_count(count); },
                                             &RedisScripts::count_unknown),
                !down);
@@ -200,6 +207,8 @@ class RedisStore final : public Store, private RedisLink::Listener, private Time
 
   private:
     static constexpr std::size_t kPendingMax = 1000;
+    // A starting sidecar waits for the search among about 100,000 names, and then serves its other routes.
+    static constexpr unsigned kStartingSteps = 100;
 
     struct Pending {
         std::unique_ptr<AdminQuery> query;
@@ -222,6 +231,8 @@ class RedisStore final : public Store, private RedisLink::Listener, private Time
     void on_link_up() override { main_.schedule(*this, Duration(0)); }
     void on_timeout(Instant now) override;
     bool send(std::unique_ptr<AdminQuery>& query, ScriptBy by);
+    void find_former_keys();
+    void on_former_keys(Result<FormerKeys> found);
     void fail(AdminQuery& query) {
         if (metrics_.errors != nullptr) metrics_.errors->add();
         const std::string problem = shared_->error_log.problem();
@@ -235,6 +246,11 @@ class RedisStore final : public Store, private RedisLink::Listener, private Time
     std::optional<RedisSentinels> sentinels_;
     std::list<Pending> pending_;
     std::string command_;
+    FormerKeys former_;
+    std::string former_problem_;
+    std::uint64_t former_connection_ = 0;  // of former_.position
+    bool finding_ = false;
+    std::atomic<unsigned> starting_steps_ = kStartingSteps;
     std::unique_ptr<RedisLink> link_;  // last: outstanding calls die first
 };
 
@@ -275,6 +291,35 @@ bool RedisStore::send(std::unique_ptr<AdminQuery>& query, ScriptBy by) {
     if (link_->submit(call, command_)) return true;
     query = static_cast<Call*>(call.get())->back();
     return false;
+}
+
+void RedisStore::find_former_keys() {
+    finding_ = true;
+    const auto write = [this](const RedisScripts& scripts, std::string& out, ScriptBy by) {
+        scripts.find_former(out, former_.position, by);
+    };
+    submit(std::make_unique<FormerQuery>(std::bind_front(&RedisStore::on_former_keys, this), write));
+}
+
+// The steps follow each other at once until a live key is found. Then each status() takes one step, because
+// the sidecars of 0.2 may still depend on this Redis.
+void RedisStore::on_former_keys(Result<FormerKeys> found) {
+    const bool moved = std::exchange(former_connection_, link_->connections()) != link_->connections();
+    const FormerKeys before = std::exchange(former_, found ? std::move(*found) : FormerKeys{});
+    finding_ = !former_.position.empty() && former_.until == 0;
+    starting_steps_ = finding_ && starting_steps_ != 0 ? starting_steps_ - 1 : 0;
+    former_problem_ = error_message(found);
+    if (former_.position.empty()) {
+        if (found && !before.position.empty()) shared_->error_log.on_recovered("the store's url");
+        return;
+    }
+    if (moved && !before.position.empty()) former_.position = "restart";
+    former_problem_ = describe_redis_error(RedisError::kFormat, "the store's url", former_.counter);
+    if (finding_) return find_former_keys();
+    former_problem_ += fmt::format("; the keys live at least until {:%Y-%m-%dT%H:%M:%SZ}",
+                                   fmt::gmtime(static_cast<std::time_t>(former_.until)));
+    if (former_.until / 60 != before.until / 60)
+        log_warning("store {}: {}", shared_->settings.name, former_problem_);
 }
 
 void RedisStore::on_timeout(Instant now) {

@@ -18,8 +18,8 @@
 
 namespace outrider::idempotency {
 
-// Makes a store of kind redis. Call it on the thread of `main`, to which `metrics` belong. The admin queries
-// open their connection on first use.
+// Makes a store of kind redis. Call it on the thread of `main`, to which `metrics` belong. It begins to look
+// for keys of version 0.2 at once (redis/scripts.h), and again with each status().
 std::unique_ptr<Store> make_redis_store(const config::StoreSettings& settings, uv::Loop& main,
                                         const StoreMetrics& metrics);
 

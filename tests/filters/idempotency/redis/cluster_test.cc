@@ -87,7 +87,7 @@ TEST(RedisReplicas, ClaimsShareAWaitAndOnlyClaimsAndResponsesWait) {
             worker.client->arrive(calls[i], request_of(std::to_string(i)), {}, worker.run.loop().now());
     });
     ASSERT_TRUE(worker.run.until([&] { return calls.back().results == 1; }));
-    EXPECT_EQ(replica.ask({"HGET", "outrider:" + digest("49").hex(), "phase"}), "in_flight");
+    EXPECT_EQ(phase_in(replica, name_in_redis("49")), "in_flight");
     EXPECT_EQ(waits(), 1);
     worker.settle(calls[0], "0", completed_with("booked"));
     EXPECT_TRUE(calls[0].durable);
@@ -107,8 +107,7 @@ TEST(RedisReplicas, AServerThatRefusesWaitGetsNoRequestThrough) {
     Worker worker(settings);
     TestCall call;
     EXPECT_NE(worker.asked(call, "k").as<StoreFailed>(), nullptr);
-    EXPECT_TRUE(
-        worker.eventually([&] { return server.ask({"EXISTS", "outrider:" + digest("k").hex()}) == "0"; }));
+    EXPECT_TRUE(worker.eventually([&] { return server.ask({"EXISTS", name_in_redis("k")}) == "0"; }));
     EXPECT_NE(worker.shared->error_log.problem().find("'WAIT'"), std::string::npos);
 }
 

@@ -222,7 +222,7 @@ TEST(RedisFailures, TheRightPasswordUserAndDatabaseAreUsed) {
     Worker worker(settings);
     TestCall call;
     worker.asked(call, "k");
-    EXPECT_NE(server.ask({"INFO", "keyspace"}, "right-horse").find("db3:keys=6"), std::string::npos);
+    EXPECT_NE(server.ask({"INFO", "keyspace"}, "right-horse").find("db3:keys=5"), std::string::npos);
 }
 
 TEST(RedisFailures, AReplicaIsNoStoreAndAMasterThatBecomesOneIsLeft) {

@@ -31,6 +31,16 @@ inline KeyedRequest request_of(const std::string& key, const std::string& finger
     return {digest(key), digest(fingerprint), digest(name), {}, {"payments", name, "id of " + key}};
 }
 
+inline std::string name_in_redis(const std::string& key) {
+    return "outrider:v2:" + digest(key).hex();
+}
+
+// Returns the stored phase, with which the field `state` begins.
+inline std::string phase_in(const RedisServer& server, const std::string& name) {
+    const std::string script = "return string.match(redis.call('HGET', KEYS[1], 'state') or '', '^[%l_]*')";
+    return server.ask({"EVAL", script, "1", name});
+}
+
 struct TestCall final : Claimant {
     void on_claim_result(const ClaimResult& said) override {
         EXPECT_FALSE(inside) << "called back from within the call";

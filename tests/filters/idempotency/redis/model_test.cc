@@ -96,7 +96,8 @@ class Comparison {
                                        .in_flight = InFlightPolicy::kWait,
                                        .wait_timeout = std::chrono::hours(1),
                                        .on_unknown = std::array{OnUnknown::kReject, OnUnknown::kReexecute,
-                                                                OnUnknown::kRelease}[random_.below(3)]};
+                                                                OnUnknown::kRelease}[random_.below(3)],
+                                       .window_from_response = random_.below(4) == 0};
         const OwnerToken token{random_.next()};
         const ArrivalEffects expected = table_.arrive({request, token, now_, now_}, policy);
         redis_.scripts.arrive(command_, {request, policy, token}, ScriptBy::kSha);
@@ -190,8 +191,8 @@ class Comparison {
     }
 
     void resolves(std::size_t number) {
-        const Resolution resolution =
-            random_.below(3) == 0 ? Resolution::kExecuted : Resolution::kNotExecuted;
+        const Resolution resolution = std::array{Resolution::kExecuted, Resolution::kNotExecuted,
+                                                 Resolution::kForceNotExecuted}[random_.below(3)];
         const Resolved expected = table_.resolve(digest_of(number), resolution, now_).resolved;
         redis_.scripts.resolve(command_, digest_of(number), resolution, ScriptBy::kSha);
         ASSERT_EQ(value_of(read_resolve(*redis_.ask(command_))), expected);
@@ -305,7 +306,7 @@ TEST_F(RedisLateCommands, ARenewalDoesNotRestoreAReleasedClaim) {
     ASSERT_EQ(server.ask({"CONFIG", "SET", "maxmemory", "1"}), "OK");
     EXPECT_EQ(settle(Released{}, true), Settled::kReleased);
     EXPECT_FALSE(renew());
-    EXPECT_GT(std::stol(server.ask({"PTTL", "m:void:42"})), 0);
+    EXPECT_GT(std::stol(server.ask({"PTTL", "m:v2:void:000000000000002a"})), 0);
 }
 
 TEST_F(RedisLateCommands, OnlyAResponseRestoresAClaimThatWasResolvedAsNotExecuted) {
@@ -315,6 +316,38 @@ TEST_F(RedisLateCommands, OnlyAResponseRestoresAClaimThatWasResolvedAsNotExecute
     EXPECT_FALSE(renew());
     EXPECT_EQ(settle(Aborted{}), Settled::kTooLate);
     EXPECT_EQ(settle(completed_with("x")), Settled::kRecorded);
+}
+
+TEST_F(RedisLateCommands, AResentResponseDoesNotRestoreAKeyThatWasFreedByForce) {
+    ASSERT_EQ(settle(completed_with("failure", 500)), Settled::kRecorded);
+    ASSERT_EQ(server.ask({"CONFIG", "SET", "maxmemory", "1"}), "OK");
+    redis.scripts.resolve(command, claim.request.key, Resolution::kForceNotExecuted, ScriptBy::kText);
+    ASSERT_EQ(value_of(read_resolve(*redis.ask(command))), Resolved::kResolved);
+    EXPECT_EQ(settle(completed_with("failure", 500), true), Settled::kTooLate);
+}
+
+TEST_F(RedisLateCommands, AFullRedisRenewsRestoresAndAbortsAClaim) {
+    ASSERT_EQ(server.ask({"CONFIG", "SET", "maxmemory", "1"}), "OK");
+    EXPECT_TRUE(renew());
+    server.ask({"FLUSHALL"});
+    EXPECT_TRUE(renew());
+    EXPECT_EQ(settle(Aborted{}), Settled::kUnknown);
+}
+
+TEST(RedisFormerKeys, AClaimDuringTheSearchMakesItStartAgain) {
+    const RedisServer server;
+    Scripts redis(server);
+    std::string command;
+    const auto step = [&](const FormerKeys& from) {
+        redis.scripts.find_former(command, from.position, ScriptBy::kText);
+        return value_of(read_find_former(*redis.ask(command)));
+    };
+    server.ask({"INCR", "m:generation"});
+    const FormerKeys scanned = step({});
+    server.ask({"INCR", "m:generation"});
+    server.ask({"HSET", "m:" + digest("k").hex(), "expires", "4102444800000000"});
+    EXPECT_EQ(step(scanned).until, 4'102'444'800);
+    EXPECT_EQ(server.ask({"GET", "m:generation"}), "2");
 }
 
 }  // namespace

@@ -47,21 +47,32 @@ struct Operator : Worker {
         settle(asked(call, key), key, std::move(outcome));
     }
 
+    bool claims(const std::string& key) {
+        TestCall call;
+        return asked(call, key).as<Forward>() != nullptr;
+    }
+    // Each status() moves the search for keys of 0.2 on.
+    bool comes_to_say(const std::string& text) {
+        for (int i = 0; i < 100; ++i) {
+            const std::string problem = status().problem;
+            if (text.empty() ? problem.empty() : problem.find(text) != std::string::npos) return true;
+        }
+        return false;
+    }
+
     std::unique_ptr<Store> store;
     int steps = 0;  // of the last listing
 };
 
-// Writes keys that the index has missed, whose ids are the numbers from `first` to `last`.
-void add_unindexed_keys(const RedisServer& server, const std::string& phase, int first, int last) {
-    const std::string script = R"(
-        for i = ARGV[2], ARGV[3] do
-          redis.call('HSET', string.format('outrider:%064x', i), 'phase', ARGV[1], 'fingerprint', 'f',
-            'token', i, 'generation', redis.call('INCR', 'outrider:generation'), 'again', 0, 'why', 0,
-            'status', 200, 'claimed', 1, 'lease_end', 2, 'expires', '7159436282983476',
-            'renewed_until', 2, 'window_end', '7159436282983476', 'operation', 'o', 'key', 'k')
-        end
-        return 'OK')";
-    ASSERT_EQ(server.ask({"EVAL", script, "0", phase, std::to_string(first), std::to_string(last)}), "OK");
+// Writes what version 0.2 leaves of a claim, as far as this version reads it.
+void add_former_key(const RedisServer& server, const std::string& key, const std::string& expires) {
+    server.ask({"INCR", "outrider:generation"});
+    server.ask({"HSET", "outrider:" + digest(key).hex(), "phase", "done", "expires", expires});
+}
+constexpr const char* kIn2100 = "4102444800000000";
+
+void add_foreign_names(const RedisServer& server) {
+    server.ask({"EVAL", "for i = 1, 5000 do redis.call('SET', 'cache:' .. i, '') end", "0"});
 }
 
 TEST(RedisOperator, FindsAKeyInEveryStateByTheClientsKey) {
@@ -79,8 +90,14 @@ TEST(RedisOperator, FindsAKeyInEveryStateByTheClientsKey) {
     EXPECT_EQ(admin.list({{}, "k", {}}), Ids{digest("k/alice")});
     EXPECT_EQ(admin.list({{}, "cut", {}}), Ids{digest("cut")});
     EXPECT_EQ(admin.list({{}, "none", {}}), Ids{});
-    const std::string label = server.ask({"EVAL", "return 'outrider:label:' .. redis.sha1hex('k')", "0"});
-    EXPECT_GT(std::stol(server.ask({"PTTL", label})), 0) << "the index expires with its keys";
+    TestCall second;
+    KeyedRequest other = request_of("k/bob");
+    other.operation = digest("another operation");
+    admin.run.in_event([&] { admin.client->arrive(second, other, {}, admin.run.loop().now()); });
+    ASSERT_TRUE(admin.run.until([&] { return second.results == 1; }));
+    EXPECT_EQ(admin.list({{}, "k", {}}), (Ids{digest("k/alice"), digest("k/bob")}));
+    for (const char* name : {"outrider:v2:label:k", "outrider:v2:labels:k"})
+        EXPECT_GT(std::stol(server.ask({"PTTL", name})), 0) << "the index expires with its keys";
 }
 
 TEST(RedisOperator, ResolvesOnlyUnknownKeys) {
@@ -96,7 +113,7 @@ TEST(RedisOperator, ResolvesOnlyUnknownKeys) {
     const StoreStatus status = admin.status();
     EXPECT_TRUE(status.ok) << status.problem;
     EXPECT_EQ(status.unknown, 0u);
-    EXPECT_EQ(server.ask({"HGET", "outrider:" + digest("cut").hex(), "status"}), "200");
+    EXPECT_EQ(admin.inspect("cut").phase, KeyPhase::kDone);
     EXPECT_EQ(admin.inspect("cut").status, 0);
 }
 
@@ -112,55 +129,92 @@ TEST(RedisOperator, AKeyOfADeadSidecarIsUnknownAfterItsLease) {
     EXPECT_NE(admin.asked(retry, "k").as<OutcomeUnknown>(), nullptr);
     EXPECT_EQ(admin.status().unknown, 1u);
     EXPECT_EQ(admin.list_unknown(), Ids{digest("k")});
-    // The stored field lease_end holds the end of the attempt.
     const KeyView view = admin.inspect("k");
     EXPECT_EQ(view.attempt_end.unix_micros - view.claimed.unix_micros, 90'000'000);
-    EXPECT_EQ(server.ask({"HGET", "outrider:" + digest("k").hex(), "lease_end"}),
-              std::to_string(view.attempt_end.unix_micros));
 }
 
-TEST(RedisOperator, KeysThatTheIndexMissedAreScannedOnceAndInSteps) {
+TEST(RedisOperator, AListingTakesStepsAndDropsEvictedKeysFromTheIndex) {
     const RedisServer server;
     Operator admin(settings_for(server));
-    admin.report("new", Aborted{});
-    add_unindexed_keys(server, "done", 1, 3000);
-    add_unindexed_keys(server, "unknown", 3001, 3002);
-    add_unindexed_keys(server, "in_flight", 3003, 3003);
-    EXPECT_EQ(admin.list_unknown().size(), 4u);
+    add_foreign_names(server);
+    admin.report("done", completed_with("x"));
+    admin.report("cut", Aborted{});
+    admin.report("evicted", Aborted{});
+    EXPECT_EQ(admin.list({}).size(), 3u);
     EXPECT_GT(admin.steps, 3);
-    EXPECT_EQ(admin.list_unknown().size(), 4u);
+    server.ask({"DEL", name_in_redis("evicted")});
+    EXPECT_EQ(admin.list_unknown(), Ids{digest("cut")});
     EXPECT_EQ(admin.steps, 1);
-    EXPECT_EQ(admin.list({}).size(), 3004u);
-    // An eviction does not update the index.
-    server.ask({"DEL", "outrider:" + digest("new").hex()});
-    EXPECT_EQ(admin.list_unknown().size(), 3u);
-    EXPECT_EQ(admin.status().unknown, 3u);
+    EXPECT_EQ(admin.status().unknown, 1u);
 }
 
-TEST(RedisOperator, PermissionsWithoutTheIndexServeRequestsAndAreAProblem) {
+// The recipe of 0.2 gave these permissions, and two more.
+TEST(RedisOperator, ThePermissionsOfTheRecipeSuffice) {
     const RedisServer server;
-    ASSERT_EQ(server.ask({"ACL",         "SETUSER",      "ada",      "on",       ">pw",
-                          "~outrider:*", "&outrider:*",  "+evalsha", "+eval",    "+script|load",
-                          "+hmget",      "+hset",        "+hstrlen", "+hexists", "+del",
-                          "+incr",       "+set",         "+pexpire", "+time",    "+publish",
-                          "+subscribe",  "+unsubscribe", "+ping",    "+role",    "+info"}),
-              "OK");
+    ASSERT_EQ(
+        server.ask({"ACL",         "SETUSER",  "ada",      "on",           ">pw",          "~outrider:*",
+                    "&outrider:*", "+evalsha", "+eval",    "+script|load", "+hmget",       "+hset",
+                    "+hstrlen",    "+hexists", "+del",     "+incr",        "+set",         "+pexpire",
+                    "+time",       "+get",     "+scan",    "+zadd",        "+zcount",      "+zrangebyscore",
+                    "+zrem",       "+zscan",   "+publish", "+subscribe",   "+unsubscribe", "+info"}),
+        "OK");
+    add_foreign_names(server);
+    add_former_key(server, "expired", "1");
     config::StoreSettings settings = settings_for(server);
     settings.url.user = "ada";
     settings.url.password = "pw";
     Operator admin(settings);
+    ASSERT_TRUE(admin.comes_to_say(""));
     admin.report("done", completed_with("x"));
     admin.report("free", Released{});
     admin.report("cut", Aborted{});
-    EXPECT_EQ(admin.errors.value(), 0u);
-    const StoreStatus status = admin.status();
-    EXPECT_NE(status.problem.find("permissions"), std::string::npos) << status.problem;
-    EXPECT_EQ(status.unknown, std::nullopt);
-
-    ASSERT_EQ(server.ask({"ACL", "SETUSER", "ada", "+get", "+hdel", "+hincrby", "+scan", "+zadd", "+zcount",
-                          "+zrangebyscore", "+zrem", "+zscan"}),
-              "OK");
+    EXPECT_EQ(admin.list({{}, "done", {}}), Ids{digest("done")});
+    EXPECT_EQ(admin.resolve("done", Resolution::kForceNotExecuted), Resolved::kResolved);
     EXPECT_EQ(admin.list_unknown(), Ids{digest("cut")});
+    EXPECT_EQ(admin.errors.value(), 0u);
+
+    server.ask({"ACL", "SETUSER", "ada", "-zadd"});
+    EXPECT_FALSE(admin.claims("forbidden"));
+    EXPECT_EQ(admin.inspect("forbidden").phase, KeyPhase::kAbsent);
+}
+
+TEST(RedisFormerKeys, OneLiveKeyInALargeDatabaseStopsClaimsUntilItIsGone) {
+    const LogText log;
+    const RedisServer server;
+    add_foreign_names(server);
+    add_former_key(server, "expired", "1");
+    add_former_key(server, "live", kIn2100);
+    server.ask({"SAVE"});
+    Operator admin(settings_for(server));
+    EXPECT_TRUE(admin.comes_to_say("at least until 2100-01-01T00:00:00Z"));
+    EXPECT_FALSE(admin.claims("new"));
+    EXPECT_FALSE(admin.comes_to_say(""));
+    EXPECT_EQ(log.count("at least until"), 1u) << log.text();
+    EXPECT_NE(server.ask({"INFO"}).find("rdb_changes_since_last_save:0"), std::string::npos);
+    // A finished search is not repeated while no sidecar of 0.2 claims a key.
+    server.ask({"CONFIG", "RESETSTAT"});
+    admin.status();
+    EXPECT_EQ(server.ask({"INFO", "commandstats"}).find("cmdstat_scan"), std::string::npos);
+
+    server.ask({"DEL", "outrider:" + digest("live").hex()});
+    EXPECT_TRUE(admin.comes_to_say(""));
+    EXPECT_TRUE(admin.claims("new"));
+}
+
+TEST(RedisFormerKeys, ASidecarThatStillRunsIsNoticedAtOnceAndItsKeysCanBeGivenUp) {
+    const RedisServer server;
+    Operator admin(settings_for(server));
+    TestCall open, retry;
+    admin.asked(open, "open");
+    add_former_key(server, "live", kIn2100);
+    EXPECT_FALSE(admin.claims("new"));
+    admin.settle(open, "open", completed_with("x"));
+    EXPECT_NE(admin.asked(retry, "open").as<Replay>(), nullptr);
+    EXPECT_TRUE(admin.comes_to_say("`DEL outrider:generation`"));
+    add_former_key(server, "later", "4133980800000000");
+    EXPECT_TRUE(admin.comes_to_say("until 2101-01-01"));
+    server.ask({"DEL", "outrider:generation"});
+    EXPECT_TRUE(admin.claims("new"));
     EXPECT_TRUE(admin.status().ok);
 }
 

@@ -6,7 +6,7 @@ namespace outrider::idempotency::test::redis_sentinel_test {
 namespace {
 
 bool server_has(const RedisServer& server, const std::string& key) {
-    return server.ask({"HGET", key, "phase"}) == "done";
+    return phase_in(server, key) == "done";
 }
 
 std::string monitor_line(const RedisServer& master) {
@@ -64,7 +64,7 @@ TEST(RedisSentinel, APlannedFailoverIsFollowedByItsAnnouncementsAndLosesNoKey) {
     TestCall in_flight, refused, retry;
     worker.asked(in_flight, "in flight");
     worker.book("before");
-    ASSERT_TRUE(worker.eventually([&] { return server_has(replica, "outrider:" + digest("before").hex()); }));
+    ASSERT_TRUE(worker.eventually([&] { return server_has(replica, name_in_redis("before")); }));
     ASSERT_TRUE(worker.hears(sentinel, {"CLIENT", "LIST"}, " sub=3 "));
     ASSERT_TRUE(worker.hears(sentinel, {"SENTINEL", "replicas", "payments"}, "master-link-status\nok"));
 
@@ -81,8 +81,8 @@ TEST(RedisSentinel, APlannedFailoverIsFollowedByItsAnnouncementsAndLosesNoKey) {
 
     ASSERT_TRUE(worker.becomes_ready());
     worker.book("during");
-    EXPECT_TRUE(server_has(replica, "outrider:" + digest("during").hex()));
-    EXPECT_TRUE(server_has(replica, "outrider:" + digest("in flight").hex()));
+    EXPECT_TRUE(server_has(replica, name_in_redis("during")));
+    EXPECT_TRUE(server_has(replica, name_in_redis("in flight")));
     EXPECT_NE(worker.asked(retry, "before").as<Replay>(), nullptr);
 }
 
@@ -97,7 +97,7 @@ TEST(RedisSentinel, ASentinelThatAnnouncesNothingIsAskedEverySecond) {
     ASSERT_TRUE(worker.run.until([&] { return !worker.client->ready(); }));
     ASSERT_TRUE(worker.becomes_ready());
     worker.book("k");
-    EXPECT_TRUE(server_has(second, "outrider:" + digest("k").hex()));
+    EXPECT_TRUE(server_has(second, name_in_redis("k")));
 }
 
 TEST(RedisSentinel, AWorkingMasterIsKeptWhenAllSentinelsAreGone) {
@@ -121,7 +121,7 @@ TEST(RedisSentinel, TheStoreFollowsTheMasterThroughAFailover) {
     TestCall first, duplicate, fresh;
     worker.settle(worker.asked(first, "k"), "k", completed_with("before"));
     EXPECT_TRUE(first.durable);
-    const std::string key = "outrider:" + digest("k").hex();
+    const std::string key = name_in_redis("k");
     ASSERT_TRUE(worker.eventually([&] { return server_has(replica, key); }));
     ASSERT_TRUE(worker.eventually([&] {
         return sentinel.ask({"SENTINEL", "replicas", "payments"}).find(std::to_string(replica.port())) !=

@@ -115,7 +115,7 @@ TEST(RedisStore, DuplicatesWaitAndGetTheResponseFromOnePoll) {
     ASSERT_TRUE(other.run.until([&] { return other.shared->waiting == waiting.size(); }));
     // The subscription is active, and the poll that follows it has its reply.
     ASSERT_TRUE(
-        other.eventually([&] { return server.ask({"PUBSUB", "CHANNELS", "outrider:done:*"}).size() > 64; }));
+        other.eventually([&] { return server.ask({"PUBSUB", "CHANNELS", name_in_redis("k")}).size() > 64; }));
     other.run.settle(50);
     EXPECT_EQ(server.ask({"CONFIG", "RESETSTAT"}), "OK");
     worker.settle(first, "k", completed_with("once"));
@@ -165,7 +165,7 @@ TEST(RedisStore, CopiesWithOtherCredentialsWaitForWhicheverKeyHoldsTheirOperatio
     ASSERT_TRUE(worker.run.until([&] { return waiting[0].results == 1; }));
     EXPECT_EQ(worker.shared->waiting, 3u);
     ASSERT_TRUE(worker.eventually([&] {
-        return server.ask({"PUBSUB", "CHANNELS", "outrider:done:*"}).find(digest("k/bob").hex()) !=
+        return server.ask({"PUBSUB", "CHANNELS", "outrider:v2:*"}).find(digest("k/bob").hex()) !=
                std::string::npos;
     }));
     worker.settle(waiting[0], "k/bob", completed_with("for bob"));
@@ -175,15 +175,15 @@ TEST(RedisStore, CopiesWithOtherCredentialsWaitForWhicheverKeyHoldsTheirOperatio
     EXPECT_NE(waiting[3].as<OtherCredentials>(), nullptr);
 }
 
-TEST(RedisStore, AReleaseLeavesNothingButTheCounters) {
+TEST(RedisStore, AReleaseLeavesNothingButTheCounter) {
     const RedisServer server;
     Worker worker(settings_for(server));
     TestCall first;
     worker.asked(first, "k");
-    EXPECT_EQ(server.ask({"DBSIZE"}), "6");
-    EXPECT_GT(std::stol(server.ask({"PTTL", "outrider:operation:" + digest("k").hex()})), 0);
+    EXPECT_EQ(server.ask({"DBSIZE"}), "5");
+    EXPECT_GT(std::stol(server.ask({"PTTL", "outrider:v2:operation:" + digest("k").hex()})), 0);
     worker.settle(first, "k", Released{});
-    EXPECT_EQ(server.ask({"DBSIZE"}), "2");
+    EXPECT_EQ(server.ask({"DBSIZE"}), "1");
 }
 
 // Redis may evict a key and keep the entry of its operation.
@@ -192,7 +192,7 @@ TEST(RedisStore, AnOperationWhoseKeyIsGoneIsFree) {
     Worker worker(settings_for(server));
     TestCall first, second;
     worker.settle(worker.asked(first, "k/alice"), "k/alice", Aborted{});
-    server.ask({"DEL", "outrider:" + digest("k/alice").hex()});
+    server.ask({"DEL", name_in_redis("k/alice")});
     EXPECT_NE(worker.asked(second, "k/bob").as<Forward>(), nullptr);
 }
 
@@ -301,9 +301,32 @@ TEST(RedisStore, KeysExpireInRedisAtTheEndOfTheirWindow) {
     Worker worker(settings_for(server));
     TestCall first;
     worker.asked(first, "k", {.window = 60s, .attempt = 30s});
-    const long long left = std::stoll(server.ask({"PTTL", "outrider:" + digest("k").hex()}));
+    const long long left = std::stoll(server.ask({"PTTL", name_in_redis("k")}));
     EXPECT_GT(left, 50'000);
     EXPECT_LE(left, 60'000);
+}
+
+TEST(RedisStore, AWindowFromTheResponseFreesTheMemoryOfTheResponseEarly) {
+    const RedisServer server;
+    Worker worker(settings_for(server));
+    TestCall first;
+    worker.asked(first, "k", {.window = 1h, .attempt = 2h, .window_from_response = true});
+    EXPECT_GT(std::stol(server.ask({"TTL", name_in_redis("k")})), 7200);
+    worker.settle(first, "k", completed_with("x"));
+    const long left = std::stol(server.ask({"TTL", name_in_redis("k")}));
+    EXPECT_GT(left, 3000);
+    EXPECT_LE(left, 3600);
+}
+
+TEST(RedisStore, AFreshKeyTakesSixteenCommands) {
+    const RedisServer server;
+    Worker worker(settings_for(server));
+    TestCall first;
+    server.ask({"CONFIG", "RESETSTAT"});
+    worker.settle(worker.asked(first, "k"), "k", completed_with("x"));
+    // The count includes CONFIG RESETSTAT.
+    const std::string stats = server.ask({"INFO", "stats"});
+    EXPECT_NE(stats.find("total_commands_processed:17\r"), std::string::npos) << stats;
 }
 
 }  // namespace
