@@ -75,16 +75,6 @@ std::map<std::string, std::string> key_losses(const config::Settings& now, const
 
 }  // namespace
 
-std::string Server::reload_obstacle(bool dry_run) const {
-    if (dry_run || !rollouts_) return {};
-    const auto& participant = rollouts_->participant();
-    if (!participant.started())
-        return "this sidecar still waits for its service's version; reload when it is ready";
-    if (participant.voting() && !participant.presence().view().next->id.dry_run())
-        return "a rollout is in progress (check or trial); reload after it ends";
-    return {};
-}
-
 void Server::reload(const ReloadRequest& request, const std::function<void(const ReloadResult&)>& done) {
     ReloadResult result{false, {}, snapshot_->generation};
     if (fixed_text_) {
@@ -100,8 +90,13 @@ void Server::reload(const ReloadRequest& request, const std::function<void(const
     }
     std::string text;
     config::LoadResult loaded;
-    if (std::string why = reload_obstacle(request.dry_run); !why.empty()) {
-        result.messages.push_back(std::move(why));
+    const bool yields_to_rollouts = rollouts_ && !request.dry_run;
+    if (yields_to_rollouts && !rollouts_->participant().started()) {
+        result.messages.emplace_back(
+            "this sidecar still waits for its service's version; reload when it is ready");
+    } else if (yields_to_rollouts && rollouts_->participant().voting() &&
+               !rollouts_->participant().presence().view().next->id.dry_run()) {
+        result.messages.emplace_back("a rollout is in progress (check or trial); reload after it ends");
     } else {
         loaded = load_own_file(text);
     }
