@@ -160,7 +160,7 @@ Result<std::string> file_for(const Shorthand& options, const std::string& direct
     std::string text = "[[listener]]\nname   = \"inbound\"\n";
     text += "listen = " + string_literal(to_string(*listen)) + "\n";
     text += "\n[[route]]\nname     = \"app\"";
-    text += "\nlistener = \"inbound\"\ncluster  = \"app\"\n";
+    text += "\nlistener = \"inbound\"\ncluster  = \"app\"\nobserve_duplicates = true\n";
     if (!options.keys.empty()) text += "\n[route.idempotency]\nstore = \"keys\"\n";
     text += "\n[[cluster]]\nname      = \"app\"\n";
     text += "endpoints = [" + string_literal(to_string(to->address)) + "]\n";

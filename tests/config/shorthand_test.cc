@@ -98,6 +98,11 @@ TEST(ConfigShorthand, AMistakeNeverBecomesADirectory) {
         EXPECT_EQ(settings_for({.to = "3000", .keys = keys}).stores.at(0).kind, StoreKind::kLog) << keys;
 }
 
+TEST(ConfigShorthand, ObservesDuplicatesWithAndWithoutKeys) {
+    EXPECT_TRUE(settings_for({"3000"}).routes.at(0).observe_duplicates);
+    EXPECT_TRUE(settings_for({.to = "3000", .keys = "./keys"}).routes.at(0).observe_duplicates);
+}
+
 TEST(ConfigShorthand, LeavesAPasswordInTheEnvironment) {
     const Shorthand options{.to = "3000", .keys = "redis://:${PASSWORD}@cache/1", .service = "shop"};
     EXPECT_EQ(settings_for(options).routes.at(0).idempotency.value().key_namespace, "shop");
