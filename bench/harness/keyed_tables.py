@@ -2,6 +2,7 @@
 
 import statistics
 
+from harness import keyed_redis, log_floor
 from harness.keyed import PLAIN
 from harness.measure import FOREIGN_MAX
 from harness.report import (disturbed, failures, median, number, print_goals, print_instructions,
@@ -36,7 +37,7 @@ def print_all(records):
               f"files of the log {mib(record['peak'])} at most, "
               f"{mib(record['left'])} in {record['segments']} segments when "
               f"all had expired ({record['keys_left']} keys left)")
-    print_goals(checks(records))
+    print_goals([*checks(records), *keyed_redis.report(records)])
 
 
 def mib(size):
@@ -156,7 +157,8 @@ def checks(records):
         each = sorted(a["rps"] / b["rps"] for a, b in zip(log, plain))
         value = median(log, "rps") / median(plain, "rps")
         found.append(("log, group commit, fresh keys: throughput / without", "at least 0.60",
-                      f"{value:.2f} (rounds {each[0]:.2f}–{each[-1]:.2f})", value >= THROUGHPUT_MIN))
+                      f"{value:.2f} (rounds {each[0]:.2f}–{each[-1]:.2f}){log_floor.text(records, plain)}",
+                      value >= THROUGHPUT_MIN))
     log, plain = runs("rate", "first use", "log"), runs("rate", "first use", PLAIN)
     disk = median([r for r in records if r["part"] == "disk"], "p50")
     if log and plain and disk:

@@ -214,6 +214,7 @@ struct RouteSettings {
     bool upgrade_with_body = false;
     bool safe = false;
     bool upstream_deduplicates = false;
+    bool observe_duplicates = false;
     RewriteSettings rewrite;
     HeaderRules request_headers;   // headers.request
     HeaderRules response_headers;  // headers.response
@@ -269,7 +270,8 @@ inline void describe(FieldVisitor& v, RouteSettings& s) {
              .doc = "The time limit for the whole exchange, from the request's head to the response's last "
                     "byte: 504, or a cut once the response has begun. `\"0s\"` is none. The default limits "
                     "only the wait until the request leaves, and `read_timeout` then limits silence. For "
-                    "keyed, collapsed and batched requests the default also limits the whole exchange."});
+                    "keyed, collapsed and batched requests the default also limits the whole exchange, "
+                    "except for a keyed response that streams."});
     v.field("buffer_body", s.buffer_body, {Bytes{0}, Bytes{64 * kMiB}},
             {.shown = !s.clusters.empty(),
              .doc = "Collects this much of a body before the request leaves, so that [slow "
@@ -289,6 +291,11 @@ inline void describe(FieldVisitor& v, RouteSettings& s) {
                     "POST that has a key](../explanations/idempotency.md#retries-by-the-sidecar). "
                     "It needs no store. With an upstream that ignores keys, such a request is executed "
                     "twice."});
+    v.field("observe_duplicates", s.observe_duplicates,
+            {.shown = !s.clusters.empty(),
+             .doc = "Counts the POST and PATCH requests that [reach the application more than "
+                    "once](../recipes/duplicates.md). It changes, delays and stores no request. Needs a "
+                    "cluster."});
     v.list(
         "callers", s.callers, tls::parse_caller_pattern, kCallersCount,
         {.unset = "everybody",

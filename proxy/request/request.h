@@ -208,6 +208,7 @@ struct RequestClient {
     // True for another member's poll or a caller's probe, which is neither counted nor logged.
     bool is_poll = false;
     bool from_sidecar = false;  // it named this service
+    bool observed = false;      // see Request::begin_observation()
     // Holds the code of a gRPC call and the HTTP status that the code counts as.
     struct GrpcResult {
         grpc::Code code;
@@ -239,6 +240,8 @@ struct RequestSending {
     // Overrides retryable(). If it is unset, the method decides.
     std::optional<bool> repeatable;
     bool is_batch = false;  // the BatchLayer made the request
+    // True once the store was asked for the request's key. An upload is still incomplete then.
+    bool claims_key = false;
     // True for a request with an idempotency key, and for a batch. Only [route.retry] resends such a
     // request, and it uses only a connection that is known to be open.
     bool no_implicit_retry = false;
@@ -278,6 +281,7 @@ class Request final : public RefCounted, public RequestState {
     filters::Context context;
     Arena arena;
     RequestBody body;
+    BodyHash body_hash;  // only while `observed`
 
     uv::Loop& loop() const;
     http::RequestHead& head() { return *context.request; }
@@ -339,6 +343,8 @@ class Request final : public RefCounted, public RequestState {
     // copied, so `part` must outlive this request.
     void begin_batch(const Request& part);
 
+    // Marks a POST or PATCH as `observed`. The route must have `observe_duplicates`.
+    void begin_observation();
     // Counts and logs the request, once. The exchange must have ended.
     void count();
 
@@ -349,6 +355,8 @@ class Request final : public RefCounted, public RequestState {
   private:
     void on_unused() override;
     void log_line() const;
+    void end_observation() const;
+    std::uint64_t content_digest(RepeatObserver& observer) const;
     FailedRequest as_failure() const;
 
     WorkerContext& worker_;

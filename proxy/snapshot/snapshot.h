@@ -31,6 +31,7 @@
 #include "proxy/snapshot/recent_warning.h"
 #include "proxy/snapshot/shared_count.h"
 #include "proxy/telemetry/outcomes.h"
+#include "proxy/telemetry/repeats.h"
 
 namespace outrider::proxy {
 
@@ -97,6 +98,7 @@ struct ConcurrencyView {
 // Holds a route's [route.idempotency] state.
 struct RouteIdempotency {
     idempotency::IdempotencyPolicy policy;
+    idempotency::IdempotencyPolicy content_policy;  // see IdempotencyKey::from_content
     std::shared_ptr<idempotency::Store> store;
     std::vector<std::array<Counter*, filters::kKeyOutcomes.size()>> metrics;  // per worker, by outcome
     std::vector<Counter*> late_responses;                                     // per worker
@@ -140,6 +142,8 @@ struct RouteEntry {
     std::shared_ptr<const RouteIdempotency> idempotency;  // null without
     std::vector<Counter*> collapsed;                      // per worker; empty without [route.collapse]
     std::vector<BatchMetrics> batch;                      // per worker; empty without [route.batch]
+    // Indexed by [worker][has a key][is a repeat]. It is empty without `observe_duplicates`.
+    std::vector<std::array<std::array<Counter*, 2>, 2>> observed;
     // A guarded or forwarding route has its group's leader state, or one for each partition.
     std::vector<std::shared_ptr<LeaderState>> leader_states;
     // A forwarding route, ROUTE@leader, counts and logs the forwarded requests of ROUTE. It matches nothing.
@@ -207,6 +211,8 @@ struct Snapshot {
     std::vector<ClusterEntry> clusters;
     std::vector<Http2Metrics> http2;         // per worker
     std::shared_ptr<OutcomeTable> outcomes;  // shared by all snapshots
+    // It is null unless a route has `observe_duplicates`, and is kept over reloads.
+    std::shared_ptr<RepeatObserver> repeats;
     // The sidecar cannot serve its service's version, so it uses no route and responds 503.
     bool suspended = false;
 

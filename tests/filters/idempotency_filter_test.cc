@@ -1,4 +1,7 @@
 // Tests how the filter scopes a key by the head and the route. key_test.cc tests the syntax of keys.
+#include <set>
+
+#include "filters/request_identity.h"
 #include "tests/filters/filter_fixture.h"
 
 namespace outrider::filters::idempotency_filter_test {
@@ -86,12 +89,43 @@ TEST_F(IdempotencyFilter, AKeyBelongsToTheHost) {
     EXPECT_NE(kept("", "tenant-a"), kept("", "tenant-b")) << "whatever the scope says";
 }
 
-TEST_F(IdempotencyFilter, ADefaultPortMakesNoDifference) {
-    for (const std::string host : {"h", "[::1]", "[::80]"}) {
-        EXPECT_EQ(kept("", host + ":80"), kept("", host));
-        EXPECT_EQ(kept("", host + ":443"), kept("", host));
-        EXPECT_NE(kept("", host + ":8080"), kept("", host));
+TEST_F(IdempotencyFilter, AKeyBelongsToItsNamespaceAndNotToItsRoute) {
+    for (const config::KeyMode mode : {config::KeyMode::kRequest, config::KeyMode::kWebhook}) {
+        one_.route.idempotency->mode = mode;
+        const std::string digest = kept(), operation = shared();
+        one_.route.name += "-renamed";
+        EXPECT_EQ(kept(), digest);
+        EXPECT_EQ(shared(), operation);
+        one_.route.idempotency->key_namespace += "other";
+        EXPECT_NE(kept(), digest);
+        EXPECT_NE(shared(), operation);
     }
+}
+
+TEST_F(IdempotencyFilter, TheAddressOfAReplicaMakesNoDifference) {
+    const std::string nameless = kept("", "10.0.0.1");
+    for (const char* const host : {"10.0.0.2:8080", "[::1]", "[fd00::80]:81", "localhost", "LOCALHOST:3000"})
+        EXPECT_EQ(kept("", host), nameless) << host;
+    for (const char* const host : {"h", "10.0.0.1.example", "a.localhost", "localhost2", "10"})
+        EXPECT_NE(kept("", host), nameless) << host;
+    one_.listener.trust_forwarded = true;
+    EXPECT_EQ(kept("X-Forwarded-Host: shop:8443\r\n", "10.0.0.1:80"), kept("", "shop"));
+    EXPECT_EQ(kept("X-Forwarded-Host: shop,fd00::1\r\n", "10.0.0.2"), kept("", "shop"));
+    EXPECT_NE(kept("X-Forwarded-Host: a\r\n", "10.0.0.1"), kept("X-Forwarded-Host: b\r\n", "10.0.0.1"));
+    EXPECT_NE(kept("X-Forwarded-Host: shop\r\n", "a"), kept("X-Forwarded-Host: shop\r\n", "b"));
+}
+
+TEST_F(IdempotencyFilter, CollapsingAndBatchingStillTellAddressesAndPortsApart) {
+    std::set<std::string> identities;
+    for (const char* const host : {"10.0.0.1", "10.0.0.2", "localhost", "h:1", "h:2"}) {
+        kept("", host);
+        EXPECT_TRUE(identities.insert(identity_of(one_.context).text()).second) << host;
+    }
+}
+
+TEST_F(IdempotencyFilter, APortMakesNoDifference) {
+    for (const char* const host : {"h:80", "h:443", "h:8080", "h:"})
+        EXPECT_EQ(kept("", host), kept("", "h")) << host;
     one_.listener.trust_forwarded = true;
     EXPECT_EQ(kept("X-Forwarded-Host: H:443\r\n"), kept());
     EXPECT_EQ(kept("X-Forwarded-Host: public:443\r\n"), kept("X-Forwarded-Host: public\r\n", "h:80"));
@@ -110,12 +144,11 @@ TEST_F(IdempotencyFilter, AForgedAddressDoesNotChooseTheScope) {
     EXPECT_NE(kept("X-Forwarded-For: 192.0.2.7\r\n"), kept("X-Forwarded-For: 192.0.2.8\r\n"));
 }
 
-TEST_F(IdempotencyFilter, AScopeEntersTheDigestAsEarlierVersionsStoredIt) {
+TEST_F(IdempotencyFilter, AScopeEntersTheDigestAsItIsWritten) {
     scope() = {{Selector::Kind::kHeader, "X-User"}, {Selector::Kind::kQuery, "shop"}};
     const idempotency::ScopeValue stored[] = {
         {"host", "h"}, {"header:X-User", "a, b"}, {"query:shop", std::nullopt}};
-    EXPECT_EQ(kept("X-User: a\r\nX-User: b\r\n"),
-              idempotency::key_digest(stored, one_.route.name, "1").hex());
+    EXPECT_EQ(kept("X-User: a\r\nX-User: b\r\n"), idempotency::key_digest(stored, "", "1").hex());
 }
 
 TEST_F(IdempotencyFilter, AHostThatATrustedProxyForwardsCounts) {
@@ -152,6 +185,75 @@ TEST_F(IdempotencyFilter, AScopeInTheFileReplacesTheCredentials) {
     EXPECT_EQ(kept("X-User: a\r\nAuthorization: old\r\n"), kept("X-User: a\r\nAuthorization: renewed\r\n"));
     EXPECT_NE(kept("X-User: a\r\n"), kept("X-User: b\r\n"));
     EXPECT_EQ(kept("X-User: a\r\nConnection: X-User\r\n"), kept()) << "the application does not see it";
+}
+
+TEST_F(IdempotencyFilter, OnlyTheNamedCookiesAreCredentialsIfARequestHasOne) {
+    one_.route.idempotency->cookies = {"session", "admin"};
+    const std::string alice = kept("Cookie: session=a; _ga=1\r\n");
+    EXPECT_EQ(kept("Cookie: _ga=2\r\nCookie: session=a\r\n"), alice);
+    for (const std::string other :
+         {"session=b", "session=a; admin=1", "session=a; session=b", "session=a; session =b"})
+        EXPECT_NE(kept("Cookie: " + other + "\r\n"), alice) << other;
+    EXPECT_NE(kept("Cookie: session=a\r\nAuthorization: b\r\n"), alice);
+    for (const std::string nobody : {"", "session=; ", "session; ", "xsession=a; "})
+        EXPECT_NE(kept("Cookie: " + nobody + "id=1\r\n"), kept("Cookie: " + nobody + "id=2\r\n")) << nobody;
+}
+
+class ContentKey : public IdempotencyFilter {
+  protected:
+    ContentKey() {
+        one_.route.idempotency->mode = config::KeyMode::kContent;
+        one_.route.idempotency->cookies = {"s"};
+        one_.body = "a=1";
+    }
+    // Returns the key's digest, or the outcome of a request without a key.
+    std::string of(const std::string& fields = "", const std::string& cookie = "s=alice",
+                   const std::string& line = "POST /orders") {
+        one_.ask(*filter_, line + " HTTP/1.1\r\nHost: h\r\n" + fields + "Cookie: " + cookie);
+        const Context& c = one_.context;
+        return c.key != nullptr ? c.key->digest.hex() : std::string(key_outcome_name(c.key_outcome));
+    }
+};
+
+TEST_F(ContentKey, AllThatTheApplicationGetsCounts) {
+    const std::string first = of();
+    EXPECT_TRUE(one_.context.key->from_content);
+    for (const std::string name : {"Accept", "Content-Type", "X-Cart", "X-CSRFToken", "Authorization"})
+        EXPECT_NE(of(name + ": a\r\n"), of(name + ": b\r\n")) << name;
+    EXPECT_NE(of("", "s=bob"), first);
+    EXPECT_NE(of("", "s=alice", "POST /orders?a"), first);
+    one_.body = "a=2";
+    EXPECT_NE(of(), first);
+    one_.listener.trust_forwarded = true;
+    for (const std::string field :
+         {"X-Forwarded-Proto: https", "X-Forwarded-For: 192.0.2.1", "X-Forwarded-Prefix: /a"})
+        EXPECT_NE(of(field + "\r\n"), of()) << field;
+}
+
+TEST_F(ContentKey, IdsTracesAndDroppedFieldsDoNotCount) {
+    one_.route.request_headers.remove = {"X-Removed"};
+    for (const std::string name :
+         {"X-Request-Id", "X-Correlation-Id", "traceparent", "tracestate", "baggage", "b3", "X-B3-SpanId",
+          "X-Amzn-Trace-Id", "sentry-trace", "X-Forwarded-For", "X-Real-IP", "X-Removed"})
+        EXPECT_EQ(of(name + ": a\r\n"), of()) << name;
+    EXPECT_EQ(of("Connection: X-Hop\r\nX-Hop: 1\r\n"), of());
+    EXPECT_EQ(of("", "_ga=1; s=alice"), of());
+    EXPECT_EQ(of("A: 1\r\nB: 2\r\n"), of("b: 2\r\na: 1\r\n"));
+}
+
+TEST_F(ContentKey, ARequestThatNamesNobodyIsUnprotected) {
+    for (const std::string cookie : {"consent=yes", "s=", "s=\"\"", "S=alice"})
+        EXPECT_EQ(of("", cookie), "unprotected") << cookie;
+    scope().push_back({Selector::Kind::kHeader, "X-Tenant"});
+    EXPECT_EQ(of("X-Tenant: a\r\n", "consent=yes"), "unprotected");
+    EXPECT_EQ(of("X-Tenant:\r\n"), "unprotected");
+    EXPECT_NE(of("X-Tenant: a\r\n"), "unprotected");
+}
+
+TEST_F(ContentKey, OnlyAPostWithoutAKeyIsItsOwnKey) {
+    EXPECT_EQ(of("", "s=alice", "PATCH /orders"), "");
+    of("Idempotency-Key: 1\r\n");
+    EXPECT_FALSE(one_.context.key->from_content);
 }
 
 }  // namespace

@@ -4,7 +4,7 @@
 #include <cstring>
 #include <vector>
 
-#include <openssl/crypto.h>
+#include <arpa/inet.h>
 
 #include "base/bytes.h"
 #include "base/hex.h"
@@ -60,13 +60,11 @@ struct ItemReader {
     std::string string() {
         std::string value;
         expect('"');
-        while (ok && !next_is('"')) {
-            const bool escaped = take('\\');
-            ok = !rest.empty() && printable(rest.front()) &&
-                 (!escaped || rest.front() == '"' || rest.front() == '\\');
-            if (!ok) break;
-            value += rest.front();
-            rest.remove_prefix(1);
+        const auto plain = [](char c) { return printable(c) && c != '"' && c != '\\'; };
+        for (value = take_while(plain); take('\\'); value += take_while(plain)) {
+            const char escaped = next_is('"') ? '"' : '\\';
+            expect(escaped);
+            value += escaped;
         }
         expect('"');
         return value;
@@ -209,7 +207,10 @@ std::string join_key(std::span<const std::string> values) {
 // ---- Digests ----------------------------------------------------------------------------------------------
 
 bool operator==(const Digest& a, const Digest& b) {
-    return CRYPTO_memcmp(a.bytes.data(), b.bytes.data(), Digest::kSize) == 0;
+    std::uint64_t difference = 0;
+    for (std::size_t at = 0; at < Digest::kSize; at += sizeof difference)
+        difference |= load_little<std::uint64_t>(&a.raw()[at]) ^ load_little<std::uint64_t>(&b.raw()[at]);
+    return difference == 0;
 }
 
 std::string Digest::hex() const {
@@ -270,57 +271,64 @@ class DigestWriter {
 
 }  // namespace
 
-Digest key_digest(std::span<const ScopeValue> scope, std::string_view route, std::string_view key) {
-    DigestWriter writer("outrider key 1");
+Digest key_digest(std::span<const ScopeValue> scope, std::string_view key_namespace, std::string_view key) {
+    DigestWriter writer("outrider key 2");
     writer.number(scope.size());
     for (const ScopeValue& entry : scope) {
         writer.part(to_lower(entry.name));
         writer.optional_part(entry.value);
     }
-    writer.part(route);
+    writer.part(key_namespace);
     writer.part(key);
     return writer.finish();
 }
 
 namespace {
 
-// Both ports count as default ports: a balancer in front may have ended TLS.
-std::string_view without_default_port(std::string_view host) {
-    for (const std::string_view port : {":80", ":443", ":"}) {
-        if (host.ends_with(port)) return host.substr(0, host.size() - port.size());
-    }
-    return host;
+bool is_address(int family, std::string_view text) {
+    in6_addr ignored{};
+    return inet_pton(family, std::string(text).c_str(), &ignored) == 1;
 }
 
-// Removes default ports, and then the names that repeat the first one.
-std::string normal_hosts(std::string_view hosts) {
-    constexpr std::string_view kSeparator = ", ";
-    std::size_t end = hosts.find(kSeparator);
-    const std::string_view first = without_default_port(hosts.substr(0, end));
-    std::string normal(first);
-    while (end != std::string_view::npos) {
-        hosts.remove_prefix(end + kSeparator.size());
-        end = hosts.find(kSeparator);
-        const std::string_view next = without_default_port(hosts.substr(0, end));
-        if (next != first) normal.append(kSeparator).append(next);
-    }
-    return normal;
+// Returns the authority without its port, or nothing if the authority names only a machine.
+std::string_view name_in(std::string_view authority) {
+    // X-Forwarded-Host may have an IPv6 address without brackets.
+    if (is_address(AF_INET6, authority)) return {};
+    const std::size_t colon = authority.find_last_not_of("0123456789");
+    const bool has_port = colon != std::string_view::npos && authority[colon] == ':';
+    const std::string_view host = has_port ? authority.substr(0, colon) : authority;
+    if (host.starts_with('[') && is_address(AF_INET6, host.substr(1, host.find_first_of("%]") - 1)))
+        return {};
+    return host == "localhost" || is_address(AF_INET, host) ? std::string_view() : host;
+}
+
+// Lists the names among the hosts, without those that repeat the first name.
+std::string host_names(std::string_view hosts) {
+    std::string names;
+    std::string_view first;
+    for_each_list_element(hosts, [&](std::string_view authority) {
+        const std::string_view name = name_in(authority);
+        if (name.empty() || name == first) return;
+        if (first.empty()) first = name;
+        names.append(names.empty() ? "" : ", ").append(name);
+    });
+    return names;
 }
 
 }  // namespace
 
-Digest sender_key_digest(const Sender& sender, std::string_view route, std::string_view key) {
-    const std::string host = normal_hosts(sender.host);
+Digest sender_key_digest(const Sender& sender, std::string_view key_namespace, std::string_view key) {
+    const std::string host = host_names(sender.host);
     std::vector<ScopeValue> scope;
     scope.reserve(sender.scope.size() + 2);
     scope.push_back({"host", host});
     scope.insert(scope.end(), sender.scope.begin(), sender.scope.end());
     if (!sender.caller.empty()) scope.push_back({"caller", sender.caller});
-    return key_digest(scope, route, key);
+    return key_digest(scope, key_namespace, key);
 }
 
 Digest operation_digest(const Digest& shared_key, const Digest& fingerprint, std::string_view partition) {
-    DigestWriter writer("outrider operation 1");
+    DigestWriter writer("outrider operation 2");
     writer.raw(shared_key.raw());
     writer.raw(fingerprint.raw());
     writer.part(partition);
@@ -342,6 +350,36 @@ Digest request_fingerprint(std::string_view method, std::string_view path_and_qu
     writer.part(path_and_query);
     writer.optional_part(content_type);
     writer.raw(body);
+    return writer.finish();
+}
+
+std::size_t whole_body_max(std::string_view content_type, std::size_t max_request) {
+    return multipart_type(content_type) ? max_request + max_request / 16 + 1024 : max_request;
+}
+
+Digest upload_fingerprint(std::string_view method, std::string_view path_and_query,
+                          const std::optional<std::string_view>& content_type, const Upload& upload) {
+    const std::optional<MultipartType> type = multipart_type(content_type.value_or(""));
+    DigestWriter writer("outrider upload 1");
+    writer.part(method);
+    writer.part(path_and_query);
+    writer.optional_part(type ? std::optional<std::string_view>(type->rest) : content_type);
+    // The sizes of the reads decide how many further bytes have arrived.
+    const std::string_view start =
+        upload.start.substr(0, whole_body_max(content_type.value_or(""), upload.max_request));
+    std::size_t left = upload.max_request;
+    std::uint64_t boundary_bytes = 0;
+    if (type) {
+        split_multipart(start, type->boundary, [&](std::string_view section) {
+            if (left == 0) return;
+            writer.part(section.substr(0, left));
+            left -= std::min(left, section.size());
+            boundary_bytes += type->boundary.size();  // a delimiter ends each section
+        });
+    } else {
+        writer.part(start);
+    }
+    writer.number(upload.length - std::min(upload.length, boundary_bytes));
     return writer.finish();
 }
 
