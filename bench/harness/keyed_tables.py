@@ -2,6 +2,7 @@
 
 import statistics
 
+from harness import keyed_postgres
 from harness.keyed import PLAIN
 from harness.measure import FOREIGN_MAX
 from harness.report import (disturbed, failures, median, number, print_goals, print_instructions,
@@ -29,6 +30,7 @@ def print_all(records):
         print_disk(of_part["disk"])
     if of_part["redis"]:
         print_redis(of_part["redis"])
+    keyed_postgres.print_table(records)
     if of_part["listing"]:
         print_listing(of_part["listing"])
     for record in of_part["expiry"]:
@@ -181,4 +183,5 @@ def checks(records):
         if record["part"] == "expiry":
             found.append((f"log, {record['keys']:,} keys expired: segments left", f"at most {SEGMENTS_MAX}",
                           f"{record['segments']}, {mib(record['left'])}", record["segments"] <= SEGMENTS_MAX))
+    found += keyed_postgres.checks(records)
     return [*found, *listing_checks([record for record in records if record["part"] == "listing"])]

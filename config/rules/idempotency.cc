@@ -135,6 +135,7 @@ void refuse_foreign(TableReader& table, StoreKind kind) {
     if (kind != StoreKind::kLog) refuse("\"log\"", {"path", "sync", "segment_bytes"});
     if (!is_shared(kind))
         refuse("\"redis\" or \"postgres\"", {"url", "operation_timeout", "connect_timeout"});
+    if (kind != StoreKind::kPostgres) refuse("\"postgres\"", {"max_connections"});
     if (kind != StoreKind::kRedis) {
         refuse("\"redis\"",
                {"prefix", "ca", "server_name", "sentinel_password", "wait_replicas", "accept_loss"});

@@ -204,6 +204,7 @@ struct StoreSettings {
     PostgresUrl postgres_url;
     Duration operation_timeout = 1s;
     Duration connect_timeout = 1s;
+    std::uint32_t max_connections = 4;
     std::string prefix = "outrider:";
     std::string ca;
     std::string server_name;
@@ -244,6 +245,10 @@ inline void describe(FieldVisitor& v, StoreSettings& s) {
             {.shown = shared,
              .doc = "Only `redis` and `postgres`: the time limit for opening a connection. libpq applies it "
                     "to each host, in whole seconds and with a minimum of two."});
+    v.field("max_connections", s.max_connections, {2, 64},
+            {.shown = s.kind == StoreKind::kPostgres,
+             .doc = "Only `postgres`: the most connections that this sidecar opens. One serves operators and "
+                    "deletes expired keys. The workers share the others, and use at most one each."});
     v.field("prefix", s.prefix, parse_key_prefix,
             {.values = "up to 64 printable ASCII characters, no space",
              .shown = redis,

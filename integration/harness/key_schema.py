@@ -27,8 +27,9 @@ def digest(*parts):
 class Key:
     """One request with a key. `connection` has the role of a sidecar."""
 
-    def __init__(self, connection, on_unknown="reject", name=None, caller="ann", request="pay 1"):
-        self.connection, self.on_unknown = connection, on_unknown
+    def __init__(self, connection, on_unknown="reject", name=None, caller="ann", request="pay 1",
+                 from_response=False):
+        self.connection, self.on_unknown, self.from_response = connection, on_unknown, from_response
         self.name = name or b"key-%d" % next(_numbers)
         self.caller, self.request = caller, request
         self.id = digest(self.name, caller)
@@ -37,17 +38,17 @@ class Key:
 
     def but(self, **changes):
         """Returns the same client's key with another caller, request, policy or connection."""
-        names = ("connection", "on_unknown", "name", "caller", "request")
+        names = ("connection", "on_unknown", "name", "caller", "request", "from_response")
         return Key(**{**{name: getattr(self, name) for name in names}, **changes})
 
     def call(self, function, *arguments):
         places = ", ".join(["%s"] * len(arguments))
         return query(self.connection, f"SELECT * FROM outrider.{function}({places})", *arguments)
 
-    def claim(self, lease=LEASE):
+    def claim(self, lease=LEASE, window=WINDOW):
         token = next(_numbers)
         (row,) = self.call("claim", self.id, *self.identity, token, *self.label, self.on_unknown,
-                           lease * SECOND, ATTEMPT * SECOND, WINDOW * SECOND)
+                           lease * SECOND, ATTEMPT * SECOND, window * SECOND, self.from_response)
         return Claim(*row, token)
 
     def renew(self, claim, lease=LEASE):
@@ -60,8 +61,8 @@ class Key:
     def complete(self, claim, status=201, body=b"body"):
         return self.settle(claim, "completed", status, b"head", body, status in (400, 402, 422))
 
-    def resolve(self, executed):
-        return self.call("resolve", self.id, executed)[0][0]
+    def resolve(self, executed, force=False):
+        return self.call("resolve", self.id, executed, force)[0][0]
 
     def view(self):
         return next((View(*row) for row in self.call("inspect", self.id)), None)
@@ -99,11 +100,12 @@ class Handler:
 def attempt(key, handler, isolation, mark_first, commit, report):
     """Yields after each of the first three of four steps: claim, two statements, and the transaction's end.
 
-    The lease is over at once, so nothing but the mark keeps two attempts apart.
+    The lease is over at once, so nothing but the mark keeps two attempts apart. A renewal, which is also over
+    at once, comes between the two statements.
     """
     claim = key.claim(lease=0)
     if claim.result != "claimed":
-        assert claim.result in ("in_flight", "done", "replay"), claim
+        assert claim.result in ("in_flight", "done", "replay", *["unknown"] * mark_first), claim
         return
     yield
     statements = [("SELECT outrider.mark(%s)", claim.fence), ("INSERT INTO bookings VALUES (%s)", key.name)]
@@ -111,6 +113,7 @@ def attempt(key, handler, isolation, mark_first, commit, report):
     try:
         yield from handler.run(f"BEGIN ISOLATION LEVEL {isolation}; {first[0]}", first[1])
         yield
+        key.renew(claim, lease=0)
         yield from handler.run(*second)
         yield
         yield from handler.run("COMMIT" if commit else "ROLLBACK")

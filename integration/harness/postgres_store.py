@@ -13,12 +13,12 @@ SESSIONS = "FROM pg_stat_activity WHERE application_name = 'outrider'"
 
 
 @contextlib.contextmanager
-def sidecar_on(url, script=echo, idempotency=None, operation_timeout="10s", **options):
+def sidecar_on(url, script=echo, idempotency=None, operation_timeout="10s", store=None, **options):
     """Yields the sidecar, whose `app` is its upstream. The sidecar must exit cleanly afterwards."""
-    store = toml_table("[store.keys]",
-                       {"kind": "postgres", "url": url, "operation_timeout": operation_timeout})
+    table = toml_table("[store.keys]", {"kind": "postgres", "url": url,
+                                        "operation_timeout": operation_timeout, **(store or {})})
     with endpoints(script) as (app,), \
-            Sidecar(keyed_body(app.port, idempotency) + store, **options) as sidecar:
+            Sidecar(keyed_body(app.port, idempotency) + table, **options) as sidecar:
         sidecar.app = app
         yield sidecar
         assert PASSWORD not in sidecar.log(None)

@@ -12,6 +12,7 @@ import pytest
 
 from harness import Process, accepts, free_port, node_environment, toml_table
 from harness.built import PROGRAM
+from harness.clock import DEADLINE
 from harness.exposition import scrape
 from harness.grpc_peers import GrpcServer, call, fails
 from harness.keyed import assert_replay, fresh_key, post, posted, problem_of
@@ -83,7 +84,7 @@ def claims_of(message):
 
 
 def book(postgres, claim):
-    postgres.sql("SELECT outrider.mark(%s); INSERT INTO payments (amount) VALUES (5)", claim, user="app")
+    postgres.sql("INSERT INTO payments (amount) VALUES (5); SELECT outrider.mark(%s)", claim, user="app")
 
 
 def books(postgres, then):
@@ -109,7 +110,7 @@ def test_the_command_prints_the_schema():
 
 @pytest.mark.needs("node")
 @pytest.mark.parametrize("language", ["python", "js"])
-def test_the_example_books_once_although_it_is_killed_after_its_mark(postgres, serve, language):
+def test_the_example_books_once_although_it_is_killed_before_its_mark(postgres, serve, language):
     key = fresh_key()
     with Example(language, postgres) as example:
         sidecar = serve(example.port)
@@ -130,6 +131,7 @@ def test_the_example_books_once_although_it_is_killed_after_its_mark(postgres, s
             assert post(sidecar, fresh_key(), body=PAYMENT, fields=fields, port=example.port).status == 500
             wait_until(lambda: message in example.log(), 10, "the mark's message")
         assert postgres.sql("SELECT id FROM payments") == [(json.loads(first.body)["id"],)]
+        assert not postgres.sql("SELECT 1 FROM outrider.keys WHERE early AND client_key = %s", key.encode())
 
 
 @pytest.mark.parametrize("failure", [status(500), status(429), closes], ids=["500", "429", "cut"])
@@ -170,6 +172,28 @@ def test_a_success_without_a_mark_raises_an_alert_and_is_not_executed_again(serv
     wait_until(lambda: "succeeded without a committed outrider.mark()" in sidecar.log(), 10, "the warning")
     alert = b"Route all: 1 request succeeded without outrider.mark()"
     wait_until(lambda: alert in sidecar.admin("/overview").body, 30, "the alert", interval=0.2)
+
+
+def test_an_early_mark_raises_an_alert_and_only_a_2xx_makes_its_key_done(postgres, serve):
+    def marks(then):
+        def script(exchange):
+            postgres.sql("SELECT outrider.mark(%s)", *claims_of(exchange.request), user="app")
+            then(exchange)
+
+        return script
+
+    succeeded, failed = fresh_key(), fresh_key()
+    with ScriptedUpstream(Turns(marks(status(201)), marks(status(503)))) as upstream:
+        sidecar = serve(upstream.port)
+        first = post(sidecar, succeeded)
+        assert_replay(post(sidecar, succeeded), first)
+        assert (first.status, post(sidecar, failed).status) == (201, 503)
+        problem_of(post(sidecar, failed), 409, "unknown")
+        assert len(upstream.heads) == 2
+    assert scrape(sidecar).sum("outrider_idempotency_early_marks_total") == 2
+    sidecar.wait_for_log("called outrider.mark() too early")
+    for alert in b"Route all: 2 requests called outrider.mark() too early", b"and sent no 2xx":
+        wait_until(lambda: alert in sidecar.admin("/overview").body, DEADLINE, "the alert", interval=0.2)
 
 
 @pytest.mark.needs("curl")

@@ -49,9 +49,9 @@ def test_the_leaders_claim_reaches_its_application_through_any_member():
 def test_unknown_keys_are_found_among_a_million(report):
     with Postgres(shared_buffers="256MB") as postgres:
         postgres.sql("""
-            INSERT INTO outrider.keys (token, generation, claimed, lease_end, attempt_end, window_end,
+            INSERT INTO outrider.keys (token, generation, claimed, lease_end, attempt_end, key_window,
                 expires, state, cause, id, fingerprint, operation, route, client_key, request_id)
-            SELECT n, n, now(), now(), now(), now() + '1 day', now() + '1 day',
+            SELECT n, n, now(), now(), now(), '1 day', now() + '1 day',
                    CASE WHEN n % 2000 = 0 THEN 'unknown' ELSE 'done' END, 'aborted', id, id, id, 'payments',
                    ('key-' || n)::bytea, ''
             FROM generate_series(1, 1000000) n, sha256(int4send(n)) id""")

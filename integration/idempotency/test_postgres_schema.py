@@ -1,19 +1,27 @@
 """The SQL of the PostgreSQL store on a real server, without a sidecar: its rules, locks and grants."""
+import concurrent.futures
 import contextlib
+import pathlib
 
 import psycopg2
 import pytest
 
-from harness.key_schema import ATTEMPT, LEASE, SECOND, WINDOW, Key, View, assert_one_booking_each
+from harness.clock import DEADLINE
+from harness.key_schema import ATTEMPT, ISOLATIONS, LEASE, SECOND, WINDOW, Key, View, assert_one_booking_each
 from harness.postgres import MISSING, SCHEMA, Postgres, query
+from harness.sidecar import wait_until
 
 pytestmark = [pytest.mark.unsanitized, pytest.mark.skipif(bool(MISSING), reason=MISSING)]
+SCHEMA_OF_0_2 = pathlib.Path(__file__).with_name("schema_0_2.sql").read_text()
+CLAIM_OF_0_2 = """SELECT result FROM outrider.claim(sha256(%s), '', sha256(''), 1, '', '', '',
+                                                    'reject', 1, 1, %s)"""
 
 
 @pytest.fixture(scope="module")
 def server():
     # A statement that waited for a lock would fail, instead of hanging its test.
     with Postgres(lock_timeout="10s") as postgres:
+        postgres.sql("CREATE TABLE payments (); GRANT INSERT ON payments TO app")
         yield postgres
 
 
@@ -26,7 +34,7 @@ def connections(server):
 
 @pytest.fixture
 def owner(connections):
-    query(connections[0], "DELETE FROM outrider.keys")
+    query(connections[0], "DELETE FROM outrider.keys; DELETE FROM outrider.renewals")
     return connections[0]
 
 
@@ -44,12 +52,22 @@ def app(connections):
 @pytest.fixture
 def later(owner):
     """Lets time pass for all keys."""
-    columns = ("claimed", "lease_end", "attempt_end", "window_end", "expires")
-    return lambda seconds: query(owner, "UPDATE outrider.keys SET " + ", ".join(
-        f"{column} = {column} - interval '{seconds} seconds'" for column in columns))
+    def shift(seconds):
+        for table, columns in (("keys", ("claimed", "lease_end", "attempt_end", "expires")),
+                               ("renewals", ("lease_end",))):
+            query(owner, f"UPDATE outrider.{table} SET " + ", ".join(
+                f"{column} = {column} - interval '{seconds} seconds'" for column in columns))
+
+    return shift
 
 
-def mark(app, claim, commit=True):
+def book(app):
+    query(app, "INSERT INTO payments DEFAULT VALUES")
+
+
+def mark(app, claim, commit=True, early=False):
+    if not early:
+        book(app)
     query(app, "SELECT outrider.mark(%s)", claim.fence)
     if commit:
         app.commit()
@@ -181,6 +199,33 @@ def test_only_unknown_keys_are_resolved(sidecar, later):
     assert booked.but(caller="bob").claim().result == "other_credentials"
 
 
+def test_force_frees_a_done_key_with_its_operation_but_no_key_that_may_still_run(sidecar, later):
+    done, running, cut = Key(sidecar), Key(sidecar), Key(sidecar)
+    done.complete(done.claim(), 500)
+    running.claim()
+    cut.settle(cut.claim(), "aborted")
+    assert done.resolve(False) == done.resolve(True, force=True) == "not_unknown"
+    assert [key.resolve(False, force=True) for key in (done, running, cut)] == [
+        "resolved", "not_unknown", "too_early"]
+    assert done.but(caller="bob").claim().result == "claimed"
+    later(ATTEMPT)
+    assert cut.resolve(False, force=True) == "resolved"
+
+
+def test_a_window_can_count_from_the_response(sidecar, later):
+    done, cut = Key(sidecar, from_response=True), Key(sidecar, from_response=True)
+    claim = done.claim(window=100)
+    cut.settle(cut.claim(window=100), "aborted")
+    later(300)
+    assert done.complete(claim) == "stored"
+    later(50)
+    assert done.claim().result == "replay"
+    later(50)
+    assert (done.claim().result, cut.claim().result) == ("claimed", "unknown")
+    later(ATTEMPT - 400)
+    assert cut.claim().result == "claimed"
+
+
 def test_the_response_of_a_lost_claim_is_stored_if_the_key_is_free(sidecar, owner):
     free, taken, held, fenced = keys = [Key(sidecar), Key(sidecar), Key(sidecar), Key(sidecar, "fence")]
     claims = [key.claim() for key in keys]
@@ -211,6 +256,50 @@ def test_after_a_failure_the_mark_decides(sidecar, app, report):
     assert key.settle(claim, *report) == "done"
     assert key.settle(claim, *report) == "done"
     assert result_and(key, "status") == ("done", 0)
+
+
+@pytest.mark.parametrize("report", [
+    *(("completed", status, b"head", b"body", status == 402) for status in (302, 402, 503)),
+    ("released",), ("aborted",), None])
+def test_after_an_early_mark_anything_but_a_2xx_makes_the_key_unknown(sidecar, app, later, report):
+    key = Key(sidecar, "fence")
+    claim = key.claim()
+    mark(app, claim, early=True)
+    assert key.claim().result == "in_flight"
+    if report:
+        assert key.settle(claim, *report) == key.settle(claim, *report) == "early"
+    else:
+        later(LEASE)
+    assert result_and(key, "cause") == ("unknown", "early")
+    assert key.but(caller="bob").claim().result == "other_credentials"
+    assert count_unknown(sidecar) == 1
+    later(ATTEMPT)
+    assert key.resolve(False) == "resolved"
+    assert key.claim().result == "claimed"
+
+
+def test_a_mark_under_autocommit_is_early_and_raises_no_error(server, sidecar):
+    key = Key(sidecar, "fence")
+    claim = key.claim()
+    with contextlib.closing(server.connect("app")) as autocommitting:
+        mark(autocommitting, claim, commit=False)
+    assert key.complete(claim) == "early"
+    assert result_and(key, "status") == ("replay", 201)
+
+
+@pytest.mark.parametrize("isolation", ISOLATIONS)
+def test_a_renewal_fails_no_mark(sidecar, app, later, isolation):
+    key = Key(sidecar, "fence")
+    claim = key.claim()
+    query(app, f"SET TRANSACTION ISOLATION LEVEL {isolation}")
+    book(app)
+    assert key.renew(claim, lease=2 * LEASE) == "renewed"
+    mark(app, claim, commit=False)
+    assert key.renew(claim, lease=3 * LEASE) == "renewed", "an open mark does not hold up the lease"
+    app.commit()
+    later(2 * LEASE)
+    assert key.claim().result == "in_flight"
+    assert key.complete(claim) == "stored"
 
 
 @pytest.mark.parametrize("caller", ["ann", "bob"])
@@ -271,7 +360,8 @@ def test_no_statement_of_a_sidecar_waits_for_an_open_mark(server, sidecar, app, 
     later(WINDOW)
     mark(app, claim, commit=False)
     assert key.claim().result == key.but(caller="bob").claim().result == "in_flight"
-    assert key.renew(claim) == key.complete(claim) == key.resolve(False) == "busy"
+    assert key.complete(claim) == key.resolve(False) == "busy"
+    assert key.renew(claim) == "lost"
     assert key.call("delete_expired", 10) == [(1,)]
     server.apply_schema()
     app.rollback()
@@ -289,6 +379,16 @@ def test_no_claim_waits_for_another_sidecars_batch(server, sidecar):
         batch.isolation_level = "REPEATABLE READ"
         with pytest.raises(psycopg2.Error, match="must be READ COMMITTED"):
             fresh.but(connection=batch).claim()
+
+
+def test_a_duplicate_in_an_open_batch_writes_nothing_and_does_not_delay_the_owner(server, sidecar):
+    key = Key(sidecar)
+    claim = key.claim()
+    with contextlib.closing(server.connect("sidecar", autocommit=False)) as batch:
+        assert {key.but(connection=batch).claim().result for _ in range(40)} == {"in_flight"}
+        assert query(batch, "SELECT pg_current_xact_id_if_assigned()") == [(None,)]
+        assert key.complete(claim) == "stored"
+        assert key.claim().result == "replay"
 
 
 def test_a_missing_or_forged_claim_fails_the_mark(sidecar, app):
@@ -331,8 +431,61 @@ def test_the_text_applies_twice_without_a_superuser_and_refuses_a_newer_schema(s
         query(connection, SCHEMA.read_text())
         assert key.claim().result == "replay"
         query(connection, "CREATE OR REPLACE FUNCTION outrider.version() RETURNS int "
-                          "LANGUAGE sql AS 'SELECT 2'")
-        assert "has version 2, which is newer" in refusal(connection, SCHEMA.read_text())
+                          "LANGUAGE sql AS 'SELECT 3'")
+        assert "has version 3, which is newer" in refusal(connection, SCHEMA.read_text())
+
+
+@pytest.mark.parametrize("before", ["", SCHEMA_OF_0_2, SCHEMA.read_text()], ids=["nothing", "old", "same"])
+def test_many_replicas_apply_the_text_at_the_same_moment(server, before, request):
+    database = "racing_" + request.node.callspec.id
+    server.sql(f"CREATE DATABASE {database}")
+    server.sql(f"{before}; ALTER DATABASE {database} SET default_transaction_isolation = serializable",
+               database=database)
+    with contextlib.closing(server.connect(database=database)) as first, \
+            concurrent.futures.ThreadPoolExecutor(6) as pool:
+        query(first, SCHEMA.read_text().removesuffix("COMMIT;\n"))
+        others = [pool.submit(server.sql, SCHEMA.read_text(), database=database) for _ in range(6)]
+        wait_until(lambda: len(server.sql("SELECT 1 FROM pg_locks WHERE NOT granted")) == 6, DEADLINE,
+                   "six waits")
+        query(first, "COMMIT")
+        for other in others:
+            other.result()
+        query(first, "SET default_transaction_isolation = 'read committed'")
+        assert Key(first).claim().result == "claimed"
+
+
+@pytest.mark.parametrize("way_out", ["UPDATE outrider.keys SET expires = now()", "TRUNCATE outrider.keys"])
+def test_the_text_refuses_live_keys_of_0_2_and_then_upgrades_with_the_grants(server, way_out):
+    database = way_out.split()[0].lower() + "d"
+    server.sql(f"CREATE DATABASE {database}")
+    with contextlib.closing(server.connect(database=database)) as owner, \
+            contextlib.closing(server.connect("sidecar", database=database)) as sidecar:
+        query(owner, SCHEMA_OF_0_2 + "GRANT EXECUTE ON ALL FUNCTIONS IN SCHEMA outrider TO sidecar")
+        assert query(sidecar, CLAIM_OF_0_2, b"a", WINDOW * SECOND) == [("claimed",)]
+        rows = query(owner, "SELECT * FROM outrider.keys")
+        (until,), = query(owner, "SELECT (date_trunc('second', expires) + '1 s')::text FROM outrider.keys")
+        message = refusal(owner, SCHEMA.read_text())
+        query(owner, "ROLLBACK")
+        assert f"wait until {until}" in message and "TRUNCATE outrider.keys" in message
+        assert query(owner, "SELECT * FROM outrider.keys") == rows
+        query(owner, way_out)
+        query(owner, SCHEMA.read_text())
+        key = Key(sidecar)
+        assert key.complete(key.claim()) == "stored"
+        assert key.resolve(False, force=True) == "resolved"
+
+
+def test_a_claim_of_0_2_that_waits_for_the_upgrade_fails(server):
+    server.sql("CREATE DATABASE overtaken")
+    with contextlib.closing(server.connect(database="overtaken")) as owner, \
+            concurrent.futures.ThreadPoolExecutor(1) as pool:
+        query(owner, SCHEMA_OF_0_2)
+        query(owner, SCHEMA.read_text().removesuffix("COMMIT;\n"))
+        claim = pool.submit(server.sql, CLAIM_OF_0_2, b"a", WINDOW * SECOND, database="overtaken")
+        wait_until(lambda: server.sql("SELECT 1 FROM pg_locks WHERE NOT granted"), DEADLINE, "the claim")
+        query(owner, "COMMIT")
+        assert isinstance(claim.exception(), psycopg2.Error)
+        assert query(owner, "SELECT id FROM outrider.keys") == []
 
 
 def test_the_text_runs_no_code_of_another_role(server):
@@ -368,12 +521,13 @@ def test_no_plan_reads_more_rows_as_the_table_grows(server):
         # An analysis would discard the plans that the session makes for the small table.
         query(session, SCHEMA.read_text() + "ALTER TABLE outrider.keys SET (autovacuum_enabled = off)")
         Key(session).claim()
-        query(session, "VACUUM ANALYZE outrider.keys")
+        query(session, "VACUUM ANALYZE outrider.keys, outrider.renewals")
         for _ in range(6):
             rows_read()
         query(session, """SELECT outrider.claim(sha256(int4send(n)), '', sha256(int4send(-n)), n, '',
-                                                int4send(n), '', 'reject', 1, 1, n % 2 * 86400000000)
+                                                int4send(n), '', 'reject', 1, 1, n % 2 * 86400000000, false)
                           FROM generate_series(1, 1000) n;
+                          INSERT INTO outrider.renewals SELECT generation, 'infinity' FROM outrider.keys;
                           UPDATE outrider.keys SET state = 'done'""")
         rows_read()  # flags dead index entries
         assert rows_read() < 100
@@ -381,12 +535,15 @@ def test_no_plan_reads_more_rows_as_the_table_grows(server):
 
 def test_expired_keys_are_deleted_in_batches(sidecar, owner, later):
     for _ in range(5):
-        Key(sidecar).claim()
+        key = Key(sidecar)
+        key.renew(key.claim())
     later(WINDOW)
     live = Key(sidecar)
-    live.claim()
+    claim = live.claim()
+    live.renew(claim)
     assert [live.call("delete_expired", 3)[0][0] for _ in range(3)] == [3, 2, 0]
     assert query(owner, "SELECT id FROM outrider.keys") == [(live.id,)]
+    assert query(owner, "SELECT generation FROM outrider.renewals") == [(claim.generation,)]
 
 
 def test_keys_are_listed_in_pages_by_state_and_by_the_clients_key(sidecar):

@@ -52,7 +52,7 @@ def in_one_batch(server, sidecar, keys):
             waiting = f"SELECT 1 {SESSIONS} AND wait_event = 'relation' AND query ~ 'claim'"
             wait_until(lambda: server.sql(waiting), DEADLINE, "the first batch")
             clients = [stack.enter_context(posted(sidecar, key, body=key.encode())) for key in keys]
-            # The only worker has read all those requests before it responds to this one.
+            # The only worker has passed all those claims on before it responds to this request.
             assert sidecar.get("/plain").status == 200
         yield clients
 
@@ -73,6 +73,21 @@ def test_each_of_many_requests_gets_its_own_response(server, pooled):
             assert way.sql(f"SHOW {name}", user="sidecar") == [(default,)]
         assert PASSWORD.encode() not in sidecar.admin("/config").body
     assert "WARNING" not in server.log(None)
+
+
+@pytest.mark.parametrize("workers, store, connections",
+                         [(1, {}, 2), (8, {}, 4), (8, {"max_connections": 2}, 2)])
+def test_the_connections_do_not_grow_with_the_workers(server, workers, store, connections):
+    def sessions():
+        return len(server.sql(f"SELECT 1 {SESSIONS}"))
+
+    wait_until(lambda: sessions() == 0, DEADLINE, "the end of earlier sessions")
+    with sidecar_on(server.url(), workers=workers, store=store) as sidecar:
+        keys = [fresh_key() for _ in range(16)]
+        assert [one.body for one in post_all(sidecar, keys * 2)] == [key.encode() for key in keys * 2]
+        assert len(sidecar.app.heads) == len(keys)
+        assert store_page(sidecar)["workers_connected"] == workers
+        assert sessions() == connections
 
 
 def test_a_batch_is_one_transaction_of_bounded_size(server):
@@ -127,12 +142,13 @@ def test_a_missing_schema_or_grant_and_another_version_are_named_and_mended_with
             assert_refuses(sidecar, "run GRANT EXECUTE ON ALL FUNCTIONS IN SCHEMA outrider")
             server.apply_schema()
             assert_works(sidecar)
-        for version, words in (0, "an older schema (version 0)"), (2, "a newer schema (version 2)"):
+        for version, words in ((0, "an older schema (version 0)"), (3, "a newer schema (version 3)"),
+                               (1, "how long to wait for them, or how to give them up")):
             server.sql(SET_VERSION, version)
             key = fresh_key()
             assert_refuses(sidecar, words, key)
             assert rows_of(server, key) == []
-            server.sql(SET_VERSION, 1)
+            server.sql(SET_VERSION, 2)
             assert_works(sidecar, key)
         sidecar.wait_for_log("PostgreSQL works again")
 
@@ -179,7 +195,7 @@ def test_the_status_counts_unknown_keys_and_names_fsync(server):
 def test_expired_rows_are_deleted_and_others_stay(server):
     server.sql("""SET transaction_isolation = 'read committed';
                   SELECT outrider.claim(sha256(int4send(n)), '', sha256(int4send(-n)), n, '', '', '',
-                                        'reject', 1, 1, CASE WHEN n > 3 THEN 1 ELSE 86400000000 END)
+                                        'reject', 1, 1, CASE WHEN n > 3 THEN 1 ELSE 86400000000 END, false)
                   FROM generate_series(1, 1700) n""")
     with sidecar_on(server.url()):
         wait_until(lambda: server.sql("SELECT count(*) FROM outrider.keys") == [(3,)], DEADLINE,

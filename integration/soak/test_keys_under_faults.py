@@ -103,8 +103,8 @@ class World(contextlib.ExitStack):
             return rng.choice([None, (429, b"later")])
         if mode == "fence":
             try:
-                self.postgres.sql("SELECT outrider.mark(%s); INSERT INTO payments VALUES (%s)",
-                                  field("outrider-claim"), key, user="app")
+                self.postgres.sql("INSERT INTO payments VALUES (%s); SELECT outrider.mark(%s)",
+                                  key, field("outrider-claim"), user="app")
             except psycopg2.Error:
                 return 500, b"failed"
         else:

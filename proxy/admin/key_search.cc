@@ -77,6 +77,8 @@ std::string_view cause_text(idempotency::UnknownReason why) {
             return "the sidecar was restarted before the response";
         case idempotency::UnknownReason::kUnmarked:
             return "the application responded with a 2xx, but did not call outrider.mark()";
+        case idempotency::UnknownReason::kEarlyMark:
+            return "the application called outrider.mark() before any write, and sent no 2xx";
     }
     return "";
 }

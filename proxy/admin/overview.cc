@@ -29,6 +29,8 @@ TrafficCounts counts_of(const RouteEntry& route) {
     if (!route.idempotency) return sum;
     for (const Counter* worker : route.idempotency->unmarked)
         sum.unmarked += worker->value();
+    for (const Counter* worker : route.idempotency->early_marks)
+        sum.early_marks += worker->value();
     return sum;
 }
 

@@ -127,6 +127,13 @@ void check_policies(std::vector<Alert>& out, const RouteMinute& route) {
                        "Make the handler commit its mark before it responds, or set on_unknown = \"reject\". "
                        "Until then a retry may be booked twice (docs/recipes/exactly-once.md)."});
     }
+    if (counts.early_marks != 0) {
+        out.push_back({"early mark " + route.name, false,
+                       subject + ": " + count_of(counts.early_marks, "request") +
+                           " called outrider.mark() too early in the last minute",
+                       "Mark last, in the transaction that books, and never under autocommit. Until then "
+                       "each failure leaves its key unknown (docs/recipes/exactly-once.md)."});
+    }
 }
 
 // These clients send no request that could be counted.

@@ -247,8 +247,8 @@ constexpr Problem kProblems[] = {
         "urn:outrider:idempotency:unknown", grpc::Code::kFailedPrecondition),
     row(kKeyUnknownLost, 409, "http_request_error", Flag::kIC, kFinal,
         "Whether the first request with this idempotency key took effect is not known: its sidecar was lost "
-        "before the response, or the application did not mark its transaction. Look the operation up; do not "
-        "use a new key. The operator can record the outcome with `outrider keys resolve`.",
+        "before the response, or the application did not mark its transaction properly. Look the operation "
+        "up; do not use a new key. The operator can record the outcome with `outrider keys resolve`.",
         hint("the key's outcome is unknown", "route.idempotency.on_unknown", kResolveKeys),
         "urn:outrider:idempotency:unknown", grpc::Code::kFailedPrecondition),
     row(kKeyBodyTooLarge, 413, "http_request_error", Flag::kDPE, kFinal,

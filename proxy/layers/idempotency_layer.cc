@@ -121,6 +121,16 @@ void count_unmarked(const Request& request, WorkerContext& worker) {
         request.key_route().settings->name, request.context.request_id);
 }
 
+void count_early_mark(const Request& request, WorkerContext& worker) {
+    request.key_route().idempotency->early_marks[worker.index()]->add();
+    static LogThrottle throttle;
+    if (!throttle.allows(worker.loop().now())) return;
+    log_warning(
+        "route {}: request {} called outrider.mark() too early, before its transaction wrote anything. Mark "
+        "last, and never under autocommit (docs/recipes/exactly-once.md)",
+        request.key_route().settings->name, request.context.request_id);
+}
+
 }  // namespace
 
 // Represents one request with a key. If it is cancelled while the store needs it, the worker's list of
@@ -496,6 +506,7 @@ void IdempotencyLayer::IdempotentRequest::on_settled(idempotency::Settled settle
     stage_ = Stage::kDone;
     if (!durable) request_->context.flags.set(filters::Flag::kIS);
     if (settled == idempotency::Settled::kUnmarked) count_unmarked(*request_, layer_.worker_);
+    if (settled == idempotency::Settled::kEarlyMark) count_early_mark(*request_, layer_.worker_);
     if (!has_sink()) return end_without_client();
     finish_if_ready();
 }

@@ -201,6 +201,10 @@ std::shared_ptr<const RouteIdempotency> route_idempotency(const config::RouteSet
                                "Successful responses to fenced requests that committed no mark.", {"route"});
     for (unsigned w = 0; w < parts.workers; ++w)
         out->unmarked.push_back(&unmarked.at({route.name}, w));
+    auto& early = parts.registry.counter("idempotency_early_marks_total",
+                                         "Fenced requests whose mark came before any write.", {"route"});
+    for (unsigned w = 0; w < parts.workers; ++w)
+        out->early_marks.push_back(&early.at({route.name}, w));
     auto& late =
         parts.registry.counter("idempotency_late_responses_total",
                                "Responses for a key that came after the client's timeout.", {"route"});

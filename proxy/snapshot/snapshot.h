@@ -101,6 +101,7 @@ struct RouteIdempotency {
     std::vector<std::array<Counter*, filters::kKeyOutcomes.size()>> metrics;  // per worker, by outcome
     std::vector<Counter*> late_responses;                                     // per worker
     std::vector<idempotency::StoreMetrics> store_metrics;                     // per worker
+    std::vector<Counter*> early_marks;                                        // per worker
     std::vector<Counter*> unmarked;                                           // per worker
     mutable RecentWarning keyless{kKeylessRequest};
 };

@@ -18,6 +18,7 @@ TrafficCounts TrafficMinute::counts() const {
             growth(before_.retries, now.retries),
             growth(before_.retries_refused, now.retries_refused),
             growth(before_.unmarked, now.unmarked),
+            growth(before_.early_marks, now.early_marks),
             growth(before_.handshakes, now.handshakes),
             growth(before_.handshakes_failed, now.handshakes_failed),
             growth(before_.shed, now.shed)};

@@ -16,6 +16,7 @@ struct TrafficCounts {
     std::uint64_t retries = 0;
     std::uint64_t retries_refused = 0;  // by the retry budget
     std::uint64_t unmarked = 0;         // fenced successes without a mark
+    std::uint64_t early_marks = 0;
     // These two count for a listener's OutcomeTable::kNoRoute.
     std::uint64_t handshakes = 0;
     std::uint64_t handshakes_failed = 0;

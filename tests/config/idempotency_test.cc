@@ -470,6 +470,7 @@ TEST(ConfigStore, AKeyOfAnotherKindIsAnError) {
         {"log", "url = \"redis://h\"", redis},
         {"log", "operation_timeout = \"1s\"", redis},
         {"log", "connect_timeout = \"1s\"", redis},
+        {"log", "max_connections = 4", "only for kind = \"postgres\""},
         {"log", "prefix = \"p\"", redis},
     };
     for (const Foreign& row : rows) {

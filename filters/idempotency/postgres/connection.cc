@@ -28,13 +28,15 @@ constexpr const char* kIsolationSql = "SET transaction_isolation = 'read committ
 // Every level of synchronous_commit but "off" flushes, so the database's choice among those stays.
 // If our machine vanishes halfway through sending a batch, only TCP's timers free the locks of its keys. By
 // default they take two hours.
+// Without a generic plan, the server would plan the first five calls of each function in each batch.
 constexpr const char* kSetUpSql =
     "SELECT outrider.version(), current_setting('transaction_read_only') = 'on', "
     "set_config('statement_timeout', $1, true), "
     "set_config('synchronous_commit', CASE WHEN NOT $2 THEN 'off' "
     "ELSE coalesce(nullif(current_setting('synchronous_commit'), 'off'), 'on') END, true), "
     "set_config('tcp_keepalives_idle', '10', true), set_config('tcp_keepalives_interval', '5', true), "
-    "set_config('tcp_user_timeout', '20000', true)";
+    "set_config('tcp_user_timeout', '20000', true), set_config('plan_cache_mode', 'force_generic_plan', "
+    "true)";
 // Plain SQL cannot raise an error. The division keeps the batch away from a schema of another version.
 constexpr const char* kGuardSql = "SELECT 1 / (outrider.version() = $1)::integer";
 // A commit that waits for a synchronous standby ignores statement_timeout and its client's departure. If each
@@ -183,6 +185,9 @@ void Connection::send_batch() {
         queue_.pop_front();
     }
     queued_bytes_ -= bytes;
+    // The server parses a statement again whenever another one came in between.
+    std::stable_partition(batch.calls.begin(), batch.calls.end(),
+                          [](const Call& call) { return !call.statement.goes_last(); });
     if (!tested_)
         batch.calls.push_back({Statement(kHungCommitSql).micros(settings_.operation_timeout), nullptr, {}});
 
@@ -284,20 +289,21 @@ void Connection::roll_back(Batch batch, std::size_t failed) {
         queued_bytes_ += batch.calls[i].statement.size();
         queue_.push_front(std::move(batch.calls[i]));
     }
+    std::ranges::stable_sort(queue_, {}, &Call::deadline);
     if (batch.calls[culprit].done) batch.calls[culprit].done(Failure{problem, false});
 }
 
 // ---- Time -------------------------------------------------------------------------------------------------
 
-// All calls have the same timeout, so they expire in order.
+// All calls have the same timeout, so the queue expires in order.
 void Connection::arm_timer() {
     Instant due = handle_ == nullptr ? connect_due_ : Instant::max();
     if (!queue_.empty()) due = std::min(due, queue_.front().deadline);
     if (batch_) {
         due = std::min(due, batch_->broken_at);
-        const auto waits = std::find_if(batch_->calls.begin(), batch_->calls.end(),
-                                        [](const Call& call) { return call.done != nullptr; });
-        if (waits != batch_->calls.end()) due = std::min(due, waits->deadline);
+        for (const Call& call : batch_->calls) {
+            if (call.done) due = std::min(due, call.deadline);
+        }
     }
     if (due == Instant::max()) return loop_.cancel(*this);
     loop_.timers().schedule(*this, due);

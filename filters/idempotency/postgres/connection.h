@@ -14,7 +14,8 @@
 // Invariants
 //   * A statement gets rows only after its batch has committed.
 //   * Each statement gets exactly one reply within operation_timeout, unless the Connection is destroyed.
-//   * Statements run in order. One runs again only if its batch is known to be rolled back.
+//   * Statements run in order, apart from Statement::go_last(). One runs again only if its batch is known to
+//     be rolled back.
 //   * Callbacks run inside a Loop::Event, never from within submit() or the constructor. They may submit, but
 //     must not destroy the Connection.
 #pragma once

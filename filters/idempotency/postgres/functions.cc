@@ -34,6 +34,7 @@ std::string_view word_of(const Report& report) {
 
 UnknownReason reason_of(std::string_view cause) {
     if (cause == "unmarked") return UnknownReason::kUnmarked;
+    if (cause == "early") return UnknownReason::kEarlyMark;
     return cause == "aborted" ? UnknownReason::kAborted : UnknownReason::kLeasePassed;
 }
 
@@ -61,13 +62,14 @@ KeyView view_of(const Row& row) {
 Statement call_claim(const Claim& claim) {
     const KeyedRequest& request = claim.request;
     // If a crash loses a fenced claim, its mark fails. The commit of a mark flushes the claim too.
-    Statement statement("SELECT * FROM outrider.claim($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11)",
+    Statement statement("SELECT * FROM outrider.claim($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12)",
                         claim.policy.on_unknown == OnUnknown::kFence ? Flush::kNo : Flush::kYes);
     statement.bytes(request.key.raw()).bytes(request.fingerprint.raw()).bytes(request.operation.raw());
     statement.bigint(claim.token.value);
     statement.bytes(request.label.route).bytes(request.label.key).bytes(request.label.request_id);
     statement.bytes(word_of(claim.policy.on_unknown));
     statement.micros(claim.policy.lease).micros(claim.policy.attempt).micros(claim.policy.window);
+    statement.boolean(claim.policy.window_from_response).go_last();
     return statement;
 }
 
@@ -101,7 +103,6 @@ Statement call_renew(const Claim& claim, Generation generation) {
 std::optional<RenewReply> read_renew(const Rows& rows) {
     const std::string_view result = rows[0].bytes(0);
     if (result == "renewed") return Renewed{};
-    if (result == "busy") return Busy{};
     if (result == "lost") return NotRenewed{};
     return std::nullopt;
 }
@@ -126,8 +127,10 @@ Statement call_settle(const Settlement& settlement) {
     }
     statement.boolean(completion.rejected).bytes(request.fingerprint.raw()).bytes(request.operation.raw());
     statement.bytes(request.label.route).bytes(request.label.key).bytes(request.label.request_id);
-    statement.bytes(word_of(policy.on_unknown))
-        .micros(std::max(policy.window, policy.attempt) - settlement.age);
+    const Duration window_left = policy.window_from_response
+                                     ? policy.window
+                                     : std::max(policy.window, policy.attempt) - settlement.age;
+    statement.bytes(word_of(policy.on_unknown)).micros(window_left);
     return statement;
 }
 
@@ -138,6 +141,7 @@ std::optional<SettleReply> read_settle(const Rows& rows, bool released_before) {
     if (result == "released") return Settled::kReleased;
     if (result == "unknown") return Settled::kUnknown;
     if (result == "unmarked") return Settled::kUnmarked;
+    if (result == "early") return Settled::kEarlyMark;
     if (result == "lost") return released_before ? Settled::kReleased : Settled::kTooLate;
     if (result == "busy") return Busy{};
     return std::nullopt;
@@ -173,9 +177,10 @@ Result<KeyPage> read_list(const Rows& rows) {
 }
 
 Statement call_resolve(const Digest& key, Resolution resolution) {
-    return Statement("SELECT outrider.resolve($1, $2)", Flush::kYes)
+    return Statement("SELECT outrider.resolve($1, $2, $3)", Flush::kYes)
         .bytes(key.raw())
-        .boolean(resolution == Resolution::kExecuted);
+        .boolean(resolution == Resolution::kExecuted)
+        .boolean(resolution == Resolution::kForceNotExecuted);
 }
 
 Result<Resolved> read_resolve(const Rows& rows) {

@@ -10,6 +10,7 @@
 #include "base/log_throttle.h"
 #include "filters/idempotency/postgres/connection.h"
 #include "filters/idempotency/postgres/functions.h"
+#include "filters/idempotency/postgres/pool.h"
 #include "filters/idempotency/postgres/problem.h"
 #include "filters/idempotency/shared/backend.h"
 #include "filters/idempotency/shared/client.h"
@@ -23,31 +24,22 @@ namespace {
 constexpr Duration kDeleteInterval = std::chrono::seconds(5);
 constexpr std::uint32_t kDeleteRowsMax = 200;
 
-// All threads of a store share this.
-struct StoreState {
-    explicit StoreState(const config::StoreSettings& of) : settings(of), problems(of.name) {}
-
-    const config::StoreSettings settings;
-    ProblemLog problems;
-    SharedCounts counts;
-};
-
 // Runs one worker's commands (shared/backend.h) on a connection. It has no notifications, because LISTEN does
 // not work through PgBouncer. Waiting duplicates poll.
-class PostgresBackend final : public Backend, private Connection::Listener {
+class PostgresBackend final : public Backend {
   public:
-    PostgresBackend(uv::Loop& loop, std::shared_ptr<StoreState> state, Backend::Listener& listener)
+    PostgresBackend(uv::Loop& loop, StoreState& state, Pool& pool, Backend::Listener& listener)
         : loop_(loop),
-          state_(std::move(state)),
+          state_(state),
           listener_(listener),
-          connection_(loop, state_->settings, *this) {}
+          connection_(pool, loop, [this](bool connected) { on_connect(connected); }) {}
 
     bool ready() const override { return up_; }
 
     bool claim(const Claim& wanted, std::function<void(ClaimReply)> done) override {
         return run(call_claim(wanted), std::move(done), [this, key = wanted.request.key](const Rows& rows) {
             auto reply = read_claim(rows, key);
-            if (reply && std::holds_alternative<Claimed>(*reply)) succeeded(true);
+            if (reply && std::holds_alternative<Claimed>(*reply)) state_.succeeded(true);
             return reply;
         });
     }
@@ -64,51 +56,39 @@ class PostgresBackend final : public Backend, private Connection::Listener {
   private:
     template <typename CommandReply, typename Read>
     bool run(Statement statement, std::function<void(CommandReply)> done, Read read) {
-        if (const auto refusal = connection_.refusal()) {
-            on_problem(*refusal);
-            return false;
-        }
-        connection_.submit(std::move(statement), [this, read, reply_to = std::move(done)](Reply reply) {
+        // Statements wait for the first attempt to connect.
+        if (tried_ && !up_) return false;
+        connection_.submit(std::move(statement), [this, read,
+                                                  reply_to = std::move(done)](const Reply& reply) {
             if (const auto* failure = std::get_if<Failure>(&reply)) {
                 reply_to(CommandFailed{failure->in_doubt, failure->problem.kind == Problem::Kind::kDiskFull});
             } else if (auto known = read(std::get<Rows>(reply))) {
                 reply_to(std::move(*known));
             } else {
-                on_problem(
+                state_.problems.on_problem(
                     {"a function in PostgreSQL's schema outrider returned an unknown result; apply "
-                     "`outrider schema postgres` again"});
+                     "`outrider schema postgres` again"},
+                    loop_.now());
                 reply_to(CommandFailed{});
             }
         });
         return true;
     }
 
-    void tried() {
+    void on_connect(bool connected) {
+        const bool was_up = std::exchange(up_, connected);
+        if (connected && !was_up) listener_.on_backend_up();
+        if (!connected && was_up) listener_.on_backend_down();
         if (!std::exchange(tried_, true)) listener_.on_backend_tried();
+        if (connected) state_.succeeded(false);
     }
-    // One worker's success says nothing about another worker that has no connection.
-    void succeeded(bool stored_new_key) {
-        if (state_->counts.connected == state_->counts.clients) state_->problems.on_success(stored_new_key);
-    }
-
-    void on_connected() override {
-        if (!std::exchange(up_, true)) listener_.on_backend_up();
-        tried();
-        succeeded(false);
-    }
-    void on_connect_failed() override {
-        if (std::exchange(up_, false)) listener_.on_backend_down();
-        tried();
-    }
-    void on_committed() override { succeeded(false); }
-    void on_problem(const Problem& problem) override { state_->problems.on_problem(problem, loop_.now()); }
 
     uv::Loop& loop_;
-    std::shared_ptr<StoreState> state_;
+    StoreState& state_;
     Backend::Listener& listener_;
     bool up_ = false;
     bool tried_ = false;
-    Connection connection_;
+    Pool::Client connection_;
 };
 
 StoreStatus status_of(const StoreState& state, const Result<Survey>& survey) {
@@ -141,7 +121,7 @@ class PostgresStore final : public Store, private Connection::Listener, private 
         return std::make_unique<SharedClient>(
             loop, state_->settings, std::shared_ptr<SharedCounts>(state_, &state_->counts), metrics,
             [&](Backend::Listener& listener) {
-                return std::make_unique<PostgresBackend>(loop, state_, listener);
+                return std::make_unique<PostgresBackend>(loop, *state_, pool_, listener);
             });
     }
     bool settled(unsigned clients) const override { return state_->counts.tried >= clients; }
@@ -210,6 +190,7 @@ class PostgresStore final : public Store, private Connection::Listener, private 
     std::shared_ptr<StoreState> state_;
     StoreMetrics metrics_;
     LogThrottle delete_warnings_;
+    Pool pool_{*state_};
     Connection connection_;
 };
 

@@ -1,8 +1,8 @@
 // Keeps idempotency keys in PostgreSQL, with the functions of schema.sql.
 //
-// Each worker has one connection. The main thread has another, for the operator's queries and for
-// deleting expired keys, so a request never waits behind either. Every sidecar deletes; the keys' locks keep
-// them apart.
+// The workers share a few connections (pool.h). The main thread has another, for the operator's queries and
+// for deleting expired keys, so a request never waits behind either. Every sidecar deletes; the keys' locks
+// keep them apart.
 #pragma once
 
 #include <memory>

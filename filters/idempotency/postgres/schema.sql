@@ -2,8 +2,8 @@
 --
 --     outrider schema postgres | psql -v ON_ERROR_STOP=1 "$DATABASE_URL"
 --
--- Applying it again changes nothing. Every role may call outrider.mark(), and only the owner may do more.
--- If the sidecars connect as another role than the owner:
+-- Applying it again changes nothing, even at the same moment. Every role may call outrider.mark(), and only
+-- the owner may do more. If the sidecars connect as another role than the owner:
 --
 --     GRANT EXECUTE ON ALL FUNCTIONS IN SCHEMA outrider TO sidecar;
 --
@@ -14,13 +14,17 @@
 --   * Whoever writes a key's row holds the key's advisory lock until the end of the transaction. Whoever
 --     inserts a row also holds the lock of its operation, and has read the table after taking both locks.
 --   * Only mark() waits for a lock. A sidecar pipelines its statements, so one wait would stall them all.
+--   * No sidecar writes the row of a claim before its report. Above READ COMMITTED that would fail the mark.
 --   * A fenced claim is deleted only while it is unmarked, and a deleted claim cannot be marked. So at most
 --     one attempt commits within a key's window, whatever the leases say.
 --   * No state outlives a transaction, so PgBouncer's transaction mode works.
 
-BEGIN;
+BEGIN ISOLATION LEVEL READ COMMITTED;
 SET LOCAL client_min_messages = warning;
 SET LOCAL search_path = pg_catalog, pg_temp;
+
+-- Replicas that apply this text take turns. The numbers spell "outrider"; no key's lock has two numbers.
+DO $$ BEGIN PERFORM pg_advisory_xact_lock(1869968498, 1768187250); END $$;
 
 -- A schema's owner can replace whatever is in it, and so could act as the role that creates the functions.
 DO $$ DECLARE
@@ -32,32 +36,56 @@ BEGIN
 END $$;
 
 -- CREATE INDEX IF NOT EXISTS would lock the table of running sidecars, even if the index exists.
-DO $$ BEGIN
-    IF to_regprocedure('outrider.version()') IS NOT NULL THEN
-        IF outrider.version() > 1 THEN
-            RAISE 'the schema outrider has version %, which is newer than this text', outrider.version();
-        END IF;
+DO $$ DECLARE
+    last_expiry timestamptz;
+BEGIN
+    IF to_regprocedure('outrider.version()') IS NULL THEN
+        IF to_regnamespace('outrider') IS NULL THEN CREATE SCHEMA outrider; END IF;
+        CREATE SEQUENCE outrider.generations;
+        CREATE TYPE outrider.key_view AS (
+            id bytea, route bytea, client_key bytea, request_id bytea, state text, cause text, status integer,
+            replayable boolean, generation bigint, claimed bigint, attempt_end bigint, expires bigint,
+            lease_end bigint, response_bytes bigint);
+    ELSIF outrider.version() > 2 THEN
+        RAISE 'the schema outrider has version %, which is newer than this text', outrider.version();
+    ELSIF outrider.version() = 2 THEN
         RETURN;
+    ELSE
+        -- Version 1 has other digests, so its keys would not be found. Its sidecars may still run: a claim
+        -- that waits for this lock fails on the new columns, and later ones fail on the version.
+        SET LOCAL lock_timeout = '5s';
+        LOCK outrider.keys;
+        SELECT k.expires INTO last_expiry FROM outrider.keys k
+            WHERE k.expires > outrider.clock() AND outrider.state_of(k) <> 'absent'
+            ORDER BY k.expires DESC LIMIT 1;
+        IF FOUND THEN
+            RAISE 'outrider.keys holds live keys of outrider 0.2, which this version cannot find. Stop the '
+                  'sidecars of 0.2, wait until %, and apply this text again. Or give the keys up with '
+                  '"TRUNCATE outrider.keys"; their retries are then executed again.',
+                  date_trunc('second', last_expiry) + interval '1 second';
+        END IF;
+        DROP FUNCTION outrider.view_of, outrider.cause_of, outrider.state_of;
+        DROP TABLE outrider.keys;
     END IF;
 
-    IF to_regnamespace('outrider') IS NULL THEN CREATE SCHEMA outrider; END IF;
-    CREATE SEQUENCE outrider.generations;
     CREATE TABLE outrider.keys (
         token       bigint NOT NULL,       -- the owner
         generation  bigint NOT NULL,
         claimed     timestamptz NOT NULL,
-        lease_end   timestamptz NOT NULL,
+        lease_end   timestamptz NOT NULL,  -- without renewals
         attempt_end timestamptz NOT NULL,
-        window_end  timestamptz NOT NULL,
-        expires     timestamptz NOT NULL,  -- attempt_end or window_end
+        expires     timestamptz NOT NULL,  -- attempt_end or the window's end
+        key_window  interval NOT NULL,     -- from the claim or response
         fence       uuid,                  -- the secret of Outrider-Claim
         status      integer NOT NULL DEFAULT 0,  -- 0 if not known
         marked      boolean NOT NULL DEFAULT false,
+        early       boolean NOT NULL DEFAULT false,  -- marked before any write
+        from_response boolean NOT NULL DEFAULT false,
         reexecution boolean NOT NULL DEFAULT false,
         rejected    boolean NOT NULL DEFAULT false,
         -- This is the last report. outrider.state_of() also considers the time and the mark.
-        state       text NOT NULL CHECK (state IN ('in_flight', 'unknown', 'done')),
-        cause       text,                  -- aborted, lease_passed or unmarked
+        state       text NOT NULL,         -- in_flight, unknown or done
+        cause       text,                  -- aborted, lease_passed, unmarked or early
         id          bytea PRIMARY KEY,
         fingerprint bytea NOT NULL,
         operation   bytea NOT NULL,
@@ -75,13 +103,14 @@ DO $$ BEGIN
     CREATE INDEX keys_by_expiry ON outrider.keys (expires);
     CREATE INDEX keys_not_done ON outrider.keys (id) WHERE state <> 'done';
 
-    CREATE TYPE outrider.key_view AS (
-        id bytea, route bytea, client_key bytea, request_id bytea, state text, cause text, status integer,
-        replayable boolean, generation bigint, claimed bigint, attempt_end bigint, expires bigint,
-        lease_end bigint, response_bytes bigint);
+    -- Each renewal adds a row, and so needs no lock.
+    CREATE TABLE outrider.renewals (generation bigint NOT NULL, lease_end timestamptz NOT NULL)
+        WITH (vacuum_truncate = false);
+    CREATE INDEX renewals_by_generation ON outrider.renewals (generation, lease_end);
+    CREATE INDEX renewals_by_expiry ON outrider.renewals (lease_end);
 END $$;
 
-CREATE OR REPLACE FUNCTION outrider.version() RETURNS integer LANGUAGE sql AS 'SELECT 1';
+CREATE OR REPLACE FUNCTION outrider.version() RETURNS integer LANGUAGE sql AS 'SELECT 2';
 
 -- Helpers
 -- -----------------------------------------------------------------------------------------------------------
@@ -107,18 +136,27 @@ BEGIN
     RETURN pg_try_advisory_xact_lock(outrider.lock_of(digest));
 END $$;
 
--- Returns absent, in_flight, unknown or done. A fenced claim that lost its owner is never unknown: its mark
--- tells whether it took effect.
+-- Returns NULL for a claim without a renewal.
+CREATE OR REPLACE FUNCTION outrider.renewed_until(generation bigint) RETURNS timestamptz
+LANGUAGE plpgsql STABLE AS $$
+BEGIN
+    RETURN (SELECT max(r.lease_end) FROM outrider.renewals r WHERE r.generation = renewed_until.generation);
+END $$;
+
+-- Returns absent, in_flight, unknown or done. The mark of a fenced claim that lost its owner tells whether
+-- the request took effect, unless the mark was early.
 CREATE OR REPLACE FUNCTION outrider.state_of(k outrider.keys) RETURNS text LANGUAGE sql STABLE AS $$
     SELECT CASE WHEN k.id IS NULL OR k.expires <= outrider.clock() THEN 'absent'
-                WHEN k.state = 'in_flight' AND k.lease_end > outrider.clock() THEN 'in_flight'
-                WHEN k.state = 'done' OR k.marked THEN 'done'
-                WHEN k.state = 'in_flight' AND k.fence IS NOT NULL THEN 'absent'
+                WHEN k.state = 'in_flight' AND (k.lease_end > outrider.clock()
+                     OR outrider.renewed_until(k.generation) > outrider.clock()) THEN 'in_flight'
+                WHEN k.state = 'done' OR (k.marked AND NOT k.early) THEN 'done'
+                WHEN k.state = 'in_flight' AND k.fence IS NOT NULL AND NOT k.marked THEN 'absent'
                 ELSE 'unknown' END
 $$;
 
-CREATE OR REPLACE FUNCTION outrider.cause_of(k outrider.keys) RETURNS text LANGUAGE sql IMMUTABLE
-    AS $$ SELECT CASE WHEN k.state = 'in_flight' THEN 'lease_passed' ELSE k.cause END $$;
+CREATE OR REPLACE FUNCTION outrider.cause_of(k outrider.keys) RETURNS text LANGUAGE sql IMMUTABLE AS $$
+    SELECT CASE WHEN k.state <> 'in_flight' THEN k.cause WHEN k.early THEN 'early' ELSE 'lease_passed' END
+$$;
 
 CREATE OR REPLACE FUNCTION outrider.view_of(k outrider.keys) RETURNS outrider.key_view
 LANGUAGE sql STABLE AS $$
@@ -126,7 +164,8 @@ LANGUAGE sql STABLE AS $$
            CASE WHEN outrider.state_of(k) = 'unknown' THEN outrider.cause_of(k) END,
            k.status, k.headers IS NOT NULL, k.generation,
            outrider.micros(k.claimed - 'epoch'), outrider.micros(k.attempt_end - 'epoch'),
-           outrider.micros(k.expires - 'epoch'), outrider.micros(k.lease_end - 'epoch'),
+           outrider.micros(k.expires - 'epoch'),
+           outrider.micros(greatest(k.lease_end, outrider.renewed_until(k.generation)) - 'epoch'),
            coalesce(length(k.headers)::bigint + length(k.body), 0)
 $$;
 
@@ -155,7 +194,8 @@ END $$;
 -- -----------------------------------------------------------------------------------------------------------
 -- A session keeps its plans. Without enable_seqscan = off, it would keep those made for an empty table.
 
--- Claims a key. `on_unknown` is reject, reexecute, release or fence. The result is one of:
+-- Claims a key. `on_unknown` is reject, reexecute, release or fence. With `from_response`, the window counts
+-- from the response, and a key without one expires at attempt_end. The result is one of:
 --   claimed    with generation, reexecution and, for fence, the value of Outrider-Claim
 --   in_flight  ask again; this is also the result while a lock is busy
 --   unknown    with cause, and the time until the key expires
@@ -164,7 +204,7 @@ END $$;
 --   mismatch, other_credentials
 CREATE OR REPLACE FUNCTION outrider.claim(
     id bytea, fingerprint bytea, operation bytea, token bigint, route bytea, client_key bytea,
-    request_id bytea, on_unknown text, lease bigint, attempt bigint, key_window bigint,
+    request_id bytea, on_unknown text, lease bigint, attempt bigint, key_window bigint, from_response boolean,
     OUT result text, OUT generation bigint, OUT reexecution boolean, OUT fence text, OUT cause text,
     OUT expires_in bigint, OUT status integer, OUT headers bytea, OUT body bytea)
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET enable_seqscan = off AS $$
@@ -172,71 +212,82 @@ LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET enab
 DECLARE
     now constant timestamptz := outrider.clock();
     attempt_end constant timestamptz := now + outrider.duration(attempt);
-    window_end constant timestamptz := now + outrider.duration(greatest(key_window, attempt));
+    lease_end constant timestamptz := now + outrider.duration(least(lease, attempt));
+    span constant interval :=
+        outrider.duration(CASE WHEN from_response THEN key_window ELSE greatest(key_window, attempt) END);
+    expires constant timestamptz :=
+        CASE WHEN on_unknown = 'release' OR from_response THEN attempt_end ELSE now + span END;
+    secret constant uuid := CASE WHEN on_unknown = 'fence' THEN gen_random_uuid() END;
     old outrider.keys;
     state text;
     locked boolean := false;
-    secret uuid;
+    cleared boolean := false;
 BEGIN
-    -- The first round takes no lock, so that duplicates delay neither each other nor the owner.
+    reexecution := false;
+    -- A new key takes one statement. A duplicate never takes the key's lock, which the owner needs.
+    -- Any other claim inserts in a second round, after the rows in its way are cleared.
     LOOP
-        SELECT * INTO old FROM outrider.keys k WHERE k.id = id;
-        state := outrider.state_of(old);
-        IF state <> 'absent' THEN
-            result := CASE
-                WHEN old.fingerprint <> fingerprint OR old.operation <> operation THEN 'mismatch'
-                WHEN state = 'done' AND old.headers IS NOT NULL THEN 'replay'
-                WHEN state <> 'unknown' OR on_unknown <> 'reexecute' THEN state
-                WHEN now < old.attempt_end THEN 'in_flight' END;
-            IF result = 'unknown' THEN
-                cause := outrider.cause_of(old);
-                expires_in := outrider.micros(old.expires - now);
-            ELSIF result IN ('replay', 'done') THEN
-                status := old.status;
-                headers := old.headers;
-                body := old.body;
-            END IF;
-            IF result IS NOT NULL THEN RETURN; END IF;
+        IF outrider.try_lock(operation) THEN
+            INSERT INTO outrider.keys (id, fingerprint, operation, token, generation, route, client_key,
+                                       request_id, state, fence, reexecution, cause, claimed, lease_end,
+                                       attempt_end, expires, key_window, from_response)
+                SELECT id, fingerprint, operation, token, nextval('outrider.generations'), route, client_key,
+                       request_id, 'in_flight', secret, reexecution, cause, now, lease_end,
+                       attempt_end, expires, span, from_response
+                WHERE CASE WHEN EXISTS (SELECT FROM outrider.keys k WHERE k.operation = operation)
+                           THEN cleared ELSE outrider.try_lock(id) END
+                ON CONFLICT DO NOTHING;
+            EXIT WHEN FOUND;
         END IF;
-        EXIT WHEN locked;
-        locked := outrider.try_lock(id);
-        IF NOT locked THEN result := 'in_flight'; RETURN; END IF;
-    END LOOP;
 
-    result := outrider.take_operation(id, operation);
-    IF result IS NOT NULL THEN
+        -- The first read takes no lock, so that duplicates delay neither each other nor the owner.
+        LOOP
+            SELECT * INTO old FROM outrider.keys k WHERE k.id = id;
+            state := outrider.state_of(old);
+            IF state <> 'absent' THEN
+                result := CASE
+                    WHEN old.fingerprint <> fingerprint OR old.operation <> operation THEN 'mismatch'
+                    WHEN state = 'done' AND old.headers IS NOT NULL THEN 'replay'
+                    WHEN state <> 'unknown' OR on_unknown <> 'reexecute' THEN state
+                    WHEN now < old.attempt_end THEN 'in_flight' END;
+                IF result = 'unknown' THEN
+                    cause := outrider.cause_of(old);
+                    expires_in := outrider.micros(old.expires - now);
+                ELSIF result IN ('replay', 'done') THEN
+                    status := old.status;
+                    headers := old.headers;
+                    body := old.body;
+                END IF;
+                IF result IS NOT NULL THEN RETURN; END IF;
+            END IF;
+            EXIT WHEN locked;
+            locked := outrider.try_lock(id);
+            IF NOT locked THEN result := 'in_flight'; RETURN; END IF;
+        END LOOP;
+
+        result := outrider.take_operation(id, operation);
         IF result <> 'in_flight' THEN result := 'other_credentials'; END IF;
-        RETURN;
-    END IF;
-
-    -- This revokes a fenced claim: its mark will fail.
-    IF old.id IS NOT NULL THEN DELETE FROM outrider.keys k WHERE k.id = id; END IF;
+        IF result IS NOT NULL THEN RETURN; END IF;
+        -- This revokes a fenced claim: its mark will fail.
+        DELETE FROM outrider.keys k WHERE k.id = id;
+        reexecution := state = 'unknown';
+        IF reexecution THEN cause := outrider.cause_of(old); END IF;
+        cleared := true;
+    END LOOP;
     result := 'claimed';
-    generation := nextval('outrider.generations');
-    reexecution := state = 'unknown';
-    IF on_unknown = 'fence' THEN
-        secret := gen_random_uuid();
-        fence := encode(id, 'hex') || '.' || secret;
-    END IF;
-    INSERT INTO outrider.keys (id, fingerprint, operation, token, generation, route, client_key, request_id,
-                               state, fence, reexecution, cause, claimed, lease_end, attempt_end, window_end,
-                               expires)
-    VALUES (id, fingerprint, operation, token, generation, route, client_key, request_id,
-            'in_flight', secret, reexecution, CASE WHEN reexecution THEN outrider.cause_of(old) END,
-            now, least(now + outrider.duration(lease), attempt_end), attempt_end, window_end,
-            CASE WHEN on_unknown = 'release' THEN attempt_end ELSE window_end END);
+    generation := currval('outrider.generations');
+    IF secret IS NOT NULL THEN fence := encode(id, 'hex') || '.' || secret; END IF;
 END $$;
 
--- Extends a claim's lease, at most to attempt_end. Returns renewed, busy (ask again) or lost.
+-- Extends a claim's lease, at most to attempt_end. Returns renewed or lost.
 CREATE OR REPLACE FUNCTION outrider.renew(id bytea, token bigint, generation bigint, lease bigint)
 RETURNS text
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET enable_seqscan = off AS $$
 #variable_conflict use_variable
 BEGIN
-    IF NOT outrider.try_lock(id) THEN RETURN 'busy'; END IF;
-    UPDATE outrider.keys k
-        SET lease_end = greatest(k.lease_end,
-                                 least(outrider.clock() + outrider.duration(lease), k.attempt_end))
+    INSERT INTO outrider.renewals
+        SELECT generation, least(outrider.clock() + outrider.duration(lease), k.attempt_end)
+        FROM outrider.keys k
         WHERE k.id = id AND k.token = token AND k.generation = generation AND k.state = 'in_flight'
           AND k.attempt_end > outrider.clock();
     RETURN CASE WHEN FOUND THEN 'renewed' ELSE 'lost' END;
@@ -250,6 +301,7 @@ END $$;
 --   released  the next duplicate is executed
 --   unknown   the key is unknown
 --   unmarked  a fenced request succeeded without a mark; the key is unknown, unless the claim is gone
+--   early     the mark was early; the key is done after a 2xx, and unknown otherwise
 --   lost      nothing changed: the claim is gone
 -- The arguments from `fingerprint` on repeat those of claim(). With them, a response is stored even if the
 -- database has lost its claim, for example in a failover.
@@ -266,11 +318,28 @@ DECLARE
     now constant timestamptz := outrider.clock();
     recorded constant text := CASE WHEN headers IS NULL THEN 'done' ELSE 'stored' END;
     succeeded constant boolean := report = 'completed' AND status < 300 AND NOT rejected;
+    early boolean;
     old outrider.keys;
 BEGIN
     IF NOT outrider.try_lock(id) THEN RETURN 'busy'; END IF;
-    SELECT * INTO old FROM outrider.keys k WHERE k.id = id;
 
+    -- A key that is done without a status still takes its owner's response. Under a fence a success needs a
+    -- mark, and a 5xx is not stored, because its replay would hide a booking. A rejection frees the operation
+    -- only if nothing can have taken effect.
+    IF report = 'completed' THEN
+        UPDATE outrider.keys k
+            SET state = 'done', status = status, headers = headers, body = body,
+                expires = CASE WHEN k.from_response THEN now ELSE k.claimed END + k.key_window,
+                rejected = rejected AND NOT (k.reexecution OR k.marked OR k.state = 'done')
+            WHERE k.id = id AND k.token = token AND generation IN (0, k.generation) AND k.status = 0
+              AND (k.expires > now) IS TRUE  -- avoids keys_by_expiry
+              AND (k.fence IS NULL OR (status < 500 AND (k.state = 'done' OR
+                                       CASE WHEN succeeded THEN k.marked ELSE NOT k.early END)))
+            RETURNING k.early INTO early;
+        IF FOUND THEN RETURN CASE WHEN early THEN 'early' ELSE recorded END; END IF;
+    END IF;
+
+    SELECT * INTO old FROM outrider.keys k WHERE k.id = id;
     IF (old.token = token AND generation IN (0, old.generation) AND old.expires > now) IS NOT TRUE THEN
         -- If a fenced claim has vanished, so has its booking, and the retry must be executed. A handler that
         -- succeeded all the same may have ignored the error of its mark, and booked a second time.
@@ -283,37 +352,30 @@ BEGIN
         DELETE FROM outrider.keys k WHERE k.id = id;
         INSERT INTO outrider.keys (id, fingerprint, operation, token, generation, route, client_key,
                                    request_id, state, status, headers, body, rejected, claimed, lease_end,
-                                   attempt_end, window_end, expires)
+                                   attempt_end, key_window, expires)
         VALUES (id, fingerprint, operation, token, generation, route, client_key,
                 request_id, 'done', status, headers, body, rejected, now, now,
-                now, now + outrider.duration(key_window), now + outrider.duration(key_window));
+                now, outrider.duration(key_window), now + outrider.duration(key_window));
         RETURN recorded;
     END IF;
 
-    -- A key that is done without a status still takes its owner's response.
     IF old.state = 'done' AND (old.status <> 0 OR report <> 'completed') THEN
         RETURN CASE WHEN report = 'completed' OR old.marked THEN recorded ELSE 'lost' END;
-    END IF;
-
-    IF old.fence IS NOT NULL AND (report <> 'completed' OR status >= 500) THEN
-        -- After a failure the mark decides. A replayed 5xx would hide a booking.
+    ELSIF old.early AND old.state <> 'done' THEN
+        -- The handler may have committed the mark alone, for example before it returned a 503.
+        UPDATE outrider.keys k SET state = 'unknown', cause = 'early' WHERE k.id = id;
+        RETURN 'early';
+    ELSIF old.fence IS NOT NULL AND succeeded THEN
+        UPDATE outrider.keys k SET state = 'unknown', cause = 'unmarked' WHERE k.id = id;
+        RETURN 'unmarked';
+    ELSIF old.fence IS NOT NULL THEN
+        -- After a failure the mark decides.
         IF old.marked OR old.state = 'done' THEN
             UPDATE outrider.keys k SET state = 'done' WHERE k.id = id;
             RETURN 'done';
         END IF;
         IF old.state = 'unknown' THEN RETURN 'unknown'; END IF;
         DELETE FROM outrider.keys k WHERE k.id = id;
-        RETURN 'released';
-    ELSIF old.fence IS NOT NULL AND NOT old.marked AND old.state <> 'done' AND succeeded THEN
-        UPDATE outrider.keys k SET state = 'unknown', cause = 'unmarked' WHERE k.id = id;
-        RETURN 'unmarked';
-    ELSIF report = 'completed' THEN
-        -- A rejection frees the operation only if nothing can have taken effect.
-        UPDATE outrider.keys k
-            SET state = 'done', status = status, headers = headers, body = body, expires = k.window_end,
-                rejected = rejected AND NOT (k.reexecution OR k.marked OR k.state = 'done')
-            WHERE k.id = id;
-        RETURN recorded;
     ELSIF report = 'aborted' THEN
         UPDATE outrider.keys k SET state = 'unknown', cause = 'aborted' WHERE k.id = id;
         RETURN 'unknown';
@@ -326,13 +388,14 @@ BEGIN
     RETURN 'released';
 END $$;
 
--- Deletes up to `rows_max` expired keys, and returns their number. Each takes a slot of the server's lock
--- table until the transaction ends, so a batch should have a few hundred at most.
+-- Deletes up to `rows_max` expired keys, and as many expired renewals. Returns the greater number. Each key
+-- takes a slot of the server's lock table until the transaction ends, so `rows_max` should be a few hundred.
 CREATE OR REPLACE FUNCTION outrider.delete_expired(rows_max integer) RETURNS integer
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET enable_seqscan = off AS $$
 DECLARE
     locked bytea[];
     deleted integer;
+    renewals integer;
 BEGIN
     SELECT array_agg(oldest.id) FILTER (WHERE outrider.try_lock(oldest.id)) INTO locked
         FROM (SELECT k.id FROM outrider.keys k WHERE k.expires <= outrider.clock()
@@ -340,7 +403,11 @@ BEGIN
     -- A key may have been claimed again before its lock was taken.
     DELETE FROM outrider.keys k WHERE k.id = ANY (locked) AND outrider.state_of(k) = 'absent';
     GET DIAGNOSTICS deleted = ROW_COUNT;
-    RETURN deleted;
+    DELETE FROM outrider.renewals WHERE ctid = ANY (ARRAY(
+        SELECT r.ctid FROM outrider.renewals r WHERE r.lease_end <= outrider.clock()
+            ORDER BY r.lease_end LIMIT rows_max FOR UPDATE SKIP LOCKED));
+    GET DIAGNOSTICS renewals = ROW_COUNT;
+    RETURN greatest(deleted, renewals);
 END $$;
 
 -- For operators, through a sidecar
@@ -394,8 +461,9 @@ SET enable_bitmapscan = off SET jit = off AS $$
                           WHERE k.state <> 'done' AND outrider.state_of(k) = 'unknown' LIMIT 1000000) counted
 $$;
 
--- Settles an unknown key. Returns resolved, absent, not_unknown or too_early; or busy, to ask again.
-CREATE OR REPLACE FUNCTION outrider.resolve(id bytea, executed boolean) RETURNS text
+-- Settles an unknown key. With `force` and not `executed`, it also frees a key that is done. Returns
+-- resolved, absent, not_unknown or too_early; or busy, to ask again.
+CREATE OR REPLACE FUNCTION outrider.resolve(id bytea, executed boolean, force boolean) RETURNS text
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET enable_seqscan = off AS $$
 #variable_conflict use_variable
 DECLARE
@@ -404,9 +472,15 @@ BEGIN
     IF NOT outrider.try_lock(id) THEN RETURN 'busy'; END IF;
     SELECT * INTO old FROM outrider.keys k WHERE k.id = id;
     IF outrider.state_of(old) = 'absent' THEN RETURN 'absent'; END IF;
-    IF outrider.state_of(old) <> 'unknown' THEN RETURN 'not_unknown'; END IF;
-    IF executed THEN
-        UPDATE outrider.keys k SET state = 'done', expires = k.window_end WHERE k.id = id;
+    IF outrider.state_of(old) = 'done' AND force AND NOT executed THEN
+        DELETE FROM outrider.keys k WHERE k.id = id;
+    ELSIF outrider.state_of(old) <> 'unknown' THEN
+        RETURN 'not_unknown';
+    ELSIF executed THEN
+        UPDATE outrider.keys k
+            SET state = 'done',
+                expires = CASE WHEN k.from_response THEN k.attempt_end ELSE k.claimed END + k.key_window
+            WHERE k.id = id;
     ELSIF outrider.clock() < old.attempt_end THEN
         RETURN 'too_early';
     ELSE
@@ -420,9 +494,13 @@ END $$;
 
 -- Ties the current transaction to the request whose Outrider-Claim field is `claim`. An error aborts the
 -- transaction, and must not be caught: OR001 if this attempt must not commit, OR002 if `claim` is no claim.
+--
+-- Call it after the booking. A mark in a transaction that has written nothing is early: it proves no booking.
+-- That raises no error: under autocommit the booking may be committed, and each retry would book again.
 CREATE OR REPLACE FUNCTION outrider.mark(claim text) RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET enable_seqscan = off AS $$
 DECLARE
+    wrote_nothing constant boolean := pg_current_xact_id_if_assigned() IS NULL;
     key_id bytea;
     secret uuid;
 BEGIN
@@ -441,7 +519,7 @@ BEGIN
     IF FOUND THEN
         -- Until this transaction ends, sidecars see the key in flight.
         PERFORM pg_advisory_xact_lock(outrider.lock_of(key_id));
-        UPDATE outrider.keys k SET marked = true
+        UPDATE outrider.keys k SET marked = true, early = wrote_nothing
             WHERE k.id = key_id AND k.fence = secret AND NOT k.marked AND k.state <> 'done';
         IF FOUND THEN RETURN; END IF;
         PERFORM FROM outrider.keys k WHERE k.id = key_id AND k.fence = secret;
@@ -452,6 +530,23 @@ BEGIN
     END IF;
     RAISE 'outrider.mark: this claim was revoked, or was never issued in this database'
         USING ERRCODE = 'OR001', HINT = 'Let the transaction roll back, and respond with a 5xx.';
+END $$;
+
+-- Two functions of version 1 had other arguments. Their successors inherit the grants.
+DO $$ DECLARE
+    old record;
+    grantee regrole;
+BEGIN
+    FOR old IN
+        SELECT p.oid::regprocedure AS signature, p.proname, p.proacl FROM pg_proc p
+            WHERE p.pronamespace = 'outrider'::regnamespace
+              AND (p.proname, p.pronargs) IN (('claim', 11), ('resolve', 2))
+    LOOP
+        EXECUTE format('DROP FUNCTION %s', old.signature);
+        FOR grantee IN SELECT a.grantee FROM aclexplode(old.proacl) a WHERE a.grantee <> 0 LOOP
+            EXECUTE format('GRANT EXECUTE ON FUNCTION outrider.%I TO %s', old.proname, grantee);
+        END LOOP;
+    END LOOP;
 END $$;
 
 REVOKE ALL ON ALL FUNCTIONS IN SCHEMA outrider FROM PUBLIC;

@@ -31,6 +31,10 @@ class Statement {
     Statement& bigint(std::uint64_t value) { return big_endian(value, 8); }
     Statement& micros(Duration value);  // bigint
 
+    // Lets the other statements of a batch overtake this one.
+    void go_last() { goes_last_ = true; }
+
+    bool goes_last() const { return goes_last_; }
     Flush flush() const { return flush_; }
     std::size_t size() const { return values_.size(); }
 
@@ -43,6 +47,7 @@ class Statement {
 
     const char* sql_;
     Flush flush_;
+    bool goes_last_ = false;
     std::string values_;
     std::vector<int> lengths_;  // -1: NULL
 };

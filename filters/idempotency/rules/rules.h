@@ -109,7 +109,8 @@ enum class UnknownReason : std::uint8_t {
     kAborted,
     kLeasePassed,
     kRestart,
-    kUnmarked,  // kFence: see Settled
+    kUnmarked,   // kFence: see Settled
+    kEarlyMark,  // likewise
 };
 
 struct KeyState {
@@ -228,6 +229,8 @@ enum class Settled : std::uint8_t {
     kReleased,                 // respond; the next duplicate executes
     kUnknown,                  // send the error
     kUnmarked,                 // kFence: a 2xx without a mark
+    // With kFence, the mark came before any write. The key is done after a 2xx, and unknown otherwise.
+    kEarlyMark,
     // Another owner took over, or the key is gone. Nothing changed; send the response or error anyway.
     kTooLate,
 };

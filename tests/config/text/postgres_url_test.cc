@@ -62,6 +62,8 @@ TEST(PostgresUrl, AStoreTakesOnlyTheKeysOfItsKind) {
     check(with_store, {{"", "store.s.url: missing"},
                        {"url = \"redis://h\"", "store.s.url: expected postgres://"},
                        {"url = \"host=h\"\noperation_timeout = \"2s\"\nconnect_timeout = \"3s\"", ""},
+                       {"url = \"host=h\"\nmax_connections = 2", ""},
+                       {"url = \"host=h\"\nmax_connections = 1", "out of range"},
                        {"url = \"host=h\"\nprefix = \"p\"", "prefix: only for kind = \"redis\""},
                        {"url = \"host=h\"\nmax_memory = \"1MiB\"", "max_memory: only for kind"}});
 }

@@ -26,6 +26,8 @@ std::string name(UnknownReason why) {
             return "lease";
         case UnknownReason::kRestart:
             return "restart";
+        case UnknownReason::kEarlyMark:
+            return "early mark";
         case UnknownReason::kUnmarked:
             return "unmarked";
     }
@@ -100,6 +102,8 @@ struct IdempotencyCase : testing::Test {
                 return "released";
             case Settled::kUnknown:
                 return "unknown";
+            case Settled::kEarlyMark:
+                return "early mark";
             case Settled::kUnmarked:
                 return "unmarked";
             case Settled::kTooLate:
