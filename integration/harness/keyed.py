@@ -102,9 +102,9 @@ AGE_ENTRIES = """
 for _, name in ipairs(redis.call('KEYS', '*')) do
   local kind = redis.call('TYPE', name).ok
   if kind == 'hash' then
-    for _, field in ipairs({'claimed', 'lease_end', 'renewed_until', 'window_end', 'expires'}) do
-      if redis.call('HEXISTS', name, field) == 1 then redis.call('HINCRBY', name, field, '-' .. ARGV[1]) end
-    end
+    local state = {struct.unpack('<sBBBHdddddd', redis.call('HGET', name, 'state'))}
+    for i = 7, 11 do state[i] = state[i] - ARGV[1] end
+    redis.call('HSET', name, 'state', struct.pack('<sBBBHdddddd', unpack(state, 1, 11)))
   elseif kind == 'zset' then
     for _, member in ipairs(redis.call('ZRANGE', name, 0, -1)) do
       redis.call('ZINCRBY', name, '-' .. ARGV[1], member)
@@ -296,7 +296,8 @@ def problem_of(response, status, kind):
 
 def own_fields(response):
     """Returns the application's response fields in order, without per-connection and per-request fields."""
-    own = (b"connection", b"via", b"x-request-id", b"date", b"idempotent-replayed", b"keep-alive")
+    own = (b"connection", b"via", b"x-request-id", b"date", b"idempotent-replayed", b"keep-alive",
+           b"x-should-retry")
     return [(name.lower(), value) for name, value in response.fields if name.lower() not in own]
 
 
@@ -350,12 +351,15 @@ def listed(sidecar, *words):
 
 
 def digest_of(key, route="all", host="test", scope=(("credentials", None),)):
-    """Computes the key's digest independently, as filters/idempotency/rules/key.h specifies it."""
+    """Computes the key's digest independently, as filters/idempotency/rules/key.h specifies it.
+
+    `route` is the namespace; see harness.sidecar.route().
+    """
     def part(text):
         return len(text).to_bytes(8, "little") + text.encode()
 
     scope = (("host", host), *scope)
-    out = part("outrider key 1") + len(scope).to_bytes(8, "little")
+    out = part("outrider key 2") + len(scope).to_bytes(8, "little")
     for name, value in scope:
         out += part(name) + (b"0" if value is None else b"1" + part(value))
     return hashlib.sha256(out + part(route) + part(key)).hexdigest()

@@ -159,6 +159,19 @@ std::vector<GuardMetrics> guard_metrics(Registry& registry, unsigned workers, co
     return metrics;
 }
 
+void add_observed_metrics(RouteEntry& entry, const SnapshotParts& parts) {
+    auto& requests = parts.registry.counter(
+        "observed_requests_total", "Requests that observe_duplicates saw.", {"route", "key", "outcome"});
+    entry.observed.resize(parts.workers);
+    for (unsigned w = 0; w < parts.workers; ++w) {
+        for (const std::size_t has_key : {0U, 1U}) {
+            const std::string_view key = has_key != 0 ? "yes" : "no";
+            entry.observed[w][has_key] = {&requests.at({entry.settings->name, key, "other"}, w),
+                                          &requests.at({entry.settings->name, key, "repeat"}, w)};
+        }
+    }
+}
+
 policy::RetryLimits retry_limits(const config::RetrySettings& s) {
     policy::RetryLimits out;
     out.attempts = s.attempts;
@@ -177,7 +190,7 @@ constexpr Duration kLateResponseTime = std::chrono::seconds(60);
 idempotency::IdempotencyPolicy idempotency_policy(const config::RouteSettings& route) {
     const config::IdempotencySettings& s = *route.idempotency;
     idempotency::IdempotencyPolicy out;
-    out.window = s.window;
+    out.window = s.key_window();
     out.attempt = route.timeout + kLateResponseTime;
     out.in_flight = s.in_flight;
     out.wait_timeout = std::min(s.wait_timeout, route.timeout);
@@ -191,7 +204,10 @@ idempotency::IdempotencyPolicy idempotency_policy(const config::RouteSettings& r
 std::shared_ptr<const RouteIdempotency> route_idempotency(const config::RouteSettings& route,
                                                           const SnapshotParts& parts) {
     auto out = std::make_shared<RouteIdempotency>();
-    out->policy = idempotency_policy(route);
+    out->policy = out->content_policy = idempotency_policy(route);
+    out->content_policy.window = route.idempotency->window;
+    out->content_policy.window_from_response = true;
+    out->content_policy.on_unknown = idempotency::OnUnknown::kRelease;
     out->store = parts.store(route.idempotency->store);
     auto& requests = parts.registry.counter(
         "idempotency_requests_total", "Requests with an idempotency key, or without one that was expected.",
@@ -372,6 +388,7 @@ RouteEntry build_route(const Snapshot& snapshot, const config::RouteSettings& ro
             entry.collapsed.push_back(&collapsed.at({listener.name, route.name}, w));
     }
     if (route.batch) entry.batch = batch_metrics(registry, workers, listener.name, route.name);
+    if (route.observe_duplicates) add_observed_metrics(entry, parts);
     if (const std::string& group = route.leader_guard; !group.empty()) {
         entry.leader_states = parts.leader_states(group);
         for (const config::LeadershipSettings& settings : snapshot.settings.leadership) {
@@ -489,6 +506,10 @@ std::shared_ptr<const Snapshot> build_snapshot(config::Settings settings, std::u
     snapshot->outcomes =
         parts.previous != nullptr ? parts.previous->outcomes : std::make_shared<OutcomeTable>();
     snapshot->outcomes->trim();
+    if (std::ranges::any_of(snapshot->settings.routes, &config::RouteSettings::observe_duplicates)) {
+        if (parts.previous != nullptr) snapshot->repeats = parts.previous->repeats;
+        if (!snapshot->repeats) snapshot->repeats = std::make_shared<RepeatObserver>(workers, parts.seed);
+    }
     snapshot->http2 = http2_metrics(registry, workers);
     auto& connections =
         registry.gauge("http_downstream_connections", "Open client connections.", {"listener"});

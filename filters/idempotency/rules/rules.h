@@ -8,14 +8,16 @@
 //   unknown --renewed by an owner that has not reported-------------> in flight
 //   unknown, from attempt_end on --arrives, kReexecute--------------> in flight (next generation)
 //                                --resolved as not executed---------> absent
+//   done --resolved as not executed, by force--> absent
 //   done, unknown --expires--> absent
 //
 // An owner is the exchange that got Forward. A claim has three times, each at or after the one before:
 //   lease_end    says how long the owner counts as alive. The owner renews the lease.
 //   attempt_end  says how long the application may be at work, even if the owner is lost. It is fixed with
-//                the claim; only a release brings it forward.
+//                the claim; only a release, or a response with window_from_response, brings it forward.
 //   expires      ends the window, which counts from the claim: "remembered for `window` after the first
 //                request". With OnUnknown::kRelease a key expires at attempt_end, unless it is done.
+//                With window_from_response the same holds, and the window counts from the response.
 //
 // The generation says whether another request has taken over. So a response after the lease is still recorded
 // if no request took over, and a former owner's response changes nothing. Generations grow with each claim of
@@ -29,7 +31,7 @@
 //   * At most one owner can record: the one whose token and generation the key holds.
 //   * Only an absent or expired key yields Forward, or an unknown key with OnUnknown::kReexecute. A caller
 //     that makes each claim durable first forwards a key at most once in its window.
-//   * Before attempt_end, only its owner's release lets a key be executed again.
+//   * Before attempt_end, only its owner's release or an operator's force lets a key be executed again.
 //   * A different fingerprint or operation is a mismatch in every state.
 //   * A result depends on `now` only through the claim's three times and wait_timeout. It does not matter
 //     whether lapse() was called in time.
@@ -119,6 +121,7 @@ struct KeyState {
     bool reexecution = false;            // in flight, previously unknown
     bool reported = false;               // its owner released or aborted
     bool rejected = false;               // done: see Completion
+    bool window_from_response = false;   // not done: see window_end
     std::uint16_t status = 0;            // done; 0: an operator's resolution
     Digest fingerprint;
     Digest operation;
@@ -127,7 +130,9 @@ struct KeyState {
     Instant lease_end{};  // in flight
     Instant attempt_end{};
     Instant expires{};
-    Instant window_end{};  // becomes `expires` when done
+    // This becomes `expires` when the key is done. With window_from_response it is one window after
+    // attempt_end, and the response brings it forward.
+    Instant window_end{};
     PackedLabel label{};
     // Only a done key has a response. Null means that the response cannot be replayed.
     std::shared_ptr<const StoredResponse> response;
