@@ -199,6 +199,22 @@ def test_the_lines_name_an_empty_namespace_in_a_store_of_two_services():
         paste(sidecar, duplicates(sidecar, 2)["paths"][0]["lines"])
 
 
+@pytest.mark.parametrize("entry, asks", [("header:X-Tenant", True), ("header:Authorization", False)])
+def test_the_lines_ask_for_a_cookie_unless_the_scope_has_a_credential(entry, asks):
+    with observing(STORE, idempotency={"store": "keys", "scope": ["credentials", entry]}) as sidecar:
+        twice(sidecar)
+        lines = duplicates(sidecar, 2)["paths"][0]["lines"]
+        assert entry in lines and ("SESSION_COOKIE" in lines) == asks
+        paste(sidecar, lines)
+
+
+def test_no_lines_are_offered_that_would_shorten_the_window_of_keys():
+    with observing(STORE, idempotency={"store": "keys", "window": "7d"}) as sidecar:
+        twice(sidecar)
+        (path,) = duplicates(sidecar, 2)["paths"]
+        assert path["lines"] == "" and "24 hours" in path["advice"]
+
+
 def test_no_lines_are_offered_where_content_mode_cannot_help():
     with observing() as sidecar:
         twice(sidecar, method="PATCH")

@@ -112,11 +112,16 @@ std::string use_content_mode(config::RouteSettings& route) {
         fmt::format(" Do that only if two equal POST requests {} always mean one.",
                     route.match.path.empty() ? fmt::format("below {}", route.match.path_prefix)
                                              : fmt::format("to {}", route.match.path));
-    if (!keys.cookies.empty() || std::ranges::any_of(keys.scope, config::can_name_person)) return advice;
+    // Many people share a tenant, or the certificate of a gateway.
+    const auto is_personal = [](const config::Selector& entry) {
+        return config::can_name_person(entry) && config::carries_credentials(entry.name);
+    };
+    if (!keys.cookies.empty() || std::ranges::any_of(keys.scope, is_personal)) return advice;
     keys.cookies = {"SESSION_COOKIE"};
     return advice.append(
-        " Replace SESSION_COOKIE with the cookie that identifies one person, or its line with scope = "
-        "[\"header:Authorization\"].");
+        " Replace SESSION_COOKIE with the cookie that identifies one person. Or remove that line, and name "
+        "such a "
+        "field: scope = [\"header:Authorization\"].");
 }
 
 struct Remedy {
@@ -133,6 +138,10 @@ Remedy remedy_for(const config::Settings& settings, const config::RouteSettings&
     if (!by_content && present.idempotency)
         return {
             "Either the first copy failed, or this route's `key`, `cookies` or `scope` miss these requests."};
+    if (present.idempotency && present.idempotency->window > config::kKeyWindow)
+        return {
+            "mode = \"content\" would stop these, but would cut the window of this route's keys to 24 "
+            "hours."};
     if (!by_content && p.repeats_with_key == 0)
         return {"Only an Idempotency-Key from the client can stop these."};
     for (const config::RouteSettings* above = settings.routes.data(); above != &present; ++above) {
@@ -177,10 +186,7 @@ Json repeated_paths_json(const Snapshot& snapshot) {
                        {"method", p.method},
                        {"path", p.path},
                        {"requests", p.requests},
-                       {"with_key", p.with_key},
                        {"repeats", p.repeats},
-                       {"repeats_with_key", p.repeats_with_key},
-                       {"both_succeeded", p.both_succeeded},
                        {"advice", remedy.advice},
                        {"lines", remedy.lines}});
         if (out.size() == kRepeatedPathsMax) break;

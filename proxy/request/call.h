@@ -7,9 +7,8 @@
 //   * a call never forgets an attempt that may have been executed: a "not executed" response clears only its
 //     own attempt
 //   * body bytes in either direction are written at once, or reads from their source are disabled
-//   * a timeout does not end a sent attempt of a whole request that owns a key; the attempt becomes late, and
-//   no
-//     further one begins
+//   * a timeout does not end a sent attempt of a whole request that owns a key; the attempt becomes late,
+//     and no further one begins
 //   * when a call ends, it cancels its attempt and leaves the cluster's queue
 //
 // At level `debug` a call logs each of its decisions with the request's id.

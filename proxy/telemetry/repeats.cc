@@ -2,7 +2,7 @@
 
 #include <algorithm>
 #include <functional>
-#include <map>
+#include <iterator>
 #include <utility>
 
 #include <xxhash.h>
@@ -16,7 +16,6 @@ namespace {
 
 constexpr std::size_t kPathWordMax = 32;  // bytes
 constexpr std::size_t kPathWordCapitalsMax = 4;
-constexpr std::size_t kPathsInBucket = 8;
 constexpr std::size_t kFoldedPathMax = 160;  // bytes
 
 // A word has no digits, except those of a version: "v2", "shop.v1.Orders". Many capitals suggest a token.
@@ -98,15 +97,14 @@ bool RepeatObserver::record(unsigned worker, const ObservedRequest& request) {
     fold_ids(request.path, cell.folded);
     const std::uint64_t id =
         chained_hash(chained_hash(chained_hash(seed_, request.route), request.method), cell.folded);
-    const std::lock_guard lock(cell.mutex);
-    const auto rows = std::span(cell.rows).subspan(id * kPathsInBucket % kPathsMax, kPathsInBucket);
-    auto row = std::ranges::find(rows, id, &PathRepeats::id);
+    const std::lock_guard lock(locks_[id % paths_.size()].mutex);
+    auto& rows = paths_[id % paths_.size()];
+    auto* row = std::ranges::find(rows, id, &PathRepeats::id);
     if (row == rows.end()) {
         row = std::ranges::min_element(rows, {}, [](auto& r) { return std::pair(r.repeats, r.requests); });
         *row = {std::string(request.route), std::string(request.method), cell.folded, request.grpc, id};
     }
     ++row->requests;
-    if (request.has_key) ++row->with_key;
     if (!earlier) return false;
     ++row->repeats;
     if (request.has_key) ++row->repeats_with_key;
@@ -115,20 +113,11 @@ bool RepeatObserver::record(unsigned worker, const ObservedRequest& request) {
 }
 
 std::vector<PathRepeats> RepeatObserver::repeated_paths() const {
-    using P = PathRepeats;
     std::vector<PathRepeats> out;
-    std::map<std::uint64_t, std::size_t> places;
-    for (const Cell& cell : cells_) {
-        const std::lock_guard lock(cell.mutex);
-        for (const PathRepeats& row : cell.rows) {
-            const auto [place, added] = places.try_emplace(row.id, out.size());
-            if (added) out.push_back(row);
-            for (auto count :
-                 {&P::requests, &P::with_key, &P::repeats, &P::repeats_with_key, &P::both_succeeded})
-                out[place->second].*count += added ? 0 : row.*count;
-        }
+    for (std::size_t i = 0; i < paths_.size(); ++i) {
+        const std::lock_guard lock(locks_[i].mutex);
+        std::ranges::copy_if(paths_[i], std::back_inserter(out), [](auto& row) { return row.repeats != 0; });
     }
-    std::erase_if(out, [](const PathRepeats& sum) { return sum.repeats == 0; });
     std::ranges::stable_sort(out, std::greater{}, &PathRepeats::repeats);
     return out;
 }

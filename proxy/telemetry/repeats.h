@@ -1,12 +1,9 @@
 // Finds the requests that reach the application more than once, for `observe_duplicates`. It keeps digests
 // and counts, but no request. The digests are XXH3 with a secret seed; they only feed statistics.
 //
-// A repeat may land on any worker, so all workers share one table of digests. Each worker counts by path on
-// its own, and the main thread sums those counts.
-//
-// Bounds, for the whole process:
-//   * The table has kDigestsMax digests (1 MiB). A new digest evicts the oldest of its bucket.
-//   * A worker counts kPathsMax paths. A new path evicts the one of its bucket that has the fewest repeats.
+// A repeat may land on any worker, so all workers share two tables, with a lock for each few buckets:
+//   * kDigestsMax digests (1 MiB). A new digest evicts the oldest of its bucket.
+//   * kPathsMax paths. A new path evicts the one of its bucket that has the fewest repeats.
 #pragma once
 
 #include <array>
@@ -65,7 +62,6 @@ struct PathRepeats {
     bool grpc = false;
     std::uint64_t id = 0;  // hashes the three texts
     std::uint64_t requests = 0;
-    std::uint64_t with_key = 0;
     std::uint64_t repeats = 0;
     std::uint64_t repeats_with_key = 0;
     std::uint64_t both_succeeded = 0;
@@ -103,8 +99,6 @@ class RepeatObserver {
         // Each entry is the hash of a field's name, and its lowest bit is the answer.
         std::array<std::uint64_t, 512> names{};
         std::string folded;
-        mutable std::mutex mutex;  // guards `rows`
-        std::array<PathRepeats, kPathsMax> rows;
     };
 
     // Remembers the request. If it is a repeat, the result says whether an earlier copy has succeeded.
@@ -112,8 +106,9 @@ class RepeatObserver {
 
     const std::uint64_t seed_;
     std::vector<Bucket> buckets_ = std::vector<Bucket>(kDigestsMax / 4);
-    std::array<Lock, 64> locks_;
-    std::vector<Cell> cells_;
+    std::array<std::array<PathRepeats, 8>, kPathsMax / 8> paths_;
+    mutable std::array<Lock, kPathsMax / 8> locks_;
+    std::vector<Cell> cells_;  // per worker
 };
 
 }  // namespace outrider::proxy
