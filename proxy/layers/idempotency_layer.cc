@@ -1,6 +1,7 @@
 #include "proxy/layers/idempotency_layer.h"
 
 #include <algorithm>
+#include <array>
 
 #include "base/bytes.h"
 #include "base/check.h"
@@ -134,24 +135,18 @@ idempotency::Report report_of_refusal(const Request& request) {
     return idempotency::Released{};
 }
 
-void count_unmarked(const Request& request, WorkerContext& worker) {
-    request.key_route().idempotency->unmarked[worker.index()]->add();
-    static LogThrottle throttle;
-    if (!throttle.allows(worker.loop().now())) return;
+void count_wrong_mark(const Request& request, WorkerContext& worker, bool early) {
+    const RouteEntry& route = request.key_route();
+    const auto& counters = early ? route.idempotency->early_marks : route.idempotency->unmarked;
+    counters[worker.index()]->add();
+    static std::array<LogThrottle, 2> throttles;
+    if (!throttles[early ? 1 : 0].allows(worker.loop().now())) return;
     log_warning(
-        "route {}: request {} succeeded without a committed outrider.mark(). With on_unknown = \"fence\", "
-        "a handler that omits the mark or ignores its error may book twice (docs/recipes/exactly-once.md)",
-        request.key_route().settings->name, request.context.request_id);
-}
-
-void count_early_mark(const Request& request, WorkerContext& worker) {
-    request.key_route().idempotency->early_marks[worker.index()]->add();
-    static LogThrottle throttle;
-    if (!throttle.allows(worker.loop().now())) return;
-    log_warning(
-        "route {}: request {} called outrider.mark() too early, before its transaction wrote anything. Mark "
-        "last, and never under autocommit (docs/recipes/exactly-once.md)",
-        request.key_route().settings->name, request.context.request_id);
+        "route {}: request {} {} (docs/recipes/exactly-once.md)", route.settings->name,
+        request.context.request_id,
+        early ? "called outrider.mark() too early, before any write. Mark last, and never under autocommit"
+              : "succeeded without a committed outrider.mark(). A handler that omits the mark or ignores its "
+                "error may book twice");
 }
 
 }  // namespace
@@ -565,8 +560,9 @@ void IdempotencyLayer::IdempotentRequest::report(idempotency::Report result) {
 void IdempotencyLayer::IdempotentRequest::on_settled(idempotency::Settled settled, bool durable) {
     stage_ = Stage::kDone;
     if (!durable) request_->context.flags.set(filters::Flag::kIS);
-    if (settled == idempotency::Settled::kUnmarked) count_unmarked(*request_, layer_.worker_);
-    if (settled == idempotency::Settled::kEarlyMark) count_early_mark(*request_, layer_.worker_);
+    const bool early = settled == idempotency::Settled::kEarlyMark;
+    if (early || settled == idempotency::Settled::kUnmarked)
+        count_wrong_mark(*request_, layer_.worker_, early);
     if (!has_sink()) return end_without_client();
     finish_if_ready();
 }

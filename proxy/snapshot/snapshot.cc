@@ -212,20 +212,19 @@ std::shared_ptr<const RouteIdempotency> route_idempotency(const config::RouteSet
     auto& requests = parts.registry.counter(
         "idempotency_requests_total", "Requests with an idempotency key, or without one that was expected.",
         {"route", "outcome"});
-    auto& unmarked =
-        parts.registry.counter("idempotency_unmarked_total",
-                               "Successful responses to fenced requests that committed no mark.", {"route"});
-    for (unsigned w = 0; w < parts.workers; ++w)
-        out->unmarked.push_back(&unmarked.at({route.name}, w));
-    auto& early = parts.registry.counter("idempotency_early_marks_total",
-                                         "Fenced requests whose mark came before any write.", {"route"});
-    for (unsigned w = 0; w < parts.workers; ++w)
-        out->early_marks.push_back(&early.at({route.name}, w));
-    auto& late =
-        parts.registry.counter("idempotency_late_responses_total",
-                               "Responses for a key that came after the client's timeout.", {"route"});
-    for (unsigned w = 0; w < parts.workers; ++w)
-        out->late_responses.push_back(&late.at({route.name}, w));
+    const auto per_worker = [&](const char* name, const char* help) {
+        auto& family = parts.registry.counter(name, help, {"route"});
+        std::vector<Counter*> counters(parts.workers);
+        for (unsigned w = 0; w < parts.workers; ++w)
+            counters[w] = &family.at({route.name}, w);
+        return counters;
+    };
+    out->unmarked = per_worker("idempotency_unmarked_total",
+                               "Successful responses to fenced requests that committed no mark.");
+    out->early_marks =
+        per_worker("idempotency_early_marks_total", "Fenced requests whose mark came before any write.");
+    out->late_responses = per_worker("idempotency_late_responses_total",
+                                     "Responses for a key that came after the client's timeout.");
     out->metrics.resize(parts.workers);
     for (unsigned w = 0; w < parts.workers; ++w)
         out->store_metrics.push_back(idempotency::store_metrics(parts.registry, route.idempotency->store, w));

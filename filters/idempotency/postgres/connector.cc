@@ -1,8 +1,6 @@
 #include "filters/idempotency/postgres/connector.h"
 
 #include <algorithm>
-#include <mutex>
-#include <optional>
 #include <string>
 #include <system_error>
 #include <thread>
@@ -48,41 +46,15 @@ std::chrono::seconds timeout_per_host(const config::StoreSettings& settings) {
                     std::chrono::seconds(2));
 }
 
-// The Connector, its thread and the posted result share this.
-struct Connector::Attempt {
-    std::mutex mutex;
-    uv::Loop* loop = nullptr;  // null: abandoned
-    Done done;                 // the loop's thread only
-    std::optional<Result<Handle>> result;
-
-    static void finish(const std::shared_ptr<Attempt>& attempt, Result<Handle> connected) {
-        const std::lock_guard lock(attempt->mutex);
-        if (attempt->loop == nullptr) return;
-        attempt->result.emplace(std::move(connected));
-        attempt->loop->post([attempt] {
-            if (attempt->loop != nullptr) std::exchange(attempt->done, nullptr)(std::move(*attempt->result));
-        });
-    }
-};
-
-Connector::Connector(uv::Loop& loop, const config::StoreSettings& settings, Done done)
-    : attempt_(std::make_shared<Attempt>()) {
-    attempt_->loop = &loop;
-    attempt_->done = std::move(done);
+Connector::Connector(uv::Loop& loop, const config::StoreSettings& settings, Done done) : mailbox_(loop) {
+    const Done finish = mailbox_.wrap<Result<Handle>>(std::move(done));
     try {
-        std::thread([attempt = attempt_, url = settings.postgres_url.text,
-                     timeout = timeout_per_host(settings)] {
-            Attempt::finish(attempt, connect_blocking(url, timeout));
+        std::thread([finish, url = settings.postgres_url.text, timeout = timeout_per_host(settings)] {
+            finish(connect_blocking(url, timeout));
         }).detach();
     } catch (const std::system_error& error) {
-        Attempt::finish(attempt_, Error{std::string("cannot start a thread: ") + error.what()});
+        finish(Error{std::string("cannot start a thread: ") + error.what()});
     }
-}
-
-Connector::~Connector() {
-    const std::lock_guard lock(attempt_->mutex);
-    attempt_->loop = nullptr;
-    attempt_->done = nullptr;
 }
 
 }  // namespace outrider::idempotency::postgres

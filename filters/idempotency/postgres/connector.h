@@ -18,6 +18,7 @@
 #include "base/result.h"
 #include "base/uv/loop.h"
 #include "config/settings/settings.h"
+#include "filters/idempotency/postgres/mailbox.h"
 
 namespace outrider::idempotency::postgres {
 
@@ -35,13 +36,9 @@ class Connector {
     using Done = std::function<void(Result<Handle>)>;
 
     Connector(uv::Loop& loop, const config::StoreSettings& settings, Done done);
-    ~Connector();
-    Connector(const Connector&) = delete;
-    Connector& operator=(const Connector&) = delete;
 
   private:
-    struct Attempt;
-    std::shared_ptr<Attempt> attempt_;
+    Mailbox mailbox_;
 };
 
 }  // namespace outrider::idempotency::postgres

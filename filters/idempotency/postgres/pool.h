@@ -37,34 +37,22 @@ struct StoreState {
     SharedCounts counts;
 };
 
+// Any thread may call a pool. The callbacks run on the pool's thread, and the destructor drops them.
 class Pool {
-    struct Mailbox;
-    class Shared;
-
   public:
-    // One worker's way to a connection. Its callbacks run on `loop`, and never after its destructor.
-    class Client {
-      public:
-        // `on_connect` gets the result of the last attempt to connect, and of each further one.
-        Client(Pool& pool, uv::Loop& loop, std::function<void(bool connected)> on_connect);
-        ~Client();
-        Client(const Client&) = delete;
-        Client& operator=(const Client&) = delete;
-
-        // A refusal of the connection comes as a Failure.
-        void submit(Statement statement, std::function<void(const Reply&)> done);
-
-      private:
-        Pool& pool_;
-        std::size_t index_;
-        std::shared_ptr<Mailbox> mailbox_;
-    };
-
     // `state` must outlive the pool, which records its problems there.
     explicit Pool(StoreState& state);
     ~Pool();
 
+    // Returns the number of a new client's connection. `on_connect` learns whether the last attempt to
+    // connect has succeeded, and then each further one.
+    std::size_t add_client(std::function<void(bool)> on_connect);
+    // A refusal of the connection comes as a Failure.
+    void submit(std::size_t connection, Statement statement, std::function<void(Reply)> done);
+
   private:
+    class Shared;
+
     StoreState& state_;
     std::atomic<std::size_t> clients_{0};
     uv::Loop loop_;

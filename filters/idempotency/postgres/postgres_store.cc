@@ -1,5 +1,6 @@
 #include "filters/idempotency/postgres/postgres_store.h"
 
+#include <cstddef>
 #include <functional>
 #include <optional>
 #include <string>
@@ -10,6 +11,7 @@
 #include "base/log_throttle.h"
 #include "filters/idempotency/postgres/connection.h"
 #include "filters/idempotency/postgres/functions.h"
+#include "filters/idempotency/postgres/mailbox.h"
 #include "filters/idempotency/postgres/pool.h"
 #include "filters/idempotency/postgres/problem.h"
 #include "filters/idempotency/shared/backend.h"
@@ -32,7 +34,10 @@ class PostgresBackend final : public Backend {
         : loop_(loop),
           state_(state),
           listener_(listener),
-          connection_(pool, loop, [this](bool connected) { on_connect(connected); }) {}
+          pool_(pool),
+          mailbox_(loop),
+          connection_(
+              pool.add_client(mailbox_.wrap<bool>([this](bool connected) { on_connect(connected); }))) {}
 
     bool ready() const override { return up_; }
 
@@ -58,8 +63,7 @@ class PostgresBackend final : public Backend {
     bool run(Statement statement, std::function<void(CommandReply)> done, Read read) {
         // Statements wait for the first attempt to connect.
         if (tried_ && !up_) return false;
-        connection_.submit(std::move(statement), [this, read,
-                                                  reply_to = std::move(done)](const Reply& reply) {
+        const auto on_reply = [this, read, reply_to = std::move(done)](const Reply& reply) {
             if (const auto* failure = std::get_if<Failure>(&reply)) {
                 reply_to(CommandFailed{failure->in_doubt, failure->problem.kind == Problem::Kind::kDiskFull});
             } else if (auto known = read(std::get<Rows>(reply))) {
@@ -71,7 +75,8 @@ class PostgresBackend final : public Backend {
                     loop_.now());
                 reply_to(CommandFailed{});
             }
-        });
+        };
+        pool_.submit(connection_, std::move(statement), mailbox_.wrap<Reply>(on_reply));
         return true;
     }
 
@@ -86,9 +91,11 @@ class PostgresBackend final : public Backend {
     uv::Loop& loop_;
     StoreState& state_;
     Backend::Listener& listener_;
+    Pool& pool_;
     bool up_ = false;
     bool tried_ = false;
-    Pool::Client connection_;
+    Mailbox mailbox_;
+    std::size_t connection_;
 };
 
 StoreStatus status_of(const StoreState& state, const Result<Survey>& survey) {
