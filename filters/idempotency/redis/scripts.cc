@@ -229,7 +229,7 @@ std::optional<UnknownReason> why_of(std::int64_t value) {
     return static_cast<UnknownReason>(value);
 }
 
-// Reads the result of view() in redis/lua.cc.
+// Reads the result of $view in redis/lua.cc.
 std::optional<KeyView> read_key_view(const redisReply& reply) {
     const Fields fields(reply);
     const std::string_view phase = fields.text(0);
