@@ -87,13 +87,6 @@ Value field_value(const Context& c, std::string_view name, Lines lines) {
     }
 }
 
-// Removes the first pair from the value of a Cookie field, and returns that pair.
-std::string_view take_cookie(std::string_view& rest) {
-    const std::string_view pair = rest.substr(0, rest.find(';'));
-    rest.remove_prefix(std::min(pair.size() + 1, rest.size()));
-    return trim_ows(pair);
-}
-
 // Returns the pairs that the route's `cookies` names, as the client sent them. A logout leaves an empty
 // value, which identifies nobody.
 std::string named_cookies(const Context& c) {
@@ -102,7 +95,7 @@ std::string named_cookies(const Context& c) {
     for (const http::FieldRef& f : c.edits.received_fields()) {
         if (f.id != http::FieldId::kCookie || f.dropped) continue;
         for (std::string_view rest = c.request->value(f); !rest.empty();) {
-            const std::string_view pair = take_cookie(rest);
+            const std::string_view pair = trim_ows(take_until(rest, ';'));
             const std::string_view name = pair.substr(0, pair.find('='));
             const bool has_value = pair.find_first_not_of('"', name.size() + 1) != std::string_view::npos;
             if (has_value && std::ranges::count(c.keys()->cookies, trim_ows(name)) != 0)
@@ -157,7 +150,7 @@ Value cookie_value(const Context& c, std::string_view name) {
     for (const http::FieldRef& f : c.edits.received_fields()) {
         if (f.id != http::FieldId::kCookie || f.dropped) continue;
         for (std::string_view rest = c.request->value(f); !rest.empty();) {
-            const std::string_view pair = take_cookie(rest);
+            const std::string_view pair = trim_ows(take_until(rest, ';'));
             const std::size_t equals = pair.find('=');
             if (equals != std::string_view::npos && pair.substr(0, equals) == name)
                 return pair.substr(equals + 1);

@@ -50,7 +50,8 @@ def test_a_request_that_needed_no_preflight_gets_no_permission(subject, idempote
 @pytest.mark.parametrize("rule", ["set", "add"])
 def test_a_header_rule_decides_the_origin(subject, rule):
     with endpoints(closes) as (app,):
-        sidecar = subject.serve(app.port, response_headers={rule: {"Access-Control-Allow-Origin": "null"}})
+        rules = {"response": {rule: {"Access-Control-Allow-Origin": "null"}}}
+        sidecar = subject.serve(app.port, headers=rules)
         assert post(sidecar, fresh_key(), fields=ORIGIN).all("access-control-allow-origin") == [b"null"]
 
 

@@ -156,6 +156,8 @@ TEST(ConfigIdempotency, ContentModeMustTellPeopleApart) {
     check(by_content, {{R"(cookies = ["sessionid"])", ""},
                        {R"(scope = ["header:Authorization"])", ""},
                        {R"(scope = ["credentials", "query:user"])", ""},
+                       {R"(scope = ["credentials", "header:X-Tenant"])", "scope: if several people share"},
+                       {R"(scope = ["caller"])", "scope: if several people share"},
                        {R"(window = "5s")", refused},
                        {R"(scope = ["credentials", "source"])", refused},
                        {R"(scope = ["header:cookie", "header:X-Real-IP", "header:User-Agent"])", refused}});
