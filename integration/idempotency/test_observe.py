@@ -151,7 +151,7 @@ def test_the_list_is_bounded_and_sorted_and_survives_a_reload():
 def test_the_pasted_lines_stop_the_repeats(target, key, keys):
     with observing(STORE if "idempotency" in keys else "", **keys) as sidecar:
         # A live key must neither be lost nor make the reload fail.
-        post(sidecar, "earlier", target=target, fields=ADA)
+        post(sidecar, "earlier", target=target)
         twice(sidecar, key, target=target, fields=ADA)
         (path,) = duplicates(sidecar, 3)["paths"]
         paste(sidecar, path["lines"])
@@ -161,7 +161,7 @@ def test_the_pasted_lines_stop_the_repeats(target, key, keys):
         (path,) = duplicates(sidecar, 5)["paths"]
         assert (path["repeats"], path["lines"]) == (1, "") and "now gets these requests" in path["advice"]
         if "idempotency" in keys:
-            assert post(sidecar, "earlier", target=target, fields=ADA).one("idempotent-replayed") == b"true"
+            assert post(sidecar, "earlier", target=target).one("idempotent-replayed") == b"true"
 
 
 def test_the_lines_keep_all_settings_and_hide_secrets():
