@@ -264,6 +264,23 @@ def test_an_upload_that_times_out_is_cut_for_the_application_too(subject):
         wait_until(lambda: app.truncated)
 
 
+@pytest.mark.parametrize("on_unknown, code", [("reject", 201), ("reexecute", 504)])
+def test_the_default_timeout_cuts_only_an_upload_whose_key_a_retry_may_take(on_unknown, code):
+    def patient(exchange):
+        exchange.connection.wire.timeout = 3600
+        digests(exchange)
+
+    with endpoints(patient) as (app,), StoreKind("memory") as store, \
+         sidecar_with(store, keyed_body(app.port, {"on_unknown": on_unknown}),
+                      inbound={"body_idle_timeout": "1h", "min_body_rate": "0B"}) as sidecar, \
+         RawClient(sidecar.port) as client:
+        client.send(upload_head(key := fresh_key()) + BODY[:-10])
+        assert app.wait_for(lambda: app.heads)
+        clock.advance(600)
+        assert client.request(BODY[-10:], b"POST").status == code
+        assert state_of(sidecar, key) == ("done" if code == 201 else "unknown")
+
+
 def test_an_upload_is_not_kept_for_a_retry(subject):
     with endpoints(Turns(status(429), digests)) as (app,):
         sidecar = subject.serve(app.port, upstream_deduplicates=True, retry={"on": ["429"]})
@@ -291,7 +308,10 @@ def test_an_early_success_is_stored_only_if_its_upload_ends(subject, ends, http2
     with endpoints(lambda exchange: exchange.reply(202, b"later")) as (app,):
         sidecar, key = subject.serve(app.port, idempotency=SMALL), fresh_key()
         with RawClient(sidecar.port, http2=http2) as client:
-            assert client.request(upload_head(key, len(body)) + body[:2 * LIMIT]).body == b"later"
+            client.send(upload_head(key, len(body)) + body[:2 * LIMIT])
+            head = client.wire.response_head()
+            # The HTTP/2 client stops sending at the response's end.
+            assert http2 or whole_body(client, head) == b"later"
             assert state_of(sidecar, key) == "in_flight"
             if ends:
                 client.send(body[2 * LIMIT:])

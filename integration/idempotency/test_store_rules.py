@@ -173,7 +173,7 @@ def test_force_frees_a_stored_failure_and_no_request_that_may_still_run(subject)
             gate.open()
             assert client.response().status == 201
         resolve(sidecar, key, other, "--not-executed", "--force")
-        wait_until(lambda: re.search(f'resolved key "{key}" .* as not-executed, by force; .* status 500',
+        wait_until(lambda: re.search(f'resolved key "{key}" .* as not-executed, by force',
                                      sidecar.log(limit=None)))
         if subject.store.kind == "log":
             subject.restart()

@@ -68,13 +68,6 @@ std::string_view outcome_name(Resolution resolution) {
     return resolution == Resolution::kExecuted ? "executed" : "not-executed";
 }
 
-// The log is the only record of a key that was freed.
-std::string force_text(const KeyView& entry, Resolution resolution) {
-    if (resolution != Resolution::kForceNotExecuted) return {};
-    if (entry.status == 0) return ", by force";
-    return ", by force; the key was done with status " + std::to_string(entry.status);
-}
-
 AdminReply resolved_reply(const std::string& store, const KeyView& entry, Resolution resolution,
                           Resolved resolved) {
     switch (resolved) {
@@ -114,7 +107,8 @@ void resolve_entry(Server& server, const AdminRequest& request, Resolution resol
             }
             if (*resolved == Resolved::kResolved) {
                 log_info("store {}: an operator resolved {} as {}{}", name, entry_text(entry),
-                         outcome_name(resolution), force_text(entry, resolution));
+                         outcome_name(resolution),
+                         resolution == Resolution::kForceNotExecuted ? ", by force" : "");
             }
             done(resolved_reply(name, entry, resolution, *resolved));
         });

@@ -222,6 +222,7 @@ class IdempotencyLayer::IdempotentRequest final : public Relay,
     void finish_if_ready();
 
     // Timeouts, and clients that leave.
+    bool outlasts_timeout() const;
     void on_overdue(const Failed& failed) override;
     void cancel() override;
     void stop_waiting() override { body_in_.stop(); }
@@ -584,12 +585,19 @@ void IdempotencyLayer::IdempotentRequest::finish_if_ready() {
 
 // ---- timeouts, and clients that leave ---------------------------------------------------------------------
 
+// As without a key, the default timeout cuts neither a stream nor an upload. But an upload sends bytes after
+// attempt_end only where no retry can then take its key.
+bool IdempotencyLayer::IdempotentRequest::outlasts_timeout() const {
+    if (request_->route->settings->timeout_given ||
+        request_->context.time_left != request_->key_route().settings->timeout)
+        return false;
+    if (request_->body.complete()) return streaming_;
+    return request_->sent &&
+           request_->key_route().idempotency->policy.on_unknown == idempotency::OnUnknown::kReject;
+}
+
 void IdempotencyLayer::IdempotentRequest::expire() {
-    if (request_->late || ended_) return;
-    // As without a key, the default timeout does not cut a response that its client is receiving.
-    const bool by_default = !request_->route->settings->timeout_given &&
-                            request_->context.time_left == request_->key_route().settings->timeout;
-    if (by_default && streaming_ && request_->body.complete()) return;
+    if (request_->late || ended_ || outlasts_timeout()) return;
     if (inner_) return inner_->expire();
     abandon_claim();
     fail_sink({Failure::kRouteTimeout, {}, {}, false});
