@@ -2,7 +2,6 @@
 
 #include <algorithm>
 #include <cstddef>
-#include <iterator>
 #include <string_view>
 
 #include "base/bytes.h"
@@ -90,25 +89,20 @@ bool reaches(const HostPort& to, const HostPort& listen) {
                                       (listen.host == "0.0.0.0" && plain(to.host) == "127.0.0.1"));
 }
 
-// Returns what the user has probably meant in place of a directory, or null. A directory would seem to work,
-// but each replica would have its own keys.
-const char* mistaken_for_directory(std::string_view text) {
+// True if the text looks like a variable, a kind of store or a host. A directory would seem to work, but each
+// replica would have its own keys.
+bool is_no_directory(std::string_view text) {
     constexpr std::string_view kKinds[] = {"memory", "log",      "local", "file",  "pg",     "psql",
                                            "db",     "database", "cache", "mysql", "sqlite", "etcd",
                                            "none",   "off",      "on",    "true",  "false"};
-    if (text.find('$') != std::string_view::npos || text.find_first_of("%{<~") == 0)
-        return "a variable that was not expanded";
-    const std::string_view first = text.substr(0, text.find('/'));
-    if (text.starts_with("//")) return "a host";
-    if (first.empty() || first.starts_with('.')) return nullptr;
-    const std::string lower = to_lower(first);
-    const auto has = [&](std::string_view word) { return lower.find(word) != std::string::npos; };
-    if (has(".") || has("@") || lower == "localhost" || parse_decimal(first)) return "a host";
-    if (has("redis") || has("valkey") || has("postgres") ||
-        std::find(std::begin(kKinds), std::end(kKinds), to_lower(text)) != std::end(kKinds))
-        return "a kind of store, or its host";
-    const bool capitals = std::none_of(text.begin(), text.end(), [](char c) { return c >= 'a' && c <= 'z'; });
-    return capitals || lower.ends_with("_url") ? "the name of a variable" : nullptr;
+    if (text.find('$') != std::string_view::npos || text.starts_with("//")) return true;
+    if (text.starts_with('/') || text.starts_with('.')) return false;
+    const std::string first = to_lower(text.substr(0, text.find('/')));
+    const auto has = [&](std::string_view word) { return first.find(word) != std::string::npos; };
+    return first.find_first_of(".@%{<~") != std::string::npos || first == "localhost" ||
+           first.ends_with("_url") || has("redis") || has("valkey") || has("postgres") ||
+           std::ranges::count(kKinds, to_lower(text)) != 0 ||
+           std::ranges::none_of(text, [](char c) { return c >= 'a' && c <= 'z'; });
 }
 
 struct StoreTable {
@@ -134,10 +128,10 @@ Result<StoreTable> store_for(const std::string& keys, const std::string& directo
         if (const Result<RedisUrl> url = parse_redis_url(expanded.text); !url) return url.error();
         return StoreTable{"kind = \"redis\"\nurl  = " + toml_string(keys) + "\n"};
     }
-    if (const char* const meant = mistaken_for_directory(expanded.text)) {
-        return Error{std::string("the value looks like ") + meant +
-                     "; write a postgres:// or redis:// URL, '${NAME}' for a URL in the environment, or "
-                     "./NAME for a directory"};
+    if (is_no_directory(expanded.text)) {
+        return Error{
+            "the value looks like a variable, a kind of store or a host; write a postgres:// or redis:// "
+            "URL, '${NAME}' for a URL in the environment, or ./NAME for a directory"};
     }
     const Result<std::string> path = parse_directory(absolute_path(expanded.text, directory));
     if (!path) return path.error();

@@ -31,8 +31,8 @@ void warn_about_keys(const Workload& workload, const InjectPlan& plan) {
     }
     if (!plan.keys_secret.empty() && !plan.own_file && workload.annotation(kServiceAnnotation).empty()) {
         workload.note(fmt::format(
-            "the keys belong to the service {0}. A canary or a renamed copy of this workload finds them only "
-            "with the pod annotation `{1}: {0}`",
+            "the keys belong to the service {0}, in every Kubernetes namespace that uses this store. The pod "
+            "annotation `{1}: {0}` lets a canary share them; another name keeps staging apart",
             plan.service, kServiceAnnotation));
     }
     const std::string pods = several_pods(workload);

@@ -12,6 +12,8 @@ namespace outrider::config {
 // reported as invalid are empty in `settings`, and are not reported again.
 void validate(const Settings& settings, Diagnostics& diagnostics);
 
+// True if the routes have the same listener, clusters and header match. Weights and order do not count.
+bool same_service(const RouteSettings& a, const RouteSettings& b);
 // Gives node.service to each route whose keys are in a shared store and have no namespace.
 void default_namespaces(Settings& settings);
 

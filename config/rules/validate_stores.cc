@@ -4,7 +4,7 @@
 #include <map>
 #include <set>
 #include <string>
-#include <utility>
+#include <vector>
 
 #include "base/bytes.h"
 #include "base/units.h"
@@ -78,58 +78,27 @@ void check_paths(const Settings& settings, Diagnostics& diagnostics) {
     }
 }
 
-// Returns the setting that suggests that the routes lead to different services, or null.
-const char* sign_of_two_services(const RouteSettings& a, const RouteSettings& b) {
-    const auto clusters = [](const RouteSettings& route) {
-        std::set<std::string> names;
-        for (const WeightedCluster& choice : route.clusters)
-            names.insert(choice.name);
-        return names;
-    };
-    const auto headers = [](const RouteSettings& route) {
-        std::set<std::pair<std::string, std::string>> lines;
-        for (const HeaderMatch& header : route.match.headers)
-            lines.emplace(to_lower(header.name), header.value);
-        return lines;
-    };
-    if (a.listener != b.listener) return "listener";
-    if (clusters(a) != clusters(b)) return "clusters";
-    return headers(a) != headers(b) ? "match.headers" : nullptr;
-}
-
-// Returns a sentence for each store whose routes may lead to different services.
-std::map<std::string, std::string> mixed_stores(const Settings& settings) {
-    std::map<std::string, const RouteSettings*> first;
-    std::map<std::string, std::string> out;
-    for (const RouteSettings& route : settings.routes) {
-        if (!route.idempotency) continue;
-        const RouteSettings& model = *first.try_emplace(route.idempotency->store, &route).first->second;
-        if (const char* const setting = sign_of_two_services(model, route)) {
-            out.try_emplace(route.idempotency->store, "the routes " + in_quotes(model.name) + " and " +
-                                                          in_quotes(route.name) +
-                                                          " share this store, but differ in " + setting);
-        }
-    }
-    return out;
-}
-
 // Two services in one namespace would each miss the requests whose keys the other has seen.
-void check_namespaces(const Settings& settings, Diagnostics& diagnostics) {
-    const std::map<std::string, std::string> mixed = mixed_stores(settings);
+void check_namespaces(const Settings& settings, const StoreSettings& store, Diagnostics& diagnostics) {
+    std::vector<std::size_t> users;
+    bool mixed = false;
     for (std::size_t i = 0; i < settings.routes.size(); ++i) {
-        const auto& keys = settings.routes[i].idempotency;
-        const StoreSettings* const store = keys ? find_store(settings, keys->store) : nullptr;
-        if (store == nullptr) continue;
+        const RouteSettings& route = settings.routes[i];
+        if (!route.idempotency || route.idempotency->store != store.name) continue;
+        users.push_back(i);
+        mixed = mixed || !same_service(settings.routes[users.front()], route);
+    }
+    for (const std::size_t i : users) {
+        const std::string& name = settings.routes[i].idempotency->key_namespace;
         const std::string key = indexed("route", i) + ".idempotency.namespace";
-        const auto difference = mixed.find(store->name);
-        if (is_shared(store->kind) && keys->key_namespace.empty()) {
-            diagnostics.error(key, "missing; other services may use " + path_of(*store) +
+        if (is_shared(store.kind) && name.empty()) {
+            diagnostics.error(key, "missing; other services may use " + path_of(store) +
                                        " too, so set namespace, or node.service, to this service's name");
-        } else if (difference != mixed.end() && !diagnostics.located(key)) {
-            diagnostics.error(key, "missing; " + difference->second +
-                                       ". Give each service its own namespace, and the routes of one service "
-                                       "the same; namespace = \"" +
-                                       keys->key_namespace + "\" keeps this route's stored keys");
+        } else if (mixed && !diagnostics.located(key)) {
+            diagnostics.error(key, "missing; the routes of " + path_of(store) +
+                                       " differ in listener, clusters or match.headers. Give each service "
+                                       "its own namespace; namespace = \"" +
+                                       name + "\" keeps this route's stored keys");
         }
     }
 }
@@ -223,6 +192,16 @@ class RouteWarnings {
 
 }  // namespace
 
+bool same_service(const RouteSettings& a, const RouteSettings& b) {
+    const auto same_line = [](const HeaderMatch& x, const HeaderMatch& y) {
+        return iequals(x.name, y.name) && x.value == y.value;
+    };
+    return a.listener == b.listener &&
+           std::ranges::is_permutation(a.match.headers, b.match.headers, same_line) &&
+           std::ranges::is_permutation(a.clusters, b.clusters, {}, &WeightedCluster::name,
+                                       &WeightedCluster::name);
+}
+
 void default_namespaces(Settings& settings) {
     for (RouteSettings& route : settings.routes) {
         if (!route.idempotency || !route.idempotency->key_namespace.empty()) continue;
@@ -234,7 +213,8 @@ void default_namespaces(Settings& settings) {
 
 void check_stores(const Settings& settings, Diagnostics& diagnostics) {
     check_paths(settings, diagnostics);
-    check_namespaces(settings, diagnostics);
+    for (const StoreSettings& store : settings.stores)
+        check_namespaces(settings, store, diagnostics);
     for (std::size_t i = 0; i < settings.routes.size(); ++i) {
         const RouteSettings& route = settings.routes[i];
         if (!route.idempotency) continue;

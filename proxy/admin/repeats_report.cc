@@ -14,6 +14,7 @@
 #include "base/units.h"
 #include "config/load.h"
 #include "config/rules/shadowed_routes.h"
+#include "config/rules/validate.h"
 #include "config/text/credentials.h"
 #include "config/text/diagnostics.h"
 #include "proxy/admin/admin_reply.h"
@@ -67,17 +68,14 @@ void narrow_to_path(config::RouteSettings& route, std::string_view path) {
     }
 }
 
-bool same_service(const config::RouteSettings& a, const config::RouteSettings& b) {
-    return a.listener == b.listener && a.clusters == b.clusters && a.match.headers == b.match.headers;
-}
-
 // Gives the route a store, and returns that store's table if it is new. Only a route to the same service
 // lends its store, because any other would have to name its namespace too.
 std::string choose_store(config::RouteSettings& route, const config::Settings& settings) {
     if (route.idempotency) return {};
     config::IdempotencySettings& keys = route.idempotency.emplace();
     for (const config::RouteSettings& other : settings.routes) {
-        if (!other.idempotency || !same_service(route, other) || other.leader_guard != route.leader_guard)
+        if (!other.idempotency || !config::same_service(route, other) ||
+            other.leader_guard != route.leader_guard)
             continue;
         keys.store = other.idempotency->store;
         keys.key_namespace = other.idempotency->key_namespace;
@@ -166,7 +164,7 @@ Remedy remedy_for(const config::Settings& settings, const config::RouteSettings&
     // In a store of several services, each route must name its namespace, even the empty one.
     const auto is_foreign = [&](const config::RouteSettings& other) {
         return other.idempotency && other.idempotency->store == route.idempotency->store &&
-               !same_service(route, other);
+               !config::same_service(route, other);
     };
     if (route.idempotency->key_namespace.empty() && std::ranges::any_of(settings.routes, is_foreign))
         lines.insert(lines.find("\nstore = "), "\nnamespace = \"\"");

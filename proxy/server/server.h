@@ -137,8 +137,6 @@ class Server {
     // Runs every check of a configuration, and changes nothing. A dry run and a rollout's check are just
     // this.
     ReloadResult check(const config::LoadResult& loaded) const;
-    void reload_after_search(const std::string& store, ReloadRequest request,
-                             const std::function<void(const ReloadResult&)>& done);
     void record_reload(const ReloadResult& result, std::string text);
     Result<void> check_parts(const config::Settings& next) const;
     // Switches to a configuration, unless check() refuses it or a new socket or store cannot be opened.

@@ -106,7 +106,14 @@ void Server::reload(const ReloadRequest& request, const std::function<void(const
     if (!losses.empty() && !check(loaded).ok) losses.clear();
     for (const auto& [store, loss] : losses) {
         const auto known = request.holds_keys.find(store);
-        if (known == request.holds_keys.end()) return reload_after_search(store, request, done);
+        if (known == request.holds_keys.end()) {
+            // The reload begins anew, because the file and the configuration may change during the search.
+            return stores_->may_hold_keys(store,
+                                          [this, done, name = store, again = request](bool holds) mutable {
+                                              again.holds_keys[name] = holds;
+                                              if (!finishing_) reload(again, done);
+                                          });
+        }
         if (!known->second) continue;
         result.messages.push_back(loss + ". Store " + store +
                                   " may hold live keys, whose retries could be executed again; if that is "
@@ -115,19 +122,6 @@ void Server::reload(const ReloadRequest& request, const std::function<void(const
     if (result.messages.empty()) result = request.dry_run ? check(loaded) : use(loaded);
     if (!request.dry_run) record_reload(result, std::move(text));
     done(result);
-}
-
-// The reload begins anew, because the file and the configuration in use may change during the search.
-void Server::reload_after_search(const std::string& store, ReloadRequest request,
-                                 const std::function<void(const ReloadResult&)>& done) {
-    stores_->may_hold_keys(store, [this, store, request = std::move(request), done](bool holds) mutable {
-        if (finishing_) return;
-        request.holds_keys[store] = holds;
-        // A store may report while Stores closes it, and a reload changes Stores.
-        loop_.post([this, request, done] {
-            if (!finishing_) reload(request, done);
-        });
-    });
 }
 
 void Server::record_reload(const ReloadResult& result, std::string text) {

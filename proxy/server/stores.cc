@@ -1,30 +1,11 @@
 #include "proxy/server/stores.h"
 
 #include <algorithm>
-#include <utility>
 
 #include "base/log.h"
 #include "filters/idempotency/factory/open_store.h"
 
 namespace outrider::proxy {
-namespace {
-
-// A Redis may have millions of other keys, and a reload waits for the search.
-constexpr unsigned kSearchStepsMax = 1000;
-
-void search_for_any_key(const std::weak_ptr<idempotency::Store>& weak, std::string cursor, unsigned steps,
-                        std::function<void(bool)> done) {
-    const auto store = weak.lock();
-    if (!store || steps == kSearchStepsMax) return done(true);
-    store->list({{}, {}, std::move(cursor)},
-                [weak, steps, done = std::move(done)](Result<idempotency::KeyPage> page) {
-                    if (!page || !page->keys.empty()) return done(true);
-                    if (page->cursor.empty()) return done(false);
-                    search_for_any_key(weak, std::move(page->cursor), steps + 1, done);
-                });
-}
-
-}  // namespace
 
 Result<void> Stores::check(const std::vector<config::StoreSettings>& wanted) const {
     for (const config::StoreSettings& settings : wanted) {
@@ -85,8 +66,18 @@ std::shared_ptr<idempotency::Store> Stores::find(const std::string& name) const 
     return it == stores_.end() || it->second.removed ? nullptr : it->second.store;
 }
 
-void Stores::may_hold_keys(const std::string& name, std::function<void(bool)> done) const {
-    search_for_any_key(find(name), {}, 0, std::move(done));
+void Stores::may_hold_keys(const std::string& name, const std::function<void(bool)>& done,
+                           const std::string& cursor, unsigned steps_left) const {
+    const auto store = find(name);
+    if (!store || steps_left == 0) return done(true);
+    store->list({{}, {}, cursor}, [=, this, &loop = loop_](const Result<idempotency::KeyPage>& page) {
+        // A store also reports while it is closed, and `done` may open or remove stores.
+        loop.post([=, this] {
+            if (!page || !page->keys.empty()) return done(true);
+            if (page->cursor.empty()) return done(false);
+            may_hold_keys(name, done, page->cursor, steps_left - 1);
+        });
+    });
 }
 
 std::uint64_t Stores::backlog() const {

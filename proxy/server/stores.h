@@ -37,9 +37,10 @@ class Stores final : private Timer {
     // These two leave out the removed stores.
     std::shared_ptr<idempotency::Store> find(const std::string& name) const;
     std::vector<std::string> names() const;
-    // Finds out whether the store has a key that has not expired. A store that fails, or that is too large to
-    // search, may have one. `done` runs later, exactly once. find() must know the name.
-    void may_hold_keys(const std::string& name, std::function<void(bool)> done) const;
+    // Finds out whether the store has a key that has not expired. A store that fails, or that has more pages
+    // than `steps_left`, may have one. `done` runs once, unless the loop ends first.
+    void may_hold_keys(const std::string& name, const std::function<void(bool)>& done,
+                       const std::string& cursor = {}, unsigned steps_left = 1000) const;
     // Sums Store::backlog() over all open stores.
     std::uint64_t backlog() const;
 

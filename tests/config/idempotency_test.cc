@@ -434,11 +434,11 @@ TEST(ConfigIdempotency, RoutesThatMayLeadToTwoServicesNameTheirNamespaces) {
     EXPECT_THAT(
         errors("match.headers = { A = '1', B = '2' }", alike + "match.headers = { b = '2', a = '1' }"),
         IsEmpty());
-    const std::pair<std::string, std::string> others[] = {
-        {"listener = 'out'\ncluster = 'app'\n", "differ in listener"},
-        {"listener = 'in'\ncluster = 'mail'\n", "differ in clusters"},
-        {alike + "match.headers.A = '1'\n", "differ in match.headers"}};
-    for (const auto& [other, why] : others) {
+    const std::string why = "differ in listener, clusters or match.headers";
+    const std::string others[] = {"listener = 'out'\ncluster = 'app'\n",
+                                  "listener = 'in'\ncluster = 'mail'\n", alike + "match.headers.A = '1'\n"};
+    EXPECT_THAT(errors("", "listener = 'in'\nclusters = [{ name = 'app', weight = 7 }]"), IsEmpty());
+    for (const std::string& other : others) {
         EXPECT_THAT(errors("", other), ElementsAre(HasSubstr(why), HasSubstr(why)));
         EXPECT_THAT(errors("", other + named), ElementsAre(HasSubstr("route[1].idempotency.namespace")));
         EXPECT_THAT(errors(named, other + named), IsEmpty());

@@ -222,6 +222,7 @@ TEST(InjectKeys, TheKeysBelongToTheWorkloadOrToTheServiceThatItsAnnotationNames)
                   canary, "      labels:", "      annotations: { outrider/service: shop }\n      labels:")),
               "shop");
     EXPECT_TRUE(Output(deployment(), {.keys_secret = "keys"}).says("`outrider/service: shop`"));
+    EXPECT_TRUE(Output(deployment(), {.keys_secret = "keys"}).says("in every Kubernetes namespace"));
 }
 
 TEST(InjectKeys, TheKeyComesFromTheOptionOrFromTheSecret) {
