@@ -1,5 +1,6 @@
 #include "base/wal/format.h"
 
+#include <bit>
 #include <cstring>
 
 #include <fmt/format.h>
@@ -47,7 +48,12 @@ Result<SegmentHeader> decode_segment_header(std::string_view segment) {
         return Error{"this is not a write-ahead log's segment", Error::Code::kDamaged};
     // Before the check: another version may check itself in another way.
     const auto version = load_little<std::uint32_t>(in + 8);
-    if (version != kFormatVersion) {
+    std::string restored(in, kSegmentHeaderBytes - 8);
+    store_little<std::uint32_t>(&restored[8], kFormatVersion);
+    // One wrong bit in the version is damage, if the check was made for this version.
+    const bool flipped = std::has_single_bit(version ^ kFormatVersion) &&
+                         XXH3_64bits(restored.data(), restored.size()) == load_little<std::uint64_t>(in + 40);
+    if (version != kFormatVersion && !flipped) {
         return Error{
             fmt::format("the segment has format version {}; this version of outrider reads version {}. "
                         "Start the version of outrider that wrote the segment",
@@ -172,7 +178,10 @@ std::optional<RecordView> find_next_record(const SegmentHeader& header, std::str
 bool looks_torn(std::string_view segment, std::uint64_t offset, RecordFault fault) {
     if (fault == RecordFault::kHeaderCut || fault == RecordFault::kPayloadCut) return true;
     const std::uint32_t length = load_little<std::uint32_t>(segment.data() + offset + 4) & kLengthMask;
-    const std::uint64_t end = offset + record_bytes(fault == RecordFault::kPayloadCheck ? length : 0);
+    // A payload's last word is often blank by itself, so a sector with only that word proves nothing.
+    const std::uint64_t end =
+        offset +
+        (fault == RecordFault::kPayloadCheck ? record_bytes(length) - kRecordAlignment : kRecordHeaderBytes);
     for (std::uint64_t at = offset, rest = 0; at < end; at += rest) {
         rest = kSectorBytes - at % kSectorBytes;
         if (segment.substr(at, rest).find_first_not_of('\0') == std::string_view::npos) return true;

@@ -409,7 +409,7 @@ void check_store(std::vector<Alert>& out, const StoreReport& store) {
             {"damaged " + name, false, "Store " + name + " may have lost keys: its log is damaged",
              "Each lost record belongs to one key, whose retry may be executed again or get 409. Check "
              "the disk, and look for duplicates in the application. Then delete the *.damaged files, "
-             "which ends this alert.",
+             "which hold responses; that ends this alert.",
              status.risks});
     } else if (!status.risks.empty()) {
         out.push_back(

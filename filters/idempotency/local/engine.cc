@@ -181,8 +181,6 @@ Result<void> LocalEngine::open_log() {
                                  on_record, on_end);
     if (!opened) return opened.error();
     log_ = std::move(*opened);
-    // A damaged segment leaves the log when its keys have moved.
-    if (!log_->recovery().damaged.empty()) rounds_->move_below(log_->write_ahead_log().next_index().value);
     // The last segment's age is unknown, and restarts must not keep that segment young.
     const std::optional<OldestKey> oldest = rounds_->table().oldest();
     log_->rotate_by(oldest ? oldest->claimed + segment_age_max(started_) : started_);
@@ -197,8 +195,7 @@ Result<void> LocalEngine::open_log() {
     }
     if (const auto& torn = log_->recovery().torn)
         log_info(
-            "store {}: removed the last {} bytes of {}, an incomplete record that no response depended on "
-            "({})",
+            "store {}: removed the last {} bytes of {}, an incomplete record, as after a power failure ({})",
             settings_.name, torn->bytes, torn->file, torn->reason);
     return {};
 }
@@ -236,9 +233,14 @@ Duration LocalEngine::segment_age_max(Instant now) const {
 // A response that dies just after a sweep was planned waits for that sweep and for the next one.
 void LocalEngine::sweep(Instant now) {
     const wal::Wal& segments = log_->write_ahead_log();
+    const auto vacate = [&](wal::Index record) {
+        if (const auto end = segments.end_of_segment(record)) rounds_->move_below(end->value);
+    };
+    // A damaged segment must leave the log. If a reopening found the damage, the move also restores its keys.
+    if (!log_->recovery().damaged.empty()) vacate(log_->recovery().damaged.back().segment);
     if (sweep_ && sweep_->record >= segments.first_index()) {
         if (now < sweep_->at) return;
-        if (const auto end = segments.end_of_segment(sweep_->record)) rounds_->move_below(end->value);
+        vacate(sweep_->record);
     }
     sweep_.reset();
     const wal::Index dead{rounds_->table().newest_dead_response()};

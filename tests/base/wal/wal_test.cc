@@ -436,7 +436,6 @@ TEST_F(WalDamage, AnyWrongBitCostsAtMostOneRecordAndIsReportedUntilTheFileIsSetA
     for (const int index : {1, 9}) {
         // The step is odd, so that it meets each byte of a word.
         for (std::size_t at = 0; at < disk.read(path(index)).size(); at += at < 80 ? 1 : 13) {
-            if (at >= 8 && at < 12) continue;  // the format version
             SCOPED_TRACE(fmt::format("segment {}, offset {}", index, at));
             VirtualDisk copy(2);
             for (const std::string& name : disk.paths())

@@ -392,6 +392,20 @@ TEST_F(LocalEngineTest, ADamagedLogServesItsOtherKeysAndReportsTheLossUntilItsFi
     EXPECT_THAT(store_.engine->status().risks, testing::IsEmpty());
 }
 
+TEST_F(LocalEngineTest, DamageThatAReopeningFindsIsMendedFromMemory) {
+    start();
+    complete(1, claim(1), "receipt");
+    claim(2);
+    disk_.faults.sync_error = 1;
+    EXPECT_NE(result_in<StoreFailed>(store_.ask(3)), nullptr);
+    disk_.faults.sync_error = 0;
+    damage("receipt");
+    store_.pass_time(5s);
+    EXPECT_EQ(store_.engine->status().risks.size(), 1u);
+    restart();
+    EXPECT_NE(result_in<Replay>(store_.ask(1)), nullptr);
+}
+
 // No later record proves that this claim was durable, but its request was forwarded.
 TEST_F(LocalEngineTest, ADamagedClaimAtTheEndOfTheLogIsNotTakenForATornWrite) {
     start();
@@ -528,6 +542,7 @@ TEST_F(LocalEngineTest, AClockThatIsSetForwardEndsNoWindow) {
 }
 
 TEST_F(LocalEngineTest, AClockThatIsSetRewritesTheLogOnce) {
+    store_.policy.window = 24h;  // no segment ends by age meanwhile
     start();
     complete(1, claim(1), "one");
     const std::uint64_t before = disk_.sync_calls();
