@@ -2,7 +2,8 @@
 
 The floor is one INSERT and one UPDATE, on a table with a primary key and an index for expiry. pgbench sends
 them as prepared statements, in one pipeline and one commit for all clients. Both contestants store the same
-number of keys in an empty table, and the CPU of all the server's processes counts.
+number of keys in an empty table, and the CPU of all the server's processes counts. The server has a core for
+itself, and all its clients share the other one.
 """
 
 import glob
@@ -92,7 +93,7 @@ def measure(session, load, clients):
     if BIN is None:
         return notice("note: postgres is left out: it is not installed (apt-get install postgresql)")
     arguments = session.arguments
-    server = Server(arguments.load_core, session.place.run)
+    server = Server(arguments.proxy_core, session.place.run)
     session.children.append(server)
     server.start()
     schema = subprocess.run([os.path.join(arguments.build, "cli", "outrider"), "schema", "postgres"],
@@ -100,9 +101,10 @@ def measure(session, load, clients):
     server.sql(schema + FLOOR_TABLE)
     store = f'kind = "postgres"\nurl = "{server.url}"\noperation_timeout = "10s"'
     peer = KeyedPeer(Variant(NAME, store), session.place, "1h")
-    sidecar = session.started(peer)
+    sidecar = peer.start(arguments.load_core)
     if sidecar is None:
-        return
+        return notice(f"note: postgres is left out, its sidecar does not start; see {peer.log} (--keep)")
+    session.children.append(sidecar)
     pipelines = max(1, int(arguments.seconds * KEYS_PER_SECOND) // clients)
     keys = pipelines * clients
 
@@ -111,7 +113,8 @@ def measure(session, load, clients):
                            "--requests", str(keys))
 
     def floor():
-        subprocess.run([f"{BIN}/pgbench", "--no-vacuum", "--protocol=prepared", "--file=-",
+        subprocess.run(["taskset", "--cpu-list", str(arguments.load_core),
+                        f"{BIN}/pgbench", "--no-vacuum", "--protocol=prepared", "--file=-",
                         f"--transactions={pipelines}", f"--define=headers={'h' * 40}",
                         f"--define=body={'b' * 1024}", server.url],
                        input=floor_script(clients), text=True, check=True, stdout=subprocess.DEVNULL)

@@ -2,6 +2,7 @@
 import concurrent.futures
 import contextlib
 import pathlib
+import random
 
 import psycopg2
 import pytest
@@ -389,6 +390,20 @@ def test_a_duplicate_in_an_open_batch_writes_nothing_and_does_not_delay_the_owne
         assert query(batch, "SELECT pg_current_xact_id_if_assigned()") == [(None,)]
         assert key.complete(claim) == "stored"
         assert key.claim().result == "replay"
+
+
+def test_a_claim_that_finds_its_operation_locked_leaves_the_keys_lock_to_its_rival(server, sidecar):
+    key = Key(sidecar)
+    with contextlib.closing(server.connect("sidecar", autocommit=False)) as winner, \
+            contextlib.closing(server.connect("sidecar", autocommit=False)) as loser:
+        assert key.but(connection=winner).call("try_lock", key.identity[1]) == [(True,)]
+        assert key.but(connection=loser).claim().result == "in_flight"
+        assert key.but(connection=winner).claim().result == "claimed"
+
+
+def test_the_longest_key_fits_its_index(sidecar):
+    key = Key(sidecar, name=random.Random(1).randbytes(4 * (2 * 255 + 1)))
+    assert key.complete(key.claim()) == "stored"
 
 
 def test_a_missing_or_forged_claim_fails_the_mark(sidecar, app):

@@ -12,11 +12,11 @@
 --
 -- Invariants
 --   * Whoever writes a key's row holds the key's advisory lock until the end of the transaction. Whoever
---     inserts a row also holds the lock of its operation, and has read the table after taking both locks.
+--     inserts a row also holds the lock of its operation, and has read the operation's rows under that lock.
 --   * Only mark() waits for a lock. A sidecar pipelines its statements, so one wait would stall them all.
 --   * No sidecar writes the row of a claim before its report. Above READ COMMITTED that would fail the mark.
---   * A fenced claim is deleted only while it is unmarked, and a deleted claim cannot be marked. So at most
---     one attempt commits within a key's window, whatever the leases say.
+--   * Only an operator deletes a marked claim, and a deleted claim cannot be marked. So at most one attempt
+--     commits within a key's window, whatever the leases say.
 --   * No state outlives a transaction, so PgBouncer's transaction mode works.
 
 BEGIN ISOLATION LEVEL READ COMMITTED;
@@ -70,7 +70,7 @@ BEGIN
 
     CREATE TABLE outrider.keys (
         token       bigint NOT NULL,       -- the owner
-        generation  bigint NOT NULL,
+        generation  bigint NOT NULL DEFAULT nextval('outrider.generations'),
         claimed     timestamptz NOT NULL,
         lease_end   timestamptz NOT NULL,  -- without renewals
         attempt_end timestamptz NOT NULL,
@@ -99,7 +99,8 @@ BEGIN
             autovacuum_vacuum_scale_factor = 0.02);
     -- No index names `marked`: an index write would let unrelated serializable transactions conflict.
     CREATE INDEX keys_by_operation ON outrider.keys (operation);
-    CREATE INDEX keys_by_client_key ON outrider.keys (substr(client_key, 1, 255));
+    -- A client's key has at most four parts of 255 bytes, which an index entry can hold.
+    CREATE INDEX keys_by_client_key ON outrider.keys (client_key);
     CREATE INDEX keys_by_expiry ON outrider.keys (expires);
     CREATE INDEX keys_not_done ON outrider.keys (id) WHERE state <> 'done';
 
@@ -110,7 +111,7 @@ BEGIN
     CREATE INDEX renewals_by_expiry ON outrider.renewals (lease_end);
 END $$;
 
-CREATE OR REPLACE FUNCTION outrider.version() RETURNS integer LANGUAGE sql AS 'SELECT 2';
+CREATE OR REPLACE FUNCTION outrider.version() RETURNS integer LANGUAGE plpgsql AS 'BEGIN RETURN 2; END';
 
 -- Helpers
 -- -----------------------------------------------------------------------------------------------------------
@@ -127,14 +128,14 @@ CREATE OR REPLACE FUNCTION outrider.micros(span interval) RETURNS bigint LANGUAG
 CREATE OR REPLACE FUNCTION outrider.lock_of(digest bytea) RETURNS bigint LANGUAGE sql IMMUTABLE
     AS $$ SELECT ('x' || encode(substr(digest, 1, 8), 'hex'))::bit(64)::bigint $$;
 
-CREATE OR REPLACE FUNCTION outrider.try_lock(digest bytea) RETURNS boolean LANGUAGE plpgsql AS $$
-BEGIN
-    -- At a higher level, the statements after the lock would not see what its last holder committed.
-    IF current_setting('transaction_isolation') <> 'read committed' THEN
-        RAISE 'a sidecar''s transaction must be READ COMMITTED' USING ERRCODE = 'OR003';
-    END IF;
-    RETURN pg_try_advisory_xact_lock(outrider.lock_of(digest));
-END $$;
+CREATE OR REPLACE FUNCTION outrider.refuse_isolation() RETURNS boolean LANGUAGE plpgsql AS $$
+BEGIN RAISE 'a sidecar''s transaction must be READ COMMITTED' USING ERRCODE = 'OR003'; END $$;
+
+-- Above READ COMMITTED, the statements after the lock would not see what its last holder committed.
+CREATE OR REPLACE FUNCTION outrider.try_lock(digest bytea) RETURNS boolean LANGUAGE sql AS $$
+    SELECT CASE WHEN current_setting('transaction_isolation') = 'read committed'
+                THEN pg_try_advisory_xact_lock(outrider.lock_of(digest)) ELSE outrider.refuse_isolation() END
+$$;
 
 -- Returns NULL for a claim without a renewal.
 CREATE OR REPLACE FUNCTION outrider.renewed_until(generation bigint) RETURNS timestamptz
@@ -228,12 +229,12 @@ BEGIN
     -- Any other claim inserts in a second round, after the rows in its way are cleared.
     LOOP
         IF outrider.try_lock(operation) THEN
-            INSERT INTO outrider.keys (id, fingerprint, operation, token, generation, route, client_key,
-                                       request_id, state, fence, reexecution, cause, claimed, lease_end,
-                                       attempt_end, expires, key_window, from_response)
-                SELECT id, fingerprint, operation, token, nextval('outrider.generations'), route, client_key,
-                       request_id, 'in_flight', secret, reexecution, cause, now, lease_end,
-                       attempt_end, expires, span, from_response
+            INSERT INTO outrider.keys (id, fingerprint, operation, token, route, client_key, request_id,
+                                       state, fence, reexecution, cause, claimed, lease_end, attempt_end,
+                                       expires, key_window, from_response)
+                SELECT id, fingerprint, operation, token, route, client_key, request_id,
+                       'in_flight', secret, reexecution, cause, now, lease_end, attempt_end,
+                       expires, span, from_response
                 WHERE CASE WHEN EXISTS (SELECT FROM outrider.keys k WHERE k.operation = operation)
                            THEN cleared ELSE outrider.try_lock(id) END
                 ON CONFLICT DO NOTHING;
@@ -261,7 +262,8 @@ BEGIN
                 IF result IS NOT NULL THEN RETURN; END IF;
             END IF;
             EXIT WHEN locked;
-            locked := outrider.try_lock(id);
+            -- With another order than above, two claims could take one lock each, and both fail.
+            locked := CASE WHEN outrider.try_lock(operation) THEN outrider.try_lock(id) ELSE false END;
             IF NOT locked THEN result := 'in_flight'; RETURN; END IF;
         END LOOP;
 
@@ -436,14 +438,13 @@ BEGIN
     FOR found_key IN
         SELECT * FROM outrider.keys k
             WHERE k.id > coalesce(after, '')
-              AND (client_key IS NULL OR substr(k.client_key, 1, 255) = substr(client_key, 1, 255))
+              AND (client_key IS NULL OR k.client_key = client_key)
               AND (state IS NULL OR state = 'done' OR k.state <> 'done')
             ORDER BY k.id LIMIT rows_max
     LOOP
         examined := examined + 1;
         more.id := found_key.id;
-        CONTINUE WHEN outrider.state_of(found_key) = 'absent' OR outrider.state_of(found_key) <> state
-                   OR found_key.client_key <> client_key;
+        CONTINUE WHEN outrider.state_of(found_key) = 'absent' OR outrider.state_of(found_key) <> state;
         RETURN NEXT outrider.view_of(found_key);
     END LOOP;
     IF examined = rows_max THEN
