@@ -157,7 +157,7 @@ TEST(ConfigIdempotency, ContentModeMustTellPeopleApart) {
                        {R"(scope = ["header:Authorization"])", ""},
                        {R"(scope = ["credentials", "query:user"])", ""},
                        {R"(scope = ["credentials", "header:X-Tenant"])", "scope: if several people share"},
-                       {R"(scope = ["caller"])", "scope: if several people share"},
+                       {R"(scope = ["header:X-Customer"])", "scope: if several people share"},
                        {R"(window = "5s")", refused},
                        {R"(scope = ["credentials", "source"])", refused},
                        {R"(scope = ["header:cookie", "header:X-Real-IP", "header:User-Agent"])", refused}});
