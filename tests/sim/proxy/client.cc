@@ -53,7 +53,7 @@ void Client::send_request() {
     if (!body.empty() && dice.chance(0.1)) text += "Expect: 100-continue\r\n";
     if (body.empty()) {
         text += "\r\n";
-    } else if (dice.chance(0.3)) {
+    } else if (ledger_.sends_chunks(request)) {
         text += "Transfer-Encoding: chunked\r\n\r\n" + chunked(body);
     } else {
         text += fmt::format("Content-Length: {}\r\n\r\n{}", body.size(), body);

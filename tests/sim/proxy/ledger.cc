@@ -63,6 +63,14 @@ std::size_t Ledger::new_request() {
     return requests_.size() - 1;
 }
 
+// The declared length of a body above max_request is compared, so each retry of that body has one framing.
+bool Ledger::sends_chunks(std::size_t request) {
+    const bool drawn = world_.dice().chance(0.3);
+    const Operation& operation = operation_of(request);
+    return is_stored(operation) && operation.body.size() > 1024 ? requests_[request].operation % 3 == 0
+                                                                : drawn;
+}
+
 std::string Ledger::head_of(std::size_t request) const {
     const std::size_t number = requests_[request].operation;
     const Operation& operation = operations_[number];

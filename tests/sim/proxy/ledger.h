@@ -58,6 +58,7 @@ class Ledger {
     // --- clients
     // Invents a request, and returns its number.
     std::size_t new_request();
+    bool sends_chunks(std::size_t request);
     const Operation& operation_of(std::size_t request) const {
         return operations_[requests_[request].operation];
     }
