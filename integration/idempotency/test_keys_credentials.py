@@ -25,7 +25,7 @@ def post_to(sidecar, key, host, fields=(), body=b"amount=1"):
 
 
 @pytest.mark.parametrize("host, fields", [("test", NEW), ("test", []), ("test", [*OLD, ("Cookie", "lb=2")]),
-                                          ("other", OLD), ("test:8080", OLD)])
+                                          ("other", OLD), ("10.0.0.1", OLD)])
 def test_a_retry_with_other_credentials_is_refused_and_learns_nothing(subject, host, fields):
     with endpoints(BOOKS) as (app,):
         sidecar, key = subject.serve(app.port), fresh_key()
@@ -41,11 +41,11 @@ def test_a_retry_with_other_credentials_is_refused_and_learns_nothing(subject, h
         subject.wait_for_outcomes(first=1, other_credentials=1, replayed=1)
 
 
-def test_letter_case_and_default_port_of_the_host_make_no_difference(subject):
+def test_letter_case_and_port_of_the_host_make_no_difference(subject):
     with endpoints(BOOKS) as (app,):
         sidecar, key = subject.serve(app.port), fresh_key()
         first = post_to(sidecar, key, "Test:80")
-        for host in ("test", "TEST", "test:80", "test:443"):
+        for host in ("test", "TEST", "test:80", "test:443", "test:8080"):
             assert_replay(post_to(sidecar, key, host), first)
         problem_of(post_to(sidecar, key, "test", body=b"amount=2"), 422, "reused")
 
