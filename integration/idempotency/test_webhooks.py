@@ -250,7 +250,8 @@ def test_the_leader_reads_the_key_from_a_body_that_a_follower_forwards():
     group = Group(hold="20s")
     with StoreKind("redis") as store:
         for sidecar in group.sidecars:
-            keyed = "[route.idempotency]\nstore = 'keys'\nkey = ['json:/id']\nmode = 'webhook'\n[[cluster]]"
+            keyed = ("[route.idempotency]\nstore = 'keys'\nnamespace = 'ledger'\nkey = ['json:/id']\n"
+                     "mode = 'webhook'\n[[cluster]]")
             sidecar.body = sidecar.body.replace("[[cluster]]", keyed) + store.table()
         with group:
             group.leader()
