@@ -64,7 +64,7 @@ class Overview {
         std::int64_t point;
         std::uint64_t generation;
     };
-    std::vector<Reload> reloads_;  // of the last hour
+    std::vector<Reload> reloads_;   // of the last hour
     std::uint64_t generation_ = 1;  // of the last sample, or of the start
     StoreMonitor stores_;
     AlertHistory history_;
