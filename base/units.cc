@@ -113,10 +113,9 @@ std::string to_string(Bytes b) {
 }
 
 std::string with_commas(std::uint64_t number) {
-    std::string text = std::to_string(number);
-    for (std::size_t at = text.size(); at > 3; text.insert(at, ","))
-        at -= 3;
-    return text;
+    if (number < 1000) return std::to_string(number);
+    // Adding 1000 keeps the group's leading zeros.
+    return with_commas(number / 1000) + ',' + std::to_string(1000 + number % 1000).substr(1);
 }
 
 }  // namespace outrider

@@ -95,7 +95,8 @@ BodyValue form_value(std::string_view form, std::string_view name) {
     };
     BodyValue value = absent_value();
     while (!form.empty()) {
-        const std::string_view field = take_until(form, '&');
+        const std::string_view field = form.substr(0, form.find('&'));
+        form.remove_prefix(std::min(field.size() + 1, form.size()));
         const std::string_view spelt = field.substr(0, field.find('='));
         if (spelt.size() < name.size() || decoded(spelt) != name) continue;
         if (value.kind == BodyValue::Kind::kFound) return repeated_value();

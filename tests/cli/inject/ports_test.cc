@@ -147,7 +147,10 @@ TEST(InjectServices, AServiceOfTwoWorkloadsKeepsReachingBoth) {
         "---\n" + replaced(deployment("ports: [{ containerPort: 8000 }]"), "name: shop", "name: new");
     const Output out(deployment() + canary + service("{ port: 8000 }"));
     EXPECT_EQ(out.target(), "outrider");
-    EXPECT_EQ(at(out.object("Deployment", 1), "spec", "template"), out.pod_template());
+    // Only the files differ, because each workload names its own service.
+    EXPECT_EQ(at(out.object("Deployment", 1), "spec", "template", "spec"), at(out.pod_template(), "spec"));
+    EXPECT_EQ(at(out.object("Deployment", 1), "spec", "template", "metadata", "labels"),
+              at(out.pod_template(), "metadata", "labels"));
     EXPECT_NE(refusal(deployment() + replaced(canary, "app: shop", "app: shop, outrider: none") +
                       service("{ port: 8000 }"))
                   .find("would no longer reach this one"),
