@@ -1,5 +1,5 @@
 // Tests clusters with very many endpoints: a DNS response must not block a thread or exhaust memory.
-#include <ctime>
+#include <chrono>
 #include <set>
 
 #include <gtest/gtest.h>
@@ -9,6 +9,7 @@
 #include "proxy/discovery/discovery.h"
 #include "proxy/health/cluster_health.h"
 #include "proxy/upstream/upstream.h"
+#include "tests/base/cpu_time.h"
 
 namespace outrider::proxy::endpoints_test {
 namespace {
@@ -27,11 +28,6 @@ EndpointSet set_of(std::size_t first, std::size_t count) {
     return set;
 }
 
-// Seconds of CPU: other tests run beside this one.
-double seconds_since(std::clock_t begin) {
-    return static_cast<double>(std::clock() - begin) / CLOCKS_PER_SEC;
-}
-
 TEST(JoinEndpoints, KeepsLiteralsAndTakesEachAddressOnce) {
     const std::vector<EndpointAddress> literals{address("10.0.0.1"), address("10.0.0.1")};
     const std::vector<std::string> a{"10.0.0.1:80", "10.0.0.2:80", "[::1]:81"};
@@ -46,14 +42,14 @@ TEST(JoinEndpoints, KeepsLiteralsAndTakesEachAddressOnce) {
     EXPECT_EQ(joined.left_out, 0u);
 }
 
-TEST(JoinEndpoints, DropsEndpointsAboveTheLimit) {
+TEST(JoinEndpointsAtScale, DropsEndpointsAboveTheLimit) {
     std::vector<std::string> many;
     for (std::size_t i = 0; i < 500'000; ++i)
         many.push_back(ip(i) + ":80");
     const std::vector<std::string>* const found[] = {&many, &many};
-    const auto begin = std::clock();
+    const auto begin = cpu_time();
     const JoinedEndpoints joined = join_endpoints({address("192.0.2.1")}, found);
-    EXPECT_LT(seconds_since(begin), 10) << "a part of a second is usual";
+    EXPECT_LT(cpu_time() - begin, std::chrono::seconds(10)) << "a part of a second is usual";
     EXPECT_EQ(joined.endpoints.size(), config::kEndpointsMax);
     EXPECT_EQ(joined.left_out, many.size() + 1 - config::kEndpointsMax);
     EXPECT_EQ(joined.endpoints.front().id, "192.0.2.1:80");
@@ -78,12 +74,12 @@ TEST(ClusterHealthAtScale, ManyMembersJoinQuickly) {
     std::vector<std::string> ids;
     for (std::size_t i = 0; i < 100'000; ++i)
         ids.push_back(ip(i));
-    const auto begin = std::clock();
+    const auto begin = cpu_time();
     const auto before = health.set_members(ids);
     ids.insert(ids.begin(), "new");
     const auto after = health.set_members(ids);
     EXPECT_EQ(health.statuses().size(), ids.size());
-    EXPECT_LT(seconds_since(begin), 20) << "it was minutes; a part of a second is usual";
+    EXPECT_LT(cpu_time() - begin, std::chrono::seconds(20)) << "it was minutes; a part of a second is usual";
     EXPECT_EQ(after.back(), before.back());
 }
 
@@ -114,12 +110,14 @@ TEST_F(WorkerClusterTest, KeepsTheEndpointsThatStayEachDuplicateSeparately) {
         EXPECT_EQ(after[i]->index, i);
 }
 
-TEST_F(WorkerClusterTest, ManyEndpointsUpdateQuickly) {
-    const auto begin = std::clock();
+using WorkerClusterAtScale = WorkerClusterTest;
+
+TEST_F(WorkerClusterAtScale, ManyEndpointsUpdateQuickly) {
+    const auto begin = cpu_time();
     cluster_->set_endpoints(set_of(0, 100'000));
     const Ref<Endpoint> last = cluster_->all().back();
     cluster_->set_endpoints(set_of(50'000, 100'000));
-    EXPECT_LT(seconds_since(begin), 20) << "it was a minute; a part of a second is usual";
+    EXPECT_LT(cpu_time() - begin, std::chrono::seconds(20)) << "it was a minute; a part of a second is usual";
     EXPECT_EQ(cluster_->all()[49'999].get(), last.get());
 }
 
