@@ -88,16 +88,15 @@ void apply_webhook_rules(TableReader& table, IdempotencySettings& s) {
     if (!table.has("max_request")) s.max_request = Bytes{16 * kMiB};
 }
 
-// Only the operator knows whether a tenant, a certificate or an unfamiliar field stands for one person.
+// Only the operator knows whether a certificate or an unfamiliar field stands for one person.
 void check_person(TableReader& table, const std::vector<Selector>& scope) {
-    const auto is_personal = [](const Selector& entry) {
-        return can_name_person(entry) && identifies_caller(entry.name) &&
-               to_lower(entry.name).find("tenant") == std::string::npos;
+    const auto may_be_personal = [](const Selector& entry) {
+        return can_name_person(entry) && !names_group(entry);
     };
     const std::string advice =
         "equal requests of two people may become one; name what identifies one person, such as "
         "cookies = [\"sessionid\"] or scope = [\"header:Authorization\"]";
-    if (std::none_of(scope.begin(), scope.end(), can_name_person)) {
+    if (std::none_of(scope.begin(), scope.end(), may_be_personal)) {
         table.error("mode", "\"content\" must tell people apart, or " + advice);
     } else if (std::none_of(scope.begin(), scope.end(), is_personal)) {
         table.warning("scope", "if several people share these values, " + advice);
@@ -114,6 +113,8 @@ void apply_content_rules(TableReader& table, IdempotencySettings& s) {
     if (std::count(s.methods.begin(), s.methods.end(), "POST") == 0)
         refuse("methods", "this mode covers only POST, and the list lacks POST");
     if (!table.has("cookies") && !table.invalid("scope")) check_person(table, s.scope);
+    if (std::count(s.cookies.begin(), s.cookies.end(), "SESSION_COOKIE") != 0)
+        table.warning("cookies", "SESSION_COOKIE is a placeholder; name the application's session cookie");
     if (!table.has("window")) s.window = 10s;
     // A browser does not retry a 409, so a copy waits as long as it may.
     if (!table.has("wait_timeout")) s.wait_timeout = 5min;

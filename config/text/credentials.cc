@@ -61,4 +61,15 @@ bool can_name_person(const Selector& entry) {
     return !name.ends_with("-ip") && std::count(std::begin(kShared), std::end(kShared), name) == 0;
 }
 
+bool names_group(const Selector& entry) {
+    const std::string name = cgi_name(entry.name);
+    return name.find("user") == std::string::npos && any_piece(name, [](std::string_view piece) {
+               return piece.starts_with("tenant") || piece.starts_with("org") || piece == "team";
+           });
+}
+
+bool is_personal(const Selector& entry) {
+    return can_name_person(entry) && identifies_caller(entry.name) && !names_group(entry);
+}
+
 }  // namespace outrider::config

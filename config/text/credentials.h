@@ -21,5 +21,9 @@ bool varies_per_request(std::string_view name);
 // True for an entry of `scope` that can name one person. Many people share an address, a browser's name, or
 // the cookie consent=yes, which is also a credential.
 bool can_name_person(const Selector& entry);
+// True if the entry's name says that a group shares its value, as with X-Tenant or X-Org-Id.
+bool names_group(const Selector& entry);
+// True if the entry's name says that its value belongs to one person, as with Authorization or X-User.
+bool is_personal(const Selector& entry);
 
 }  // namespace outrider::config

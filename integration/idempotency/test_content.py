@@ -111,6 +111,20 @@ def test_two_people_never_become_one(subject):
         subject.wait_for_outcomes(first=2, unprotected=4)
 
 
+@any_store
+def test_a_cookie_that_no_client_sends_raises_an_alert(subject):
+    def alerts():
+        return "forwarded without protection" in str(sidecar.json("/overview")["alerts"])
+
+    with endpoints(ORDERS) as (app,):
+        sidecar = subject.serve(app.port)
+        for _ in range(3):
+            post(sidecar, fields=[("Cookie", "sid=ada")])
+        wait_until(alerts)
+        post(sidecar, fields=person())
+        wait_until(lambda: not alerts())
+
+
 @every_store
 def test_a_request_with_a_key_follows_the_usual_rules(subject):
     with endpoints(status(500)) as (app,):

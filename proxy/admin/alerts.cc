@@ -16,8 +16,8 @@ namespace {
 using namespace std::chrono_literals;
 
 constexpr std::size_t kDetailsMax = 10;
-constexpr std::uint64_t kRefusedDeliveriesMin = 3;  // one may be a stranger's
-constexpr std::uint64_t kStoreFullPercent = 80;     // as OutriderKeyStoreFull
+constexpr std::uint64_t kUnusableRequestsMin = 3;  // one may be a stranger's
+constexpr std::uint64_t kStoreFullPercent = 80;    // as OutriderKeyStoreFull
 
 std::uint64_t percent_of(std::uint64_t used, std::uint64_t limit) {
     return limit == 0 ? 0 : used * 100 / limit;
@@ -266,11 +266,16 @@ void check_keys(std::vector<Alert>& out, const RouteEntry& route, WallTime now) 
             sum += worker[static_cast<std::size_t>(outcome)]->value();
         return sum;
     };
-    // With `require` the application sees no such request, so it cannot tell the sender from a stranger.
     using enum filters::KeyOutcome;
+    if (total(kFirst) + total(kReplayed) != 0) return;
+    if (route.settings->idempotency->content() && total(kUnprotected) >= kUnusableRequestsMin) {
+        out.push_back({"unprotected " + name, false,
+                       "Route " + name + ": every request so far was forwarded without protection",
+                       "Compare the route's `cookies`, `scope` and `max_request` with what clients send."});
+    }
+    // With `require` the application sees no such request, so it cannot tell the sender from a stranger.
     if (route.settings->idempotency->webhook() &&
-        total(kMissing) + total(kMalformed) >= kRefusedDeliveriesMin &&
-        total(kFirst) + total(kReplayed) == 0) {
+        total(kMissing) + total(kMalformed) >= kUnusableRequestsMin) {
         out.push_back({"refused " + name, true,
                        "Route " + name + ": every delivery so far was refused for lack of a usable key",
                        "Compare the route's `key` with what the sender sends. The 400 in the sender's log "

@@ -110,16 +110,11 @@ std::string use_content_mode(config::RouteSettings& route) {
         fmt::format(" Do that only if two equal POST requests {} always mean one.",
                     route.match.path.empty() ? fmt::format("below {}", route.match.path_prefix)
                                              : fmt::format("to {}", route.match.path));
-    // Many people share a tenant, or the certificate of a gateway.
-    const auto is_personal = [](const config::Selector& entry) {
-        return config::can_name_person(entry) && config::carries_credentials(entry.name);
-    };
-    if (!keys.cookies.empty() || std::ranges::any_of(keys.scope, is_personal)) return advice;
+    if (!keys.cookies.empty() || std::ranges::any_of(keys.scope, config::is_personal)) return advice;
     keys.cookies = {"SESSION_COOKIE"};
     return advice.append(
         " Replace SESSION_COOKIE with the cookie that identifies one person. Or remove that line, and name "
-        "such a "
-        "field: scope = [\"header:Authorization\"].");
+        "such a field: scope = [\"header:Authorization\"].");
 }
 
 struct Remedy {
