@@ -79,7 +79,7 @@ std::string TableReader::path_of(std::string_view key) const {
 }
 
 const Member* TableReader::find(std::string_view key) {
-    if (std::find(known_.begin(), known_.end(), key) == known_.end()) known_.emplace_back(key);
+    if (known_.empty() || known_.back() != key) known_.emplace_back(key);
     for (const Member& member : table_->members) {
         if (member.key != key) continue;
         context_.diagnostics.locate(path_of(key), member.value.at);

@@ -42,7 +42,7 @@ class TableReader {
     TableReader(ReadContext& context, const Value& table, std::string path);
 
     bool has(std::string_view key);
-    // Lists the keys that were asked for so far.
+    // Lists the keys that were asked for so far. A key may appear more than once.
     const std::vector<std::string>& known() const { return known_; }
     // Says whether the key has a value of that kind. Reports nothing.
     bool holds(std::string_view key, Value::Kind kind);
