@@ -122,13 +122,22 @@ def test_a_file_differs_only_where_the_version_leaves_it_in_force(service):
     assert "differs from" in one.page("/overview")[1]
 
 
-def test_a_caller_that_restarts_without_the_quorum_is_not_ready(service):
+def test_a_caller_that_restarts_without_the_quorum_is_ready_only_with_saved_endpoints(service):
     service.start()
     caller = service.new("shop-0", CALLER, "shop").start()
     wait_until(lambda: endpoints(caller) == service.size, DEADLINE, "all endpoints", POLL_INTERVAL)
     wait_until(lambda: caller.page("/ready")[0] == 200, DEADLINE, "its first readiness", POLL_INTERVAL)
     caller.end()
     caller.cut()
+    caller.start()
+    wait_until(lambda: caller.page("/ready")[0] == 200, DEADLINE, "readiness without the quorum",
+               POLL_INTERVAL)
+    assert endpoints(caller) == service.size
+    assert "registry:ledger does not respond" in caller.page("/overview")[1]
+    wait_until(lambda: "using the endpoints from node.state" in caller.log())
+
+    caller.end()
+    (caller.state / "endpoints.ledger").write_bytes(b"\0damaged")
     caller.start()
     wait_until(lambda: "cluster ledger has no endpoints yet" in caller.page("/ready")[1], DEADLINE,
                "the reason", POLL_INTERVAL)

@@ -1,5 +1,9 @@
 #include "proxy/rollout/registry_watch.h"
 
+#include <sstream>
+
+#include "base/log.h"
+
 namespace outrider::proxy {
 namespace {
 
@@ -13,10 +17,13 @@ client::WatchOptions registry_options(const rollout::Keys& keys) {
 
 }  // namespace
 
-RegistryWatch::RegistryWatch(client::Client& quorum, const rollout::Keys& keys, Discovery& discovery)
+RegistryWatch::RegistryWatch(client::Client& quorum, const rollout::Keys& keys, Discovery& discovery,
+                             VersionFiles& files)
     : loop_(quorum.loop()),
       discovery_(discovery),
-      service_(keys.service),
+      files_(files),
+      keys_(keys),
+      saved_(files.saved_endpoints(keys)),
       watch_(
           quorum, registry_options(keys), [this](const client::WatchUpdate& update) { on_update(update); },
           [this](const std::string& reason) { on_error(reason); }) {
@@ -51,7 +58,30 @@ void RegistryWatch::publish() {
         seen = registration.modified;
         instances[registration->address] = registration->ready;
     }
-    discovery_.set_instances(config::DiscoverKind::kRegistry, service_, instances);
+    discovery_.set_instances(config::DiscoverKind::kRegistry, keys_.service, instances);
+    has_published_ = true;
+    save(instances);
+}
+
+void RegistryWatch::save(const policy::Instances& instances) {
+    // A quorum that fails may let all registrations expire first, although their instances still work.
+    if (instances.empty() && saved_) return;
+    std::string lines;
+    for (const auto& [address, ready] : instances) {
+        if (ready) lines += address + "\n";
+    }
+    if (std::exchange(saved_, lines) != lines) files_.save_endpoints(keys_, lines);
+}
+
+void RegistryWatch::publish_saved() {
+    policy::Instances instances;
+    std::istringstream lines(*saved_);
+    for (std::string address; lines >> address;)
+        instances[address] = true;
+    log_warning("registry:{} does not respond; using the endpoints from node.state, which may be outdated",
+                keys_.service);
+    discovery_.set_instances(config::DiscoverKind::kRegistry, keys_.service, instances);
+    has_published_ = true;
 }
 
 void RegistryWatch::on_error(const std::string& reason) {
@@ -65,7 +95,9 @@ void RegistryWatch::on_timeout(Instant) {
         error_.clear();
         return publish();
     }
-    discovery_.set_failure(config::DiscoverKind::kRegistry, service_, "cannot watch the registry: " + error_);
+    if (saved_ && !has_published_) publish_saved();
+    discovery_.set_failure(config::DiscoverKind::kRegistry, keys_.service,
+                           "cannot watch the registry: " + error_);
     loop_.schedule(*this, kRegistryTimeout);
 }
 

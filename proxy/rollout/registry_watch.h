@@ -1,5 +1,6 @@
 // Implements `discover = "registry:SERVICE"`: watches one service's registrations, and reports its instances
-// to Discovery. Runs on the main thread.
+// to Discovery. If the quorum does not respond at the start, the instances from node.state stand in.
+// Runs on the main thread.
 #pragma once
 
 #include <map>
@@ -8,23 +9,30 @@
 #include "control/client/watch.h"
 #include "control/rollout/keys.h"
 #include "proxy/discovery/discovery.h"
+#include "proxy/rollout/version_files.h"
 
 namespace outrider::proxy {
 
 class RegistryWatch final : private Timer {
   public:
-    // `quorum` and `discovery` outlive this object.
-    RegistryWatch(client::Client& quorum, const rollout::Keys& keys, Discovery& discovery);
+    // `quorum`, `discovery` and `files` outlive this object.
+    RegistryWatch(client::Client& quorum, const rollout::Keys& keys, Discovery& discovery,
+                  VersionFiles& files);
 
   private:
     void on_update(const client::WatchUpdate& update);
     void on_error(const std::string& reason);
     void on_timeout(Instant now) override;
     void publish();
+    void save(const policy::Instances& instances);
+    void publish_saved();
 
     uv::Loop& loop_;
     Discovery& discovery_;
-    const std::string service_;
+    VersionFiles& files_;
+    const rollout::Keys keys_;
+    std::optional<std::string> saved_;  // one address a line
+    bool has_published_ = false;
     std::map<std::string, rollout::Stored<rollout::Registration>> registrations_;  // by key
     std::string error_ = "no response in 2 s";  // empty while the watch works
     store::Revision published_;

@@ -57,7 +57,7 @@ Result<void> Rollouts::open(const std::string& state) {
 void Rollouts::follow_services(const std::set<std::string>& services) {
     std::erase_if(registries_, [&](const auto& known) { return !services.contains(known.first); });
     for (const std::string& wanted : services)
-        registries_.try_emplace(wanted, quorum_, rollout::Keys{keys_.prefix, wanted}, discovery_);
+        registries_.try_emplace(wanted, quorum_, rollout::Keys{keys_.prefix, wanted}, discovery_, files_);
 }
 
 Rollouts::Text Rollouts::text_of(const std::string& sha256) const {

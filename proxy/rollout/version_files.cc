@@ -13,6 +13,7 @@ namespace outrider::proxy {
 namespace {
 
 constexpr const char* kTextFile = "version.";
+constexpr const char* kEndpointsFile = "endpoints.";
 
 // Any client of the quorum may have written the hash, so only hexadecimal digits reach the disk.
 std::string version_line(std::string_view role, const rollout::VersionId& id, std::string_view more = "") {
@@ -118,6 +119,25 @@ void VersionFiles::save(rollout::Saved saved, std::function<void(std::string)> d
         const std::string error = written ? "" : "node.state: " + written.error().message;
         if (!error.empty()) log_error("{}", error);
         done(error);
+    });
+}
+
+std::optional<std::string> VersionFiles::saved_endpoints(const rollout::Keys& service) const {
+    const std::string head = service.registry() + "\n";
+    const std::string text = writer_ ? read(kEndpointsFile + service.service) : "";
+    return text.starts_with(head) ? std::optional(text.substr(head.size())) : std::nullopt;
+}
+
+void VersionFiles::save_endpoints(const rollout::Keys& service, const std::string& lines) {
+    if (!writer_) return;
+    const std::string name = kEndpointsFile + service.service;
+    endpoints_[name] = std::make_shared<const std::string>(service.registry() + "\n" + lines);
+    // A slow disk skips each text that a newer one has replaced.
+    writer_->submit([this, name, newest = std::weak_ptr(endpoints_[name])] {
+        const auto text = newest.lock();
+        if (!text) return;
+        if (const auto written = write(name, *text); !written)
+            log_warning("node.state: {}; a restart may need the quorum", written.error().message);
     });
 }
 

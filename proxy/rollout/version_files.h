@@ -2,6 +2,7 @@
 //   versions         names the service, its current version, and the version that got the last yes
 //   version.SHA256   holds one text
 //   trying           exists for the first minute of a start, and during a trial; it counts the crashes
+//   endpoints.NAME   lists the last ready instances of the service NAME in the registry
 //
 // A version whose text is missing or damaged keeps its place in `versions`, so that no older one replaces it.
 // The quorum has all texts. A `versions` with any other line has another format: open() fails, and changes
@@ -9,6 +10,7 @@
 #pragma once
 
 #include <functional>
+#include <map>
 #include <memory>
 #include <string>
 
@@ -27,6 +29,11 @@ class VersionFiles {
     // `done` runs on any thread, with an empty `error` on success. The destructor waits for all writes.
     void save(rollout::Saved saved, std::function<void(std::string error)> done);
 
+    // Returns the lines of the last save_endpoints() for this service, if any.
+    std::optional<std::string> saved_endpoints(const rollout::Keys& service) const;
+    // Writes in the background, and only logs a failure.
+    void save_endpoints(const rollout::Keys& service, const std::string& lines);
+
   private:
     std::string read(const std::string& name) const;
     Result<rollout::Saved> read_saved() const;
@@ -35,6 +42,7 @@ class VersionFiles {
 
     std::string directory_;
     std::string owner_;
+    std::map<std::string, std::shared_ptr<const std::string>> endpoints_;  // newest text, by file
     std::unique_ptr<wal::FileLock> lock_;
     std::unique_ptr<TaskThread> writer_;  // last: uses the other members
 };
