@@ -1,7 +1,8 @@
 """Idempotency keys of every kind at once: two sidecars are reloaded, drained and killed while a store fails.
 
-Each store has a route for payments and one for webhooks, and PostgreSQL has a fenced one too. Clients repeat
-each other's requests, and vanish. The application is often later than the timeout. An operator resolves keys.
+Each store has routes for payments, webhooks and content mode, and PostgreSQL has a fenced one too. Some
+payments are uploads, and some responses are streams. Clients repeat each other's requests, and vanish.
+The application is often later than the timeout. An operator resolves keys.
 OUTRIDER_SEED repeats the choices of a run, and OUTRIDER_EVERYTHING_SECONDS makes it longer (`scripts/soak
 everything`). Only a run of more than a minute reaches an `attempt_end`.
 """
@@ -37,9 +38,12 @@ pytestmark = [pytest.mark.nightly, pytest.mark.realtime, pytest.mark.skipif(bool
 SECONDS = float(os.environ.get("OUTRIDER_EVERYTHING_SECONDS", 0))
 GRACE = 60  # from the timeout to attempt_end
 GAUGES = ("upstream_in_flight", "upstream_pending", "http2_streams", "budget_bytes")
-MODES = {"reject": {"max_response": "4KiB"}, "fence": {"on_unknown": "fence", "max_response": "4KiB"},
+MODES = {"reject": {"max_response": "4KiB", "max_request": "32KiB"},
+         "content": {"mode": "content", "scope": ["header:Authorization"], "window": "1h"},
+         "fence": {"on_unknown": "fence", "max_response": "4KiB"},
          "webhook": {"mode": "webhook", "key": ["json:/id"]}}
-ROUTES = [*itertools.product(["log", "plain", "tls", "db"], ["reject", "webhook"]), ("db", "fence")]
+ROUTES = [*itertools.product(["log", "plain", "tls", "db"], ["reject", "webhook", "content"]),
+          ("db", "fence")]
 OWNER, STRANGER = "owner", "stranger"  # a webhook's stranger is a forger
 Operation = collections.namedtuple("Operation", "store mode key")
 
@@ -62,6 +66,7 @@ class Node(Sidecar):
         for store, mode in ROUTES:
             text += route(f"{store}-{mode}", match={"path_prefix": f"/{store}/{mode}"},
                           cluster=pick(["http1", "http2"]), timeout=pick(["500ms", "2s"]),
+                          observe_duplicates=pick([True, False]),
                           idempotency={"store": store, "wait_timeout": pick(["200ms", "1s"]), **MODES[mode]})
         for protocol, application in self.world.applications.items():
             text += cluster(protocol, application.port, protocol=protocol,
@@ -107,7 +112,7 @@ class World(contextlib.ExitStack):
                                   key, field("outrider-claim"), user="app")
             except psycopg2.Error:
                 return 500, b"failed"
-        else:
+        elif (mode, caller) != ("content", STRANGER):
             self.booked[key].append(clock.now())
         if rng.random() < 0.1:
             clock.sleep(rng.choice([0.1, 0.5, 2.2]))
@@ -116,10 +121,17 @@ class World(contextlib.ExitStack):
         return 201, f"{key} {caller}".encode().ljust(rng.choice([0, 0, 0, 8000]))
 
     def serve_http1(self, exchange):
-        if reply := self.execute(exchange.read_body(), lambda name: exchange.request.one(name).decode()):
+        reply = self.execute(exchange.read_body(), lambda name: exchange.request.one(name).decode())
+        if not reply:
+            exchange.connection.reset()
+        elif self.rng.random() < 0.8:
             exchange.reply(*reply)
         else:
-            exchange.connection.reset()
+            status, body = reply
+            exchange.send(b"HTTP/1.1 %d OK\r\nTransfer-Encoding: chunked\r\n\r\n%x\r\n%s\r\n"
+                          % (status, len(body), body))
+            clock.sleep(self.rng.choice([0, 0.1, 0.3]))
+            exchange.send(b"0\r\n\r\n")
 
     def serve_http2(self, stream):
         def serve():
@@ -138,7 +150,7 @@ class World(contextlib.ExitStack):
         node = self.nodes[int(key) % 2] if store == "log" else rng.choice(self.nodes)
         padding = random.Random(key).choice([0] * 8 + [70_000])
         body = json.dumps({"mode": mode, "padding": " " * padding, "id": key}).encode()
-        fields = [("Authorization", caller)] + [("Idempotency-Key", key)] * (mode != "webhook")
+        fields = [("Authorization", caller)] + [("Idempotency-Key", key)] * (mode in ("reject", "fence"))
         data = request_bytes(f"/{store}/{mode}", "test", fields, "POST", body)
         with contextlib.suppress(ConnectionError, Truncated), RawClient(node.port, DEADLINE) as client:
             if rng.random() < 0.5:
@@ -157,17 +169,19 @@ class World(contextlib.ExitStack):
         self.outcomes.append(f"{mode} {outcome}" + " replayed" * is_replay)
         # A delivery that the operator has resolved has no status of its own.
         succeeded = response.status == 201 or (mode, response.status, is_replay) == ("webhook", 200, True)
+        # In content mode, a stranger's copy is another request.
+        is_booked = (mode, caller) != ("content", STRANGER)
         if succeeded:
             expected = "" if mode == "webhook" and is_replay else f"{key} {caller}"
             assert response.body.decode().strip() == expected, (operation, caller, response)
             self.successes += 1
-            if is_replay:
+            if is_replay and is_booked:
                 self.replayed.setdefault(key, clock.now())
         else:
-            own = {"reject": [409], "fence": [409, 500], "webhook": [400] * (caller == STRANGER)}[mode]
+            own = {"fence": [409, 500], "webhook": [400] * (caller == STRANGER)}.get(mode, [409])
             assert response.status in (429, 502, 503, 504, *own) and not is_replay, (operation, response)
             assert (mode, outcome) != ("fence", "unknown"), operation
-        if succeeded or outcome == "done":
+        if is_booked and (succeeded or outcome == "done"):
             self.confirmed.add(key)
         return outcome
 
@@ -277,7 +291,8 @@ class World(contextlib.ExitStack):
         for one in self.operations:
             for earlier, later in itertools.pairwise(self.booked.get(one.key, [])):
                 # Only a delivery whose success was not stored is executed again, after its attempt_end.
-                assert one.mode == "webhook" and later - earlier > GRACE / 2, one
+                # Content mode frees its key at once after a failure.
+                assert one.mode == "content" or (one.mode == "webhook" and later - earlier > GRACE / 2), one
                 assert later < self.replayed.get(one.key, float("inf")), one
 
 
