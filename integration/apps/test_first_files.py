@@ -1,0 +1,60 @@
+"""Runs the files that a new user copies first: the README's, and those for weights and rate limits."""
+import collections
+import re
+
+import pytest
+
+from apps.real_servers import DOCS
+from apps.recipes import configuration
+from harness import clock
+from harness.keyed import assert_replay, post
+from harness.postgres import MISSING, Postgres
+from harness.sidecar import Sidecar, app, apps, request_bytes
+from harness.wire import RawClient
+
+
+def running(text, **options):
+    return Sidecar("", listeners=lambda sidecar: text.replace(":8080", f":{sidecar.port}"), **options)
+
+
+def order(sidecar, session):
+    return post(sidecar, target="/orders", fields=[("Cookie", f"sessionid={session}")])
+
+
+@pytest.mark.skipif(bool(MISSING), reason=MISSING)
+def test_the_readme_stops_duplicates_at_one_replica_and_then_at_two():
+    readme = (DOCS.parent / "README.md").read_text()
+    with app() as shop, Postgres() as database:
+        text = re.search(r"```toml\n(.*?)```", readme, re.S)[1].replace(":3000", f":{shop.port}")
+        with running(text) as sidecar:
+            first = order(sidecar, "ada")
+            assert_replay(order(sidecar, "ada"), first)
+            assert order(sidecar, "bob").one("idempotent-replayed") is None
+
+        text = text.replace(*re.search(r"Replace `(.*?)` with `(.*?)`", readme).groups())
+        environment = {"DATABASE_URL": database.url()}
+        with running(text, environment=environment) as one, running(text, environment=environment) as two:
+            first = order(one, "ada")
+            assert_replay(order(two, "ada"), first)
+
+
+def test_the_canary_gets_about_a_tenth():
+    with apps("stable", "canary") as (stable, canary):
+        text = configuration("weighted-routing", {':3000"': f':{stable.port}"', ':3001"': f':{canary.port}"'})
+        with running(text) as sidecar, sidecar.client() as client:
+            served = collections.Counter(client.request(request_bytes()).one("x-app") for _ in range(500))
+    # The bounds are six standard deviations from the mean.
+    assert 10 <= served[b"canary"] <= 90 and served[b"stable"] + served[b"canary"] == 500
+
+
+def test_each_address_has_its_own_rate_limit():
+    def statuses(source, count):
+        with RawClient(sidecar.port, source=source) as client:
+            return [client.request(request_bytes()).status for _ in range(count)]
+
+    with app() as shop, running(configuration("rate-limits", {":3000": f":{shop.port}"})) as sidecar, \
+            clock.stopped():
+        assert statuses("127.0.0.1", 21) == [200] * 20 + [429]
+        assert statuses("127.0.0.2", 1) == [200]
+        clock.advance(1.1)
+        assert statuses("127.0.0.1", 6) == [200] * 5 + [429]
