@@ -75,6 +75,9 @@ struct Context : SharedContext {
     Arena* arena = nullptr;
     // Another member of a [leadership] group forwarded this request. Its forwarding fields are trusted.
     bool from_member = false;
+    // If set, that member passed the fields on without trusting them, and this is the scheme that it
+    // believed.
+    std::string_view member_scheme;
     // This sidecar forwards the request to the member that leads.
     bool to_member = false;
     bool grpc = false;  // the request is a gRPC call
@@ -197,6 +200,13 @@ class Chain {
 
 // Returns the client's scheme, "http" or "https". A trusted X-Forwarded-Proto decides.
 std::string_view client_scheme(const Context& context);
+
+// True for a forwarding field that reaches the application because of pass_forwarded.
+bool is_passed(const Context& context, const http::FieldRef& field);
+
+// Returns the passed fields, except those with only the client's address. The application may respond
+// differently to each value, such as a scheme or a prefix.
+std::string passed_fields(const Context& context);
 
 // True when the rules set or remove this field, in any spelling that an application may confuse with it.
 bool rules_control(const config::HeaderRules& rules, std::string_view name);

@@ -5,6 +5,9 @@
 // reads. A load balancer passes on most fields of its clients, so only the two that it writes itself are
 // trusted: X-Forwarded-For and X-Forwarded-Proto. Outrider-Caller and Outrider-Claim are always dropped:
 // only a certificate names a caller, and only the sidecar that claims a key writes its claim.
+//
+// The forwarding fields of a peer in pass_forwarded stay as they came, but are not trusted. A member tells
+// its leader so in Outrider-Passed.
 #include <algorithm>
 #include <optional>
 #include <string>
@@ -39,6 +42,9 @@ std::string_view client_port(const Context& c, std::string_view hosts) {
 class Forwarding final : public Filter {
     FilterStatus on_request(Context& c) const override {
         std::size_t forwarded_for = 0;  // bytes kept, with separators
+        bool passed = false;
+        // The peer is looked up only when a forwarding field is found.
+        const auto pass = [&](const http::FieldRef& f) { return passed = passed || is_passed(c, f); };
         bool has_proto = false;
         bool has_port = false;
         std::optional<std::string_view> forwarded_host;
@@ -55,37 +61,38 @@ class Forwarding final : public Filter {
                                  iequals(c.request->name(f), http::kClaimField);
                     break;
                 case http::FieldId::kXForwardedFor:
-                    if (c.from_member) break;  // the member appended the client
-                    if (keep_address_or_scheme(c, f)) forwarded_for += c.request->value(f).size() + 2;
+                    if (keep_address_or_scheme(c, f, pass(f)))
+                        forwarded_for += c.request->value(f).size() + 2;
                     break;
                 case http::FieldId::kXForwardedProto:
-                    has_proto |= keep_address_or_scheme(c, f);
+                    has_proto |= keep_address_or_scheme(c, f, pass(f));
                     break;
                 case http::FieldId::kVia:
                     passes += count_via_hops(c.request->value(f), c.node->name);
                     break;
                 case http::FieldId::kXForwardedHost:
-                    f.dropped |= !c.trusted();
+                    f.dropped |= !pass(f) && !c.trusted();
                     if (!f.dropped && !forwarded_host) forwarded_host = c.request->value(f);
                     break;
                 default:
                     if (!http::is_forwarding_field(c.request->name(f))) break;
-                    f.dropped |= !c.trusted();
+                    f.dropped |= !pass(f) && !c.trusted();
                     has_port |= !f.dropped && iequals(c.request->name(f), kPortField);
                     break;
             }
         }
         if (passes >= kPassesMax) return Refuse{Refusal::kLoop};
-        if (!c.from_member) {
-            c.edits.added.add("X-Forwarded-For",
-                              forwarded_for == 0 ? c.peer_ip : joined_forwarded_for(c, forwarded_for));
-        }
-        if (!has_proto) c.edits.added.add("X-Forwarded-Proto", own_scheme(c));
+        append_peer(c, forwarded_for, passed);
+        if (passed && c.to_member) c.edits.added.add(http::kPassedField, client_scheme(c));
+        // A new field could contradict a passed one. It is added only if outrider hides TLS or the Host.
+        if (!has_proto && (!passed || (!c.to_member && client_scheme(c) == "https")))
+            c.edits.added.add("X-Forwarded-Proto", client_scheme(c));
         if (!c.caller.empty()) c.edits.added.add(http::kCallerField, c.caller);
         if (const std::string_view host = forwarded_host.value_or(c.request->authority()); !host.empty()) {
-            if (!forwarded_host) c.edits.added.add("X-Forwarded-Host", host);
+            if (!forwarded_host && (!passed || !c.route->rewrite.host.empty()))
+                c.edits.added.add("X-Forwarded-Host", host);
             // The leader derives the port, because only its route has the header rules.
-            if (!has_port && !c.to_member) c.edits.added.add(kPortField, client_port(c, host));
+            if (!has_port && !passed && !c.to_member) c.edits.added.add(kPortField, client_port(c, host));
         }
         c.edits.added.add("Via", via(c, *c.request));
         c.authority = c.request->authority();
@@ -115,6 +122,24 @@ class Forwarding final : public Filter {
         field->dropped = true;
         c.edits.added.add("Max-Forwards", c.arena->join({std::to_string(left - 1)}));
         return Continue{};
+    }
+
+    // Appends the peer's address to X-Forwarded-For. A local proxy's address would make every client look
+    // local.
+    static void append_peer(Context& c, std::size_t bytes, bool passed) {
+        // A member always appends the address, because the leader takes the last entry as the peer.
+        const bool omits =
+            passed && !c.to_member && config::any_contains(config::local_networks(), c.peer_ip);
+        if (!c.from_member) {
+            if (!omits)
+                c.edits.added.add("X-Forwarded-For", bytes == 0 ? c.peer_ip : joined_forwarded_for(c, bytes));
+        } else if (http::FieldRef* const field =
+                       omits ? c.request->find(http::FieldId::kXForwardedFor) : nullptr) {
+            field->dropped = true;
+            const std::string_view list = c.request->value(*field);
+            if (const std::size_t comma = list.rfind(','); comma != std::string_view::npos)
+                c.edits.added.add("X-Forwarded-For", list.substr(0, comma));
+        }
     }
 
     // Joins the X-Forwarded-For lines that are kept and the peer's address into one list.
@@ -155,14 +180,14 @@ class Forwarding final : public Filter {
     // Only a leader guard may set these fields on a guarded route.
     static bool is_guard_field(const Context& c, const http::FieldRef& f) {
         const std::string_view name = c.request->name(f);
-        return iequals(name, http::kMemberField) ||
+        return iequals(name, http::kMemberField) || iequals(name, http::kPassedField) ||
                (!c.route->leader_guard.empty() &&
                 (iequals(name, http::kFencingTokenField) || iequals(name, http::kPartitionField) ||
                  iequals(name, http::kSessionField)));
     }
 
-    static bool keep_address_or_scheme(Context& c, http::FieldRef& f) {
-        if (!c.trusts_address_and_scheme()) f.dropped = c.dropped_forwarding = true;
+    static bool keep_address_or_scheme(Context& c, http::FieldRef& f, bool passed) {
+        if (!passed && !c.trusts_address_and_scheme()) f.dropped = c.dropped_forwarding = true;
         return !f.dropped;
     }
 
@@ -184,10 +209,27 @@ class Forwarding final : public Filter {
 
 // The first element of a list is the outermost proxy's.
 std::string_view client_scheme(const Context& c) {
+    if (!c.member_scheme.empty()) return c.member_scheme == "https" ? "https" : "http";
     if (!c.trusts_address_and_scheme()) return own_scheme(c);
     const std::string_view forwarded = c.request->value_of(http::FieldId::kXForwardedProto);
     if (forwarded.empty()) return own_scheme(c);
     return iequals(trim_ows(forwarded.substr(0, forwarded.find(','))), "https") ? "https" : "http";
+}
+
+bool is_passed(const Context& c, const http::FieldRef& f) {
+    if (f.dropped || !http::is_forwarding_field(c.request->name(f))) return false;
+    if (c.trusted()) return !c.member_scheme.empty();
+    return c.listener->pass_forwarded || config::any_contains(c.listener->passed_networks, c.peer_ip);
+}
+
+std::string passed_fields(const Context& c) {
+    std::string lines;
+    for (const http::FieldRef& f : c.edits.received_fields()) {
+        const std::string_view name = c.request->name(f);
+        if (f.id != http::FieldId::kXForwardedFor && !http::is_client_address_field(name) && is_passed(c, f))
+            lines.append(to_lower(name)).append(": ").append(c.request->value(f)).append("\n");
+    }
+    return lines;
 }
 
 std::unique_ptr<const Filter> make_forwarding() {

@@ -23,8 +23,7 @@ IdempotencyKey key_of(const Context& c, const config::IdempotencySettings& setti
     std::vector<idempotency::ScopeValue> own;
     std::vector<idempotency::ScopeValue> shared;
     for (const config::Selector& entry : settings.scope) {
-        const idempotency::ScopeValue value{c.arena->copy(config::to_string(entry)),
-                                            select_verbatim(entry, c)};
+        const idempotency::ScopeValue value{c.arena->copy(config::to_string(entry)), select_scope(entry, c)};
         if (entry.kind != config::Selector::Kind::kCaller) own.push_back(value);
         // Credentials change between a request and its retry, so they do not separate operations.
         if (entry.kind != config::Selector::Kind::kCredentials) shared.push_back(value);
@@ -48,7 +47,7 @@ IdempotencyKey delivery_key_of(const Context& c, const config::IdempotencySettin
                                                {"partition", identity.partition_key}};
     for (const config::Selector& entry : settings.scope) {
         if (entry.kind != config::Selector::Kind::kCredentials)
-            scope.push_back({c.arena->copy(config::to_string(entry)), select_verbatim(entry, c)});
+            scope.push_back({c.arena->copy(config::to_string(entry)), select_scope(entry, c)});
     }
     const idempotency::Digest digest =
         idempotency::sender_key_digest({identity.host, {}, scope}, settings.key_namespace, key);

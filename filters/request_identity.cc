@@ -9,7 +9,8 @@ std::string_view client_host(const Context& c) {
     const std::string_view authority = c.request->authority();
     std::string host = to_lower(authority);
     for (const http::FieldRef& f : c.request->all()) {
-        if (!c.trusted() || f.dropped || f.id != http::FieldId::kXForwardedHost) continue;
+        if (f.dropped || f.id != http::FieldId::kXForwardedHost || !(c.trusted() || is_passed(c, f)))
+            continue;
         const std::string_view forwarded = c.request->value(f);
         if (!iequals(forwarded, authority)) host.append(", ").append(to_lower(forwarded));
     }

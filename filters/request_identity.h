@@ -14,7 +14,7 @@ namespace outrider::filters {
 
 // The views live as long as the request.
 struct RequestIdentity {
-    // The authority in lower case. A different X-Forwarded-Host from a trusted peer is appended ("a, b"),
+    // The authority in lower case. A different X-Forwarded-Host that is passed on is appended ("a, b"),
     // since applications read either field.
     std::string_view host;
     std::string_view caller;  // empty: anonymous

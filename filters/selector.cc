@@ -138,7 +138,7 @@ std::optional<std::string_view> credentials(const Context& c) {
         if (iequals(name, http::kSessionField)) continue;
         // A member that forwards the request drops these fields, and a retry may pass through a member.
         const bool guarded = !c.route->leader_guard.empty() || !c.key_route().leader_guard.empty();
-        if (guarded && !c.trusted() && http::is_forwarding_field(name)) continue;
+        if (guarded && !c.trusted() && http::is_forwarding_field(name) && !is_passed(c, f)) continue;
         lines.push_back(to_lower(name).append(": ").append(c.request->value(f)));
     }
     if (c.pin_id != 0) lines.push_back("connection: " + std::to_string(c.pin_id));
@@ -213,7 +213,9 @@ std::string content_fields(const Context& context) {
             continue;
         lines.push_back(std::move(name.append(": ").append(context.request->value(f))));
     }
-    return sorted_lines(std::move(lines)).append("\n\n").append(credentials(context).value_or(""));
+    return sorted_lines(std::move(lines))
+        .append("\n\n" + passed_fields(context))
+        .append(credentials(context).value_or(""));
 }
 
 Value select_verbatim(const config::Selector& selector, const Context& context) {
@@ -239,6 +241,14 @@ Value select_verbatim(const config::Selector& selector, const Context& context) 
             break;
     }
     return context.peer_ip;
+}
+
+Value select_scope(const config::Selector& selector, const Context& context) {
+    const Value value = select_verbatim(selector, context);
+    if (value || selector.kind != Kind::kHeader) return value;
+    const http::FieldRef* const field = context.request->find(selector.name);
+    if (field == nullptr || !is_passed(context, *field)) return std::nullopt;
+    return received_field(context, selector.name, Lines::kJoined);
 }
 
 std::string_view select_key(const config::Selector& selector, const Context& context) {

@@ -6,7 +6,7 @@
 //   * A selector of the path reads its normal form, unless the listener has normalize_path = false.
 //   * A selector does not see a hop-by-hop field, since no application sees one.
 //   * Without trust_forwarded, a selector of a field that only a proxy may set gives the value that the
-//     listener verified, or nothing. So a client cannot choose its bucket, shard or scope by forging a field.
+//     listener verified, or nothing. So a client cannot choose its bucket or shard by forging a field.
 //
 // Results live in the head or the arena.
 #pragma once
@@ -27,6 +27,10 @@ std::string_view select_key(const config::Selector& selector, const Context& con
 // Returns the value as the client spelt it, with the lines of a field joined (RFC 9110 section 5.3). An
 // absent value differs from an empty one. Stored digests of idempotency keys depend on these bytes.
 std::optional<std::string_view> select_verbatim(const config::Selector& selector, const Context& context);
+
+// Returns select_verbatim(), or else a field that pass_forwarded passes. Users that the application tells
+// apart by such a field must not get each other's responses.
+std::optional<std::string_view> select_scope(const config::Selector& selector, const Context& context);
 
 // True if the request has every value by which its route's `cookies` and `scope` identify one person.
 bool names_person(const Context& context);

@@ -13,6 +13,7 @@ inline constexpr std::string_view kFencingTokenField = "Outrider-Fencing-Token";
 inline constexpr std::string_view kKeyField = "Outrider-Key";
 inline constexpr std::string_view kMemberField = "Outrider-Member";
 inline constexpr std::string_view kPartitionField = "Outrider-Partition";
+inline constexpr std::string_view kPassedField = "Outrider-Passed";
 inline constexpr std::string_view kSessionField = "Outrider-Session";
 
 }  // namespace outrider::http

@@ -30,6 +30,9 @@ struct ListenerSettings {
     // The key trust_forwarded sets one of these two.
     bool trust_forwarded = false;
     std::vector<Network> trusted_networks{};
+    // The key pass_forwarded sets one of these two.
+    bool pass_forwarded = false;
+    std::vector<Network> passed_networks = local_networks();
     bool normalize_path = true;
     bool normalize_path_given = false;  // otherwise the routes decide
     bool half_close = false;
@@ -96,14 +99,18 @@ inline void describe(FieldVisitor& v, ListenerSettings& s) {
         {.doc = "Requests in flight on one HTTP/2 connection. Above it a client waits, or opens another "
                 "connection. [The budget](../explanations/limits.md#the-budget) bounds the streams of all "
                 "connections together."});
-    v.list(
-        "trust_forwarded", s.trusted_networks, parse_network, {0, 256},
-        {.values = "networks (`\"10.0.0.0/8\"`), addresses, `\"unix:\"`",
-         .or_boolean = &s.trust_forwarded,
-         .doc = "`false`: [forwarding fields](../explanations/http.md#behind-a-load-balancer) and "
-                "`Outrider-*` are dropped or "
-                "rewritten. A list names your load balancers: outrider trusts their `X-Forwarded-For` and "
-                "`X-Forwarded-Proto`, and nothing else. `true` trusts all these fields from every client."});
+    v.list("trust_forwarded", s.trusted_networks, parse_network, {0, 256},
+           {.values = "networks (`\"10.0.0.0/8\"`), addresses, `\"unix:\"`",
+            .or_boolean = &s.trust_forwarded,
+            .doc = "The peers whose [forwarding fields](#forwarding-fields) outrider itself believes, and "
+                   "passes on. A list names your load balancers: outrider trusts their `X-Forwarded-For` and "
+                   "`X-Forwarded-Proto`, and nothing else. `true` trusts all these fields, and `Outrider-*`, "
+                   "from every client."});
+    v.list("pass_forwarded", s.passed_networks, parse_network, {0, 256},
+           {.values = "networks, addresses, `\"unix:\"`",
+            .or_boolean = &s.pass_forwarded,
+            .doc = "The peers whose [forwarding fields](#forwarding-fields) all reach the application as "
+                   "they came. Outrider itself does not believe these fields. A list replaces the default."});
     v.field(
         "normalize_path", s.normalize_path,
         {.unset = "only ambiguous paths",

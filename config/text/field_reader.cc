@@ -66,12 +66,11 @@ void FieldReader::on_text(Key key, const std::string&, Parse parse, const Notes&
 bool FieldReader::on_list(Key key, const std::vector<std::string>&, Parse append, Range<std::size_t> count,
                           const Notes& notes) {
     if (notes.or_boolean != nullptr && !reader_.holds(key, Value::Kind::kArray)) {
-        read(key, notes, [&] {
+        return read(key, notes, [&] {
             if (reader_.holds(key, Value::Kind::kBoolean)) return reader_.boolean(key, *notes.or_boolean);
             reader_.error(key, "expected true, false or an array of strings");
             return false;
         });
-        return false;
     }
     if (notes.or_string && !reader_.holds(key, Value::Kind::kArray)) {
         on_text(key, {}, append, notes);

@@ -61,6 +61,12 @@ std::string to_string(const Network& network) {
     return std::string(text.data()) + "/" + std::to_string(network.prefix_bits);
 }
 
+const std::vector<Network>& local_networks() {
+    static const std::vector<Network> networks{*parse_network("127.0.0.0/8"), *parse_network("::1"),
+                                               *parse_network(kUnixPeer)};
+    return networks;
+}
+
 bool any_contains(std::span<const Network> networks, std::string_view peer) {
     if (networks.empty()) return false;
     const std::optional<Network> address = single_address(peer);

@@ -7,6 +7,7 @@
 #include <span>
 #include <string>
 #include <string_view>
+#include <vector>
 
 #include "base/result.h"
 
@@ -24,6 +25,9 @@ struct Network {
 // meant.
 Result<Network> parse_network(std::string_view text);
 std::string to_string(const Network& network);
+
+// Returns loopback and "unix:".
+const std::vector<Network>& local_networks();
 
 // `peer` is an address without a port, as the access log shows it. This function does not allocate.
 bool any_contains(std::span<const Network> networks, std::string_view peer);

@@ -37,6 +37,7 @@ bool is_stored_key(const Context& c, std::string_view name) {
 
 // True for a field that describes only one request, or that the call rewrites.
 bool is_per_request_field(const Context& c, const http::FieldRef& f) {
+    if (is_passed(c, f)) return false;
     switch (f.id) {
         case http::FieldId::kHost:
         case http::FieldId::kContentLength:

@@ -40,8 +40,9 @@ class Collapse final : public Filter {
         request.has_body = c.request->framing != http::Framing::kNone || c.request->upgrade;
         request.fields = fields;
         const auto key = policy::collapse_key(request, c.route->collapse->vary, kKeyBytesMax);
-        if (!key) return Continue{};
-        c.collapse_key = c.arena->join({identity.text(), *key});
+        const std::string passed = passed_fields(c);
+        if (!key || key->size() + passed.size() > kKeyBytesMax) return Continue{};
+        c.collapse_key = c.arena->join({identity.text(), *key, passed});
         return Continue{};
     }
 };

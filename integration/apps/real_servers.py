@@ -103,4 +103,6 @@ class Server(Process):
 
 def in_front_of(server, **route_keys):
     """Returns a sidecar with the smallest configuration."""
-    return Sidecar(route(cluster="app", **route_keys) + cluster("app", server.port))
+    # The tests' clients stand for strangers, although they connect from loopback.
+    return Sidecar(route(cluster="app", **route_keys) + cluster("app", server.port),
+                   inbound={"pass_forwarded": False})

@@ -19,6 +19,7 @@ from harness.sidecar import ask, namespace_or_skip, wait_until
 from harness.wire import RawClient
 
 SIDECAR_PORT = 8080
+STRANGER = "192.0.2.9"
 PATIENCE = 60
 _numbers = itertools.count()
 
@@ -72,11 +73,11 @@ def read(name):
             [(text.split()[1], text) for language, text in blocks if language != "sh"])
 
 
-def request(method="GET", fields=(), path="/page", **script):
+def request(method="GET", fields=(), path="/page", source=ADDRESS, **script):
     """Sends one request through the sidecar, and returns its id and its response."""
     request_id = script.setdefault("id", f"r{next(_numbers)}")
     text = "&".join(f"{key}={value}" for key, value in {"status": 200, "size": 10, **script}.items())
-    with RawClient(SIDECAR_PORT, timeout=PATIENCE, source=ADDRESS) as client:
+    with RawClient(SIDECAR_PORT, timeout=PATIENCE, source=source) as client:
         return request_id, ask(client, f"{path}?id={request_id}", "app.example:8080",
                                [("X-Script", text), *fields], method, b"x" if method == "POST" else None)
 
@@ -134,10 +135,13 @@ def follow(name, more=lambda journal: None):
         wait_until(lambda: accepts(SIDECAR_PORT) and accepts(server_port), PATIENCE,
                    f"both ports; see {terminal.log_path}")
 
-        request_id, response = request(fields=[("X-Forwarded-For", "203.0.113.7")])
-        assert response.one("x-release") == b"release-1", response
-        records = wait_until(lambda: journal.received(request_id), what="the application's record")
-        assert records[0]["client"] == [ADDRESS]
+        subprocess.run(["ip", "address", "add", f"{STRANGER}/32", "dev", "lo"], check=True)
+        # A stranger cannot claim an address, but a local proxy names its client.
+        for source, client in (STRANGER, STRANGER), (ADDRESS, "203.0.113.7"):
+            request_id, response = request(fields=[("X-Forwarded-For", "203.0.113.7")], source=source)
+            assert response.one("x-release") == b"release-1", response
+            records = wait_until(lambda: journal.received(request_id), what="the application's record")
+            assert records[0]["client"] == [client]
 
         more(journal)
         restart_under_load(name, terminal, journal, restart)

@@ -44,9 +44,20 @@ def test_a_follower_passes_on_the_path_the_id_and_the_port(group):
     leader = group.leader()
     for sidecar in group.sidecars:
         assert sidecar.get("/a%2fb//c", host="shop:81", method="POST", body=sidecar.member.encode(),
-                           fields=[("X-Request-Id", "mine"), ("True-Client-IP", "192.0.2.66")]).status == 200
-    assert [[head.one(name) for name in ("x-request-id", "x-forwarded-port", "true-client-ip")]
+                           fields=[("X-Request-Id", "mine"), ("Outrider-Passed", "https")]).status == 200
+    assert [[head.one(name) for name in ("x-request-id", "x-forwarded-port", "outrider-passed")]
             for head in leader.ledger.heads if head.target == b"/a%2fb//c"] == [[b"mine", b"81", None]] * 3
+
+
+@pytest.mark.parametrize("fields", [{"x-forwarded-for": "192.0.2.1, 192.0.2.2", "x-forwarded-user": "ann"},
+                                    {"x-forwarded-proto": "https"}])
+def test_a_local_proxys_fields_pass_a_follower_as_they_came(group, fields):
+    leader = group.leader()
+    for sidecar in group.sidecars:
+        assert post(sidecar, f"{sidecar.member} {fields}".encode(), fields=list(fields.items())).status == 200
+        head = [one for one in leader.ledger.heads if one.target == b"/append"][-1]
+        assert {name.decode().lower(): value.decode() for name, value in head.fields
+                if name.lower().startswith((b"x-forwarded", b"outrider-passed"))} == fields
 
 
 def test_an_orderly_change_loses_no_request(group):

@@ -1,5 +1,8 @@
 """Paths, ids and statuses arrive as they were sent, and the forwarding fields agree
 (docs/explanations/http.md)."""
+import contextlib
+import subprocess
+
 import pytest
 
 from harness import toml_table
@@ -7,7 +10,8 @@ from harness.exposition import scrape
 from harness.frames import FrameClient
 from harness.http2_upstream import Http2Upstream
 from harness.resilience import Gate, echo
-from harness.sidecar import Sidecar, app, apps, ask, cluster, request_bytes, route, wait_until
+from harness.sidecar import (Sidecar, app, apps, ask, cluster, namespace_or_skip, request_bytes, route,
+                             wait_until)
 from harness.wire import RawClient
 
 KEYS = toml_table("[store.keys]", {"kind": "memory"})
@@ -177,9 +181,68 @@ def test_the_port_does_not_contradict_a_header_rule(serve, upstream):
     (["10.0.0.0/8", "::1", "unix:"], ["127.0.0.1", "http", "shop", "80"]),
     (["10.0.0.0/8", "127.0.0.0/8"], ["203.0.113.7, 127.0.0.1", "https", "shop", "443"])])
 def test_a_listed_balancer_is_trusted_with_two_fields_only(serve, upstream, trust, expected):
-    sidecar = serve(trust_forwarded=trust)
+    sidecar = serve(trust_forwarded=trust, pass_forwarded=["10.0.0.0/8"])
     assert forwarded(sidecar, upstream, BALANCED + FORGED) == expected
     assert not [name for name, value in upstream.heads[-1].fields if b"192.0.2.66" in value]
+
+
+def forwarding_fields(head):
+    return [(name.decode().lower(), value.decode()) for name, value in head.fields
+            if name.lower() not in (b"host", b"via", b"x-request-id")]
+
+
+@pytest.mark.parametrize("http2", [False, True])
+@pytest.mark.parametrize("fields", [
+    BALANCED + [(name, "a") for name in ADDRESSES + ["X-Forwarded-Host", "X-Forwarded-User"]] + BALANCED,
+    [("X-Real-IP", "203.0.113.7")], [("Forwarded", "proto=https")]])
+def test_the_fields_of_a_local_proxy_pass_as_they_came(serve, upstream, fields, http2):
+    never = [("Outrider-Deadline-Ms", "0"), ("Outrider-Passed", "https"), ("X_Forwarded_For", "192.0.2.66")]
+    with RawClient(serve().port, http2=http2) as client:
+        assert ask(client, fields=fields + never).status == 200
+    assert forwarding_fields(upstream.heads[-1]) == [(name.lower(), value) for name, value in fields]
+
+
+def test_a_rewritten_host_is_named_beside_passed_fields(serve, upstream):
+    serve(route(cluster="app", rewrite={"host": "inner"})).get(host="shop", fields=BALANCED)
+    assert upstream.heads[-1].one("x-forwarded-host") == b"shop"
+
+
+def test_passed_fields_are_not_believed(serve):
+    sidecar = serve(route(redirect={"host": "new"}))
+    assert sidecar.get(fields=BALANCED).one("location") == b"http://new/"
+
+
+@pytest.mark.parametrize("name, keys", [
+    ("X-Forwarded-Host", {}), ("X-Forwarded-User", {"scope": ["header:X-Forwarded-User"]}),
+    ("X-Forwarded-Prefix", {"mode": "content", "scope": ["header:Authorization"]})])
+def test_a_response_is_not_replayed_for_another_passed_value(serve, upstream, name, keys):
+    sidecar = serve(route(cluster="app", match={"path": "/"}, idempotency={"store": "keys", **keys}))
+    more = [("Authorization", "a")] if "mode" in keys else [("Idempotency-Key", name)]
+    upstream.clear(lambda one: (one.read_body(), one.reply(body=one.request.one(name.lower()))))
+    first, again, other = [sidecar.get(method="POST", body=b"x", fields=[(name, value), *more])
+                           for value in "aab"]
+    assert first.body == again.body == b"a"
+    if name == "X-Forwarded-Host":
+        assert (other.status, len(upstream.heads)) == (409, 1)
+    else:
+        assert (other.body, len(upstream.heads)) == (b"b", 2)
+
+
+@pytest.mark.slow
+def test_a_remote_proxy_must_be_listed_and_its_address_is_appended():
+    with contextlib.closing(namespace_or_skip()) as namespace, namespace.entered(), app() as upstream, \
+            Sidecar(route(cluster="app") + cluster("app", upstream.port)) as sidecar:
+        subprocess.run(["ip", "address", "add", "10.0.0.9/32", "dev", "lo"], check=True)
+
+        def received():
+            with RawClient(sidecar.port, source="10.0.0.9") as client:
+                assert ask(client, fields=BALANCED + [("X-Forwarded-User", "ann")]).status == 200
+            return [upstream.heads[-1].one("x-forwarded-" + name) for name in ("for", "proto", "user")]
+
+        assert received() == [b"10.0.0.9", b"http", None]
+        sidecar.inbound = {"pass_forwarded": ["10.0.0.0/8"]}
+        assert sidecar.reload()[0] == 200
+        assert received() == [b"203.0.113.7, 10.0.0.9", b"https", b"ann"]
 
 
 def test_a_rate_limit_tells_the_clients_of_a_balancer_apart(serve):
@@ -207,7 +270,8 @@ def test_the_log_and_the_page_name_the_key(upstream):
         assert sidecar.get(fields=fields).status == 200
         wait_until(lambda: len(sidecar.access_lines()) > before)
 
-    with Sidecar(route(cluster="app") + cluster("app", upstream.port), workers=2) as sidecar:
+    with Sidecar(route(cluster="app") + cluster("app", upstream.port), workers=2,
+                 inbound={"pass_forwarded": False}) as sidecar:
         ask_and_wait_for_the_count([])
         assert not advice()
         for _ in range(3):

@@ -608,8 +608,15 @@ FROM_OUTSIDE = (
     b"Outrider-Deadline-Ms: 1\r\nOutrider-Fencing-Token: 7\r\nOutrider-Leader: x\r\n")
 
 
-def test_untrusted_forwarding_fields_are_ignored(bench):
-    request = sent_upstream(bench, FROM_OUTSIDE)
+@pytest.fixture(scope="module")
+def edge_bench():
+    bench = Bench(listener={"pass_forwarded": False})
+    yield bench
+    bench.stop()
+
+
+def test_untrusted_forwarding_fields_are_ignored(edge_bench):
+    request = sent_upstream(edge_bench.fresh(), FROM_OUTSIDE)
     assert request.one("x-forwarded-for") == b"127.0.0.1"
     assert request.one("x-forwarded-proto") == b"http"
     assert request.one("x-forwarded-host") == b"a.example"
@@ -627,9 +634,10 @@ def test_a_forwarding_loop_is_detected(bench):
     assert response.status == 502 and b"error=proxy_loop_detected" in response.one("proxy-status")
 
 
-def test_duplicate_and_mixed_case_forwarding_fields_are_ignored(bench):
+def test_duplicate_and_mixed_case_forwarding_fields_are_ignored(edge_bench):
     request = sent_upstream(
-        bench, b"x-forwarded-FOR: 192.0.2.1\r\nX-Forwarded-For: 192.0.2.2\r\nX-FORWARDED-PROTO: https\r\n"
+        edge_bench.fresh(),
+        b"x-forwarded-FOR: 192.0.2.1\r\nX-Forwarded-For: 192.0.2.2\r\nX-FORWARDED-PROTO: https\r\n"
         b"OUTRIDER-fencing-token: 7\r\n")
     assert request.one("x-forwarded-for") == b"127.0.0.1" and request.one("x-forwarded-proto") == b"http"
     assert request.one("outrider-fencing-token") is None

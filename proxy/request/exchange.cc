@@ -75,6 +75,7 @@ void Exchange::prepare_context() {
     context.node = &request_->configuration->shared->settings.node;
     if (const auto& trace = request_->configuration->shared->settings.trace) context.tracing = &*trace;
     context.from_member = is_from_member(*request_->listener, request_->head());
+    if (context.from_member) context.member_scheme = request_->head().value_of(http::kPassedField);
     context.grpc = grpc::is_call(request_->head());
     context.pin_id = request_->downstream->pin_id();
     // The address is copied, because the request may outlive the connection.

@@ -41,7 +41,8 @@ inline constexpr RecentWarning::Kind kDroppedForwarding{
     .subject = "listener",
     .event = "dropped X-Forwarded-For or X-Forwarded-Proto from",
     .advice =
-        "If this peer is your load balancer, list its network in the listener's trust_forwarded. Until then "
+        "If this peer is your load balancer, list its network in the listener's pass_forwarded or "
+        "trust_forwarded. Until then "
         "the application sees the balancer's address and scheme, and may redirect to HTTPS for ever.",
     .recent_seconds = 600,
     .once_a_second = true};

@@ -466,7 +466,9 @@ std::shared_ptr<RecentWarning> dropped_forwarding(const config::ListenerSettings
                                                   const Snapshot* previous) {
     const ListenerEntry* const had = previous != nullptr ? previous->listener(listener.name) : nullptr;
     const bool same_trust = had != nullptr && had->settings->trust_forwarded == listener.trust_forwarded &&
-                            had->settings->trusted_networks == listener.trusted_networks;
+                            had->settings->trusted_networks == listener.trusted_networks &&
+                            had->settings->pass_forwarded == listener.pass_forwarded &&
+                            had->settings->passed_networks == listener.passed_networks;
     return same_trust ? had->dropped_forwarding : std::make_shared<RecentWarning>(kDroppedForwarding);
 }
 

@@ -171,7 +171,7 @@ struct ListenerEntry {
     bool matches_escapes = false;
     bool has_slash_routes = false;  // see request/routing.h
     bool batches = false;           // a route has [route.batch]
-    // It is kept over reloads that do not change trust_forwarded.
+    // It is kept over reloads that change neither trust_forwarded nor pass_forwarded.
     std::shared_ptr<RecentWarning> dropped_forwarding;
     std::shared_ptr<const http::ServerLimits> limits;
     std::vector<RouteEntry> routes;                           // in file order, then forwarding

@@ -48,7 +48,8 @@ Settings unusual_settings() {
     listener.max_pipelined = 1;
     listener.http2 = false;
     listener.max_streams = 7;
-    listener.trust_forwarded = true;
+    listener.trust_forwarded = listener.pass_forwarded = true;
+    listener.passed_networks.clear();
     listener.normalize_path = false;
     listener.normalize_path_given = true;
     listener.half_close = true;

@@ -140,6 +140,10 @@ TEST_F(BatchFilter, TrustedForwardingFieldsSeparateBatches) {
         {"forwarding", post("X-Forwarded-For: 1.1.1.1\r\n"), post("X-Forwarded-For: 2.2.2.2\r\n"), true},
         {"own fields", post("Outrider-Session: a\r\n"), post("Outrider-Session: b\r\n"), true}};
     check(one_, *filter_, strangers);
+    one_.listener.pass_forwarded = true;
+    const std::vector<Pair> passed = {
+        {"passed", post("X-Forwarded-For: 1.1.1.1\r\n"), post("X-Forwarded-For: 2.2.2.2\r\n"), false}};
+    check(one_, *filter_, passed);
     one_.listener.trust_forwarded = true;
     const std::vector<Pair> trusted = {
         {"forwarding", post("X-Forwarded-For: 1.1.1.1\r\n"), post("X-Forwarded-For: 2.2.2.2\r\n"), false},

@@ -89,6 +89,14 @@ TEST_F(CollapseFilter, AFieldThatIsNotPassedOnIsNotCompared) {
     EXPECT_NE(key(get("Connection: X-Tenant\r\nX-Tenant: 1\r\n")), key(get("X-Tenant: 1\r\n")));
 }
 
+TEST_F(CollapseFilter, PassedFieldsKeepRequestsApartExceptAddresses) {
+    one_.listener.pass_forwarded = true;
+    for (const std::string name :
+         {"X-Forwarded-Proto", "X-Forwarded-Host", "X-Forwarded-Prefix", "Forwarded"})
+        EXPECT_NE(key(get(name + ": a\r\n")), key(get(name + ": b\r\n"))) << name;
+    EXPECT_EQ(key(get("X-Forwarded-For: 192.0.2.1\r\nX-Real-IP: 192.0.2.1\r\n")), key(get()));
+}
+
 TEST_F(CollapseFilter, WhatATrustedProxySaysOfTheTargetIsPartOfIt) {
     const std::string secure = get("X-Forwarded-Proto: https\r\n");
     const std::string tenant = get("X-Forwarded-Host: tenant\r\n");
