@@ -145,7 +145,7 @@ class Fetch::Call final : public std::enable_shared_from_this<Call>, private Cli
     void on_response_body(std::span<const std::string_view> slices) override {
         const auto self = shared_from_this();
         for (const std::string_view slice : slices) {
-            if (sink_.on_body && result_.head.status == 200) {
+            if (sink_.on_body && (result_.head.status == 200 || sink_.any_status)) {
                 stream_body(slice);
             } else if (slice.size() <= request_.body_bytes_max - result_.body.size()) {
                 result_.body += slice;

@@ -102,6 +102,8 @@ struct FetchSink {
     std::function<void(FetchResult&)> on_done;
     // on_body() gets at most one line end in a call, so a sink that cancels the fetch sees no further line.
     bool by_line = false;
+    // on_body() also takes the body of a response other than 200.
+    bool any_status = false;
 };
 
 // Owns a fetch. Destroying or replacing the handle cancels the fetch.

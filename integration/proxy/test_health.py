@@ -160,8 +160,6 @@ BAD = {
     "300": (status(300), "status 300"), "closes": (sends(b""), "closed before the response"),
     "resets": (resets, "closed before the response"),
     "cut": (sends(b"HTTP/1.1 200 OK\r\nContent-Length: 10\r\n\r\nhalf"), "the response broke off"),
-    "large": (status(200, b"x" * 65537), "a body of more than 64 KiB"),
-    "very large": (status(200, b"x" * 5_000_000), "a body of more than 64 KiB"),
     "1xx for ever": (sends(b"HTTP/1.1 102 Processing\r\n\r\n" * 100), "the response is not valid HTTP"),
     "101": (sends(b"HTTP/1.1 101 Switching Protocols\r\nUpgrade: x\r\nConnection: Upgrade\r\n\r\n"),
             "the response is not valid HTTP"),
@@ -187,10 +185,10 @@ def test_bad_health_endpoints_fail_with_their_reason(serve, kind):
 
 
 @pytest.mark.parametrize("script", [
-    status(200, b"x" * 65536), status(204, b""), status(299), sends(b"HTTP/1.0 200 OK\r\n\r\nto the end"),
+    status(200, b"x" * 500_000), status(204, b""), status(299), sends(b"HTTP/1.0 200 OK\r\n\r\nto the end"),
     sends(b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n2\r\nok\r\n0\r\n\r\n"),
     sends(b"HTTP/1.1 103 Early Hints\r\n\r\nHTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n")],
-    ids=["64 KiB", "204", "299", "HTTP/1.0", "chunked", "103"])
+    ids=["large", "204", "299", "HTTP/1.0", "chunked", "103"])
 def test_good_health_endpoints(serve, subject, script):
     health_script = HealthScript(script)
     with endpoints(health_script) as (a,):
@@ -198,6 +196,50 @@ def test_good_health_endpoints(serve, subject, script):
         wait_until(lambda: subject.counted("outrider_health_checks_total", result="passed") >= 2)
         assert endpoint_of(sidecar, a.port)["state"] == "healthy"
         assert subject.counted("outrider_health_checks_total", result="failed") == 0
+
+
+def test_expect_body_is_found_anywhere_in_a_large_page(serve):
+    def page(end):
+        pieces = [b"x" * 100_000 + b"we", end, b""]
+        return sends(b"HTTP/1.1 203 OK\r\nTransfer-Encoding: chunked\r\n\r\n"
+                     + b"".join(b"%x\r\n%s\r\n" % (len(piece), piece) for piece in pieces))
+
+    script = HealthScript(page(b"ak"))
+    with endpoints(script) as (a,):
+        sidecar = serve(a.port, health={"expect_body": "well", "interval": "300ms", "timeout": "300ms"})
+        assert "expect_body" in wait_for_state(sidecar, a.port, "unhealthy")["reason"]
+        script.health = page(b"ll")
+        wait_for_state(sidecar, a.port, "healthy")
+
+
+@pytest.mark.parametrize("end", ["no response", "errors", "failed check", "other endpoint"])
+def test_timeouts_leave_the_last_endpoint_in_use_while_it_responds(end):
+    def rounds(count):
+        for _ in range(count):
+            result = sidecar.get().status
+            clock.advance(1.1)
+        return result
+
+    script, other = HealthScript(), HealthScript(status(500))
+    health = {**QUICK, "interval": "1s", "timeout": "1s", "unhealthy_after": 1}
+    with endpoints(script, other) as (a, b), Sidecar(route(cluster="app") + cluster(
+            "app", a.port, b.port, health=health, limits={"hold": "0s"})) as sidecar, clock.stopped():
+        script.health = silent
+        assert [rounds(1) for _ in range(5)] == [200] * 5
+        assert endpoint_of(sidecar, a.port)["state"] == "unhealthy" and sidecar.admin("/ready").status == 503
+        if end == "no response":
+            for _ in range(3):
+                clock.advance(1.1)
+        elif end == "errors":
+            a.script = lambda exchange: (silent if exchange.request.target != b"/" else status(500))(exchange)
+        elif end == "failed check":
+            script.health = status(500)
+        else:
+            other.health = status(200)
+        rounds(4)
+        before = [head.target for head in a.heads].count(b"/")
+        assert rounds(2) == (200 if end == "other endpoint" else 503)
+        assert [head.target for head in a.heads].count(b"/") == before
 
 
 def test_a_refused_connection(serve):

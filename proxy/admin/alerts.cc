@@ -67,7 +67,10 @@ void check_cluster(std::vector<Alert>& out, const Server& server, const ClusterE
             endpoints.since = status.since;
         }
     }
-    if (usable == 0) {
+    if (usable == 0 && std::ranges::any_of(statuses, &EndpointStatus::busy)) {
+        endpoints.what = "Cluster " + name + ": health checks time out, but requests are still served";
+        endpoints.action = "Give the application more capacity, or raise the check's timeout.";
+    } else if (usable == 0) {
         // A cluster that no route reaches fails no request.
         endpoints.failing = server.snapshot().reachable_names.contains(name) || name.ends_with(kLeaderSuffix);
         endpoints.what = "Cluster " + name + ": no endpoint is usable";

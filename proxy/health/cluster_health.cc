@@ -31,7 +31,7 @@ void ClusterHealth::configure(const config::ClusterSettings& settings) {
     if (was_checked && !checked_) {
         for (const auto& member : members_) {
             member->clear(EndpointHealth::kNew | EndpointHealth::kCold | EndpointHealth::kUnhealthy |
-                          EndpointHealth::kRefused | EndpointHealth::kMisdirected);
+                          EndpointHealth::kRefused | EndpointHealth::kMisdirected | EndpointHealth::kBusy);
         }
     }
     version_.fetch_add(1, std::memory_order_release);
@@ -71,7 +71,7 @@ std::vector<std::shared_ptr<EndpointHealth>> ClusterHealth::set_members(const st
 }
 
 void ClusterHealth::record_check(EndpointHealth& endpoint, bool healthy, std::string reason, Instant now,
-                                 WallTime wall) {
+                                 WallTime wall, bool busy) {
     {
         const std::lock_guard lock(mutex_);
         if (endpoint.removed_) return;
@@ -83,16 +83,21 @@ void ClusterHealth::record_check(EndpointHealth& endpoint, bool healthy, std::st
         constexpr int kUnchecked = EndpointHealth::kNew | EndpointHealth::kCold;
         const bool was_new = (endpoint.bits_.load(std::memory_order_relaxed) & kUnchecked) != 0;
         endpoint.clear(EndpointHealth::kRefused | kUnchecked);
-        if (!was_new && endpoint.unhealthy() == !healthy) return;
+        busy = busy && !healthy && !endpoint.misdirected();
+        const bool changed = was_new || endpoint.unhealthy() == healthy;
+        if (!changed && endpoint.busy() == busy) return;
         if (healthy) {
             log_info("cluster {}: {} is healthy", name_, endpoint.id_);
-            endpoint.clear(EndpointHealth::kUnhealthy | EndpointHealth::kMisdirected);
+            endpoint.clear(EndpointHealth::kUnhealthy | EndpointHealth::kMisdirected | EndpointHealth::kBusy);
         } else {
-            log_warning("cluster {}: {} is unhealthy: {}", name_, endpoint.id_, endpoint.unhealthy_reason_);
-            endpoint.set(EndpointHealth::kUnhealthy);
+            log_warning(
+                "cluster {}: {} is unhealthy: {}{}", name_, endpoint.id_, endpoint.unhealthy_reason_,
+                busy ? "; the endpoint still responds, and gets requests while no other is usable" : "");
+            if (!busy) endpoint.clear(EndpointHealth::kBusy);
+            endpoint.set(EndpointHealth::kUnhealthy | (busy ? EndpointHealth::kBusy : 0));
             keep_one_usable(now);
         }
-        endpoint.checked_since_ = wall;
+        if (changed) endpoint.checked_since_ = wall;
         version_.fetch_add(1, std::memory_order_release);
     }
     on_changed_(name_);
@@ -104,7 +109,7 @@ void ClusterHealth::mark_cold(EndpointHealth& endpoint) {
         endpoint.set(EndpointHealth::kCold);
         endpoint.unhealthy_reason_.clear();
         endpoint.clear(EndpointHealth::kNew | EndpointHealth::kUnhealthy | EndpointHealth::kRefused |
-                       EndpointHealth::kMisdirected);
+                       EndpointHealth::kMisdirected | EndpointHealth::kBusy);
         // Idle connections could keep a stopping program from exiting.
         endpoint.generation_.fetch_add(1, std::memory_order_relaxed);
         version_.fetch_add(1, std::memory_order_release);
@@ -207,17 +212,21 @@ std::optional<Instant> ClusterHealth::end_ejections(Instant now) {
     return next;
 }
 
-void ClusterHealth::mark_refused(EndpointHealth& endpoint, bool misdirected, std::string_view reason,
+void ClusterHealth::mark_refused(EndpointHealth& endpoint, Refusal refusal, std::string_view reason,
                                  Instant now, WallTime wall) {
     {
         const std::lock_guard lock(mutex_);
-        const bool known = misdirected ? endpoint.misdirected() : endpoint.unhealthy();
+        const bool misdirected = refusal == Refusal::kMisdirected;
+        // A full accept queue makes connects time out.
+        const bool busy = refusal == Refusal::kTimeout && checked_ && endpoint.responded_.load();
+        const bool known = misdirected ? endpoint.misdirected() : endpoint.unhealthy() && !endpoint.busy();
         if (endpoint.removed_ || known || endpoint.cold()) return;
         endpoint.unhealthy_reason_ = reason;
         endpoint.checked_since_ = wall;
         log_warning("cluster {}: {} is unhealthy: {}", name_, endpoint.id_, reason);
+        if (!busy) endpoint.clear(EndpointHealth::kBusy);
         endpoint.set(EndpointHealth::kUnhealthy | EndpointHealth::kRefused |
-                     (misdirected ? EndpointHealth::kMisdirected : 0));
+                     (busy ? EndpointHealth::kBusy : 0) | (misdirected ? EndpointHealth::kMisdirected : 0));
         if (misdirected) endpoint.generation_.fetch_add(1, std::memory_order_relaxed);
         keep_one_usable(now);
         version_.fetch_add(1, std::memory_order_release);
@@ -289,6 +298,7 @@ std::vector<EndpointStatus> ClusterHealth::statuses() const {
         status.id = member->id_;
         status.ejections = outlier_.times_ejected(member->outlier_);
         status.usable = member->usable();
+        status.busy = member->busy();
         status.since = member->checked_since_;
         status.cold = member->cold();
         if (status.cold) {

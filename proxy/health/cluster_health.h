@@ -10,6 +10,7 @@
 //     probes it until a check passes
 //   * no endpoint stays ejected, and none is ejected, while no other one is usable: a doubtful endpoint beats
 //     none
+//   * a busy endpoint is unhealthy, but gets requests while no endpoint is usable
 //   * at most half of the endpoints are avoided, and none while all others are unhealthy
 //   * version() grows with each change of usability, after it (release): a worker compares one number for a
 //     pick
@@ -43,6 +44,14 @@ class EndpointHealth {
     bool refused() const { return (bits_.load(std::memory_order_relaxed) & kRefused) != 0; }
     // True if a sidecar of another service has refused a request, and no check has passed since.
     bool misdirected() const { return (bits_.load(std::memory_order_relaxed) & kMisdirected) != 0; }
+    // True if only timeouts have made the endpoint unhealthy, while it still completes responses.
+    bool busy() const { return (bits_.load(std::memory_order_relaxed) & kBusy) != 0; }
+    // Records a complete response below 500. Only the first one after a check writes the shared cache line.
+    void record_response() {
+        if (!responded_.load(std::memory_order_relaxed)) responded_.store(true, std::memory_order_relaxed);
+    }
+    // Returns true if such a response was recorded since the previous call.
+    bool take_responded() { return responded_.exchange(false, std::memory_order_relaxed); }
     // Grows when the endpoint begins to refuse connections. Older connections lead to a process that has
     // stopped listening, and may keep it from exiting. So they must not be reused, even after the endpoint's
     // return.
@@ -60,6 +69,7 @@ class EndpointHealth {
     static constexpr std::uint8_t kAvoided = 16;
     static constexpr std::uint8_t kCold = 32;
     static constexpr std::uint8_t kMisdirected = 64;  // beside kUnhealthy
+    static constexpr std::uint8_t kBusy = 128;        // beside kUnhealthy
 
     void set(int bits) { bits_.fetch_or(static_cast<std::uint8_t>(bits), std::memory_order_relaxed); }
     void clear(int bits) { bits_.fetch_and(static_cast<std::uint8_t>(~bits), std::memory_order_relaxed); }
@@ -70,6 +80,7 @@ class EndpointHealth {
     std::atomic<bool> probation_{false};  // unejected, no response yet
     std::atomic<std::uint32_t> probes_ended_{0};
     std::atomic<bool> probe_refused_{false};
+    std::atomic<bool> responded_{false};
     // Under the cluster's lock.
     bool probe_requested_ = false;
     std::string id_;
@@ -88,6 +99,7 @@ struct EndpointStatus {
     WallTime since{};               // 0: since first seen
     std::uint64_t ejections = 0;
     bool usable = true;
+    bool busy = false;
     bool cold = false;          // not usable, and that is no fault
     std::string start_failure;  // see record_start_failure()
 };
@@ -100,7 +112,8 @@ class ClusterHealth {
     void configure(const config::ClusterSettings& settings);
     // Sets the current endpoints. Those that stay keep their state.
     std::vector<std::shared_ptr<EndpointHealth>> set_members(const std::vector<std::string>& ids);
-    void record_check(EndpointHealth& endpoint, bool healthy, std::string reason, Instant now, WallTime wall);
+    void record_check(EndpointHealth& endpoint, bool healthy, std::string reason, Instant now, WallTime wall,
+                      bool busy = false);
     // Forgets the health of a process that has ended. The endpoint is cold until record_check().
     void mark_cold(EndpointHealth& endpoint);
     // Says why a cold endpoint fails its check. Empty while the starting program does not listen.
@@ -120,6 +133,9 @@ class ClusterHealth {
 
     // --- any thread
     std::uint64_t version() const { return version_.load(std::memory_order_acquire); }
+    // A limit keeps requests out until then, so the resting clients of all workers must give way.
+    void record_overflow(Instant until) { overflows_until_.store(until, std::memory_order_relaxed); }
+    bool overflows(Instant now) const { return now < overflows_until_.load(std::memory_order_relaxed); }
     void on_success(EndpointHealth& endpoint) {
         if (endpoint.streak_.load(std::memory_order_relaxed) != 0)
             endpoint.streak_.store(0, std::memory_order_relaxed);
@@ -137,27 +153,29 @@ class ClusterHealth {
     // A request could not connect. One refusal is enough: nothing was sent, and the next request would fail
     // too.
     void on_refused(EndpointHealth& endpoint, std::string_view reason, Instant now, WallTime wall) {
-        if (endpoint.unhealthy()) return;
+        if (endpoint.unhealthy() && !endpoint.busy()) return;
         endpoint.generation_.fetch_add(1, std::memory_order_relaxed);
-        mark_refused(endpoint, /*misdirected=*/false, reason, now, wall);
+        mark_refused(endpoint, Refusal::kRefused, reason, now, wall);
     }
     // The endpoint may only be overloaded, so its connections stay.
     void on_connect_timeout(EndpointHealth& endpoint, std::string_view reason, Instant now, WallTime wall) {
-        if (!endpoint.unhealthy()) mark_refused(endpoint, /*misdirected=*/false, reason, now, wall);
+        if (!endpoint.unhealthy()) mark_refused(endpoint, Refusal::kTimeout, reason, now, wall);
     }
     // A sidecar of another service has refused a request. Unlike other refusals, this one also counts in
     // panic.
     void on_misdirected(EndpointHealth& endpoint, std::string_view reason, Instant now, WallTime wall) {
-        mark_refused(endpoint, /*misdirected=*/true, reason, now, wall);
+        mark_refused(endpoint, Refusal::kMisdirected, reason, now, wall);
     }
     // Asks the health checker to probe an endpoint that has closed a new connection, unless it does so
     // already. Returns probes_ended() as it is until that probe ends. on_changed announces the end.
     std::uint32_t request_probe(const EndpointAddress& endpoint);
 
   private:
+    enum class Refusal : std::uint8_t { kRefused, kTimeout, kMisdirected };
+
     void eject(EndpointHealth& endpoint, std::uint32_t streak, std::string_view reason, Instant now,
                WallTime wall);
-    void mark_refused(EndpointHealth& endpoint, bool misdirected, std::string_view reason, Instant now,
+    void mark_refused(EndpointHealth& endpoint, Refusal refusal, std::string_view reason, Instant now,
                       WallTime wall);
     void end_probation(EndpointHealth& endpoint);
     // These need the lock.
@@ -171,6 +189,7 @@ class ClusterHealth {
     std::atomic<std::uint32_t> threshold_{0};
     std::atomic<std::uint64_t> ejections_{0};
     std::atomic<std::uint64_t> refused_{0};
+    std::atomic<Instant> overflows_until_{Instant::min()};
 
     mutable std::mutex mutex_;
     policy::OutlierPolicy outlier_;

@@ -72,6 +72,7 @@ class HealthChecker::Check final : private Timer {
     bool own_port_refused_ = false;  // only with `port`
     std::uint64_t subject_ = 0;
     bool last_refused_ = false;
+    bool only_timeouts_ = true;  // since it was last healthy
     bool prober_healthy_ = false;
     Instant prober_result_until_{};
 };
@@ -367,7 +368,9 @@ void HealthChecker::Check::send_probe() {
     next_probe_ = now + wait();
     if (detector_.known() && prober_says(detector_.healthy())) {
         if (prober_healthy_ && last_reason_.empty()) return;
-        if (!prober_healthy_ && now < probed_at_ + kDoubtIntervals * cluster_.settings().interval) return;
+        if (!prober_healthy_ && !health_->busy() &&
+            now < probed_at_ + kDoubtIntervals * cluster_.settings().interval)
+            return;
     }
     if (own_port_refused_) return probe_own_port();
     probed_at_ = now;
@@ -421,7 +424,15 @@ void HealthChecker::Check::on_result(ProbeResult result, const std::string& reas
     if (was_healthy && !detector_.healthy()) out_since_ = now;
     next_probe_ = std::min(next_probe_, now + wait());
     if (shared()) checker_.sharing_.publish(subject_, detector_.healthy());
-    cluster_.health()->record_check(*health_, detector_.healthy(), reason, now, checker_.loop_.wall());
+    if (detector_.healthy()) {
+        only_timeouts_ = true;
+    } else if (!reason.empty() && result != ProbeResult::kTimedOut) {
+        only_timeouts_ = false;
+    }
+    // A check that passes before healthy_after is reached must not take a busy endpoint out.
+    const bool responds = health_->take_responded() || (reason.empty() && health_->busy());
+    cluster_.health()->record_check(*health_, detector_.healthy(), reason, now, checker_.loop_.wall(),
+                                    cluster_.checked() && only_timeouts_ && responds);
     arm();
 }
 

@@ -57,6 +57,27 @@ bool says_serving(std::string_view body) {
     return grpc::take_message(body, kProbeBodyMax).bytes.starts_with("\x08\x01");
 }
 
+// Searches a body of any size for a text, and keeps only the bytes in which a match could begin.
+class BodySearch {
+  public:
+    explicit BodySearch(std::string text) : text_(std::move(text)), found_(text_.empty()) {}
+
+    // A small body is read to its end, because servers log a client that leaves early.
+    http::FetchStep read(std::string_view piece) {
+        bytes_ += piece.size();
+        found_ = found_ || tail_.append(piece).find(text_) != std::string::npos;
+        tail_.erase(0, tail_.size() - std::min(tail_.size(), text_.size()));
+        return found_ && bytes_ > kProbeBodyMax ? http::FetchStep::kStop : http::FetchStep::kContinue;
+    }
+    bool found() const { return found_; }
+
+  private:
+    const std::string text_;
+    std::string tail_;
+    std::uint64_t bytes_ = 0;
+    bool found_;
+};
+
 struct ProbeOutcome {
     ProbeResult result = ProbeResult::kPassed;
     std::string reason{};
@@ -64,7 +85,7 @@ struct ProbeOutcome {
 
 ProbeOutcome judge_failed_probe(const http::FetchFailure& failure) {
     using Kind = http::FetchFailure::Kind;
-    if (failure.kind == Kind::kBodyTooLarge) return {ProbeResult::kFailed, "a body of more than 64 KiB"};
+    if (failure.kind == Kind::kDeadline) return {ProbeResult::kTimedOut, failure.reason};
     if (failure.kind != Kind::kConnection) return {ProbeResult::kFailed, failure.reason};
     const http::ClientError error = failure.connection.error;
     std::string reason = probe_reason_for(error);
@@ -84,15 +105,15 @@ bool is_expected(int status, const config::HealthSettings& settings) {
     });
 }
 
-ProbeOutcome judge_probe(const http::FetchResult& response, const config::HealthSettings& settings) {
+ProbeOutcome judge_probe(const http::FetchResult& response, const config::HealthSettings& settings,
+                         bool has_text) {
     if (response.failure) return judge_failed_probe(*response.failure);
     if (settings.kind == config::HealthKind::kTcp) return {};  // any response but a refusal
     if (const int status = response.head.status; !is_expected(status, settings))
         return {ProbeResult::kFailed,
                 fmt::format("status {}{}; expected {}", status, status / 100 == 3 ? ", a redirect" : "",
                             fmt::join(settings.expect_status, " or "))};
-    if (response.body.find(settings.expect_body) == std::string::npos)
-        return {ProbeResult::kFailed, "the body lacks the text of expect_body"};
+    if (!has_text) return {ProbeResult::kFailed, "the body lacks the text of expect_body"};
     if (settings.kind != config::HealthKind::kGrpc) return {};
     // A call that fails at once has its code in the head, and no message.
     const grpc::Code code = grpc::code_of(response.head)
@@ -206,7 +227,11 @@ http::Fetch start_probe(uv::Loop& loop, const config::HealthSettings& settings,
     sink.on_head = [settings](const http::ResponseHead& head) {
         return is_expected(head.status, settings) ? http::FetchStep::kContinue : http::FetchStep::kStop;
     };
-    sink.on_done = [settings, names_service, connect_only = request.connect_only,
+    const auto search = std::make_shared<BodySearch>(settings.expect_body);
+    if (settings.kind != config::HealthKind::kGrpc)
+        sink.on_body = [search](std::string_view piece) { return search->read(piece); };
+    sink.any_status = true;
+    sink.on_done = [settings, search, names_service, connect_only = request.connect_only,
                     stay_open = request.stay_open, health = endpoint.health,
                     report = std::move(done)](const http::FetchResult& response) {
         if (names_service && http::is_service_refusal(response.head))
@@ -215,8 +240,8 @@ http::Fetch start_probe(uv::Loop& loop, const config::HealthSettings& settings,
         // A request was refused while this check was in flight. A connection does not show the service.
         if (names_service && connect_only && health->misdirected())
             return report(ProbeResult::kUnknown, {}, {});
-        const ProbeOutcome outcome =
-            connect_only ? judge_tcp_probe(response, stay_open) : judge_probe(response, settings);
+        const ProbeOutcome outcome = connect_only ? judge_tcp_probe(response, stay_open)
+                                                  : judge_probe(response, settings, search->found());
         report(outcome.result, outcome.reason, std::string(response.head.value_of(http::kAppliedField)));
     };
     return http::fetch(loop, std::move(target), std::move(request), std::move(sink));

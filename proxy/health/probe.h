@@ -2,7 +2,8 @@
 //
 // A probe must pass within `timeout`, which includes connecting. Kind tcp needs an established connection.
 // An unhealthy endpoint must also keep that connection open (health_checker.h).
-// Kind http needs a status of expect_status, and a body that ends within 64 KiB and contains expect_body.
+// Kind http needs a status of expect_status, and a body that contains expect_body. Beyond 64 KiB the
+// body is read only until that text is found.
 // Kind grpc needs the status SERVING.
 //
 // A check of an endpoint's own port names the endpoint's service, and fails if another service refuses it.
@@ -23,6 +24,7 @@ namespace outrider::proxy {
 enum class ProbeResult : std::uint8_t {
     kPassed,
     kFailed,
+    kTimedOut,
     kRefused,  // see refusal_reason()
     kUnknown,  // no descriptor, or outdated
 };

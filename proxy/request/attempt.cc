@@ -140,6 +140,7 @@ void Attempt::request_sent() {
 }
 
 void Attempt::succeeded() {
+    if (status_ < 500 && endpoint_->address.health) endpoint_->address.health->record_response();
     end(AttemptOutcome::kSuccess, false);
 }
 

@@ -87,6 +87,7 @@ void EndpointPicker::refresh_usable() {
     mark_usable([](const EndpointHealth& health) { return health.usable(); });
     panic_ = policy::panic(usable_count_, endpoints_.size(), panic_percent_);
     if (panic_) mark_usable([](const EndpointHealth& health) { return !health.misdirected(); });
+    if (usable_count_ == 0) mark_usable([](const EndpointHealth& health) { return health.busy(); });
 }
 
 Ref<Endpoint> EndpointPicker::pick(std::uint64_t hash, const Endpoint* avoid) {

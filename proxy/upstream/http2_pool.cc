@@ -125,7 +125,8 @@ class Http2Upstream final : public http2::ClientConnection {
 namespace {
 // No health check watches a removed endpoint, whose host is often gone.
 bool is_suspect(const Endpoint& endpoint) {
-    return endpoint.removed() || (endpoint.address.health && endpoint.address.health->unhealthy());
+    return endpoint.removed() || (endpoint.address.health && endpoint.address.health->unhealthy() &&
+                                  !endpoint.address.health->busy());
 }
 }  // namespace
 
