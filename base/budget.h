@@ -84,10 +84,10 @@ class Budget {
     std::int64_t bytes() const { return bytes_.own(); }
     std::int64_t sockets() const { return sockets_.own(); }
 
-  private:
     // A shortage outlasts one window of the minimum rates, so that each slow client is judged once.
     static constexpr Duration kShortageLasts = std::chrono::seconds(6);
 
+  private:
     class Meter {
       public:
         // Returns true when the change is due to be published.

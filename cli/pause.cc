@@ -79,6 +79,7 @@ class RemotePause {
     bool is(PauseState state) const { return state_ == policy::to_string(state); }
     const std::string& clusters() const { return clusters_; }
     bool has_health_check() const { return has_health_check_; }
+    unsigned downloads() const { return downloads_; }
 
   private:
     Result<void> post(const std::string& path) {
@@ -92,6 +93,7 @@ class RemotePause {
         id_ = json.value("id", "");
         state_ = json.value("state", "");
         has_health_check_ = json.value("health_check", false);
+        downloads_ = json.value("downloads", 0U);
         const auto names = json.value("clusters", std::vector<std::string>());
         clusters_ = fmt::format("{}", fmt::join(names, ", "));
         return {};
@@ -102,6 +104,7 @@ class RemotePause {
     std::string state_;
     std::string clusters_;
     bool has_health_check_ = false;
+    unsigned downloads_ = 0;
 };
 
 Result<void> wait_while(RemotePause& remote, PauseState state, const BlockedSignals& signals) {
@@ -194,6 +197,9 @@ int pause_and_run(const AdminTarget& target, const std::vector<std::string>& clu
         (void)remote.release();
         return failed(turn.error().message + "; the command did not run");
     }
+    if (const unsigned open = remote.downloads(); open != 0)
+        std::fprintf(stderr, "outrider: %u %s still open, which the restart may cut\n", open,
+                     open == 1 ? "download is" : "downloads are");
     const int code = run_paused(remote, command, signals);
     const auto resumed = wait_for_resume(remote, deadline, signals);
     const int resume_code = resumed ? 0 : failed(resumed.error().message);

@@ -60,6 +60,8 @@ class RequestHandler {
     virtual void on_client_ended() {}
     // Returns when the request's body last made progress, if the request may be evicted under overload.
     virtual std::optional<Instant> stalled_since() const { return std::nullopt; }
+    // Returns true while a limit keeps other requests out, and this request counts against that limit.
+    virtual bool place_is_needed() const { return false; }
 
   protected:
     ~RequestHandler() = default;
@@ -79,6 +81,7 @@ class ServerStream {
     std::optional<Instant> stalled_since() const {
         return handler_ != nullptr ? handler_->stalled_since() : std::nullopt;
     }
+    bool place_is_needed() const { return handler_ != nullptr && handler_->place_is_needed(); }
     virtual std::string_view peer_ip() const = 0;
     // The connection, which knows the caller.
     virtual const uv::TcpStream& transport() const = 0;

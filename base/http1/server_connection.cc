@@ -579,6 +579,7 @@ void ServerConnection::on_blocked() {
 
 void ServerConnection::on_drained() {
     window_open_ = false;
+    if (!head_begun_) phase_began_ = loop().now();
     if (lingering_) {
         linger_ = Linger(loop().now());
         if (eof_) {
@@ -642,9 +643,12 @@ Instant ServerConnection::next_deadline() {
     if (lingering_ && !blocked())
         return std::min(deadline,
                         linger_.deadline(handler_.connections_scarce() ? limits_->body_rate_min : 0));
+    // A client that rests before the end of its response is not idle.
+    if (!head_begun_ && (blocked() || (sending && window_base_ != kNotMeasured && !drain_))) return deadline;
     if (front_ == nullptr && !lingering_) {
-        const bool in_head = head_begun_ || !served_;
-        Duration allowed = in_head ? limits_->header_timeout : limits_->idle_timeout;
+        Duration allowed =
+            served_ ? limits_->idle_timeout : std::max(limits_->first_byte_timeout, limits_->header_timeout);
+        if (head_begun_) allowed = limits_->header_timeout;
         if (drain_ && !head_begun_) allowed = std::min(allowed, kDrainIdle);
         deadline = std::min(deadline, phase_began_ + allowed);
     } else if (head_begun_) {
@@ -707,7 +711,8 @@ void ServerConnection::on_timeout(Instant now) {
             const std::uint64_t bytes_min =
                 handler_.connections_scarce() ? bytes_in(window_length(), rate) : 0;
             const bool measured = window_base_ != kNotMeasured;
-            if ((measured && moved < bytes_min) || now - progress_at_ >= limits_->body_idle_timeout) {
+            const Duration rest_max = limits_->rest_max(front_ != nullptr && front_->place_is_needed());
+            if ((measured && moved < bytes_min) || now - progress_at_ >= rest_max) {
                 body_timed_out(expects_body() ? AbortReason::kBodyTimeout : AbortReason::kReadTimeout);
                 return;
             }

@@ -11,6 +11,7 @@
 //   * slow heads, slow bodies and slow readers are closed (ServerLimits)
 #pragma once
 
+#include <algorithm>
 #include <cstdint>
 #include <memory>
 #include <optional>
@@ -31,8 +32,10 @@ namespace outrider::http {
 
 struct ServerLimits {
     ParserLimits parser;
-    // This limits the whole head, measured from its first byte or from accept.
+    // This limits the whole head, measured from its first byte.
     Duration header_timeout{};
+    // A new connection may wait this long for its first request, and at least header_timeout.
+    Duration first_byte_timeout{};
     // This applies between requests, and in a tunnel where only the client's direction is open.
     Duration idle_timeout{};
     // This is the longest time without a body byte, or without progress of the reader.
@@ -59,6 +62,11 @@ struct ServerLimits {
     bool half_close = true;
     Duration fin_grace = std::chrono::seconds(1);
     tls::Options tls{};  // for new connections
+
+    // Returns how long a client may rest in a transfer (see RequestHandler::place_is_needed).
+    Duration rest_max(bool place_is_needed) const {
+        return place_is_needed ? std::min(body_idle_timeout, 2 * rate_window) : body_idle_timeout;
+    }
 };
 
 class ServerConnection;

@@ -172,7 +172,11 @@ Instant ServerConnection::check_connection(Instant now) {
 
 // The client has not read everything that was written to the socket.
 Instant ServerConnection::check_socket(Instant now) {
-    const RateMonitor::Rule rule = rate_rule(&http::ServerLimits::read_rate_min);
+    RateMonitor::Rule rule = rate_rule(&http::ServerLimits::read_rate_min);
+    for (const Stream& stream : streams()) {
+        if (static_cast<const ServerStream&>(stream).place_is_needed())
+            rule.idle_max = owner_.limits()->rest_max(true);
+    }
     if (const auto next = socket_rate_.check(now, bytes_written() - unsent(), rule)) return *next;
     // A consumer that pauses may stop reading its socket before its windows are used up.
     if (has_stream_that_may_stall()) {

@@ -285,6 +285,7 @@ Instant ServerStream::check_body(Instant now) {
         (disabled.request_idle && disabled.request_rate))
         return Instant::max();
     RateMonitor::Rule rule = connection_->rate_rule(&http::ServerLimits::body_rate_min);
+    rule.idle_max = connection_->owner().limits()->rest_max(place_is_needed());
     if (disabled.request_idle) rule.idle_max.reset();
     if (disabled.request_rate) rule.rate_min = 0;
     if (const auto next = body_rate_.check(now, request_bytes_, rule)) return *next;
@@ -307,6 +308,7 @@ Instant ServerStream::check_reader(Instant now) {
     if (!waits || connection_->window_is_open(*this)) reader_rate_.suspend();
     if (!waits) return Instant::max();
     RateMonitor::Rule rule = connection_->rate_rule(&http::ServerLimits::read_rate_min);
+    rule.idle_max = connection_->owner().limits()->rest_max(place_is_needed());
     if (state_.disabled.response_idle) rule.idle_max.reset();
     if (may_stall(now)) rule.rate_min = 0;
     if (const auto next = reader_rate_.check(now, payload_sent(), rule)) return *next;

@@ -17,7 +17,7 @@ struct ListenerSettings {
     HostPort listen;
     Duration header_timeout = 10s;
     Duration idle_timeout = 75s;
-    Duration body_idle_timeout = 30s;
+    Duration body_idle_timeout = 5min;
     Bytes min_body_rate{500};
     Bytes min_read_rate{500};
     Bytes max_header_bytes{32 * 1024};
@@ -56,16 +56,21 @@ inline void describe(FieldVisitor& v, ListenerSettings& s) {
              .doc = "The process' umask sets the permissions of a socket's file. A file that a killed "
                     "process left is replaced. Clients of a Unix socket have no address: logs and "
                     "`X-Forwarded-For` say `unix:`."});
-    v.field("header_timeout", s.header_timeout, kClientTimeout,
-            {.doc = "The time from a request's first byte to the end of its head; slower clients get 408. "
-                    "This guards against slow-header attacks."});
+    v.field(
+        "header_timeout", s.header_timeout, kClientTimeout,
+        {.doc =
+             "The time from a request's first byte to the end of its head; slower clients get 408. "
+             "This guards against slow-header attacks. A new connection may wait 60 s for its first request, "
+             "or `idle_timeout` if that is less. A value below the default limits that wait, too."});
     v.field("idle_timeout", s.idle_timeout, kClientTimeout,
             {.doc = "A keep-alive connection without a request is closed after this. Longer saves "
                     "handshakes, shorter saves memory. Keep it above that of a load balancer in front, or it "
                     "will reuse a connection that is just being closed."});
     v.field("body_idle_timeout", s.body_idle_timeout, kClientTimeout,
             {.given = &s.body_idle_timeout_given,
-             .doc = "A client that sends no byte of the request body for this long gets 408. The default "
+             .doc = "A client that sends no byte of the request body for this long gets 408, and one that "
+                    "reads no byte of a waiting response is cut. The time shrinks to 10 s while the budget, "
+                    "`concurrency` or the cluster's `limits` keep other requests out. The default "
                     "does not apply to [gRPC calls](../recipes/grpc.md#time), nor does that of "
                     "`min_body_rate`."});
     v.field("min_body_rate", s.min_body_rate, {Bytes{0}, Bytes{kGiB}},

@@ -26,6 +26,6 @@ def test_a_stream_may_be_silent_for_longer_than_the_default_limits():
                                          inbound={"idle_timeout": "5s"}) as sidecar:
         with channel(sidecar.port) as through:
             (talk := Talk(through, timeout=None)).say(b"a")
-            clock.advance(62)  # twice body_idle_timeout's default
+            clock.advance(620)  # twice body_idle_timeout's default
             talk.say(b"b")
             assert talk.end().code == 0

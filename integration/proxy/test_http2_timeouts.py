@@ -1,12 +1,12 @@
 """What takes longer than the default of body_idle_timeout."""
 import pytest
 
-from harness import frames as f
+from harness import clock, frames as f
 from harness.clock import DEADLINE
 from harness.grpc_peers import GrpcServer, echo
 from harness.sidecar import Sidecar, cluster, route
 
-pytestmark = [pytest.mark.nightly, pytest.mark.realtime]
+pytestmark = pytest.mark.nightly
 
 
 def test_a_grpc_call_may_keep_its_window_closed():
@@ -20,12 +20,16 @@ def test_a_grpc_call_may_keep_its_window_closed():
                                   end=False)
             client.upload(call, message)
             client.until(lambda: client.streams[call].body)
-            assert client.get("/own").reset == f.CANCEL
+            witness = client.request("/own")
+            client.until(lambda: client.streams[witness].body)
+            clock.advance(310)
+            assert client.response(witness).reset == f.CANCEL
             client.send(f.window(call, 2000))
             response = client.response(call)
             assert (response.body, response.heads[-1].get(b"grpc-status")) == (message, b"0")
 
 
+@pytest.mark.realtime
 def test_grpc_consumers_may_pause_while_connections_are_scarce():
     """One consumer keeps its window closed, and the other does not read its socket."""
     def feed(requests, context):

@@ -15,17 +15,18 @@ from harness.pause import Pause, wait_for_log, wait_until_held
 from harness.resilience import endpoint_of, wait_until_idle
 from harness.sidecar import Sidecar, cluster, request_bytes, route, run, wait_until
 from harness.upstream import ScriptedUpstream, respond_ok
-from harness.wire import Truncated
+from harness.wire import RawClient, Truncated
 
 pytestmark = pytest.mark.threads
 
 STORE = toml_table("[store.keys]", {"kind": "memory"})
+POST = {"method": "POST", "body": b""}
 EVENTS = (b"HTTP/1.1 200 OK\r\nContent-Type: Text/Event-Stream; charset=utf-8\r\n"
           b"Transfer-Encoding: chunked\r\n\r\n9\r\ndata: 1\n\n\r\n")
 
 
 class Application(ScriptedUpstream):
-    """/slow responds when `go` is set. /events and /tunnel never end."""
+    """/slow responds, and /download ends, when `go` is set. /events and /tunnel never end."""
 
     def __init__(self, port=0):
         self.go = threading.Event()
@@ -37,6 +38,11 @@ class Application(ScriptedUpstream):
             exchange.send(EVENTS if target == b"/events" else
                           b"HTTP/1.1 101 Switching Protocols\r\nUpgrade: echo\r\nConnection: Upgrade\r\n\r\n")
             exchange.connection.wait_closed(60)
+            return
+        if target == b"/download":
+            exchange.send(b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\na")
+            self.go.wait(DEADLINE)
+            exchange.send(b"b")
             return
         if target == b"/slow":
             self.go.wait(DEADLINE)
@@ -101,13 +107,13 @@ def assert_refused(response):
 @pytest.mark.parametrize("mode", ["pooled", "pipelined"])
 def test_a_restart_from_beginning_to_end(keep, app, send, mode):
     sidecar = keep(Sidecar(keyed(app.port, limits={"hold": "0s"}, channel={"mode": mode}), workers=2))
-    slow = send(sidecar, "/slow")
+    slow = send(sidecar, "/slow", **POST)
     app.wait_for_request("/slow")
     for _ in range(4):
         assert send(sidecar, "/idle").response().status == 200
     pause = keep(Pause(sidecar))
     wait_for_log(sidecar, "pause: holding the requests of cluster app for at most 1m")
-    held = [send(sidecar, f"/{number}") for number in range(6)] + [keep(posted(sidecar, "k"))]
+    held = [send(sidecar, f"/{number}", **POST) for number in range(6)] + [keep(posted(sidecar, "k"))]
     wait_until_held(sidecar, 7)
     assert not pause.command_started(0.1)
     app.go.set()
@@ -132,6 +138,66 @@ def test_a_restart_from_beginning_to_end(keep, app, send, mode):
     assert pause.exit_code() == 0, pause.errors
     assert sorted(successor.targets()) == ["/0", "/1", "/2", "/3", "/4", "/5", "/pay"]
     assert not sidecar.json("/overview")["alerts"]
+
+
+def test_safe_requests_pass_held_ones_until_the_unsafe_ones_have_ended(keep, app, send):
+    sidecar = keep(Sidecar(plain(app.port)))
+    slow = send(sidecar, "/slow", **POST)
+    app.wait_for_request("/slow")
+    pause = keep(Pause(sidecar))
+    wait_for_log(sidecar, "pause: holding")
+    held = [send(sidecar, "/write", method="DELETE")]
+    wait_until_held(sidecar, 1)
+    assert sidecar.get("/page").status == 200
+    app.go.set()
+    assert slow.response().status == 200 and pause.command_started()
+    held.append(send(sidecar, "/later"))
+    wait_until_held(sidecar, 2)
+    assert app.targets() == ["/slow", "/page"]
+    pause.finish()
+    assert [client.response().status for client in held] == [200, 200]
+
+
+@pytest.mark.parametrize("mode, http2", [("pooled", False), ("pooled", True), ("pipelined", False)])
+def test_long_polls_are_sent_again_and_keep_no_visitor_out(keep, app, send, mode, http2):
+    sidecar = keep(Sidecar(plain(app.port, limits={"max_pending": 1}, channel={"mode": mode}), workers=2))
+    polls = [keep(RawClient(sidecar.port, http2=http2)) for _ in range(2)]
+    for count, poll in enumerate(polls, 1):
+        poll.send(request_bytes("/slow"))
+        app.wait_for_request("/slow", count)
+    pause = paused(keep, sidecar)
+    wait_until(lambda: endpoint_of(sidecar, app.port)["connections"] == 0)
+    visitor = send(sidecar, "/page", **POST)
+    wait_until_held(sidecar, 1)
+    app.stop()
+    successor = keep(Application(app.port))
+    pause.finish()
+    assert visitor.response().status == 200
+    successor.go.set()
+    assert [poll.response().body for poll in polls] == [b"/slow"] * 2
+    assert sorted(successor.targets()) == ["/page", "/slow", "/slow"]
+
+
+def test_a_get_with_a_key_is_not_sent_again(keep, app, send):
+    keys = route(cluster="app", idempotency={"store": "keys", "methods": ["GET"]})
+    sidecar = keep(Sidecar(keys + cluster("app", app.port) + STORE))
+    slow = send(sidecar, "/slow", fields=[("Idempotency-Key", "k")])
+    app.wait_for_request("/slow")
+    assert keep(Pause(sidecar, "--timeout", "1s")).exit_code() == 1
+    app.go.set()
+    assert slow.response().status == 200 and app.targets() == ["/slow"]
+
+
+def test_a_download_is_counted_and_not_cut(keep, app, send):
+    sidecar = keep(Sidecar(plain(app.port)))
+    download = send(sidecar, "/download")
+    assert download.wire.response_head().status == 200
+    pause = paused(keep, sidecar, "--timeout", "6s")
+    app.go.set()
+    assert download.wire.exactly(2) == b"ab"
+    assert all_closed(app)
+    pause.finish()
+    assert "1 download is still open" in pause.errors
 
 
 def test_event_streams_and_tunnels_end(keep, app, send):
@@ -173,11 +239,11 @@ def test_a_grpc_stream_ends_and_a_new_call_waits(keep):
 
 def test_a_slow_request_keeps_the_command_from_running(keep, app, send):
     sidecar = keep(Sidecar(plain(app.port)))
-    slow = send(sidecar, "/slow")
+    slow = send(sidecar, "/slow", **POST)
     app.wait_for_request("/slow")
     pause = keep(Pause(sidecar, "--timeout", "1s"))
     wait_for_log(sidecar, "pause: holding")
-    held = send(sidecar)
+    held = send(sidecar, **POST)
     assert pause.exit_code() == 1 and "more than half of the timeout" in pause.errors
     assert not pause.command_started()
     assert held.response().status == 200
@@ -337,7 +403,7 @@ def test_a_command_that_fails_or_gets_a_signal(keep, app, send):
     assert pause.exit_code() == 128 + signal.SIGTERM
     assert held.response().status == 200
 
-    send(sidecar, "/slow")
+    send(sidecar, "/slow", **POST)
     app.wait_for_request("/slow")
     pause = keep(Pause(sidecar))
     wait_for_log(sidecar, "pause: holding", 5)

@@ -25,6 +25,7 @@ AdminReply pause_reply(const Server& server, const Pauses::Pause* pause) {
         {{"id", pause->id},
          {"state", std::string(policy::to_string(pause->course.state()))},
          {"clusters", pause->clusters},
+         {"downloads", pause->downloads},
          {"health_check", std::ranges::any_of(server.snapshot().settings.clusters, awaits_check)}});
 }
 

@@ -4,7 +4,6 @@
 
 #include "base/expect.h"
 #include "filters/selector.h"
-#include "proxy/request/pause_policy.h"
 #include "proxy/request/worker_context.h"
 
 namespace outrider::proxy {
@@ -15,9 +14,6 @@ namespace {
 // close connections after some idle seconds, so a request without implicit retry takes a recently used
 // connection or a new one.
 constexpr Duration kIdleMaxWithoutRetry = std::chrono::seconds(1);
-
-// The requests that a pause has held start a few at a time. They get this long for that, even without `hold`.
-constexpr Duration kHoldAfterPauseMin = std::chrono::seconds(5);
 
 // A late attempt charges this to the budget, for the request state that no client connection accounts for.
 constexpr std::size_t kLateAttemptBytes = 16 * 1024;
@@ -104,6 +100,7 @@ StreamOptions Call::stream_options(bool fresh) const {
 }
 
 Admission Call::admit(Ref<Endpoint>& endpoint) {
+    if (held_by_pause() && !is_safe()) return Admission::kNoEndpoint;
     if (const auto pinned = pinned_endpoint()) {
         endpoint = *pinned;
         return cluster_->admit_to(endpoint, protocol_, request_->downstream.get());
@@ -210,7 +207,7 @@ void Call::wait_for(Admission why) {
         fail(Failure::kTooManyRequests);
         return;
     }
-    const bool paused = held_by_pause();
+    const bool paused = why == Admission::kNoEndpoint && held_by_pause();
     if (paused && cluster_->pause() == ClusterPause::kRefusing) return fail(Failure::kPausedTooLong);
     if (why == Admission::kNoEndpoint && !paused) {
         start_hold();
@@ -219,7 +216,8 @@ void Call::wait_for(Admission why) {
             return;
         }
     }
-    if (!cluster_->wait(*this, why)) {
+    // Safe requests must be able to pass those that a pause holds.
+    if (!(paused ? cluster_->reserve_pending() : cluster_->wait(*this, why))) {
         cluster_->metrics().overflow_pending->add();
         fail(Failure::kTooManyPending);
         return;
@@ -228,31 +226,10 @@ void Call::wait_for(Admission why) {
           std::string_view(why == Admission::kNoEndpoint ? "an endpoint" : "capacity"), cluster_->name());
     if (!was_held_) cluster_->metrics().held->add();
     was_held_ = true;
-    wait_ = Wait::kQueue;
+    wait_ = paused ? Wait::kPause : Wait::kQueue;
     sink().on_progress(Progress::kWaiting);
     if (!paused && (held || why == Admission::kNoEndpoint))
         worker_.loop().schedule(*this, *held_until_ - now);
-}
-
-// A follower read has its own limit, and goes to the leader instead of waiting.
-bool Call::obeys_pause() const {
-    return !(hooks_ && hooks_->hold_until());
-}
-
-// `hold` begins again, because the application's health checks have rested.
-void Call::on_pause_ended() {
-    if (wait_ != Wait::kQueue || !obeys_pause()) return;
-    if (cluster_->pause() == ClusterPause::kRefusing) return fail(Failure::kPausedTooLong);
-    was_paused_ = true;
-    const Duration time = std::max(hold(), kHoldAfterPauseMin);
-    held_until_ = worker_.loop().now() + time;
-    worker_.loop().schedule(*this, time);
-}
-
-bool Call::too_late_after_pause() const {
-    const std::optional<Duration> left = request_->time_left(worker_.loop().now());
-    return request_->owns_key() && !request_->sent && left &&
-           !policy::has_time_after_pause(*left, *request_->context.time_left);
 }
 
 void Call::on_may_start() {
@@ -264,6 +241,7 @@ void Call::on_may_start() {
 bool Call::admitted_by_sink() {
     const std::optional<Failed> refusal = sink().check_admission();
     if (!refusal) return true;
+    cluster_->record_overflow();
     if (held_by_pause() || within_hold()) {
         wait_for(Admission::kNoEndpoint);
     } else {
@@ -289,6 +267,7 @@ void Call::back_off(Duration time) {
 void Call::stop_waiting() {
     if (wait_ == Wait::kNone) return;
     if (wait_ == Wait::kQueue) cluster_->stop_waiting(*this);
+    if (wait_ == Wait::kPause) cluster_->release_pending();
     if (wait_ == Wait::kProbe) leave_list();
     wait_ = Wait::kNone;
     worker_.loop().cancel(*this);
@@ -297,6 +276,7 @@ void Call::stop_waiting() {
 void Call::on_timeout(Instant) {
     const Wait wait = wait_;
     if (wait == Wait::kQueue && held_by_pause()) return;
+    if (wait == Wait::kRecalled && cluster_->waiting() != 0 && within_hold()) return resend_recalled_soon();
     // `hold` is over. If an endpoint is back, the request keeps its position in the list and waits for its
     // turn.
     if (wait == Wait::kQueue && !cluster_->no_endpoint()) {
@@ -311,6 +291,10 @@ void Call::on_timeout(Instant) {
         case Wait::kBackoff:
             begin_attempt({.fresh = std::exchange(fresh_, false)});
             break;
+        case Wait::kRecalled:
+            on_may_start();
+            break;
+        case Wait::kPause:
         case Wait::kProbe:
         case Wait::kNone:
             break;

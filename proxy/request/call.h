@@ -3,7 +3,8 @@
 //
 // Invariants:
 //   * a call has one attempt at a time, and accepts at most one response
-//   * a request is sent again only as policy::next_step decides, and always with its whole body
+//   * a request is sent again only as policy::next_step decides or after a pause, and always with its whole
+//   body
 //   * a call never forgets an attempt that may have been executed: a "not executed" response clears only its
 //     own attempt
 //   * body bytes in either direction are written at once, or reads from their source are disabled
@@ -22,6 +23,7 @@
 #include "base/timer_wheel.h"
 #include "filters/retry/next_step.h"
 #include "proxy/request/attempt.h"
+#include "proxy/request/pause_policy.h"
 #include "proxy/request/request.h"
 #include "proxy/request/response.h"
 #include "proxy/request/stream_kind.h"
@@ -56,9 +58,12 @@ class Call final : public ResponseSource, private RequestBody::Reader, private W
     // Returns null unless an attempt is active.
     const Endpoint* endpoint() const;
     policy::StreamKind stream_kind() const;
+    bool is_download() const { return attempt_.active() && response_ == Response::kPlain && is_safe(); }
     // Each of these may end the call.
     void on_reload() { end_if_caller_removed(responded()); }
     void on_leader_change(const LeaderChange& change);
+    // Returns true if the pause must wait for this call.
+    bool on_pause_stage(const policy::PauseStage& stage);
     void on_pause_ended();
     // Ends a call whose stream_kind() is not kNone, in the way that makes its client reconnect.
     void end_stream();
@@ -81,9 +86,11 @@ class Call final : public ResponseSource, private RequestBody::Reader, private W
     // Names what the call waits for while it has no active attempt.
     enum class Wait : std::uint8_t {
         kNone,
-        kQueue,    // in the cluster's pending queue
-        kProbe,    // for a probe connection's result
-        kBackoff,  // before the next attempt
+        kQueue,     // in the cluster's pending queue
+        kPause,     // beside that queue, but counted
+        kRecalled,  // by a pause; not counted
+        kProbe,     // for a probe connection's result
+        kBackoff,   // before the next attempt
     };
     // Names the kind of the accepted response.
     enum class Response : std::uint8_t {
@@ -117,6 +124,12 @@ class Call final : public ResponseSource, private RequestBody::Reader, private W
     void wait_for(Admission why);
     bool within_hold() const;
     void start_hold();
+    // A key's owner or a batch is never sent twice, whatever its method.
+    bool is_safe() const {
+        return request_->is_read_only() && !request_->no_implicit_retry && !request_->owns_key();
+    }
+    void recall();
+    void resend_recalled_soon();
     bool obeys_pause() const;
     bool held_by_pause() const { return cluster_->paused() && obeys_pause(); }
     bool too_late_after_pause() const;

@@ -407,6 +407,12 @@ void Exchange::on_timeout(Instant) {
     response_->expire();
 }
 
+bool Exchange::place_is_needed() const {
+    const Budget& budget = worker_.budget();
+    if (budget.above(Budget::Level::kStalled) || budget.in_shortage(worker_.loop().now())) return true;
+    return request_->endpoint && request_->worker_cluster()->keeps_requests_out();
+}
+
 void Exchange::on_bad_request(int status, const char* reason) {
     response_.reset();
     if (context().arena == nullptr) prepare_context();

@@ -7,6 +7,8 @@ namespace outrider::policy {
 namespace {
 // A unary gRPC call looks like a stream between its response head and its trailers.
 constexpr Duration kGrpcStreamGrace = std::chrono::seconds(1);
+constexpr Duration kSafeRequestGrace = std::chrono::seconds(1);
+constexpr Duration kDownloadGrace = std::chrono::seconds(5);
 constexpr Duration kTimeAfterPause = std::chrono::seconds(5);
 
 PauseState after_release(PauseState state) {
@@ -59,6 +61,9 @@ PauseState Pause::step(Instant now, PauseEvent event) {
         case PauseEvent::kReleased:
             state_ = after_release(state_);
             break;
+        case PauseEvent::kUnsafeEnded:
+            holds_all_since_ = now;
+            break;
         case PauseEvent::kEmptied:
             if (state_ == PauseState::kWaiting) state_ = PauseState::kPaused;
             break;
@@ -77,6 +82,14 @@ void Pause::end_by(Instant deadline) {
 StreamKind Pause::streams_to_end(Instant now) const {
     if (now - began_ >= timeout_ / 4) return StreamKind::kStreamedResult;
     return now - began_ >= kGrpcStreamGrace ? StreamKind::kGrpc : StreamKind::kSubscription;
+}
+
+// With a short timeout, both graces shrink to fit into its first half.
+PauseStage Pause::stage(Instant now) const {
+    const bool holds_all = holds_all_since_.has_value();
+    const bool recalls = holds_all && now - *holds_all_since_ >= std::min(kSafeRequestGrace, timeout_ / 8);
+    const bool early = now - began_ < std::min(kDownloadGrace, timeout_ / 4);
+    return {holds_all, recalls, early || (holds_all && !recalls), streams_to_end(now)};
 }
 
 bool has_time_after_pause(Duration time_left, Duration timeout) {

@@ -8,6 +8,10 @@
 //       |
 //       released: canceled
 //
+// While it waits, a pause first holds only unsafe requests, so that the site stays readable. When those and
+// the downloads have ended, it holds all. Safe requests then get a second, and are recalled if they have no
+// response head. A recalled request is sent again after the pause.
+//
 // Invariants:
 //   * the command may run only in `paused`, which begins in the first half of the timeout
 //   * a pause is over at its timeout, and its state never changes afterwards
@@ -15,6 +19,7 @@
 #pragma once
 
 #include <cstdint>
+#include <optional>
 #include <string_view>
 
 #include "base/time.h"
@@ -39,10 +44,19 @@ std::string_view to_string(PauseState state);
 
 enum class PauseEvent : std::uint8_t {
     kTick,
-    kRenewed,    // the client is alive
-    kReleased,   // the client's command has ended
-    kEmptied,    // no request is in flight
-    kResponded,  // every cluster has responded
+    kRenewed,      // the client is alive
+    kReleased,     // the client's command has ended
+    kUnsafeEnded,  // the first stage is over
+    kEmptied,      // no awaited request is left
+    kResponded,    // every cluster has responded
+};
+
+// Says what a pause does to the requests in flight at one moment.
+struct PauseStage {
+    bool holds_all = false;
+    bool recalls = false;
+    bool awaits_downloads = true;
+    StreamKind streams_to_end{};
 };
 
 class Pause {
@@ -63,6 +77,7 @@ class Pause {
     bool refuses_held() const { return state_ >= PauseState::kCommandTimeout; }
     // Streams of this kind, and of the kinds before it, must end now. The others may still end by themselves.
     StreamKind streams_to_end(Instant now) const;
+    PauseStage stage(Instant now) const;
 
   private:
     PauseState after_deadlines(Instant now) const;
@@ -71,6 +86,7 @@ class Pause {
     Duration timeout_;
     Instant deadline_;
     Instant renewed_;
+    std::optional<Instant> holds_all_since_;
     PauseState state_ = PauseState::kWaiting;
 };
 

@@ -100,7 +100,10 @@ void Pauses::on_timeout(Instant) {
     loop_.schedule(*this, kPauseTick);
     step(PauseEvent::kTick);
     const PauseState state = recent_.back().course.state();
-    if (state == PauseState::kWaiting && workers_asked_ == 0) ask_workers();
+    // A download that ends during the command leaves an idle connection, which could keep the application
+    // alive.
+    const bool downloading = state == PauseState::kPaused && downloads_ != 0;
+    if ((state == PauseState::kWaiting || downloading) && workers_asked_ == 0) ask_workers();
     if (state == PauseState::kResuming) resume_responding_clusters();
 }
 
@@ -122,7 +125,7 @@ void Pauses::log_state() const {
         case PauseState::kWaiting:
             return;
         case PauseState::kPaused:
-            return log_info("pause: no request is in flight; the command may run");
+            return log_info("pause: the command may run; open downloads: {}", recent_.back().downloads);
         case PauseState::kResuming:
             return log_info("pause: waiting for the application to respond");
         case PauseState::kResumed:
@@ -139,18 +142,24 @@ void Pauses::log_state() const {
     }
 }
 
-// A paused cluster starts no attempt, so a count of 0 stays true.
+// A cluster that holds all requests starts no attempt, so its count of 0 stays true.
 void Pauses::ask_workers() {
     workers_asked_ = workers_.size();
-    in_flight_ = 0;
-    const auto add = [this, id = recent_.back().id](std::size_t count) {
+    awaited_ = downloads_ = 0;
+    const policy::PauseStage stage = recent_.back().course.stage(loop_.now());
+    const auto add = [this, stage, id = recent_.back().id](std::size_t awaited, std::size_t downloads) {
         if (current() == nullptr || current()->id != id) return;
-        in_flight_ += count;
-        if (--workers_asked_ == 0 && in_flight_ == 0) step(PauseEvent::kEmptied);
+        awaited_ += awaited;
+        downloads_ += downloads;
+        if (--workers_asked_ != 0 || awaited_ != 0 || current()->course.state() != PauseState::kWaiting)
+            return;
+        recent_.back().downloads = downloads_;
+        step(stage.holds_all ? PauseEvent::kEmptied : PauseEvent::kUnsafeEnded);
     };
     for (const auto& worker : workers_) {
-        worker->empty_paused(recent_.back().course.streams_to_end(loop_.now()),
-                             [this, add](std::size_t count) { loop_.post([add, count] { add(count); }); });
+        worker->empty_paused(stage, [this, add](std::size_t awaited, std::size_t downloads) {
+            loop_.post([add, awaited, downloads] { add(awaited, downloads); });
+        });
     }
 }
 

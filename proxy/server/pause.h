@@ -33,6 +33,7 @@ class Pauses final : private Timer {
         // Lists the clusters that have not responded yet.
         std::vector<std::string> clusters;
         WallTime since;
+        std::size_t downloads = 0;  // open when the command began
     };
 
     // `snapshot` returns the configuration in use.
@@ -68,7 +69,8 @@ class Pauses final : private Timer {
     // Holds the newest pause last. A client may ask for its result after the next pause has begun.
     std::deque<Pause> recent_;
     std::size_t workers_asked_ = 0;  // their counts are outstanding
-    std::size_t in_flight_ = 0;      // sum of those counts
+    std::size_t awaited_ = 0;        // sums of those counts
+    std::size_t downloads_ = 0;
 };
 
 }  // namespace outrider::proxy

@@ -69,9 +69,10 @@ class Worker final : public WorkerContext, private Timer {
     void end_streams();
     // Holds the cluster's requests until resume(). The cluster must be in the last published snapshot.
     void pause(const std::string& name);
-    // Ends the paused clusters' streams up to the kind `streams`, and counts their attempts in flight. A
-    // cluster without any loses its connections. `done` runs on the worker's thread.
-    void empty_paused(policy::StreamKind streams, std::function<void(std::size_t in_flight)> done);
+    // Applies the stage to the paused clusters' calls, and counts those that the pause must wait for. Without
+    // any, a cluster that holds all requests loses its idle connections. `done` runs on the worker's thread.
+    void empty_paused(policy::PauseStage stage,
+                      std::function<void(std::size_t awaited, std::size_t downloads)> done);
     void resume(const std::string& name, bool refuse_held);
     // Aborts all remaining work and ends the thread. `aborted` gets the number of aborted exchanges.
     void stop(std::function<void(std::size_t aborted)> aborted);

@@ -11,23 +11,28 @@ constexpr Duration kRefusalTime = std::chrono::milliseconds(10);
 void Worker::pause(const std::string& name) {
     loop_.post([this, name] {
         const uv::Loop::Event event(loop_);
-        clusters_.at(name)->set_pause(ClusterPause::kHolding);
+        clusters_.at(name)->set_pause(ClusterPause::kHoldingUnsafe);
     });
 }
 
-void Worker::empty_paused(policy::StreamKind streams, std::function<void(std::size_t)> done) {
-    loop_.post([this, streams, done = std::move(done)] {
+void Worker::empty_paused(policy::PauseStage stage, std::function<void(std::size_t, std::size_t)> done) {
+    loop_.post([this, stage, done = std::move(done)] {
         const uv::Loop::Event event(loop_);
-        for_each_call([streams](Call& call) {
-            if (call.cluster().paused() && call.stream_kind() <= streams) call.end_stream();
-        });
-        std::size_t count = 0;
         for (const auto& [name, cluster] : clusters_) {
-            if (!cluster->paused()) continue;
-            count += cluster->in_flight();
-            if (cluster->in_flight() == 0) cluster->close_idle();
+            if (stage.holds_all && cluster->pause() == ClusterPause::kHoldingUnsafe)
+                cluster->set_pause(ClusterPause::kHolding);
         }
-        done(count);
+        std::size_t awaited = 0;
+        std::size_t downloads = 0;
+        for_each_call([&](Call& call) {
+            if (!call.cluster().paused()) return;
+            if (call.is_download()) ++downloads;
+            if (call.on_pause_stage(stage)) ++awaited;
+        });
+        for (const auto& [name, cluster] : clusters_) {
+            if (awaited == 0 && cluster->holds_all()) cluster->close_idle();
+        }
+        done(awaited, downloads);
     });
 }
 

@@ -46,6 +46,14 @@ void PendingQueue::unreserve() {
     gauge_->add(-1);
 }
 
+void PendingQueue::push_reserved(Waiter& waiter) {
+    --reserved_;
+    waiters_.push_back(waiter);
+    waiter.for_connection_ = false;
+    record_outage();
+    release_soon();
+}
+
 void PendingQueue::release() {
     // When the last endpoint goes, all waiters are released once. They rejoin the queue in order, or are
     // refused.

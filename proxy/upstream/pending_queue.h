@@ -55,12 +55,15 @@ class PendingQueue final : private Timer {
     // connection.
     bool push(Waiter& waiter, bool for_connection);
     void remove(Waiter& waiter);
+    bool waits_for_connection() const { return waiting_for_connection_ != 0; }
     std::size_t size() const { return count_.own() - reserved_; }
 
     // Counts a request that waits outside the queue, so that it holds up no other. Returns false at
     // max_pending.
     bool reserve();
     void unreserve();
+    // Moves such a request into the queue, as after an outage.
+    void push_reserved(Waiter& waiter);
     std::size_t reserved() const { return reserved_; }
 
     // Releases the waiters that can start now, a few at a time after an outage. When no endpoint is left,

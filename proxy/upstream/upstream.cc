@@ -111,7 +111,7 @@ void WorkerCluster::close_idle() {
 
 Admission WorkerCluster::admit(std::uint64_t hash, const Endpoint* avoid, config::Protocol protocol,
                                Downstream* client, Ref<Endpoint>& endpoint) {
-    if (paused()) return Admission::kNoEndpoint;
+    if (holds_all()) return Admission::kNoEndpoint;
     endpoint = picker_.pick(hash, avoid);
     if (!endpoint) return Admission::kNoEndpoint;
     const bool is_http2 = protocol == config::Protocol::kHttp2;
@@ -143,7 +143,10 @@ bool WorkerCluster::may_evict_in_place(const LateAttempt& attempt) const {
 
 Admission WorkerCluster::check_limits(Ref<Endpoint>& endpoint, config::Protocol protocol, Downstream* client,
                                       bool any_endpoint) {
-    if (requests_.has_reached(context_.settings.limits.max_requests)) return Admission::kRequestsBusy;
+    if (requests_.has_reached(context_.settings.limits.max_requests)) {
+        record_overflow();
+        return Admission::kRequestsBusy;
+    }
     const bool room =
         protocol == config::Protocol::kHttp2
             ? find_stream(endpoint, client, any_endpoint)

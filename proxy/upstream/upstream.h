@@ -33,7 +33,7 @@ enum class Admission : std::uint8_t {
 };
 
 // Says what `outrider pause` does to a cluster's requests.
-enum class ClusterPause : std::uint8_t { kNone, kHolding, kRefusing };
+enum class ClusterPause : std::uint8_t { kNone, kHoldingUnsafe, kHolding, kRefusing };
 
 struct EndpointReport {
     std::string id;
@@ -89,14 +89,14 @@ class WorkerCluster final : public ClusterCapacity {
         close_idle();
     }
 
-    // A paused cluster has no usable endpoint, so it admits no request.
+    // A cluster that holds all requests has no usable endpoint.
     void set_pause(ClusterPause state) {
         pause_ = state;
         pending_.release_soon();
     }
     ClusterPause pause() const { return pause_; }
     bool paused() const { return pause_ != ClusterPause::kNone; }
-    std::size_t in_flight() const { return requests_.own(); }
+    bool holds_all() const { return pause_ >= ClusterPause::kHolding; }
 
     uv::Loop& loop() { return context_.loop; }
     const std::string& name() const { return context_.name; }
@@ -126,6 +126,11 @@ class WorkerCluster final : public ClusterCapacity {
     // Ends the oldest late attempt that is in the way of a request for `wanted`. `why` is the limit that
     // admit() has named. Returns false if there is no such attempt.
     bool evict_late(Admission why, const Endpoint& wanted);
+    // Tells all workers that a limit has refused a request.
+    void record_overflow() { picker_.health().record_overflow(loop().now() + Budget::kShortageLasts); }
+    bool keeps_requests_out() {
+        return pending_.waits_for_connection() || picker_.health().overflows(loop().now());
+    }
     void count_replay() {
         if (metrics().pipeline.replays != nullptr) metrics().pipeline.replays->add();
     }
@@ -136,6 +141,7 @@ class WorkerCluster final : public ClusterCapacity {
     void stop_waiting(Waiter& waiter) { pending_.remove(waiter); }
     bool reserve_pending() { return pending_.reserve(); }
     void release_pending() { pending_.unreserve(); }
+    void wait_reserved(Waiter& waiter) { pending_.push_reserved(waiter); }
     void release_waiting() { pending_.release(); }
     void release_soon() { pending_.release_soon(); }
     std::size_t waiting() const { return pending_.size(); }
@@ -143,7 +149,7 @@ class WorkerCluster final : public ClusterCapacity {
 
     // --- endpoints (see EndpointPicker and ClusterHealth)
     const std::vector<Ref<Endpoint>>& all() const { return picker_.all(); }
-    bool no_endpoint() override { return paused() || picker_.usable_count() == 0; }
+    bool no_endpoint() override { return holds_all() || picker_.usable_count() == 0; }
     // True if another endpoint than this one is usable.
     bool has_other(const Endpoint& endpoint);
     bool panic() const { return picker_.panic(); }

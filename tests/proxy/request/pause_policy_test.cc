@@ -94,6 +94,19 @@ TEST(Pause, EndsEveryStreamBeforeHalfOfTheTimeout) {
     EXPECT_EQ(Pause(kPauseBegan, 1s).streams_to_end(kPauseBegan + 250ms), StreamKind::kStreamedResult);
 }
 
+TEST(Pause, GivesDownloadsFiveSecondsAndThenAllSafeRequestsOne) {
+    Pause course(kPauseBegan, 60s);
+    course.step(kPauseBegan + 4s, PauseEvent::kRenewed);
+    EXPECT_TRUE(course.stage(kPauseBegan + 4999ms).awaits_downloads);
+    EXPECT_FALSE(course.stage(kPauseBegan + 5s).awaits_downloads);
+    EXPECT_FALSE(course.stage(kPauseBegan + 7s).holds_all);
+    EXPECT_EQ(course.step(kPauseBegan + 7s, PauseEvent::kUnsafeEnded), PauseState::kWaiting);
+    const PauseStage grace = course.stage(kPauseBegan + 7999ms);
+    EXPECT_TRUE(grace.holds_all && grace.awaits_downloads && !grace.recalls);
+    const PauseStage last = course.stage(kPauseBegan + 8s);
+    EXPECT_TRUE(last.holds_all && !last.awaits_downloads && last.recalls);
+}
+
 TEST(Pause, AKeyedRequestNeedsFiveSecondsOrHalfOfItsTimeout) {
     EXPECT_TRUE(has_time_after_pause(5s, 60s));
     EXPECT_FALSE(has_time_after_pause(4999ms, 60s));

@@ -1,0 +1,105 @@
+"""A client may rest in a transfer for five minutes, unless a limit needs its place."""
+import contextlib
+
+import pytest
+
+from harness import clock
+from harness.frames import FrameClient
+from harness.resilience import echo, endpoint_of
+from harness.sidecar import Sidecar, ask, cluster, request_bytes, route, wait_until
+from harness.upstream import ScriptedUpstream
+from harness.wire import RawClient
+
+SIZE = 16_000_000  # more than sockets hold
+KINDS = ["download", "upload", "tunnel", "http2 window", "http2 socket", "http2 upload"]
+
+
+def application(exchange):
+    with contextlib.suppress(OSError):
+        if exchange.request.target == b"/tunnel":
+            exchange.send(b"HTTP/1.1 101 Switching Protocols\r\nUpgrade: x\r\nConnection: Upgrade\r\n\r\n"
+                          + bytes(SIZE))
+        elif exchange.request.target == b"/download":
+            exchange.reply(body=bytes(SIZE))
+        else:
+            echo(exchange)
+
+
+def begin_and_rest(port, kind):
+    if kind.startswith("http2"):
+        client = FrameClient(port, receive_buffer=4096, **({"stream_window": 1} if "window" in kind else {}))
+        if "upload" in kind:
+            client.upload(client.request("/", "PUT", end=False), b"a", end=False)
+        else:
+            client.request("/download")
+        return client
+    client = RawClient(port, receive_buffer=4096)
+    upgrade = [("Connection", "Upgrade"), ("Upgrade", "x")] if kind == "tunnel" else []
+    client.send(request_bytes(method="PUT", body=b"ab")[:-1] if kind == "upload" else
+                request_bytes("/" + kind, fields=upgrade))
+    return client
+
+
+def rest(seconds):
+    """The sidecar notices a client's last progress only at its next look."""
+    for step in 5, 5, seconds - 10:
+        clock.advance(step)
+
+
+@contextlib.contextmanager
+def resting(kinds, workers=1, **limits):
+    """Yields the sidecar, and a function that counts the transfers that go on."""
+    with ScriptedUpstream(application) as app, contextlib.ExitStack() as stack:
+        sidecar = stack.enter_context(Sidecar(route(cluster="app") + cluster("app", app.port, limits=limits),
+                                              workers=workers))
+        for kind in kinds:
+            stack.enter_context(begin_and_rest(sidecar.port, kind))
+        wait_until(lambda: len(app.heads) == len(kinds))
+        yield sidecar, lambda: endpoint_of(sidecar, app.port)["in_flight"]
+
+
+def test_a_client_may_rest_for_five_minutes():
+    with resting(KINDS) as (_, transfers):
+        rest(280)
+        assert transfers() == len(KINDS)
+        # The kernel's buffers may take a few more bytes late, which counts as progress.
+        rest(310)
+        wait_until(lambda: transfers() == 0)
+
+
+@pytest.mark.parametrize("limit, workers", [("max_requests", 2), ("max_connections", 1)])
+def test_resting_clients_give_way_when_a_limit_keeps_a_request_out(limit, workers):
+    with resting(KINDS, workers, **{limit: len(KINDS)}) as (sidecar, transfers):
+        rest(40)
+        rest(40)
+        assert transfers() == len(KINDS)
+        with sidecar.client() as client:
+            client.send(request_bytes())
+            clock.advance(3)
+            if limit == "max_requests":
+                assert client.response().status == 503
+                wait_until(lambda: transfers() == 0)
+                client.send(request_bytes())
+            assert client.response().status == 200
+
+
+def test_a_client_that_rests_before_the_last_bytes_is_not_idle():
+    with Sidecar(route(respond={"body": "x" * 3_000_000})) as sidecar, \
+            RawClient(sidecar.port, receive_buffer=16384) as client:
+        client.send(request_bytes())
+        client.wire.response_head()
+        rest(200)
+        assert sidecar.json("/server_info")["connections"] == 1
+        client.wire.exactly(3_000_000)
+
+
+def test_a_new_connection_may_wait_a_minute_for_its_first_byte():
+    with Sidecar(route(respond={})) as sidecar, clock.stopped(), RawClient(sidecar.port) as late, \
+            RawClient(sidecar.port) as silent, RawClient(sidecar.port) as slow:
+        slow.send(b"GET /")
+        clock.advance(11)
+        assert slow.response().status == 408
+        clock.advance(48)
+        assert ask(late).status == 200
+        clock.advance(2)
+        silent.assert_closed()

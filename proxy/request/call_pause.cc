@@ -1,0 +1,69 @@
+// Does a call's part of `outrider pause` (pause_policy.h).
+#include "proxy/request/call.h"
+#include "proxy/request/worker_context.h"
+
+namespace outrider::proxy {
+
+namespace {
+// The requests that a pause has held start a few at a time. They get this long for that, even without `hold`.
+constexpr Duration kHoldAfterPauseMin = std::chrono::seconds(5);
+// Recalled requests are spread over this time, so that they do not overflow an accept queue.
+constexpr Duration kRecalledSpread = std::chrono::milliseconds(500);
+}  // namespace
+
+// A follower read has its own limit, and goes to the leader instead of waiting.
+bool Call::obeys_pause() const {
+    return !(hooks_ && hooks_->hold_until());
+}
+
+bool Call::on_pause_stage(const policy::PauseStage& stage) {
+    if (!attempt_.active()) return false;
+    if (is_download()) return stage.awaits_downloads;
+    const policy::StreamKind kind = stream_kind();
+    const bool safe = is_safe();
+    if (safe && !stage.holds_all) return false;
+    if (safe && !stage.recalls && kind != policy::StreamKind::kSubscription) return true;
+    if (kind <= stage.streams_to_end) {
+        end_stream();
+    } else if (safe && !responded() && !request_->body.lost() && !request_->head().upgrade) {
+        recall();
+    }
+    return attempt_.active();
+}
+
+// A recalled request does not count against max_pending, or many long polls would keep all visitors out.
+void Call::recall() {
+    debug("is recalled by a pause, and will be sent again");
+    attempt_.cancel(AttemptOutcome::kCanceled, false);
+    --history_.attempts;  // costs no retry
+    if (!obeys_pause()) return begin_attempt();
+    wait_ = Wait::kRecalled;
+    sink().on_progress(Progress::kWaiting);
+}
+
+// The queue releases a request when an earlier one has a response. Long polls would stall it, so they go
+// last.
+void Call::resend_recalled_soon() {
+    worker_.loop().schedule(*this, uniform(kRecalledSpread / 10, kRecalledSpread, worker_.random()));
+}
+
+// `hold` begins again, because the application's health checks have rested.
+void Call::on_pause_ended() {
+    const bool held = wait_ == Wait::kQueue || wait_ == Wait::kPause || wait_ == Wait::kRecalled;
+    if (!held || !obeys_pause()) return;
+    if (cluster_->pause() == ClusterPause::kRefusing) return fail(Failure::kPausedTooLong);
+    was_paused_ = true;
+    const Duration time = std::max(hold(), kHoldAfterPauseMin);
+    held_until_ = worker_.loop().now() + time;
+    if (wait_ == Wait::kRecalled) return resend_recalled_soon();
+    if (std::exchange(wait_, Wait::kQueue) == Wait::kPause) cluster_->wait_reserved(*this);
+    worker_.loop().schedule(*this, time);
+}
+
+bool Call::too_late_after_pause() const {
+    const std::optional<Duration> left = request_->time_left(worker_.loop().now());
+    return request_->owns_key() && !request_->sent && left &&
+           !policy::has_time_after_pause(*left, *request_->context.time_left);
+}
+
+}  // namespace outrider::proxy
