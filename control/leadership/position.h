@@ -18,11 +18,18 @@ struct Position {
     friend auto operator<=>(const Position&, const Position&) = default;
 };
 
+// A write on top of old data has the newest token, so only its number shows the loss.
+inline bool is_behind(Position position, Position earlier) {
+    return position.token < earlier.token || position.number < earlier.number;
+}
+
 // Summarises the Outrider-Applied fields of the local application.
 struct ReportedPositions {
     Position latest{};
     Position highest{};      // since this member's term began
     bool in_checks = false;  // health checks carry them, too
+    // Has a value once the application has lost writes in this member's latest term. `highest` then stays.
+    std::optional<Position> fell_to{};
 };
 
 // Parses "1766019600123.42", as in Outrider-Applied and Outrider-Session. Returns nothing for any other form.

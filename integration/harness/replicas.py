@@ -1,4 +1,7 @@
 """Ledgers that replicate their writes, and report their positions."""
+import threading
+
+from harness.clock import DEADLINE
 from harness.ledger_group import Group, Ledger, post
 
 
@@ -7,6 +10,8 @@ class Replica(Ledger):
 
     def __init__(self):
         self.log, self.cut, self.peers = [], False, []
+        # The response for this target waits after it has read the position.
+        self.slow_target, self.arrived, self.may_respond = None, threading.Event(), threading.Event()
         super().__init__()
 
     def append(self, token, body):
@@ -21,9 +26,12 @@ class Replica(Ledger):
 
     def serve(self, exchange):
         body = exchange.read_body()
-        if exchange.request.target != b"/healthz":
+        if exchange.request.method == b"POST":
             self.append(int(exchange.request.one("outrider-fencing-token")), body)
         position = self.position()
+        if exchange.request.target == self.slow_target:
+            self.arrived.set()
+            self.may_respond.wait(DEADLINE)
         exchange.reply(body=b"", fields=[(b"Outrider-Applied", position.encode())] if position else [])
 
 

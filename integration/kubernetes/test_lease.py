@@ -12,6 +12,7 @@ from harness import toml_table
 from harness.clock import DEADLINE
 from harness.kubernetes import rule
 from harness.ledger_group import SECRET, Group, Ledger, Writers, post
+from harness.replicas import Replica
 from harness.sidecar import cluster, route, run, wait_until
 from harness.wrapped import ColdGroup, Member
 
@@ -37,8 +38,8 @@ class Replicas:
         self.api.put(self.path, {"metadata": {"name": "ledger"},
                                  "spec": {"holderIdentity": "a person", "leaseDurationSeconds": 1}})
 
-    def add(self, healthy=True, host="127.0.0.1", delay="0s", **keys):
-        ledger = Ledger()
+    def add(self, healthy=True, host="127.0.0.1", delay="0s", kind=Ledger, **keys):
+        ledger = kind()
         ledger.healthy, ledger.everywhere = healthy, self.written
         self.stack.callback(ledger.stop)
         name = f"ledger-{len(self.sidecars)}"
@@ -121,6 +122,15 @@ def test_two_replicas_hand_over_without_a_failed_request(replicas):
     assert len({token for token, _ in replicas.written}) >= 2
     logs = first.log(None) + second.log(None)
     assert replicas.annotation("secret") not in logs and "cannot watch" not in logs
+
+
+def test_a_leader_with_old_data_hands_over(replicas):
+    first, second = replicas.pair(kind=Replica)
+    first.ledger.peers = [second.ledger]
+    assert [post(first, b"").status for _ in range(3)] == [200] * 3
+    first.ledger.log = first.ledger.log[:1]
+    says(first, "/overview", "lost writes")
+    assert post(first, b"").status == 200 and len(second.ledger.log) == 4
 
 
 def test_a_leader_without_a_successor_serves_until_its_listener_closes(replicas):

@@ -3,11 +3,13 @@ test_positions_control.py runs the same tests with a quorum.
 
 Reads stay at the leader, and regular health checks are rare. Neither may matter.
 """
+import concurrent.futures
 import signal
 
 import pytest
 
 from harness import clock
+from harness.clock import DEADLINE
 from harness.ledger_group import Writers, ctl, post, settle
 from harness.replicas import replicated, write_without
 from harness.sidecar import wait_until
@@ -101,3 +103,62 @@ def test_stale_members_lead_only_by_force(group):
     gap = alert(better, "writes may be lost")["what"]
     assert better.ledger.position() in gap and leader.ledger.position() in gap
     assert post(worse, b"").status == 200
+
+
+def fall_back(leader, rows):
+    """Gives the leader's application an older copy of its data, which no replica follows."""
+    leader.ledger.cut, leader.ledger.peers, leader.ledger.log = True, [], leader.ledger.log[:rows]
+
+
+def check_often(sidecar):
+    assert sidecar.reload(sidecar.body.replace('"60s"', '"1s"').replace('"5s"', '"1s"'))[0] == 200
+
+
+def test_a_leader_with_old_data_hands_over_to_the_replica_that_has_all(group):
+    first, stale, second = settle(group)
+    for _ in range(4):
+        write_without(first, stale)
+    last = first.ledger.position()
+    fall_back(first, 2)
+    assert stale.get("/read").one("outrider-applied").decode() == last
+    assert group.leader() is second
+    assert f"{first.ledger.position()} after position {last}" in alert(first, "lost writes")["what"]
+
+    # The first write of a term has a higher token than all the lost writes.
+    first.ledger.log = second.ledger.log
+    fall_back(second, 2)
+    assert post(stale, b"on old data").status == 502
+    assert post(second, b"next").status == 200
+    assert (len(first.ledger.log), len(second.ledger.log)) == (6, 3)
+    assert "writes may be lost" not in first.log(None)
+
+
+@pytest.mark.parametrize("rows", [0, 1])
+def test_a_check_finds_old_data_and_without_a_good_replica_only_force_helps(group, rows):
+    leader, *others = settle(group)
+    check_often(leader)
+    write_without(leader, *others)
+    clock.sleep(2.5 * STALENESS)  # what is tested: the write is older than max_staleness
+    fall_back(leader, rows)
+    alert(leader, "lost writes")
+    alert(leader, "all are more than max_staleness behind")
+    assert ctl(leader, "transfer", "ledger", "--to", leader.member, "--force").returncode == 0
+    assert post(others[0], b"").status == 200 and len(leader.ledger.log) == rows + 1
+
+
+def test_a_response_that_later_writes_overtake_is_no_loss(group):
+    leader = settle(group)[0]
+    ledger, token = leader.ledger, leader.json("/leader/ledger")["token"]
+    check_often(leader)
+    with concurrent.futures.ThreadPoolExecutor() as pool:
+        for target in b"/healthz", b"/read":
+            ledger.may_respond.clear()
+            ledger.slow_target = target
+            ledger.arrived.clear()
+            read = pool.submit(leader.get, "/read")
+            assert ledger.arrived.wait(DEADLINE)
+            write_without(leader)
+            ledger.may_respond.set()
+            assert read.result().status == 200
+    write_without(leader)
+    assert ledger.log[-1][0] == token

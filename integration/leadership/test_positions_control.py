@@ -6,6 +6,7 @@ from harness.ledger_group import Group, Writers, settle
 from harness.sidecar import wait_until
 from test_positions import (  # noqa: F401 pytest runs them with the quorum below
     group,
+    test_a_leader_with_old_data_hands_over_to_the_replica_that_has_all,
     test_an_orderly_change_needs_a_member_with_the_last_write,
     test_stale_members_lead_only_by_force,
     test_the_most_advanced_member_follows_a_leader_that_is_gone,

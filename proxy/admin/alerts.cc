@@ -35,6 +35,11 @@ std::string pause_detail(policy::PauseState state) {
 }
 
 void check_positions(std::vector<Alert>& out, const Leadership::View& group) {
+    if (!group.loss.empty()) {
+        out.push_back(
+            {"old data " + group.group, false, "Group " + group.group + ": " + group.loss,
+             "Check the application's storage, and copy its data from a replica that has those writes."});
+    }
     if (group.gap) {
         out.push_back({"gap " + group.group, false, "Group " + group.group + ": " + describe(*group.gap),
                        "Save the former leader's data before you attach it again, and recover the missing "

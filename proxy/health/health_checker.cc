@@ -68,6 +68,7 @@ class HealthChecker::Check final : private Timer {
     Instant next_probe_{};
     Instant out_since_{};
     std::string last_reason_;
+    std::string check_with_position_;  // a Cluster::signature
     Instant probed_at_{};
     bool own_port_refused_ = false;  // only with `port`
     std::uint64_t subject_ = 0;
@@ -374,11 +375,15 @@ void HealthChecker::Check::send_probe() {
     }
     if (own_port_refused_) return probe_own_port();
     probed_at_ = now;
-    probe_ = start_probe(checker_.loop_, cluster_.settings(), endpoint_, cluster_.protocol,
-                         [this](ProbeResult result, const std::string& reason, const std::string& applied) {
-                             if (!applied.empty()) checker_.on_applied_(cluster_.name(), applied);
-                             on_result(result, reason);
-                         });
+    probe_ = start_probe(
+        checker_.loop_, cluster_.settings(), endpoint_, cluster_.protocol,
+        [this, on_applied = checker_.on_check_(cluster_.name()), check = cluster_.signature](
+            ProbeResult result, const std::string& reason, const std::string& applied) {
+            if (!applied.empty()) check_with_position_ = check;
+            if (!applied.empty() || (result == ProbeResult::kPassed && check_with_position_ == check))
+                on_applied(applied);
+            on_result(result, reason);
+        });
 }
 
 void HealthChecker::Check::probe_own_port() {
@@ -439,10 +444,10 @@ void HealthChecker::Check::on_result(ProbeResult result, const std::string& reas
 // ---- the checker ------------------------------------------------------------------------------------------
 
 HealthChecker::HealthChecker(uv::Loop& loop, std::function<void(const std::string&)> on_changed,
-                             std::function<void(const std::string&, const std::string&)> on_applied)
+                             std::function<OnApplied(const std::string&)> on_check)
     : loop_(loop),
       on_changed_(std::move(on_changed)),
-      on_applied_(std::move(on_applied)),
+      on_check_(std::move(on_check)),
       random_(uv::random_seed()) {}
 
 HealthChecker::~HealthChecker() = default;

@@ -45,10 +45,12 @@ struct CheckReport {
 
 class HealthChecker {
   public:
-    // `on_changed` fires when an endpoint becomes usable or unusable. `on_applied` gets a response's
-    // Outrider-Applied. Both run on the main thread.
+    // Takes the Outrider-Applied of one check's response. The text is empty if the field has disappeared.
+    using OnApplied = std::function<void(const std::string& applied)>;
+    // `on_changed` fires when an endpoint becomes usable or unusable, and `on_check` before each check. Both
+    // run on the main thread.
     HealthChecker(uv::Loop& loop, std::function<void(const std::string& cluster)> on_changed,
-                  std::function<void(const std::string& cluster, const std::string& applied)> on_applied);
+                  std::function<OnApplied(const std::string& cluster)> on_check);
     ~HealthChecker();
 
     // Adds and updates clusters, and stops checking the removed ones.
@@ -104,7 +106,7 @@ class HealthChecker {
 
     uv::Loop& loop_;
     std::function<void(const std::string&)> on_changed_;
-    std::function<void(const std::string&, const std::string&)> on_applied_;
+    std::function<OnApplied(const std::string&)> on_check_;
     Sharing sharing_;  // empty without gossip
     std::vector<std::string> marked_;
     std::set<std::string> paused_;

@@ -31,6 +31,7 @@ class LocalHooks final : public CallHooks {
     LocalHooks(const Request& request, LeaderState& state, const LeaseGuard& guard)
         : state_(state), guard_(guard), began_(request.began) {
         if (request.route->partition_by != nullptr) partition_ = request.partition;
+        if (guard) floor_ = state.reads.floor();
     }
 
     std::optional<Failure> check_start(bool sent) const override { return fail_if(guard_.closed(), sent); }
@@ -65,7 +66,7 @@ class LocalHooks final : public CallHooks {
     // above the current one makes the sidecar acquire the leadership again.
     std::optional<Failure> on_head(http::ResponseHead& head, const Endpoint&) override {
         if (const std::string_view applied = head.value_of(http::kAppliedField); !applied.empty()) {
-            state_.reads.on_applied(applied, state_.group());
+            state_.reads.on_applied(applied, state_.group(), floor_);
             if (guard_ && !guard_.reported() && leadership::parse_position(applied)) guard_.on_reported();
         }
         if (http::FieldRef* const field = head.find(http::kFencingTokenField)) {
@@ -80,14 +81,15 @@ class LocalHooks final : public CallHooks {
     }
 
   private:
-    static std::optional<Failure> fail_if(bool lead_lost, bool sent) {
-        if (!lead_lost) return {};
+    std::optional<Failure> fail_if(bool lead_lost, bool sent) const {
+        if (!lead_lost && !(guard_ && state_.reads.lost_writes())) return {};
         return sent ? Failure::kLeaderLost : Failure::kNotLeading;
     }
 
     LeaderState& state_;
     const LeaseGuard guard_;
     const Instant began_;
+    leadership::Position floor_;
     std::optional<std::uint32_t> partition_;
 };
 

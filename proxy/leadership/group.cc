@@ -17,6 +17,7 @@ namespace {
 // A hand-over checks its progress this often.
 constexpr Duration kDrainPoll = std::chrono::milliseconds(5);
 constexpr Duration kLastResponsesGrace = std::chrono::seconds(1);
+constexpr Duration kLossAlertTime = std::chrono::hours(1);
 
 // Returns one password for each secret, separated by commas. No secret can be computed from them.
 std::string password_of(const std::string& group, const std::vector<std::string>& secrets) {
@@ -94,6 +95,7 @@ void Leadership::Group::advance() {
     const Instant now = uv::read_boot_clock();
     report_health(now);
     read_statuses(now);
+    if (leader_state_->reads.lost_writes()) step_down_after_loss(now);
     advance_drain(now);
     backend_->carry_out();
     // Workers need the password before they learn where to forward requests.
@@ -302,6 +304,17 @@ void Leadership::Group::advance_drain(Instant now) {
     backend_->seek_successor(drain_by_ || transfers_.seeks_successor());
 }
 
+void Leadership::Group::step_down_after_loss(Instant now) {
+    const leadership::Token term = leader_state_->term()->token;
+    candidacy().transfer(now, leadership::HandOver::kUrgent);
+    if (std::exchange(loss_term_, term) == term) return;
+    const leadership::ReportedPositions reported = leader_state_->reads.reported();
+    loss_ = fmt::format("the application lost writes while this member led: it reported {} after {}",
+                        describe(*reported.fell_to), describe(reported.highest));
+    loss_alert_until_ = now + kLossAlertTime;
+    log_error("{}: {}", name_, loss_);
+}
+
 bool Leadership::Group::transfer() {
     const bool led = candidacy().transfer(uv::read_boot_clock());
     advance();
@@ -445,6 +458,7 @@ Leadership::View Leadership::Group::view() const {
     if (drain_by_) out.detail = "draining; waiting for a member that can take over";
     if (only_votes()) out.detail = "other members have a route for this group, and this member has none";
     out.granted = std::max(reserved_until_ - now, Duration(0));
+    if (now < loss_alert_until_) out.loss = loss_;
     out.gap = succession_.decision().gap;
     out.deadlock = succession_.decision().deadlock;
     if (const std::optional<leadership::Leader> leader = candidacy().leader(now)) {

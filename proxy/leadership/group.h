@@ -89,6 +89,7 @@ class Leadership::Group final : public Partitions::Candidate, private Timer {
     leadership::Transfers::Input transfer_input(Instant now) const;
     void advance_transfers(Instant now);
     void advance_drain(Instant now);
+    void step_down_after_loss(Instant now);
     // Lets the term go on and tells the operator why, unless the hand-over also has another reason.
     void refuse_transfer(const std::string& reason, Instant now);
 
@@ -118,6 +119,10 @@ class Leadership::Group final : public Partitions::Candidate, private Timer {
     std::string shared_secret_;
     std::string logged_problem_;
     std::string standby_mismatch_;
+    // Describes the latest loss of writes by the application, for an alert.
+    std::string loss_;
+    Instant loss_alert_until_{};
+    leadership::Token loss_term_ = 0;
     leadership::Token logged_token_ = 0;
     std::map<std::string, std::uint64_t> changes_;
     // At this time, requests that wait for a former leader are aborted.

@@ -32,9 +32,8 @@ class LeaderPoll::Group final : private Timer {
         tls_ = {listener == tls::Mode::kOff ? listener : member, owner_.identity_};
         may_fall_back_ = listener == tls::Mode::kOptional;
     }
-    void on_applied(const std::string& cluster, const std::string& applied) {
-        if (!partitioned_ && clusters_.contains(cluster))
-            leader_state_->reads.on_checked(applied, leader_state_->group());
+    std::shared_ptr<LeaderState> state_for(const std::string& cluster) const {
+        return !partitioned_ && clusters_.contains(cluster) ? leader_state_ : nullptr;
     }
     void on_endpoints(const EndpointSet& endpoints) {
         leader_ = endpoints;
@@ -121,9 +120,16 @@ void LeaderPoll::configure(
     }
 }
 
-void LeaderPoll::on_applied(const std::string& cluster, const std::string& applied) {
-    for (const auto& [name, group] : groups_)
-        group->on_applied(cluster, applied);
+std::function<void(const std::string&)> LeaderPoll::on_check(const std::string& cluster) const {
+    std::map<std::shared_ptr<LeaderState>, leadership::Position> floors;
+    for (const auto& [name, group] : groups_) {
+        if (const auto state = group->state_for(cluster))
+            floors[state] = LeaseGuard(*state) ? state->reads.floor() : leadership::Position{};
+    }
+    return [floors](const std::string& applied) {
+        for (const auto& [state, floor] : floors)
+            state->reads.on_checked(applied, state->group(), floor);
+    };
 }
 
 void LeaderPoll::probe(const std::string& group, const uv::SocketAddress& sidecar, http::Fetch& slot,

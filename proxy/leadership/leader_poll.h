@@ -28,8 +28,8 @@ class LeaderPoll {
     // `leader_state` returns a group's LeaderState, or null.
     void configure(const Snapshot& snapshot,
                    const std::function<std::shared_ptr<LeaderState>(const std::string& group)>& leader_state);
-    // Takes the Outrider-Applied field of a health check's response.
-    void on_applied(const std::string& cluster, const std::string& applied);
+    // Call it before a health check. The result takes the Outrider-Applied field of that check's response.
+    std::function<void(const std::string& applied)> on_check(const std::string& cluster) const;
     // Takes the endpoints of a group's leader_cluster(): the leader, or none. Ignores other clusters.
     void on_endpoints(const std::string& cluster, const EndpointSet& endpoints);
     // Polls any member's guarded listener once; see ReachWatch. `slot` owns the request, and must cancel it

@@ -65,6 +65,7 @@ class Leadership {
         std::string token_doubt{};
         std::optional<leadership::Succession::Gap> gap{};
         std::optional<leadership::Succession::Deadlock> deadlock{};
+        std::string loss{};  // see Reads::lost_writes()
     };
 
     Leadership(uv::Loop& loop, Hooks hooks);

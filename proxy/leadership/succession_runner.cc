@@ -15,8 +15,8 @@ using leadership::Succession;
 SuccessionRunner::SuccessionRunner(const config::LeadershipSettings& group, const std::string& self,
                                    Reads& reads, Probe probe, std::function<void()> changed)
     : group_(group.name),
-      enabled_(group.partitions == 0 && group.standby == config::Standby::kHot &&
-               group.backend != config::LeadershipBackend::kKubernetes),
+      enabled_(group.partitions == 0 && group.standby == config::Standby::kHot),
+      compares_(group.backend != config::LeadershipBackend::kKubernetes),
       reads_(reads),
       probe_(std::move(probe)),
       changed_(std::move(changed)),
@@ -26,6 +26,10 @@ SuccessionRunner::SuccessionRunner(const config::LeadershipSettings& group, cons
 
 const Succession::Decision& SuccessionRunner::step(Succession::Input input, Instant now) {
     if (!enabled_) return decision_;
+    if (!compares_) {
+        if (input.leads && std::exchange(term_, input.leader) != input.leader) reads_.begin_term({});
+        return decision_;
+    }
     if (const auto polled = reads_.take_polled()) core_.on_leader_position(polled->last, polled->at);
     input.reported = reads_.reported();
     Decision next = core_.step(input, now);

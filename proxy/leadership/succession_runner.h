@@ -37,9 +37,11 @@ class SuccessionRunner {
     void log_changes(const Decision& next) const;
 
     const std::string group_;
-    // One position cannot describe many partitions, and a cold standby has no application to ask. The
-    // members of a Lease cannot tell each other their positions.
+    // One position cannot describe many partitions, and a cold standby has no application to ask.
     const bool enabled_;
+    // The members of a Lease cannot tell each other their positions, so a leader only watches its own.
+    const bool compares_;
+    leadership::Token term_ = 0;
     Reads& reads_;
     const Probe probe_;
     const std::function<void()> changed_;

@@ -171,8 +171,12 @@ void Call::attempt_head(http::ResponseHead& head) {
         sink().on_informational(head);
         return;
     }
-    if (const auto refusal = hooks_ ? hooks_->on_head(head, *attempt_.endpoint()) : std::nullopt)
-        return attempt_refused(*refusal);
+    if (hooks_) {
+        if (const auto refusal = hooks_->on_head(head, *attempt_.endpoint()))
+            return attempt_refused(*refusal);
+        // The head itself may show that the application must not lead.
+        if (abort_if_revoked()) return;
+    }
     if (!expect(!responded() && history_.delivered != 0, "a call accepts one response, to a sent request"))
         return fail(Failure::kInternal);
     const int status = effective_status(*request_, head);

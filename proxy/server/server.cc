@@ -153,9 +153,7 @@ void Server::make_upstream_parts() {
             if (std::ranges::count(application_, cluster, &config::ClusterSettings::name) != 0)
                 observe_readiness();
         },
-        [this](const std::string& cluster, const std::string& applied) {
-            leader_poll_.on_applied(cluster, applied);
-        });
+        [this](const std::string& cluster) { return leader_poll_.on_check(cluster); });
     discovery_ = std::make_unique<Discovery>(loop_, *health_, certificates_.identity(),
                                              [this](const std::string& cluster, const EndpointSet& set) {
                                                  leader_poll_.on_endpoints(cluster, set);

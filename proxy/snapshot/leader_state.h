@@ -153,7 +153,7 @@ class LeaseGuard {
     // The guard is empty when this process does not lead.
     explicit LeaseGuard(const LeaderState& leader_state) : term_(leader_state.term()) {
         // A refused request must not look like one that the hand-over failed to abort.
-        if (closed()) term_ = nullptr;
+        if (closed() || leader_state.reads.lost_writes()) term_ = nullptr;
         if (term_ == nullptr) return;
         // Count first, then check: the main thread calls close() and then reads in_flight().
         term_->in_flight.fetch_add(1);

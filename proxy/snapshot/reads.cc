@@ -14,22 +14,30 @@ void Reads::configure(Duration max_staleness) {
     on_ = max_staleness != Duration(0);
 }
 
-void Reads::on_applied(std::string_view text, const std::string& group) {
-    const std::optional<leadership::Position> applied = leadership::parse_position(text);
+void Reads::on_applied(std::string_view text, const std::string& group, leadership::Position floor) {
+    const std::optional<leadership::Position> applied =
+        text.empty() ? leadership::Position{} : leadership::parse_position(text);
     if (!applied) {
-        if (!text.empty() && !warned_.exchange(true))
+        if (!warned_.exchange(true))
             log_warning("{}: ignored the application's Outrider-Applied \"{}\", which is not TOKEN.POSITION",
                         group, text.substr(0, 80));
         return;
     }
     const std::lock_guard lock(mutex_);
+    // The second comparison excludes the floor of an earlier term.
+    if (!lost_writes_ && is_behind(*applied, floor) && is_behind(*applied, reported_.highest)) {
+        reported_.fell_to = applied;
+        lost_writes_ = true;
+    }
+    if (text.empty()) return;
+    has_floor_ = has_led_;
     freshness_.on_applied(*applied, uv::read_boot_clock());
     reported_.latest = *applied;
-    reported_.highest = std::max(reported_.highest, *applied);
+    if (!lost_writes_) reported_.highest = std::max(reported_.highest, *applied);
 }
 
-void Reads::on_checked(std::string_view text, const std::string& group) {
-    on_applied(text, group);
+void Reads::on_checked(std::string_view text, const std::string& group, leadership::Position floor) {
+    on_applied(text, group, floor);
     if (!leadership::parse_position(text)) return;
     const std::lock_guard lock(mutex_);
     reported_.in_checks = true;
@@ -58,6 +66,10 @@ leadership::ReportedPositions Reads::reported() const {
 void Reads::begin_term(leadership::Position position) {
     const std::lock_guard lock(mutex_);
     reported_.highest = position;
+    reported_.fell_to.reset();
+    has_led_ = true;
+    has_floor_ = position != leadership::Position{};
+    lost_writes_ = false;
 }
 
 leadership::Position Reads::newest() const {
@@ -73,6 +85,7 @@ std::optional<leadership::Position> Reads::min_position(const std::string_view* 
         seen = *parsed;
     }
     const std::lock_guard lock(mutex_);
+    if (lost_writes_ && is_behind(reported_.latest, reported_.highest)) return {};
     const std::optional<leadership::Position> fresh = freshness_.min_position(uv::read_boot_clock());
     return fresh ? std::optional(std::max(*fresh, seen)) : std::nullopt;
 }

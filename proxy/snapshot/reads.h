@@ -24,11 +24,18 @@ class Reads {
     void configure(Duration max_staleness);
     bool by_followers() const { return on_.load(std::memory_order_relaxed); }
 
-    // Takes the Outrider-Applied field of each application response. The first malformed value is logged with
-    // `group`.
-    void on_applied(std::string_view text, const std::string& group);
+    // Returns the lowest position that a leader's application may report to a request that is sent from now
+    // on.
+    leadership::Position floor() const { return has_floor_ ? reported().highest : leadership::Position{}; }
+    // True from a response below its floor() until the next term. No request is admitted or acknowledged
+    // then.
+    bool lost_writes() const { return lost_writes_; }
+
+    // Takes the Outrider-Applied field of each application response, with floor() from before the request. An
+    // empty text means no write at all. The first malformed value is logged with `group`.
+    void on_applied(std::string_view text, const std::string& group, leadership::Position floor);
     // Does the same for the response to a health check.
-    void on_checked(std::string_view text, const std::string& group);
+    void on_checked(std::string_view text, const std::string& group, leadership::Position floor = {});
     void on_leader(leadership::Position last, Instant sent_at);
     // LeaderPoll leaves the leader's latest Outrider-Last-Position here, and SuccessionRunner takes it.
     struct Polled {
@@ -38,7 +45,7 @@ class Reads {
     void on_polled(leadership::Position last);
     std::optional<Polled> take_polled();
     leadership::ReportedPositions reported() const;
-    // Restarts ReportedPositions::highest.
+    // Restarts ReportedPositions::highest. A group that never calls this has no floor().
     void begin_term(leadership::Position position);
     leadership::Position newest() const;
 
@@ -49,7 +56,10 @@ class Reads {
   private:
     std::atomic<bool> on_{false};
     std::atomic<bool> warned_{false};
+    std::atomic<bool> has_floor_{false};  // spares other groups the lock
+    std::atomic<bool> lost_writes_{false};
     mutable std::mutex mutex_;
+    bool has_led_ = false;
     leadership::Freshness freshness_;
     leadership::ReportedPositions reported_;
     std::optional<Polled> polled_;

@@ -241,6 +241,9 @@ void Succession::on_checked(std::optional<Position> position, Instant now) {
     if (!inquiry_ || asked < inquiry_->since) return;
     // Responses to reads may be the only source of positions.
     position_ = position == Position{} && !reported_.in_checks ? reported_.latest : position;
+    // A write on top of old data must not outrank the replicas that have the lost writes.
+    if (reported_.fell_to && position_ && position_->token == term_)
+        position_->token = reported_.highest.token;
     if (position_ && !first_checked_at_) first_checked_at_ = now;
     inquiry_->checked = true;
     inquiry_->check_at = now + std::clamp((now - inquiry_->since) / 8, kCheckIntervalMin, kCheckIntervalMax);
