@@ -8,6 +8,7 @@
 #include "base/sha256.h"
 #include "base/units.h"
 #include "cli/inject/ports.h"
+#include "cli/inject/wrapping.h"
 #include "config/load.h"
 #include "config/text/field_printer.h"
 #include "config/text/syntax.h"
@@ -15,8 +16,15 @@
 namespace outrider::cli {
 namespace {
 
-// In a hand-over, requests have this long before the program gets SIGTERM.
-constexpr Duration kHandOverRequestWait = std::chrono::seconds(20);
+// Gives the requests in a hand-over the pod's original grace period, and then a program its time to stop.
+Duration hand_over_timeout(const Workload& workload, const InjectPlan& plan) {
+    using namespace std::chrono_literals;
+    Duration grace = 1s * number_of(at(workload.pod(), "terminationGracePeriodSeconds"), 30);
+    // An earlier injection has added drain.delay, its margin and the stop timeout.
+    if (!workload.earlier_sidecar().is_null()) grace -= 10s;
+    if (is_wrapped(plan.container())) grace -= plan.stop_timeout;
+    return std::clamp<Duration>(plan.inbound ? grace : 0s, 20s, 1h) + plan.stop_timeout;
+}
 
 std::string first_line_for(std::string_view rest) {
     return fmt::format("# `outrider inject` updates this file until you edit it. Checksum: {}\n",
@@ -136,8 +144,8 @@ std::string write_sidecar_file(const Workload& workload, const InjectPlan& plan)
     std::string text = "[node]\nname    = \"${POD_NAME}\"\naddress = \"${POD_IP}\"\n" + service_line(plan);
     text += fmt::format("\n[admin]\nlisten        = \"127.0.0.1:{}\"\nstatus_listen = \"[::]:{}\"\n",
                         plan.admin_port, plan.status_port);
-    if (plan.cold())
-        text += "\n[drain]\ntimeout = \"" + to_string(kHandOverRequestWait + plan.stop_timeout) + "\"\n";
+    if (plan.standby)
+        text += "\n[drain]\ntimeout = \"" + to_string(hand_over_timeout(workload, plan)) + "\"\n";
     if (plan.standby) text += leadership_table(plan);
     if (plan.upstream) text += routing_tables(workload, plan);
     return first_line_for(text) + text;

@@ -261,6 +261,19 @@ def test_reads_and_streams_leave_a_frozen_leader(group, keep):
         old.signal(signal.SIGCONT)
 
 
+def test_a_drain_waits_for_the_write_of_an_application_that_is_stopping(keep):
+    with BusyGroup(drain_timeout="5m") as group:
+        old, follower, _ = group.roles()
+        slow = keep(begin(follower, "/gated", body=os.urandom(16)))
+        wait_until(lambda: old.ledger.has("/gated"))
+        assert old.admin("/drain?inbound=1", "POST").status == 200
+        old.ledger.healthy = False
+        old.wait_for_log("is unhealthy")
+        clock.sleep(1.5)  # what is tested: an urgent hand-over waits only a second
+        old.ledger.gate.set()
+        assert slow.response().status == 200
+
+
 def test_a_drain_ends_in_time_although_a_request_does_not(keep):
     with BusyGroup(drain_timeout="3s", hold=None) as group:
         old, follower, _ = group.roles()

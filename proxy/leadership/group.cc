@@ -154,9 +154,11 @@ void Leadership::Group::set_reach(const leadership::ReachStatus& reach) {
 
 void Leadership::Group::report_health(Instant now) {
     const bool fit = healthy_ && (!standby_ || standby_->program().may_lead());
+    // An application that stops together with its sidecar fails its checks, but finishes its requests.
+    const bool planned = fit || (owner_.draining_ && !standby_);
     const bool leaving = (standby_ && standby_->program().leaving()) || only_votes();
     candidacy().set_healthy(fit && !leaving, now,
-                            fit ? leadership::HandOver::kPlanned : leadership::HandOver::kUrgent);
+                            planned ? leadership::HandOver::kPlanned : leadership::HandOver::kUrgent);
 }
 
 bool Leadership::Group::only_votes() const {

@@ -61,6 +61,16 @@ TEST(InjectLeader, EachWorkloadsNameGivesALeaseOfItsOwn) {
               std::string::npos);
 }
 
+TEST(InjectLeader, AHandOverWaitsForEachRequestThatFitsTheGracePeriod) {
+    for (const std::string hook : {"", "\nlifecycle: { preStop: { sleep: { seconds: 15 } } }"}) {
+        const Output out(
+            deployment("ports: [{ containerPort: 80 }]" + hook, "terminationGracePeriodSeconds: 300"),
+            {.leader = true});
+        EXPECT_EQ(out.settings.drain.timeout, 300s);
+        EXPECT_EQ(out.pod()["terminationGracePeriodSeconds"], 310);
+    }
+}
+
 TEST(InjectHealth, FollowsAnHttpProbe) {
     const config::HealthSettings health = health_of(leader_with_probe(
         "{ httpGet: { path: 'up?${a}', port: health, httpHeaders: [{ name: Host, value: shop.example },\n"
@@ -115,8 +125,8 @@ volumeMounts:
   - { name: outrider-run, mountPath: /run/outrider })");
     EXPECT_EQ(health_of(out).path, "/up");
     EXPECT_EQ(out.settings.leadership.at(0).standby, config::Standby::kCold);
-    EXPECT_EQ(out.settings.drain.timeout, 60s);
-    EXPECT_EQ(out.pod()["terminationGracePeriodSeconds"], 70);
+    EXPECT_EQ(out.settings.drain.timeout, 45s + 40s);
+    EXPECT_EQ(out.pod()["terminationGracePeriodSeconds"], 95);
     const Json& copier = out.pod()["initContainers"][1];
     EXPECT_VALUE(copier["command"], "[/usr/bin/outrider-static, exec, --copy-to, /outrider-bin/outrider]");
     EXPECT_EQ(copier["image"], "a:1");
