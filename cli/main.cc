@@ -207,6 +207,10 @@ void CommandLine::add_inject() {
     inject->add_flag("--leader", inject_options_.leader,
                      "Send all requests to one replica, elected by a Lease");
     inject->add_flag("--exec", inject_options_.exec, "Like --leader, and only that replica runs the program");
+    inject
+        ->add_option("--lease", inject_options_.lease,
+                     "A dead leader is replaced after this time (default 15s, at most 5m)")
+        ->check(check_duration);
     inject->add_option("--config", inject_options_.config, "Use sidecar.toml of this ConfigMap")
         ->check(check_with(cli::is_object_name, "the name of a ConfigMap"));
     inject->callback([this] { code_ = cli::inject_manifests(manifests_, inject_options_); });

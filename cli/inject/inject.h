@@ -22,6 +22,7 @@ struct InjectOptions {
     std::string keys_secret{};  // NAME or NAME/KEY
     bool leader = false;
     bool exec = false;
+    std::string lease{};  // a duration
 };
 
 struct Injected {

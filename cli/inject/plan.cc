@@ -77,6 +77,10 @@ bool take_options(const Workload& workload, const InjectOptions& options, Inject
     if (options.leader && !plan.standby) plan.standby = config::Standby::kHot;
     if (options.exec) plan.standby = config::Standby::kCold;
     if (plan.standby) plan.lease = lease_name(workload);
+    if (!plan.standby && !options.lease.empty()) throw InjectRefusal{"--lease needs --leader or --exec"};
+    plan.lease_time = options.lease.empty() ? workload.annotation(kLeaseTimeAnnotation) : options.lease;
+    if (!options.lease.empty() && (plan.own_file || !options.config.empty()))
+        throw InjectRefusal{"--lease cannot change your own file; set `lease` in its [leadership] table"};
     if (!options.keys_secret.empty()) {
         const std::size_t slash = options.keys_secret.find('/');
         plan.keys_secret = options.keys_secret.substr(0, slash);

@@ -17,6 +17,7 @@ inline constexpr const char* kFileAnnotation = "outrider/config";
 inline constexpr const char* kUpstreamAnnotation = "outrider/upstream";
 inline constexpr const char* kServiceAnnotation = "outrider/service";
 inline constexpr const char* kStandbyAnnotation = "outrider/standby";
+inline constexpr const char* kLeaseTimeAnnotation = "outrider/lease";
 // Keeps the probes that --exec removes, because each injection makes the health check from them.
 inline constexpr const char* kProbesAnnotation = "outrider/probes";
 inline constexpr const char* kKeysVariable = "KEYS_URL";
@@ -31,6 +32,7 @@ struct InjectPlan {
     std::string keys_key;
     std::optional<config::Standby> standby;  // --leader or --exec
     std::string lease;
+    std::string lease_time;  // empty: the default
 
     // True for a file that the user wrote or edited. Otherwise `file` goes into the annotation.
     bool own_file = false;

@@ -99,6 +99,8 @@ void add_volumes(const InjectPlan& plan, Json& pod_template) {
 void annotate(const InjectPlan& plan, Json& pod_template) {
     if (plan.standby)
         pod_template["metadata"]["annotations"][kStandbyAnnotation] = plan.cold() ? "cold" : "hot";
+    if (!plan.lease_time.empty())
+        pod_template["metadata"]["annotations"][kLeaseTimeAnnotation] = plan.lease_time;
     if (!plan.own_file) pod_template["metadata"]["annotations"][kFileAnnotation] = plan.file;
     if (plan.config_map.empty() || at(pod_template, "metadata", "annotations", kFileAnnotation).is_null())
         return;

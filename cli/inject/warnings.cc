@@ -2,6 +2,7 @@
 
 #include <fmt/format.h>
 
+#include "base/units.h"
 #include "cli/inject/wrapping.h"
 
 namespace outrider::cli {
@@ -46,6 +47,16 @@ void warn_about_keys(const Workload& workload, const InjectPlan& plan) {
             plan.own_file ? "Use a store of kind redis or postgres"
                           : "Add --keys-secret NAME for a shared store"));
     }
+}
+
+// A third of the lease may have passed when an outage begins, and a wrapper stops its program early.
+void warn_about_lease(const Workload& workload, const InjectPlan& plan) {
+    const bool known = plan.settings && !plan.settings->leadership.empty();
+    const Duration lease = known ? plan.settings->leadership.front().lease : config::kKubernetesLease;
+    workload.warn(fmt::format(
+        "with a lease of {0}, the service survives {1} s without the API server; a longer outage may stop "
+        "it. A longer --lease survives more, but a crashed leader then stops the service for that whole time",
+        to_string(lease), millis_of(lease / (plan.cold() ? 4 : 2)) / 1000));
 }
 
 // Says whether an update stops the last pod before the next one runs.
@@ -98,6 +109,7 @@ void warn_about_cold_standby(const Workload& workload, const InjectPlan& plan) {
 
 void warn_about_plan(const Workload& workload, const InjectPlan& plan) {
     warn_about_keys(workload, plan);
+    if (plan.standby) warn_about_lease(workload, plan);
     if (plan.cold()) {
         warn_about_cold_standby(workload, plan);
     } else if (plan.standby && workload.annotation(kStandbyAnnotation).empty()) {

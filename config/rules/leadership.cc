@@ -62,6 +62,7 @@ void apply_rules(TableReader& table, QuorumSettings& s) {
 
 void apply_rules(TableReader& table, LeadershipSettings& s) {
     if (s.backend == LeadershipBackend::kKubernetes) return apply_kubernetes_rules(table, s);
+    if (s.lease > 1min) table.error("lease", "may exceed 1m only with backend = \"kubernetes\"");
     table.require_key("secret", "secret = \"${LEDGER_SECRET}\"");
     if (s.backend == LeadershipBackend::kControl) {
         if (table.has("members"))

@@ -133,12 +133,13 @@ inline void describe(FieldVisitor& v, LeadershipSettings& s) {
         "standby", s.standby, kStandbys,
         {.doc = "With `hot` the application runs beside every member. With `cold` it runs only beside the "
                 "leader, under [`outrider exec`](../recipes/exec.md)."});
-    v.field("lease", s.lease, {1s, 60s},
+    v.field("lease", s.lease, {1s, 5min},
             {.unset = "`\"5s\"`; `\"15s\"` with `backend = \"kubernetes\"`",
              .doc = "After this time a dead leader is replaced, and a leader that reaches no majority stops. "
                     "With a [shorter lease](../explanations/leadership.md#how-long-a-lease) that happens "
                     "sooner, but a slow "
-                    "network, disk or machine may cost a leader its lead. A quorum waits at least 2 s."});
+                    "network, disk or machine may cost a leader its lead. A quorum waits at least 2 s. Only "
+                    "a Kubernetes Lease may exceed 1 minute."});
     v.field("hold", s.hold, {1s, 5min},
             {.unset = "`lease` + 2 s; more for a cold standby",
              .doc = "How long a request waits while the group has no leader, before it gets 503. The default "

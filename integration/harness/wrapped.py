@@ -36,10 +36,10 @@ class Wrapper(Restartable):
 
     name = "wrapper"
 
-    def __init__(self, admin, program, *options, prefix=()):
+    def __init__(self, admin, program, *options, prefix=(), group="app"):
         super().__init__()
         self.prefix, self.outrider = list(prefix), PROGRAM
-        self.arguments = ["exec", "--group", "app", "--admin", admin, *options, "--", *map(str, program)]
+        self.arguments = ["exec", "--group", group, "--admin", admin, *options, "--", *map(str, program)]
 
     def command(self):
         return [*self.prefix, self.outrider, *self.arguments]

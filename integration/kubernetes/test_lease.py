@@ -14,7 +14,7 @@ from harness.kubernetes import rule
 from harness.ledger_group import SECRET, Group, Ledger, Writers, post
 from harness.replicas import Replica
 from harness.sidecar import cluster, route, run, wait_until
-from harness.wrapped import ColdGroup, Member
+from harness.wrapped import ColdGroup, Member, Wrapper
 
 pytestmark = [pytest.mark.realtime, pytest.mark.needs("kube-apiserver")]
 
@@ -264,6 +264,30 @@ def test_a_cold_standby_moves_and_survives_a_crash(namespace):
         assert group.leader(besides=[second]).get().status == 200
         for member in group.members:
             member.wrapper.kill()  # the program would not stop cleanly
+
+
+def test_a_member_is_not_ready_before_the_first_election_is_due(replicas):
+    says(replicas.add(lease="5m"), "/ready", "the first election comes one lease after")
+
+
+@pytest.mark.nightly
+@pytest.mark.parametrize("standby, outage", [("hot", 24 / 2), ("cold", 24 / 4)])
+def test_a_leader_survives_the_outage_that_inject_names(replicas, standby, outage):
+    replicas.shorten_first_wait()
+    leader = replicas.add(lease="24s", standby=standby, healthy=standby == "hot")
+    if standby == "cold":
+        wrapper = Wrapper(f"127.0.0.1:{leader.admin_port}", ["sleep", "600"], group="ledger")
+        replicas.stack.enter_context(wrapper).wait_for_log("starting sleep")
+        leader.ledger.healthy = True
+    before, renewed = token(leads(leader)), replicas.lease()["spec"]["renewTime"]
+    wait_until(lambda: replicas.lease()["spec"]["renewTime"] != renewed, DEADLINE, "a renewal", 0.1)
+    with losing_no_write(replicas, leader):
+        time.sleep(24 / 3 - 0.5)  # the worst moment is just before a renewal
+        replicas.api.signal("apiserver", signal.SIGSTOP)
+        time.sleep(outage)
+        replicas.api.signal("apiserver", signal.SIGCONT)
+        time.sleep(5)
+    assert token(leads(leader)) == before
 
 
 def test_the_lead_lapses_without_the_api_server_and_returns_with_a_higher_token(replicas):

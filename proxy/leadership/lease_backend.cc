@@ -94,6 +94,9 @@ class LeaseBackend final : public ElectionBackend, private Timer {
     bool has_successor() const override { return election_.has_successor(); }
 
     std::string waits_for() const override {
+        // Pods without a sidecar keep the traffic until the first election, which takes a whole lease.
+        if (election_.informed() && election_.record().token == 0 && !election_.expired())
+            return "the first election comes one lease after the Lease was created";
         if (election_.informed()) return secret_mismatch();
         const std::string& failure = read_failure_.empty() ? write_failure_ : read_failure_;
         return "waiting for the Lease " + group_ + (failure.empty() ? "" : ": " + failure);

@@ -71,6 +71,17 @@ TEST(InjectLeader, AHandOverWaitsForEachRequestThatFitsTheGracePeriod) {
     }
 }
 
+TEST(InjectLeader, SaysHowLongAnOutageItsLeaseSurvives) {
+    EXPECT_TRUE(Output(deployment(), {.leader = true}).says("survives 7 s without the API server"));
+    const Output out(deployment(), {.exec = true, .lease = "2m"});
+    EXPECT_EQ(out.settings.leadership.at(0).lease, 2min);
+    EXPECT_TRUE(out.says("survives 30 s"));
+    EXPECT_NE(refusal(deployment(), {.lease = "2m"}).find("needs --leader"), std::string::npos);
+    EXPECT_NE(refusal(deployment(), {.leader = true, .lease = "6m"}).find("5m"), std::string::npos);
+    EXPECT_NE(refusal(deployment(), {.config = "own", .leader = true, .lease = "1m"}).find("your own file"),
+              std::string::npos);
+}
+
 TEST(InjectHealth, FollowsAnHttpProbe) {
     const config::HealthSettings health = health_of(leader_with_probe(
         "{ httpGet: { path: 'up?${a}', port: health, httpHeaders: [{ name: Host, value: shop.example },\n"
