@@ -1,6 +1,7 @@
 // outrider: one binary, its subcommands. Exit codes: 0 clean, 1 configuration or start error, 2 usage.
 #include <algorithm>
 #include <cstdio>
+#include <cstring>
 #include <functional>
 
 #include <CLI/CLI.hpp>
@@ -42,6 +43,16 @@ std::string check_exec_timeout(const std::string& text) {
     const bool fits =
         *parsed >= std::chrono::milliseconds(1) && *parsed <= outrider::leadership::kExecDurationMax;
     return fits ? "" : "must be between 1ms and 1h";
+}
+
+// Takes a signal as Docker does: QUIT, SIGQUIT or 3.
+std::string signal_number(const std::string& text) {
+    for (const int number : {SIGTERM, SIGINT, SIGQUIT, SIGHUP, SIGUSR1, SIGUSR2, SIGWINCH, SIGKILL}) {
+        const std::string name = ::sigabbrev_np(number);
+        if (text == name || text == "SIG" + name || text == std::to_string(number))
+            return std::to_string(number);
+    }
+    throw CLI::ValidationError("expected TERM, INT, QUIT, HUP, USR1, USR2, WINCH or KILL");
 }
 
 std::string check_name(const std::string& text) {
@@ -297,8 +308,13 @@ void CommandLine::add_exec() {
     cli::add_admin_options(*exec, exec_options_.admin);
     exec->add_option("--start-timeout", start_timeout_, "The program must be healthy this soon (default 60s)")
         ->check(check_exec_timeout);
-    exec->add_option("--stop-timeout", stop_timeout_, "The time between SIGTERM and SIGKILL (default 10s)")
+    exec->add_option("--stop-timeout", stop_timeout_,
+                     "The time from the stop signal to SIGKILL (default 10s)")
         ->check(check_exec_timeout);
+    exec->add_option("--stop-signal", exec_options_.stop_signal,
+                     "Stops the program, such as QUIT for nginx (default TERM)")
+        ->transform(signal_number)
+        ->type_name("SIGNAL");
     auto* program = exec->add_option("command", command_, "What to run; it must stay in the foreground");
     auto* copy_to =
         exec->add_option("--copy-to", copy_path_, "Only copy this binary to a path, for another container")

@@ -147,7 +147,7 @@ class WrapperShell final : uv::Poll::Handler, Timer {
         if (number == SIGINT && from_terminal && core_.leaving()) {
             interrupted_ = true;
             core_.leave_at_once(uv::read_boot_clock());
-        } else if (number == SIGTERM || number == SIGINT || hung_up) {
+        } else if (number == SIGTERM || number == SIGINT || number == options_.stop_signal || hung_up) {
             if (program_ && !core_.leaving())
                 say("handing over; " + name() + " stops when its requests have finished" +
                     (from_terminal && !hung_up ? " (press Ctrl-C again to kill it)" : ""));
@@ -162,7 +162,7 @@ class WrapperShell final : uv::Poll::Handler, Timer {
         const Wrapper::Effects effects = core_.step(uv::read_boot_clock());
         if (program_) program_->set_kill_at(core_.kill_at());
         if (effects.terminate) {
-            program_->terminate();
+            program_->terminate(options_.stop_signal);
             say("stopping " + name() + ", because " + stop_text(*effects.terminate));
         }
         if (effects.kill) program_->kill();
@@ -183,7 +183,8 @@ class WrapperShell final : uv::Poll::Handler, Timer {
         if (!program_) return;
         if (program_->check_gone()) {
             say(name() + " " + program_->end_text(why_killed()));
-            if (core_.leaving() && program_->exit_code() != 128 + SIGTERM) exit_code_ = program_->exit_code();
+            if (core_.leaving() && program_->exit_code() != 128 + options_.stop_signal)
+                exit_code_ = program_->exit_code();
             program_.reset();
             core_.on_gone();
         } else if (program_->exited()) {

@@ -2,6 +2,7 @@
 // rules.
 #pragma once
 
+#include <csignal>
 #include <string>
 #include <vector>
 
@@ -15,6 +16,7 @@ struct ExecOptions {
     std::string group;
     Duration start_timeout{};
     Duration stop_timeout{};
+    int stop_signal = SIGTERM;
     std::vector<std::string> command;
 };
 

@@ -35,8 +35,8 @@ Program::~Program() {
     ::munmap(&shared_, sizeof shared_);
 }
 
-void Program::terminate() {
-    shared_.terminate = true;
+void Program::terminate(int number) {
+    shared_.stop_signal = number;
     forward(SIGCONT);
 }
 

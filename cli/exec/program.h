@@ -24,8 +24,9 @@ class Program {
 
     // The supervisor kills the program at this time of CLOCK_BOOTTIME, whatever the wrapper does.
     void set_kill_at(Instant at) { shared_.kill_at = at; }
-    // These two signal all of the program's processes.
-    void terminate();
+    // Signals the first process, and after its end those that it has left behind.
+    void terminate(int number);
+    // Kills all of the program's processes.
     void kill();
     // Signals only the first process, because a server's workers may give the signal another meaning.
     void forward(int number);

@@ -6,6 +6,7 @@
 #include <csignal>
 #include <cstdlib>
 #include <ctime>
+#include <set>
 
 #include <fcntl.h>
 #include <sys/prctl.h>
@@ -85,18 +86,25 @@ bool reap_program(Supervision& shared, pid_t& first) {
     }
 }
 
-// A shell or npm does not pass SIGTERM on to the server that it started, so each descendant gets the signal.
-bool signal_program(int number) {
+// A server stops its own workers, which would lose their tasks to the signal. But a shell or npm ends without
+// passing the signal on. So the first process gets it, and after that one's end each process without a
+// parent.
+void signal_program(int number, pid_t first, std::set<pid_t>& signalled) {
+    if (first != 0 && signalled.insert(first).second) ::kill(first, number);
     const auto all = descendants_of(::getpid());
-    if (!all) return false;
-    signal_groups(*all, number);
+    if (!all) return;
+    for (const Descendant& one : *all) {
+        if (first == 0 && one.parent == ::getpid() && signalled.insert(one.pid).second)
+            ::kill(one.pid, number);
+    }
     // A stopped process handles its signal only when it continues.
-    if (number != SIGKILL) signal_groups(*all, SIGCONT);
-    return true;
+    signal_groups(*all, SIGCONT);
 }
 
 void watch_program(Supervision& shared, pid_t wrapper, pid_t first, const sigset_t& signals) {
-    bool terminated = false, exit_reported = false;
+    bool exit_reported = false;
+    std::set<pid_t> signalled;
+    int number = 0;  // ended the latest wait
     while (reap_program(shared, first)) {
         const bool has_wrapper = ::getppid() == wrapper;
         const Duration left = shared.kill_at.load() - uv::read_boot_clock();
@@ -104,16 +112,16 @@ void watch_program(Supervision& shared, pid_t wrapper, pid_t first, const sigset
         if (shared.killed) {
             // This group dies first, because reading /proc takes a while on a large machine.
             if (first != 0) ::kill(-first, SIGKILL);
-            signal_program(SIGKILL);
-        } else if (shared.terminate && !terminated) {
-            terminated = signal_program(SIGTERM);
+            if (const auto all = descendants_of(::getpid())) signal_groups(*all, SIGKILL);
+        } else if (shared.stop_signal != 0) {
+            if (number > 0) signal_program(shared.stop_signal, first, signalled);
         } else if (first == 0 && !exit_reported) {
             exit_reported = ::kill(wrapper, SIGCHLD) == 0;
         }
         const Duration wait = shared.killed ? kSupervisorWaitMax : std::min(left, kSupervisorWaitMax);
         const timespec limit{0, static_cast<long>(wait.count())};
         siginfo_t info{};
-        const int number = ::sigtimedwait(&signals, &info, &limit);
+        number = ::sigtimedwait(&signals, &info, &limit);
         if (number > 0 && number != SIGCONT && info.si_pid == wrapper && first != 0) ::kill(first, number);
     }
 }

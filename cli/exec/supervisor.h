@@ -25,8 +25,8 @@ namespace outrider::cli {
 // the wrapper with SIGCONT, the supervisor with SIGCHLD.
 struct Supervision {
     // The wrapper writes these.
-    std::atomic<Instant> kill_at{};  // CLOCK_BOOTTIME
-    std::atomic<bool> terminate{false};
+    std::atomic<Instant> kill_at{};   // CLOCK_BOOTTIME
+    std::atomic<int> stop_signal{0};  // 0: the program may run
     // The supervisor writes these.
     std::atomic<int> start_error{0};  // an errno
     std::atomic<int> exit_code{-1};   // as a shell reports it

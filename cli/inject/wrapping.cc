@@ -49,7 +49,11 @@ std::int64_t seconds_allowed_by(const Json& probe) {
 Json wrapped_command(const InjectPlan& plan, const std::string& socket) {
     Json wrapped = Json::array({kWrapperPath, "exec", "--group", plan.lease, "--admin", "unix:" + socket,
                                 "--start-timeout", to_string(plan.start_timeout), "--stop-timeout",
-                                to_string(plan.stop_timeout), "--"});
+                                to_string(plan.stop_timeout)});
+    std::string signal = text_of(at(plan.container(), "lifecycle", "stopSignal"));
+    if (signal.empty()) signal = wrapper_option(plan.container(), "--stop-signal");
+    if (!signal.empty()) wrapped.insert(wrapped.end(), {"--stop-signal", signal});
+    wrapped.push_back("--");
     const Json& command = at(plan.container(), "command");
     wrapped.insert(wrapped.end(),
                    is_wrapped(plan.container()) ? std::next(end_of_wrapper(command)) : command.begin(),

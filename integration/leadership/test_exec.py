@@ -128,6 +128,31 @@ def test_sigterm_reaches_every_descendant(sidecar):
         assert not any(map(is_alive, family))
 
 
+@pytest.mark.parametrize("launch", ["exec sh server", "sh server; exit"], ids=["alone", "behind a shell"])
+def test_a_server_gets_the_signal_once_and_its_worker_only_after_its_end(sidecar, launch):
+    wrapper = shell(sidecar, launch, "--stop-timeout", "1h")
+    (wrapper.directory / "server").write_text("""trap 'echo TERM >>signals' TERM; echo $$ >first
+        sleep 600 & echo $! >worker; while :; do wait; done""")
+    with wrapper:
+        worker = pid_of(wrapper, "worker")
+        sidecar.action = "stop"
+        wait_until(lambda: wrapper.words("signals"))
+        sidecar.wait_for_more_reports()
+        assert is_alive(worker) and wrapper.words("signals") == ["TERM"]
+        os.kill(pid_of(wrapper, "first"), signal.SIGKILL)
+        sidecar.wait_for(token=7, running=False)
+        assert not is_alive(worker)
+
+
+@pytest.mark.parametrize("name, sent", [("USR2", signal.SIGTERM), ("SIGUSR2", signal.SIGUSR2)])
+def test_another_stop_signal_stops_the_program_cleanly(sidecar, name, sent):
+    script = "trap '' TERM; echo $$ >first; exec sleep 600"
+    with ending(shell(sidecar, script, "--stop-signal", name, "--stop-timeout", "1h")) as wrapper:
+        pid_of(wrapper, "first")
+        wrapper.signal(sent)
+        assert wrapper.wait() == 0
+
+
 @pytest.mark.needs("npm")
 def test_the_server_behind_npm_start_has_time_to_save(sidecar):
     wrapper = Wrapper(sidecar.admin, ["npm", "start", "--no-update-notifier", "--logs-max=0"])
@@ -390,6 +415,7 @@ def test_a_program_that_cannot_start_when_its_turn_comes_is_reported_as_gone(sid
     (["--", "/etc/passwd"], 126, "not executable"),
     (["--", "true"], 1, "refuses this wrapper: the group is not cold"),
     (["--stop-timeout", "2h", "--", "true"], 2, "between 1ms and 1h"),
+    (["--stop-signal", "STOP", "--", "true"], 2, "expected TERM, INT"),
     (["node", "--inspect"], 2, "put `--` before the command"),
     (["--stop-timout", "3s", "--", "sleep", "1"], 2, "not expected: --stop-timout"),
     ([], 2, "command is required"),

@@ -146,6 +146,11 @@ volumeMounts:
         EXPECT_TRUE(out.says(warning)) << warning;
 }
 
+TEST(InjectExec, PassesTheContainersStopSignalOn) {
+    const Output out(deployment("lifecycle: { stopSignal: SIGQUIT }"), {.exec = true});
+    EXPECT_TRUE(out.app()["command"].dump().ends_with(R"("--stop-signal","SIGQUIT","--","serve"])"));
+}
+
 TEST(InjectExec, WrapsTheContainerThatHasThePort) {
     const Output out(
         deployment("") + "        - { name: web, command: [web], ports: [{ containerPort: 80 }] }\n",
