@@ -1,6 +1,7 @@
 #include "cli/exec/exec.h"
 
 #include <algorithm>
+#include <array>
 #include <cerrno>
 #include <csignal>
 #include <cstdlib>
@@ -20,6 +21,7 @@
 #include "base/log.h"
 #include "base/uv/poll.h"
 #include "cli/common/admin_client.h"
+#include "cli/exec/container_probe.h"
 #include "cli/exec/descendants.h"
 #include "cli/exec/program.h"
 #include "config/text/syntax.h"
@@ -107,6 +109,7 @@ std::string refusal_text(const std::string& address, const http::FetchResult& re
 const char* stop_text(Wrapper::StopReason reason) {
     if (reason == Wrapper::StopReason::kOrdered) return "the sidecar asks for it; the sidecar's log says why";
     if (reason == Wrapper::StopReason::kLeaseEnds) return "its lease was not renewed in time";
+    if (reason == Wrapper::StopReason::kNotLive) return "its liveness probe failed";
     return "its first process has exited and left others behind; a program must stay in the foreground";
 }
 
@@ -122,6 +125,7 @@ class WrapperShell final : uv::Poll::Handler, Timer {
           core_(draw_wrapper_id(), options.start_timeout, options.stop_timeout) {}
 
     int run() {
+        if (!options_.probes.empty() && !probes_.is_object()) return failed("--probes is not a JSON object");
         const auto poll = uv::Poll::open(loop_, signals_, *this);
         if (!poll) return failed("cannot receive signals: " + poll.error().message);
         (*poll)->watch(true, false);
@@ -159,6 +163,7 @@ class WrapperShell final : uv::Poll::Handler, Timer {
 
     void step() {
         reap();
+        if (program_ && probes_.is_object()) poll_probes();
         const Wrapper::Effects effects = core_.step(uv::read_boot_clock());
         if (program_) program_->set_kill_at(core_.kill_at());
         if (effects.terminate) {
@@ -175,10 +180,22 @@ class WrapperShell final : uv::Poll::Handler, Timer {
         }
     }
 
+    // --start-timeout ends a program whose startup probe never passes.
+    void poll_probes() {
+        if (startup_ && !startup_->poll()) return core_.on_probed(false, true);
+        startup_.reset();
+        core_.on_probed(readiness_->poll(), liveness_->poll());
+    }
+
     // With pid 1 the wrapper also reaps processes that it did not start.
     void reap() {
-        for (pid_t pid = 0; (pid = ::waitpid(-1, nullptr, WNOHANG | __WALL)) > 0;) {
+        const std::array probes{&startup_, &readiness_, &liveness_};
+        int status = 0;
+        for (pid_t pid = 0; (pid = ::waitpid(-1, &status, WNOHANG | __WALL)) > 0;) {
             if (program_) program_->on_reaped(pid);
+            for (auto* const probe : probes) {
+                if (*probe) (*probe)->on_reaped(pid, status);
+            }
         }
         if (!program_) return;
         if (program_->check_gone()) {
@@ -186,6 +203,8 @@ class WrapperShell final : uv::Poll::Handler, Timer {
             if (core_.leaving() && program_->exit_code() != 128 + options_.stop_signal)
                 exit_code_ = program_->exit_code();
             program_.reset();
+            for (auto* const probe : probes)
+                probe->reset();
             core_.on_gone();
         } else if (program_->exited()) {
             core_.on_exited();
@@ -242,6 +261,9 @@ class WrapperShell final : uv::Poll::Handler, Timer {
         say(fmt::format("starting {} with fencing token {}", name(), token));
         if (auto started = Program::start(options_.command, token, core_.kill_at())) {
             program_ = std::move(*started);
+            startup_.emplace(loop_, at(probes_, "startupProbe"), false);
+            readiness_.emplace(loop_, at(probes_, "readinessProbe"), false);
+            liveness_.emplace(loop_, at(probes_, "livenessProbe"), true);
         } else {
             say(name() + " could not start: " + started.error().message);
             core_.on_gone();
@@ -262,6 +284,8 @@ class WrapperShell final : uv::Poll::Handler, Timer {
     const bool had_terminal_ = ::isatty(STDIN_FILENO) != 0;
     Wrapper core_;
     std::unique_ptr<Program> program_;
+    const Json probes_ = Json::parse(options_.probes, nullptr, false);
+    std::optional<ContainerProbe> startup_, readiness_, liveness_;
     http::Fetch report_;
     bool accepted_ = false;
     bool interrupted_ = false;

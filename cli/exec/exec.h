@@ -17,6 +17,7 @@ struct ExecOptions {
     Duration start_timeout{};
     Duration stop_timeout{};
     int stop_signal = SIGTERM;
+    std::string probes;  // JSON; may be empty
     std::vector<std::string> command;
 };
 

@@ -43,21 +43,8 @@ void leave_input_to_foreground() {
         ::dup2(::open("/dev/null", O_RDONLY | O_CLOEXEC), STDIN_FILENO);
 }
 
-void reset_signals() {
-    for (int number = 1; number < NSIG; ++number)
-        std::signal(number, SIG_DFL);
-    uv::release_rotation_signal();
-    sigset_t none;
-    sigemptyset(&none);
-    ::sigprocmask(SIG_SETMASK, &none, nullptr);
-}
-
 // Returns the pid of the program's first process, or -1 with errno set.
 pid_t fork_program(Supervision& shared, const std::vector<std::string>& command, leadership::Token token) {
-    std::vector<char*> argv;
-    for (const std::string& word : command)
-        argv.push_back(const_cast<char*>(word.c_str()));
-    argv.push_back(nullptr);
     std::array<int, 2> pipe{};
     if (::setenv("OUTRIDER_FENCING_TOKEN", std::to_string(token).c_str(), 1) != 0) return -1;
     if (::pipe2(pipe.data(), O_CLOEXEC) != 0) return -1;
@@ -66,10 +53,9 @@ pid_t fork_program(Supervision& shared, const std::vector<std::string>& command,
     if (pid >= 0) ::setpgid(pid, pid);
     if (pid != 0) return pid;
     kill_group_on_close(pipe);
-    reset_signals();
     // Any of the three processes may have been frozen since the order arrived.
     errno = ETIME;
-    if (uv::read_boot_clock() < shared.kill_at.load()) ::execvp(argv[0], argv.data());
+    if (uv::read_boot_clock() < shared.kill_at.load()) execute(command);
     shared.start_error = errno;
     ::_exit(127);
 }
@@ -127,6 +113,20 @@ void watch_program(Supervision& shared, pid_t wrapper, pid_t first, const sigset
 }
 
 }  // namespace
+
+void execute(const std::vector<std::string>& command) {
+    for (int number = 1; number < NSIG; ++number)
+        std::signal(number, SIG_DFL);
+    uv::release_rotation_signal();
+    sigset_t none;
+    sigemptyset(&none);
+    ::sigprocmask(SIG_SETMASK, &none, nullptr);
+    std::vector<char*> argv;
+    for (const std::string& word : command)
+        argv.push_back(const_cast<char*>(word.c_str()));
+    argv.push_back(nullptr);
+    ::execvp(argv[0], argv.data());
+}
 
 void supervise(Supervision& shared, pid_t wrapper, const std::vector<std::string>& command,
                leadership::Token token) {

@@ -35,6 +35,9 @@ struct Supervision {
 };
 static_assert(std::atomic<Instant>::is_always_lock_free);
 
+// Replaces this process, with all signals at their defaults. Returns only after a failure, with errno set.
+void execute(const std::vector<std::string>& command);
+
 // Call this in a child of `wrapper`, right after fork(). Other signals from the wrapper go to the program's
 // first process.
 [[noreturn]] void supervise(Supervision& shared, pid_t wrapper, const std::vector<std::string>& command,

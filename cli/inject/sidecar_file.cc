@@ -31,26 +31,13 @@ std::string first_line_for(std::string_view rest) {
                        short_digest(rest));
 }
 
-std::string http_check(const Json& get) {
-    const std::string path = text_of(at(get, "path"));
-    std::string lines =
-        "path            = " + config::string_literal(path.starts_with('/') ? path : "/" + path) + "\n";
+std::string http_check(const config::HealthSettings& check) {
+    std::string lines = "path            = " + config::string_literal(check.path) + "\n";
     lines += "expect_status   = [\"2xx\", \"3xx\"]\n";
-    std::map<std::string, std::string> fields;
-    for (const Json& header : items_of(at(get, "httpHeaders"))) {
-        std::string name = text_of(at(header, "name"));
-        std::ranges::transform(name, name.begin(), [](unsigned char c) { return std::tolower(c); });
-        std::string& value = fields[name];
-        value += (value.empty() ? "" : ", ") + text_of(at(header, "value"));
-    }
+    if (!check.host.empty()) lines += "host            = " + config::string_literal(check.host) + "\n";
     std::vector<std::string> headers;
-    for (const auto& [name, value] : fields) {
-        if (name == "host") {
-            lines += "host            = " + config::string_literal(value) + "\n";
-        } else if (!config::is_framing_field(name)) {
-            headers.push_back(config::toml_string(name) + " = " + config::string_literal(value));
-        }
-    }
+    for (const auto& [name, value] : check.headers)
+        headers.push_back(config::toml_string(name) + " = " + config::string_literal(value));
     return headers.empty() ? lines : lines + "headers         = " + config::inline_table(headers) + "\n";
 }
 
@@ -68,8 +55,9 @@ const char* why_only_tcp(const InjectPlan& plan, const Json& probe, std::uint16_
 std::string health_check(const Workload& workload, const InjectPlan& plan) {
     const Json& probe = at(plan.container(), "readinessProbe");
     const std::string tcp = "kind            = \"tcp\"\n";
-    if (!probe.is_object()) return tcp;
+    if (!probe.is_object() || wrapper_checks_readiness(plan)) return tcp;
     const std::uint16_t port = port_number(at(network_action(probe), "port"), plan.containers);
+    const config::HealthSettings check = check_of_probe(probe);
     std::string lines = tcp;
     if (const std::string why = why_only_tcp(plan, probe, port); !why.empty()) {
         workload.warn("the readiness probe " + why +
@@ -77,25 +65,18 @@ std::string health_check(const Workload& workload, const InjectPlan& plan) {
                       "keeps the lead. Use a plain httpGet or grpc probe");
     } else {
         if (at(probe, "httpGet").is_object()) {
-            lines = http_check(probe["httpGet"]);
+            lines = http_check(check);
         } else if (at(probe, "grpc").is_object()) {
             lines = "kind            = \"grpc\"\n";
-            lines +=
-                "service         = " + config::string_literal(text_of(at(probe, "grpc", "service"))) + "\n";
+            lines += "service         = " + config::string_literal(check.service) + "\n";
         }
         if (port != plan.application_port()) lines += fmt::format("port            = {}\n", port);
     }
-    // For Kubernetes, 0 means the default.
-    const auto value = [&](const char* key, std::int64_t preset, std::int64_t bound) {
-        const std::int64_t number = number_of(at(probe, key));
-        return number == 0 ? preset : std::min(number, bound);
-    };
-    const std::int64_t timeout = value("timeoutSeconds", 1, 3600);
     return lines + fmt::format(
-                       "interval        = \"{}s\"\ntimeout         = \"{}s\"\nunhealthy_after = {}\n"
+                       "interval        = \"{}\"\ntimeout         = \"{}\"\nunhealthy_after = {}\n"
                        "healthy_after   = {}\n",
-                       std::max(value("periodSeconds", 10, 3600), timeout), timeout,
-                       value("failureThreshold", 3, 100), value("successThreshold", 1, 100));
+                       to_string(check.interval), to_string(check.timeout), check.unhealthy_after,
+                       check.healthy_after);
 }
 
 std::string leadership_table(const InjectPlan& plan) {
@@ -133,6 +114,39 @@ std::string routing_tables(const Workload& workload, const InjectPlan& plan) {
 }
 
 }  // namespace
+
+config::HealthSettings check_of_probe(const Json& probe) {
+    // For Kubernetes, 0 means the default.
+    const auto value = [](const Json& given, std::int64_t preset, std::int64_t bound) {
+        return static_cast<std::uint32_t>(number_of(given) == 0 ? preset : std::min(number_of(given), bound));
+    };
+    config::HealthSettings check;
+    check.port = value(at(network_action(probe), "port"), 0, 65535);
+    check.timeout = std::chrono::seconds(value(at(probe, "timeoutSeconds"), 1, 3600));
+    check.interval =
+        std::max<Duration>(std::chrono::seconds(value(at(probe, "periodSeconds"), 10, 3600)), check.timeout);
+    check.unhealthy_after = value(at(probe, "failureThreshold"), 3, 100);
+    check.healthy_after = value(at(probe, "successThreshold"), 1, 100);
+    check.service = text_of(at(probe, "grpc", "service"));
+    const Json& get = at(probe, "httpGet");
+    if (!get.is_object()) {
+        check.kind = at(probe, "grpc").is_object() ? config::HealthKind::kGrpc : config::HealthKind::kTcp;
+        return check;
+    }
+    const std::string path = text_of(at(get, "path"));
+    check.path = path.starts_with('/') ? path : "/" + path;
+    check.expect_status = {"2xx", "3xx"};
+    std::map<std::string, std::string> fields;
+    for (const Json& header : items_of(at(get, "httpHeaders"))) {
+        std::string name = text_of(at(header, "name"));
+        std::ranges::transform(name, name.begin(), [](unsigned char c) { return std::tolower(c); });
+        if (name != "host" && config::is_framing_field(name)) continue;
+        std::string& text = name == "host" ? check.host : fields[name];
+        text += (text.empty() ? "" : ", ") + text_of(at(header, "value"));
+    }
+    check.headers.assign(fields.begin(), fields.end());
+    return check;
+}
 
 std::string short_digest(std::string_view text) {
     Sha256 hash;

@@ -7,6 +7,7 @@
 #include "base/units.h"
 #include "cli/inject/ports.h"
 #include "cli/inject/yaml_reader.h"
+#include "config/text/syntax.h"
 
 namespace outrider::cli {
 namespace {
@@ -46,13 +47,17 @@ std::int64_t seconds_allowed_by(const Json& probe) {
            number_of(at(probe, "periodSeconds"), 10) * number_of(at(probe, "failureThreshold"), 3);
 }
 
-Json wrapped_command(const InjectPlan& plan, const std::string& socket) {
+Json wrapped_command(const InjectPlan& plan, const std::string& socket, Json probes) {
     Json wrapped = Json::array({kWrapperPath, "exec", "--group", plan.lease, "--admin", "unix:" + socket,
                                 "--start-timeout", to_string(plan.start_timeout), "--stop-timeout",
                                 to_string(plan.stop_timeout)});
     std::string signal = text_of(at(plan.container(), "lifecycle", "stopSignal"));
     if (signal.empty()) signal = wrapper_option(plan.container(), "--stop-signal");
     if (!signal.empty()) wrapped.insert(wrapped.end(), {"--stop-signal", signal});
+    if (!probes.empty()) {
+        if (!wrapper_checks_readiness(plan)) probes.erase("readinessProbe");
+        wrapped.insert(wrapped.end(), {"--probes", probes.dump()});
+    }
     wrapped.push_back("--");
     const Json& command = at(plan.container(), "command");
     wrapped.insert(wrapped.end(),
@@ -87,6 +92,15 @@ Json probes_with_numbers(const InjectPlan& plan) {
             if (const std::uint16_t port = port_number(at(probe, action, "port"), plan.containers))
                 probe[action]["port"] = port;
         }
+        const Json& action = network_action(probe);
+        const std::string host = text_of(at(action, "host"));
+        if (at(action, "scheme") == "HTTPS" || at(action, "port").is_string() ||
+            (!host.empty() && !config::is_loopback(host))) {
+            throw InjectRefusal{
+                fmt::format("--exec cannot run the {}, which uses HTTPS, another host or an unknown port; "
+                            "use a plain port of this pod, or a command",
+                            key)};
+        }
         probes[key] = std::move(probe);
     }
     return probes;
@@ -118,6 +132,11 @@ Json containers_with_probes(const Workload& workload) {
         if (probe.is_object() && at(*wrapped, key).is_null()) (*wrapped)[key] = probe;
     }
     return containers;
+}
+
+bool wrapper_checks_readiness(const InjectPlan& plan) {
+    return plan.cold() && (plan.own_file || plan.application_port() == 0 ||
+                           network_action(at(plan.container(), "readinessProbe")).is_null());
 }
 
 void plan_wrapper(const Workload& workload, InjectPlan& plan) {
@@ -159,7 +178,8 @@ void wrap_application(Workload& workload, const InjectPlan& plan) {
 
     Json& container = pod["containers"][plan.application];
     const std::string socket = text_of(at(named(at(sidecar, "env"), "OUTRIDER_SOCKET"), "value"));
-    container["command"] = wrapped_command(plan, socket);
+    const Json probes = probes_with_numbers(plan);
+    container["command"] = wrapped_command(plan, socket, probes);
     mount_once(container, {{"name", kWrapperVolume}, {"mountPath", kWrapperDirectory}, {"readOnly", true}});
     mount_once(container, {{"name", "outrider-run"}, {"mountPath", socket.substr(0, socket.rfind('/'))}});
     for (const char* key : kProbeKeys)
@@ -169,7 +189,6 @@ void wrap_application(Workload& workload, const InjectPlan& plan) {
         remove_field(workload, container["lifecycle"], "preStop");
         if (container["lifecycle"].empty()) container.erase("lifecycle");
     }
-    const Json probes = probes_with_numbers(plan);
     if (!probes.empty() || !workload.annotation(kProbesAnnotation).empty())
         pod_template["metadata"]["annotations"][kProbesAnnotation] = probes.dump();
 }

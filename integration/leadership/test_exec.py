@@ -169,6 +169,25 @@ def test_the_server_behind_npm_start_has_time_to_save(sidecar):
         assert wrapper.words("saved")
 
 
+@pytest.mark.slow
+@pytest.mark.parametrize("kind", ["fails", "hangs", "httpGet", "tcpSocket"])
+def test_the_liveness_probe_begins_after_the_startup_probe_and_stops_the_program(sidecar, kind):
+    statuses = [302, 500, 200, 500, 500] if kind == "httpGet" else []
+    with ScriptedUpstream(lambda exchange: exchange.reply(statuses.pop(0))) as server:
+        action = {"fails": {"exec": {"command": ["false"]}}, "hangs": {"exec": {"command": ["sleep", "600"]}},
+                  "httpGet": {"httpGet": {"port": server.port}, "failureThreshold": 2},
+                  "tcpSocket": {"tcpSocket": {"port": free_port()}}}[kind]
+        probes = {"startupProbe": {"exec": {"command": ["test", "-e", "started"]}},
+                  "livenessProbe": {"periodSeconds": 1, "failureThreshold": 1, **action}}
+        with shell(sidecar, "exec sleep 600", "--probes", json.dumps(probes)) as wrapper:
+            sidecar.wait_for_more_reports()
+            sidecar.wait_for(running=True, ready=False)
+            (wrapper.directory / "started").touch()
+            sidecar.wait_for(running=False)
+            wrapper.wait_for_log("its liveness probe failed")
+            assert not statuses
+
+
 def test_sigkill_follows_the_stop_timeout(sidecar):
     with ending(shell(sidecar, STUBBORN_FAMILY, "--stop-timeout", "500ms")) as wrapper:
         family, began = family_of(wrapper), clock.now()
@@ -416,6 +435,7 @@ def test_a_program_that_cannot_start_when_its_turn_comes_is_reported_as_gone(sid
     (["--", "true"], 1, "refuses this wrapper: the group is not cold"),
     (["--stop-timeout", "2h", "--", "true"], 2, "between 1ms and 1h"),
     (["--stop-signal", "STOP", "--", "true"], 2, "expected TERM, INT"),
+    (["--probes", "{", "--", "true"], 1, "not a JSON object"),
     (["node", "--inspect"], 2, "put `--` before the command"),
     (["--stop-timout", "3s", "--", "sleep", "1"], 2, "not expected: --stop-timout"),
     ([], 2, "command is required"),

@@ -1,7 +1,9 @@
 """Three sidecars and three wrappers together, with the members' votes and with a quorum."""
 import concurrent.futures
 import contextlib
+import json
 import signal
+import sys
 
 import pytest
 
@@ -66,6 +68,38 @@ def test_crashes_and_freezes_never_leave_two_programs(quorum):
         replace(lambda one: (one.wrapper.kill(), one.wrapper.start()), lambda _: None)
         for member in group.members:
             member.wrapper.kill()  # the program would not stop cleanly
+
+
+def wait_for_readiness(member, text):
+    wait_until(lambda: text in member.admin("/ready").body.decode(), 30, text, 0.05)
+
+
+def test_a_failed_start_and_a_failed_readiness_probe_make_a_member_unready(tmp_path):
+    def files(port, _):
+        return ["sh", "-c", f'test -e {tmp_path}/works && exec "$@"', "-", sys.executable, "-m",
+                "http.server", "-b", "127.0.0.1", "-d", tmp_path, port]
+
+    probe = {"exec": {"command": ["test", "-e", f"{tmp_path}/probe"]}, "periodSeconds": 1,
+             "failureThreshold": 1}
+    group = ColdGroup(files, health="/check", options=["--probes", json.dumps({"readinessProbe": probe})])
+    for member in group.members:
+        member.body = member.body.replace('"/check"', '"/check", interval = "500ms"')
+        member.body += 'limits = { hold = "500ms" }\n'
+    with group:
+        for member in group.members:
+            wait_for_readiness(member, "the program failed to start")
+        for name in "probe", "check", "works":
+            (tmp_path / name).touch()
+        leader = group.leader()
+        follower = next(member for member in group.members if member is not leader)
+        tokens = group.numbers("tokens")
+        for name in "probe", "check":
+            (tmp_path / name).unlink()
+            wait_for_readiness(leader, "fails a probe")
+            assert follower.get().status == 503
+            (tmp_path / name).touch()
+            wait_until(lambda: leader.admin("/ready").status == 200 == follower.get().status)
+        assert group.numbers("tokens") == tokens and follower.admin("/ready").status == 503
 
 
 def test_a_wrapper_connects_by_the_admin_socket():

@@ -308,7 +308,9 @@ class World(ColdGroup):
             name = f"{self.rng.getrandbits(64):016x}"
             with RawClient(member.port, DEADLINE) as client:
                 response = client.request(request_bytes(f"/{name}/0", method="POST", body=name.encode()))
-            return response.status == 201 and member.admin("/ready").status == 200
+            # A fault may have hit a program's start, and that member stays unready until it leads again.
+            ready = member.admin("/ready")
+            return response.status == 201 and (ready.status == 200 or b"failed to start" in ready.body)
 
         for member in self.members:
             wait_until(lambda: acknowledges(member), DEADLINE, f"a write through {member.member}", 0.1)

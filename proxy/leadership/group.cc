@@ -220,6 +220,10 @@ const SuccessionRunner::Decision& Leadership::Group::compare_positions(Instant n
 
 void Leadership::Group::advance_standby(Instant now) {
     standby_->advance(candidacy(), now);
+    // A member that cannot read its Lease keeps the last leader, which may be gone.
+    if (const auto leader = candidacy().leader(now);
+        leader && leader->name != self_ && backend_->problem().empty())
+        standby_->program().on_other_lead(now - leader->since);
     limits_.start_timeout = standby_->program().start_timeout();
     limits_.stop_timeout = standby_->program().stop_timeout();
     leader_state_->set_hold(limits_.hold());
@@ -433,6 +437,7 @@ void Leadership::Group::describe_standby(View& out) const {
     out.several_wrappers = program.several_wrappers();
     out.port_taken = program.phase() == Phase::kPortTaken;
     out.program_problem = program.problem();
+    out.unready_reason = program.unready_reason();
     for (const auto& [name, status] : backend_->statuses()) {
         if (status.start_stalls && out.program_problem.empty())
             out.program_problem = "the program runs at " + name + ", but fails its health check";

@@ -225,9 +225,9 @@ bool Leadership::alone(const std::string& group) const {
     return it != groups_.end() && !it->second.empty() && it->second.front()->alone();
 }
 
-bool Leadership::lacks_wrapper(const std::string& group) const {
+Leadership::View Leadership::view(const std::string& group) const {
     const auto it = groups_.find(group);
-    return it != groups_.end() && !it->second.empty() && it->second.front()->view().lacks_wrapper;
+    return it != groups_.end() && !it->second.empty() ? it->second.front()->view() : View{};
 }
 
 std::vector<Leadership::View> Leadership::view() const {

@@ -55,11 +55,12 @@ class Leadership {
         std::string detail{};                 // in a few words; may be empty
         bool routed = false;                  // a route of this sidecar names the group
         std::string standby_mismatch{};       // see member_status.h
-        // These four are only for standby = "cold".
+        // These five are only for standby = "cold".
         bool lacks_wrapper = false;
         bool several_wrappers = false;
         bool port_taken = false;
         std::string program_problem{};
+        std::string unready_reason{};
         // ElectionBackend describes these two.
         std::string problem{};
         std::string token_doubt{};
@@ -106,12 +107,12 @@ class Leadership {
     std::map<std::string, bool> members(const std::string& group) const;
     // Says in a few words what this member waits for. Empty once it has joined the elections of all groups.
     std::string waits_for() const;
-    // See ElectionBackend::alone() and View::lacks_wrapper.
+    // See ElectionBackend::alone().
     bool alone(const std::string& group) const;
-    bool lacks_wrapper(const std::string& group) const;
     // Lists the groups in which this member and another one cannot reach each other.
     std::vector<ReachWatch::Finding> reach_findings() const;
     std::vector<View> view() const;
+    View view(const std::string& group) const;
     struct Change {
         std::string group;
         std::string reason;

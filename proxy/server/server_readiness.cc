@@ -64,9 +64,12 @@ Readiness::Facts Server::readiness_facts() const {
         }
         if (group.standby != config::Standby::kCold) continue;
         using State = Readiness::Dependency::State;
+        const Leadership::View view = leadership_->view(group.name);
+        facts.dependencies.push_back({"program " + group.name,
+                                      view.unready_reason.empty() ? State::kUp : State::kDown, Duration(0),
+                                      group.name + ": " + view.unready_reason});
         facts.dependencies.push_back(
-            {"wrapper " + group.name, leadership_->lacks_wrapper(group.name) ? State::kDown : State::kUp,
-             config::hold_of(group),
+            {"wrapper " + group.name, view.lacks_wrapper ? State::kDown : State::kUp, config::hold_of(group),
              group.name + ": no wrapper is connected; start the program with `outrider exec --group " +
                  group.name + " -- PROGRAM`"});
     }

@@ -74,7 +74,11 @@ WrapperOrder ColdStandby::on_own_report(const WrapperReport& report) {
         end_program();
         return {};
     }
-    if (has_order && !std::exchange(program.started, true) && !checked_) on_health(true, now_);
+    if (has_order) {
+        program.started = true;
+        program.ready = report.ready;
+        if (!checked_) on_health(true, now_);
+    }
     if (program.token != lead_.token) return {};
     // The wrapper confirms that it will never start this program, or else its lease runs out.
     if (program.stopping && !has_order) return {WrapperOrder::Action::kStop, program.token, {}};
@@ -122,15 +126,24 @@ bool ColdStandby::port_probed() const {
 void ColdStandby::on_health(bool healthy, Instant now, std::string reason) {
     now_ = now;
     if (!wants_checks()) return;
+    program_->healthy = healthy;
+    if (healthy && !program_->failed && (checked_ || now >= program_->ordered_at + kStartedAfter)) {
+        program_->start_succeeded = true;
+        start_failed_ = false;
+    }
     if (!program_->healthy_since) {
         if (healthy) program_->healthy_since = now;
-        if (healthy && !program_->failed) start_failed_ = false;
         if (program_->check_failure.empty()) program_->check_fails_since = now;
         program_->check_failure = std::move(reason);
-    } else if (!healthy) {
+    } else if (!healthy && !program_->ready.has_value()) {
         fail(now >= program_->reported_at + kWrapperSuspectAfter ? kWrapperSilent
                                                                  : "it became unhealthy or was killed");
     }
+}
+
+// A leader whose program does not become healthy ends its term after the start timeout.
+void ColdStandby::on_other_lead(Duration lasted) {
+    if (lasted >= std::max(kForgivenAfter, start_timeout_ + stop_timeout_ + lease_)) start_failed_ = false;
 }
 
 void ColdStandby::stop_program() {
@@ -142,7 +155,7 @@ void ColdStandby::fail(std::string reason) {
     failure_ = std::move(reason);
     if (std::exchange(program_->failed, true)) return;
     ++failures_;
-    start_failed_ = !program_->healthy_since;
+    start_failed_ = !program_->start_succeeded;
 }
 
 void ColdStandby::end_program() {
@@ -222,13 +235,18 @@ bool ColdStandby::start_stalls() const {
            now_ >= program_->check_fails_since + kReportAfter;
 }
 
+std::string ColdStandby::unready_reason() const {
+    if (start_failed_) return "the program failed to start: " + failure_;
+    return serves() && !(program_->healthy && wants_checks()) ? "the program runs, but fails a probe" : "";
+}
+
 std::string ColdStandby::problem() const {
     if (program_ && program_->stopping && now_ >= *program_->stopping + stop_timeout_ + kKillWaitMax)
         return "the program does not end after SIGKILL, so no other member can start it";
     if (start_stalls())
         return "the program runs, but fails its health check (" + program_->check_failure + ")";
     if (!program_ && now_ >= aside_until_ + kFailuresReportedFor) return {};
-    if (failures_ < kFailuresToReport) return start_failed_ ? "the program failed to start: " + failure_ : "";
+    if (failures_ < kFailuresToReport) return unready_reason();
     return "the program failed " + std::to_string(failures_) + " times in a row; the last time " + failure_;
 }
 

@@ -32,6 +32,10 @@ class ColdStandby {
     static constexpr Duration kAsideMax = std::chrono::seconds(30);
     // A program that serves this long resets the count of failures.
     static constexpr Duration kProvenAfter = std::chrono::seconds(30);
+    // A program without a health check has started successfully when it has run this long.
+    static constexpr Duration kStartedAfter = std::chrono::seconds(10);
+    // A member may never lead again, so its failed start counts only until another member has led this long.
+    static constexpr Duration kForgivenAfter = std::chrono::minutes(15);
     // A start waits at most this long for its probe, because a port forwarder may accept and never respond.
     static constexpr Duration kProbeWaitMax = std::chrono::milliseconds(500);
     // Failing checks of a starting program, and several wrappers, are normal for this long.
@@ -70,6 +74,8 @@ class ColdStandby {
     // Takes the result of health checks that began while wants_checks() held. `reason` says why a starting
     // program fails them, and is empty while it does not listen.
     void on_health(bool healthy, Instant now, std::string reason = {});
+    // Reports how long the present term of another member has lasted.
+    void on_other_lead(Duration lasted);
     // Reports that the requests of a hand-over have finished, so the program may stop.
     void stop_program();
     Instant wake_at() const;
@@ -78,7 +84,10 @@ class ColdStandby {
     bool may_lead() const;
     // True if the program's wrapper got SIGTERM. A planned hand-over then begins.
     bool leaving() const { return program_ && program_->leaving; }
-    bool wants_checks() const { return program_ && program_->started && !program_->stopping; }
+    // No request reaches the program while this is false.
+    bool wants_checks() const {
+        return program_ && program_->started && !program_->stopping && program_->ready != false;
+    }
     // True once the program of this lead is healthy.
     bool serves() const { return phase() == Phase::kServing; }
     bool program_may_run() const { return program_.has_value(); }
@@ -91,6 +100,8 @@ class ColdStandby {
     std::string describe() const;
     // Describes a program that does not start, keeps failing or does not end. Empty without such a problem.
     std::string problem() const;
+    // Says why the program makes this member unready. Empty otherwise. An unready member may still lead.
+    std::string unready_reason() const;
     // True if the starting program has failed its checks for kReportAfter.
     bool start_stalls() const;
     // True if more than one wrapper has reported for kReportAfter.
@@ -107,6 +118,9 @@ class ColdStandby {
         std::optional<Instant> stopping{};  // since then
         std::string check_failure{};        // during the start
         Instant check_fails_since{};
+        std::optional<bool> ready{};  // see WrapperReport
+        bool healthy = false;
+        bool start_succeeded = false;
         bool started = false;
         bool leaving = false;
         bool failed = false;
@@ -137,7 +151,7 @@ class ColdStandby {
     Duration stop_timeout_ = kDefaultStopTimeout;
     unsigned failures_ = 0;  // in a row
     std::string failure_;
-    bool start_failed_ = false;  // the latest program was never healthy
+    bool start_failed_ = false;
     Duration aside_for_{};
     Instant aside_until_{};
     Token probed_ = 0;  // the lead during the latest probe

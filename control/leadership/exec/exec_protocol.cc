@@ -28,6 +28,7 @@ class JsonMembers {
     }
     bool flag(const char* name) { return get<bool>(name, Type::boolean); }
     std::string text(const char* name) { return get<std::string>(name, Type::string); }
+    bool has(const char* name) const { return object_.contains(name); }
     bool valid() const { return valid_; }
 
   private:
@@ -53,9 +54,10 @@ std::int64_t bounded_millis(Duration duration) {
 
 std::string encode(const WrapperReport& report) {
     return fmt::format(
-        R"({{"wrapper":{},"token":{},"running":{},"leaving":{},"start_timeout_ms":{},"stop_timeout_ms":{}}})",
+        R"({{"wrapper":{},"token":{},"running":{},"leaving":{},"start_timeout_ms":{},"stop_timeout_ms":{}{}}})",
         report.wrapper, report.token, report.running, report.leaving, bounded_millis(report.start_timeout),
-        bounded_millis(report.stop_timeout));
+        bounded_millis(report.stop_timeout),
+        report.ready ? fmt::format(R"(,"ready":{})", *report.ready) : "");
 }
 
 std::string encode(const WrapperOrder& order) {
@@ -72,7 +74,8 @@ std::optional<WrapperReport> decode_report(std::string_view json) {
         .running = members.flag("running"),
         .leaving = members.flag("leaving"),
         .start_timeout = members.duration("start_timeout_ms"),
-        .stop_timeout = members.duration("stop_timeout_ms")};
+        .stop_timeout = members.duration("stop_timeout_ms"),
+        .ready = members.has("ready") ? std::optional(members.flag("ready")) : std::nullopt};
     if (!members.valid() || report.wrapper == 0) return std::nullopt;
     return report;
 }

@@ -37,6 +37,8 @@ struct WrapperReport {
     bool leaving = false;  // the wrapper got SIGTERM, and starts no program any more
     Duration start_timeout = kDefaultStartTimeout;
     Duration stop_timeout = kDefaultStopTimeout;
+    // Has a value if the wrapper runs probes. Only the wrapper then decides that a started program hangs.
+    std::optional<bool> ready{};
 
     bool operator==(const WrapperReport&) const = default;
 };

@@ -43,6 +43,11 @@ void Wrapper::on_no_order() {
     in_flight_ = false;
 }
 
+void Wrapper::on_probed(bool ready, bool live) {
+    run_.live &= live;
+    state_.ready = ready && run_.live;
+}
+
 void Wrapper::on_exited() {
     run_.exited = true;
 }
@@ -62,6 +67,7 @@ void Wrapper::leave_at_once(Instant now) {
 
 std::optional<Wrapper::StopReason> Wrapper::stop_reason() const {
     if (run_.exited) return StopReason::kExited;
+    if (!run_.live) return StopReason::kNotLive;
     if (now_ >= run_.ordered_terminate_at) return StopReason::kOrdered;
     if (now_ >= lease_terminate_at()) return StopReason::kLeaseEnds;
     return std::nullopt;

@@ -23,7 +23,7 @@ class Wrapper {
     // do not handle SIGTERM. Without the delay json-server lost its last acknowledged writes.
     static constexpr Duration kTerminateDelay = std::chrono::milliseconds(300);
 
-    enum class StopReason : std::uint8_t { kOrdered, kLeaseEnds, kExited };
+    enum class StopReason : std::uint8_t { kOrdered, kLeaseEnds, kExited, kNotLive };
     struct Effects {
         std::optional<StopReason> terminate{};  // SIGTERM, once for each program
         bool kill = false;                      // repeats until on_gone()
@@ -36,6 +36,8 @@ class Wrapper {
     // Returns true if the caller must start the program now, with the order's token.
     [[nodiscard]] bool on_order(const WrapperOrder& order, Instant now);
     void on_no_order();
+    // Takes the results of the running program's probes.
+    void on_probed(bool ready, bool live);
     // The program's first process has exited, but descendants remain.
     void on_exited();
     // The program and all its descendants are gone, or the program could not start.
@@ -62,6 +64,7 @@ class Wrapper {
         Duration lease_longest{};
         Instant ordered_terminate_at = Instant::max();
         bool exited = false;
+        bool live = true;
         bool terminated = false;
         Instant stop_ends = Instant::max();
     };

@@ -128,7 +128,8 @@ TEST(InjectExec, WrapsTheCommandAndRemovesProbesAndPause) {
 name: app
 image: shop:1
 command: [/outrider-bin/outrider, exec, --group, shop, --admin, "unix:/run/outrider/admin.sock",
-          --start-timeout, 330s, --stop-timeout, 40s, --, serve]
+          --start-timeout, 330s, --stop-timeout, 40s,
+          --probes, '{"startupProbe":{"tcpSocket":{"port":80},"failureThreshold":30}}', --, serve]
 args: [--, x]
 ports: [{ name: app-80, containerPort: 80 }]
 volumeMounts:
@@ -149,6 +150,20 @@ volumeMounts:
 TEST(InjectExec, PassesTheContainersStopSignalOn) {
     const Output out(deployment("lifecycle: { stopSignal: SIGQUIT }"), {.exec = true});
     EXPECT_TRUE(out.app()["command"].dump().ends_with(R"("--stop-signal","SIGQUIT","--","serve"])"));
+}
+
+TEST(InjectExec, GivesTheWrapperTheProbesThatTheSidecarDoesNotRunOrRefuses) {
+    const std::string port = "ports: [{ name: http, containerPort: 80 }]\n";
+    const Output out(deployment(port + "readinessProbe: { exec: { command: [check] } }\n"
+                                       "livenessProbe: { httpGet: { port: http } }"),
+                     {.exec = true});
+    EXPECT_VALUE(
+        yaml(out.app()["command"].end()[-3]),
+        "{ readinessProbe: { exec: { command: [check] } }, livenessProbe: { httpGet: { port: 80 } } }");
+    for (const char* get : {"port: 81, scheme: HTTPS", "port: 80, host: db", "port: unknown"}) {
+        const std::string input = deployment(port + "livenessProbe: { httpGet: { " + get + " } }");
+        EXPECT_NE(refusal(input, {.exec = true}).find("cannot run the livenessProbe"), std::string::npos);
+    }
 }
 
 TEST(InjectExec, WrapsTheContainerThatHasThePort) {

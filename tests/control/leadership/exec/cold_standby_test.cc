@@ -28,7 +28,7 @@ struct Member {
     ColdStandby::Lead lead() const { return {token, now + kLease, releasing}; }
     WrapperOrder report(const WrapperReport& one) { return cold.on_report(one, lead(), now); }
     WrapperOrder idle(std::uint64_t wrapper = kA) { return report({.wrapper = wrapper}); }
-    WrapperOrder running() { return report({.wrapper = kA, .token = last, .running = true}); }
+    WrapperOrder running() { return report({.wrapper = kA, .token = last, .running = true, .ready = ready}); }
     WrapperOrder gone() { return report({.wrapper = kA, .token = last}); }
     void pass(Duration time) {
         now += time;
@@ -74,6 +74,7 @@ struct Member {
     Instant now = Instant{} + 1h;
     Token token = 0, last = 100;
     bool releasing = false;
+    std::optional<bool> ready;
 };
 
 TEST(ColdStandby, MayLeadOnlyWhileAWrapperIsConnected) {
@@ -312,6 +313,52 @@ TEST(ColdStandby, ReportsFailingChecksDuringAStartAndTheFirstFailedStart) {
     EXPECT_THAT(m.cold.problem(), testing::ContainsRegex("failed to start.*status 404"));
     m.serve();
     EXPECT_EQ(m.cold.problem(), "");
+}
+
+TEST(ColdStandby, AFailedStartMakesACandidateUnreadyUntilAStartSucceeds) {
+    for (const bool checked : {true, false}) {
+        Member m(checked);
+        m.start();
+        m.run_for(ColdStandby::kStartedAfter - 1s);
+        EXPECT_EQ(m.cold.unready_reason(), "");
+        m.gone();
+        EXPECT_EQ(m.time_aside(), 1s);
+        m.start();
+        EXPECT_EQ(m.cold.unready_reason(), "the program failed to start: it exited");
+        m.cold.on_health(true, m.now);
+        if (!checked) m.run_for(ColdStandby::kStartedAfter);
+        EXPECT_EQ(m.cold.unready_reason(), "");
+        m.gone();
+        EXPECT_EQ(m.cold.unready_reason(), "") << "a later crash is no failed start";
+    }
+}
+
+TEST(ColdStandby, AFailedStartCountsUntilAnotherMemberHasLedForFifteenMinutes) {
+    Member m;
+    m.start();
+    m.gone();
+    m.release();
+    m.pass(1h);
+    m.cold.on_other_lead(15min - 1s);
+    EXPECT_NE(m.cold.unready_reason(), "");
+    m.cold.on_other_lead(15min);
+    EXPECT_EQ(m.cold.unready_reason(), "");
+}
+
+TEST(ColdStandby, AProgramWithProbesServesOnceItIsReadyAndOutlivesFailedChecks) {
+    Member m;
+    m.ready = false;
+    m.start();
+    m.cold.on_health(true, m.now);
+    EXPECT_EQ(m.cold.phase(), Phase::kStarting);
+    m.ready = true;
+    m.running();
+    for (const bool healthy : {true, false, true}) {
+        m.cold.on_health(healthy, m.now);
+        m.run_for(2 * kDefaultStartTimeout);
+        EXPECT_TRUE(m.cold.may_lead());
+        EXPECT_EQ(m.cold.unready_reason().empty(), healthy);
+    }
 }
 
 TEST(ColdStandby, BlamesAKilledWrapperAndNotItsProgram) {

@@ -1,0 +1,74 @@
+#include "cli/exec/container_probe.h"
+
+#include <algorithm>
+#include <csignal>
+
+#include <fcntl.h>
+#include <unistd.h>
+
+#include "cli/exec/supervisor.h"
+#include "cli/inject/sidecar_file.h"
+#include "proxy/health/cluster_health.h"
+
+namespace outrider::cli {
+
+ContainerProbe::ContainerProbe(uv::Loop& loop, const Json& probe, bool presumed)
+    : loop_(loop),
+      probe_(probe),
+      check_(check_of_probe(probe)),
+      passes_(presumed || probe.is_null()),
+      due_at_(loop.now() + std::chrono::seconds(number_of(at(probe, "initialDelaySeconds")))) {}
+
+bool ContainerProbe::poll() {
+    const Instant now = loop_.now();
+    if (now >= timeout_at_) kill_command();
+    if (probe_.is_null() || now < due_at_ || command_ != 0 || request_.in_flight()) return passes_;
+    // All requests of the group wait while the probe fails.
+    due_at_ = now + (passes_ ? check_.interval : std::chrono::seconds(1));
+    timeout_at_ = now + check_.timeout;
+    if (check_.port == 0) {
+        run_command();
+        return passes_;
+    }
+    const auto address = *uv::SocketAddress::to_connect("localhost", static_cast<std::uint16_t>(check_.port));
+    request_ = proxy::start_probe(loop_, check_,
+                                  {address.text(), address, std::make_shared<proxy::EndpointHealth>()}, {},
+                                  [this](proxy::ProbeResult result, const std::string&, const std::string&) {
+                                      if (result != proxy::ProbeResult::kUnknown)
+                                          on_result(result == proxy::ProbeResult::kPassed);
+                                  });
+    return passes_;
+}
+
+// Like kubelet, this counts no result if it cannot fork.
+void ContainerProbe::run_command() {
+    const pid_t pid = ::fork();
+    if (pid < 0) return;
+    ::setpgid(pid, pid);
+    command_ = pid;
+    if (pid != 0) return;
+    for (const int fd : {STDIN_FILENO, STDOUT_FILENO, STDERR_FILENO})
+        ::dup2(::open("/dev/null", O_RDWR | O_CLOEXEC), fd);
+    std::vector<std::string> words;
+    std::ranges::transform(items_of(at(probe_, "exec", "command")), std::back_inserter(words), text_of);
+    if (!words.empty()) execute(words);
+    ::_exit(127);
+}
+
+void ContainerProbe::kill_command() const {
+    if (command_ != 0) ::kill(-command_, SIGKILL);
+}
+
+void ContainerProbe::on_reaped(pid_t pid, int status) {
+    if (pid != command_) return;
+    command_ = 0;
+    on_result(status == 0);
+}
+
+void ContainerProbe::on_result(bool passed) {
+    if (passed != passes_ && ++contrary_ < (passed ? check_.healthy_after : check_.unhealthy_after)) return;
+    passes_ = passed;
+    contrary_ = 0;
+}
+
+}  // namespace outrider::cli
