@@ -46,6 +46,8 @@ class App(http.server.BaseHTTPRequestHandler):
     def log_message(self, *_):
         pass
     def apply(self, token=0, name=None):
+        if (shared / f"old-{port}").exists():
+            return (201, f"{token}.80") if name else (200, "1.40")
         with open(shared / "log", "r+b") as log:
             fcntl.flock(log, fcntl.LOCK_EX)
             size = int(cut.read_text()) if cut.exists() else log.seek(0, 2)
@@ -289,6 +291,15 @@ class World(ColdGroup):
             cut.unlink(missing_ok=True)
         self.serves()
 
+    def return_with_old_data(self, _):
+        """The instance has only the first line, and no other instance gets its writes."""
+        self.serves()
+        old = self.shared / f"old-{self.victim().application_port}"
+        old.touch()
+        clock.sleep(1.5 * LEASE)
+        old.unlink()
+        self.serves()
+
     @contextlib.contextmanager
     def locked_log(self):
         with open(self.shared / "log") as log:
@@ -371,8 +382,9 @@ def test_leaders_under_faults(rng, standby, backend, namespace):
         faults = [world.drain_sidecar, world.kill_sidecar, world.freeze_sidecar, world.end_wrapper,
                   world.kill_wrapper, world.freeze_wrapper, world.drain_two_sidecars]
         faults += [world.kill_program, world.freeze_program] if world.is_cold else []
+        lags = [world.cut_replica, world.cut_replica, world.return_with_old_data]
         # The members of a Lease do not compare positions.
-        faults += meddle(world, namespace) if namespace else [] if world.is_cold else [world.cut_replica] * 2
+        faults += meddle(world, namespace) if namespace else [] if world.is_cold else lags
         clients = [threads.submit(world.repeat, work, random.Random(rng.random()))
                    for work in [world.writer] * 4 + [world.reader, world.job] + [world.operator] * 2]
         until = clock.now() + SECONDS

@@ -229,6 +229,18 @@ TEST(Succession, TransfersAtOnceToTheMemberWithTheLastPosition) {
     EXPECT_FALSE(group["c"].decision.gap);
 }
 
+TEST(Succession, AWriteOnOldDataDoesNotOutrankTheLostWritesOfAnEarlierTerm) {
+    Succession core({"a", kLease, kStaleness, 0});
+    const MemberStatuses none;
+    const Instant now{100s};
+    const Position lost{7, 100}, written_on_old{8, 11};
+    core.step({.others = none, .leader = 8, .leads = true, .reported = {lost, lost, true}}, now);
+    const Succession::Input vacant{.others = none, .reported = {written_on_old, lost, true, written_on_old}};
+    ASSERT_TRUE(core.step(vacant, now).checks);
+    core.on_checked(written_on_old, now);
+    EXPECT_EQ(core.step(vacant, now).standing.value().position, (Position{7, 11}));
+}
+
 TEST(Succession, CountsAnAbortedWriteAsTheLastOne) {
     Group group = written();
     group["b"].replicates = group["c"].replicates = false;
