@@ -90,7 +90,7 @@ void signal_program(int number, pid_t first, std::set<pid_t>& signalled) {
 void watch_program(Supervision& shared, pid_t wrapper, pid_t first, const sigset_t& signals) {
     bool exit_reported = false;
     std::set<pid_t> signalled;
-    int number = 0;  // ended the latest wait
+    int number = SIGCONT;  // ended the latest wait
     while (reap_program(shared, first)) {
         const bool has_wrapper = ::getppid() == wrapper;
         const Duration left = shared.kill_at.load() - uv::read_boot_clock();

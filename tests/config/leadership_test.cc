@@ -173,6 +173,8 @@ TEST(ConfigLeadership, AGroupWithALeaseNeedsNoOtherKey) {
     EXPECT_EQ(result.settings->leadership.at(0).lease, 15s);
     EXPECT_THAT(result.settings->leadership[0].secrets, testing::IsEmpty());
     EXPECT_EQ(parse_text(to_toml(*result.settings, Secrets::kShow)).settings, result.settings);
+    EXPECT_TRUE(parse_text(with_lease("lease = \"5m\"")).settings);
+    EXPECT_FALSE(parse_text(but("reads =", "lease = \"61s\"\nreads =")).settings);
     EXPECT_EQ(parse_text(with_lease("lease = \"5s\"")).settings->leadership.at(0).lease, 5s);
 }
 
