@@ -315,9 +315,15 @@ void CommandLine::add_exec() {
                      "Stops the program, such as QUIT for nginx (default TERM)")
         ->transform(signal_number)
         ->type_name("SIGNAL");
-    exec->add_option("--probes", exec_options_.probes,
-                     "A container's startupProbe, readinessProbe and livenessProbe, as JSON. A failed health "
-                     "check then restarts nothing");
+    const auto take_probes = [this](const std::string& json) {
+        const auto probes = cli::parse_probes(json);
+        if (!probes) throw CLI::ValidationError("--probes", probes.error().message);
+        exec_options_.probes = *probes;
+    };
+    exec->add_option_function<std::string>(
+        "--probes", take_probes,
+        "A container's startupProbe, readinessProbe and livenessProbe, as JSON. A failed health "
+        "check then restarts nothing");
     auto* program = exec->add_option("command", command_, "What to run; it must stay in the foreground");
     auto* copy_to =
         exec->add_option("--copy-to", copy_path_, "Only copy this binary to a path, for another container")

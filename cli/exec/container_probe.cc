@@ -1,32 +1,23 @@
 #include "cli/exec/container_probe.h"
 
-#include <algorithm>
 #include <csignal>
 
 #include <fcntl.h>
 #include <unistd.h>
 
 #include "cli/exec/supervisor.h"
-#include "cli/inject/sidecar_file.h"
 #include "proxy/health/cluster_health.h"
 
 namespace outrider::cli {
 
-ContainerProbe::ContainerProbe(uv::Loop& loop, const Json& probe, bool presumed)
-    : loop_(loop),
-      probe_(probe),
-      check_(check_of_probe(probe)),
-      passes_(presumed || probe.is_null()),
-      due_at_(loop.now() + std::chrono::seconds(number_of(at(probe, "initialDelaySeconds")))) {}
-
 bool ContainerProbe::poll() {
     const Instant now = loop_.now();
     if (now >= timeout_at_) kill_command();
-    if (probe_.is_null() || now < due_at_ || command_ != 0 || request_.in_flight()) return passes_;
+    if (now < due_at_ || command_ != 0 || request_.in_flight()) return passes_;
     // All requests of the group wait while the probe fails.
     due_at_ = now + (passes_ ? check_.interval : std::chrono::seconds(1));
     timeout_at_ = now + check_.timeout;
-    if (check_.port == 0) {
+    if (!check_.command.empty()) {
         run_command();
         return passes_;
     }
@@ -49,9 +40,7 @@ void ContainerProbe::run_command() {
     if (pid != 0) return;
     for (const int fd : {STDIN_FILENO, STDOUT_FILENO, STDERR_FILENO})
         ::dup2(::open("/dev/null", O_RDWR | O_CLOEXEC), fd);
-    std::vector<std::string> words;
-    std::ranges::transform(items_of(at(probe_, "exec", "command")), std::back_inserter(words), text_of);
-    if (!words.empty()) execute(words);
+    execute(check_.command);
     ::_exit(127);
 }
 

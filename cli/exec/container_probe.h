@@ -4,19 +4,19 @@
 
 #include <sys/types.h>
 
-#include "cli/inject/value.h"
+#include "cli/inject/probes.h"
 #include "proxy/health/probe.h"
 
 namespace outrider::cli {
 
 class ContainerProbe {
   public:
-    // `probe` has a number for its port. Null always passes. `presumed` holds until the results say
-    // otherwise.
-    ContainerProbe(uv::Loop& loop, const Json& probe, bool presumed);
+    // `presumed` holds until enough results say otherwise.
+    ContainerProbe(uv::Loop& loop, const ProbeSpec& check, bool presumed)
+        : loop_(loop), check_(check), passes_(presumed), due_at_(loop.now() + check.delay) {}
     ~ContainerProbe() { kill_command(); }
 
-    // Begins a check when one is due, so call it often.
+    // Returns whether the probe passes. Begins a check when one is due, so call it often.
     bool poll();
     // Call this for each child that the wrapper has reaped.
     void on_reaped(pid_t pid, int status);
@@ -27,8 +27,7 @@ class ContainerProbe {
     void on_result(bool passed);
 
     uv::Loop& loop_;
-    const Json& probe_;
-    const config::HealthSettings check_;
+    const ProbeSpec& check_;
     bool passes_;
     std::uint32_t contrary_ = 0;  // results in a row
     Instant due_at_;

@@ -1,7 +1,6 @@
 #include "cli/exec/exec.h"
 
 #include <algorithm>
-#include <array>
 #include <cerrno>
 #include <csignal>
 #include <cstdlib>
@@ -125,7 +124,6 @@ class WrapperShell final : uv::Poll::Handler, Timer {
           core_(draw_wrapper_id(), options.start_timeout, options.stop_timeout) {}
 
     int run() {
-        if (!options_.probes.empty() && !probes_.is_object()) return failed("--probes is not a JSON object");
         const auto poll = uv::Poll::open(loop_, signals_, *this);
         if (!poll) return failed("cannot receive signals: " + poll.error().message);
         (*poll)->watch(true, false);
@@ -163,7 +161,7 @@ class WrapperShell final : uv::Poll::Handler, Timer {
 
     void step() {
         reap();
-        if (program_ && probes_.is_object()) poll_probes();
+        if (program_ && options_.probes) poll_probes();
         const Wrapper::Effects effects = core_.step(uv::read_boot_clock());
         if (program_) program_->set_kill_at(core_.kill_at());
         if (effects.terminate) {
@@ -182,20 +180,19 @@ class WrapperShell final : uv::Poll::Handler, Timer {
 
     // --start-timeout ends a program whose startup probe never passes.
     void poll_probes() {
-        if (startup_ && !startup_->poll()) return core_.on_probed(false, true);
-        startup_.reset();
-        core_.on_probed(readiness_->poll(), liveness_->poll());
+        const auto passes = [&](const char* key) { return !probes_.contains(key) || probes_.at(key).poll(); };
+        if (!passes("startupProbe")) return core_.on_probed(false, true);
+        probes_.erase("startupProbe");
+        core_.on_probed(passes("readinessProbe"), passes("livenessProbe"));
     }
 
     // With pid 1 the wrapper also reaps processes that it did not start.
     void reap() {
-        const std::array probes{&startup_, &readiness_, &liveness_};
         int status = 0;
         for (pid_t pid = 0; (pid = ::waitpid(-1, &status, WNOHANG | __WALL)) > 0;) {
             if (program_) program_->on_reaped(pid);
-            for (auto* const probe : probes) {
-                if (*probe) (*probe)->on_reaped(pid, status);
-            }
+            for (auto& [key, probe] : probes_)
+                probe.on_reaped(pid, status);
         }
         if (!program_) return;
         if (program_->check_gone()) {
@@ -203,8 +200,7 @@ class WrapperShell final : uv::Poll::Handler, Timer {
             if (core_.leaving() && program_->exit_code() != 128 + options_.stop_signal)
                 exit_code_ = program_->exit_code();
             program_.reset();
-            for (auto* const probe : probes)
-                probe->reset();
+            probes_.clear();
             core_.on_gone();
         } else if (program_->exited()) {
             core_.on_exited();
@@ -261,9 +257,9 @@ class WrapperShell final : uv::Poll::Handler, Timer {
         say(fmt::format("starting {} with fencing token {}", name(), token));
         if (auto started = Program::start(options_.command, token, core_.kill_at())) {
             program_ = std::move(*started);
-            startup_.emplace(loop_, at(probes_, "startupProbe"), false);
-            readiness_.emplace(loop_, at(probes_, "readinessProbe"), false);
-            liveness_.emplace(loop_, at(probes_, "livenessProbe"), true);
+            if (!options_.probes) return;
+            for (const auto& [key, spec] : *options_.probes)
+                probes_.try_emplace(key, loop_, spec, key == "livenessProbe");
         } else {
             say(name() + " could not start: " + started.error().message);
             core_.on_gone();
@@ -284,8 +280,7 @@ class WrapperShell final : uv::Poll::Handler, Timer {
     const bool had_terminal_ = ::isatty(STDIN_FILENO) != 0;
     Wrapper core_;
     std::unique_ptr<Program> program_;
-    const Json probes_ = Json::parse(options_.probes, nullptr, false);
-    std::optional<ContainerProbe> startup_, readiness_, liveness_;
+    std::map<std::string, ContainerProbe> probes_;
     http::Fetch report_;
     bool accepted_ = false;
     bool interrupted_ = false;

@@ -8,6 +8,7 @@
 
 #include "base/time.h"
 #include "cli/common/commands.h"
+#include "cli/inject/probes.h"
 
 namespace outrider::cli {
 
@@ -17,7 +18,7 @@ struct ExecOptions {
     Duration start_timeout{};
     Duration stop_timeout{};
     int stop_signal = SIGTERM;
-    std::string probes;  // JSON; may be empty
+    std::optional<ProbeSpecs> probes;
     std::vector<std::string> command;
 };
 

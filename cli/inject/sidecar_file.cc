@@ -8,6 +8,7 @@
 #include "base/sha256.h"
 #include "base/units.h"
 #include "cli/inject/ports.h"
+#include "cli/inject/probes.h"
 #include "cli/inject/wrapping.h"
 #include "config/load.h"
 #include "config/text/field_printer.h"
@@ -57,7 +58,7 @@ std::string health_check(const Workload& workload, const InjectPlan& plan) {
     const std::string tcp = "kind            = \"tcp\"\n";
     if (!probe.is_object() || wrapper_checks_readiness(plan)) return tcp;
     const std::uint16_t port = port_number(at(network_action(probe), "port"), plan.containers);
-    const config::HealthSettings check = check_of_probe(probe);
+    const ProbeSpec check = read_probe(probe);
     std::string lines = tcp;
     if (const std::string why = why_only_tcp(plan, probe, port); !why.empty()) {
         workload.warn("the readiness probe " + why +
@@ -114,39 +115,6 @@ std::string routing_tables(const Workload& workload, const InjectPlan& plan) {
 }
 
 }  // namespace
-
-config::HealthSettings check_of_probe(const Json& probe) {
-    // For Kubernetes, 0 means the default.
-    const auto value = [](const Json& given, std::int64_t preset, std::int64_t bound) {
-        return static_cast<std::uint32_t>(number_of(given) == 0 ? preset : std::min(number_of(given), bound));
-    };
-    config::HealthSettings check;
-    check.port = value(at(network_action(probe), "port"), 0, 65535);
-    check.timeout = std::chrono::seconds(value(at(probe, "timeoutSeconds"), 1, 3600));
-    check.interval =
-        std::max<Duration>(std::chrono::seconds(value(at(probe, "periodSeconds"), 10, 3600)), check.timeout);
-    check.unhealthy_after = value(at(probe, "failureThreshold"), 3, 100);
-    check.healthy_after = value(at(probe, "successThreshold"), 1, 100);
-    check.service = text_of(at(probe, "grpc", "service"));
-    const Json& get = at(probe, "httpGet");
-    if (!get.is_object()) {
-        check.kind = at(probe, "grpc").is_object() ? config::HealthKind::kGrpc : config::HealthKind::kTcp;
-        return check;
-    }
-    const std::string path = text_of(at(get, "path"));
-    check.path = path.starts_with('/') ? path : "/" + path;
-    check.expect_status = {"2xx", "3xx"};
-    std::map<std::string, std::string> fields;
-    for (const Json& header : items_of(at(get, "httpHeaders"))) {
-        std::string name = text_of(at(header, "name"));
-        std::ranges::transform(name, name.begin(), [](unsigned char c) { return std::tolower(c); });
-        if (name != "host" && config::is_framing_field(name)) continue;
-        std::string& text = name == "host" ? check.host : fields[name];
-        text += (text.empty() ? "" : ", ") + text_of(at(header, "value"));
-    }
-    check.headers.assign(fields.begin(), fields.end());
-    return check;
-}
 
 std::string short_digest(std::string_view text) {
     Sha256 hash;

@@ -8,9 +8,6 @@
 
 namespace outrider::cli {
 
-// Translates a container's probe. The port is 0 for a command, and for a port's name.
-config::HealthSettings check_of_probe(const Json& probe);
-
 // The first line has a checksum, by which a later injection notices edits.
 std::string write_sidecar_file(const Workload& workload, const InjectPlan& plan);
 bool is_unedited(const std::string& file);

@@ -6,8 +6,8 @@
 
 #include "base/units.h"
 #include "cli/inject/ports.h"
+#include "cli/inject/probes.h"
 #include "cli/inject/yaml_reader.h"
-#include "config/text/syntax.h"
 
 namespace outrider::cli {
 namespace {
@@ -54,6 +54,8 @@ Json wrapped_command(const InjectPlan& plan, const std::string& socket, Json pro
     std::string signal = text_of(at(plan.container(), "lifecycle", "stopSignal"));
     if (signal.empty()) signal = wrapper_option(plan.container(), "--stop-signal");
     if (!signal.empty()) wrapped.insert(wrapped.end(), {"--stop-signal", signal});
+    if (const auto runs = parse_probes(probes.dump()); !runs)
+        throw InjectRefusal{"--exec " + runs.error().message};
     if (!probes.empty()) {
         if (!wrapper_checks_readiness(plan)) probes.erase("readinessProbe");
         wrapped.insert(wrapped.end(), {"--probes", probes.dump()});
@@ -91,15 +93,6 @@ Json probes_with_numbers(const InjectPlan& plan) {
         for (const char* action : {"httpGet", "tcpSocket"}) {
             if (const std::uint16_t port = port_number(at(probe, action, "port"), plan.containers))
                 probe[action]["port"] = port;
-        }
-        const Json& action = network_action(probe);
-        const std::string host = text_of(at(action, "host"));
-        if (at(action, "scheme") == "HTTPS" || at(action, "port").is_string() ||
-            (!host.empty() && !config::is_loopback(host))) {
-            throw InjectRefusal{
-                fmt::format("--exec cannot run the {}, which uses HTTPS, another host or an unknown port; "
-                            "use a plain port of this pod, or a command",
-                            key)};
         }
         probes[key] = std::move(probe);
     }

@@ -435,7 +435,7 @@ def test_a_program_that_cannot_start_when_its_turn_comes_is_reported_as_gone(sid
     (["--", "true"], 1, "refuses this wrapper: the group is not cold"),
     (["--stop-timeout", "2h", "--", "true"], 2, "between 1ms and 1h"),
     (["--stop-signal", "STOP", "--", "true"], 2, "expected TERM, INT"),
-    (["--probes", "{", "--", "true"], 1, "not a JSON object"),
+    (["--probes", "{", "--", "true"], 2, "not a JSON object"),
     (["node", "--inspect"], 2, "put `--` before the command"),
     (["--stop-timout", "3s", "--", "sleep", "1"], 2, "not expected: --stop-timout"),
     ([], 2, "command is required"),
