@@ -95,7 +95,8 @@ class LeaseBackend final : public ElectionBackend, private Timer {
 
     std::string waits_for() const override {
         // Pods without a sidecar keep the traffic until the first election, which takes a whole lease.
-        if (election_.informed() && election_.record().token == 0 && !election_.expired())
+        const bool never_held = election_.record().token == 0 && election_.record().holder.empty();
+        if (election_.informed() && never_held && !election_.expired())
             return "the first election comes one lease after the Lease was created";
         if (election_.informed()) return secret_mismatch();
         const std::string& failure = read_failure_.empty() ? write_failure_ : read_failure_;
