@@ -117,7 +117,8 @@ void warn_about_tls(const Settings& settings, Diagnostics& diagnostics) {
         if (!listener->trust_forwarded && route.idempotency &&
             std::any_of(route.idempotency->scope.begin(), route.idempotency->scope.end(), needs_trust))
             warn("idempotency.scope",
-                 "the listener drops this field, so the field keeps no keys apart; add \"credentials\", or "
+                 "the listener drops this field unless the peer is in pass_forwarded, and then the field "
+                 "keeps no keys apart; add \"credentials\", or "
                  "set trust_forwarded = true if a proxy in front writes the field");
         if (route.callers.empty()) {
             if (scoped_by_caller_alone(route) && listener->tls == tls::Mode::kOptional)

@@ -212,7 +212,7 @@ def test_expect_body_is_found_anywhere_in_a_large_page(serve):
         wait_for_state(sidecar, a.port, "healthy")
 
 
-@pytest.mark.parametrize("end", ["no response", "errors", "failed check", "other endpoint"])
+@pytest.mark.parametrize("end", ["no response", "errors", "failed check", "exit", "other endpoint"])
 def test_timeouts_leave_the_last_endpoint_in_use_while_it_responds(end):
     def rounds(count):
         for _ in range(count):
@@ -234,6 +234,9 @@ def test_timeouts_leave_the_last_endpoint_in_use_while_it_responds(end):
             a.script = lambda exchange: (silent if exchange.request.target != b"/" else status(500))(exchange)
         elif end == "failed check":
             script.health = status(500)
+        elif end == "exit":
+            a.stop()
+            assert [sidecar.get().status for _ in range(2)][1] == 503
         else:
             other.health = status(200)
         rounds(4)

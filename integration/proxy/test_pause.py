@@ -237,6 +237,26 @@ def test_a_grpc_stream_ends_and_a_new_call_waits(keep):
     assert grpc_peers.result(held)[:2] == (0, [b"x"])
 
 
+def test_a_safe_call_to_an_http2_upstream_is_sent_again_with_its_body(keep):
+    began, canceled = threading.Event(), threading.Event()
+
+    def poll(requests, context):
+        context.add_callback(canceled.set)
+        list(requests)
+        began.set()
+        canceled.wait(DEADLINE)
+        yield b"late"
+
+    server = keep(grpc_peers.GrpcServer(poll, grpc_peers.echo))
+    sidecar = keep(Sidecar(route(cluster="app", safe=True) + cluster("app", server.port)))
+    call = grpc_peers.begin(keep(grpc_peers.channel(sidecar.port)))
+    assert began.wait(DEADLINE)
+    pause = paused(keep, sidecar)
+    assert canceled.wait(DEADLINE)
+    pause.finish()
+    assert grpc_peers.result(call)[:2] == (0, [b"x"])
+
+
 def test_a_slow_request_keeps_the_command_from_running(keep, app, send):
     sidecar = keep(Sidecar(plain(app.port)))
     slow = send(sidecar, "/slow", **POST)

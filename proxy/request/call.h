@@ -58,7 +58,7 @@ class Call final : public ResponseSource, private RequestBody::Reader, private W
     // Returns null unless an attempt is active.
     const Endpoint* endpoint() const;
     policy::StreamKind stream_kind() const;
-    bool is_download() const { return attempt_.active() && response_ == Response::kPlain && is_safe(); }
+    bool is_download() const;
     // Each of these may end the call.
     void on_reload() { end_if_caller_removed(responded()); }
     void on_leader_change(const LeaderChange& change);

@@ -16,6 +16,11 @@ bool Call::obeys_pause() const {
     return !(hooks_ && hooks_->hold_until());
 }
 
+bool Call::is_download() const {
+    return attempt_.active() && is_safe() &&
+           (response_ == Response::kPlain || stream_kind() == policy::StreamKind::kStreamedResult);
+}
+
 bool Call::on_pause_stage(const policy::PauseStage& stage) {
     if (!attempt_.active()) return false;
     if (is_download()) return stage.awaits_downloads;
