@@ -42,7 +42,7 @@ Result<void> write_file(FileSystem& files, const std::string& directory, const s
 Result<std::unique_ptr<FileLock>> lock_directory(FileSystem& files, const std::string& directory,
                                                  const std::string& name) {
     if (const IoError error = files.make_directory(directory)) return failed("use", directory, error);
-    FileSystem::Locked locked = files.lock(directory + "/" + name);
+    FileSystem::Locked locked = files.lock(directory + "/" + name, FileSystem::OpenMode::kCreate);
     if (locked.error) return failed("lock", directory, locked.error);
     if (!locked.lock)
         return Error{directory + " is in use by " + locked.holder +

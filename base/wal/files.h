@@ -50,6 +50,7 @@ class FileLock {
 class FileSystem {
   public:
     enum class OpenMode : std::uint8_t {
+        kRead,
         kExisting,
         kCreate,  // truncates; owner-only permissions
     };
@@ -73,8 +74,9 @@ class FileSystem {
     virtual IoError remove(const std::string& path) = 0;
     // fsync(2) of a directory: the names created, changed and removed in it.
     virtual IoError sync_directory(const std::string& path) = 0;
-    // Locks the file without waiting, and creates it if needed. Locks exclude each other even in one process.
-    virtual Locked lock(const std::string& path) = 0;
+    // Locks the file without waiting. Only kCreate creates and writes the file. Locks exclude each other even
+    // in one process.
+    virtual Locked lock(const std::string& path, OpenMode mode) = 0;
     // For ids: all 64 bits, never the same in two logs.
     virtual std::uint64_t random() = 0;
 };

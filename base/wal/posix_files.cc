@@ -151,7 +151,8 @@ class PosixFiles final : public FileSystem {
     }
 
     Opened open(const std::string& path, OpenMode mode) override {
-        Descriptor fd = open_path(path, mode == OpenMode::kCreate ? O_RDWR | O_CREAT | O_TRUNC : O_RDWR);
+        const int access = mode == OpenMode::kRead ? O_RDONLY : O_RDWR;
+        Descriptor fd = open_path(path, mode == OpenMode::kCreate ? access | O_CREAT | O_TRUNC : access);
         if (!fd) return {nullptr, last_error()};
         return {std::make_unique<PosixFile>(std::move(fd)), {}};
     }
@@ -168,8 +169,8 @@ class PosixFiles final : public FileSystem {
         return done([&] { return ::fsync(fd.get()); });
     }
 
-    Locked lock(const std::string& path) override {
-        Descriptor fd = open_path(path, O_RDWR | O_CREAT);
+    Locked lock(const std::string& path, OpenMode mode) override {
+        Descriptor fd = open_path(path, mode == OpenMode::kCreate ? O_RDWR | O_CREAT : O_RDONLY);
         if (!fd) return {nullptr, last_error(), {}};
         if (retry([&] { return ::flock(fd.get(), LOCK_EX | LOCK_NB); }) != 0) {
             if (errno != EWOULDBLOCK) return {nullptr, last_error(), {}};

@@ -64,6 +64,8 @@ struct WalOptions {
     std::uint64_t preallocate_bytes = std::uint64_t{256} << 10;
     // If false, open() refuses a damaged log.
     bool skip_damage = false;
+    // If true, open() delivers the records and changes no file. The caller must not append.
+    bool read_only = false;
 };
 
 // Holds a record to append. The user defines `type`.

@@ -25,11 +25,15 @@ Result<std::unique_ptr<Wal>> Wal::open(FileSystem& files, const std::string& dir
                                        const WalOptions& options, const OnEntry& on_entry,
                                        const OnEnd& on_end) {
     std::unique_ptr<Wal> log(new Wal(files, directory, within_limits(options)));
-    if (const IoError failure = files.make_directory(directory)) return log->error("use", directory, failure);
+    if (const IoError failure = options.read_only ? IoError{} : files.make_directory(directory))
+        return log->error("use", directory, failure);
     const std::string lock_path = fmt::format("{}/{}", directory, kLockName);
-    FileSystem::Locked locked = files.lock(lock_path);
-    if (locked.error) return log->error("lock", lock_path, locked.error);
-    if (!locked.lock)
+    FileSystem::Locked locked = files.lock(
+        lock_path, options.read_only ? FileSystem::OpenMode::kRead : FileSystem::OpenMode::kCreate);
+    // A copy of a log may lack the lock's file. A reader then goes on, because a writer would create that
+    // file.
+    if (locked.error && !options.read_only) return log->error("lock", lock_path, locked.error);
+    if (!locked.error && !locked.lock)
         return Error{fmt::format("write-ahead log: {} is in use by {}; two must not share a log", directory,
                                  locked.holder)};
     log->lock_ = std::move(locked.lock);
@@ -68,6 +72,7 @@ Result<void> Wal::recover(const OnEntry& on_entry, const OnEnd& on_end) {
         if (!tail) return tail.error();
     }
     if (auto accepted = on_end ? on_end() : Result<void>(); !accepted) return accepted;
+    if (options_.read_only) return {};
 
     for (const std::string& leftover : leftovers) {
         if (const IoError failure = files_.remove(leftover)) return error("delete", leftover, failure);
@@ -167,7 +172,8 @@ Result<void> Wal::recover_end(const SegmentReader::Step& end, const Buffer& buff
 
 Result<void> Wal::load(Segment& segment, Buffer& buffer) {
     const std::string name = path(segment.first_index);
-    FileSystem::Opened opened = files_.open(name, FileSystem::OpenMode::kExisting);
+    FileSystem::Opened opened =
+        files_.open(name, options_.read_only ? FileSystem::OpenMode::kRead : FileSystem::OpenMode::kExisting);
     if (opened.error) return error("open", name, opened.error);
     const File::Count size = opened.file->size();
     if (size.error) return error("read", name, size.error);

@@ -34,7 +34,7 @@ class TimedFiles final : public wal::FileSystem {
     }
     wal::IoError remove(const std::string& path) override { return files_.remove(path); }
     wal::IoError sync_directory(const std::string& path) override { return files_.sync_directory(path); }
-    Locked lock(const std::string& path) override { return files_.lock(path); }
+    Locked lock(const std::string& path, OpenMode mode) override { return files_.lock(path, mode); }
     std::uint64_t random() override { return files_.random(); }
 
   private:

@@ -102,7 +102,7 @@ void LocalEngine::make_rounds() {
 Result<std::unique_ptr<wal::FileLock>> LocalEngine::take_lock(const std::string& file) const {
     const std::string path = settings_.path + "/" + file;
     for (Duration waited{};; waited += kLockRetryInterval) {
-        wal::FileSystem::Locked locked = env_.files->lock(path);
+        wal::FileSystem::Locked locked = env_.files->lock(path, wal::FileSystem::OpenMode::kCreate);
         if (locked.error)
             return Error{fmt::format("cannot lock {}: {}{}", path, locked.error.text(), hint(locked.error))};
         if (locked.lock != nullptr) return std::move(locked.lock);

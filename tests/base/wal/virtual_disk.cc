@@ -209,7 +209,7 @@ IoError VirtualDisk::list(const std::string& directory, std::vector<std::string>
 
 FileSystem::Opened VirtualDisk::open(const std::string& path, OpenMode mode) {
     const auto found = names_.find(path);
-    if (mode == OpenMode::kExisting) {
+    if (mode != OpenMode::kCreate) {
         if (found == names_.end()) return {nullptr, {ENOENT}};
         return {std::make_unique<OpenFile>(*this, found->second), {}};
     }
@@ -254,7 +254,7 @@ IoError VirtualDisk::sync_directory(const std::string&) {
     return {};
 }
 
-FileSystem::Locked VirtualDisk::lock(const std::string& path) {
+FileSystem::Locked VirtualDisk::lock(const std::string& path, OpenMode) {
     if (!locks_->insert(path).second) return {nullptr, {}, "another log"};
     return {std::make_unique<Lock>(locks_, path), {}, {}};
 }

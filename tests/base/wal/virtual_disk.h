@@ -61,7 +61,7 @@ class VirtualDisk final : public FileSystem {
     IoError rename(const std::string& from, const std::string& to) override;
     IoError remove(const std::string& path) override;
     IoError sync_directory(const std::string& path) override;
-    Locked lock(const std::string& path) override;
+    Locked lock(const std::string& path, OpenMode mode) override;
     std::uint64_t random() override { return random_.next(); }
 
   private:

@@ -476,14 +476,14 @@ TEST_F(LocalEngineTest, ASegmentAboveTheMemoryLimitIsNotRead) {
 }
 
 TEST_F(LocalEngineTest, ADirectoryInUseIsTriedForASecondAndThenNamed) {
-    const auto lock = disk_.lock("/log/store.lock");
+    const auto lock = disk_.lock("/log/store.lock", wal::FileSystem::OpenMode::kCreate);
     const std::string error = store_.start();
     EXPECT_NE(error.find("is another outrider using it?"), std::string::npos) << error;
     EXPECT_EQ(store_.delayed, Duration(1s));
 }
 
 TEST_F(LocalEngineTest, APredecessorThatIsNotQuiteGoneIsWaitedFor) {
-    auto lock = disk_.lock("/log/lock");
+    auto lock = disk_.lock("/log/lock", wal::FileSystem::OpenMode::kCreate);
     auto opened = LocalEngine::open(store_.settings, {.files = &disk_,
                                                       .clock = [] { return Instant(1s); },
                                                       .wall = [] { return WallTime{1}; },
