@@ -187,18 +187,6 @@ int apply_file(RolloutCommand& command) {
     return lead_rollout(command);
 }
 
-std::string shell_word(const std::string& word) {
-    const auto plain = [](unsigned char c) {
-        return std::isalnum(c) != 0 ||
-               std::string_view("%+,-./:=@_").find(static_cast<char>(c)) != std::string_view::npos;
-    };
-    if (!word.empty() && std::all_of(word.begin(), word.end(), plain)) return word;
-    std::string out = "'";
-    for (const char c : word)
-        out += c == '\'' ? std::string("'\\''") : std::string(1, c);
-    return out + "'";
-}
-
 // Returns the options that lead a printed command to the same quorum and service. None of them is a secret.
 std::string options_to_repeat(const CLI::App& undo) {
     std::string out;

@@ -107,6 +107,8 @@ class Table {
 
 // Formats a key or a value for display; bytes that are not printable UTF-8 become \xNN.
 std::string printable(std::string_view bytes);
+// Quotes a word of a printed command, if a shell needs that.
+std::string shell_word(const std::string& word);
 // Formats a member or lease id as 0x and 16 hexadecimal digits.
 std::string hex_id(std::uint64_t id);
 // Parses that form, or decimal as in the API's JSON.

@@ -11,7 +11,7 @@
 #include "base/printable.h"
 #include "base/wal/posix_files.h"
 #include "cli/common/http_call.h"
-#include "cli/ctl/ctl.h"
+#include "cli/ctl/run.h"
 #include "config/load_control.h"
 #include "config/text/syntax.h"
 #include "control/client/wire.h"
@@ -26,6 +26,8 @@ struct SnapshotSave {
     std::vector<std::string> endpoints;  // host:port, tried in order
     std::string file;
     bool force = false;  // replaces an existing regular file
+    bool stale = false;
+    std::string data;  // replaces the endpoints
     tls::Options tls{};
 };
 
@@ -37,7 +39,7 @@ struct SnapshotRestore {
     std::string name;
     std::vector<std::string> peers;  // NAME=HOST:PORT
     std::string cluster;
-    std::int64_t bump_revision = node::kRevisionBump;
+    std::int64_t revision = 0;  // 0: not given
 };
 
 std::string refusal_text(const HttpResponse& response) {
@@ -102,9 +104,11 @@ class BackupReceiver {
 struct Download {
     std::string endpoint_problem;
     std::string own_problem;
+    int status = 0;  // of a refusal
 };
 
-Download download(const std::string& endpoint, const std::string& name, tls::Options secure) {
+Download download(const std::string& endpoint, const std::string& name, const SnapshotSave& save) {
+    tls::Options secure = save.tls;
     const auto where = config::parse_host_port(endpoint);
     if (!where) return {where.error().message, {}};
     if (secure.server_name.empty()) secure.server_name = where->host;
@@ -115,6 +119,7 @@ Download download(const std::string& endpoint, const std::string& name, tls::Opt
         http_call(*where,
                   {.method = "POST",
                    .path = "/v3/maintenance/snapshot",
+                   .fields = fmt::format("{}: {}\r\n", node::kStaleBackupField, save.stale),
                    .body = "{}",
                    .timeout = kDownloadTimeout,
                    .connect_timeout = std::chrono::seconds(5),
@@ -123,11 +128,31 @@ Download download(const std::string& endpoint, const std::string& name, tls::Opt
     if (!receiver.write_error().empty()) return {{}, receiver.write_error()};
     if (!receiver.parse_error().empty()) return {receiver.parse_error(), {}};
     if (!response) return {response.error().message, {}};
-    if (response->status != 200) return {refusal_text(*response), {}};
+    if (response->status != 200) return {refusal_text(*response), {}, response->status};
     if (!receiver.complete()) return {"the backup ended too early", {}};
     if (const wal::IoError error = opened.file->sync_data())
         return {{}, fmt::format("cannot sync {}: {}", name, error.text())};
     return {};
+}
+
+Result<void> download_from_any(const SnapshotSave& save, const std::string& name) {
+    std::string problems;
+    bool unavailable = false;
+    bool refused = false;
+    for (const std::string& endpoint : save.endpoints) {
+        const Download done = download(endpoint, name, save);
+        if (!done.own_problem.empty()) return Error{done.own_problem};
+        if (done.endpoint_problem.empty()) return {};
+        problems += (problems.empty() ? "" : "; ") + endpoint + ": " + done.endpoint_problem;
+        if (done.status != 0) (done.status == 503 ? unavailable : refused) = true;
+    }
+    // A node that refuses for another reason, such as a missing secret, may belong to a sound quorum.
+    if (!unavailable || refused || save.stale) return Error{problems};
+    return Error{
+        problems +
+        "\nNo endpoint could confirm that its data is current. Try again, with all nodes in --endpoints.\n"
+        "If the majority is lost for good, --data DIR saves all that a stopped node has. --stale asks a "
+        "running node, and may miss its last writes."};
 }
 
 // Returns the file to write: `named`, or its target if it is a symbolic link. Only a regular file is
@@ -156,17 +181,16 @@ void print(const std::string& file, const node::BackupStatus& status, bool json)
     if (json) {
         fmt::print(
             "{{\"file\":\"{}\",\"cluster_id\":\"{}\",\"revision\":{},\"compacted\":{},\"applied_index\":{},"
-            "\"keys\":{},\"leases\":{},\"bytes\":{},\"sha256\":\"{}\"}}\n",
+            "\"term\":{},\"keys\":{},\"leases\":{},\"bytes\":{},\"sha256\":\"{}\"}}\n",
             json_escaped(file), status.cluster_id, status.revision, status.compacted, status.applied_index,
-            status.keys, status.leases, status.bytes, status.sha256);
+            status.term, status.keys, status.leases, status.bytes, status.sha256);
         return;
     }
     fmt::print(
-        "{}\n  cluster   {:016x}\n  revision  {}\n  compacted {}\n  keys      {}\n  leases    {}\n  bytes    "
-        " {}\n  "
-        "sha256    {}\n",
-        file, status.cluster_id, status.revision, status.compacted, status.keys, status.leases, status.bytes,
-        status.sha256);
+        "{}\n  cluster   {:016x}\n  revision  {}\n  compacted {}\n  term      {}\n  entry     {}\n"
+        "  keys      {}\n  leases    {}\n  bytes     {}\n  sha256    {}\n",
+        file, status.cluster_id, status.revision, status.compacted, status.term, status.applied_index,
+        status.keys, status.leases, status.bytes, status.sha256);
 }
 
 Result<config::ControlSettings> settings_of(const SnapshotRestore& restore) {
@@ -205,16 +229,10 @@ int snapshot_save(const SnapshotSave& save, bool json) {
         std::remove(part.c_str());
         return ctl_failed("snapshot save: " + reason);
     };
-    std::string problems;
-    bool saved = false;
-    for (std::size_t i = 0; i < save.endpoints.size() && !saved; ++i) {
-        const Download done = download(save.endpoints[i], part, save.tls);
-        if (!done.own_problem.empty()) return fail_save(done.own_problem);
-        saved = done.endpoint_problem.empty();
-        if (!saved) problems += (i == 0 ? "" : "; ") + save.endpoints[i] + ": " + done.endpoint_problem;
-    }
-    if (!saved) return fail_save(problems);
     wal::FileSystem& files = wal::posix_files();
+    const auto saved =
+        save.data.empty() ? download_from_any(save, part) : node::save_stopped_node(files, save.data, part);
+    if (!saved) return fail_save(saved.error().message);
     const auto status = node::read_backup(files, part);
     if (!status) return fail_save(status.error().message);
     if (const wal::IoError error = files.rename(part, *target))
@@ -223,6 +241,10 @@ int snapshot_save(const SnapshotSave& save, bool json) {
         return ctl_failed(
             fmt::format("snapshot save: cannot sync {}: {}", node::parent_of(*target), error.text()));
     print(save.file, *status, json);
+    if (save.stale || !save.data.empty())
+        fmt::print(stderr,
+                   "warning: this backup may be stale, because no leader has confirmed it. Among the backups "
+                   "of one cluster, restore the one with the highest term, and then the highest entry\n");
     return 0;
 }
 
@@ -233,20 +255,36 @@ int snapshot_status(const std::string& file, bool json) {
     return 0;
 }
 
+// No cluster makes a million revisions a second, so the time in microseconds is above all earlier revisions.
+int propose_revision(const CLI::App& command, const std::string& file) {
+    const auto status = node::read_backup(wal::posix_files(), file);
+    if (!status) return ctl_failed("snapshot restore: " + status.error().message);
+    const std::int64_t micros = uv::read_wall_clock().unix_micros;
+    // A backup is ahead of the clock after a restore with a larger number.
+    const std::int64_t revision =
+        micros > status->revision ? micros
+                                  : std::min(status->revision, node::kRestoredRevisionMax) + micros / 1000;
+    std::string words;
+    for (const CLI::Option* option : command.get_options()) {
+        for (const std::string& value : option->results())
+            words += (option->get_positional() ? "" : " " + option->get_name()) + " " + shell_word(value);
+    }
+    return ctl_failed(fmt::format("snapshot restore needs --revision. Use one number on all nodes, and a new "
+                                  "number for each restore:\n"
+                                  "  outrider ctl snapshot restore{} --revision {}",
+                                  words, revision),
+                      2);
+}
+
 int snapshot_restore(const SnapshotRestore& restore, bool json) {
     const auto settings = settings_of(restore);
     if (!settings) return ctl_failed("snapshot restore: " + settings.error().message);
-    std::error_code ignored;
-    const auto there = std::filesystem::symlink_status(settings->data, ignored);
-    if (std::filesystem::exists(there) && !std::filesystem::is_directory(there))
-        return ctl_failed("snapshot restore: " + settings->data + " exists and is not a directory");
-    const auto status =
-        node::restore_backup(wal::posix_files(), restore.file, *settings, restore.bump_revision);
+    const auto status = node::restore_backup(wal::posix_files(), restore.file, *settings, restore.revision);
     if (!status) return ctl_failed("snapshot restore: " + status.error().message);
     print(restore.file, *status, json);
     if (!json)
-        fmt::print("restored to {}, at revision {}; start every node of the new cluster\n", settings->data,
-                   status->revision + restore.bump_revision);
+        fmt::print("restored to {}, at revision {}; start the nodes when all are restored\n", settings->data,
+                   restore.revision);
     return 0;
 }
 
@@ -257,9 +295,15 @@ void add_ctl_snapshot(CLI::App& ctl, const CtlOptionsPtr& options) {
     snapshot->require_subcommand(1);
 
     auto save = std::make_shared<SnapshotSave>();
-    auto* save_command = snapshot->add_subcommand("save", "Save the state of the quorum to a file");
+    auto* save_command = snapshot->add_subcommand("save", "Save the current state of the quorum to a file");
     save_command->add_option("file", save->file, "The file to write")->required();
     save_command->add_flag("--force", save->force, "Replace the file if it exists");
+    save_command->add_flag(
+        "--stale", save->stale,
+        "For a rescue: take what the first responding node has applied, even without a leader");
+    save_command->add_option(
+        "--data", save->data,
+        "For a rescue: read this data directory of a stopped node, and apply its whole log");
     save_command->callback([save, options] {
         save->endpoints = options->endpoint_list();
         save->tls = options->tls_options();
@@ -277,18 +321,19 @@ void add_ctl_snapshot(CLI::App& ctl, const CtlOptionsPtr& options) {
     restore_command->add_option("file", restore->file, "The backup")->required();
     restore_command->add_option("-c,--config", restore->config_path,
                                 "Take data, name, peers and cluster from this configuration of the node");
-    restore_command->add_option("--data", restore->data, "The directory to create");
+    restore_command->add_option("--data", restore->data, "The directory to fill, which is empty or missing");
     restore_command->add_option("--name", restore->name, "The node's name");
     restore_command->add_option("--peers", restore->peers, "All nodes, NAME=HOST:PORT")->delimiter(',');
     restore_command->add_option("--cluster", restore->cluster, "The cluster's name, if it has one");
     restore_command
-        ->add_option("--bump-revision", restore->bump_revision,
-                     "Skip this many revisions, the same number on every node, so that clients of the old "
-                     "cluster notice the restore and read everything again; 0 skips none")
-        ->check(CLI::Range(std::int64_t{0}, node::kRevisionBumpMax))
-        ->capture_default_str();
-    restore_command->callback(
-        [restore, options] { *options->code = snapshot_restore(*restore, options->json); });
+        ->add_option("--revision", restore->revision,
+                     "The new cluster's first revision: the same on all nodes, and above all earlier "
+                     "revisions. Without it, the command proposes a number and restores nothing")
+        ->check(CLI::Range(std::int64_t{1}, node::kRestoredRevisionMax));
+    restore_command->callback([restore, restore_command, options] {
+        *options->code = restore->revision == 0 ? propose_revision(*restore_command, restore->file)
+                                                : snapshot_restore(*restore, options->json);
+    });
 }
 
 }  // namespace outrider::cli

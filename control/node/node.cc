@@ -305,7 +305,8 @@ void Node::maybe_finish_bootstrap() {
 // Most likely the cluster was restored from a backup, or its member list has changed, since this node was
 // configured. The node then did not get its data from its configuration file, and has lost that data.
 void Node::on_other_cluster(raft::NodeId peer, const std::string& reason) {
-    if (!bootstrap_) return;
+    // A restored node has data, and may meet a node of the cluster that the restore has replaced.
+    if (!bootstrap_ || store_->applied_index() != 0) return;
     const std::string address = parse_member_address(members().find(peer)->address).peer;
     fail(fmt::format("this node has no data, and the node at {} belongs to another cluster: {} If this node "
                      "was a member and lost its data, remove the member, delete {}, and add the member again "

@@ -30,7 +30,8 @@ bool Node::backup(NodeStorage::OnBackup done) {
     if (!leader_known_ && core_->log().last_index() > core_->applied_index()) {
         done(nullptr, 0,
              "this node has not heard from a leader since its start, so it cannot know how much of its log "
-             "is committed: ask another node, or start a majority");
+             "is committed: start a majority, or stop this node and run `outrider ctl snapshot save FILE "
+             "--data DIR`");
         return true;
     }
     if (storage_->saving() || backup_waiting_ || failed_ || closed_) return false;

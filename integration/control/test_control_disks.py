@@ -110,7 +110,7 @@ def test_emptied_nodes_of_a_restored_cluster_found_no_other_beside_it(quorum, tm
     for node in quorum.nodes:
         empty(node)
         node.data.rmdir()
-        run("ctl", "snapshot", "restore", file, "--config", node.config)
+        run("ctl", "snapshot", "restore", file, "--config", node.config, "--revision", "1000")
     quorum.start()
     quorum.leader().put("restored", "2")
     lost = quorum.followers()

@@ -48,6 +48,6 @@ def test_a_backup_of_another_format_is_not_restored(node, tmp_path):
     node.data.rename(node.data.with_name("old"))
     raise_format(backup)
     before = backup.read_bytes()
-    done = run("ctl", "snapshot", "restore", backup, "--config", node.config)
+    done = run("ctl", "snapshot", "restore", backup, "--config", node.config, "--revision", "1000")
     assert done.returncode != 0 and "use the newer one" in done.stdout + done.stderr, done
     assert backup.read_bytes() == before and not node.data.exists()

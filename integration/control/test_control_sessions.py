@@ -199,7 +199,7 @@ def test_a_restored_cluster_knows_no_session_of_the_old_one(tmp_path):
         run("ctl", "--endpoints", f"127.0.0.1:{old.nodes[0].port}", "snapshot", "save", file)
         after = [opened(old.nodes[0]) for _ in range(20)]
         new.nodes[0].command()  # writes its file
-        run("ctl", "snapshot", "restore", file, "--config", new.nodes[0].config)
+        run("ctl", "snapshot", "restore", file, "--config", new.nodes[0].config, "--revision", "1000")
         node = new.start().nodes[0]
         others = [opened(node) for _ in range(20)]
         for other in others:

@@ -8,7 +8,7 @@ with TCP's retransmissions, and handshakes get no reply. Unlike in a real networ
 never stalls. A delay applies to all directions.
 
 The process reads `hold FROM TO`, `delay MILLISECONDS` and `heal` (which ends both) on stdin. It replies
-`done` when the command is in force, and exits when stdin closes.
+`done` when the command is in force, and exits when stdin closes. `move NAME PORT` gives a relay a new port.
 """
 import json
 import os
@@ -86,12 +86,19 @@ class Relay:
         self.input = bytearray()
         os.set_blocking(0, False)
         self.selector.register(0, selectors.EVENT_READ, self._command)
-        for name, port in targets.items():
-            listener = socket.create_server(("127.0.0.1", 0))
-            listener.setblocking(False)
-            self.ports[name] = listener.getsockname()[1]
-            self.selector.register(listener, selectors.EVENT_READ,
-                                   lambda mask, s=listener, n=name, p=port: self._accept(s, n, p))
+        self.targets = targets
+        self.listeners = {}
+        for name in targets:
+            self._listen(name, 0)
+
+    def _listen(self, name, port):
+        if name in self.listeners:
+            self.selector.unregister(self.listeners[name]).fileobj.close()
+        listener = self.listeners[name] = socket.create_server(("127.0.0.1", port))
+        listener.setblocking(False)
+        self.ports[name] = listener.getsockname()[1]
+        self.selector.register(listener, selectors.EVENT_READ,
+                               lambda mask: self._accept(listener, name, self.targets[name]))
 
     def run(self):
         while True:
@@ -121,6 +128,8 @@ class Relay:
             words = line.decode().split()
             if words[0] == "hold":
                 self.held.add((words[1], words[2]))
+            elif words[0] == "move":
+                self._listen(words[1], int(words[2]))
             elif words[0] == "delay":
                 self.delay = int(words[1]) / 1000
             else:
@@ -240,6 +249,15 @@ class PeerRelay:
 
     def delay(self, milliseconds):
         self._say(f"delay {milliseconds}")
+
+    def isolate(self, name):
+        for other in self.peers:
+            self.hold(name, other)
+            self.hold(other, name)
+
+    def move(self, name, port):
+        self._say(f"move {name} {port}")
+        self.peers = {**self.peers, name: f"127.0.0.1:{port}"}
 
     def heal(self):
         self._say("heal")

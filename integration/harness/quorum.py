@@ -12,7 +12,7 @@ import tempfile
 from harness import Process, clock, free_port, toml_table
 from harness.built import PROGRAM
 from harness.clock import DEADLINE
-from harness.sidecar import wait_until
+from harness.sidecar import run, wait_until
 
 
 def text(value):
@@ -142,6 +142,14 @@ class ControlNode(Process):
         assert code == 0, f"{self.node_name} ended with {code}:\n{self.log()}"
         self._forget()
 
+    def restore(self, backup, revision):
+        """Kills the node, and replaces its data."""
+        self.kill()
+        shutil.rmtree(self.data, ignore_errors=True)
+        self.command()  # writes its file
+        done = run("ctl", "snapshot", "restore", backup, "--config", self.config, "--revision", revision)
+        assert done.returncode == 0, done
+
 
 class Stream:
     """A streaming call. It sends messages as chunks and reads one JSON object a line."""
@@ -254,6 +262,15 @@ class Quorum:
                     node.kill()
             finally:
                 shutil.rmtree(node.directory, ignore_errors=True)
+
+
+def ctl_at(nodes, *words):
+    return run("ctl", "--endpoints", ",".join(f"{node.host}:{node.port}" for node in nodes), *words)
+
+
+def proposed_revision(backup):
+    """Returns the number in the command that a restore without --revision prints."""
+    return int(run("ctl", "snapshot", "restore", backup).stderr.split()[-1])
 
 
 def copied_data(node):

@@ -1,6 +1,8 @@
 // /v3/maintenance/snapshot streams the state in pieces, each with the remaining size, as etcd does. The bytes
 // are a snapshot file (snapshot_file.h) followed by its SHA-256.
 //
+// A backup begins like a linearizable read, so it has every write that was acknowledged before the request.
+//
 // The state is first written to an unlinked file while the node keeps serving. The stream then advances as
 // fast as the client reads.
 #include <algorithm>
@@ -11,6 +13,7 @@
 #include "base/sha256.h"
 #include "base/wal/files.h"
 #include "control/node/api/handlers.h"
+#include "control/node/storage/backup.h"
 
 namespace outrider::node {
 namespace {
@@ -24,6 +27,7 @@ class BackupCall final : public BufferedCall {
 
   private:
     void run() override;
+    void on_readable() override;
     void on_response_drained() override {
         if (file_ != nullptr) send_pieces();
     }
@@ -45,6 +49,11 @@ class BackupCall final : public BufferedCall {
 };
 
 void BackupCall::run() {
+    if (client_.request().value_of(kStaleBackupField) == "true") return on_readable();
+    node().read(*this);
+}
+
+void BackupCall::on_readable() {
     const bool begun =
         node().backup([this, still_active = active_flag()](std::shared_ptr<wal::File> file,
                                                            std::uint64_t bytes, const std::string& problem) {

@@ -59,8 +59,12 @@ class ApiCall : public http::RequestHandler, public Request {
 
     // Checks the session and leader headers, and asks for the body. Returns false if it refused the call.
     bool accept_head();
-    // etcd's clients send `hasleader` so that they do not wait at a node that is cut off.
-    bool requires_leader() const { return client_.request().value_of("hasleader") == "true"; }
+    // etcd's clients send `hasleader` so that they do not wait at a node that is cut off. JSON clients
+    // use the name that etcd's gateway expects.
+    bool requires_leader() const {
+        return client_.request().value_of("hasleader") == "true" ||
+               client_.request().value_of("Grpc-Metadata-Hasleader") == "true";
+    }
     // Ends a stream that requires a leader once the node has lost its leader.
     void poll_leader();
     // Records that the request now holds `bytes`. Returns false if the server has no room for them.

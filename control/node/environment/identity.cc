@@ -101,23 +101,20 @@ Result<void> check_identity(const config::ControlSettings& settings, const Ident
                         settings.data, identity.cluster, settings.cluster)};
     const raft::ConfigurationRef founders = configuration_of(settings, identity.cluster_id);
     if (*founders == *identity.founders) return {};  // the log has later changes
-    // A joined node's list may be outdated, because other members may have moved. It may start as long as one
-    // member is at its listed address. A founder's list must be either the initial one or the current one.
-    const bool joined = !identity.founders->voter(identity.node);
+    // The file or the log may be outdated: a node that has moved learns its new address only from the leader.
+    // So one address that a member has, or had at first, shows that the file and the data belong together.
     bool known_any = false;
     std::string moved;
     for (const auto& [name, address] : settings.initial_members()) {
         const std::string peer = config::to_string(address);
         const auto member = find_member(known, name);
-        if (member ? member->peer == peer : has_address(known, peer)) {
-            known_any = true;
-        } else if (member) {
-            moved = fmt::format("control.peers: {} is at {}, but the cluster has it at {}", name, peer,
+        known_any = known_any || has_address(known, peer) || has_address(*identity.founders, peer);
+        if (member && member->peer != peer)
+            moved = fmt::format("control.peers: {} is at {}, but this node's data has it at {}", name, peer,
                                 member->peer);
-            if (!joined || name == settings.name) return Error{moved + kCorrect};
-        }
     }
-    if (known_any && !moved.empty()) log_warning("{}: correct the file", moved);
+    if (known_any && !moved.empty())
+        log_warning("{}: correct the file if `outrider ctl member list` differs from it", moved);
     if (known_any || known.members.empty()) return {};
     if (!moved.empty()) return Error{moved + kCorrect};
     return Error{

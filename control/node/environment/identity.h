@@ -27,8 +27,8 @@ struct MemberAddress {
 std::string to_string(const MemberAddress& address);
 MemberAddress parse_member_address(std::string_view text);
 
-// `origin` distinguishes clusters bootstrapped from the same list. It is 0, or the digest of the restored
-// backup.
+// `origin` distinguishes clusters bootstrapped from the same list. It is 0, or derives from the restored
+// backup and its new revision.
 std::uint64_t cluster_id_of(const config::ControlSettings& settings, std::uint64_t origin = 0);
 raft::NodeId node_id_of(std::uint64_t cluster_id, std::string_view name);
 // Returns an id for an added member. The random `salt` makes a collision with a present or past id unlikely.

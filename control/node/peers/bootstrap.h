@@ -6,8 +6,9 @@
 //   * Every other founder has accepted its handshake, or was unreachable.
 //   * The accepting peers and this node form a majority.
 // A peer that remembers a different log rejects the handshake, and this node stops. So does a peer in another
-// cluster, which may have been restored or bootstrapped from a longer list since. The first start needs no
-// more nodes than any election, and waits for a missing node for one connection attempt.
+// cluster, which may have been restored or bootstrapped from a longer list since, unless this node is
+// restored itself. The first start needs no more nodes than any election, and waits for a missing node for
+// one connection attempt.
 //
 // One risk remains. A wiped node rejoins if it forms a majority with nodes that never saw its old log, while
 // all nodes that did are unreachable. A write that only those nodes hold can then be lost. With three nodes:

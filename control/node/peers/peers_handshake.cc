@@ -70,7 +70,8 @@ bool Peers::on_hello(Link& link, const proto::Hello& hello) {
     } else if (hello.cluster_id() != self_.cluster_id) {
         why = fmt::format(
             "node {} belongs to another cluster than {} ({:016x}, not {:016x}): make control.peers and "
-            "control.cluster the same on both nodes, and check that control.data is the right directory",
+            "control.cluster the same on both nodes, and check that control.data is the right directory. "
+            "After a restore, all nodes need the same backup and --revision",
             hello.name(), self_.name, hello.cluster_id(), self_.cluster_id);
         if (participating_) cause = proto::Reject::OTHER_CLUSTER;
     } else if (from == self_.id || from == raft::kNoNode) {
@@ -108,9 +109,11 @@ void Peers::admit(Link& link) {
             case KnownLogs::LogMatch::kMismatch:
                 reject(link,
                        fmt::format("node {} has a new log ({:016x}), but {} remembers another one ({:016x}): "
-                                   "the node lost its data, with its votes and acknowledged writes. Restore "
-                                   "the data, or remove the member and add it again with an empty directory "
-                                   "(outrider ctl member remove, member add)",
+                                   "the node lost its data, or two restores used the same --revision. Keep "
+                                   "all data directories. If a majority still runs, remove the member and "
+                                   "add it again with an empty directory (outrider ctl member remove, member "
+                                   "add). Otherwise save each directory (outrider ctl snapshot save --data), "
+                                   "and restore the right backup with a new --revision",
                                    link.peer_hello().name(), log, self_.name, logs_.of(id)),
                        proto::Reject::LOST_LOG);
                 return;
@@ -170,7 +173,7 @@ bool Peers::may_stop_this_node(const Link& link) const {
 
 void Peers::on_reject(Link& link, const proto::Reject& reject) {
     // The text comes from another process, and must not forge log lines.
-    const std::string reason = json_escaped(reject.reason().substr(0, 500));
+    const std::string reason = json_escaped(reject.reason().substr(0, 1000));
     const Peer* known = find(link.peer());  // null before any Hello
     if (reject.cause() == proto::Reject::LOST_LOG && known != nullptr && may_stop_this_node(link) &&
         !closing_)

@@ -1,6 +1,7 @@
 #include "control/node/storage/backup.h"
 
 #include <algorithm>
+#include <cerrno>
 #include <utility>
 
 #include <fmt/format.h>
@@ -9,6 +10,7 @@
 #include "base/random.h"
 #include "base/sha256.h"
 #include "base/wal/durable_file.h"
+#include "control/api/command.h"
 #include "control/node/environment/identity.h"
 #include "control/node/storage/snapshot_file.h"
 #include "control/node/storage/storage.h"
@@ -26,7 +28,7 @@ struct Loaded {
 };
 
 Result<Loaded> load(wal::FileSystem& files, const std::string& name) {
-    auto opened = files.open(name, wal::FileSystem::OpenMode::kExisting);
+    auto opened = files.open(name, wal::FileSystem::OpenMode::kRead);
     if (opened.error) return failed("open", name, opened.error);
     const wal::File::Count size = opened.file->size();
     if (size.error) return failed("read", name, size.error);
@@ -55,6 +57,8 @@ Result<Loaded> load(wal::FileSystem& files, const std::string& name) {
         return Error{name + ": damaged or incomplete: the SHA-256 does not match"};
     auto snapshot = parser.finish();
     if (!snapshot) return snapshot.error().with_context(name);
+    if (snapshot->store->applied_index() == 0)
+        return Error{name + ": the node had no data yet; save the backup from another node"};
     return Loaded{std::move(*snapshot), made, size.bytes};
 }
 
@@ -65,6 +69,7 @@ BackupStatus status_of(const Loaded& loaded) {
     out.revision = store.revision().value;
     out.compacted = store.compacted().value;
     out.applied_index = store.applied_index();
+    out.term = loaded.snapshot.head.meta.term.value;
     out.keys = store.key_count();
     out.leases = store.leases().all().size();
     out.bytes = loaded.bytes;
@@ -73,18 +78,29 @@ BackupStatus status_of(const Loaded& loaded) {
     return out;
 }
 
-std::uint64_t origin_of(const Sha256::Digest& digest, std::int64_t bump) {
+std::uint64_t origin_of(const Sha256::Digest& digest, std::int64_t revision) {
     std::uint64_t origin = 0;
     for (std::size_t i = 0; i < 8; ++i)
         origin = origin << 8 | digest[i];
-    if (bump != 0) origin ^= mix64(static_cast<std::uint64_t>(bump));
-    return origin | 1;
+    return (origin ^ mix64(static_cast<std::uint64_t>(revision))) | 1;
 }
 
-Result<void> must_be_absent(wal::FileSystem& files, const std::string& directory, const char* advice) {
+// A new volume has lost+found. A node that waited to join leaves an empty log, and a failed restore also
+// leaves an unfinished snapshot.
+Result<void> check_no_data(wal::FileSystem& files, const std::string& directory) {
     std::vector<std::string> names;
-    if (files.list(directory, names)) return {};  // it is not there
-    return Error{fmt::format("{} already exists: {}", directory, advice)};
+    if (const wal::IoError error = files.list(directory, names); error && error.code != ENOENT)
+        return failed("read", directory, error);
+    std::erase_if(
+        names, [](const std::string& name) { return name == "lost+found" || name.ends_with(".snap.tmp"); });
+    if (names.empty()) return {};
+    if (names.size() == 1 && names.front() == "wal") {
+        const auto found = Storage::read(files, directory);
+        if (found && !found->state.identity) return {};
+    }
+    return Error{directory +
+                 " already exists and is not empty: stop its node and move its files away. Keep them until "
+                 "the new cluster works"};
 }
 
 }  // namespace
@@ -116,38 +132,62 @@ Result<BackupStatus> read_backup(wal::FileSystem& files, const std::string& file
     return status_of(*loaded);
 }
 
+Result<void> save_stopped_node(wal::FileSystem& files, const std::string& directory,
+                               const std::string& file) {
+    const auto found = Storage::read(files, directory);
+    if (!found) return found.error().with_context("cannot read the data of a stopped node");
+    if (!found->state.identity) return Error{directory + " holds no data of a node"};
+    SnapshotHead head{found->state.identity->cluster_id, found->state.snapshot};
+    for (const raft::Entry& entry : found->state.entries) {
+        if (entry.type == raft::EntryType::kCommand) {
+            const auto command = api::decode_command(*entry.command.data);
+            if (!command) return command.error().with_context(fmt::format("entry {}", entry.index.value));
+            found->store->apply(entry.index.value, *command);
+        } else {
+            found->store->skip(entry.index.value);
+        }
+        head.meta.index = entry.index;
+        head.meta.term = entry.term;
+    }
+    const auto opened = files.open(file, wal::FileSystem::OpenMode::kCreate);
+    if (opened.error) return failed("create", file, opened.error);
+    store::SnapshotWriter writer(*found->store);
+    Sha256 digest;
+    std::uint64_t at = 0;
+    for (std::string bytes = encode(head); writer.next(bytes); bytes.clear()) {
+        if (auto written = write_all(*opened.file, file, at, bytes); !written) return written;
+        digest.add(bytes);
+        at += bytes.size();
+    }
+    const Sha256::Digest sum = digest.finish();
+    if (auto written = write_all(*opened.file, file, at, std::string(sum.begin(), sum.end())); !written)
+        return written;
+    if (const wal::IoError error = opened.file->sync_data()) return failed("sync", file, error);
+    return {};
+}
+
 Result<BackupStatus> restore_backup(wal::FileSystem& files, const std::string& file,
-                                    const config::ControlSettings& settings, std::int64_t bump) {
-    const std::string building = settings.data + ".restoring";
-    if (auto absent = must_be_absent(files, settings.data,
-                                     "a restore creates a new data directory; move the old one away");
-        !absent)
-        return absent.error();
-    if (auto absent =
-            must_be_absent(files, building, "an earlier restore did not finish; delete this directory");
-        !absent)
-        return absent.error();
+                                    const config::ControlSettings& settings, std::int64_t revision) {
+    if (auto empty = check_no_data(files, settings.data); !empty) return empty.error();
     auto loaded = load(files, file);
     if (!loaded) return loaded.error();
     const BackupStatus status = status_of(*loaded);
-    if (status.revision > INT64_MAX - kRevisionBumpMax)
-        return Error{fmt::format("{}: the revision {} is too high to continue from", file, status.revision)};
-    if (bump != 0) loaded->snapshot.store->bump_revision(bump);
+    if (revision <= status.revision)
+        return Error{
+            fmt::format("--revision must be above the backup's revision, {}. Without --revision, this "
+                        "command proposes a number",
+                        status.revision)};
+    loaded->snapshot.store->bump_revision(revision - status.revision);
 
-    const Identity identity = bootstrap_identity(settings, origin_of(loaded->digest, bump));
+    const Identity identity = bootstrap_identity(settings, origin_of(loaded->digest, revision));
     raft::SnapshotMeta meta = loaded->snapshot.head.meta;
     meta.configuration = identity.founders;
-    auto storage = Storage::open(files, building, settings.segment_bytes.value);
+    auto storage = Storage::open(files, settings.data, settings.segment_bytes.value);
     if (!storage) return storage.error();
     const SnapshotHead head{identity.cluster_id, meta};
-    if (auto written = write_snapshot_file(files, building, head, *loaded->snapshot.store); !written)
+    if (auto written = write_snapshot_file(files, settings.data, head, *loaded->snapshot.store); !written)
         return written.error();
     if (auto begun = (*storage)->begin(identity, &meta); !begun) return begun.error();
-    storage->reset();
-    if (const wal::IoError error = files.rename(building, settings.data))
-        return failed("rename", building, error);
-    if (const wal::IoError error = files.sync_directory(parent_of(settings.data)))
-        return failed("sync", parent_of(settings.data), error);
     return status;
 }
 

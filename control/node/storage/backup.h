@@ -1,4 +1,5 @@
-// Inspects and restores the backup files that /v3/maintenance/snapshot sends (api_backup.cc).
+// Inspects and restores the backup files that /v3/maintenance/snapshot sends (api_backup.cc), and makes such
+// a file from the data of a stopped node.
 #pragma once
 
 #include <cstdint>
@@ -11,16 +12,17 @@
 
 namespace outrider::node {
 
-// Exceeds what any cluster writes after a backup. etcdutl's documentation recommends the same value.
-inline constexpr std::int64_t kRevisionBump = 1'000'000'000;
-// Clients may store a revision as a double.
-inline constexpr std::int64_t kRevisionBumpMax = 1'000'000'000'000'000;
+// With the value "true", this request field asks a node for its own state, which no leader has confirmed.
+inline constexpr std::string_view kStaleBackupField = "Outrider-Stale";
+// Clients may store a revision as a double, so this leaves room below 2^53.
+inline constexpr std::int64_t kRestoredRevisionMax = 9'000'000'000'000'000;
 
 struct BackupStatus {
     std::uint64_t cluster_id = 0;
     std::int64_t revision = 0;
     std::int64_t compacted = 0;
     std::uint64_t applied_index = 0;
+    std::uint64_t term = 0;  // of that entry
     std::uint64_t keys = 0;  // with history
     std::uint64_t leases = 0;
     std::uint64_t bytes = 0;  // of the file
@@ -34,20 +36,24 @@ struct BackupPiece {
 };
 Result<BackupPiece> parse_backup_line(std::string_view line);
 
-// Returns the directory to sync after a backup or a restored directory is renamed to `path`.
+// Returns the directory to sync after a backup is renamed to `path`.
 std::string parent_of(const std::string& path);
 
 // Reads and verifies the whole file. A backup that passes can be restored.
 Result<BackupStatus> read_backup(wal::FileSystem& files, const std::string& file);
 
-// Creates the data directory of one node of a new cluster that starts from the backup. Every node restores
-// the same file with the same list of peers. The cluster id derives from both, so it differs from that of the
-// original cluster. The directory is built under a temporary name and renamed once durable; an existing
-// directory is not touched.
+// Writes and syncs a backup of the stopped node whose data is in `directory`, which is only read. The whole
+// log is applied, because a node does not store which entries are committed. An uncommitted entry may take
+// effect, because its client got no result.
+Result<void> save_stopped_node(wal::FileSystem& files, const std::string& directory, const std::string& file);
+
+// Fills the data directory of one node of a new cluster, which has the backup's keys at `revision` and no
+// history. The cluster's id derives from the file, the list of peers and the revision, so all nodes need the
+// same three.
 //
-// `bump` revisions are skipped (Store::bump_revision); 0 skips none and keeps the history. Nodes restored
-// with different values belong to different clusters.
+// A directory with data is refused, and not touched. After a crash a node finds all of the backup, or no
+// data, or refuses to start (Storage::check_whole).
 Result<BackupStatus> restore_backup(wal::FileSystem& files, const std::string& file,
-                                    const config::ControlSettings& settings, std::int64_t bump);
+                                    const config::ControlSettings& settings, std::int64_t revision);
 
 }  // namespace outrider::node

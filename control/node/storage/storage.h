@@ -42,6 +42,8 @@ class Storage final : public NodeStorage {
     // storage.
     static Result<std::unique_ptr<Storage>> open(wal::FileSystem& files, const std::string& directory,
                                                  std::uint64_t segment_bytes);
+    // Reads the log and the snapshot of a stopped node, and changes no file.
+    static Result<Found> read(wal::FileSystem& files, const std::string& directory);
     ~Storage() override;
     Storage(const Storage&) = delete;
     Storage& operator=(const Storage&) = delete;
@@ -89,6 +91,7 @@ class Storage final : public NodeStorage {
 
     // storage_open.cc
     Result<void> recover(std::uint64_t segment_bytes);
+    Result<void> load(const wal::WalOptions& options);
     Result<void> check_whole() const;
     Result<void> read_peers();
     Result<void> load_snapshot();

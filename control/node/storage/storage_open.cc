@@ -15,7 +15,7 @@ constexpr std::size_t kReplayBytes = std::size_t{1} << 20;
 }  // namespace
 
 Result<SnapshotParser::Snapshot> read_snapshot_file(wal::FileSystem& files, const std::string& name) {
-    auto opened = files.open(name, wal::FileSystem::OpenMode::kExisting);
+    auto opened = files.open(name, wal::FileSystem::OpenMode::kRead);
     if (opened.error) return failed("open", name, opened.error);
     SnapshotParser parser;
     std::string room(kReplayBytes, '\0');
@@ -56,6 +56,12 @@ Result<std::unique_ptr<Storage>> Storage::open(wal::FileSystem& files, const std
     return storage;
 }
 
+Result<Storage::Found> Storage::read(wal::FileSystem& files, const std::string& directory) {
+    Storage storage(files, directory);
+    if (auto loaded = storage.load({.read_only = true}); !loaded) return loaded.error();
+    return std::move(storage.found_);
+}
+
 Result<void> Storage::recover(std::uint64_t segment_bytes) {
     if (const wal::IoError error = files_.make_directory(directory_)) {
         return Error{fmt::format(
@@ -63,9 +69,19 @@ Result<void> Storage::recover(std::uint64_t segment_bytes) {
             "directory above it, or name another place in control.data",
             directory_, error.text())};
     }
+    if (auto loaded = load({.segment_bytes = segment_bytes}); !loaded) return loaded;
+    // The WAL positions of entries are unknown until the next snapshot, so the whole log is kept until then.
+    marks_.push_back({{}, log_->first_index()});
+    if (auto known = read_peers(); !known) return known;
+    if (auto tidied = remove_unwanted(); !tidied) return tidied;
+    if (found_.state.identity) identity_ = *found_.state.identity;
+    hard_state_ = found_.state.hard_state;
+    disk_bytes_ = log_->disk_bytes();
+    return {};
+}
+
+Result<void> Storage::load(const wal::WalOptions& options) {
     LogReplay replay;
-    wal::WalOptions options;
-    options.segment_bytes = segment_bytes;
     auto log = wal::Wal::open(files_, path("wal"), options, [&](const wal::Entry& entry) -> Result<void> {
         const auto added = replay.add(entry.type, entry.payload);
         if (added) return {};
@@ -80,16 +96,8 @@ Result<void> Storage::recover(std::uint64_t segment_bytes) {
     if (!state) return state.error().with_context(path("wal"));
     found_.state = std::move(*state);
     found_.recovery = log_->recovery();
-    // The WAL positions of entries are unknown until the next snapshot, so the whole log is kept until then.
-    marks_.push_back({{}, log_->first_index()});
     if (auto whole = check_whole(); !whole) return whole;
-    if (auto read = read_peers(); !read) return read;
-    if (auto loaded = load_snapshot(); !loaded) return loaded;
-    if (auto tidied = remove_unwanted(); !tidied) return tidied;
-    if (found_.state.identity) identity_ = *found_.state.identity;
-    hard_state_ = found_.state.hard_state;
-    disk_bytes_ = log_->disk_bytes();
-    return {};
+    return load_snapshot();
 }
 
 // A node's own snapshot covers only durable entries. A log that ends before such a snapshot has lost

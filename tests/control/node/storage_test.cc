@@ -9,6 +9,7 @@
 #include <gmock/gmock.h>
 #include <gtest/gtest.h>
 
+#include "base/sha256.h"
 #include "control/node/storage/backup.h"
 #include "tests/base/wal/virtual_disk.h"
 #include "tests/control/store/hash_of.h"
@@ -583,7 +584,37 @@ TEST_F(StorageTest, ABackupIsRestoredAsAnotherCluster) {
     settings.name = "a";
     settings.data = "restored";
     EXPECT_THAT(read_backup(disk_, "backup").error().message, testing::HasSubstr("SHA-256"));
-    EXPECT_FALSE(restore_backup(disk_, "backup", settings, 0).ok());
+    EXPECT_FALSE(restore_backup(disk_, "backup", settings, 1000).ok());
+}
+
+TEST_F(StorageTest, ANodeNeverStartsWithAPartOfARestore) {
+    store::Store store;
+    fill(store, 5);
+    std::string backup = leaders_snapshot(store, {5}, 11);
+    Sha256 digest;
+    digest.add(backup);
+    const Sha256::Digest sum = digest.finish();
+    backup.append(sum.begin(), sum.end());
+    config::ControlSettings settings;
+    settings.name = "a";
+    settings.data = "restored";
+    unsigned finished = 0;
+    for (std::uint64_t seed = 0; seed < 200; ++seed) {
+        wal::VirtualDisk disk{seed};
+        disk.put("backup", backup);
+        disk.die_after(1 + seed % 25);
+        const bool done = restore_backup(disk, "backup", settings, 1000).ok();
+        finished += done ? 1 : 0;
+        disk.power_loss();
+        const auto opened = Storage::open(disk, "restored", 1 << 20);
+        if (opened && (*opened)->found().state.identity) {
+            EXPECT_EQ((*opened)->found().store->key_count(), 5U) << seed;
+            EXPECT_EQ((*opened)->found().store->revision().value, 1000) << seed;
+        } else {
+            EXPECT_FALSE(done) << seed;
+        }
+    }
+    EXPECT_GT(finished, 0U);
 }
 
 }  // namespace

@@ -85,12 +85,22 @@ TEST(Identity, TheListMayFollowTheMembersAndMayLagBehind) {
     EXPECT_EQ(refused(settings("a"), a, now), "");
 }
 
-TEST(Identity, AWrongAddressIsToldWithTheRightOne) {
+TEST(Identity, OneAddressOfAMemberIsEnough) {
     const Identity a = bootstrap_identity(settings("a"));
-    config::ControlSettings wrong = settings("a");
-    wrong.peers["b"] = {"h", 22};
-    EXPECT_THAT(refused(wrong, a, *a.founders),
-                testing::AllOf(testing::HasSubstr("b is at h:22"), testing::HasSubstr("h:2:")));
+    config::ControlSettings file = settings("a");
+    file.peers["a"] = {"h", 11};
+    file.peers["b"] = {"h", 22};
+    EXPECT_EQ(refused(file, a, *a.founders), "");
+    file.peers["c"] = {"h", 33};
+    EXPECT_THAT(refused(file, a, *a.founders),
+                testing::AllOf(testing::HasSubstr("c is at h:33"), testing::HasSubstr("h:3:")));
+}
+
+TEST(Identity, TheLastNodeToMoveMayStillListTheFirstAddressesOfTheOthers) {
+    const raft::Configuration known{{{{1}, true, "a=h:1"}, {{2}, true, "b=h:22"}, {{3}, true, "c=h:33"}}};
+    config::ControlSettings file = settings("a");
+    file.peers["a"] = {"h", 11};
+    EXPECT_EQ(refused(file, bootstrap_identity(settings("a")), known), "");
 }
 
 TEST(MemberAddress, RoundTrips) {

@@ -1,0 +1,29 @@
+"""Reads the commands and settings of one section of a page in docs/recipes/."""
+import pathlib
+import re
+
+RECIPES = pathlib.Path(__file__).resolve().parents[2] / "docs/recipes"
+CODE = re.compile(r"^```(\w*)\n(.*?)^```$|`([^`\n]+)`", re.M | re.S)
+
+
+class Section:
+    """A test unpacks all of `commands`, so that it fails when the section gets one more."""
+
+    def __init__(self, page, title):
+        parts = re.split(r"^##? ", (RECIPES / f"{page}.md").read_text(), flags=re.M)
+        (self.text,) = [part for part in parts if part.startswith(title + "\n")]
+        self.commands, self.settings, self.blocks = [], [], []
+        for language, block, span in CODE.findall(self.text):
+            if language == "sh":
+                self.commands += block.splitlines()
+            elif block:
+                self.blocks.append(block)
+            elif re.match("(outrider|kubectl|chown) ", span):
+                self.commands.append(span)
+            elif " = " in span:
+                self.settings.append(span)
+
+    def says(self, words):
+        """Ties a step that has no command to its text."""
+        assert words in self.text, f"the recipe no longer says: {words}"
+        return words

@@ -1,0 +1,63 @@
+"""Follows the recipes that repair a quorum in Kubernetes, as they are written."""
+import pytest
+
+from harness.kubernetes import TIMEOUT
+from harness.recipe_text import Section
+from harness.sidecar import wait_until
+from test_docs import IMAGE, SCRIPTS, Reader
+
+pytestmark = [pytest.mark.nightly, pytest.mark.realtime, pytest.mark.whole_cluster]
+
+QUORUM = "statefulset/outrider-control"
+EXPORT_SECRET = SCRIPTS["Rollouts"][0]
+
+
+@pytest.fixture
+def shell(cluster_namespace, tmp_path):
+    """Starts the quorum with one key. Returns a function that runs lines, and returns their output."""
+    namespace, reader = cluster_namespace, Reader(cluster_namespace, tmp_path)
+    for name in IMAGE, IMAGE.partition("/")[2]:
+        namespace.server.outrider_image(name)
+    reader.run(SCRIPTS["The quorum"])
+    host, port = namespace.address("outrider-control-api", 2379)
+
+    def run(*lines):
+        reader.run([f"export OUTRIDER_ENDPOINTS={host}:{port}", EXPORT_SECRET, *lines])
+        return reader.output
+
+    run("outrider ctl kv put greeting hello")
+    return run
+
+
+def assert_whole(namespace, shell):
+    namespace.rollout(QUORUM)
+    wait_until(lambda: shell("outrider ctl member list").count("voter") == 3, TIMEOUT, "three voters", 1)
+    for pod in namespace.pods():
+        assert "hello" in shell(f"outrider ctl --endpoints {pod['status']['podIP']}:2379 kv get greeting")
+
+
+def test_a_lost_volume(cluster_namespace, shell):
+    namespace, recipe = cluster_namespace, Section("quorum-nodes", "A lost volume in Kubernetes")
+    path, (join,) = namespace.path("configmaps", "outrider-control"), recipe.settings
+    file = namespace.server.get(path)["data"]["control.toml"]
+    namespace.server.patch(path, {"data": {"control.toml": file.replace("[control]", f"[control]\n{join}")}})
+    shell(*recipe.commands)
+    assert_whole(namespace, shell)
+    assert "which the node joins" in shell("kubectl logs outrider-control-2")
+
+
+def test_a_restore(cluster_namespace, shell):
+    namespace, recipe = cluster_namespace, Section("quorum-backup", "Restore in Kubernetes")
+    namespace.server.image(recipe.says("busybox:1.36"), "sh", "sleep", "mv", "date", "tar", "test")
+    shell("outrider ctl snapshot save backup.snap", "outrider ctl kv put greeting overwritten")
+    ask, stop, *give_backup = recipe.commands
+    revision = shell(f"! {ask} 2>&1").split()[-1]
+    shell(stop)
+    wait_until(lambda: not namespace.pods(), TIMEOUT, "the end of the pods", 1)
+    for number in range(3):
+        namespace.apply(recipe.blocks[0].replace("-0", f"-{number}").replace("=N", f"={revision}"))
+        shell(f"until kubectl exec restore-{number} -c backup -- test 1; do sleep 1; done",
+              *(line.replace("-0", f"-{number}") for line in give_backup),
+              f"kubectl delete pod restore-{number}")
+    shell(stop.replace("=0", "=3"))
+    assert_whole(namespace, shell)

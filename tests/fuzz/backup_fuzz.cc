@@ -1,0 +1,37 @@
+// Any bytes as a line of a backup's stream, and as a backup with a valid SHA-256.
+//
+// A backup that passes can be restored, and the restored directory can be saved again. snapshot_fuzz.cc
+// reaches deeper into the key space's part.
+#include <cstddef>
+#include <cstdint>
+#include <string>
+
+#include "base/check.h"
+#include "base/sha256.h"
+#include "control/node/storage/backup.h"
+#include "tests/base/wal/virtual_disk.h"
+
+extern "C" int LLVMFuzzerTestOneInput(const std::uint8_t* data, std::size_t size) {
+    using namespace outrider;
+    std::string bytes(reinterpret_cast<const char*>(data), size);
+    (void)node::parse_backup_line(bytes);
+
+    Sha256 digest;
+    digest.add(bytes);
+    const Sha256::Digest sum = digest.finish();
+    wal::VirtualDisk disk(1);
+    disk.put("backup", bytes.append(sum.begin(), sum.end()));
+    const auto first = node::read_backup(disk, "backup");
+    if (!first || first->revision >= node::kRestoredRevisionMax) return 0;
+
+    config::ControlSettings settings;
+    settings.name = "a";
+    settings.data = "data";
+    require(node::restore_backup(disk, "backup", settings, node::kRestoredRevisionMax).ok(),
+            "a backup that passes is restored");
+    require(node::save_stopped_node(disk, "data", "again").ok(), "a restored directory is saved");
+    const auto again = node::read_backup(disk, "again");
+    require(again.ok(), "the new backup passes");
+    require(again->revision == node::kRestoredRevisionMax, "the new backup has the restore's revision");
+    return 0;
+}
