@@ -44,10 +44,10 @@ def main(arguments):
             return 1
         done += strikes
         seed += 1
-        totals.update({name: summary[name] for name in TOTALS})
+        totals.update({name: summary[name] for name in TOTALS if name in summary})
         longest = max(longest, (summary["longest without a write"], summary["in"]))
         print(f"{done:6} cycles of {options.faults}: "
-              + ", ".join(f"{name} {totals[name]}" for name in TOTALS)
+              + ", ".join(f"{name} {count}" for name, count in totals.items())
               + f", longest without a write {longest[0]} s ({longest[1]}), {clock.now() - began:.0f} s",
               flush=True)
     return 0

@@ -14,7 +14,8 @@ These faults run one at a time:
   clock      wall clocks jump by up to days; monotonic clocks run 5 % fast or slow (faulty_clock.py)
   link       packets are dropped or delayed, or an interface goes down (links.py); excludes partition
 
-After the last fault:
+With an operator's backup, restore, rescue, move or replace among the faults, quorum_operator.py judges the
+run. Otherwise, after the last fault:
 
   * One order of all writes explains every response (see quorum_history.py).
   * Every acknowledged write is in that order at its revision. All nodes have the same order and hash.
@@ -30,7 +31,7 @@ After the last fault:
 
   lost       removes one acknowledged write from the order
   twice      repeats one change in a watch
-  stale      uses serializable reads in place of linearizable ones
+  stale      uses serializable reads in place of linearizable ones, or --stale for backups
   careless   retries writes without their session
   lying      makes disks ignore syncs before a power loss
 
@@ -53,6 +54,9 @@ from harness.quorum_history import FIRST_REVISION, Call, violations
 from harness.quorum_leases import PREFIX, Holder, check_leases
 from harness.quorum_torture import FAULTS, RATE_ERROR, Killer, World
 from harness.sidecar import wait_until
+from soak import quorum_operator
+
+ALL_FAULTS = FAULTS + quorum_operator.STEPS
 
 
 def settle(world, history):
@@ -143,6 +147,8 @@ def torture(world, history, killer, options):
 
 def check(options):
     """Runs the test. Returns a summary, and the violations as sentences."""
+    if set(options.faults) & set(quorum_operator.STEPS):
+        return quorum_operator.check(options, torture)
     with World(options.faults, options.seed) as world:
         began = clock.now()
         stop, over = threading.Event(), threading.Event()
@@ -185,15 +191,16 @@ def parse(arguments):
     parser.add_argument("--strikes", type=int, default=None, help="no new failures after so many")
     parser.add_argument("--clients", type=int, default=6)
     parser.add_argument("--holders", type=int, default=2, help="of leases")
-    parser.add_argument("--faults", default="kill,pause", help=f"of {','.join(FAULTS)} (default: kill,pause)")
+    parser.add_argument("--faults", default="kill,pause",
+                        help=f"of {','.join(ALL_FAULTS)} (default: kill,pause)")
     parser.add_argument("--break", dest="broken", choices=["lost", "twice", "stale", "careless", "lying"],
                         default=None, help="this must be found out")
     options = parser.parse_args(arguments)
     options.faults = options.faults.split(",") if options.broken != "lying" else ["power"]
-    if not set(options.faults) <= set(FAULTS):
-        parser.error(f"--faults takes {','.join(FAULTS)}")
-    if {"partition", "link"} <= set(options.faults):
-        parser.error("--faults: partition and link are not had together")
+    if not set(options.faults) <= set(ALL_FAULTS):
+        parser.error(f"--faults takes {','.join(ALL_FAULTS)}")
+    if "link" in options.faults and {"partition", *quorum_operator.STEPS} & set(options.faults):
+        parser.error("--faults: link excludes partition and the operator's steps")
     if options.seed is None:
         options.seed = random.SystemRandom().randrange(1 << 32)
     if options.seconds is None:

@@ -114,6 +114,19 @@ def test_linearizable_whatever_happens_to_nodes(rng, report, faults):
     assert all(summary[fault] >= 1 for fault in faults.split(",")) and summary["acknowledged"] >= 20, summary
 
 
+@pytest.mark.nightly
+def test_an_operator_loses_nothing_that_a_backup_acknowledged(rng, report):
+    summary, found = run(rng, "--faults", "backup,restore,rescue,move,replace,kill,power")
+    summarise(report, summary)
+    assert not found, found[0]
+
+
+@pytest.mark.nightly
+def test_the_check_finds_a_stale_backup(rng):
+    _, found = run(rng, "--faults", "backup", "--break", "stale", seconds=60)
+    assert "lacks acknowledged writes" in found[0]
+
+
 def test_linearizable_with_slow_disks_and_wrong_clocks(rng, report):
     summary, found = run(rng, "--faults", "slow,clock", seconds=3)
     summarise(report, summary)
