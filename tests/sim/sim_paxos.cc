@@ -70,8 +70,9 @@ class Voters final : public Progress<Election> {
         disks_[who] = {};
         leadership::Settings settings = settings_;
         settings.self = name(who);
-        return std::make_unique<Election>(settings, random_.next(), states_[who], random_.next(),
-                                          local(members_[who]));
+        // Compilers differ in the order of arguments, so each statement draws once.
+        const std::uint64_t seed = random_.next();
+        return std::make_unique<Election>(settings, random_.next(), states_[who], seed, local(members_[who]));
     }
 
     void carry(std::size_t who, Duration late) override {
@@ -109,7 +110,8 @@ class Voters final : public Progress<Election> {
 
     Duration some_delay(std::size_t from, std::size_t to) {
         const Duration delay = std::max(members_[from].delay, members_[to].delay);
-        return between(delay / 2, delay) + (harming_ && one_in(20) ? between(0s, 400ms) : 0s);
+        const Duration late = harming_ && one_in(20) ? between(0s, 400ms) : 0s;
+        return between(delay / 2, delay) + late;
     }
 
     void deliver(std::size_t to, const Message& message, Duration after) {
