@@ -8,6 +8,7 @@
 #include "config/settings/settings.h"
 #include "config/text/syntax.h"
 #include "control/client/transact.h"
+#include "control/rollout/command.h"
 
 namespace outrider::cli {
 namespace {
@@ -30,6 +31,8 @@ std::string service_heading(const Fleet::Service& service) {
                     service.version, service.ready, service.sidecars.size());
     if (service.vanished_count != 0) out += fmt::format(", {} vanished", service.vanished_count);
     if (!service.rollout.empty()) out += "\n" + service.rollout;
+    if (!service.left_behind.empty())
+        out += "\n" + rollout::left_behind_line(service.left_behind, service.version);
     return out + "\n";
 }
 

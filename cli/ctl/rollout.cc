@@ -1,13 +1,18 @@
 // `outrider ctl rollout`: apply, undo and abort drive a rollout::Command; status and history only read.
 #include <algorithm>
 #include <cctype>
+#include <cerrno>
 #include <charconv>
 #include <csignal>
 #include <cstdio>
+#include <cstring>
 
+#include <fcntl.h>
 #include <fmt/format.h>
+#include <unistd.h>
 
 #include "base/bytes.h"
+#include "base/ed25519.h"
 #include "base/printable.h"
 #include "base/uv/acceptor.h"
 #include "cli/ctl/rollout_diff.h"
@@ -19,6 +24,7 @@
 #include "control/client/transact.h"
 #include "control/rollout/coordinator.h"
 #include "control/rollout/own_files.h"
+#include "control/rollout/signatures.h"
 #include "control/rollout/undo.h"
 #include "proxy/admin/admin_reply.h"
 
@@ -36,6 +42,7 @@ struct RolloutCommand {
     rollout::Plan plan;
     std::optional<rollout::Undo::Wish> wish;  // undo and abort
     std::string path;
+    std::string signed_by;
     std::optional<std::uint64_t> number;  // history N, undo --to N
 };
 
@@ -212,7 +219,8 @@ std::vector<rollout::Undo::Loss> compare_texts(const std::string& before, const 
 
 // ---- status and history ----
 
-std::string why_it_serves(const rollout::View& view, const rollout::View::Sidecar& sidecar) {
+std::string why_it_serves(const rollout::Keys& keys, const rollout::View& view,
+                          const rollout::View::Sidecar& sidecar) {
     const rollout::Report& report = sidecar.report.value;
     const std::uint64_t current = view.current->id.number;
     if (sidecar.registration.lease.value == 0) return "is a key without a lease, which rollouts ignore";
@@ -222,6 +230,9 @@ std::string why_it_serves(const rollout::View& view, const rollout::View::Sideca
         return fmt::format("refuses version {}: {}", report.checked.number, report.why.front());
     if (report.no_version) return "serves no version yet";
     if (view.next && report.serves == view.next->id.number) return "canary";
+    if (current != 0 && !report.public_keys.empty() &&
+        !is_signed(report.public_keys, keys, view.current.value))
+        return std::string(rollout::kNotSigned);
     if (rollout::is_older(current, report.serves))
         return fmt::format(
             "keeps version {}, since the current version {} is older; the next apply brings all to one "
@@ -230,7 +241,8 @@ std::string why_it_serves(const rollout::View& view, const rollout::View::Sideca
     return report.serves == current ? "current" : fmt::format("has not switched to version {} yet", current);
 }
 
-void print_status(CtlRun& run, const std::string& service, const rollout::View& view) {
+void print_status(CtlRun& run, const rollout::Keys& keys, const rollout::View& view) {
+    const std::string& service = keys.service;
     const rollout::VersionId& current = view.current->id;
     const bool own_files = current.number == 0 || current.sha256 == rollout::sha256_of("");
     std::string head = fmt::format("{}: version {} is current{}\n", service, current.number,
@@ -250,7 +262,7 @@ void print_status(CtlRun& run, const std::string& service, const rollout::View& 
     for (const auto& [name, sidecar] : view.sidecars) {
         if (!sidecar.registration) continue;
         const rollout::Registration& registration = sidecar.registration.value;
-        const std::string why = why_it_serves(view, sidecar);
+        const std::string why = why_it_serves(keys, view, sidecar);
         table.add({printable_text(name, rollout::kNameBytesMax),
                    registration.address.empty() ? "-" : printable(registration.address),
                    registration.ready ? "yes" : "no", printable(sidecar.report->outrider),
@@ -267,6 +279,10 @@ void print_status(CtlRun& run, const std::string& service, const rollout::View& 
                                     {"own_file_stricter", sidecar.report->own_file.stricter}});
     }
     std::string warnings;
+    const rollout::Lines behind = view.left_behind();
+    json["left_behind"] = behind;
+    if (!behind.empty())
+        warnings = "warning " + printable(rollout::left_behind_line(behind, current.number)) + "\n";
     for (const std::string& line : rollout::own_file_warnings(view))
         warnings += "warning " + printable(line) + "\n";
     run.print(run.json() ? json_line(json)
@@ -315,7 +331,7 @@ int show_rollouts(const RolloutCommand& command, bool history) {
             if (history) {
                 print_history(run, view, command.number);
             } else {
-                print_status(run, keys.service, view);
+                print_status(run, keys, view);
             }
             run.finish();
         });
@@ -323,6 +339,26 @@ int show_rollouts(const RolloutCommand& command, bool history) {
 }
 
 // ---- command line ----
+
+int write_key_pair(const std::string& path) {
+    const std::string key = ed25519::new_private_key(), line = key + "\n";
+    const int file = ::open(path.c_str(), O_WRONLY | O_CREAT | O_EXCL | O_CLOEXEC, 0600);
+    if (file < 0 || ::write(file, line.data(), line.size()) != std::ssize(line) || ::fsync(file) != 0 ||
+        ::close(file) != 0) {
+        fmt::print(stderr, "outrider ctl: cannot create {}: {}\n", path, std::strerror(errno));
+        return 1;
+    }
+    std::puts(ed25519::public_key_of(key).c_str());
+    return 0;
+}
+
+// The message does not quote `path`, which may be the key itself by mistake.
+std::string read_private_key(const std::string& path) {
+    const Result<std::string> text = config::read_file(path);
+    std::string key = text ? text->substr(0, text->find_first_of("\r\n")) : "";
+    if (ed25519::is_private_key(key)) return key;
+    throw CLI::ValidationError("--signing-key", "name a readable file that `rollout keygen` has written");
+}
 
 void take_canaries(const std::string& text, rollout::Plan& plan) {
     double percent = 0;
@@ -358,10 +394,14 @@ void add_rollout_apply(CLI::App& apply, const std::shared_ptr<RolloutCommand>& c
 void add_rollout_undo(CLI::App& undo, const std::shared_ptr<RolloutCommand>& command) {
     undo.add_option("--to", command->number, "The version to restore; 0 is each sidecar's own file")
         ->check(whole_number(0));
+    undo.add_option("--signed-by", command->signed_by, "The earlier public key that signed that version")
+        ->check([](const std::string& text) { return error_message(config::parse_public_key(text)); });
     undo.add_flag("--now")->description("Has no effect: an undo never has a trial");
     undo.callback([command, &undo] {
-        command->wish = rollout::Undo::Wish{
-            .to = command->number, .compare = compare_texts, .options = options_to_repeat(undo)};
+        command->wish = rollout::Undo::Wish{.to = command->number,
+                                            .compare = compare_texts,
+                                            .options = options_to_repeat(undo),
+                                            .signed_by = command->signed_by};
         *command->options->code = lead_rollout(*command);
     });
 }
@@ -397,6 +437,11 @@ void add_ctl_rollout(CLI::App& ctl, const CtlOptionsPtr& options) {
             ->allow_extra_args(false)
             ->check(CLI::IsMember({"callers", "keys", "ranges"}));
         one->add_option("--by", plan.by, "Who rolls out, for the history (default USER@HOST)");
+        one->add_option_function<std::string>(
+               "--signing-key",
+               [&plan](const std::string& path) { plan.private_key = read_private_key(path); },
+               "Sign with the key in this file (or $OUTRIDER_SIGNING_KEY)")
+            ->envname("OUTRIDER_SIGNING_KEY");
     }
     add_rollout_apply(*apply, command);
     add_rollout_undo(*undo, command);
@@ -413,6 +458,10 @@ void add_ctl_rollout(CLI::App& ctl, const CtlOptionsPtr& options) {
     CLI::App* const history = add("history", "The last 20 versions with their results, or the text of one");
     history->add_option("version", command->number, "Print the text of this version")->check(whole_number(1));
     history->callback([command] { *command->options->code = show_rollouts(*command, true); });
+    CLI::App* const keygen =
+        group->add_subcommand("keygen", "Write a new signing key, and print its public key");
+    keygen->add_option("file", command->path, "A new file for the private key")->required();
+    keygen->callback([command] { *command->options->code = write_key_pair(command->path); });
 }
 
 }  // namespace outrider::cli

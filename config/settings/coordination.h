@@ -18,6 +18,7 @@ struct QuorumSettings {
     std::string prefix = "outrider/";
     tls::Mode tls = tls::Mode::kOff;  // never kOptional
     std::string server_name{};
+    std::vector<std::string> rollout_keys{};
     friend bool operator==(const QuorumSettings&, const QuorumSettings&) = default;
 };
 
@@ -30,6 +31,10 @@ inline void describe(FieldVisitor& v, QuorumSettings& s) {
     v.field("prefix", s.prefix, parse_quorum_prefix,
             {.values = "1 to 200 characters",
              .doc = "The beginning of every key. Two environments in one quorum need different prefixes."});
+    v.list("rollout_keys", s.rollout_keys, parse_public_key, {0, 8},
+           {.values = "public keys from `outrider ctl rollout keygen`",
+            .doc = "The sidecar takes only [versions that one of these keys has signed](signed-versions.md), "
+                   "and takes them from gossip too. A reload is enough to change this list."});
     v.field("tls", s.tls, kTlsModes,
             {.values = "`off` `mutual` `public`",
              .doc = "Whether connections use [TLS](../recipes/tls.md). `mutual` trusts `ca` and shows our "

@@ -5,6 +5,7 @@
 #include <vector>
 
 #include "base/bytes.h"
+#include "base/ed25519.h"
 #include "base/grpc_code_names.h"
 #include "config/text/diagnostics.h"
 #include "config/text/suggest.h"
@@ -137,6 +138,11 @@ Result<std::string> parse_secret(std::string_view text) {
     return Error{"must have " + std::to_string(kSecretMin) + " to " + std::to_string(kSecretMax) +
                  " characters, and has " + std::to_string(text.size()) +
                  "; `head -c 32 /dev/urandom | base64` makes one"};
+}
+
+Result<std::string> parse_public_key(std::string_view text) {
+    if (ed25519::is_public_key(text)) return std::string(text);
+    return Error{"must be a public key, as `outrider ctl rollout keygen` prints it"};
 }
 
 Result<std::string> parse_quorum_prefix(std::string_view text) {

@@ -97,6 +97,7 @@ Result<std::string> parse_policy_url(std::string_view text);
 Result<std::string> parse_key_prefix(std::string_view text);
 Result<std::string> parse_grpc_service(std::string_view text);
 Result<std::string> parse_secret(std::string_view text);
+Result<std::string> parse_public_key(std::string_view text);
 Result<std::string> parse_quorum_prefix(std::string_view text);
 
 // Returns the shortest text that parses back to the same number. Everyday magnitudes get no exponent.

@@ -122,6 +122,7 @@ std::string service_state(const Fleet::Service& service, const std::vector<Share
     const bool failing_problem = !problems.empty() && problems.front().first->failing;
     if (service.severity == Severity::kFailing && !failing_problem) return "No sidecar is ready";
     if (!problems.empty()) return shown(problems.front().first->what, 120);
+    if (!service.left_behind.empty()) return plural(service.left_behind.size(), "sidecar") + " left behind";
     if (service.vanished_count != 0) return plural(service.vanished_count, "sidecar") + " vanished";
     if (!service.rollout.empty()) return "a rollout runs";
     return service.sidecars.empty() ? "no sidecars" : "well";
@@ -136,6 +137,10 @@ std::string service_notes(const Fleet::Service& service, const std::vector<Share
     if (!names.empty()) {
         out += R"(<p><span class="warn">Vanished within the last hour, without a drain:</span> )" +
                some_names(names, service.vanished_count) + "</p>";
+    }
+    if (!service.left_behind.empty()) {
+        out += R"(<p><span class="warn">Alive in gossip, but without the current version:</span> )" +
+               some_names(service.left_behind, service.left_behind.size()) + "</p>";
     }
     if (service.sidecars.size() <= kRowsOpenMax) return out;
     // The remaining lines sum up what the folded rows would hide.

@@ -6,9 +6,11 @@
 #include <fmt/format.h>
 #include <fmt/ranges.h>
 
+#include "base/ed25519.h"
 #include "control/rollout/bugs.h"
 #include "control/rollout/judge.h"
 #include "control/rollout/own_files.h"
+#include "control/rollout/signatures.h"
 
 namespace outrider::rollout {
 namespace {
@@ -35,6 +37,12 @@ Lines remark_lines(const Remarks& remarks) {
     return out;
 }
 
+std::string left_behind_line(const Lines& names, std::uint64_t current) {
+    return fmt::format(
+        "{}: alive in gossip, but not registered and not on version {}; check the way to the quorum",
+        fmt::join(names, ", "), current);
+}
+
 bool has_voted(const View::Sidecar& sidecar, const VersionId& id) {
     const VersionId& checked = sidecar.report->checked;
     return sidecar.report->process == sidecar.registration->process && checked.number == id.number &&
@@ -43,6 +51,7 @@ bool has_voted(const View::Sidecar& sidecar, const VersionId& id) {
 
 Command::Command(Plan plan, store::LeaseId lease, std::uint64_t seed, Instant now)
     : plan_(std::move(plan)),
+      public_key_(plan_.private_key.empty() ? "" : ed25519::public_key_of(plan_.private_key)),
       lease_(bug(Bug::kTrialWithoutLease) ? store::LeaseId{} : lease),
       random_(seed),
       now_(now),
@@ -140,8 +149,14 @@ std::uint64_t Command::free_number() const {
     // Only a false key reaches this bound. The numbers then continue from a lower one.
     const auto sane_end = used.lower_bound(kDryRunsFrom / 2);
     std::uint64_t free = sane_end == used.begin() ? 1 : *std::prev(sane_end) + 1;
-    for (const auto& [name, sidecar] : view_.sidecars)
-        used.insert({sidecar.report->serves, sidecar.report->checked.number});
+    for (const auto& [name, sidecar] : view_.sidecars) {
+        const Current& commit = sidecar.report->committed;
+        used.insert({sidecar.report->serves, sidecar.report->checked.number, commit.id.number});
+        if (commit.id.number >= free && is_signed({public_key_}, plan_.keys, commit))
+            free = commit.id.number + 1;
+    }
+    for (const auto& [name, serves] : view_.unregistered())
+        used.insert(serves);
     for (const std::uint64_t number : used) {
         if (number == free || is_older(free, number)) free = number + 1;
     }
@@ -164,20 +179,26 @@ VersionId Command::draw_dry_run() {
     return {kDryRunsFrom + random_.below(kNumberMax - kDryRunsFrom), sha256_of(plan_.text)};
 }
 
-store::Op Command::record(const VersionId& id, std::string_view result) const {
+store::Op Command::record(const VersionId& id, std::string_view result, const std::string& signature) const {
     const std::string key = plan_.keys.version(id.number);
     if (id.dry_run() && result != kProposed) return drop(key);
-    return put(key, encode(Record{plan_.by, plan_.at, plan_.text, std::string(result)}),
+    return put(key, encode(Record{plan_.by, plan_.at, plan_.text, std::string(result), signature}),
                id.dry_run() ? lease_ : store::LeaseId{});
+}
+
+store::Op Command::put_next(Next next) const {
+    next.signature = sign_trial(plan_.private_key, plan_.keys, next);
+    return put(plan_.keys.next(), encode(next), lease_);
 }
 
 std::vector<store::Op> Command::commit_writes() const {
     // After the same file was applied twice, `undo` must still bring another text.
     const Current& before = view_.current.value;
     const bool repeated = before.id.sha256 == next_.id.sha256;
-    return {
-        put(plan_.keys.current(), encode(Current{next_.id, repeated ? before.previous : before.id.number})),
-        drop(plan_.keys.next()), record(next_.id, kInUse)};
+    const std::string signature = sign_commit(plan_.private_key, plan_.keys, next_.id, plan_.at);
+    return {put(plan_.keys.current(),
+                encode(Current{next_.id, repeated ? before.previous : before.id.number, signature})),
+            drop(plan_.keys.next()), record(next_.id, kInUse, signature)};
 }
 
 // ---- waiting for the sidecars -----------------------------------------------------------------------------
@@ -211,7 +232,13 @@ void Command::watch_commit() {
     for (const auto& [name, sidecar] : view_.sidecars) {
         const Report& report = sidecar.report.value;
         if (report.draining) continue;
-        if (report.serves == number || is_older(number, report.serves)) {
+        if (report.committed.id.number >= number && report.committed.id != next_.id &&
+            view_.current->id == next_.id) {
+            // Only a restored quorum is behind a sidecar. At the same number, the sidecar may still follow.
+            refused = true;
+            expected |= report.committed.id.number == number;
+            behind["has a version that the quorum has lost; run the command again"].push_back(name);
+        } else if (report.serves == number || is_older(number, report.serves)) {
             ++serving;
         } else if (report.checked.number == number && !report.why.empty()) {
             refused = true;
@@ -222,11 +249,17 @@ void Command::watch_commit() {
                 .push_back(name);
         }
     }
+    for (const auto& [name, serves] : view_.unregistered()) {
+        serving += serves == number ? 1 : 0;
+        expected |= serves < number && !public_key_.empty() && !listed(plan_.without, name);
+    }
     if (serving > std::exchange(ending_->serving, serving)) ending_->progress_at = now_;
     const bool recent = serving == 0 || now_ - ending_->progress_at < ending_->gap_max;
     if (expected && recent && now_ - stage_began_ < kSilence) return;
     for (std::string& line : remark_lines(behind))
         say("warning", std::move(line));
+    if (const Lines names = view_.left_behind(); !names.empty())
+        say("warning", left_behind_line(names, view_.current->id.number));
     if (serving == 0 && refused) {
         return finish(
             Outcome::kUnserved, "failed",

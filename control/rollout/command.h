@@ -34,6 +34,7 @@ struct Plan {
     std::string objection;
     // An undo goes on without the sidecars' keys if false ones have made those too large to read.
     bool reads_sidecars = true;
+    std::string private_key;  // empty: nothing is signed
 };
 
 class Command {
@@ -91,11 +92,13 @@ class Command {
     void drop_old_versions(std::vector<store::Op>& writes) const;
 
     VersionId draw_dry_run();
-    store::Op record(const VersionId& id, std::string_view result) const;
+    store::Op record(const VersionId& id, std::string_view result, const std::string& signature = {}) const;
+    store::Op put_next(Next next) const;
     // Returns the writes that make next_ the current version.
     std::vector<store::Op> commit_writes() const;
 
     Plan plan_;
+    const std::string public_key_;  // of Plan::private_key
     const store::LeaseId lease_;
     Random random_;
     View view_;  // without unregistered sidecars
@@ -134,6 +137,9 @@ std::string some_names(const std::vector<std::string>& names);
 // Maps a sentence to the sidecars that said it, since most of them say the same.
 using Remarks = std::map<std::string, std::vector<std::string>>;
 Lines remark_lines(const Remarks& remarks);
+
+// Returns the warning about View::left_behind().
+std::string left_behind_line(const Lines& names, std::uint64_t current);
 
 bool has_voted(const View::Sidecar& sidecar, const VersionId& id);
 

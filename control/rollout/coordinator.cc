@@ -1,6 +1,8 @@
 // The coordinator's transactions. coordinator_trial.cc has the votes and the canaries.
 #include "control/rollout/coordinator.h"
 
+#include <algorithm>
+
 #include <fmt/format.h>
 
 #include "control/rollout/bugs.h"
@@ -87,7 +89,7 @@ void Coordinator::propose() {
     store::TxnRequest& txn = proposal_;
     txn.compare = {unchanged(keys.next(), {}), unchanged(keys.current(), view_.current.modified),
                    unchanged(keys.version(next_.id.number), {})};
-    txn.success = {record(next_.id, kProposed), put(keys.next(), encode(next_), lease_)};
+    txn.success = {record(next_.id, kProposed), put_next(next_)};
     if (!plan_.dry_run) drop_old_versions(txn.success);
     write_ = proposal_;
     enter(Stage::kPropose);
@@ -124,10 +126,26 @@ void Coordinator::lead() {
             "`rollout abort` or `rollout undo` ended the rollout, or the quorum ended the lease of this "
             "command");
     }
+    if (stage_ == Stage::kCheck && renumber()) return;
     const bool agreed = count_votes();
     if (stage_ == Stage::kCheck && agreed) end_check();
     if (stage_ == Stage::kTry) try_version(agreed);
     if (stage_ == Stage::kCommit && watch_canaries() && agreed) commit();
+}
+
+// A restored quorum has outdated reports, so only the votes may show that the number is used. A report may be
+// false, so the command starts over only once.
+bool Coordinator::renumber() {
+    const bool used = std::ranges::any_of(view_.sidecars, [this](const auto& one) {
+        return one.second.report->committed.id.number >= next_.id.number;
+    });
+    if (!used || std::exchange(renumbered_, true)) return false;
+    write_ = {{unchanged(plan_.keys.next(), view_.next.modified)},
+              {drop(plan_.keys.next()), record(next_.id, "refused: the number was used before a restore")},
+              {}};
+    next_ = {};
+    enter(Stage::kLook);
+    return true;
 }
 
 // A sidecar that registers after the view has not voted, and makes the transaction fail.

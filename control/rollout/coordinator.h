@@ -55,6 +55,7 @@ class Coordinator final : public Command {
     void propose();
     void confirm_proposal();
     void lead();
+    bool renumber();
     void commit();
     void withdraw();
 
@@ -79,6 +80,7 @@ class Coordinator final : public Command {
     Judge judge_;
     Line result_;               // why the proposal is withdrawn
     bool read_record_ = false;  // view_ has the proposal's record
+    bool renumbered_ = false;
     std::set<Judge::CanaryResult> said_waiting_;
 };
 

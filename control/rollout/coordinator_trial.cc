@@ -68,6 +68,8 @@ void Coordinator::end_check() {
     }
     for (std::string& line : remark_lines(warnings))
         say("warning", std::move(line));
+    if (public_key_.empty() && !view_.current->signature.empty())
+        say("warning", "without --signing-key, a new sidecar with control.rollout_keys will respond 503");
     if (plan_.dry_run) return stop("done", "this was a dry run: nothing has changed");
     if (plan_.trial && count == 1)
         say("try", "skipped: only one sidecar takes part, and a trial needs another for the comparison");
@@ -190,7 +192,7 @@ void Coordinator::try_version(bool agreed) {
     } else if (view_.next->canaries != next_.canaries || view_.next->others != next_.others) {
         if (!agreed) return;
         write_ = if_votes_hold();
-        write_->success = {put(plan_.keys.next(), encode(next_), lease_)};
+        write_->success = {put_next(next_)};
     } else if (!is_over(plan_.watch)) {
         return;
     } else if (canary_result == Judge::CanaryResult::kGood) {

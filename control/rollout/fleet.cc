@@ -95,11 +95,13 @@ std::vector<Health::Alert> problems_of(const Fleet::Sidecar& sidecar, const Repo
     return out;
 }
 
-Fleet::Sidecar sidecar_of(std::string_view name, const SidecarValues& values, const ServiceValues& service) {
+Fleet::Sidecar sidecar_of(std::string_view name, const SidecarValues& values, const ServiceValues& service,
+                          Unregistered& unregistered) {
     Registration registration;
     Report report;
     decode(*values.registration, registration);
     if (values.report != nullptr) decode(*values.report, report);
+    unregistered.merge(report.unregistered);
     Fleet::Sidecar out;
     out.name = shown_name(name);
     out.address = shown_name(registration.address);
@@ -135,11 +137,12 @@ Fleet::Service service_of(std::string_view name, const ServiceValues& values) {
         out.rollout = fmt::format("{} rolls out version {}: {}", shown_name(next->by), next->id.number,
                                   next->canaries.empty() ? "the sidecars check it" : "on trial");
     }
+    Unregistered unregistered;
     bool wanted = false;  // false after a scale-down to zero
     for (const auto& [sidecar_name, sidecar] : values.sidecars) {
         if (sidecar.registration != nullptr) {
             const Fleet::Sidecar& added =
-                out.sidecars.emplace_back(sidecar_of(sidecar_name, sidecar, values));
+                out.sidecars.emplace_back(sidecar_of(sidecar_name, sidecar, values, unregistered));
             out.severity = std::min(out.severity, added.severity);
             out.ready += added.ready ? 1 : 0;
             wanted |= !added.draining;
@@ -150,6 +153,14 @@ Fleet::Service service_of(std::string_view name, const ServiceValues& values) {
             out.severity = std::min(out.severity, Severity::kWarning);
             wanted = true;
         }
+    }
+    for (const auto& [member, serves] : unregistered) {
+        const auto known = values.sidecars.find(member);
+        if (serves == out.version ||
+            (known != values.sidecars.end() && known->second.registration != nullptr))
+            continue;
+        out.left_behind.push_back(shown_name(member));
+        out.severity = std::min(out.severity, Severity::kWarning);
     }
     if (wanted && out.ready == 0) out.severity = Severity::kFailing;
     std::ranges::stable_sort(out.sidecars, {}, &Fleet::Sidecar::severity);
@@ -211,6 +222,7 @@ std::string to_json(const Fleet& fleet) {
                     {"version", service.version},   {"rollout", service.rollout},
                     {"ready", service.ready},       {"vanished_count", service.vanished_count},
                     {"vanished", Ordered::array()}, {"sidecars", Ordered::array()}};
+        one["left_behind"] = service.left_behind;
         for (const Fleet::Vanished& gone : service.vanished)
             one["vanished"].push_back({{"name", gone.name}, {"address", gone.address}});
         for (const Fleet::Sidecar& sidecar : service.sidecars)

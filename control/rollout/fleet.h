@@ -45,6 +45,7 @@ struct Fleet {
         std::vector<Sidecar> sidecars;
         std::vector<Vanished> vanished;
         std::size_t vanished_count = 0;  // may exceed the list
+        Lines left_behind{};             // see View::left_behind()
     };
 
     store::Revision revision;

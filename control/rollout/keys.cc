@@ -61,6 +61,12 @@ VersionId as_id(const Json& object, const char* number) {
     return {as_number(field(object, number)), as_text(field(object, "sha256"))};
 }
 
+Current as_current(const Json& in) {
+    const Current out{as_id(in, "version"), as_number(field(in, "previous")),
+                      as_text(field(in, "signature"))};
+    return out.id.number == 0 ? Current{} : out;
+}
+
 // The outcomes of a decoded tally never exceed its requests.
 Tally as_tally(const Json& requests, const Json& failures, const Json& rejections, const Json& redirects) {
     Tally out{as_number(requests)};
@@ -190,6 +196,18 @@ Health as_health(const Json& in) {
     return out;
 }
 
+std::string dump_signed(Json value, const std::string& signature) {
+    if (!signature.empty()) value["signature"] = signature;
+    return dump(value);
+}
+
+void add_unregistered(Json& out, const Unregistered& all) {
+    std::vector<std::pair<std::string, std::uint64_t>> sorted(all.begin(), all.end());
+    std::ranges::stable_sort(sorted, {}, [](const auto& one) { return one.second; });
+    for (std::size_t i = 0; i < std::min(sorted.size(), kUnregisteredMax); ++i)
+        out["unregistered"][sorted[i].first] = sorted[i].second;
+}
+
 template <typename T>
 void take(const store::KeyValue& key, Stored<T>& out) {
     decode(key.value, out.value);
@@ -239,6 +257,12 @@ std::string encode(const Report& value) {
     if (!value.own_file.stricter.empty()) out["own_file_stricter"] = value.own_file.stricter;
     if (value.counts.version != 0) out["trial"] = json_of(value.counts);
     if (value.requests_per_minute != 0) out["requests_per_minute"] = value.requests_per_minute;
+    if (!value.public_keys.empty()) out["public_keys"] = value.public_keys;
+    if (value.committed.id.number != 0)
+        out["committed"] = {{"version", value.committed.id.number},
+                            {"sha256", value.committed.id.sha256},
+                            {"signature", value.committed.signature}};
+    add_unregistered(out, value.unregistered);
     return dump(out);
 }
 
@@ -258,17 +282,24 @@ void decode(std::string_view text, Report& out) {
                     as_lines(field(in, "own_file_stricter"), kLinesMax)};
     out.counts = as_counts(field(in, "trial"));
     out.requests_per_minute = as_number(field(in, "requests_per_minute"));
+    out.public_keys = as_lines(field(in, "public_keys"), kLinesMax);
+    out.committed = as_current(field(in, "committed"));
+    for (const auto& one : field(in, "unregistered").items()) {
+        if (out.unregistered.size() < kUnregisteredMax)
+            out.unregistered[cut_line(one.key(), kNameBytesMax)] = as_number(one.value());
+    }
 }
 
 std::string encode(const Next& value) {
-    return dump({{"version", value.id.number},
-                 {"sha256", value.id.sha256},
-                 {"by", value.by},
-                 {"file", value.file},
-                 {"trial", value.trial},
-                 {"allow", value.allow},
-                 {"canaries", value.canaries},
-                 {"others", value.others}});
+    return dump_signed({{"version", value.id.number},
+                        {"sha256", value.id.sha256},
+                        {"by", value.by},
+                        {"file", value.file},
+                        {"trial", value.trial},
+                        {"allow", value.allow},
+                        {"canaries", value.canaries},
+                        {"others", value.others}},
+                       value.signature);
 }
 
 void decode(std::string_view text, Next& out) {
@@ -280,28 +311,48 @@ void decode(std::string_view text, Next& out) {
     out.allow = as_lines(field(in, "allow"), kLinesMax);
     out.canaries = as_lines(field(in, "canaries"), kCanariesMax);
     out.others = as_lines(field(in, "others"), kCanariesMax);
+    out.signature = as_text(field(in, "signature"));
 }
 
 std::string encode(const Current& value) {
-    return dump({{"version", value.id.number}, {"sha256", value.id.sha256}, {"previous", value.previous}});
+    return dump_signed(
+        {{"version", value.id.number}, {"sha256", value.id.sha256}, {"previous", value.previous}},
+        value.signature);
 }
 
 void decode(std::string_view text, Current& out) {
-    const Json in = Json::parse(text, nullptr, false);
-    out = {as_id(in, "version"), as_number(field(in, "previous"))};
-    if (out.id.number == 0) out = {};
+    out = as_current(Json::parse(text, nullptr, false));
 }
 
 std::string encode(const Record& value) {
-    return dump(
-        {{"by", value.by}, {"at", value.at}, {"text", value.text}, {"result", cut_line(value.result)}});
+    return dump_signed(
+        {{"by", value.by}, {"at", value.at}, {"text", value.text}, {"result", cut_line(value.result)}},
+        value.signature);
 }
 
 void decode(std::string_view text, Record& out) {
     const Json in = Json::parse(text, nullptr, false);
     // A text that is too large stays so after the cut.
     out = {as_text(field(in, "by")), as_text(field(in, "at")), as_text(field(in, "text"), kTextBytesMax + 4),
-           as_text(field(in, "result"))};
+           as_text(field(in, "result")), as_text(field(in, "signature"))};
+}
+
+Unregistered View::unregistered() const {
+    Unregistered out;
+    for (const auto& [name, sidecar] : sidecars)
+        out.insert(sidecar.report->unregistered.begin(), sidecar.report->unregistered.end());
+    for (const auto& [name, sidecar] : sidecars) {
+        if (sidecar.registration) out.erase(name);
+    }
+    return out;
+}
+
+Lines View::left_behind() const {
+    Lines out;
+    for (const auto& [name, serves] : unregistered()) {
+        if (serves != current->id.number) out.push_back(name);
+    }
+    return out;
 }
 
 View Keys::view_of(const TxnResult& reply) const {

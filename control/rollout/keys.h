@@ -24,6 +24,7 @@ inline constexpr std::size_t kLinesMax = 10;     // of reasons, and of warnings
 inline constexpr std::size_t kLineBytesMax = 500;
 inline constexpr std::size_t kNameBytesMax = 260;  // of an alert's id, or a group
 inline constexpr std::size_t kLeadsMax = 32;
+inline constexpr std::size_t kUnregisteredMax = 512;  // in one report
 inline constexpr std::uint64_t kNumberMax = std::uint64_t{1} << 53;
 inline constexpr std::uint64_t kDryRunsFrom = kNumberMax / 2;
 inline constexpr std::uint64_t kNumberGapMax = 100'000;
@@ -124,6 +125,16 @@ std::string_view name_of(Health::Application application);
 // Orders failing alerts first, and then by id.
 bool worse_alert(const Health::Alert& a, const Health::Alert& b);
 
+// rollouts/SERVICE/current
+struct Current {
+    VersionId id;
+    std::uint64_t previous = 0;  // what `undo` restores
+    std::string signature{};     // see signatures.h
+};
+
+// Maps sidecars that gossip sees alive, but that are not registered, to the version that they serve.
+using Unregistered = std::map<std::string, std::uint64_t>;
+
 // reports/SERVICE/NAME
 struct Report {
     std::string process;
@@ -139,6 +150,9 @@ struct Report {
     std::uint64_t requests_per_minute = 0;  // at the time of the vote
     bool no_version = false;                // it is suspended, or its start waits
     Lines guardrails{};                     // entry i: the word of `--allow` that lifts why[i], or ""
+    Lines public_keys{};                    // empty: it needs no signature
+    Current committed{};                    // its newest signed commit
+    Unregistered unregistered{};            // the lowest versions are kept
 };
 
 // rollouts/SERVICE/next
@@ -150,13 +164,8 @@ struct Next {
     std::vector<std::string> canaries;
     std::vector<std::string> others;
     Lines allow{};  // the words after --allow
+    std::string signature{};
     friend bool operator==(const Next&, const Next&) = default;
-};
-
-// rollouts/SERVICE/current
-struct Current {
-    VersionId id;
-    std::uint64_t previous = 0;  // what `undo` restores
 };
 
 // versions/SERVICE/NUMBER
@@ -165,6 +174,7 @@ struct Record {
     std::string at;
     std::string text;  // empty: each sidecar's own file
     std::string result;
+    std::string signature{};  // of its commit
 };
 inline constexpr std::string_view kProposed = "proposed";
 inline constexpr std::string_view kInUse = "in use";  // a commit alone writes it
@@ -209,6 +219,10 @@ struct View {
 
     // No command writes a version 0, so such a key holds garbage.
     bool current_damaged() const { return current && current->id.number == 0; }
+    // Gathers the lists of all reports, without the sidecars that have a registration.
+    Unregistered unregistered() const;
+    // Names the unregistered sidecars that lack the current version.
+    Lines left_behind() const;
 };
 inline constexpr std::string_view kCurrentDamaged =
     "the key `current` is damaged; choose a version from `rollout history`, and run `rollout undo --to`";

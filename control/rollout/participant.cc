@@ -1,6 +1,7 @@
 #include "control/rollout/participant.h"
 
 #include <algorithm>
+#include <tuple>
 #include <utility>
 
 #include <fmt/format.h>
@@ -11,6 +12,8 @@ namespace outrider::rollout {
 namespace {
 
 constexpr Duration kFetchAgain = 1s;
+// A member that withholds a text takes only one of these places.
+constexpr std::size_t kOffersMax = 3;
 
 }  // namespace
 
@@ -64,6 +67,73 @@ Instant Participant::wake_at(Instant now) const {
     return first;
 }
 
+// ---- commits ----------------------------------------------------------------------------------------------
+
+void Participant::trust(Lines public_keys) {
+    public_keys_ = std::move(public_keys);
+    verified_ = 0;
+    offers_.clear();
+    if (!is_signed(public_keys_, settings_.keys, own_commit())) saved_.signature.clear();
+}
+
+void Participant::verify_view() {
+    const View& view = presence_.view();
+    if (std::exchange(verified_, presence_.views()) == presence_.views()) return;
+    next_signed_ = has_keys() && is_signed(public_keys_, settings_.keys, view.next.value);
+    std::string_view why;
+    if (has_keys() && view.current && !is_signed(public_keys_, settings_.keys, view.current.value))
+        why = kNotSigned;
+    if (view.current_damaged()) why = kCurrentDamaged;
+    if (std::exchange(unusable_, why) != why) candidates_.erase(VersionId{});
+    if (view.current && why.empty() && is_news(view.current.value)) adopt(view.current.value);
+}
+
+// A restored quorum or a replay may name an older version. A signed number is never false, so no gap excuses
+// it.
+bool Participant::is_news(const Current& commit) const {
+    const std::uint64_t own = saved_.current.id.number;
+    if (bug(Bug::kFollowsRestore)) return true;
+    if (saved_.signature.empty()) return !is_older(commit.id.number, own);
+    return std::tie(commit.id.number, commit.signature) > std::tie(own, saved_.signature);
+}
+
+void Participant::adopt(const Current& commit) {
+    if (commit.id != saved_.current.id) saved_.current = {commit.id, text_of(commit.id.sha256)};
+    if (has_keys()) saved_.signature = commit.signature;
+    saved_.never_rolled_out = false;
+}
+
+std::string Participant::offer() const {
+    return saved_.signature.empty() || !has_text(saved_.current.id) ? "" : encode(own_commit());
+}
+
+// A commit counts only once its text is at hand, so a member cannot suspend a sidecar by withholding the
+// text.
+std::optional<std::string> Participant::on_offer(const std::string& from, std::string_view offered) {
+    Current commit;
+    decode(offered, commit);
+    const bool known =
+        !saved_.signature.empty() && commit.signature == saved_.signature && commit.id == saved_.current.id;
+    if (!known && !(is_news(commit) && is_signed(public_keys_, settings_.keys, commit))) return std::nullopt;
+    offered_ = true;
+    if (has_text(commit.id)) {
+        adopt(commit);
+    } else if (offers_.size() < kOffersMax && offers_.emplace(from, commit).second) {
+        return commit.id.sha256;
+    }
+    return std::nullopt;
+}
+
+void Participant::on_offered_text(const std::string& from, std::string text) {
+    const auto entry = offers_.extract(from);
+    if (!entry || sha256_of(text) != entry.mapped().id.sha256) return;
+    const Current& commit = entry.mapped();
+    if (is_news(commit)) adopt(commit);
+    if (saved_.current.id != commit.id || saved_.current.text) return;
+    saved_.current.text = std::make_shared<const std::string>(std::move(text));
+    candidates_.erase(commit.id);
+}
+
 // ---- checking ---------------------------------------------------------------------------------------------
 
 void Participant::Candidate::refuse(std::string reason) {
@@ -78,13 +148,8 @@ void Participant::learn(Instant now) {
         // That trial chose an earlier process with this name.
         if (listed(view.next->canaries, settings_.name)) quit_ = view.next->id;
     }
-    // A quorum that was restored from a backup may name an older version.
-    const VersionId& id = view.current->id;
-    const bool older = is_older(id.number, saved_.current.id.number) && !bug(Bug::kFollowsRestore);
-    if (id.number != 0 && !older && id != saved_.current.id) saved_.current = {id, text_of(id.sha256)};
-    if (std::exchange(current_damaged_, view.current_damaged()) != view.current_damaged())
-        candidates_.erase(VersionId{});
-    if (informed_) saved_.never_rolled_out = saved_.current.id.number == 0 && !current_damaged_;
+    verify_view();
+    if (informed_) saved_.never_rolled_out = saved_.current.id.number == 0 && unusable_.empty();
     if (informed_ && saved_.accepted.id != view.next->id) saved_.accepted = {};
     if (now < retry_at_) return;
     retry_at_ = now + kRetry;
@@ -106,6 +171,13 @@ void Participant::list_candidates() {
         if (candidate.proposed && committed && !candidate.good()) candidate = {};
         candidate.version.id = id;
         candidate.proposed = !committed;
+        if (committed || !has_keys()) continue;
+        if (!next_signed_) {
+            candidate.refuse(std::string(kNotSigned));
+        } else if (!is_news({id})) {
+            candidate.refuse(fmt::format("version {} is committed already; run the command again",
+                                         saved_.current.id.number));
+        }
     }
 }
 
@@ -118,12 +190,12 @@ std::optional<Participant::Effect> Participant::examine(Instant now, Candidate& 
             candidate.refuse(
                 fmt::format("this sidecar crashed or was killed {} times, each within a minute of its start",
                             kCrashesMax));
-        } else if (version.id.number == 0 && current_damaged_) {
+        } else if (version.id.number == 0 && !unusable_.empty()) {
             // The service probably has a version, whose guardrails the own file may lack.
-            candidate.refuse(std::string(kCurrentDamaged));
+            candidate.refuse(std::string(unusable_));
         } else if (version.id.number == 0) {
             candidate.stage = Stage::kChecked;
-        } else if (version.text || version.id.sha256 == sha256_of("")) {
+        } else if (has_text(version.id)) {
             candidate.stage = Stage::kFetched;
         } else {
             candidate.stage = Stage::kFetching;
@@ -268,7 +340,7 @@ std::optional<Participant::Serve> Participant::follow(Instant now) {
     const std::optional<Version> committed = wanted(now);
     if (!committed) return std::nullopt;
     if (started_ && (*committed == serving_ || *committed == Version::none())) home_ = *committed;
-    confirmed_ |= started_ && informed_ && home_ == saved_.current;
+    confirmed_ |= started_ && (informed_ || offered_) && home_ == saved_.current;
     const Version target = may_try(now) ? next()->version : *committed;
     if (started_ && target == serving_) return std::nullopt;
     if (canary()) return Serve{home_};
@@ -335,6 +407,9 @@ Report Participant::report() const {
     out.own_file = own_file_;
     out.guardrails = vote_.guardrails;
     out.no_version = !started_ || suspended();
+    out.public_keys = public_keys_;
+    if (!saved_.signature.empty()) out.committed = own_commit();
+    out.unregistered = unregistered_;
     return out;
 }
 

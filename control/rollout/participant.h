@@ -13,6 +13,8 @@
 //   * `current` and `trying` are durable before a version is served. Rolling back a trial does not wait for
 //     the disk.
 //   * After kCrashesMax crashes in a row, each within kProbation of its start, a version rests for kRetry.
+//   * With public keys, each version from the quorum or from gossip needs a signature. Without keys, gossip
+//     brings no version (tests/sim/sim_versions.cc).
 #pragma once
 
 #include <memory>
@@ -20,6 +22,7 @@
 
 #include "control/rollout/meter.h"
 #include "control/rollout/presence.h"
+#include "control/rollout/signatures.h"
 
 namespace outrider::rollout {
 
@@ -39,6 +42,7 @@ struct Saved {
     VersionId trying;               // a crash counts against it
     unsigned crashes = 0;           // of `trying`, in a row
     bool never_rolled_out = false;  // the quorum has named version 0
+    std::string signature{};        // of `current`, once verified
     friend bool operator==(const Saved&, const Saved&) = default;
 };
 
@@ -108,6 +112,13 @@ class Participant {
     void on_served(Instant now, const Version& version, Lines why);
     // The sidecar's own file has changed, so all checks are void.
     void on_reloaded();
+    // Call this before the first poll(), and after each reload.
+    void trust(Lines public_keys);
+    // Takes the offer() of the gossip member at `from`. If this returns a SHA-256, ask that member for the
+    // text. One call of on_offered_text() must follow, with "" after a failure.
+    std::optional<std::string> on_offer(const std::string& from, std::string_view offered);
+    void on_offered_text(const std::string& from, std::string text);
+    void on_unregistered(Unregistered sidecars) { unregistered_ = std::move(sidecars); }
     // The report carries this comparison with the version that is served.
     void on_own_file(OwnFile differs) { own_file_ = std::move(differs); }
     // Starts a graceful shutdown, after which only SendTxn effects follow. Returns the final state to save.
@@ -122,6 +133,11 @@ class Participant {
     const Version& committed() const { return saved_.current; }
     // Empty, or why this sidecar does not serve committed().
     Lines refusal() const;
+    bool has_keys() const { return !public_keys_.empty(); }
+    // True if the quorum's current version lacks the signature that this sidecar needs.
+    bool distrusts_quorum() const { return unusable_ == kNotSigned; }
+    // Returns committed() for other members, or "" unless it is signed and its text is at hand.
+    std::string offer() const;
     // True while committed() rests after its crashes.
     bool resting() const { return resting_ && crashed_ == saved_.current.id; }
     // Empty, or why the version that this sidecar has chosen without the quorum may be out of date.
@@ -154,6 +170,11 @@ class Participant {
     };
 
     void learn(Instant now);
+    void verify_view();
+    Current own_commit() const { return {saved_.current.id, 0, saved_.signature}; }
+    bool is_news(const Current& commit) const;
+    void adopt(const Current& commit);
+    bool has_text(const VersionId& id) const { return text_of(id.sha256) || id.sha256 == sha256_of(""); }
     void list_candidates();
     std::optional<Effect> examine(Instant now, Candidate& candidate);
     const Candidate* current() const;
@@ -168,6 +189,12 @@ class Participant {
 
     const Settings settings_;
     Presence presence_;
+    Lines public_keys_;
+    std::uint64_t verified_ = 0;  // a count of views
+    std::string_view unusable_;   // the objection to `current`
+    bool next_signed_ = false;
+    std::map<std::string, Current> offers_;  // awaiting texts, by address
+    Unregistered unregistered_;
     Meter meter_;
     OwnFile own_file_;
     std::map<VersionId, Candidate> candidates_;
@@ -187,7 +214,7 @@ class Participant {
     Instant retry_at_;
     std::uint64_t round_ = 0;
     bool informed_ = false;
-    bool current_damaged_ = false;
+    bool offered_ = false;  // gossip has confirmed a commit
     bool started_ = false;
     bool confirmed_ = false;  // it has served the quorum's version
     bool resting_ = false;

@@ -57,6 +57,7 @@ std::optional<store::TxnRequest> Presence::poll(Instant now, const Registration&
 void Presence::on_response(Instant now, const TxnResult& reply) {
     in_flight_ = last_failed_ = false;
     view_ = keys_.view_of(reply);
+    ++views_;
     view_of_ = sent_;
     own_ = view_.sidecars[name_];
     for (const store::KeyValue& entry : reply.keys) {

@@ -36,6 +36,7 @@ class Presence {
 
     bool informed() const { return view_.revision.value != 0; }
     const View& view() const { return view_; }
+    std::uint64_t views() const { return views_; }  // so far
     // The view is at least as new as this instant.
     Instant view_of() const { return view_of_; }
     bool leased() const { return lease_.value != 0; }
@@ -58,6 +59,7 @@ class Presence {
     Health health_;
     HealthPacer pacer_;
     View view_;
+    std::uint64_t views_ = 0;
     View::Sidecar own_;
     std::string registration_text_, report_text_;  // as the quorum has them
     Stored<Registration> predecessor_;

@@ -6,6 +6,7 @@
 #include <fmt/ranges.h>
 
 #include "control/rollout/bugs.h"
+#include "control/rollout/signatures.h"
 
 namespace outrider::rollout {
 namespace {
@@ -19,6 +20,10 @@ struct GuardrailWord {
 };
 constexpr GuardrailWord kGuardrailWords[] = {
     {"callers", "callers"}, {"keys", "idempotency"}, {"ranges", "ranges"}};
+
+Current commit_of(std::uint64_t number, const Record& record) {
+    return {{number, sha256_of(record.text)}, 0, record.signature};
+}
 
 }  // namespace
 
@@ -35,7 +40,7 @@ void Undo::decide() {
     // An undo that another one overtakes must not revert that one.
     if (!previous_) previous_ = view_.current->previous;
     const std::optional<std::uint64_t> from = last_in_use();
-    if (!from || (!wish_.to && !choose_previous(*from)) || !take_text()) return;
+    if (!from || (!wish_.to && !choose_previous(*from)) || !key_fits(*from) || !take_text()) return;
     const std::optional<std::vector<Loss>> lost = losses(*from);
     if (lost && allowed(*lost)) commit();
 }
@@ -147,6 +152,32 @@ bool Undo::choose_previous(std::uint64_t from) {
     return true;
 }
 
+// An undo has no votes, so the reports must show whether the sidecars will follow. A report may be false. So
+// one sidecar that follows is enough if the key stays the same, since no sidecar is worse off then.
+bool Undo::key_fits(std::uint64_t from) {
+    const Record* const last = record_of(from);
+    if (last == nullptr) return false;
+    const bool same = public_key_.empty() ? last->signature.empty() && view_.current->signature.empty()
+                                          : is_signed({public_key_}, plan_.keys, commit_of(from, *last));
+    Lines refusing;
+    bool followed = false;
+    for (const auto& [name, sidecar] : view_.sidecars) {
+        const Lines& accepted = sidecar.report->public_keys;
+        if (sidecar.report->draining || listed(plan_.without, name)) continue;
+        if (accepted.empty() || listed(accepted, public_key_)) {
+            followed = true;
+        } else {
+            refusing.push_back(name);
+        }
+    }
+    if (refusing.empty() ? same || followed : same && followed) return true;
+    if (refusing.empty())
+        return refuse(fmt::format(
+            "no sidecar confirms a change of the key; use the same --signing-key as for version {}", from));
+    return refuse(some_names(refusing) +
+                  ": would not follow; give a --signing-key that control.rollout_keys names");
+}
+
 bool Undo::take_text() {
     const std::uint64_t number = wish_.to.value_or(0);
     if (number != 0 && !view_.versions.contains(number))
@@ -160,6 +191,13 @@ bool Undo::take_text() {
     if (number != 0 && target->result != kInUse) {
         return refuse(fmt::format(
             "version {} was never in use; `rollout history {}` prints its text for `rollout apply`", number,
+            number));
+    }
+    if (number != 0 && !public_key_.empty() &&
+        !is_signed({public_key_, wish_.signed_by}, plan_.keys, commit_of(number, *target))) {
+        return refuse(fmt::format(
+            "this key has not signed the stored text of version {0}. Name an earlier public key with "
+            "--signed-by, or review `rollout history {0}` and use `rollout apply`",
             number));
     }
     plan_.text = target->text;
@@ -236,7 +274,7 @@ std::optional<std::vector<Undo::Loss>> Undo::ask_sidecars() {
         const Keys& keys = plan_.keys;
         write_ = {
             {unchanged(keys.next(), view_.next.modified), unchanged(keys.current(), view_.current.modified)},
-            {record(question_, kProposed), put(keys.next(), encode(asked), lease_)},
+            {record(question_, kProposed), put_next(asked)},
             {}};
         return std::nullopt;
     }

@@ -4,7 +4,9 @@
 // a new number and ends any rollout. That transaction compares no key that a sidecar may write.
 //
 // Invariants (tests/sim/sim_rollout.cc):
-//   * With a working quorum, no sidecar and no report can keep an undo from its commit.
+//   * With a working quorum, no sidecar and no report can keep an undo from its commit. Only a key that
+//     sidecars do not accept can (key_fits()).
+//   * An undo signs only a text whose earlier commit has a valid signature.
 //   * An undo commits once at most, only a text that was in use, and weakens only the guardrails in
 //     Plan::allow.
 //   * `abort` never changes the current version. Nor does an undo without `to` that follows an undone trial.
@@ -27,7 +29,8 @@ class Undo final : public Command {
         std::optional<std::uint64_t> to{};  // nothing: the previous version
         // Returns the guardrails that the step from one stored text to another weakens.
         std::function<std::vector<Loss>(const std::string& before, const std::string& after)> compare{};
-        std::string options{};  // repeated in a printed command
+        std::string options{};    // repeated in a printed command
+        std::string signed_by{};  // an earlier public key
     };
 
     Undo(Plan plan, Wish wish, store::LeaseId lease, std::uint64_t seed, Instant now)
@@ -44,6 +47,7 @@ class Undo final : public Command {
     std::optional<std::uint64_t> last_in_use();
     bool choose_previous(std::uint64_t from);
     bool take_text();
+    bool key_fits(std::uint64_t from);
     std::optional<std::vector<Loss>> losses(std::uint64_t from);
     std::vector<Loss> losses_to_own_files(std::uint64_t from, const std::string& text) const;
     std::optional<std::vector<Loss>> ask_sidecars();

@@ -62,6 +62,14 @@ enum class ProbeResult : std::uint8_t { kTimedOut, kRefused, kAcked };
 // Maps what is checked (a hash of cluster and endpoint) to whether it is healthy.
 using HealthResults = std::map<std::uint64_t, bool>;
 
+// Says where a member stands in the rollouts of its service.
+struct VersionStatus {
+    std::uint64_t serves = 0;
+    bool registered = false;  // in the quorum
+    std::string commit{};     // opaque; the receiver verifies it
+    bool operator==(const VersionStatus&) const = default;
+};
+
 struct Message {
     enum class Kind : std::uint8_t {
         kPing,           // number (0: to any receiver)
@@ -71,6 +79,7 @@ struct Message {
         kNews,           // members, marks
         kHealthResults,  // health_results
         kState,          // all members and marks
+        kVersion,        // version, number (0: a response)
     };
     Kind kind = Kind::kPing;
     std::uint64_t clock = 0;   // the sender's Lamport number
@@ -80,6 +89,7 @@ struct Message {
     std::vector<Member> members{};
     std::vector<Mark> marks{};
     HealthResults health_results{};
+    VersionStatus version{};
     bool operator==(const Message&) const = default;
 };
 

@@ -116,6 +116,9 @@ void Swim::on_message(const Peer& from, const Message& message, Instant now) {
             return take_all(message);
         case Message::Kind::kHealthResults:
             return on_health_results(message);
+        case Message::Kind::kVersion:
+            if (message.number != 0) send(from, version_response());
+            return on_version(from.id, message.version);
     }
 }
 
@@ -306,10 +309,11 @@ void Swim::on_time(Instant now) {
     }
     if (!news_.empty() && now >= news_at_) send_news();
     if (!health_results_.empty() && now >= health_results_at_) send_health_results();
+    if (now >= versions_at_) exchange_versions();
 }
 
 Instant Swim::wake_at() const {
-    Instant at = round_at_;
+    Instant at = std::min(round_at_, versions_at_);
     if (!news_.empty()) at = std::min(at, news_at_);
     if (!health_results_.empty()) at = std::min(at, health_results_at_);
     for (const auto& [id, inquiry] : inquiries_)

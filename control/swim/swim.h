@@ -3,6 +3,7 @@
 //
 // The source is Das, Gupta and Motivala, "SWIM" (DSN 2002). A second witness replaces SWIM's suspicion
 // period. swim.cc spreads news, inquiries.cc detects failures, and prober.cc distributes health results.
+// versions.cc exchanges the versions of rollouts.
 //
 // Invariants:
 //   * A death is spread only when the requester and a helper have both found it. A requester that hears from
@@ -10,7 +11,8 @@
 //   * A death in a full exchange may stem from the other side of a partition. It only starts an inquiry.
 //   * A member that hears of its own death refutes it with a higher incarnation.
 //   * Timeouts are counted in this member's own steps, so its own pause never marks others dead.
-//   * While nothing changes, a member's traffic does not grow with the cluster.
+//   * While nothing changes, a member's traffic does not grow with the cluster, but for the watched
+//     members of versions.cc.
 #pragma once
 
 #include <map>
@@ -52,9 +54,15 @@ struct Effects {
         Kind kind = Kind::kState;
         Member member;
     };
+    struct Offer {
+        std::string address;  // has the text
+        std::string commit;
+    };
     std::vector<Datagram> send;
     std::vector<Probe> probe;           // by TCP; then on_probe()
     std::vector<std::string> exchange;  // swap state() with these addresses
+    std::vector<Peer> version_calls;    // by TCP; then on_version()
+    std::vector<Offer> offers;
     std::vector<Note> notes;
     HealthResults health_results;  // from the prober
 };
@@ -79,6 +87,8 @@ class Swim {
     bool mark(const std::string& endpoint, std::optional<Duration> avoid_for, Instant now);
     // Sends a health result to the members of this service. Does nothing unless this member is their prober.
     void publish_health(std::uint64_t subject, bool healthy);
+    // Sets what this member tells its service. With `spreads` it exchanges commits with random members.
+    void announce(VersionStatus status, bool spreads);
 
     void on_message(const Peer& from, const Message& message, Instant now);
     // kRefused means that the connection was refused, or that another process accepted it.
@@ -86,6 +96,7 @@ class Swim {
     // In a full exchange the callee merges the caller's state first, and then responds with its own.
     Message state() const;
     void on_state(const Message& state, Instant now);
+    void on_version(Id from, const VersionStatus& status);
     void on_time(Instant now);
     Instant wake_at() const;
     Effects take_effects();
@@ -101,6 +112,9 @@ class Swim {
     bool isolated() const { return self_.joined == 0 && !seeds_.empty(); }
     // Returns the living member of the own service that joined first.
     Id prober() const;
+    Message version_response() const { return {.kind = Message::Kind::kVersion, .version = version_}; }
+    // Maps each watched member that is silent or not registered to the version that it named last.
+    std::map<std::string, std::uint64_t> unregistered() const;
 
   private:
     using Item = std::variant<Member, Mark>;
@@ -123,6 +137,12 @@ class Swim {
         std::map<Id, Requester> requesters;
         bool refused = false;
         std::optional<ProbeResult> witness;  // what a helper found
+    };
+    struct Watched {
+        std::uint64_t serves = 0;
+        std::optional<bool> registered;  // nothing: not known yet
+        int misses = 0;                  // requests since its last message
+        std::uint64_t due = 0;           // a tick
     };
 
     void send(Peer to, Message message);
@@ -156,6 +176,10 @@ class Swim {
     void send_health_results();
     void on_health_results(const Message& message);
 
+    void exchange_versions();
+    void watch_successors();
+    void request_version(const Member& member, bool by_tcp);
+
     Member self_;
     Random random_;
     Instant now_;
@@ -182,6 +206,16 @@ class Swim {
     HealthResults health_results_;      // not yet sent
     Instant health_results_at_{};
     std::uint64_t health_results_clock_ = 0;  // highest received
+
+    VersionStatus version_;
+    bool spreads_commits_ = false;
+    Instant versions_at_ = Instant::max();
+    std::uint64_t version_ticks_ = 0;
+    int eager_ticks_ = 0;
+    // Holds the ring indexes of the service's other members, for the ring with this digest.
+    std::vector<std::uint32_t> successors_;
+    std::uint64_t successors_digest_ = 0;
+    std::map<Id, Watched> watched_;
 };
 
 }  // namespace outrider::swim

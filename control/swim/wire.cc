@@ -11,6 +11,7 @@ namespace pb = control::swim;
 
 constexpr std::size_t kNameBytesMax = 253;
 constexpr std::size_t kWordBytesMax = 64;  // addresses
+constexpr std::size_t kCommitBytesMax = 512;
 
 bool is_printable(const std::string& text, std::size_t size_max) {
     return text.size() <= size_max &&
@@ -79,6 +80,9 @@ std::string encode(const Message& message, Instant now) {
     out.set_number(message.number);
     out.set_digest(message.digest);
     out.set_finding(static_cast<std::uint32_t>(message.finding));
+    out.set_serves(message.version.serves);
+    out.set_registered(message.version.registered);
+    out.set_commit(message.version.commit);
     for (const Member& member : message.members)
         write_member(member, *out.add_members());
     for (const Mark& mark : message.marks)
@@ -96,13 +100,15 @@ std::string encode(const Message& message, Instant now) {
 std::optional<Message> decode(std::string_view bytes, Instant now) {
     pb::Message in;
     if (!in.ParseFromArray(bytes.data(), static_cast<int>(bytes.size())) ||
-        in.kind() > static_cast<std::uint32_t>(Message::Kind::kState) ||
+        in.kind() > static_cast<std::uint32_t>(Message::Kind::kVersion) ||
+        !is_printable(in.commit(), kCommitBytesMax) ||
         in.finding() > static_cast<std::uint32_t>(ProbeResult::kAcked) ||
         in.members_size() > static_cast<int>(kLivingMax + kGoneMax) ||
         in.marks_size() > static_cast<int>(kMarksMax))
         return std::nullopt;
     Message out{static_cast<Message::Kind>(in.kind()), in.clock(), in.number(), in.digest(),
                 static_cast<ProbeResult>(in.finding())};
+    out.version = {in.serves(), in.registered(), in.commit()};
     for (const pb::Member& member : in.members()) {
         if (!read_member(member, out.members.emplace_back())) return std::nullopt;
     }

@@ -19,7 +19,7 @@ from harness import Process, clock, links, toml_table
 from harness.built import PROGRAM
 from harness.clock import DEADLINE
 from harness.coordination import plain, under
-from harness.sidecar import Sidecar, listener, route, wait_until
+from harness.sidecar import Sidecar, listener, route, run, wait_until
 
 # Many services run at once, so their tests poll seldom.
 POLL_INTERVAL = 0.1
@@ -28,6 +28,12 @@ POLL_INTERVAL = 0.1
 def says(word, **keys):
     """Returns a configuration that responds to every request with this word."""
     return route(respond={"body": word}, **keys)
+
+
+class SigningKey:
+    def __init__(self, path):
+        self.path, self.option = path, ("--signing-key", path)
+        self.public = run("ctl", "rollout", "keygen", path).stdout.strip()
 
 
 class Relay:

@@ -33,7 +33,7 @@ from harness.over_http2 import Http2Socket
 from harness.pause import Pause
 from harness.pki import ADMIN, LEDGER, ROOT, WEB, TlsSidecar
 from harness.resilience import GENEROUS_RETRY
-from harness.service import POLL_INTERVAL, Command
+from harness.service import POLL_INTERVAL, Command, SigningKey
 from harness.sidecar import cluster, listener, request_bytes, route, wait_until
 from harness.upstream import ScriptedUpstream
 from harness.wire import RawClient, Truncated
@@ -61,7 +61,8 @@ class Node(TlsSidecar):
                                                                           own.name)
         self.fixed = (toml_table("[node]", {"name": member, "service": service,
                                             "address": "127.0.0.1", "state": str(self.directory / "state")})
-                      + toml_table("[control]", {"endpoints": world.quorum.endpoints.split(",")})
+                      + toml_table("[control]", {"endpoints": world.quorum.endpoints.split(","),
+                                                 "rollout_keys": world.rollout_keys})
                       + toml_table("[gossip]", {"listen": world.gossip[member],
                                                 "join": list(world.gossip.values()), "keys": [KEY]}))
 
@@ -194,6 +195,8 @@ class World(contextlib.ExitStack):
         self.gossip = {name: f"127.0.0.1:{free_port()}" for name in (*NAMES, "web-0")}
         self.agreement = rng.choice([{"backend": "control"},
                                      {"members": {name: f"127.0.0.1:{free_port()}" for name in NAMES}}])
+        self.signing_key = SigningKey(self.quorum.members[0].directory / "rollout.key")
+        self.rollout_keys = rng.choice([[], [self.signing_key.public]])
         self.members = [self.enter_context(Member(self, name)) for name in NAMES]
         self.caller = self.enter_context(Caller(self))
         self.nodes = [*self.members, self.caller]
@@ -279,7 +282,8 @@ class World(contextlib.ExitStack):
         path = node.directory / f"version-{len(self.commands)}.toml"
         path.write_text(node.routes())
         self.commands.append(Command([PROGRAM, "ctl", "--endpoints", self.quorum.endpoints, "rollout",
-                                      "apply", path, "--service", node.service, "--allow", "callers", *how]))
+                                      "apply", path, "--service", node.service, "--allow", "callers", *how,
+                                      *self.signing_key.option]))
         self.callback(shutil.rmtree, self.commands[-1].directory)
         self.callback(self.commands[-1].kill)
         return self.commands[-1].start()

@@ -322,6 +322,12 @@ void check_rollouts(std::vector<Alert>& out, const Rollouts& rollouts) {
              "Correct the sidecar's own file, or roll out a new version (docs/recipes/rollouts.md).",
              std::move(why)});
     }
+    if (participant.distrusts_quorum()) {
+        out.push_back(
+            {"signature", false,
+             "The current version lacks a trusted signature, so a new sidecar may respond 503",
+             "Run `outrider ctl rollout apply` with a --signing-key that control.rollout_keys names."});
+    }
     if (const std::string doubt = participant.doubt(); !doubt.empty()) {
         out.push_back({"unconfirmed", false, "This sidecar started without the quorum and " + doubt,
                        "Repair the quorum, or the network to control.endpoints. The sidecar then takes the "

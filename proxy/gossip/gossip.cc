@@ -21,6 +21,7 @@ constexpr std::size_t kWarningsPerMinuteMax = 32;
 constexpr Duration kNeighbourTimeout = 300ms;
 constexpr Duration kNeighbourDelay = 80ms;
 constexpr Duration kTextFetchTimeout = 700ms;
+constexpr Duration kVersionCallTimeout = 2s;
 // All members want a new text at once. After each miss about this many of them read from the quorum, and the
 // rest ask a neighbour again.
 constexpr std::size_t kFirstReaders = 32;
@@ -30,6 +31,7 @@ constexpr const char* kNoMemberResponds =
 // The first byte of a TCP request gives its type.
 constexpr char kStateRequest = 's';
 constexpr char kTextRequest = 't';
+constexpr char kVersionRequest = 'v';
 static_assert(swim::kDatagramBytesMax <= mesh::Envelopes::kBodyMax);
 
 Result<uv::SocketAddress> member_address(const std::string& text) {
@@ -173,6 +175,10 @@ std::string Gossip::handle_request(std::string_view request) {
         merge_state(request.substr(1));
         return swim::encode(swim_->state(), loop_.now());
     }
+    if (request.starts_with(kVersionRequest)) {
+        take_version(request.substr(1));
+        return own_version();
+    }
     if (!request.starts_with(kTextRequest)) return {};
     const Text text = hooks_.text_of(std::string(request.substr(1)));
     if (text) ++texts_given_;
@@ -183,6 +189,19 @@ void Gossip::merge_state(std::string_view bytes) {
     const std::optional<swim::Message> state = swim::decode(bytes, loop_.now());
     if (!state) return port_.drop("malformed");
     swim_->on_state(*state, loop_.now());
+    carry_out();
+}
+
+// By TCP, a version's message follows the id of its sender.
+std::string Gossip::own_version() const {
+    return port_.id() + swim::encode(swim_->version_response(), loop_.now());
+}
+
+void Gossip::take_version(std::string_view bytes) {
+    const std::string_view id = bytes.substr(0, mesh::kIdSize);
+    const std::optional<swim::Message> message = swim::decode(bytes.substr(id.size()), loop_.now());
+    if (!message) return port_.drop("malformed");
+    swim_->on_version(swim::id_of(id), message->version);
     carry_out();
 }
 
@@ -202,6 +221,15 @@ void Gossip::carry_out() {
                        if (outcome.response) merge_state(*outcome.response);
                    });
     }
+    for (const swim::Peer& peer : effects.version_calls) {
+        const auto to = member_address(peer.address);
+        if (!to) continue;
+        port_.call(*to, kVersionRequest + own_version(), kVersionCallTimeout, [this](const auto& outcome) {
+            if (outcome.response) take_version(*outcome.response);
+        });
+    }
+    for (const swim::Effects::Offer& offer : effects.offers)
+        hooks_.on_offer(offer);
     for (const swim::Effects::Note& note : effects.notes)
         on_note(note);
     if (!effects.health_results.empty()) health_.on_prober_results(effects.health_results);
@@ -316,6 +344,14 @@ std::uint64_t Gossip::subject(const std::string& check, const EndpointAddress& e
 
 void Gossip::fetch_text(const std::string& sha256, std::function<void(Text)> done) {
     fetch_text_until(loop_.now() + kTextFetchTimeout, sha256, std::move(done));
+}
+
+void Gossip::fetch_text_from(const std::string& address, const std::string& sha256,
+                             const std::function<void(Text)>& done) {
+    const auto to = member_address(address);
+    if (!to) return done(std::nullopt);
+    port_.call(*to, kTextRequest + sha256, kVersionCallTimeout,
+               [done](const auto& outcome) { done(outcome.response); });
 }
 
 void Gossip::fetch_text_until(Instant until, const std::string& sha256, std::function<void(Text)> done) {

@@ -26,6 +26,7 @@ class Gossip final : private Timer {
         std::function<std::string()> endpoint;  // where callers reach this sidecar
         std::function<bool()> ready;
         std::function<Text(const std::string& sha256)> text_of;
+        std::function<void(const swim::Effects::Offer&)> on_offer;
     };
 
     // `settings` must have [gossip]. No hook is called before the loop runs.
@@ -43,6 +44,10 @@ class Gossip final : private Timer {
     // Requests a text from members of this sidecar's service. Calls `done` once, within about a second, and
     // perhaps at once. The caller must verify the text's SHA-256.
     void fetch_text(const std::string& sha256, std::function<void(Text)> done);
+    // Does the same with one member, which has two seconds.
+    void fetch_text_from(const std::string& address, const std::string& sha256,
+                         const std::function<void(Text)>& done);
+    void announce(swim::VersionStatus status, bool spreads) { swim_->announce(std::move(status), spreads); }
 
     const swim::Swim& core() const { return *swim_; }
     // True while gossip.join may lead to other members, and none has ever responded.
@@ -58,6 +63,8 @@ class Gossip final : private Timer {
     void on_packet(const uv::SocketAddress& from, const mesh::Envelopes::Packet& packet);
     std::string handle_request(std::string_view request);
     void merge_state(std::string_view bytes);
+    std::string own_version() const;
+    void take_version(std::string_view bytes);
     void fetch_text_until(Instant until, const std::string& sha256, std::function<void(Text)> done);
     void carry_out();
     void send(const swim::Effects::Datagram& datagram);

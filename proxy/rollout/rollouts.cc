@@ -38,7 +38,8 @@ Rollouts::Rollouts(client::Client& quorum, Discovery& discovery, const config::S
       seen_(quorum, keys_, name_, [this] { refresh(); }),
       health_due_(uv::read_clock() + kFirstHealth) {}
 
-Result<void> Rollouts::open(const std::string& state) {
+Result<void> Rollouts::open(const config::Settings& settings) {
+    const std::string& state = settings.node.state;
     Result<rollout::Saved> found = files_.open(state, keys_);
     if (!found) return found.error();
     if (state.empty())
@@ -47,6 +48,7 @@ Result<void> Rollouts::open(const std::string& state) {
     const std::string process = fmt::format("{:016x}", uv::random_seed());
     participant_.emplace(Participant::Settings{keys_, name_, process, OUTRIDER_VERSION}, std::move(*found),
                          uv::read_clock());
+    participant_->trust(settings.control->rollout_keys);
     discovery_.follow(config::DiscoverKind::kRegistry,
                       [this](const std::set<std::string>& services) { follow_services(services); });
     loop_.post([this] { take_lease(); });
@@ -69,7 +71,8 @@ void Rollouts::refresh() {
     if (!closed_) loop_.schedule(*this, 0s);
 }
 
-void Rollouts::reloaded() {
+void Rollouts::reloaded(const config::Settings& settings) {
+    if (settings.control) participant_->trust(settings.control->rollout_keys);
     participant_->on_reloaded();
     own_file_.reset();
     refresh();
@@ -80,10 +83,12 @@ void Rollouts::on_timeout(Instant now) {
     end_lookups(now);
     Participant::Condition condition = hooks_.condition();
     observe_health(now, condition.ready);
+    if (gossip_ != nullptr) participant_->on_unregistered(gossip_->core().unregistered());
     while (const auto effect = participant_->poll(now, condition)) {
         std::visit([this](const auto& one) { carry_out(one); }, *effect);
         condition = hooks_.condition();
     }
+    if (gossip_ != nullptr) announce(now);
     log_changes(condition.address);
     keep_seen(now, condition);
     // Renewals detect a stalled node within seconds, long before the watch's own check.
@@ -203,9 +208,27 @@ void Rollouts::log_changes(const std::string& address) {
 
 // ---- versions ----
 
+void Rollouts::announce(Instant now) {
+    // Another sidecar must begin to report this one before the registration expires.
+    const bool registered =
+        participant_->presence().registered() && lease_->expires() > now + rollout::kLease / 2;
+    gossip_->announce({participant_->serving().id.number, registered, participant_->offer()},
+                      participant_->has_keys());
+}
+
+void Rollouts::on_offer(const swim::Effects::Offer& offer) {
+    if (const auto sha256 = participant_->on_offer(offer.address, offer.commit)) {
+        gossip_->fetch_text_from(offer.address, *sha256, [this, from = offer.address](const Text& text) {
+            participant_->on_offered_text(from, text.value_or(""));
+            refresh();
+        });
+    }
+    if (participant_->committed() != participant_->serving()) refresh();
+}
+
 void Rollouts::carry_out(const Participant::Fetch& fetch) {
-    if (!ask_neighbours_) return fetch_from_quorum(fetch.id);
-    ask_neighbours_(fetch.id.sha256, [this, id = fetch.id](Text text) {
+    if (gossip_ == nullptr) return fetch_from_quorum(fetch.id);
+    gossip_->fetch_text(fetch.id.sha256, [this, id = fetch.id](Text text) {
         if (closed_) return;
         if (!text || rollout::sha256_of(*text) != id.sha256) return fetch_from_quorum(id);
         participant_->on_text(loop_.now(), id, std::move(text));

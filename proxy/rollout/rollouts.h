@@ -4,8 +4,8 @@
 // Invariants:
 //   * Hooks run from the loop, never from within a call of this class. Only `condition` and `health` run
 //     after leave().
-//   * The object lives until the loop has stopped. The quorum's client and discovery live until close()
-//     completes.
+//   * The object lives until the loop has stopped. The quorum's client, discovery and gossip live until
+//     close() completes.
 #pragma once
 
 #include <functional>
@@ -16,6 +16,7 @@
 #include "config/text/variables.h"
 #include "control/client/lease.h"
 #include "control/rollout/participant.h"
+#include "proxy/gossip/gossip.h"
 #include "proxy/rollout/registry_watch.h"
 #include "proxy/rollout/seen_key.h"
 #include "proxy/rollout/version_files.h"
@@ -43,20 +44,19 @@ class Rollouts final : private Timer {
         std::function<rollout::Health()> health;
     };
     using Text = std::optional<std::string>;
-    // The function must call `done` once, and soon. A wrong text does no harm.
-    using AskNeighbours = std::function<void(const std::string& sha256, std::function<void(Text)> done)>;
 
     // `settings` must have [control] and node.service.
     Rollouts(client::Client& quorum, Discovery& discovery, const config::Settings& settings, Hooks hooks);
-    // Reads the directory `state`, and starts. Call this before discovery is configured.
-    Result<void> open(const std::string& state);
+    // Reads the directory node.state, and starts. Call this before discovery is configured.
+    Result<void> open(const config::Settings& settings);
 
-    void ask_neighbours_first(AskNeighbours ask) { ask_neighbours_ = std::move(ask); }
+    void use(Gossip& gossip) { gossip_ = &gossip; }
+    void on_offer(const swim::Effects::Offer& offer);
     Text text_of(const std::string& sha256) const;
 
     // Call this when the sidecar's condition has changed.
     void refresh();
-    void reloaded();
+    void reloaded(const config::Settings& settings);
     // Records an orderly shutdown, so that the next start does not count the version as crashed.
     void leave();
     // Ends the registration. Calls `done` from the loop, within half a second.
@@ -85,6 +85,7 @@ class Rollouts final : private Timer {
     void carry_out(const Participant::Save& save);
     void carry_out(const Participant::Serve& serve);
     void fetch_from_quorum(const rollout::VersionId& id);
+    void announce(Instant now);
     void end_lookups(Instant now);
     void observe_health(Instant now, bool ready);
     void keep_seen(Instant now, const Participant::Condition& condition);
@@ -104,7 +105,7 @@ class Rollouts final : private Timer {
     const std::string name_;
     const Hooks hooks_;
     SeenKey seen_;
-    AskNeighbours ask_neighbours_;
+    Gossip* gossip_ = nullptr;
     std::optional<Participant> participant_;
     std::optional<client::Lease> lease_;
     std::optional<client::Watch> watch_;

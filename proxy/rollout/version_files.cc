@@ -53,6 +53,10 @@ Result<rollout::Saved> VersionFiles::read_saved() const {
     std::istringstream lines(list.substr(owner_.size()));
     std::string role;
     for (rollout::VersionId id; lines >> role >> id.number >> id.sha256;) {
+        if (role == "signed") {
+            out.signature = id.sha256;
+            continue;
+        }
         if (role != "served" && role != "accepted") {
             return Error{fmt::format(
                 "node.state: {}/versions has a format that this version does not read. Start the version of "
@@ -100,7 +104,10 @@ Result<void> VersionFiles::write_all(const rollout::Saved& saved) const {
     }
     const std::string served =
         saved.never_rolled_out ? "served 0 -\n" : version_line("served", saved.current.id);
-    put("versions", owner_ + served + version_line("accepted", saved.accepted.id));
+    const std::string signature =
+        saved.signature.empty() ? ""
+                                : fmt::format("signed {} {}\n", saved.current.id.number, saved.signature);
+    put("versions", owner_ + served + signature + version_line("accepted", saved.accepted.id));
     put("trying", version_line("trying", saved.trying, fmt::format(" {}", saved.crashes)));
     // A text that cannot be removed now is found again by the next save.
     std::vector<std::string> names;

@@ -1,5 +1,5 @@
 // Keeps a rollout::Saved in the directory `node.state`:
-//   versions         names the service, its current version, and the version that got the last yes
+//   versions         names the service, its current version with any signature, and the last accepted one
 //   version.SHA256   holds one text
 //   trying           exists for the first minute of a start, and during a trial; it counts the crashes
 //   endpoints.NAME   lists the last ready instances of the service NAME in the registry

@@ -308,9 +308,12 @@ Result<void> Server::open_gossip(const config::Settings& settings) {
     Gossip::Hooks hooks{
         [this] { return advertised_address(snapshot_->settings, listeners_.bound()); },
         [this] { return ready_for_callers(); },
-        [this](const std::string& sha256) { return rollouts_ ? rollouts_->text_of(sha256) : std::nullopt; }};
+        [this](const std::string& sha256) { return rollouts_ ? rollouts_->text_of(sha256) : std::nullopt; },
+        [this](const swim::Effects::Offer& offer) {
+            if (rollouts_) rollouts_->on_offer(offer);
+        }};
     gossip_ = std::make_unique<Gossip>(loop_, settings, *discovery_, *health_, std::move(hooks));
-    if (rollouts_) rollouts_->ask_neighbours_first(std::bind_front(&Gossip::fetch_text, gossip_.get()));
+    if (rollouts_) rollouts_->use(*gossip_);
     return gossip_->open();
 }
 

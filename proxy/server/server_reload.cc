@@ -20,9 +20,16 @@ std::string listener_key(const config::ListenerSettings& l) {
     return l.name + " " + config::to_string(l.listen);
 }
 
+// A reload changes this one key of [control].
+config::Settings without_rollout_keys(config::Settings settings) {
+    if (settings.control) settings.control->rollout_keys.clear();
+    return settings;
+}
+
 // Lists the changed settings that need a restart.
 std::vector<std::string> needs_restart(const config::Settings& now, const config::Settings& next) {
-    std::vector<std::string> keys = config::changes_needing_restart(now, next);
+    std::vector<std::string> keys =
+        config::changes_needing_restart(without_rollout_keys(now), without_rollout_keys(next));
     // [node] needs a restart only if other processes know this sidecar by it.
     if (now.gossip && now.node != next.node) keys.emplace_back("node");
     if (now.control && std::tie(now.node.name, now.node.service, now.node.state) !=
@@ -49,8 +56,8 @@ std::string leadership_differs(const config::Settings& now, const config::Settin
                 if (listener.name == name) name = listener_key(listener);
             }
         }
-        return std::tuple(settings.node.name, settings.node.address, settings.node.state, settings.control,
-                          std::move(groups), std::move(guarded));
+        return std::tuple(settings.node.name, settings.node.address, settings.node.state,
+                          without_rollout_keys(settings).control, std::move(groups), std::move(guarded));
     };
     if (identity(now) == identity(next)) return {};
     return "leadership: groups, members, secret, lease, standby, guarded listeners, [control], node.name, "
@@ -135,7 +142,7 @@ void Server::record_reload(const ReloadResult& result, std::string text) {
     rejection_.reset();
     own_text_ = std::move(text);
     warn_of_unused_sockets();
-    if (rollouts_) rollouts_->reloaded();
+    if (rollouts_) rollouts_->reloaded(snapshot_->settings);
     (void)set_log_level(snapshot_->settings.log.level);
     log_info("configuration generation {} is in use", result.generation);
 }

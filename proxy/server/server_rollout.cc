@@ -97,7 +97,7 @@ Result<void> Server::open_rollouts(const config::Settings& settings) {
     };
     hooks.health = [this] { return health_of(application_state(), leadership_->view(), admin_->alerts()); };
     rollouts_ = std::make_unique<Rollouts>(*quorum_, *discovery_, settings, std::move(hooks));
-    return rollouts_->open(settings.node.state);
+    return rollouts_->open(settings);
 }
 
 std::vector<std::string> Server::serve_version(const rollout::Version& version) {

@@ -51,6 +51,7 @@ extern "C" int LLVMFuzzerTestOneInput(const std::uint8_t* data, std::size_t size
                 *message, now);
         }
         if ((how & 8) != 0) member.mark("e:1", std::chrono::seconds(1), now);
+        member.announce({how & 1, true, "commit"}, true);
         member.publish_health(how, true);
         now += std::chrono::milliseconds(100) * (how >> 4);
         member.on_time(now);

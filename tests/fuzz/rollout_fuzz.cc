@@ -3,12 +3,14 @@
 // A parsed value survives encoding and decoding. No value or text ends the process, and no text reveals a
 // foreign variable.
 #include "base/check.h"
+#include "base/ed25519.h"
 #include "base/printable.h"
 #include "config/overlay.h"
 #include "config/version_text.h"
 #include "control/page/fleet_page.h"
 #include "control/page/local_client.h"
 #include "control/rollout/judge.h"
+#include "control/rollout/participant.h"
 
 namespace {
 using namespace outrider;
@@ -55,6 +57,13 @@ void judge_with(rollout::Counts canary) {
     judge.summary();
 }
 
+void offer(std::string_view bytes) {
+    static const std::string key = ed25519::public_key_of(ed25519::new_private_key());
+    rollout::Participant sidecar({{"", "ledger"}, "a", "1", "0"}, {}, {});
+    sidecar.trust({key, std::string(bytes)});
+    require(!sidecar.on_offer("b", bytes) && sidecar.offer().empty(), "an unsigned offer is ignored");
+}
+
 constexpr std::string_view kOwn = R"(
 control.endpoints = ["q:1"]
 leadership.g = { backend = "control", secret = "${SECRET}" }
@@ -71,6 +80,7 @@ extern "C" int LLVMFuzzerTestOneInput(const std::uint8_t* data, std::size_t size
     round_trip<rollout::Next>(bytes);
     round_trip<rollout::Current>(bytes);
     round_trip<rollout::Record>(bytes);
+    offer(bytes);
     show_as_fleet(bytes);
     judge_with(round_trip<rollout::Report>(bytes).counts);
     if (bytes.starts_with('{')) return 0;

@@ -36,6 +36,7 @@ foreach(name IN LISTS clusters)
   sim_program(${name} ${name}.cc LINKS sim_cluster sim_clients outrider_leadership)
 endforeach()
 sim_program(sim_swim sim_swim.cc runner.cc LINKS outrider_swim outrider_node)
+sim_program(sim_versions sim_versions.cc runner.cc LINKS outrider_rollout outrider_swim outrider_node)
 sim_program(sim_rollout sim_rollout.cc runner.cc LINKS outrider_rollout outrider_node)
 
 # The sidecar's request path. proxy/system.cc replaces libuv and these system calls.
@@ -56,6 +57,7 @@ outrider_add_test(sim_leader_lease_replays second COMMAND sim_leader_lease --see
 outrider_add_test(sim_paxos_replays second COMMAND sim_paxos --seeds 1..200 --twice)
 outrider_add_test(sim_rollout_replays second COMMAND sim_rollout --seeds 1..4 --twice)
 outrider_add_test(sim_swim_replays second COMMAND sim_swim --seeds 1..20 --twice)
+outrider_add_test(sim_versions_replays second COMMAND sim_versions --seeds 1..2 --twice)
 if(OUTRIDER_SANITIZE)
   return()
 endif()
@@ -68,9 +70,12 @@ outrider_add_test(sim_proxy_seeds second release COMMAND sim_proxy --seeds 1..20
 outrider_add_test(sim_proxy_more_seeds nightly release COMMAND sim_proxy --seeds 20001..100000)
 outrider_add_test(sim_raft_seeds second release COMMAND sim_raft --seeds 1..5000)
 outrider_add_test(sim_rollout_seeds second release COMMAND sim_rollout --seeds 1..1000 --seconds 4)
+outrider_add_test(sim_rollout_late_comparison second release COMMAND sim_rollout --seed 1798332902063)
 outrider_add_test(sim_store_seeds second release COMMAND sim_store --seeds 1..8000)
 outrider_add_test(sim_swim_seeds second release COMMAND sim_swim --seeds 1..500)
 outrider_add_test(sim_swim_figures nightly release COMMAND sim_swim --figures 1000)
+outrider_add_test(sim_versions_seeds second release COMMAND sim_versions --seeds 1..20)
+outrider_add_test(sim_versions_figures nightly release COMMAND sim_versions --figures 3000)
 
 # These variants contain every deliberate bug of the cores' bugs.h, each behind a switch (--bug N).
 # Their objects come before the libraries, so that nothing of the clean cores is linked.

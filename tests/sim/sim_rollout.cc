@@ -4,6 +4,7 @@
 // Requests and responses are lost, late or repeated. Sidecars join, drain, crash, reload, lose the quorum, a
 // stored text or their disk. Operators race, press Ctrl-C and are killed. The quorum is restored from an old
 // backup. Some sidecars refuse a text, and some texts crash. A client writes false reports.
+// In every sixth seed versions are signed, and sidecars also offer their commits to each other.
 //
 // In every seed:
 //   * No trial begins and no `apply` commits unless each registered sidecar accepts the text.
@@ -25,6 +26,7 @@
 
 #include <fmt/format.h>
 
+#include "base/ed25519.h"
 #include "base/random.h"
 #include "control/rollout/coordinator.h"
 #include "control/rollout/participant.h"
@@ -39,7 +41,11 @@ using namespace rollout;  // NOLINT: the subject of this file
 
 class Service {
   public:
-    Service(std::uint64_t seed, bool calm, bool trace) : random_(seed), harming_(!calm), trace_(trace) {}
+    Service(std::uint64_t seed, bool calm, bool trace)
+        : random_(seed),
+          harming_(!calm),
+          trace_(trace),
+          private_key_(seed % 6 == 0 ? "ed25519-private:" + std::string(64, '1') : "") {}
 
     Summary run() {
         for (std::uint64_t i = random_.below(4) + 2; i-- != 0;) {
@@ -57,7 +63,12 @@ class Service {
             start(sidecar);
         run_for(3s);
         const Operator& last = operate();
+        // A trial of up to 8 s ends with the second reports, after 9 s, and the judge gives stragglers 1 s.
+        const std::uint64_t crashes = summary_.crashes;
         run_for(12s);
+        // The old version may crash the sidecars that the canaries are compared with. The judge then rightly
+        // waits for the first report of a new process. That version rests for a minute, so this happens once.
+        if (summary_.crashes != crashes) run_for(Meter::kFirstReport);
         for (const Sidecar& sidecar : sidecars_) {
             const bool serves = sidecar.up && sidecar.core->serving().id == last.core->version();
             expect(serves && committed_.contains(last.core->version()),
@@ -281,6 +292,7 @@ class Service {
         note(sidecar.name, "starts");
         sidecar.core.emplace(Participant::Settings{keys_, sidecar.name, std::to_string(random_.next()), "0"},
                              sidecar.disk, now_);
+        if (!private_key_.empty()) sidecar.core->trust({ed25519::public_key_of(private_key_)});
         sidecar.condition = {"address", true, false, {}};
         sidecar.wakes = {};
         sidecar.started = now_;
@@ -294,6 +306,13 @@ class Service {
         if (one_in(2)) after(between(0s, 3s), [this, &sidecar] { start(sidecar); });
     }
 
+    void gossip(const Sidecar& from, Sidecar& to) {
+        if (!from.up || !to.core->on_offer(from.name, from.core->offer())) return;
+        give(to, delay(), [&from, &to, text = text_of(from.core->committed())] {
+            to.core->on_offered_text(from.name, text);
+        });
+    }
+
     void live(Sidecar& sidecar) {
         if (sidecar.lease.value != 0 && !renew(sidecar)) {
             sidecar.core->presence().on_lease(sidecar.lease = {});
@@ -301,6 +320,7 @@ class Service {
             grant(sidecar);
             sidecar.core->presence().on_lease(sidecar.lease);
         }
+        if (!private_key_.empty() && one_in(2)) gossip(some_sidecar(), sidecar);
         sidecar.condition.totals.requests += 20;
         sidecar.condition.totals.routes["main/all"].requests += 20;
         if (text_of(sidecar.core->serving()).starts_with("fails"))
@@ -416,6 +436,8 @@ class Service {
         Plan& plan = one.plan;
         plan.keys = keys_;
         plan.by = one.name;
+        plan.at = fmt::format("{:020}", now_.time_since_epoch().count());
+        plan.private_key = private_key_;
         plan.text = kinds[harming_ ? random_.below(std::size(kinds)) : 0] + " by " + one.name;
         if (harming_ && one_in(3)) plan.text += " with callers";
         if (one_in(2)) plan.allow = {"callers"};
@@ -586,6 +608,7 @@ class Service {
     const Duration pause_ = between(2s, 10s);  // between harms, at most
     bool harming_;
     const bool trace_;
+    const std::string private_key_;
     const Keys keys_{"outrider/", "ledger"};
     Summary summary_;
     Instant now_{1s}, restored_at_{};

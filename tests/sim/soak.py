@@ -21,7 +21,7 @@ import time
 ROOT = os.path.abspath(os.path.join(os.path.dirname(os.path.abspath(__file__)), "..", ".."))
 FOLDER = os.path.join(ROOT, "build", "release", "tests", "sim")
 PROGRAMS = ("sim_store", "sim_raft", "sim_paxos", "sim_leader_keys", "sim_leader_lease", "sim_rollout",
-            "sim_swim", "sim_proxy")
+            "sim_swim", "sim_versions", "sim_proxy")
 CHUNK = 2000
 CHUNK_SECONDS = 3600  # a chunk takes some seconds
 

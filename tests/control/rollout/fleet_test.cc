@@ -45,6 +45,19 @@ TEST_F(FleetModel, SortsServicesAndSidecarsWorstFirst) {
     EXPECT_THAT(service().sidecars, ElementsAre(called("c"), called("b"), called("a")));
 }
 
+TEST_F(FleetModel, NamesUnregisteredSidecarsThatLackTheVersionFirst) {
+    Report report;
+    report.unregistered = {{"behind", 1}, {"registered", 1}};
+    for (std::size_t i = 0; i < kUnregisteredMax; ++i)
+        report.unregistered[std::to_string(i)] = 2;
+    set("rollouts/a/current", encode(Current{{2, "ab"}}));
+    add("a/registered", report);
+    EXPECT_THAT(service().left_behind, ElementsAre("behind"));
+    const View view = Keys{"p/", "a"}.view_of(keys);
+    EXPECT_THAT(view.left_behind(), ElementsAre("behind"));
+    EXPECT_EQ(view.unregistered().size(), kUnregisteredMax - 1);
+}
+
 TEST_F(FleetModel, ASeenKeyWithoutARegistrationHasVanished) {
     add("a/lives");
     for (std::size_t i = 0; i <= Fleet::kVanishedMax; ++i)

@@ -3,6 +3,7 @@
 
 #include <gmock/gmock.h>
 
+#include "base/ed25519.h"
 #include "base/overloaded.h"
 
 namespace outrider::rollout::participant_test {
@@ -329,6 +330,90 @@ TEST_F(Shell, ATextThatIsTooLargeIsNotServed) {
     id.sha256 = sha256_of(text);
     run(0s);
     EXPECT_THAT(core->not_ready(), HasSubstr("larger than 512 KiB"));
+}
+
+class SignedShell : public Shell {
+  protected:
+    SignedShell() {
+        id = {};
+        core->trust({ed25519::public_key_of(private_key)});
+    }
+    Current commit(std::uint64_t number, const std::string& body, const std::string& at = "1") const {
+        const VersionId version{number, sha256_of(body)};
+        return {version, 0, sign_commit(private_key, keys, version, at)};
+    }
+    void offer(const Current& current, const std::string& body) {
+        if (core->on_offer("b", encode(current))) core->on_offered_text("b", body);
+        run(now - start + 2s);
+    }
+    void quorum_has(const std::string& name, const std::string& value) {
+        other_keys = {{name, {2}, {2}, 1, value, {}}};
+        core->presence().on_changed();
+        run(now - start + 1s);
+    }
+    const std::string private_key = ed25519::new_private_key();
+};
+
+TEST_F(SignedShell, TheNumberNeverFallsAndTheLaterCommitWinsATie) {
+    constexpr std::uint64_t kHigh = 3 * kNumberGapMax;
+    offer(commit(kHigh, "first"), "first");
+    offer(commit(kHigh, "second", "2"), "second");
+    offer(commit(kHigh, "first"), "first");
+    offer(commit(1, text, "3"), text);
+    quorum_has(keys.current(), encode(commit(1, text, "3")));
+    EXPECT_EQ(core->serving().id, (VersionId{kHigh, sha256_of("second")}));
+}
+
+TEST_F(SignedShell, AWithheldTextChangesNothingAndFewAreAwaited) {
+    offer(commit(1, "one"), "one");
+    offer(commit(2, "two"), "forged");
+    EXPECT_EQ(disk.current.id.number, 1U);
+    std::string asked;
+    for (const char* const from : {"a", "a", "b", "c", "d"})
+        asked += core->on_offer(from, encode(commit(2, "two"))) ? from : "";
+    EXPECT_EQ(asked, "abc");
+}
+
+TEST_F(SignedShell, GossipBringsTheTextThatTheQuorumNoLongerGives) {
+    slow = commit(1, "one").id;
+    quorum_has(keys.current(), encode(commit(1, "one")));
+    EXPECT_EQ(core->offer(), "");
+    offer(commit(1, "one"), "one");
+    EXPECT_EQ(core->serving().id, slow);
+}
+
+TEST_F(SignedShell, ACutOffSidecarKeepsItsVersionIfItCannotUseTheNext) {
+    reachable = false;
+    offer(commit(1, "one"), "one");
+    why = {"no"};
+    offer(commit(2, "two"), "two");
+    EXPECT_EQ(core->serving().id.number, 1U);
+    EXPECT_EQ(core->offer(), encode(commit(2, "two")));
+}
+
+TEST_F(SignedShell, WithoutKeysAnOfferIsIgnored) {
+    core->trust({});
+    offer(commit(1, "one"), "one");
+    EXPECT_EQ(core->committed().id.number, 0U);
+}
+
+TEST_F(SignedShell, AProposalCannotBeWidenedCommittedOrReplayedByTheQuorum) {
+    Next next;
+    next.id = {1, sha256_of(text)};
+    next.signature = sign_trial(private_key, keys, next);
+    quorum_has(keys.next(), encode(next));
+    EXPECT_EQ(core->report().checked, next.id);
+    EXPECT_EQ(core->report().why, Lines{});
+    Next wider = next;
+    wider.canaries = {"a"};
+    quorum_has(keys.next(), encode(wider));
+    EXPECT_EQ(core->report().why, Lines{std::string(kNotSigned)});
+    quorum_has(keys.current(), encode(Current{next.id, 0, "/" + next.signature}));
+    EXPECT_TRUE(core->distrusts_quorum());
+    EXPECT_EQ(core->serving(), Version{});
+    offer(commit(2, "two"), "two");
+    quorum_has(keys.next(), encode(next));
+    EXPECT_THAT(core->report().why.at(0), HasSubstr("version 2 is committed already"));
 }
 
 }  // namespace

@@ -3,6 +3,9 @@
 
 #include <gtest/gtest.h>
 
+#include "base/ed25519.h"
+#include "control/rollout/coordinator.h"
+#include "control/rollout/signatures.h"
 #include "control/store/store.h"
 
 namespace outrider::rollout::undo_test {
@@ -283,6 +286,74 @@ TEST_F(UndoTest, ChoosesANumberThatEverySidecarFollows) {
     run({.to = 1});
     EXPECT_EQ(view().current->id.number, chosen + 1);
     EXPECT_TRUE(is_older(0, kNumberMax));
+}
+
+class SignedCommands : public UndoTest {
+  protected:
+    SignedCommands() {
+        plan_.private_key = key_;
+        for (const std::uint64_t number : {1U, 2U}) {
+            set(keys_.version(number),
+                encode(Record{"ann", "", "text", std::string(kInUse), commit_of(number).signature}));
+            set(keys_.current(), encode(commit_of(number)));
+        }
+    }
+    Current commit_of(std::uint64_t number) const {
+        const VersionId id{number, sha256_of("text")};
+        return {id, number - 1, sign_commit(key_, keys_, id, "")};
+    }
+    void sidecar(const std::string& name, const std::string& key, std::uint64_t committed = 2) {
+        Report value;
+        value.public_keys = {ed25519::public_key_of(key)};
+        value.committed = commit_of(value.serves = committed);
+        value.checked = view().next->id;
+        set(keys_.registry() + name, "{}", kSidecars);
+        set(keys_.reports() + name, encode(value), kSidecars);
+    }
+    const std::string key_ = ed25519::new_private_key(), other_ = ed25519::new_private_key();
+};
+
+TEST_F(SignedCommands, WithoutSidecarsOnlyTheSameKeyUndoes) {
+    for (const std::string& key : {std::string(), other_, key_}) {
+        plan_.private_key = key;
+        run({.to = 0});
+        EXPECT_EQ(view().current->id.number, key == key_ ? 3U : 2U);
+    }
+}
+
+TEST_F(SignedCommands, ARetiredKeyIsRefusedButOneFalseReportStopsNothing) {
+    sidecar("a", other_);
+    EXPECT_PRED2(has, run(), "refused a: would not follow");
+    sidecar("b", key_);
+    run();
+    EXPECT_EQ(view().current->id.number, 3U);
+}
+
+TEST_F(SignedCommands, AChangedTextIsNotSigned) {
+    set(keys_.version(1), encode(Record{"ann", "", "evil", std::string(kInUse), commit_of(1).signature}));
+    EXPECT_PRED2(has, run(), "refused this key has not signed the stored text of version 1");
+}
+
+TEST_F(SignedCommands, AnUndoBelowTheSidecarsNumberFailsAndTheNextPassesAnyGap) {
+    sidecar("a", key_);
+    const auto return_late = [this] {
+        if (view().current->id.number == 3) sidecar("a", key_, 3 * kNumberGapMax);
+    };
+    EXPECT_PRED2(has, run({}, return_late), "a: has a version that the quorum has lost");
+    EXPECT_EQ(outcome_, Command::Outcome::kUnserved);
+    run({.to = 1});
+    EXPECT_EQ(view().current->id.number, 3 * kNumberGapMax + 1);
+}
+
+TEST_F(SignedCommands, AnApplyTakesAnotherNumberWhenAVoteShowsThatItsOwnIsUsed) {
+    sidecar("a", key_);
+    Coordinator apply(plan_, kCommand, 1, now_);
+    for (VersionId voted; !apply.outcome();) {
+        now_ = std::max(now_, apply.wake_at());
+        apply.on_response(now_, transact(apply.poll(now_).value()));
+        if (std::exchange(voted, view().next->id) != view().next->id) sidecar("a", key_, 7);
+    }
+    EXPECT_EQ(view().current->id.number, 8U);
 }
 
 }  // namespace

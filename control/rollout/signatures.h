@@ -1,0 +1,26 @@
+// Signs and verifies versions with an operator's key (docs/reference/signed-versions.md). Pure.
+//
+// A signature covers prefix, service, number, the text's SHA-256, and whether this is a trial or a commit.
+// A trial's signature also covers its canaries and `--allow`, so a replay cannot widen the trial.
+//
+// A commit's signature is "TIME/DIGITS", and covers that time. If a restored quorum uses a number twice, the
+// later commit thus has the greater signature.
+#pragma once
+
+#include "control/rollout/keys.h"
+
+namespace outrider::rollout {
+
+// Both return "" for an empty `private_key`. `at` has the form of RFC 3339.
+std::string sign_trial(const std::string& private_key, const Keys& keys, const Next& next);
+std::string sign_commit(const std::string& private_key, const Keys& keys, const VersionId& id,
+                        const std::string& at);
+
+// Both return whether one of `public_keys` has signed the value.
+bool is_signed(const Lines& public_keys, const Keys& keys, const Next& next);
+bool is_signed(const Lines& public_keys, const Keys& keys, const Current& commit);
+
+inline constexpr std::string_view kNotSigned =
+    "no key of control.rollout_keys has signed the version; run `rollout apply` with such a --signing-key";
+
+}  // namespace outrider::rollout

@@ -1,0 +1,98 @@
+// Exchanges a VersionStatus among the members of one service. A member's record does not carry the status,
+// because each rollout would then cause as much news as the service has members.
+//
+// Commits spread by push and pull with random members (Demers et al., "Epidemic Algorithms", 1987). Each
+// registered member also watches its successors in the ring, up to the next registered one. So every
+// unregistered member has one watcher, which can report it to the quorum.
+#include <algorithm>
+#include <utility>
+
+#include "control/swim/swim.h"
+
+namespace outrider::swim {
+namespace {
+
+constexpr Duration kVersionTick = std::chrono::milliseconds(200);
+constexpr std::uint64_t kIdleTicks = 5;
+constexpr int kEagerTicks = 10;  // after a change
+constexpr int kEagerFanOut = 3;
+constexpr std::size_t kWatchDatagramsMax = 100;  // in one tick
+constexpr std::size_t kWatchCallsMax = 4;        // in one tick
+constexpr int kMissesForTcp = 2;
+constexpr int kMissesForSilence = 4;
+
+}  // namespace
+
+void Swim::announce(VersionStatus status, bool spreads) {
+    if (status.serves != version_.serves || status.commit != version_.commit || spreads != spreads_commits_)
+        eager_ticks_ = kEagerTicks;
+    if (versions_at_ == Instant::max()) versions_at_ = now_;
+    version_ = std::move(status);
+    spreads_commits_ = spreads;
+}
+
+void Swim::on_version(Id from, const VersionStatus& status) {
+    const Member* const member = living_.find(from);
+    if (member == nullptr || member->service != self_.service) return;
+    if (const auto it = watched_.find(from); it != watched_.end())
+        it->second = {status.serves, status.registered, 0, it->second.due};
+    if (!status.commit.empty()) effects_.offers.push_back({member->address, status.commit});
+}
+
+void Swim::request_version(const Member& member, bool by_tcp) {
+    if (by_tcp) return effects_.version_calls.push_back({member.id, member.address});
+    send({member.id, member.address}, {.kind = Message::Kind::kVersion, .number = 1, .version = version_});
+}
+
+void Swim::exchange_versions() {
+    versions_at_ = now_ + kVersionTick;
+    ++version_ticks_;
+    if (std::exchange(successors_digest_, living_.digest()) != living_.digest()) {
+        successors_.clear();
+        std::uint32_t index = 0;
+        living_.for_each([&](const Member& member) {
+            if (member.service == self_.service && member.id != self_.id) successors_.push_back(index);
+            ++index;
+        });
+        const auto first = std::ranges::upper_bound(successors_, living_.index_of(self_.id));
+        std::rotate(successors_.begin(), first, successors_.end());
+    }
+    watch_successors();
+    if (successors_.empty()) return;
+    const int count = eager_ticks_ > 0 ? kEagerFanOut : version_ticks_ % kIdleTicks == 0 ? 1 : 0;
+    for (int i = 0; spreads_commits_ && i < count; ++i)
+        request_version(living_.at(successors_[random_.below(successors_.size())]), udp_blocked_);
+    if (eager_ticks_ > 0) --eager_ticks_;
+}
+
+void Swim::watch_successors() {
+    std::map<Id, Watched> before = std::exchange(watched_, {});
+    // The next member is usually registered, so the list grows only step by step.
+    const std::size_t size_max = version_.registered ? 2 * before.size() + 1 : 0;
+    const std::uint64_t interval = kIdleTicks + before.size() / kWatchDatagramsMax;
+    std::size_t sent = 0;
+    for (std::size_t i = 0; i < std::min(size_max, successors_.size()); ++i) {
+        const Member& member = living_.at(successors_[i]);
+        Watched& one = watched_[member.id] = before[member.id];
+        const bool awaited = eager_ticks_ > 0 && one.misses == 0 && one.serves != version_.serves;
+        if ((awaited || version_ticks_ >= one.due) && sent++ < kWatchDatagramsMax) {
+            request_version(member,
+                            one.misses >= kMissesForTcp && effects_.version_calls.size() < kWatchCallsMax);
+            one.misses = std::min(one.misses + 1, kMissesForSilence);
+            one.due = version_ticks_ + interval;
+        }
+        if (one.misses == kMissesForSilence) one.registered = false;
+        if (one.registered == true) return;
+    }
+}
+
+std::map<std::string, std::uint64_t> Swim::unregistered() const {
+    std::map<std::string, std::uint64_t> out;
+    for (const auto& [id, one] : watched_) {
+        const Member* const member = living_.find(id);
+        if (member != nullptr && one.registered == false) out[member->name] = one.serves;
+    }
+    return out;
+}
+
+}  // namespace outrider::swim

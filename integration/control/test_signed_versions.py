@@ -1,0 +1,246 @@
+"""Signed versions, and their way by gossip (docs/reference/signed-versions.md)."""
+import hashlib
+import json
+import os
+import pathlib
+import re
+import subprocess
+import sys
+
+import pytest
+
+from harness import clock, free_port, links, toml_table
+from harness.built import PROGRAM
+from harness.clock import DEADLINE
+from harness.coordination import KINDS
+from harness.gossip_group import KEY
+from harness.service import POLL_INTERVAL, Service, SigningKey, says
+from harness.sidecar import listener, run, wait_until
+from harness.tiers import QUORUMS
+
+ROOT = pathlib.Path(__file__).parents[2]
+NOT_SIGNED = "no key of control.rollout_keys has signed"
+
+
+@pytest.fixture
+def key(tmp_path):
+    return SigningKey(tmp_path / "key")
+
+
+def until(condition, what):
+    return wait_until(condition, DEADLINE, what, POLL_INTERVAL)
+
+
+def trust(sidecar, *keys):
+    sidecar.control = sidecar.control.partition("rollout_keys")[0] + f"rollout_keys = {json.dumps(keys)}\n"
+    if sidecar.alive():
+        until(lambda: "next" not in sidecar.view(), "the end of the rollout")
+        status, result = sidecar.reload()
+        assert status == 200 and "restart" not in str(list(result.values())), result
+
+
+def add(service, *keys, cut=False, gossip=True, join=(), control=""):
+    one = service.new(f"ledger-{len(service.all_sidecars)}")
+    one.gossip_at = f"{one.host}:{free_port()}"
+    if gossip:
+        seeds = [other.gossip_at for other in join or service.sidecars[:2]]
+        one.node += toml_table("[gossip]", {"listen": one.gossip_at, "join": seeds, "keys": [KEY]})
+    one.control += control
+    trust(one, *keys)
+    if cut:
+        one.passing.clear()
+    service.sidecars.append(one.start())
+    if not cut:
+        until(lambda: one.view()["registered"], "its registration")
+    return one
+
+
+def alerts(sidecar):
+    return str(json.loads(sidecar.page("/overview")[1])["alerts"])
+
+
+def reported(service):
+    return {name for report in service.keys("reports").values() for name in report.get("unregistered", ())}
+
+
+def test_a_private_key_is_never_replaced_or_shown(key, tmp_path):
+    private = key.path.read_text().strip()
+    assert key.path.stat().st_mode & 0o777 == 0o600
+    assert run("ctl", "rollout", "keygen", key.path).returncode == 1 and private in key.path.read_text()
+    (tmp_path / "file").write_text(
+        listener(80) + toml_table("[control]", {"endpoints": ["a:1"], "rollout_keys": [private]}))
+    for done in (run("ctl", "rollout", "undo", "--service", "a", "--signing-key", private),
+                 run("validate", "-c", tmp_path / "file")):
+        said = done.stdout + done.stderr
+        assert done.returncode != 0 and "rollout keygen" in said and private[16:32] not in said, said
+
+
+@pytest.mark.slow
+def test_commits_and_undos_travel_by_gossip_and_trials_do_not(service, key):
+    for _ in range(2):
+        add(service, key.public)
+    far = add(service, key.public, cut=True)
+    until(lambda: far.member in reported(service), "a report")
+    for word in ("one", "two"):
+        service.apply(says(word), "--now", *key.option).ends(0, "3 sidecars serve")
+        assert far.word() == word
+    service.ctl("undo", *key.option).ends(0)
+    service.all_say("one")
+    trial, _ = service.trial("tried", *key.option)
+    service.ctl("undo").ends(0, "the trial of version 4 is undone")
+    trial.ends(1)
+    service.all_say("one")
+
+    service.quorum.members[0].kill()
+    for sidecar in service.sidecars:
+        sidecar.end()
+    assert "version 4" not in far.log(None)
+    far.start()
+    assert add(service, key.public, cut=True, join=[far]).word() == "one"
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("signs", [False, True])
+def test_a_cut_off_sidecar_without_keys_is_named(service, key, signs):
+    add(service, *[key.public] * signs)
+    far = add(service, cut=True)
+    until(lambda: far.member in reported(service), "a report")
+    warning = "ledger-1: alive in gossip, but not registered and not on version 1"
+    service.apply(says("one"), "--now", *(*key.option, "--without", far.member) * signs).ends(0, warning)
+    service.ctl("status").ends(0, warning)
+    assert warning in run("ctl", "--endpoints", service.quorum.endpoints, "fleet").stdout
+    assert far.view()["serves"] == 0
+    service.heal()
+    until(lambda: not reported(service), "the end of the report")
+
+
+def test_keys_are_added_and_changed_on_a_running_service(service, key, tmp_path):
+    def newcomer_says(*keys):
+        one = add(service, *keys, gossip=False)
+        word = one.word()
+        one.end()
+        return word
+
+    first = add(service, gossip=False)
+    service.apply(says("one"), "--now").ends(0)
+    (tmp_path / "sidecar.toml").write_text(says("one"))
+    recipe, = re.findall(r"```sh\n(.*?)```", (ROOT / "docs/reference/signed-versions.md").read_text(), re.S)
+    subprocess.run(["sh", "-ec", recipe], cwd=tmp_path, check=True, timeout=DEADLINE,
+                   env={**os.environ, "PATH": f"{os.path.dirname(PROGRAM)}:{os.environ['PATH']}",
+                        "OUTRIDER_ENDPOINTS": service.quorum.endpoints})
+    old = (tmp_path / "rollout.pub").read_text().strip()
+    for keys in ([old], [old, key.public]):
+        trust(first, *keys)
+        assert newcomer_says(*keys) == "one"
+    service.apply(says("two"), "--now", *key.option).ends(0)
+    trust(first, key.public)
+    for wrong in ((), ("--signing-key", tmp_path / "rollout.key")):
+        service.apply(says("wrong"), "--now", *wrong).ends(1, NOT_SIGNED)
+        for to in (0, 2):
+            service.ctl("undo", "--to", to, *wrong).ends(1, "ledger-0: would not follow")
+    assert newcomer_says(key.public) == "two"
+    service.ctl("undo", *key.option).ends(1, "--signed-by")
+    service.ctl("undo", *key.option, "--signed-by", old).ends(0)
+    assert newcomer_says(key.public) == "one"
+
+
+@pytest.mark.parametrize("kind", QUORUMS)
+def test_an_unsigned_version_in_the_quorum_is_not_served_and_a_signed_one_mends_that(service, key):
+    first = add(service, key.public, gossip=False)
+    service.apply(says("one"), "--now", *key.option).ends(0)
+    forged = {**service.keys("rollouts")["current"], "version": 2, "result": "in use", "text": says("evil"),
+              "sha256": hashlib.sha256(says("evil").encode()).hexdigest()}
+    for name in ("versions/ledger/2", "rollouts/ledger/current"):
+        service.quorum.put("outrider/" + name, json.dumps(forged))
+    until(lambda: "lacks a trusted signature" in alerts(first), "the alert")
+    service.ctl("status").ends(0, NOT_SIGNED)
+    fresh = add(service, key.public, gossip=False)
+    assert first.word() == "one" and fresh.fetch("/", fresh.port)[0] == 503
+    assert NOT_SIGNED in fresh.page("/ready")[1]
+    service.ctl("undo", "--to", 2, *key.option).ends(1, "has not signed the stored text")
+    service.apply(says("two"), "--now", *key.option).ends(0, "2 sidecars serve version 3")
+    assert "signature" not in alerts(first)
+
+
+@pytest.mark.slow
+def test_an_apply_right_after_a_restore_reaches_old_and_new_sidecars(service, key):
+    first = add(service, key.public)
+    service.apply(says("one"), "--now", *key.option).ends(0)
+    service.back_up()
+    for word in ("two", "three"):
+        service.apply(says(word), "--now", *key.option).ends(0)
+    first.cut()
+    service.restore()
+    command = service.apply(says("four"), "--now", *key.option)
+    until(lambda: "next" in service.keys("rollouts"), "the proposal")
+    service.heal()
+    command.ends(0, "serves version 4")
+    add(service, key.public, gossip=False)
+    add(service, key.public, cut=True)
+    assert service.words() == {"four": 3}
+
+
+def attack(service, key):
+    """Members with the gossip key offer an old commit, one of another prefix, and one of another key."""
+    before = service.words()
+    stranger = SigningKey(service.directory / "stranger")
+    for signer, prefix, number in ((key, "outrider/", 0), (key, "staging/", 99), (stranger, "outrider/", 99)):
+        with Service(KINDS["outrider"](1)) as other:
+            # The attacker needs a name and a machine of its own.
+            other.all_sidecars += service.all_sidecars
+            evil = add(other, signer.public, gossip=False, control=f'prefix = "{prefix}"\n')
+            other.all_sidecars = [evil]
+            other.quorum.put(f"{prefix}versions/ledger/{number}", "{}")
+            other.apply(says("evil"), "--now", "--prefix", prefix, *signer.option).ends(0)
+            evil.end()
+            evil.node += toml_table("[gossip]", {"listen": evil.gossip_at, "keys": [KEY],
+                                                 "join": [service.sidecars[0].gossip_at]})
+            evil.start()
+            until(lambda: service.sidecars[0].member in evil.page("/members")[1], "the attacker's join")
+            clock.sleep(3)
+            assert service.words() == before
+            assert not any("version 100" in one.log(None) or one.log(None).count("serving version 1 ") > 1
+                           for one in service.sidecars)
+
+
+def measure_thirty():
+    links.enter()
+    Service.network = network = links.Network(31)
+    with Service(KINDS["outrider"](1)) as service:
+        key = SigningKey(service.directory / "key")
+        for number in range(30):
+            add(service, key.public, cut=number != 0)
+        until(lambda: len(reported(service)) == 29, "the report")
+        service.apply(says("first"), "--now", *key.option).ends(0, "30 sidecars serve")
+        network.degrade(0.05, 0)
+        times = []
+        for word in "abcde":
+            began = clock.now()
+            command = service.apply(says(word), "--now", *key.option)
+            service.all_say(word)
+            times.append(round(clock.now() - began, 2))
+            command.ends(0, "30 sidecars serve")
+        print(f"30 sidecars, one reaches the quorum, 5% loss: all serve {times} s after `apply` starts")
+        attack(service, key)
+        subprocess.run([*network.ports[30].prefix(), "ip", "rule", "add", "ipproto", "udp", "blackhole"],
+                       check=True)
+        service.apply(says("without UDP"), "--now", *key.option).ends(0)
+        service.all_say("without UDP")
+    network.close()
+    assert max(times) <= 3
+
+
+@pytest.mark.nightly
+@pytest.mark.realtime
+def test_thirty_sidecars_serve_a_commit_in_3_s_and_no_false_version(capsys):
+    try:
+        links.check_available()
+    except links.Unavailable as why:
+        pytest.skip(str(why))
+    with capsys.disabled():
+        subprocess.run([sys.executable, "-B", __file__], check=True, timeout=10 * DEADLINE,
+                       env={**os.environ, "PYTHONPATH": str(ROOT / "integration")})
+
+
+if __name__ == "__main__":
+    measure_thirty()
