@@ -2,10 +2,13 @@
 
 #include <utility>
 
+#include <openssl/crypto.h>
 #include <openssl/evp.h>
 #include <openssl/hmac.h>
 
+#include "base/bytes.h"
 #include "base/check.h"
+#include "base/hex.h"
 
 namespace outrider {
 namespace {
@@ -49,6 +52,28 @@ Sha256::Digest hmac_sha256(std::string_view key, std::string_view text) {
                  nullptr) != nullptr,
             "OpenSSL must compute an HMAC");
     return out;
+}
+
+std::string proofs_of(std::span<const std::string> secrets, std::string_view text) {
+    std::string out;
+    for (const std::string& secret : secrets) {
+        if (!out.empty()) out += ',';
+        for (const unsigned char byte : hmac_sha256(secret, text))
+            out += {kHexLower[byte >> 4], kHexLower[byte & 15]};
+    }
+    return out;
+}
+
+bool share_a_proof(std::string_view said, std::string_view known) {
+    for (std::size_t i = 0; i < kProofsMax && !said.empty(); ++i) {
+        const std::string_view one = take_until(said, ',');
+        for (std::string_view rest = known; !rest.empty();) {
+            const std::string_view other = take_until(rest, ',');
+            if (one.size() == other.size() && CRYPTO_memcmp(one.data(), other.data(), one.size()) == 0)
+                return true;
+        }
+    }
+    return false;
 }
 
 }  // namespace outrider

@@ -3,6 +3,8 @@
 
 #include <array>
 #include <cstddef>
+#include <span>
+#include <string>
 #include <string_view>
 
 #include <openssl/sha.h>
@@ -26,5 +28,11 @@ class Sha256 {
 
 // HMAC-SHA256 (RFC 2104).
 Sha256::Digest hmac_sha256(std::string_view key, std::string_view text);
+
+inline constexpr std::size_t kProofsMax = 4;
+// Returns one HMAC of `text` for each secret, in hexadecimal and separated by commas.
+std::string proofs_of(std::span<const std::string> secrets, std::string_view text);
+// Returns true if two such lists have an HMAC in common. It compares each pair in constant time.
+bool share_a_proof(std::string_view said, std::string_view known);
 
 }  // namespace outrider

@@ -1,7 +1,9 @@
 #include "control/leadership/wire.h"
 
+#include <fmt/format.h>
 #include <google/protobuf/util/json_util.h>
 
+#include "base/sha256.h"
 #include "control/proto/leadership.pb.h"
 
 namespace outrider::leadership {
@@ -16,6 +18,14 @@ bool in_bounds(const Message& message) {
            message.ballot <= kBallotMax && message.promised <= kBallotMax &&
            message.host.size() <= kHostBytesMax && message.wall <= kReportedTokenMax &&
            message.asked_at >= Instant{};
+}
+
+constexpr std::string_view kBeforeProof = R"({"proof":")";
+
+// `rest` is the record's text after the proof, from the closing quote on.
+std::string record_proof(std::span<const std::string> secrets, std::string_view key, std::int64_t lease,
+                         std::string_view rest) {
+    return proofs_of(secrets, fmt::format("outrider record {} {} {}{}", lease, key.size(), key, rest));
 }
 
 }  // namespace
@@ -84,6 +94,21 @@ std::optional<MemberStatus> status_from_json(std::string_view text) {
     if (!google::protobuf::util::JsonStringToMessage({text.data(), text.size()}, &message, options).ok())
         return std::nullopt;
     return decode_status(message.SerializeAsString());
+}
+
+std::string with_proof(std::span<const std::string> secrets, std::string_view key, std::int64_t lease,
+                       std::string_view object) {
+    const std::string rest = object.size() > 2 ? fmt::format("\",{}", object.substr(1)) : "\"}";
+    return fmt::format("{}{}{}", kBeforeProof, record_proof(secrets, key, lease, rest), rest);
+}
+
+bool is_proven(std::span<const std::string> secrets, std::string_view key, std::int64_t lease,
+               std::string_view record) {
+    if (!record.starts_with(kBeforeProof)) return false;
+    record.remove_prefix(kBeforeProof.size());
+    // An escape in the proof would make a JSON parser read the other fields differently.
+    const std::string_view proof = record.substr(0, record.find_first_not_of("0123456789abcdef,"));
+    return share_a_proof(proof, record_proof(secrets, key, lease, record.substr(proof.size())));
 }
 
 }  // namespace outrider::leadership

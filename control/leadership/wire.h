@@ -2,6 +2,7 @@
 #pragma once
 
 #include <optional>
+#include <span>
 #include <string>
 #include <string_view>
 
@@ -23,5 +24,13 @@ std::optional<Message> decode(std::string_view bytes);
 std::string status_to_json(const MemberStatus& status);
 // Returns nothing if the text is malformed or a field is out of bounds. Unknown fields are ignored.
 std::optional<MemberStatus> status_from_json(std::string_view text);
+
+// Makes a record for the quorum from a JSON object. Its first field, "proof", has one HMAC for each secret.
+// An HMAC covers the lease, all other fields, and the key, which names prefix, group and partition.
+std::string with_proof(std::span<const std::string> secrets, std::string_view key, std::int64_t lease,
+                       std::string_view object);
+// Returns true if with_proof() made `record` for this key and lease, with at least one of these secrets.
+bool is_proven(std::span<const std::string> secrets, std::string_view key, std::int64_t lease,
+               std::string_view record);
 
 }  // namespace outrider::leadership

@@ -1,4 +1,6 @@
 """A request with a wrong Outrider-Member is meant for another service, and never reaches the application."""
+import hmac
+
 import pytest
 
 from harness import toml_table
@@ -9,28 +11,49 @@ from harness.sidecar import Sidecar, app, cluster, route, wait_until
 REFUSED = "with a wrong Outrider-Member"
 
 
-def member(service, secret, ledger, quorum):
+def member(service, secret, ledger, quorum, prefix="outrider/"):
     return Sidecar(toml_table("[node]", {"name": f"{service}-0", "address": "127.0.0.1"})
-                   + toml_table("[control]", {"endpoints": quorum.endpoints.split(",")})
-                   + toml_table("[leadership.main]", {"backend": "control", "secret": secret})
+                   + toml_table("[control]", {"endpoints": quorum.endpoints.split(","), "prefix": prefix})
+                   + toml_table("[leadership.main]", {"backend": "control", "secret": secret, "hold": "1s"})
                    + route(cluster="app", leader_guard="main")
                    + cluster("app", ledger.port, health={"path": "/healthz"}))
 
 
 @pytest.fixture(scope="module")
 def services():
-    """Two services have given their groups the same name. The sidecar of `orders` leads."""
+    """The sidecar of `orders` leads its group. The second application belongs to another service."""
     with OutriderCluster(size=1) as quorum, Ledger() as first, Ledger() as second, \
             member("orders", "a" * 32, first, quorum) as orders:
         first.everywhere = second.everywhere = written = []
         wait_until(lambda: orders.admin("/leader/main").status == 200, 30, "a leader")
-        with member("users", "b" * 32, second, quorum) as users:
-            yield orders, users, written
+        yield quorum, orders, second, written
+
+
+@pytest.fixture
+def users(services):
+    """The leader of this sidecar has died, and its address belongs to the sidecar of `orders` by now."""
+    quorum, orders, ledger, _ = services
+    key = "users/leadership/main/leader"
+    rest = f'","node":"users-1","address":"127.0.0.1:{orders.port}","token":"1"}}'
+    proof = hmac.digest(b"b" * 32, f"outrider record 0 {len(key)} {key}{rest}".encode(), "sha256")
+    quorum.put(key, '{"proof":"' + proof.hex() + rest)
+    with member("users", "b" * 32, ledger, quorum, "users/") as sidecar:
+        yield sidecar
 
 
 @pytest.mark.slow
-def test_a_write_of_another_service_is_refused_and_both_sides_say_why(services):
-    orders, users, written = services
+def test_a_service_with_the_group_name_of_another_one_forwards_nothing_and_says_why(services):
+    quorum, orders, ledger, written = services
+    with member("users", "b" * 32, ledger, quorum) as sidecar:
+        assert sidecar.get("/items/7", method="DELETE").status == 503 and not written
+        sidecar.wait_for_log("does not prove the group's secret")
+        wait_until(lambda: b"its own group name" in sidecar.admin("/ready").body, 30, "an unready sidecar")
+        assert orders.admin("/leader/main").status == orders.admin("/ready").status == 200
+
+
+@pytest.mark.slow
+def test_a_write_of_another_service_is_refused_and_both_sides_say_why(services, users):
+    _, orders, _, written = services
     for _ in range(3):
         response = users.get("/items/7", method="DELETE")
         assert response.status == 503 and b"belongs to another service" in response.body

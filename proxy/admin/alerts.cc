@@ -2,6 +2,7 @@
 
 #include <algorithm>
 
+#include "base/printable.h"
 #include "control/rollout/own_files.h"
 #include "proxy/admin/key_search.h"
 #include "proxy/gossip/gossip.h"
@@ -243,6 +244,15 @@ void check_groups(std::vector<Alert>& out, const Server& server) {
                                "`. A leader that cannot renew the Lease "
                                "stops when its lease ends."});
             out.back().grace = kGrace;
+        }
+        if (const std::string key = server.leadership().unproven_key(group.name); !key.empty()) {
+            out.push_back(
+                {"unproven " + group.name,
+                 key.ends_with("/leader"),
+                 "Group " + group.name + ": a record in the quorum does not prove the group's secret",
+                 "Give all members a `secret` in common, and each service its own group name. If no running "
+                 "sidecar wrote this key, close the quorum to strangers, and delete the key.",
+                 {printable_text(key, 400)}});
         }
         check_standby(out, first);
         check_voters(out, group, server.leadership().members(group.name));

@@ -45,6 +45,8 @@ class ElectionBackend {
     virtual bool alone() const { return false; }
     // Describes a problem of the group for the log. Empty if there is none.
     virtual std::string problem() const { return {}; }
+    // Returns the key of a record in the quorum that this sidecar does not believe. Empty if there is none.
+    virtual std::string unproven_key() const { return {}; }
     // While this sidecar leads with a token that may be too low, says how the members' clocks differed.
     virtual std::string token_doubt() const { return {}; }
     // Returns the secret that the Lease holds for a group whose file has none. Empty until it is known. It

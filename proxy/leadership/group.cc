@@ -21,13 +21,7 @@ constexpr Duration kLossAlertTime = std::chrono::hours(1);
 
 // Returns one password for each secret, separated by commas. No secret can be computed from them.
 std::string password_of(const std::string& group, const std::vector<std::string>& secrets) {
-    std::string out;
-    for (const std::string& secret : secrets) {
-        if (!out.empty()) out += ',';
-        for (const unsigned char byte : hmac_sha256(secret, "outrider member " + group))
-            out += fmt::format("{:02x}", byte);
-    }
-    return out;
+    return proofs_of(secrets, "outrider member " + group);
 }
 
 const char* name_of(leadership::State state) {

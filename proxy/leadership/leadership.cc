@@ -70,7 +70,7 @@ Result<void> Leadership::start(const config::Settings& settings,
         partitions_[group.name] = std::make_unique<Partitions>(
             *quorum,
             Partitions::Settings{
-                group.name, keys + group.name + "/", settings.node.name, group.lease,
+                {group.name, keys + group.name + "/", settings.node.name, group.lease, group.secrets},
                 fmt::format("{} by {}", group.partitions, config::to_string(*group.partition_by))},
             std::move(candidates));
     }
@@ -108,6 +108,21 @@ std::vector<ReachWatch::Finding> Leadership::reach_findings() const {
         if (watch->finding()) out.push_back(*watch->finding());
     }
     return out;
+}
+
+std::string Leadership::unproven_key(const std::string& group) const {
+    for (const auto& partition : groups_.at(group)) {
+        if (std::string key = partition->backend().unproven_key(); !key.empty()) return key;
+    }
+    return partitions_.contains(group) ? partitions_.at(group)->unproven_key() : "";
+}
+
+bool Leadership::blocked(const std::string& group) const {
+    return std::ranges::all_of(groups_.at(group), [](const auto& partition) {
+        if (partition->backend().unproven_key().empty()) return false;
+        const View view = partition->view();
+        return view.routed && view.leader.empty() && view.since > 2 * view.lease;
+    });
 }
 
 void Leadership::publish_leaders(const std::string& group) {

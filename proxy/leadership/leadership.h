@@ -111,6 +111,11 @@ class Leadership {
     bool alone(const std::string& group) const;
     // Lists the groups in which this member and another one cannot reach each other.
     std::vector<ReachWatch::Finding> reach_findings() const;
+    // Returns the key of a record that lacks the group's proof, a leader's if possible. Empty if all are
+    // proven.
+    std::string unproven_key(const std::string& group) const;
+    // Returns true if the group has a route, and unproven records have blocked all its leads for two leases.
+    bool blocked(const std::string& group) const;
     std::vector<View> view() const;
     View view(const std::string& group) const;
     struct Change {

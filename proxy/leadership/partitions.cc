@@ -96,9 +96,7 @@ void Partitions::compare_count() {
 }
 
 void Partitions::watch() {
-    roster_.emplace(quorum_,
-                    Roster::Settings{settings_.group, settings_.keys, settings_.self, settings_.lease},
-                    [this](const client::WatchUpdate& update) { on_update(update); });
+    roster_.emplace(quorum_, settings_, [this](const client::WatchUpdate& update) { on_update(update); });
     roster_->set_status(own_status());
     quorum_.loop().schedule(*this, kIdlePoll);
 }

@@ -35,11 +35,7 @@ class Partitions final : private Timer {
       protected:
         ~Candidate() = default;
     };
-    struct Settings {
-        std::string group;
-        std::string keys;  // PREFIXleadership/GROUP/
-        std::string self;
-        Duration lease{};
+    struct Settings : Roster::Settings {
         // For example "64 by header:X-Account". All members must partition the keys in the same way.
         std::string division;
     };
@@ -56,6 +52,7 @@ class Partitions final : private Timer {
     // A member that is aside takes no partitions. The caller hands over those that it leads.
     void set_reach(const leadership::ReachStatus& reach);
     const leadership::MemberStatuses& statuses() const;
+    std::string unproven_key() const { return roster_ ? roster_->unproven_key() : ""; }
     // Says what this member waits for. Empty once it has joined.
     const std::string& waits_for() const { return waits_for_; }
 

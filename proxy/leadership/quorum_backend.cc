@@ -1,6 +1,6 @@
 // Elects through the quorum: runs leadership::KeyElection over the client of [control]. There are two keys
 // under PREFIXleadership/GROUP/, or under PREFIXleadership/GROUP/PARTITION/:
-//   leader   {"node":"ledger-0","address":"10.0.0.7:8080","token":"1766019600123"}, with the leader's lease
+//   leader   {"proof":"…","node":"ledger-0","address":"10.0.0.7:8080","token":"1766019600123"}, with a lease
 //   token    the highest token so far, without a lease
 #include <algorithm>
 #include <charconv>
@@ -13,6 +13,7 @@
 #include "base/uv/acceptor.h"
 #include "config/text/syntax.h"
 #include "control/leadership/key_election.h"
+#include "control/leadership/wire.h"
 #include "proxy/leadership/election_backend.h"
 #include "proxy/leadership/listener_address.h"
 #include "proxy/leadership/roster.h"
@@ -62,24 +63,15 @@ std::string leader_text(const leadership::Leader& leader) {
     return out.dump();
 }
 
-// A value that outrider did not write still blocks the election: it counts as a leader without a name.
 leadership::Leader leader_from(const std::string& text) {
-    leadership::Leader out;
     const Json value = Json::parse(text, nullptr, false);
     const auto field = [&](const char* name) {
         const bool there = value.is_object() && value.contains(name) && value[name].is_string();
         return there ? value[name].get<std::string>() : std::string();
     };
-    const Result<config::HostPort> address = config::parse_host_port(field("address"));
-    if (address) {
-        out.host = address->host;
-        out.port = address->port;
-    } else if (!field("address").empty() || token_of(field("token")) == 0) {
-        return out;
-    }
-    out.name = field("node");
-    out.token = token_of(field("token"));
-    return out;
+    const Result<config::HostPort> parsed = config::parse_host_port(field("address"));
+    const config::HostPort address = parsed ? *parsed : config::HostPort{};
+    return {field("node"), address.host, address.port, token_of(field("token"))};
 }
 
 class QuorumBackend final : public ElectionBackend {
@@ -91,6 +83,7 @@ class QuorumBackend final : public ElectionBackend {
           name_(context.node.name),
           address_{published_host(context.listener.host, context.node.address), context.listener.port},
           lease_(context.group.lease),
+          secrets_(context.group.secrets),
           watches_(context.group.partitions == 0),
           keys_(std::move(keys)),
           quorum_(quorum),
@@ -100,7 +93,7 @@ class QuorumBackend final : public ElectionBackend {
 
     Result<void> open() override {
         if (!watches_) return {};
-        roster_.emplace(quorum_, Roster::Settings{group_, keys_, name_, lease_},
+        roster_.emplace(quorum_, Roster::Settings{group_, keys_, name_, lease_, secrets_},
                         [this](const client::WatchUpdate& update) {
                             for (const v3::Event& event : update.events) {
                                 if (event.kv().key() == keys_ + "leader") on_leader_event(event);
@@ -133,8 +126,8 @@ class QuorumBackend final : public ElectionBackend {
             return fmt::format("the quorum refuses to write {}leader, so this sidecar cannot lead: {}", keys_,
                                refusal_);
         if (leader && leader->name.empty())
-            return "no sidecar wrote the quorum's key " + keys_ +
-                   "leader: delete that key, or no member can lead";
+            return "the quorum's key " + keys_ +
+                   "leader does not prove the group's secret, and blocks the lead";
         // A pod that restarts at a new address finds its former lease, which expires without help.
         if (!leader || !has_same_name(*leader) || now - leader->since < 2 * std::max(lease_, kQuorumLeaseMin))
             return {};
@@ -142,6 +135,11 @@ class QuorumBackend final : public ElectionBackend {
             "the process at {}:{} leads under the name {}, which this sidecar at {} has too: give each its "
             "own node.name",
             leader->host, leader->port, name_, config::to_string(address_));
+    }
+    std::string unproven_key() const override {
+        const std::optional<leadership::Leader> leader = election_.leader(uv::read_boot_clock());
+        if (leader && leader->name.empty()) return keys_ + "leader";
+        return roster_ ? roster_->unproven_key() : "";
     }
     std::string waits_for() const override {
         if (election_.informed()) return {};
@@ -158,9 +156,9 @@ class QuorumBackend final : public ElectionBackend {
     bool status_delivered() const override { return !roster_ || roster_->delivered(); }
 
     void on_leader_event(const v3::Event& event) override {
-        std::optional<leadership::Leader> leader;
-        if (event.type() == v3::Event::PUT) leader = leader_from(event.kv().value());
-        election_.on_watch_event(leader, event.kv().lease(), uv::read_boot_clock());
+        leadership::Keys keys;
+        if (event.type() == v3::Event::PUT) read_leader(event.kv(), keys);
+        election_.on_watch_event(keys.leader, keys.lease, uv::read_boot_clock());
         changed_();
     }
     void set_takeover_delay(Duration delay) override {
@@ -260,12 +258,25 @@ class QuorumBackend final : public ElectionBackend {
                          changed_();
                      });
     }
-    leadership::Keys keys_from(const v3::RangeResponse& response) const {
+    // An unproven record counts as a leader without name, address or lease, so it only blocks the election.
+    void read_leader(const v3::KeyValue& record, leadership::Keys& out) {
+        out.leader.emplace();
+        if (!leadership::is_proven(secrets_, record.key(), record.lease(), record.value())) return;
+        const leadership::Leader leader = leader_from(record.value());
+        // Any client can grant an ended lease again, and replay its record. A member writes a higher token.
+        if (leader.token <= proven_token_ && record.mod_revision() > proven_revision_) return;
+        if (leader.token > proven_token_) {
+            proven_token_ = leader.token;
+            proven_revision_ = record.mod_revision();
+        }
+        out.leader = leader;
+        out.lease = record.lease();
+    }
+    leadership::Keys keys_from(const v3::RangeResponse& response) {
         leadership::Keys out;
         for (const v3::KeyValue& entry : response.kvs()) {
             if (entry.key() == keys_ + "leader") {
-                out.leader = leader_from(entry.value());
-                out.lease = entry.lease();
+                read_leader(entry, out);
             } else if (entry.key() == keys_ + "token") {
                 out.token = token_of(entry.value());
                 out.token_revision = entry.mod_revision();
@@ -286,7 +297,8 @@ class QuorumBackend final : public ElectionBackend {
         unchanged.set_mod_revision(request.token_revision);
         v3::PutRequest& leader = *txn.add_success()->mutable_request_put();
         leader.set_key(keys_ + "leader");
-        leader.set_value(leader_text(request.leader));
+        leader.set_value(
+            leadership::with_proof(secrets_, leader.key(), request.lease, leader_text(request.leader)));
         leader.set_lease(request.lease);
         v3::PutRequest& token = *txn.add_success()->mutable_request_put();
         token.set_key(keys_ + "token");
@@ -299,6 +311,7 @@ class QuorumBackend final : public ElectionBackend {
     const std::string name_;
     const config::HostPort address_;
     const Duration lease_;
+    const std::vector<std::string> secrets_;
     // If false, Partitions watches the keys and calls on_leader_event().
     const bool watches_;
     const std::string keys_;  // prefix of `leader` and `token`
@@ -307,6 +320,8 @@ class QuorumBackend final : public ElectionBackend {
     leadership::KeyElection election_;
     const std::function<void()> changed_;
     std::optional<Roster> roster_;
+    leadership::Token proven_token_ = 0;  // the highest so far
+    std::int64_t proven_revision_ = 0;    // of that token's record
     std::string failure_;
     // Says why the quorum refused the latest write. Cleared as soon as there is a leader.
     std::string refusal_;

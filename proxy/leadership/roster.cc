@@ -45,12 +45,17 @@ void Roster::set_status(const leadership::MemberStatus& status) {
 }
 
 void Roster::on_event(const client::v3::Event& event) {
-    if (!event.kv().key().starts_with(prefix_)) return;
-    const std::string name = event.kv().key().substr(prefix_.size());
+    const client::v3::KeyValue& record = event.kv();
+    if (!record.key().starts_with(prefix_)) return;
+    const std::string name = record.key().substr(prefix_.size());
     const bool put = event.type() == client::v3::Event::PUT;
+    const bool proven =
+        leadership::is_proven(settings_.secrets, record.key(), record.lease(), record.value());
+    unproven_.erase(record.key());
+    if (put && !proven) unproven_.insert(record.key());
     std::optional<leadership::MemberStatus> status;
-    if (put && name.size() <= leadership::kNodeNameBytesMax)
-        status = leadership::status_from_json(event.kv().value());
+    if (put && proven && name.size() <= leadership::kNodeNameBytesMax)
+        status = leadership::status_from_json(record.value());
     if (name != settings_.self) {
         if (status) {
             statuses_[name] = *status;
@@ -62,8 +67,15 @@ void Roster::on_event(const client::v3::Event& event) {
     published_ = status;
     // A write that timed out may take effect after a newer one. Another process of this name is left alone,
     // or the two would overwrite each other without end.
-    const bool own = lease_ && event.kv().lease() == lease_->id().value;
-    if (!put || (own && event.kv().value() != leadership::status_to_json(status_))) dirty_ = true;
+    const bool own = lease_ && record.lease() == lease_->id().value;
+    if (!put || !proven || (own && record.value() != own_record())) dirty_ = true;
+    // A process with this name and another secret restores its status too, so each write waits.
+    if (put && !proven && !scheduled()) quorum_.loop().schedule(*this, kRosterRetry);
+}
+
+std::string Roster::own_record() const {
+    return leadership::with_proof(settings_.secrets, prefix_ + settings_.self, lease_->id().value,
+                                  leadership::status_to_json(status_));
 }
 
 // The key disappears with its lease, so each new lease writes the key again.
@@ -88,7 +100,7 @@ void Roster::write() {
     dirty_ = false;
     client::v3::PutRequest put;
     put.set_key(prefix_ + settings_.self);
-    put.set_value(leadership::status_to_json(status_));
+    put.set_value(own_record());
     put.set_lease(lease_->id().value);
     writing_ = quorum_.call(put, {.timeout = settings_.lease, .repeatable = true}, [this](const auto& reply) {
         writing_ = 0;

@@ -10,6 +10,7 @@
 
 #include <memory>
 #include <optional>
+#include <set>
 #include <string>
 
 #include "control/client/lease.h"
@@ -25,6 +26,7 @@ class Roster final : private Timer {
         std::string keys;  // PREFIXleadership/GROUP/
         std::string self;
         Duration lease{};
+        std::vector<std::string> secrets;
     };
     // `on_update` gets each update of the group's keys, after statuses() has taken it in. The quorum's client
     // outlives this object.
@@ -37,10 +39,13 @@ class Roster final : private Timer {
     // Returns this member's status as the others see it. Empty while the quorum has none.
     const std::optional<leadership::MemberStatus>& published() const { return published_; }
     bool delivered() const { return published_ == status_; }
+    // Returns the key of a status that is ignored because it lacks the proof. Empty if there is none.
+    std::string unproven_key() const { return unproven_.empty() ? "" : *unproven_.begin(); }
 
   private:
     void on_timeout(Instant now) override;
     void on_event(const client::v3::Event& event);
+    std::string own_record() const;
     void grant();
     void write();
 
@@ -50,7 +55,8 @@ class Roster final : private Timer {
     leadership::MemberStatus status_;
     leadership::MemberStatuses statuses_;
     std::optional<leadership::MemberStatus> published_;
-    bool dirty_ = true;  // the key must be written
+    std::set<std::string> unproven_;  // among the watched keys
+    bool dirty_ = true;               // the key must be written
     client::CallId writing_ = 0;
     std::unique_ptr<client::Lease> lease_;
     client::Watch watch_;

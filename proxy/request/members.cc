@@ -3,32 +3,16 @@
 #include <algorithm>
 #include <memory>
 
-#include <openssl/crypto.h>
-
 #include "base/bytes.h"
 #include "base/http/field_names.h"
 #include "base/log.h"
 #include "base/log_throttle.h"
+#include "base/sha256.h"
 #include "proxy/snapshot/leader_state.h"
 
 namespace outrider::proxy {
 
-namespace {
-
-// Compares the elements in constant time.
-bool share_an_element(std::string_view said, std::string_view known) {
-    for (std::size_t i = 0; i < config::kSecretsMax && !said.empty(); ++i) {
-        const std::string_view one = take_until(said, ',');
-        for (std::string_view rest = known; !rest.empty();) {
-            const std::string_view other = take_until(rest, ',');
-            if (one.size() == other.size() && CRYPTO_memcmp(one.data(), other.data(), one.size()) == 0)
-                return true;
-        }
-    }
-    return false;
-}
-
-}  // namespace
+static_assert(config::kSecretsMax <= kProofsMax);
 
 bool is_from_member(const ListenerEntry& listener, const http::RequestHead& head) {
     if (listener.leader_states.empty()) return false;
@@ -37,7 +21,7 @@ bool is_from_member(const ListenerEntry& listener, const http::RequestHead& head
     const std::string_view said = head.value(*field);
     return std::any_of(listener.leader_states.begin(), listener.leader_states.end(),
                        [&](const std::shared_ptr<LeaderState>& leader_state) {
-                           return share_an_element(said, leader_state->password());
+                           return share_a_proof(said, leader_state->password());
                        });
 }
 

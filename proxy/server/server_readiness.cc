@@ -52,6 +52,10 @@ Readiness::Facts Server::readiness_facts() const {
         if (finding.unready && facts.cut_off.empty()) facts.cut_off = finding.what + ". " + finding.action;
     }
     for (const config::LeadershipSettings& group : snapshot_->settings.leadership) {
+        if (leadership_->blocked(group.name))
+            facts.cut_off = group.name +
+                            ": the leader does not prove the group's secret. Give each service its own group "
+                            "name, and all members the same secret";
         if (leadership_->alone(group.name)) {
             facts.alone =
                 group.name +

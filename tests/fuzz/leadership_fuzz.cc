@@ -1,5 +1,5 @@
 // Any bytes as an election message or a status from another sidecar, as a message between a wrapper and
-// its sidecar, and as a Kubernetes Lease.
+// its sidecar, as a record in the quorum, and as a Kubernetes Lease.
 //
 // The bytes are refused, or they are a message that survives encoding and decoding.
 #include <cstddef>
@@ -34,6 +34,12 @@ extern "C" int LLVMFuzzerTestOneInput(const std::uint8_t* data, std::size_t size
         require(back && encode_lease(*back, "name") == put, "a Lease comes back as it was");
         require(leadership::node_of_holder(lease->holder).size() <= lease->holder.size(), "a name is a part");
     }
+    const std::string secrets[] = {"secret"};
+    const std::string record = leadership::with_proof(secrets, "key", 1, bytes);
+    require(leadership::is_proven(secrets, "key", 1, record), "a member's record is proven");
+    require(!leadership::is_proven(secrets, "key", 2, record), "a proof holds for one lease");
+    // The key depends on the input, so that the fuzzer cannot learn a proof from the comparisons.
+    require(!leadership::is_proven(secrets, bytes, 1, bytes), "other bytes prove nothing");
     const auto message = leadership::decode(bytes);
     if (!message) return 0;
     const std::string once = leadership::encode(*message);
