@@ -21,6 +21,9 @@
 
 namespace outrider::http {
 
+// The budget counts this for a stream with a usual head, its exchange, its call and its upstream stream.
+inline constexpr std::size_t kStreamBytes = 8 * 1024;
+
 // Why a response cannot be delivered any more.
 enum class AbortReason : std::uint8_t {
     kClientGone,  // the client closed its connection

@@ -241,6 +241,7 @@ void ServerConnection::begin_stream() {
     body_read_disabled_ = false;
     window_open_ = false;
     stream.handler_ = &handler_.new_handler(*this, stream);
+    if (!stream.front_) stream.count_memory();
     if (may_start(stream)) {
         stream.started_ = true;
         stream.handler_->on_request();
@@ -249,7 +250,7 @@ void ServerConnection::begin_stream() {
     }
 }
 
-bool ServerConnection::may_start(const Http1ServerStream& stream) const {
+bool ServerConnection::may_start(const Http1ServerStream& stream) {
     if (&stream == front_) return true;
     if (serial) return false;
     // Requests run in parallel only if all are safe (RFC 9112 section 9.3.2) and none is an upgrade.
@@ -260,7 +261,10 @@ bool ServerConnection::may_start(const Http1ServerStream& stream) const {
         if (!is_safe(other->request_.method) || other->request_.upgrade) return false;
         if (!other->keep_alive_ && other != &stream) return false;
     }
-    return true;
+    // HTTP/1.1 cannot refuse one stream, so the request waits for an earlier response.
+    if (!loop().budget().above(Budget::Level::kNewStream)) return true;
+    loop().budget().record_shortage(loop().now());
+    return false;
 }
 
 void ServerConnection::disable_body_timeouts(const Http1ServerStream& stream) {
@@ -410,6 +414,7 @@ void ServerConnection::advance_queue() {
             break;
         }
         front_->front_ = true;
+        front_->charge_.clear();
         if (!front_->held_.empty()) {
             write_copy(front_->held_);
             std::string().swap(front_->held_);

@@ -19,6 +19,7 @@
 #include <string>
 #include <string_view>
 
+#include "base/budget.h"
 #include "base/http/accepted_connection.h"
 #include "base/http/linger.h"
 #include "base/http/server_stream.h"
@@ -100,11 +101,13 @@ class Http1ServerStream final : public ServerStream, private BodyWriter {
     void write(std::string_view data, bool stable) override;
     // Resets the stream for reuse by the pool.
     void recycle();
+    void count_memory();
 
     ServerConnection* connection_ = nullptr;
     Http1ServerStream* next_ = nullptr;
     std::string held_;  // output waiting for earlier responses
     std::size_t held_reserved_at_ = 0;
+    Charge charge_;  // only behind other requests
     bool front_ = false;
     bool started_ = false;   // on_request() was called
     bool bodiless_ = false;  // HEAD, 204, 304
@@ -189,7 +192,7 @@ class ServerConnection final : public uv::TcpStream, public AcceptedConnection, 
     Http1ServerStream& add_stream();
     void release(Http1ServerStream& stream);
     void begin_stream();
-    bool may_start(const Http1ServerStream& stream) const;
+    bool may_start(const Http1ServerStream& stream);
     void start_waiting();
     void reject(int status, const char* reason);
     void update_reading();

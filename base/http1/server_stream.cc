@@ -20,12 +20,18 @@ void Http1ServerStream::recycle() {
     storage_.clear_if_larger_than(kHeldKept);
     if (held_.capacity() > 64) std::string().swap(held_);
     held_.clear();
+    charge_.clear();
     next_ = nullptr;
     response_bytes_ = request_bytes_ = 0;
     status_ = 0;
     front_ = started_ = request_complete_ = response_started_ = response_finished_ = false;
     bodiless_ = chunked_ = until_close_ = keeps_receiving_ = tunnel_ = false;
     keep_alive_ = true;
+}
+
+// max_connections bounds the first request of each connection, and the budget bounds those behind it.
+void Http1ServerStream::count_memory() {
+    charge_.set(connection_->loop().budget(), kStreamBytes + request_.bytes_size + held_.size());
 }
 
 char* Http1ServerStream::reserve(std::size_t size) {
@@ -44,6 +50,7 @@ void Http1ServerStream::write(std::string_view data, bool stable) {
     response_bytes_ += data.size();
     if (!front_) {
         held_.append(data);
+        count_memory();
     } else {
         if (stable) {
             connection_->write_stable(data);

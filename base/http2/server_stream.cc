@@ -7,8 +7,6 @@ namespace outrider::http2 {
 
 namespace {
 constexpr std::size_t kHeadKept = 4096;  // in the pool
-// This covers a stream with a usual head, its exchange, its call and its end of an upstream connection.
-constexpr std::size_t kStreamBytes = 8 * 1024;
 // The end of an early response waits this long for a client that has stopped sending.
 constexpr Duration kHeldEndSilence = std::chrono::seconds(1);
 constexpr BadHead kNoMemory{503, "too many bytes of requests wait for their upstreams"};
@@ -264,7 +262,7 @@ bool ServerStream::count_memory() {
     // The growth of a window was charged when it was granted.
     const std::size_t withheld = withheld_bytes() - std::min(withheld_bytes(), window_growth());
     const std::size_t bytes =
-        kStreamBytes + withheld + shrink_output() + std::max(state_.field_bytes, kHeadKept) - kHeadKept;
+        http::kStreamBytes + withheld + shrink_output() + std::max(state_.field_bytes, kHeadKept) - kHeadKept;
     Budget& budget = connection_->loop().budget();
     if (connection_->open_streams() == 1) charge_.set(budget, bytes);
     if (charge_.try_set(budget, bytes, Budget::Level::kStream)) return true;

@@ -3,10 +3,12 @@
 import contextlib
 import os
 import socket
+import threading
 
 import pytest
 
 from harness import frames as f, grpc_peers
+from harness.clock import DEADLINE
 from harness.exposition import scrape
 from harness.frames import FrameClient
 from harness.http2_upstream import Http2Upstream
@@ -118,6 +120,41 @@ def test_streams_cannot_take_all_files(start, stack):
     honest.request("/wait")
     wait_until(lambda: honest.get().status == 200, what="room for a second stream")
     assert_all_is_released(sidecar, [greedy, honest])
+
+
+def pipeline(sidecar, stack, count, target):
+    """Returns a client that has earned the right to pipeline `count` requests, and has sent them."""
+    client = stack.enter_context(sidecar.client())
+    for _ in range(count):
+        assert client.request(request_bytes()).status == 200
+    client.send(request_bytes(target) * count)
+    return client
+
+
+def test_pipelined_requests_cannot_take_all_files_and_none_fails(stack):
+    gate = threading.Event()
+
+    def script(exchange):
+        if exchange.request.target == b"/held":
+            gate.wait(DEADLINE)
+        exchange.reply()
+
+    upstream = stack.enter_context(app(script=script))
+    sidecar = stack.enter_context(Sidecar(route(cluster="app") + cluster("app", upstream.port),
+                                          prefix=open_files(160), inbound={"max_pipelined": 256}))
+    greedy = pipeline(sidecar, stack, 170, "/held")
+    wait_until(lambda: metric(sidecar, "budget_sockets") > 30)
+    assert sidecar.get().status == 200
+    gate.set()
+    assert {greedy.response().status for _ in range(170)} == {200}
+    assert_all_is_released(sidecar, [greedy])
+
+
+def test_pipelined_requests_count_as_memory(start, stack):
+    sidecar = start()
+    client = pipeline(sidecar, stack, 9, "/wait")
+    wait_until(lambda: metric(sidecar, "budget_bytes") // 8192 == 8, what="8 KiB for each but the first")
+    assert_all_is_released(sidecar, [client])
 
 
 def test_at_max_connections_stalled_calls_are_evicted_and_waiting_requests_stay(start, stack):
