@@ -1,9 +1,11 @@
 """Reads peers.conf, fills in the templates of peers/, starts peers."""
 
 import os
+import pathlib
 import re
 import shlex
 import shutil
+import sys
 import urllib.request
 from dataclasses import dataclass
 
@@ -109,3 +111,13 @@ def make_peer(columns, run, build, backend_port, taken):
     command = re.sub(r"\{CONFIG:([^}]+)\}", config, command)
     return Peer(name, port, tier, shlex.split(substitute(command, values)), os.path.join(run, f"{name}.log"),
                 values["ADMIN"])
+
+
+def start(stack, name, port, argv, run, core):
+    """Starts a program that ends with `stack`. The bench exits if the program does not listen."""
+    peer = Peer(name, port, "core", [str(word) for word in argv], str(run / f"{name}.log"))
+    child = None if peer.missing() else peer.start(core)
+    if not child:
+        sys.exit(f"{name}: {peer.missing() or pathlib.Path(peer.log).read_text()[-500:]}")
+    stack.callback(child.stop)
+    return child
