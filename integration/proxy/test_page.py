@@ -71,6 +71,16 @@ def test_the_keyboard_alone_opens_a_route(pair, browser):
     assert browser.run("return document.activeElement.tagName") == "SUMMARY"
 
 
+def test_the_page_shows_pipelining_and_why_it_is_declined(browser):
+    with app(script=lambda exchange: exchange.reply(fields=[(b"Set-Cookie", b"a=b")])) as upstream, \
+         Sidecar(route(cluster="app") + cluster("app", upstream.port, channel={"mode": "pipelined"})) as one:
+        assert one.get().status == one.get().status == 200
+        browser.open(f"http://127.0.0.1:{one.admin_port}/")
+        wait_until(lambda: "it sets cookies" in browser.text("#more"))
+        assert "wait behind others" in browser.text("#more").lower() and "50 %" in browser.text("#more")
+        assert browser.console_errors() == []
+
+
 def test_the_page_shows_repeats_with_their_lines(browser):
     with app() as upstream, \
             Sidecar(route(cluster="app", observe_duplicates=True) + cluster("app", upstream.port)) as sidecar:

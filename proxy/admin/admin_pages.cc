@@ -301,6 +301,10 @@ Json clusters_json(const Server& server, const std::vector<ClusterReport>& repor
                 endpoints.back()["channels"] = e.pipelines;
                 endpoints.back()["channel_depth"] = e.pipeline_depth;
                 endpoints.back()["stalls"] = e.stalls;
+                endpoints.back()["pipelined"] = e.pipelined;
+                endpoints.back()["kept_apart"] = e.kept_apart;
+                const double mean = e.pipelined == 0 ? 0 : e.waited_ms / static_cast<double>(e.pipelined);
+                endpoints.back()["wait_behind_others_ms"] = std::round(mean * 1000) / 1000;
                 if (!e.fallback.empty()) endpoints.back()["pooled_because"] = e.fallback;
             }
             for (const EndpointStatus& status : statuses) {

@@ -65,8 +65,8 @@ std::string tables(const Json& overview) {
         out += "</h2>";
         Json endpoints = Json::array();
         for (const Json& endpoint : cluster["endpoints"])
-            endpoints.push_back(
-                pick(endpoint, {"endpoint", "state", "reason", "since", "requests", "failures"}));
+            endpoints.push_back(pick(endpoint, {"endpoint", "state", "reason", "since", "requests",
+                                                "failures", "wait_behind_others_ms", "pooled_because"}));
         append_html_value(out, endpoints);
     }
     for (const auto& [key, title] : {std::pair{"duplicates", "Duplicates"},

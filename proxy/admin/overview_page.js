@@ -217,6 +217,9 @@ function peers() {
 function extras() {
   const batches = data.routes.filter(r => r.batch), shared = data.routes.filter(r => r.collapse);
   const part = (title, ...rest) => [h('h2', {}, title), h('div', {class: 'card plain'}, table(...rest))];
+  const pipelines = data.clusters.flatMap(c => c.endpoints.filter(e => 'pipelined' in e).slice(0, 20).map(e => [
+    [c.name, ' ', h('span', {class: 'soft'}, e.endpoint), e.pooled_because ? h('small', {}, 'pooled, because ' + e.pooled_because) : null],
+    share(e.pipelined, e.requests), share(e.kept_apart, e.requests), latency(e.wait_behind_others_ms * 1e3)]));
   const known = n => n == null ? '–' : count(n);
   return [
     data.stores.length ? part('Idempotency keys', [['Store', 't'], ['State', 't'], ['In flight', 'wide'], ['Done', ''], ['Unknown', '']], data.stores.map(s => [
@@ -225,6 +228,7 @@ function extras() {
       s.unknown ? h('a', {class: 'warn', href: `/idempotency/${s.store}?state=unknown`}, count(s.unknown)) : known(s.unknown)])) : null,
     batches.length ? part('Batches', [['Route', 't'], ['Requests', ''], ['Calls', ''], ['Waiting', '']], batches.map(r => [r.name, count(r.batch.requests), count(r.batch.calls), count(r.batch.waiting)])) : null,
     shared.length ? part('Collapse', [['Route', 't'], ['Requests', ''], ['Served by a shared call', '']], shared.map(r => [r.name, count(r.requests), count(r.collapse.collapsed)])) : null,
+    pipelines.length ? part('Pipelining', [['Endpoint', 't'], ['Pipelined', ''], ['Pooled to keep users apart', 'wide'], ['Mean wait behind others', '']], pipelines) : null,
   ];
 }
 

@@ -184,6 +184,9 @@ void Attempt::on_response_head(http::ResponseHead& head) {
         cancel(AttemptOutcome::kMisdirected, true);
         return call_.attempt_misdirected(reason);
     }
+    if (cluster_->pipelines_anonymous() && head.find("Set-Cookie") != nullptr &&
+        call_.request().pipeline_user().anonymous)
+        cluster_->record_anonymous_cookie();
     // Any other head shows that no refusal will come.
     if (go_ahead_timer_.scheduled()) call_.worker().loop().schedule(go_ahead_timer_, Duration(0));
     if (head.status == RequestBody::kGoAheadStatus && std::exchange(go_ahead_due_, false)) return;

@@ -95,7 +95,7 @@ StreamOptions Call::stream_options(bool fresh) const {
     if (request_->no_implicit_retry && context.pin_id == 0) options.idle_max = kIdleMaxWithoutRetry;
     if (fresh) options.idle_max = Duration(0);
     options.sent_once = request_->no_implicit_retry || !request_->retryable();
-    options.can_pipeline = can_pipeline();
+    if (can_pipeline()) options.pipeline_user = request_->pipeline_user();
     return options;
 }
 

@@ -3,6 +3,7 @@
 #include <algorithm>
 
 #include "base/grpc_code_names.h"
+#include "base/http/field_names.h"
 #include "filters/idempotency/rules/not_executed.h"
 #include "filters/selector.h"
 #include "proxy/request/worker_context.h"
@@ -204,7 +205,7 @@ void Request::begin_observation() {
 }
 
 // The selector allocates, and judges each name anew. So only a route that names its cookies pays for it.
-std::uint64_t Request::content_digest(RepeatObserver& observer) const {
+std::uint64_t Request::content_digest() const {
     std::uint64_t digest = chained_hash(body_hash.value() ^ context.pin_id, head().method_text());
     digest = chained_hash(chained_hash(digest, head().path_and_query()), context.caller);
     if (context.keys() && !context.keys()->cookies.empty()) {
@@ -214,10 +215,33 @@ std::uint64_t Request::content_digest(RepeatObserver& observer) const {
     // A sum lets a copy have its fields in another order.
     std::uint64_t sum = digest;
     for (const http::FieldRef& f : context.edits.received_fields()) {
-        if (f.id != http::FieldId::kOutrider && observer.is_credential(worker_.index(), head().name(f)))
+        if (f.id != http::FieldId::kOutrider &&
+            credential_in(head().name(f), configuration->shared->seed) == Credential::kStable)
             sum += chained_hash(digest, head().value(f));
     }
     return sum;
+}
+
+// Many people can be behind one certificate, or use the key that a route adds. So these separate users, but
+// leave a request anonymous. A listener counts because it may be closed to the clients of another one.
+policy::PipelineUser Request::pipeline_user() const {
+    const std::uint64_t seed = configuration->shared->seed;
+    policy::PipelineUser user{chained_hash(chained_hash(seed, context.listener->name), context.caller)};
+    const auto add = [&](std::string_view name, std::string_view value, bool personal) {
+        if (credential_in(name, seed) == Credential::kNone && !iequals(name, http::kCallerField)) return;
+        user.digest = chained_hash(chained_hash(user.digest, name), value);
+        if (personal && !value.empty()) user.anonymous = false;
+    };
+    for (const http::FieldRef& f : head().all())
+        add(head().name(f), head().value(f), !f.dropped && f.id != http::FieldId::kOutrider);
+    for (const http::Field& f : context.edits.added.all())
+        add(f.name, f.value, false);
+    http::for_each_parameter(head().query(),
+                             [&](std::string_view name, std::optional<std::string_view> value) {
+                                 add(name, value.value_or(""), false);
+                                 return true;
+                             });
+    return user;
 }
 
 void Request::end_observation() const {
@@ -242,7 +266,7 @@ void Request::end_observation() const {
     } else if (forwarded && seen.has_key) {
         seen.digest = chained_hash(route->seed, field);
     } else if (forwarded && body.complete()) {
-        seen.digest = content_digest(observer);
+        seen.digest = content_digest();
     }
     const bool repeat = observer.record(worker_.index(), seen);
     route->observed[worker_.index()][seen.has_key ? 1 : 0][repeat ? 1 : 0]->add();

@@ -23,6 +23,7 @@
 #include "proxy/request/call_hooks.h"
 #include "proxy/snapshot/snapshot.h"
 #include "proxy/upstream/downstream.h"
+#include "proxy/upstream/pipeline.h"
 
 namespace outrider::proxy {
 
@@ -334,6 +335,8 @@ class Request final : public RefCounted, public RequestState {
         return !head().upgrade && repeatable.value_or(http::is_idempotent(head().method));
     }
 
+    policy::PipelineUser pipeline_user() const;
+
     // Charges `bytes` to the budget until they are released or the request ends. Returns false,
     // and charges nothing, if the budget is full.
     bool reserve_bytes(std::size_t bytes);
@@ -356,7 +359,7 @@ class Request final : public RefCounted, public RequestState {
     void on_unused() override;
     void log_line() const;
     void end_observation() const;
-    std::uint64_t content_digest(RepeatObserver& observer) const;
+    std::uint64_t content_digest() const;
     FailedRequest as_failure() const;
 
     WorkerContext& worker_;

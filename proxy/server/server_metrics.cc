@@ -179,6 +179,9 @@ void Server::collect_reports(std::function<void(WorkerReport)> done) {
                 at->pipelines += e.pipelines;
                 at->pipeline_depth += e.pipeline_depth;
                 at->stalls += e.stalls;
+                at->pipelined += e.pipelined;
+                at->kept_apart += e.kept_apart;
+                at->waited_ms += e.waited_ms;
                 if (at->fallback.empty()) at->fallback = e.fallback;
             }
         }

@@ -327,6 +327,7 @@ std::vector<ClusterEntry> build_clusters(const std::vector<config::ClusterSettin
                            .health = parts.health(cluster.name),
                            .requests = had != nullptr ? had->requests : new_cells(),
                            .pending = had != nullptr ? had->pending : new_cells()});
+        if (had != nullptr) entries.back().sets_cookies = had->sets_cookies;
     }
     return entries;
 }
@@ -497,6 +498,7 @@ std::shared_ptr<const Snapshot> build_snapshot(config::Settings settings, std::u
     Registry& registry = parts.registry;
     const unsigned workers = parts.workers;
     auto snapshot = std::make_shared<Snapshot>();
+    snapshot->seed = parts.seed;
     snapshot->generation = generation;
     snapshot->settings = std::move(settings);
     snapshot->reachable = config::reachable_clusters(snapshot->settings);

@@ -193,6 +193,8 @@ struct ClusterEntry {
     // because clusters beyond the registry's bound on label values share one gauge.
     std::shared_ptr<SharedCount::Cells> requests;
     std::shared_ptr<SharedCount::Cells> pending;
+    // Becomes true when an anonymous request gets a Set-Cookie (pipeline_pool.h), and is kept over reloads.
+    std::shared_ptr<std::atomic<bool>> sets_cookies = std::make_shared<std::atomic<bool>>(false);
 };
 
 struct Http2Metrics {
@@ -214,6 +216,7 @@ struct Snapshot {
     std::shared_ptr<OutcomeTable> outcomes;  // shared by all snapshots
     // It is null unless a route has `observe_duplicates`, and is kept over reloads.
     std::shared_ptr<RepeatObserver> repeats;
+    std::uint64_t seed = 0;  // the process's
     // The sidecar cannot serve its service's version, so it uses no route and responds 503.
     bool suspended = false;
 

@@ -66,13 +66,15 @@ void fold_ids(std::string_view path, std::string& out) {
     }
 }
 
-bool RepeatObserver::is_credential(unsigned worker, std::string_view name) {
-    auto& names = cells_[worker].names;
-    const std::uint64_t hash = chained_hash(seed_, name) >> 1;
-    std::uint64_t& known = names[hash % names.size()];
-    if (known >> 1 != hash)
-        known = hash << 1 | (config::identifies_caller(name) && !config::varies_per_request(name) ? 1 : 0);
-    return (known & 1) != 0;
+Credential credential_in(std::string_view field_name, std::uint64_t seed) {
+    thread_local std::array<std::pair<std::uint64_t, Credential>, 512> names{};
+    const std::uint64_t hash = chained_hash(seed, field_name);
+    auto& [known, answer] = names[hash % names.size()];
+    if (std::exchange(known, hash) != hash) {
+        answer = config::varies_per_request(field_name) ? Credential::kVarying : Credential::kStable;
+        if (!config::identifies_caller(field_name)) answer = Credential::kNone;
+    }
+    return answer;
 }
 
 std::optional<bool> RepeatObserver::find_copy(const ObservedRequest& request) {

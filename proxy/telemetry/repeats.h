@@ -26,6 +26,11 @@ namespace outrider::proxy {
 // Returns a digest of `text` and of all that `earlier` stands for.
 std::uint64_t chained_hash(std::uint64_t earlier, std::string_view text);
 
+// Says whether a field identifies the caller, and whether it also varies between one caller's requests.
+enum class Credential : std::uint8_t { kNone, kStable, kVarying };
+// Each thread remembers the answers, which are costly. `seed` is the process's secret seed.
+Credential credential_in(std::string_view field_name, std::uint64_t seed);
+
 // Hashes a body as it passes, however it is cut. Only the first start() allocates.
 class BodyHash {
   public:
@@ -76,8 +81,6 @@ class RepeatObserver {
 
     RepeatObserver(unsigned workers, std::uint64_t seed) : seed_(seed), cells_(workers) {}
 
-    // True if a field with this name belongs to the credentials. It remembers its answers, which are costly.
-    bool is_credential(unsigned worker, std::string_view name);
     // Counts the request, and returns whether it is a repeat.
     bool record(unsigned worker, const ObservedRequest& request);
     // Returns the paths that have repeats, the one with the most first.
@@ -96,8 +99,6 @@ class RepeatObserver {
         std::mutex mutex;
     };
     struct alignas(64) Cell {
-        // Each entry is the hash of a field's name, and its lowest bit is the answer.
-        std::array<std::uint64_t, 512> names{};
         std::string folded;
     };
 

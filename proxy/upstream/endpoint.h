@@ -44,6 +44,9 @@ class Endpoint final : public RefCounted {
         Instant open_after{};      // none is opened before
         bool after_break = false;  // the next one starts alone
         std::uint64_t stalls = 0;
+        std::uint64_t requests = 0;
+        std::uint64_t kept_apart = 0;  // pooled because of their user
+        double waited_ms = 0;          // by all requests, behind others
     } pipelines;
     struct Http2 {
         std::vector<Http2Upstream*> connections;

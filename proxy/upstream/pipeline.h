@@ -45,6 +45,13 @@ namespace outrider::policy {
 // The caller's id for a request in flight. An id is never reused on one pipeline.
 enum class PipelineRequestId : std::uint64_t {};
 
+// Says on whose behalf a request is sent. The requests in flight on one pipeline have equal users.
+struct PipelineUser {
+    std::uint64_t digest = 0;  // of credentials and certificate
+    bool anonymous = true;     // no header carries credentials
+    friend bool operator==(const PipelineUser&, const PipelineUser&) = default;
+};
+
 // Why a pipeline ended.
 enum class PipelineEnd : std::uint8_t {
     kBroke,          // unexpected reset or EOF

@@ -43,7 +43,7 @@ bool PipelineDriver::on_response_complete() {
     const policy::Pipeline::Delivery delivery = pipeline_.response_end();
     resend_or_fail(delivery.unfinished);
     owner_.on_pipeline_progress(*this);
-    return !pipeline_.ended() && !(retired_ && pipeline_.in_flight() == 0);
+    return !pipeline_.ended() && !ends_early_ && !(retired_ && pipeline_.in_flight() == 0);
 }
 
 void PipelineDriver::on_pipeline_end(EndReason why) {

@@ -44,6 +44,8 @@ class PipelineDriver : public http::PipelinedConnection {
     void cancel_request(Id id) override;
     // Refuses new requests, and closes the connection after its last response.
     void retire();
+    // Closes the connection as soon as a response is complete, and returns the later requests.
+    void end_after_response() { retired_ = ends_early_ = true; }
 
     const policy::Pipeline& pipeline() const { return pipeline_; }
 
@@ -66,6 +68,7 @@ class PipelineDriver : public http::PipelinedConnection {
     Id next_ = 1;
     bool start_alone_ = false;
     bool retired_ = false;
+    bool ends_early_ = false;
 };
 
 }  // namespace outrider::proxy

@@ -16,6 +16,10 @@ class UpstreamPipeline final : public PipelineDriver {
     // An idle connection serves the next request, so it counts in the budget only while it has a depth.
     void count_depth() {
         const auto now = static_cast<std::int64_t>(depth());
+        const std::chrono::duration<double, std::milli> passed =
+            loop().now() - std::exchange(counted_at_, loop().now());
+        if (counted_depth_ > 1)
+            endpoint->pipelines.waited_ms += passed.count() * static_cast<double>(counted_depth_ - 1);
         budget->add_sockets(int{now != 0} - int{counted_depth_ != 0});
         metrics.depth->add(now - std::exchange(counted_depth_, now));
     }
@@ -23,11 +27,13 @@ class UpstreamPipeline final : public PipelineDriver {
     Ref<RefCounted> cluster;  // keeps the pool alive
     Ref<Endpoint> endpoint;
     Budget* budget = nullptr;
-    PipelineMetrics metrics;  // from its opening configuration
+    PipelineMetrics metrics;    // from its opening configuration
+    policy::PipelineUser user;  // of the requests in flight
     bool proved = false;
 
   private:
     std::int64_t counted_depth_ = 0;
+    Instant counted_at_{};
 };
 
 namespace {
@@ -45,31 +51,44 @@ bool is_pipelinable(const http::RequestHead& head) {
 }  // namespace
 
 http::ClientStream* PipelinePool::begin(const Ref<Endpoint>& endpoint, http::ClientHandler& handler,
-                                        const http::RequestHead& head) {
+                                        const http::RequestHead& head, policy::PipelineUser user) {
     if (context_.settings.channel.mode != config::ChannelMode::kPipelined || context_.retired ||
         endpoint->removed() || !is_pipelinable(head) ||
         !endpoint->pipelines.support.can_pipeline(context_.loop.now()))
         return nullptr;
-    UpstreamPipeline* const connection = choose(endpoint);
+    if (!may_share(user)) {
+        ++endpoint->pipelines.kept_apart;
+        return nullptr;
+    }
+    UpstreamPipeline* const connection = choose(endpoint, user);
     if (connection == nullptr) return nullptr;
+    connection->user = user;
+    ++endpoint->pipelines.requests;
     http::ClientStream& stream = connection->join(handler, false);
     connection->metrics.requests->add();
     connection->count_depth();
     return &stream;
 }
 
-UpstreamPipeline* PipelinePool::choose(const Ref<Endpoint>& endpoint) {
+UpstreamPipeline* PipelinePool::choose(const Ref<Endpoint>& endpoint, policy::PipelineUser user) {
     using Refusal = policy::Pipeline::Refusal;
     UpstreamPipeline* best = nullptr;
     std::size_t active = 0;
+    bool other_user = false;
     for (UpstreamPipeline* const connection : endpoint->pipelines.connections) {
         const Refusal refusal = connection->refusal();
         if (refusal != Refusal::kEnded) ++active;
-        if (refusal == Refusal::kNone && (best == nullptr || connection->depth() < best->depth()))
+        if (refusal != Refusal::kNone) continue;
+        if (connection->depth() != 0 && connection->user != user) {
+            other_user = true;
+        } else if (best == nullptr || connection->depth() < best->depth()) {
             best = connection;
+        }
     }
     const bool idle = best != nullptr && best->depth() == 0;
-    return !idle && may_open(*endpoint, active) ? &open(endpoint) : best;
+    if (!idle && may_open(*endpoint, active)) return &open(endpoint);
+    if (best == nullptr && other_user) ++endpoint->pipelines.kept_apart;
+    return best;
 }
 
 bool PipelinePool::may_open(const Endpoint& endpoint, std::size_t active) const {
@@ -118,9 +137,16 @@ std::size_t PipelinePool::in_flight(const Endpoint& endpoint) {
     return total;
 }
 
+std::string_view PipelinePool::why_pooled(const Endpoint& endpoint) const {
+    const policy::PipelineSupport& support = endpoint.pipelines.support;
+    if (!support.can_pipeline(context_.loop.now())) return policy::to_text(*support.unfit());
+    return *context_.sets_cookies ? "it sets cookies for requests without credentials" : "";
+}
+
 void PipelinePool::on_pipeline_progress(PipelineDriver& driver) {
     auto& connection = static_cast<UpstreamPipeline&>(driver);
     connection.count_depth();
+    if (connection.depth() > 1 && !may_share(connection.user)) connection.end_after_response();
     if (!connection.proved &&
         connection.pipeline().completed_pipelined() >= policy::PipelineSupport::kResponsesMin) {
         connection.proved = true;

@@ -7,6 +7,10 @@
 // Only GET and OPTIONS without a body are pipelined. A request behind a stalled or broken response must be
 // sent again or fail, and a PUT that is sent again could undo a later write. On a connection of its own, a
 // write suffers neither because of another request.
+//
+// A body that is shorter than its Content-Length continues with the next responses. So a connection carries
+// the requests of one user at a time. Anonymous requests count as one user, until one of them gets a cookie.
+// From then on none is pipelined, because even one client connection may come from a proxy with many users.
 #pragma once
 
 #include "proxy/upstream/pipeline_driver.h"
@@ -21,13 +25,16 @@ class PipelinePool final : private PipelineOwner {
     // Begins a request, or returns null if it needs a connection of its own. That depends on the request, on
     // the endpoint's support for pipelining (policy::PipelineSupport), and on room within `depth`.
     http::ClientStream* begin(const Ref<Endpoint>& endpoint, http::ClientHandler& handler,
-                              const http::RequestHead& head);
+                              const http::RequestHead& head, policy::PipelineUser user);
     // The endpoint's connections take no more requests, and close after their last response.
     static void retire(Endpoint& endpoint);
     static std::size_t in_flight(const Endpoint& endpoint);
+    // Says why all requests, or all anonymous ones, take pooled connections. Empty if neither is the case.
+    std::string_view why_pooled(const Endpoint& endpoint) const;
 
   private:
-    UpstreamPipeline* choose(const Ref<Endpoint>& endpoint);
+    bool may_share(policy::PipelineUser user) const { return !user.anonymous || !*context_.sets_cookies; }
+    UpstreamPipeline* choose(const Ref<Endpoint>& endpoint, policy::PipelineUser user);
     bool may_open(const Endpoint& endpoint, std::size_t active) const;
     UpstreamPipeline& open(const Ref<Endpoint>& endpoint);
 

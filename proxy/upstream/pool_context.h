@@ -29,8 +29,8 @@ struct StreamOptions {
     Duration idle_max = Duration::max();
     // The request cannot be sent twice, so an idle connection is first checked for a pending EOF.
     bool sent_once = false;
-    // The caller writes the whole request at once, and sends it again if a pipeline returns it.
-    bool can_pipeline = false;
+    // If this is set, the caller writes the whole request at once, and resends it if a pipeline returns it.
+    std::optional<policy::PipelineUser> pipeline_user{};
     config::Protocol protocol = config::Protocol::kHttp1;
 };
 
@@ -45,7 +45,8 @@ struct PoolContext {
     const std::string name;
     config::ClusterSettings settings{};
     ClusterMetrics metrics{};
-    bool retired = false;  // no longer configured
+    std::shared_ptr<std::atomic<bool>> sets_cookies{};  // see ClusterEntry
+    bool retired = false;                               // no longer configured
     std::uint32_t slots_max = 0;
     std::uint32_t slots_used = 0;
 

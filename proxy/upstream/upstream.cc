@@ -49,6 +49,7 @@ void WorkerCluster::configure(const ClusterEntry& entry, unsigned worker, std::u
     context_.settings = next;
     context_.metrics = entry.metrics[worker];
     context_.slots_max = max == 0 ? clients_max : std::max(1U, max / workers);
+    context_.sets_cookies = entry.sets_cookies;
     context_.retired = false;
     requests_.attach(entry.requests, worker);
     picker_.configure(next, entry.health);
@@ -207,8 +208,10 @@ http::ClientStream& WorkerCluster::begin(const Ref<Endpoint>& endpoint, http::Cl
     metrics().in_flight->add(1);
     picker_.record_begin(*endpoint);
     if (options.protocol == config::Protocol::kHttp2) return http2_.begin(endpoint, handler, options);
-    if (options.can_pipeline) {
-        if (http::ClientStream* const stream = pipelines_.begin(endpoint, handler, head)) return *stream;
+    if (options.pipeline_user) {
+        if (http::ClientStream* const stream =
+                pipelines_.begin(endpoint, handler, head, *options.pipeline_user))
+            return *stream;
     }
     return http1_.begin(endpoint, handler, head, options);
 }
@@ -229,7 +232,6 @@ ClusterReport WorkerCluster::report() const {
     out.pipelined = context_.settings.channel.mode == config::ChannelMode::kPipelined;
     for (const Ref<Endpoint>& endpoint : all()) {
         const policy::EndpointLoad& load = picker_.load(*endpoint);
-        const policy::PipelineSupport& support = endpoint->pipelines.support;
         out.endpoints.push_back(
             {.id = endpoint->address.id,
              .in_flight = load.in_flight,
@@ -241,8 +243,10 @@ ClusterReport WorkerCluster::report() const {
              .pipelines = static_cast<std::uint32_t>(endpoint->pipelines.connections.size()),
              .pipeline_depth = PipelinePool::in_flight(*endpoint),
              .stalls = endpoint->pipelines.stalls,
-             .fallback = std::string(
-                 support.can_pipeline(context_.loop.now()) ? "" : policy::to_text(*support.unfit()))});
+             .pipelined = endpoint->pipelines.requests,
+             .kept_apart = endpoint->pipelines.kept_apart,
+             .waited_ms = endpoint->pipelines.waited_ms,
+             .fallback = std::string(pipelines_.why_pooled(*endpoint))});
     }
     return out;
 }

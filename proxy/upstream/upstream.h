@@ -47,6 +47,9 @@ struct EndpointReport {
     std::uint32_t pipelines = 0;
     std::size_t pipeline_depth = 0;  // requests in flight on them
     std::uint64_t stalls = 0;
+    std::uint64_t pipelined = 0;
+    std::uint64_t kept_apart = 0;
+    double waited_ms = 0;
     std::string fallback;  // why pipelining is off
 };
 struct ClusterReport {
@@ -131,6 +134,11 @@ class WorkerCluster final : public ClusterCapacity {
     bool keeps_requests_out() {
         return pending_.waits_for_connection() || picker_.health().overflows(loop().now());
     }
+    // Returns true while requests without credentials may share a pipelined connection.
+    bool pipelines_anonymous() const {
+        return context_.settings.channel.mode == config::ChannelMode::kPipelined && !*context_.sets_cookies;
+    }
+    void record_anonymous_cookie() { *context_.sets_cookies = true; }
     void count_replay() {
         if (metrics().pipeline.replays != nullptr) metrics().pipeline.replays->add();
     }

@@ -76,6 +76,7 @@ std::string Ledger::head_of(std::size_t request) const {
     const Operation& operation = operations_[number];
     std::string head = fmt::format("{} /operation/{} HTTP/1.1\r\nHost: app\r\nX-Number: {}\r\n",
                                    operation.method, number, request);
+    if (number % 4 == 3) head += "Cookie: session=1\r\n";
     if (operation.keyed) head += fmt::format("Idempotency-Key: \"key-{}\"\r\n", number);
     return head;
 }
