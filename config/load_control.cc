@@ -85,6 +85,19 @@ void read_node_tls(TableReader& control, const std::optional<tls::Files>& files,
                       "needs tls = \"mutual\" or \"optional\": only a certificate names a caller");
 }
 
+void read_secret(TableReader& control, ControlSettings& out) {
+    FieldReader(control).list("secret", out.secrets, parse_secret, {1, kSecretsMax}, {.or_string = true});
+    control.boolean("allow_anonymous", out.allow_anonymous);
+    if (control.has("secret") || out.allow_anonymous || out.tls == tls::Mode::kMutual) return;
+    const bool api_open = !is_loopback(out.api_listen.host);
+    // With "public", peers still show certificates to each other.
+    if (!api_open && (is_loopback(out.peer_listen.host) || out.tls == tls::Mode::kPublic)) return;
+    control.error(
+        api_open ? "api_listen" : "peer_listen",
+        "is beyond loopback, so any neighbour could change all data. Add one of these to [control]: "
+        "secret = \"${OUTRIDER_CONTROL_SECRET}\", tls = \"mutual\", or allow_anonymous = true");
+}
+
 void read_control(TableReader& root, const std::string& host, const std::optional<tls::Files>& files,
                   ControlSettings& out) {
     out.name = usable_host_name(host).substr(0, 64);
@@ -110,6 +123,7 @@ void read_control(TableReader& root, const std::string& host, const std::optiona
     control->integer<std::uint32_t>("max_watchers", out.max_watchers, {1, 10'000'000});
     read_node_tls(*control, files, out);
     check(*control, out);
+    read_secret(*control, out);
     control->finish();
 }
 

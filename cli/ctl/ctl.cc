@@ -63,6 +63,17 @@ tls::Options CtlOptions::tls_options() const {
             server_name};
 }
 
+// No option takes the secret itself, because other users can read a command line.
+std::string CtlOptions::token_field() const {
+    std::string secret = config::process_environment()("OUTRIDER_CONTROL_SECRET").value_or("");
+    if (!secret_file.empty()) {
+        const Result<std::string> text = config::read_file(secret_file);
+        if (!text) throw CLI::ValidationError("--secret-file", text.error().message);
+        secret = text->substr(0, text->find_last_not_of("\r\n") + 1);
+    }
+    return secret.empty() ? "" : client::token_field({&secret, 1});
+}
+
 std::vector<std::string> CtlOptions::endpoint_list() const {
     std::vector<std::string> list;
     for_each_list_element(endpoints,
@@ -89,7 +100,8 @@ void add_ctl(CLI::App& app, int& code) {
         ->envname("OUTRIDER_ENDPOINTS")
         ->check([options](const std::string& text) {
             if (text.find('@') != std::string::npos)
-                return std::string("an endpoint takes no user name or password; use --cert and --key");
+                return std::string(
+                    "an endpoint takes no user name or password; use --cert and --key, or --secret-file");
             CtlOptions given;
             given.endpoints = text;
             return error_message(client::check_endpoints(given.endpoint_list()));
@@ -101,6 +113,8 @@ void add_ctl(CLI::App& app, int& code) {
             return *parsed > Duration(0) ? std::string() : "a timeout is above 0";
         });
     ctl->add_flag("--json", options->json, "Print the API's responses, one JSON object a line");
+    ctl->add_option("--secret-file", options->secret_file,
+                    "The file with the quorum's secret (or the secret itself in $OUTRIDER_CONTROL_SECRET)");
     add_tls_options(*ctl, *options);
     add_ctl_kv(*ctl, options);
     add_ctl_watch(*ctl, options);

@@ -25,6 +25,7 @@ struct CtlOptions {
     std::string timeout = "8s";
     tls::Files certificates;
     std::string server_name;
+    std::string secret_file;
     bool json = false;
     int* code = nullptr;  // the process's exit code
 
@@ -33,6 +34,8 @@ struct CtlOptions {
     // Reads the certificates; unusable ones are a usage error. An empty server_name means each endpoint's
     // host.
     tls::Options tls_options() const;
+    // Reads the quorum's secret for client::token_field(). An unreadable file is a usage error.
+    std::string token_field() const;
 };
 using CtlOptionsPtr = std::shared_ptr<CtlOptions>;
 

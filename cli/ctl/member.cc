@@ -206,7 +206,9 @@ class StatusRun {
         for (std::size_t i = 0; i < endpoints_.size(); ++i) {
             const auto& reply = results_[i].reply;
             if (!reply.ok()) {
-                table.add({endpoints_[i], "-", "no response", "-", "-", "-", "-", "-", "-", "-", "-"});
+                const char* const role =
+                    reply.outcome == client::Outcome::kRefused ? "refused" : "no response";
+                table.add({endpoints_[i], "-", role, "-", "-", "-", "-", "-", "-", "-", "-"});
                 continue;
             }
             const v3::StatusResponse& status = reply.body;

@@ -29,6 +29,7 @@ struct SnapshotSave {
     bool stale = false;
     std::string data;  // replaces the endpoints
     tls::Options tls{};
+    std::string token_field{};
 };
 
 struct SnapshotRestore {
@@ -115,16 +116,16 @@ Download download(const std::string& endpoint, const std::string& name, const Sn
     auto opened = wal::posix_files().open(name, wal::FileSystem::OpenMode::kCreate);
     if (opened.error) return {{}, fmt::format("cannot create {}: {}", name, opened.error.text())};
     BackupReceiver receiver(*opened.file, name);
-    const auto response =
-        http_call(*where,
-                  {.method = "POST",
-                   .path = "/v3/maintenance/snapshot",
-                   .fields = fmt::format("{}: {}\r\n", node::kStaleBackupField, save.stale),
-                   .body = "{}",
-                   .timeout = kDownloadTimeout,
-                   .connect_timeout = std::chrono::seconds(5),
-                   .read_timeout = std::chrono::seconds(60)},
-                  {.tls = secure, .on_body = [&](std::string_view piece) { return receiver.take(piece); }});
+    const auto response = http_call(
+        *where,
+        {.method = "POST",
+         .path = "/v3/maintenance/snapshot",
+         .fields = fmt::format("{}: {}\r\n", node::kStaleBackupField, save.stale) + save.token_field,
+         .body = "{}",
+         .timeout = kDownloadTimeout,
+         .connect_timeout = std::chrono::seconds(5),
+         .read_timeout = std::chrono::seconds(60)},
+        {.tls = secure, .on_body = [&](std::string_view piece) { return receiver.take(piece); }});
     if (!receiver.write_error().empty()) return {{}, receiver.write_error()};
     if (!receiver.parse_error().empty()) return {receiver.parse_error(), {}};
     if (!response) return {response.error().message, {}};
@@ -307,6 +308,7 @@ void add_ctl_snapshot(CLI::App& ctl, const CtlOptionsPtr& options) {
     save_command->callback([save, options] {
         save->endpoints = options->endpoint_list();
         save->tls = options->tls_options();
+        save->token_field = options->token_field();
         *options->code = snapshot_save(*save, options->json);
     });
 

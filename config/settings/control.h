@@ -43,6 +43,9 @@ struct ControlSettings {
     std::vector<std::string> prefixes{"outrider/"};  // sidecars' prefixes, for `operators`
     // Lists the callers that may write the keys of each service or leadership group. An empty map allows all.
     std::map<std::string, std::vector<std::string>> services{};
+    // Clients and peers must prove one of these secrets, unless anonymous callers are allowed.
+    std::vector<std::string> secrets{};
+    bool allow_anonymous = false;
 
     // Returns the members that bootstrap a new cluster: the peers, or this node alone.
     std::map<std::string, HostPort> initial_members() const;

@@ -12,6 +12,8 @@
 
 namespace outrider::config {
 
+inline constexpr std::size_t kSecretsMax = 4;
+
 // [control]: the quorum that keeps leases and settings for sidecars, outrider's or an etcd.
 struct QuorumSettings {
     std::vector<QuorumEndpoint> endpoints;
@@ -19,6 +21,7 @@ struct QuorumSettings {
     tls::Mode tls = tls::Mode::kOff;  // never kOptional
     std::string server_name{};
     std::vector<std::string> rollout_keys{};
+    std::vector<std::string> secrets{};
     friend bool operator==(const QuorumSettings&, const QuorumSettings&) = default;
 };
 
@@ -35,6 +38,12 @@ inline void describe(FieldVisitor& v, QuorumSettings& s) {
            {.values = "public keys from `outrider ctl rollout keygen`",
             .doc = "The sidecar takes only [versions that one of these keys has signed](signed-versions.md), "
                    "and takes them from gossip too. A reload is enough to change this list."});
+    v.list("secret", s.secrets, parse_secret, {1, kSecretsMax},
+           {.unset = "none",
+            .values = "32 to 256 characters",
+            .secret = true,
+            .or_string = true,
+            .doc = "[The quorum's secret](quorum.md#the-secret), or a list of which each node knows one."});
     v.field("tls", s.tls, kTlsModes,
             {.values = "`off` `mutual` `public`",
              .doc = "Whether connections use [TLS](../recipes/tls.md). `mutual` trusts `ca` and shows our "
@@ -92,7 +101,6 @@ enum class Standby : std::uint8_t {
 };
 inline constexpr Choice<Standby> kStandbys[] = {{"hot", Standby::kHot}, {"cold", Standby::kCold}};
 
-inline constexpr std::size_t kSecretsMax = 4;
 // An API server pauses for longer than a quorum does. Kubernetes' own controllers use the same time.
 inline constexpr Duration kKubernetesLease = 15s;
 

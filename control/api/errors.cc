@@ -87,10 +87,17 @@ HttpResponse refuse(Code code, std::string_view text) {
     return refusal(code, text, text);
 }
 
-HttpResponse refuse_no_space(Bytes store_max) {
+HttpResponse refuse_no_space(Bytes store_max, bool to_service) {
     return refusal(kNoSpace.code, kNoSpace.text,
                    std::string(kNoSpace.text) + ": control.max_store is " + to_string(store_max) +
+                       (to_service ? ", of which each service has a share for keys and one for leases" : "") +
                        ". Delete keys to make room");
+}
+
+HttpResponse refuse_token(bool missing) {
+    const Problem& problem = missing ? kTokenMissing : kTokenWrong;
+    std::string message = missing ? "the quorum's secret is missing. " : "the quorum's secret is wrong. ";
+    return refusal(problem.code, problem.text, message.append(kSecretAdvice));
 }
 
 HttpResponse refuse(store::Status status) {

@@ -38,7 +38,9 @@ HttpResponse refuse(store::Status status);
 HttpResponse refuse(Code code, std::string_view text);
 // Returns kNoSpace, with the limit and a remedy appended to `message`. The cluster compacts deleted keys by
 // itself.
-HttpResponse refuse_no_space(Bytes store_max);
+HttpResponse refuse_no_space(Bytes store_max, bool to_service = false);
+// Returns kTokenMissing or kTokenWrong, with a `message` that ends with kSecretAdvice.
+HttpResponse refuse_token(bool missing);
 int http_status(Code code);
 
 // The node itself raises these errors, with etcd's texts.
@@ -46,6 +48,14 @@ inline constexpr Problem kNoSpace{Code::kResourceExhausted, "etcdserver: mvcc: d
 // Clients that have credentials configured continue without them after this error.
 inline constexpr Problem kAuthNotEnabled{Code::kFailedPrecondition,
                                          "etcdserver: authentication is not enabled"};
+inline constexpr Problem kAuthFailed{Code::kInvalidArgument,
+                                     "etcdserver: authentication failed, invalid user ID or password"};
+// etcd's clients authenticate again after these two errors.
+inline constexpr Problem kTokenMissing{Code::kInvalidArgument, "etcdserver: user name is empty"};
+inline constexpr Problem kTokenWrong{Code::kUnauthenticated, "etcdserver: invalid auth token"};
+inline constexpr std::string_view kSecretAdvice =
+    "A sidecar takes the secret from control.secret, ctl from $OUTRIDER_CONTROL_SECRET or --secret-file, "
+    "and etcd's clients as the password of any user";
 inline constexpr Problem kNotLeader{Code::kUnknown, "election: not leader"};
 inline constexpr Problem kElectionNoLeader{Code::kUnknown, "election: no leader"};
 inline constexpr Problem kMemberNotFound{Code::kNotFound, "etcdserver: member not found"};

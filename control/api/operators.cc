@@ -9,19 +9,9 @@ template <typename T, typename... Listed>
 constexpr bool kAmong = (std::is_same_v<T, Listed> || ...);
 
 constexpr const char* kConfigurationFolders[] = {"versions/", "rollouts/"};
-constexpr const char* kServiceFolders[] = {"registry/", "reports/", "seen/", "leadership/"};
 
 bool reaches_into(const store::KeyRange& range, const std::string& folder) {
     return range.key.starts_with(folder) || range.contains(folder);
-}
-
-// Returns NAME if the whole range lies below FOLDER/NAME/, and else the empty name.
-std::string service_of(const store::KeyRange& range, const std::string& folder) {
-    const std::size_t slash = range.key.find('/', folder.size());
-    if (!range.key.starts_with(folder) || slash == std::string::npos) return {};
-    const std::string own = range.key.substr(0, slash);
-    const std::string range_end = own + char{'/' + 1};
-    return range.contains(range_end) ? "" : own.substr(folder.size());
 }
 
 struct NeedsOperator {
@@ -29,27 +19,22 @@ struct NeedsOperator {
     const store::LeaseTable& leases;
     const BelongsTo& belongs_to;
 
-    // `lease` is the one to which the key is to be attached.
-    bool operator()(const store::KeyRange& range, store::LeaseId lease = {}) const {
+    bool operator()(const store::KeyRange& range) const {
         for (const std::string& prefix : prefixes) {
             for (const char* const folder : kConfigurationFolders) {
                 if (reaches_into(range, prefix + folder)) return true;
             }
-            for (const char* const folder : kServiceFolders) {
-                if (!belongs_to || !reaches_into(range, prefix + folder)) continue;
-                // Another service's lease is refused too: with this key attached, its owner could not renew
-                // the lease.
-                if (!belongs_to(service_of(range, prefix + folder)) || (*this)(lease)) return true;
-            }
         }
-        return false;
+        return belongs_to && !belongs_to(service_of(range, prefixes));
+    }
+    // Another service's lease is refused too: with this key attached, its owner could not renew the lease.
+    bool attaches(const std::string& key, store::LeaseId lease) const {
+        return (*this)(key) || (belongs_to && (*this)(lease));
     }
     bool operator()(const std::string& key) const { return (*this)(store::KeyRange{key, {}}); }
-    bool operator()(const store::PutRequest& put) const { return (*this)({put.key, {}}, put.lease); }
+    bool operator()(const store::PutRequest& put) const { return attaches(put.key, put.lease); }
     bool operator()(const store::DeleteRequest& erase) const { return (*this)(erase.range); }
-    bool operator()(const Candidate& candidate) const {
-        return (*this)({candidate.key(), {}}, candidate.lease);
-    }
+    bool operator()(const Candidate& candidate) const { return attaches(candidate.key(), candidate.lease); }
     bool operator()(const store::Op& op) const { return std::visit(*this, op.request); }
     bool operator()(const store::TxnRequest& txn) const { return any(txn.success) || any(txn.failure); }
     bool operator()(store::LeaseId id) const { return leases.find(id) != nullptr && any(leases.keys(id)); }
@@ -70,6 +55,19 @@ struct NeedsOperator {
 };
 
 }  // namespace
+
+std::string service_of(const store::KeyRange& range, std::span<const std::string> prefixes) {
+    for (const std::string& prefix : prefixes) {
+        for (const char* const name : kServiceFolders) {
+            const std::string folder = prefix + name;
+            const std::size_t slash = range.key.find('/', folder.size());
+            if (!range.key.starts_with(folder) || slash == std::string::npos) continue;
+            const std::string own = range.key.substr(0, slash);
+            return range.contains(own + char{'/' + 1}) ? "" : own.substr(folder.size());
+        }
+    }
+    return {};
+}
 
 bool needs_operator(const Request& request, std::span<const std::string> prefixes,
                     const store::LeaseTable& leases, const BelongsTo& belongs_to) {

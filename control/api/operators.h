@@ -20,9 +20,12 @@ inline constexpr Problem kPermissionDenied{Code::kPermissionDenied, "etcdserver:
 // quorum lists no services.
 using BelongsTo = std::function<bool(const std::string& name)>;
 
-// Under each of `prefixes`, configuration lives in "versions/" and "rollouts/". A service's keys live in
-// "registry/NAME/", "reports/NAME/", "seen/NAME/" and "leadership/NAME/". Both branches of a transaction are
-// checked. A lease is checked by the keys that are currently attached to it.
+inline constexpr const char* kServiceFolders[] = {"registry/", "reports/", "seen/", "leadership/"};
+// Returns NAME if the whole range lies below a prefix, one of kServiceFolders and "NAME/", and else "".
+std::string service_of(const store::KeyRange& range, std::span<const std::string> prefixes);
+
+// Under each of `prefixes`, configuration lives in "versions/" and "rollouts/". Both branches of a
+// transaction are checked. A lease is checked by the keys that are currently attached to it.
 bool needs_operator(const Request& request, std::span<const std::string> prefixes,
                     const store::LeaseTable& leases, const BelongsTo& belongs_to);
 

@@ -413,7 +413,8 @@ std::variant<Request, HttpResponse> parse_request(Call call, std::string_view by
             return parse_as<v3::SessionCloseRequest>(
                 body, [](const auto& in) { return SessionClose{in.session()}; });
         case Call::kAuthenticate:
-            return parse_empty<v3::AuthenticateRequest, Authenticate>(body);
+            return parse_as<v3::AuthenticateRequest>(
+                body, [](const auto& in) { return Authenticate{in.password()}; });
         case Call::kLock:
         case Call::kUnlock:
         case Call::kCampaign:

@@ -75,6 +75,13 @@ constexpr bool is_election(Call call) {
     return call >= Call::kLock && call <= Call::kObserve;
 }
 
+// A client's token is a proof of this text (base/sha256.h). So it holds at every node and across restarts.
+inline constexpr std::string_view kTokenText = "outrider quorum client";
+// Probes make these calls without the secret, and so do etcd's clients before they authenticate.
+constexpr bool is_open(Call call) {
+    return call == Call::kAuthenticate || call == Call::kMemberList || call == Call::kHealth;
+}
+
 struct LeaseKeepAlive {
     store::LeaseId id;
 };
@@ -117,7 +124,9 @@ struct MemberPromote {
 struct MoveLeader {
     std::uint64_t id = 0;
 };
-struct Authenticate {};  // name and password are ignored
+struct Authenticate {
+    std::string password;
+};
 struct SessionOpen {};
 struct SessionClose {
     std::uint64_t name = 0;  // session_name()

@@ -181,6 +181,18 @@ HttpResponse Responder::hash(store::Revision revision, std::uint32_t hash) const
     return respond(message);
 }
 
+HttpResponse Responder::token(store::Revision revision, const std::string& token) const {
+    auto message = with_header<v3::AuthenticateResponse>(identity_, revision);
+    message.set_token(token);
+    return respond(message);
+}
+
+HttpResponse Responder::auth_status(bool enabled) const {
+    v3::AuthStatusResponse message;
+    message.set_enabled(enabled);
+    return respond(message);
+}
+
 HttpResponse Responder::members(const std::vector<Member>& members, const Member* added) const {
     const auto with_members = [&](auto message) {
         for (const Member& member : members)

@@ -74,6 +74,8 @@ class Responder {
                          store::Revision entered) const;
     HttpResponse leader(store::Revision revision, const store::KeyValue& leader) const;
     HttpResponse hash(store::Revision revision, std::uint32_t hash) const;
+    HttpResponse token(store::Revision revision, const std::string& token) const;
+    HttpResponse auth_status(bool enabled) const;
     HttpResponse empty() const;
     HttpResponse health(bool serving) const;
     // Responds to member list, add, remove, update and promote. `added` is set only for add.

@@ -15,9 +15,15 @@ bool is_code(const AttemptEnd& end, api::Code code) {
 bool refused_before_proposal(const AttemptEnd& end) {
     // etcd raises these errors before it proposes. "unhealthy cluster" comes from membership changes.
     static constexpr std::string_view kTexts[] = {
-        api::kNoLeader.text,      api::kTooManyRequests.text,
-        api::kUnhealthy.text,     "etcdserver: rpc not supported for learner",
-        "etcdserver: not leader", "etcdserver: not capable",
+        api::kNoLeader.text,
+        api::kTooManyRequests.text,
+        api::kUnhealthy.text,
+        "etcdserver: rpc not supported for learner",
+        "etcdserver: not leader",
+        "etcdserver: not capable",
+        // While the secret changes, another member may accept the token.
+        api::kTokenMissing.text,
+        api::kTokenWrong.text,
     };
     return std::ranges::count(kTexts, end.text) != 0;
 }

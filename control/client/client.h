@@ -84,6 +84,7 @@ struct ClientOptions {
     std::size_t response_bytes_max = std::size_t{96} << 20;  // 64 MiB base64, plus headroom
     std::uint64_t seed = 0;                                  // 0: from the kernel
     tls::Options tls{};                                      // server_name defaults to endpoint host
+    std::string token_field{};                               // see wire.h
 };
 // Each endpoint must be "host:port" or "[ip6]:port".
 Result<void> check_endpoints(const std::vector<std::string>& endpoints);
@@ -134,6 +135,8 @@ class Client final : private PipelineOwner {
     uv::Loop& loop() { return loop_; }
     const ClientOptions& options() const { return options_; }
     std::size_t outstanding() const { return calls_.size(); }
+    // Says why a call failed for the secret. It is empty once a later call has succeeded.
+    const std::string& secret_refusal() const { return secret_refusal_; }
 
     // The next three functions serve users that open their own connections (watch.h).
     EndpointPicker& picker() { return picker_; }
@@ -198,6 +201,7 @@ class Client final : private PipelineOwner {
     std::unordered_map<CallId, std::unique_ptr<PendingCall>> calls_;
     std::size_t call_bytes_ = 0;
     CallId last_call_ = 0;
+    std::string secret_refusal_;
     Session session_;
     bool opening_session_ = false;
     // Holds the calls with `once`. Only the first one may be in flight.

@@ -54,6 +54,7 @@ void Client::PendingCall::send_on(Pipeline& pipeline) {
     std::string& out = pipeline.outgoing();
     out += "POST " + path_ + " HTTP/1.1\r\nHost: " + client_.endpoints_[endpoint_].text +
            "\r\nContent-Type: application/json\r\nContent-Length: " + std::to_string(body_.size()) + "\r\n";
+    out += client_.options_.token_field;
     if (session_) {
         out.append(api::kSessionHeader).append(": ").append(std::to_string(session_->id)).append("\r\n");
         out.append(api::kSequenceHeader)
@@ -108,6 +109,7 @@ void Client::PendingCall::deliver(const AttemptEnd& end, std::string reason) {
     RawReply reply;
     reply.endpoint = client_.endpoints_[endpoint_].text;
     if (end.http_status == 200) {
+        client_.secret_refusal_.clear();
         reply.outcome = Outcome::kOk;
         reply.body = std::move(response_body_);
     } else {
@@ -137,10 +139,10 @@ void Client::PendingCall::note_reason(const AttemptEnd& end, const std::string& 
 }
 
 // Says whether all endpoints were tried and, judging by the last refusal's latency, a retry would miss the
-// deadline. Such a retry would turn a write's known outcome into an unknown one.
+// deadline. Such a retry would turn a write's known outcome into an unknown one. No retry mends a secret.
 bool Client::PendingCall::refusal_is_final(Instant now) const {
     return refusal_time_ && tried_.count() == client_.endpoints_.size() &&
-           deadline_ - now < 2 * *refusal_time_;
+           (deadline_ - now < 2 * *refusal_time_ || is_about_secret(best_reason_));
 }
 
 void Client::PendingCall::end_failed() {
@@ -150,6 +152,11 @@ void Client::PendingCall::end_failed() {
     if (!maybe_applied_ && refusal_time_) {
         reply.endpoint = client_.endpoints_[refused_by_].text;
         reply.code = refusal_code_;
+    }
+    if (!maybe_applied_ && is_about_secret(reply.reason)) {
+        reply.outcome = Outcome::kRefused;
+        reply.code = static_cast<int>(api::Code::kUnauthenticated);
+        client_.secret_refusal_ = reply.reason;
     }
     client_.finish(*this, std::move(reply));
 }

@@ -136,7 +136,7 @@ void Watch::connect(const Result<uv::SocketAddress>& address) {
                           {.method = "POST",
                            .path = kWatchPath,
                            .authority = client_.options().endpoints[endpoint_],
-                           .fields = "Content-Type: application/json\r\n",
+                           .fields = "Content-Type: application/json\r\n" + client_.options().token_field,
                            .body = to_json(cursor_.watch_request()),
                            .connect_timeout = client_.options().connect_timeout},
                           {.on_body = std::move(on_body),

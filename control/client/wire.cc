@@ -2,7 +2,19 @@
 
 #include <google/protobuf/util/json_util.h>
 
+#include "base/sha256.h"
+#include "control/api/errors.h"
+#include "control/api/requests.h"
+
 namespace outrider::client {
+
+std::string token_field(std::span<const std::string> secrets) {
+    return secrets.empty() ? "" : "Token: " + proofs_of(secrets, api::kTokenText) + "\r\n";
+}
+
+bool is_about_secret(std::string_view reason) {
+    return reason.ends_with(api::kSecretAdvice);
+}
 
 bool from_json(std::string_view text, google::protobuf::Message& message) {
     google::protobuf::util::JsonParseOptions options;

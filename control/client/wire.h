@@ -4,6 +4,7 @@
 // are ignored, because newer servers add fields.
 #pragma once
 
+#include <span>
 #include <string>
 #include <string_view>
 #include <type_traits>
@@ -72,6 +73,11 @@ struct Rpc<v3::LeaseKeepAliveRequest> {
     static constexpr Effect kEffect = Effect::kRepeatable;
 };
 inline constexpr const char* kWatchPath = "/v3/watch";
+
+// Returns the header line that presents the secrets, or "" without secrets. An etcd ignores the field.
+std::string token_field(std::span<const std::string> secrets);
+// Says whether a failure's reason is that the quorum's secret is missing or wrong.
+bool is_about_secret(std::string_view reason);
 
 using api::to_json;
 // Returns false if `text` is not the JSON of such a message.

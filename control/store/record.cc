@@ -9,9 +9,6 @@
 namespace outrider::store {
 namespace {
 
-// Approximates a record's overhead in memory and in the index, beyond its key and value.
-constexpr std::uint64_t kRecordCharge = 64;
-
 unsigned char* write_text(unsigned char* out, std::string_view text) {
     if (!text.empty()) std::memcpy(out, text.data(), text.size());
     return out + text.size();

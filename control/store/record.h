@@ -18,6 +18,9 @@
 
 namespace outrider::store {
 
+// Approximates a record's overhead in memory and in the index, beyond its key and value.
+inline constexpr std::uint64_t kRecordCharge = 64;
+
 class Record {
   public:
     struct Fields {

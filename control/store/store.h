@@ -29,12 +29,14 @@
 
 #include <cstdint>
 #include <deque>
+#include <map>
 #include <memory>
 #include <span>
 #include <string>
 #include <unordered_set>
 #include <vector>
 
+#include "base/function_ref.h"
 #include "control/store/key_index.h"
 #include "control/store/leases.h"
 #include "control/store/record.h"
@@ -108,6 +110,13 @@ class Store {
     std::uint64_t bytes() const { return bytes_; }
     // The part of bytes() that compaction can eventually free: deletions and superseded values.
     std::uint64_t history_bytes() const { return history_bytes_; }
+    struct Usage {
+        std::uint64_t bytes = 0;
+        std::uint64_t newest_bytes = 0;  // without history
+    };
+    // Measures the keys below `folder`, which ends with '/'. Only the first call for a folder visits its
+    // keys.
+    Usage usage(const std::string& folder);
 
     // Returns all changes from max(compacted(), 1) on, in order, preceded by those not yet collected.
     const std::deque<Record*>& history() const { return history_; }
@@ -154,6 +163,8 @@ class Store {
 
     // Accounts for a new record. `before` is the key's previous record, or null.
     void count(const Record* before, const Record& record);
+    // Changes the usage of each measured folder that contains `key`.
+    void for_each_usage(std::string_view key, FunctionRef<void(Usage&)> change);
     void drop(Record* record);
     void drop_below(Record* record);
     // Frees a tombstone that is its key's newest record below compacted().
@@ -170,6 +181,7 @@ class Store {
     std::uint64_t bytes_ = 0;
     std::uint64_t history_bytes_ = 0;
     std::uint64_t records_ = 0;
+    std::map<std::string, Usage, std::less<>> usage_;  // by folder
     std::vector<const Record*> events_;
 
     Revision collected_;

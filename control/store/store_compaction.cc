@@ -16,11 +16,36 @@ std::size_t Store::history_position(Revision from) const {
     return static_cast<std::size_t>(at - history_.begin());
 }
 
+Store::Usage Store::usage(const std::string& folder) {
+    const auto [found, added] = usage_.try_emplace(folder);
+    Usage& out = found->second;
+    if (!added) return out;
+    for (auto at = index_.lower_bound(folder); at.valid() && at.record()->key().starts_with(folder);
+         at.next()) {
+        if (!at.record()->tombstone()) out.newest_bytes += at.record()->charge();
+        for (const Record* record = at.record(); record != nullptr; record = record->prev())
+            out.bytes += record->charge();
+    }
+    return out;
+}
+
+void Store::for_each_usage(std::string_view key, FunctionRef<void(Usage&)> change) {
+    if (usage_.empty()) return;
+    for (auto slash = key.find('/'); slash != std::string_view::npos; slash = key.find('/', slash + 1)) {
+        if (const auto it = usage_.find(key.substr(0, slash + 1)); it != usage_.end()) change(it->second);
+    }
+}
+
 void Store::count(const Record* before, const Record& record) {
     bytes_ += record.charge();
     ++records_;
     if (record.tombstone()) history_bytes_ += record.charge();
     if (before != nullptr && !before->tombstone()) history_bytes_ += before->charge();
+    for_each_usage(record.key(), [&](Usage& folder) {
+        folder.bytes += record.charge();
+        if (!record.tombstone()) folder.newest_bytes += record.charge();
+        if (before != nullptr && !before->tombstone()) folder.newest_bytes -= before->charge();
+    });
 }
 
 // Only history is ever dropped.
@@ -28,6 +53,7 @@ void Store::drop(Record* record) {
     bytes_ -= record->charge();
     history_bytes_ -= record->charge();
     --records_;
+    for_each_usage(record->key(), [&](Usage& folder) { folder.bytes -= record->charge(); });
     Record::release(record);
 }
 

@@ -1,4 +1,6 @@
 # Three nodes of the control plane's quorum (docs/explanations/control.md), each with a stable name and a persistent volume.
+# The pods wait for their Secret:
+#   kubectl create secret generic outrider-control --from-literal=secret="$(head -c 32 /dev/urandom | base64)"
 #
 # `replicas` must equal the number of nodes in `peers`. Changing it adds or removes no member (docs/recipes/quorum-nodes.md).
 # Each volume belongs to its node. To replace a lost volume, see docs/recipes/quorum-nodes.md, "A lost volume in Kubernetes".
@@ -13,6 +15,7 @@ data:
     data        = "/var/lib/outrider/control"
     api_listen  = "[::]:2379"         # IPv4 and IPv6
     peer_listen = "[::]:2380"
+    secret      = "${OUTRIDER_CONTROL_SECRET}"
 
     [control.peers]                   # names of the headless Service, the same in every pod
     outrider-control-0 = "outrider-control-0.outrider-control:2380"
@@ -44,7 +47,7 @@ spec:
     - { name: api, port: 2379, targetPort: api }
 ---
 apiVersion: networking.k8s.io/v1
-kind: NetworkPolicy                   # the peer port trusts every client, so only the nodes may reach it
+kind: NetworkPolicy                   # without TLS, a second defence beside the secret
 metadata:
   name: outrider-control
 spec:
@@ -113,6 +116,8 @@ spec:
           env:
             - name: POD_NAME
               valueFrom: { fieldRef: { fieldPath: metadata.name } }
+            - name: OUTRIDER_CONTROL_SECRET
+              valueFrom: { secretKeyRef: { name: outrider-control, key: secret } }
           ports:
             - { name: api, containerPort: 2379 }
             - { name: peer, containerPort: 2380 }

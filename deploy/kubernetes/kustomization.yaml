@@ -1,4 +1,5 @@
 # Three nodes of the quorum (docs/explanations/control.md):  kubectl apply -k deploy/kubernetes
+# Create their Secret first, as control.yaml says.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 resources: [control.yaml]

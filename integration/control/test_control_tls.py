@@ -10,7 +10,7 @@ from harness import free_port, toml_table
 from harness.clock import DEADLINE
 from harness.pki import (ADMIN, DOMAIN, LEDGER, ROOT, STRANGER, WEB, TlsClient, TlsSidecar, client_context,
                          tls_section)
-from harness.quorum import ControlNode, Quorum, refused, text
+from harness.quorum import ControlNode, Quorum, Refused, refused, text
 from harness.sidecar import app, ask, cluster, route, run, wait_until
 from harness.wire import RawClient
 
@@ -142,6 +142,10 @@ def test_a_sidecar_writes_only_its_services_keys():
         lease = one.call("/lease/grant", {"TTL": 600})["ID"]
         one.put("outrider/leadership/shop0/7/leader", "bank", lease=lease)
         one.caller = WEB
+        for key in ("/service/postgres/leader", "outrider/other/shop/a"):
+            assert refused(one.put, key, "x") == DENIED
+            assert refused(one.call, "/kv/deleterange", {"key": text(key)}) == DENIED
+            assert refused(one.call, "/lock/lock", {"name": text(key)})[1] == DENIED[1]
         for folder in ("outrider/registry", "outrider/reports", "outrider/seen", "outrider/leadership"):
             for key in ("shop0/a", "unlisted/a", "shop", "/shop/a"):
                 assert refused(one.put, f"{folder}/{key}", "x") == DENIED, key
@@ -158,6 +162,31 @@ def test_a_sidecar_writes_only_its_services_keys():
                        {"ID": lease}) == refused(one.call, "/lease/leases", {}) == DENIED
         one.caller = bank
         one.call("/lease/revoke", {"ID": lease})
+
+
+def test_a_service_fills_only_its_share_and_a_group_elects_in_a_full_store():
+    def fill(write, words):
+        with pytest.raises(Refused, match="database space exceeded.*" + words):
+            for i in range(100):
+                write(i)
+        return i
+
+    services = {"shop": [WEB.name], "ledger": [LEDGER.name], **{f"s{i}": [f"{DOMAIN}/s"] for i in range(14)}}
+    with running(Quorum(1, TlsNode, tls="mutual", operators=[ADMIN.name], services=services,
+                        max_store="1MiB")) as quorum, app() as upstream:
+        one = quorum.nodes[0]
+        one.caller = WEB
+        assert fill(lambda i: one.put(f"outrider/seen/shop/{i}", "x" * 8000), "a share") == 4
+        assert fill(lambda i: one.call("/election/campaign", {
+            "name": text("outrider/leadership/shop"), "value": text("x" * 8000)}), "a share") == 0
+        assert fill(lambda i: one.call("/lease/grant", {"TTL": 600}), "a share") == 15
+        one.caller = ADMIN
+        assert fill(lambda i: one.put(f"other/{i}", "x" * 300_000), "1MiB. Delete") == 4
+        with TlsSidecar(toml_table("[control]", {"endpoints": [f"localhost:{one.port}"], "tls": "mutual"})
+                        + toml_table("[leadership.ledger]", {"secret": "s" * 32, "backend": "control"})
+                        + route(cluster="app", leader_guard="ledger")
+                        + cluster("app", upstream.port, health={"timeout": "2s"})) as member:
+            wait_until(lambda: member.admin("/leader/ledger").status == 200, DEADLINE, "a leader")
 
 
 def test_an_operators_session_survives_a_snapshot():

@@ -20,7 +20,7 @@ from etcd3 import etcdrpc
 from harness import node_environment
 from harness.clock import DEADLINE
 from harness.coordination import EtcdCluster, OutriderCluster, closed_port, key
-from harness.quorum import Quorum
+from harness.quorum import QUORUM_SECRET, Quorum
 from harness.sidecar import run, wait_until
 
 pytestmark = pytest.mark.needs("etcd", "etcdctl")
@@ -100,6 +100,32 @@ def test_credentials_protect_nothing_and_the_log_says_so_once():
         assert ours.ok("/v3/auth/status", {}) == {}
         log = ours.members[0].log(None)
         assert log.count("which protect nothing") == 1 and "sesame" not in log
+
+
+def test_the_secret_is_a_password_as_at_an_etcd_with_users(tmp_path):
+    def session(server):
+        seen = []
+        for user in ([], ["--user", "root:wrong"], ["--user", f"root:{QUORUM_SECRET}"]):
+            for line in ("put a b", "get a", "del b", "lock door echo inside"):
+                done = subprocess.run(command(server.endpoints, *user, *line.split()), text=True,
+                                      env={"PATH": os.environ["PATH"]}, capture_output=True, timeout=DEADLINE)
+                seen.append((done.returncode, done.stdout, re.findall("^Error: .*", done.stderr, re.M)))
+        return seen
+
+    with EtcdCluster(1) as theirs, OutriderCluster(1, QUORUM_SECRET) as ours:
+        etcdctl(theirs.endpoints, "user", "add", "root", "--new-user-password", QUORUM_SECRET)
+        etcdctl(theirs.endpoints, "auth", "enable")
+        assert session(ours) == session(theirs)
+        assert "m0" in etcdctl(ours.endpoints, "member", "list")
+        etcdctl(ours.endpoints, "--user", f"ann:{QUORUM_SECRET}", "snapshot", "save", tmp_path / "backup")
+        with etcd3.client("127.0.0.1", ours.ports[0], grpc_options=[("grpc.enable_http_proxy", 0)]) as client:
+            token = etcdrpc.AuthStub(client.channel).Authenticate(
+                etcdrpc.AuthenticateRequest(name="ann", password=QUORUM_SECRET), DEADLINE).token
+            watch = etcdrpc.WatchStub(client.channel).Watch
+            create = [etcdrpc.WatchRequest(create_request={"key": b"a"})]
+            assert next(watch(iter(create), DEADLINE, [("token", token)])).created
+            with pytest.raises(grpc.RpcError, match="invalid auth token"):
+                next(watch(iter(create), DEADLINE, [("token", token[::-1])]))
 
 
 def many_watches(connection, count):

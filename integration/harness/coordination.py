@@ -18,6 +18,7 @@ from email.utils import parsedate_to_datetime
 from harness import Process, free_port
 from harness.built import PROGRAM
 from harness.clock import DEADLINE
+from harness.quorum import token_field
 from harness.sidecar import run, wait_until
 
 ALL = b"\0"
@@ -124,7 +125,8 @@ class Cluster:
     kind = "none"
     api_version = (3, 4)  # matching etcd gateway version
 
-    def __init__(self, size=3):
+    def __init__(self, size=3, secret=None):
+        self.secret = secret
         self.members = [Member(f"m{i}", self) for i in range(size)]
         self.turn = 0
 
@@ -175,7 +177,7 @@ class Cluster:
         connection = http.client.HTTPConnection("127.0.0.1", (member or self.next_member()).port,
                                                 timeout=timeout)
         try:
-            connection.request(method, path, body=text)
+            connection.request(method, path, text, token_field(self.secret) if self.secret else {})
             response = connection.getresponse()
             assert parsedate_to_datetime(response.headers["Date"]), path
             raw = response.read().decode()
@@ -277,7 +279,7 @@ data = "{member.directory / 'data'}"
 api_listen = "127.0.0.1:{member.port}"
 peer_listen = "127.0.0.1:{member.peer_port}"
 peers = {{ {peers} }}
-""")
+""" + (f'secret = "{self.secret}"\n' if self.secret else ""))
         return [PROGRAM, "control", "-c", str(config)]
 
 

@@ -1,6 +1,7 @@
 """Nodes of the control plane under test, and a client of its API."""
 import base64
 import contextlib
+import hmac
 import http.client
 import json
 import pathlib
@@ -13,6 +14,13 @@ from harness import Process, clock, free_port, toml_table
 from harness.built import PROGRAM
 from harness.clock import DEADLINE
 from harness.sidecar import run, wait_until
+
+QUORUM_SECRET = "the tests' secret, with: 32 characters or more"
+
+
+def token_field(secret):
+    """Returns the header that presents a secret. Tokens outlive an upgrade, so their form is fixed."""
+    return {"Authorization": hmac.digest(secret.encode(), b"outrider quorum client", "sha256").hex()}
 
 
 def text(value):
@@ -90,6 +98,8 @@ class ControlNode(Process):
     def call(self, path, body=None, timeout=DEADLINE, session=None):
         """Makes an API call. `session` is the session's id and this command's sequence number."""
         headers = {"outrider-session": session[0], "outrider-sequence": str(session[1])} if session else {}
+        if secret := self.settings.get("secret"):
+            headers.update(token_field(secret if isinstance(secret, str) else secret[0]))
         connection = self.connect(timeout)
         try:
             connection.request("POST", "/v3" + path, json.dumps(body or {}), headers)

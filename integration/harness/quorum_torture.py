@@ -12,7 +12,7 @@ from harness.clock import DEADLINE
 from harness.faulty_clock import FaultyClock
 from harness.faulty_disk import FaultyDisk
 from harness.peer_relay import PeerRelay
-from harness.quorum import ControlNode, Quorum
+from harness.quorum import QUORUM_SECRET, ControlNode, Quorum
 from harness.sidecar import wait_until
 
 FAULTS = ("kill", "pause", "partition", "power", "disk", "slow", "clock", "link")
@@ -37,8 +37,8 @@ class Node(ControlNode):
     def put_behind(self, link):
         self.link = link
         self.host = links.address(link.number)
-        self.settings.update(api_listen=f"{self.host}:{self.port}",
-                             peer_listen=f"{self.host}:{self.peer_port}")
+        self.settings.update(api_listen=f"{self.host}:{self.port}", secret=QUORUM_SECRET,
+                             peer_listen=f"{self.host}:{self.peer_port}", allow_anonymous=True)
 
     def command(self):
         libraries = [*([faulty_disk.library()] if self.disk else ()),

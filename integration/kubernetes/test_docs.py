@@ -196,6 +196,8 @@ def one_pod_executes(app):
 def the_quorum_has_a_leader(reader):
     reader.run(["kubectl exec outrider-control-0 -- outrider ctl kv put a 1",
                 "kubectl exec outrider-control-2 -- outrider ctl kv get a"])
+    status, body = reader.namespace.fetch("outrider-control-api", 2379, "/v3/kv/put", "POST", "{}")
+    assert status == 400 and b"secret is missing" in body
 
 
 def one_program_runs(reader):
@@ -239,7 +241,7 @@ CHECKS = {
     "Every pod of a namespace": (deploy_shop, each_pod_replays),
     "Calling another Service": (None, the_account_may_discover),
     "The quorum": (None, the_quorum_has_a_leader),
-    "Rollouts": (None, the_pods_share_their_keys("ledger")),
+    "Rollouts": (lambda reader: reader.run(SCRIPTS["The quorum"]), the_pods_share_their_keys("ledger")),
     "Certificates": (write_certificates, the_certificates_can_be_mounted),
     "Changing the file": (deploy_shop, each_sidecar_logs_requests),
     "When a pod is ready": (inject_shop, each_pod_replays),

@@ -148,13 +148,14 @@ def test_every_configuration_is_valid_and_listens_on_both_families(api_server, t
     assert len(files) == 4
     for text in [*files, (MANIFESTS / "sidecar/sidecar.toml").read_text()]:
         (tmp_path / "file.toml").write_text(text)
-        assert outrider("validate", "-c", tmp_path / "file.toml", POD_IP=address) == "OK\n"
+        assert outrider("validate", "-c", tmp_path / "file.toml", POD_IP=address,
+                        OUTRIDER_CONTROL_SECRET="s" * 32) == "OK\n"
         assert "0.0.0.0" not in text
 
 
 def test_no_manifest_has_a_secret_or_an_image_of_another_version():
     text = "".join(path.read_text() for path in MANIFESTS.rglob("*.*"))
-    assert not re.search(r"kind: Secret|^ *(secret|password) *=", text, re.M)
+    assert not re.search(r'kind: Secret|^ *(secret|password) *=(?! "\$\{\w+\}"$)', text, re.M)
     versions = re.findall(r"(?:image: outrider:|newTag: )([\w.]+)", text)
     assert set(versions) == {outrider("--version").strip()}
 

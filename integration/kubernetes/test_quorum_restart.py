@@ -11,6 +11,7 @@ import yaml
 import pytest
 
 from harness.coordination import b64, put, under
+from harness.quorum import QUORUM_SECRET, token_field
 
 pytestmark = [pytest.mark.nightly, pytest.mark.realtime, pytest.mark.whole_cluster]
 
@@ -25,7 +26,7 @@ def call(namespace, address, path, body):
     connection = http.client.HTTPConnection(*address, timeout=1)
     with contextlib.closing(connection), contextlib.suppress(OSError, http.client.HTTPException):
         with namespace.server.network():
-            connection.request("POST", path, json.dumps(body))
+            connection.request("POST", path, json.dumps(body), token_field(QUORUM_SECRET))
         response = connection.getresponse()
         return json.load(response) if response.status == 200 else None
     return None
@@ -35,6 +36,8 @@ def test_writes_go_on_during_two_rolling_restarts(cluster_namespace):
     namespace = cluster_namespace
     objects = list(yaml.safe_load_all(MANIFEST.read_text()))
     objects[-1]["spec"]["template"]["spec"]["containers"][0]["image"] = namespace.server.outrider_image()
+    namespace.kubectl("create", "secret", "generic", "outrider-control",
+                      f"--from-literal=secret={QUORUM_SECRET}")
     namespace.apply(objects)
     namespace.rollout(QUORUM)
     address = namespace.address("outrider-control-api", 2379)
@@ -58,5 +61,6 @@ def test_writes_go_on_during_two_rolling_restarts(cluster_namespace):
             pause = max(later - earlier for earlier, later in zip(times, times[1:]))
             print(f"the restart took {times[-1] - times[0]:.0f} s; writes paused for at most {pause:.1f} s")
             assert pause < PAUSE_MAX
-    status, body = namespace.fetch(*address, "/v3/kv/range", "POST", json.dumps(under("k/")))
+    status, body = namespace.fetch(*address, "/v3/kv/range", "POST", json.dumps(under("k/")),
+                                   token_field(QUORUM_SECRET))
     assert status == 200 and written <= {kv["key"] for kv in json.loads(body)["kvs"]}

@@ -14,7 +14,7 @@ import pytest
 
 from harness import Process, free_port
 from harness.clock import DEADLINE
-from harness.quorum import Quorum
+from harness.quorum import QUORUM_SECRET, Quorum
 from harness.sidecar import wait_until
 
 FAILOVER = 60.0  # Patroni's lease lasts for 20 s: less is not allowed
@@ -40,9 +40,8 @@ class Member(Process):
                  for kind, where in (("local", ""), ("host", "127.0.0.1/32"))]
         config = {
             "scope": "rows", "name": name, "restapi": {"listen": api, "connect_address": api},
-            # There are no users in the quorum: Patroni has to go on without.
             "etcd3": {"hosts": [f"127.0.0.1:{node.port}" for node in quorum.nodes],
-                      "username": "patroni", "password": "secret"},
+                      "username": "patroni", "password": QUORUM_SECRET},
             "bootstrap": {"dcs": {"ttl": 20, "loop_wait": 1, "retry_timeout": 5, "synchronous_mode": True},
                           "initdb": [{"encoding": "UTF8"}, {"auth": "trust"}]},
             "postgresql": {"listen": listen, "connect_address": listen, "data_dir": str(self.data),
@@ -135,8 +134,9 @@ class Writer(threading.Thread):
             return {number for number, in cursor.fetchall()}
 
 
-def test_no_acknowledged_row_is_lost_when_both_leaders_are_killed():
-    quorum = Quorum(heartbeat="100ms", election_timeout="500ms").start()
+@pytest.mark.parametrize("access", [{}, {"secret": QUORUM_SECRET}], ids=["open", "secret"])
+def test_no_acknowledged_row_is_lost_when_both_leaders_are_killed(access):
+    quorum = Quorum(heartbeat="100ms", election_timeout="500ms", **access).start()
     members = []
     try:
         members = [Member(f"pg{i}", quorum) for i in range(3)]
@@ -144,7 +144,8 @@ def test_no_acknowledged_row_is_lost_when_both_leaders_are_killed():
             member.start()
         wait_until(lambda: sorted(roles(members).values()) == ["leader", "replica", "sync_standby"], FAILOVER,
                    "a primary and two replicas, one of them synchronous")
-        members[0].wait_for_log("Etcd authentication is not enabled")
+        if not access:
+            members[0].wait_for_log("Etcd authentication is not enabled")
         writer = Writer(members)
         with writer.connect().cursor() as cursor:
             cursor.execute("CREATE TABLE rows (number integer PRIMARY KEY)")

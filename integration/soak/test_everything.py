@@ -32,6 +32,7 @@ from harness.ledger_group import NAMES, SECRET
 from harness.over_http2 import Http2Socket
 from harness.pause import Pause
 from harness.pki import ADMIN, LEDGER, ROOT, WEB, TlsSidecar
+from harness.quorum import QUORUM_SECRET
 from harness.resilience import GENEROUS_RETRY
 from harness.service import POLL_INTERVAL, Command, SigningKey
 from harness.sidecar import cluster, listener, request_bytes, route, wait_until
@@ -62,7 +63,7 @@ class Node(TlsSidecar):
         self.fixed = (toml_table("[node]", {"name": member, "service": service,
                                             "address": "127.0.0.1", "state": str(self.directory / "state")})
                       + toml_table("[control]", {"endpoints": world.quorum.endpoints.split(","),
-                                                 "rollout_keys": world.rollout_keys})
+                                                 "rollout_keys": world.rollout_keys, "secret": QUORUM_SECRET})
                       + toml_table("[gossip]", {"listen": world.gossip[member],
                                                 "join": list(world.gossip.values()), "keys": [KEY]}))
 
@@ -190,7 +191,7 @@ class World(contextlib.ExitStack):
             socketserver.TCPServer(("127.0.0.1", 0), socketserver.BaseRequestHandler))
         threading.Thread(target=self.forwarder.serve_forever, args=[0.05], daemon=True).start()
         self.callback(self.forwarder.shutdown)
-        self.quorum, self.store = (self.enter_context(KINDS["outrider"](size=1)),
+        self.quorum, self.store = (self.enter_context(KINDS["outrider"](size=1, secret=QUORUM_SECRET)),
                                    self.enter_context(StoreKind("redis")))
         self.gossip = {name: f"127.0.0.1:{free_port()}" for name in (*NAMES, "web-0")}
         self.agreement = rng.choice([{"backend": "control"},
@@ -281,7 +282,8 @@ class World(contextlib.ExitStack):
         """Goes on in the background, so later events may refuse or undo it."""
         path = node.directory / f"version-{len(self.commands)}.toml"
         path.write_text(node.routes())
-        self.commands.append(Command([PROGRAM, "ctl", "--endpoints", self.quorum.endpoints, "rollout",
+        self.commands.append(Command(["env", f"OUTRIDER_CONTROL_SECRET={QUORUM_SECRET}",
+                                      PROGRAM, "ctl", "--endpoints", self.quorum.endpoints, "rollout",
                                       "apply", path, "--service", node.service, "--allow", "callers", *how,
                                       *self.signing_key.option]))
         self.callback(shutil.rmtree, self.commands[-1].directory)

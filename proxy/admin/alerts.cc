@@ -516,6 +516,13 @@ std::vector<Alert> find_alerts(const Server& server, const std::vector<Alert>& t
         out.push_back({"certificates", false, "The files of [tls] cannot be used: " + problem,
                        "Look at the program that renews them. /certificates shows the certificates in use."});
     }
+    if (server.quorum() != nullptr && !server.quorum()->secret_refusal().empty()) {
+        out.push_back({"quorum secret",
+                       false,
+                       "The quorum refuses this sidecar, whose secret is missing or wrong",
+                       "Set control.secret to the secret of the quorum's nodes, and restart the sidecar.",
+                       {server.quorum()->secret_refusal()}});
+    }
     if (server.rollouts() != nullptr) check_rollouts(out, *server.rollouts());
     if (server.gossip() != nullptr) check_gossip(out, *server.gossip());
     if (server.snapshot().settings.tls) check_expiry(out, server.certificates(), now);

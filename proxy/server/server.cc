@@ -31,6 +31,7 @@ client::ClientOptions quorum_options(const config::Settings& settings,
                                      std::shared_ptr<const tls::Identity> identity) {
     client::ClientOptions out;
     out.tls = {settings.control->tls, std::move(identity), tls::Offer::kHttp1, settings.control->server_name};
+    out.token_field = client::token_field(settings.control->secrets);
     for (const config::HostPort& endpoint : settings.control->endpoints)
         out.endpoints.push_back(config::to_string(endpoint));
     // A stalled node must not cost a leader its lease.

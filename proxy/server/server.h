@@ -94,7 +94,7 @@ class Server {
     Registry& metrics() { return *metrics_; }
     const Discovery& discovery() const { return *discovery_; }
     const HealthChecker& health() const { return *health_; }
-    client::Client* quorum() { return quorum_.get(); }  // null without [control]
+    client::Client* quorum() const { return quorum_.get(); }  // null without [control]
     const uv::IdentityFiles& certificates() const { return certificates_; }
     const Rollouts* rollouts() const { return rollouts_.get(); }  // null without [control]
     Pauses& pauses() { return *pauses_; }

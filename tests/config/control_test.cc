@@ -99,7 +99,7 @@ TEST(ControlFile, WarnsOfAPeerListenThatPeersDoNotReach) {
     EXPECT_THAT(to_string(loaded.diagnostics.front()),
                 testing::HasSubstr(
                     "peer_listen is 127.0.0.1:2380, where b (10.0.0.2:2380) does not reach this node"));
-    EXPECT_EQ(first_problem(head + "peer_listen = \"10.0.0.1:2380\"\n"
+    EXPECT_EQ(first_problem(head + "peer_listen = \"10.0.0.1:2380\"\nallow_anonymous = true\n"
                                    "peers = { a = \"10.0.0.1:2380\", b = \"10.0.0.2:2380\" }\n"),
               "");
     EXPECT_EQ(first_problem(

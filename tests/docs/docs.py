@@ -24,7 +24,7 @@ NAMED_FILES = ("README.md", "ARCHITECTURE.md", "CONTRIBUTING.md", "SECURITY.md")
 ADMIN_REFERENCE = "docs/reference/admin.md"
 # Its blocks are fragments and deliberate mistakes; tests/config/docs_test.cc runs them.
 NOT_WHOLE = {"docs/reference/configuration.md"}
-SECRETS = ("OUTRIDER_GOSSIP_KEY", "GROUP_SECRET", "LEDGER_SECRET", "ROOMS_SECRET")
+SECRETS = ("OUTRIDER_CONTROL_SECRET", "OUTRIDER_GOSSIP_KEY", "GROUP_SECRET", "LEDGER_SECRET", "ROOMS_SECRET")
 SOURCE_FOLDERS = ("base", "config", "filters", "proxy", "control", "cli")
 FILE_ENDINGS = (".cc", ".h", ".py", ".md", ".toml", ".yaml", ".service", ".cmake", ".txt", ".conf")
 SKIPPED = {"build", ".git", ".cache", "node_modules", "__pycache__"}

@@ -15,6 +15,7 @@
 #include "control/node/environment/frame.h"
 #include "control/node/environment/known_logs.h"
 #include "control/node/environment/wire.h"
+#include "control/node/peers/peer_proof.h"
 
 namespace {
 using namespace outrider;
@@ -41,7 +42,12 @@ std::vector<std::string> read(std::string_view bytes, std::size_t piece, std::st
 
 void use(const std::string& payload) {
     control::node::Frame frame;
-    if (!frame.ParseFromString(payload) || !frame.has_raft()) return;
+    if (!frame.ParseFromString(payload)) return;
+    static const std::vector<std::string> secrets{"secret"};
+    PeerProof proof(secrets, false, false);
+    for (int round = 0; round < 2; ++round)
+        require(proof.check(frame) != PeerProof::Step::kAccept, "no frame passes without the secret");
+    if (!frame.has_raft()) return;
     const auto message = from_proto(*frame.mutable_raft(), {1}, {2});
     if (!message) {
         require(!message.error().message.empty(), "a refusal has a reason");

@@ -5,6 +5,7 @@
 
 #include "base/bytes.h"
 #include "base/tls/caller.h"
+#include "base/uv/acceptor.h"
 #include "control/api/operators.h"
 
 namespace outrider::node {
@@ -14,6 +15,7 @@ namespace {
 // end it.
 constexpr Duration kLeaderPollInterval = std::chrono::seconds(1);
 constexpr unsigned kLeaderlessPollsMax = 2;
+constexpr std::size_t kOpenCallBytesMax = 4096;
 
 }  // namespace
 
@@ -26,7 +28,20 @@ ApiCall::ApiCall(CallSetup setup)
 
 // ---- admission ----
 
+bool ApiCall::check_token() {
+    if (server_.settings().secrets.empty() || api::is_open(call_)) return true;
+    // etcd takes the first field over gRPC, and the second one at its gateway.
+    std::string_view tokens = client_.request().value_of("token");
+    if (tokens.empty()) tokens = client_.request().value_of("authorization");
+    if (server_.accepts(tokens)) return true;
+    server_.count_anonymous();
+    if (server_.settings().allow_anonymous) return true;
+    respond(api::refuse_token(tokens.empty()));
+    return false;
+}
+
 bool ApiCall::accept_head() {
+    if (!check_token()) return false;
     if (!admitted_) {
         refuse(api::kTooManyRequests);
         return false;
@@ -67,6 +82,8 @@ void ApiCall::check_leader() {
 }
 
 bool ApiCall::reserve(std::size_t bytes) {
+    // An open call needs no large body, and its caller may be a stranger.
+    if (api::is_open(call_) && bytes > kOpenCallBytesMax) return false;
     return server_.reserve(std::exchange(reserved_bytes_, bytes), bytes);
 }
 
@@ -96,15 +113,46 @@ bool ApiCall::allowed(const api::Request& request) const {
                                 services.empty() ? nullptr : belongs_to);
 }
 
+store::Status ApiCall::admit(store::Command& command) {
+    using store::Status;
+    const Status status = node().store().admit(command, node().limits());
+    if (!is_service() || (status != Status::kOk && status != Status::kNoSpace)) return status;
+    if (auto* grant = std::get_if<store::LeaseGrantRequest>(&command.request))
+        return admit_lease(*grant) ? Status::kOk : Status::kNoSpace;
+    api::Shares::Charges charges = server_.shares().charges_of(command);
+    if (charges.empty()) return status;
+    if (!server_.shares().reserve(charges, node().store())) return Status::kNoSpace;
+    charges_ = std::move(charges);
+    return Status::kOk;
+}
+
+bool ApiCall::admit_lease(store::LeaseGrantRequest& grant) {
+    // The id must be known now, because the caller may leave before the response.
+    if (grant.id.value == 0) grant.id.value = static_cast<std::int64_t>(uv::random_seed() >> 1) | 1;
+    const auto add_to = [&](const std::string& service) {
+        return server_.shares().add_lease(server_.loop().now(), service, grant.id, node().store(),
+                                          node().members().members.size());
+    };
+    bool listed = false;
+    for (const auto& [service, callers] : server_.settings().services) {
+        if (!tls::is_listed(callers, client_.transport().caller())) continue;
+        if (add_to(service)) return true;
+        listed = true;
+    }
+    // The callers of no service have one share together.
+    return !listed && add_to("");
+}
+
 // ---- the response ----
 
 void ApiCall::respond(const api::HttpResponse& response) {
+    server_.shares().release(std::exchange(charges_, {}));
     if (deactivate()) transport_->respond(response);
 }
 
 void ApiCall::refuse(const api::Problem& problem) {
     if (problem.text == api::kNoSpace.text)
-        respond(api::refuse_no_space(Bytes{node().limits().store_bytes_max}));
+        respond(api::refuse_no_space(Bytes{node().limits().store_bytes_max}, is_service()));
     else
         respond(api::refuse(call_, problem));
 }
@@ -143,6 +191,10 @@ bool ApiCall::deactivate() {
 void ApiCall::on_closed() {
     deactivate();
     reserve(0);
+    // A write whose caller has left may still be applied.
+    if (!charges_.empty())
+        server_.loop().after(kRequestTimeout,
+                             [&shares = server_.shares(), charges = charges_] { shares.release(charges); });
     server_.call_ended();
     server_.count(transport_->status());
     delete this;
@@ -174,10 +226,6 @@ void BufferedCall::on_request_end(std::span<const http::Field>) {
     request_ = std::move(std::get<api::Request>(parsed));
     if (!allowed(*request_)) return refuse(api::kPermissionDenied);
     run();
-}
-
-store::Status BufferedCall::admit(const store::Command& command) const {
-    return node().store().admit(command, node().limits());
 }
 
 }  // namespace outrider::node

@@ -57,7 +57,7 @@ class ApiCall : public http::RequestHandler, public Request {
     api::Responder responder() const { return server_.responder(transport_->encoding()); }
     bool is_grpc() const { return transport_->encoding() == api::Encoding::kGrpc; }
 
-    // Checks the session and leader headers, and asks for the body. Returns false if it refused the call.
+    // Checks the token, session and leader headers, and asks for the body. Returns false after a refusal.
     bool accept_head();
     // etcd's clients send `hasleader` so that they do not wait at a node that is cut off. JSON clients
     // use the name that etcd's gateway expects.
@@ -74,6 +74,8 @@ class ApiCall : public http::RequestHandler, public Request {
     bool is_operator() const;
     bool restricted() const;
     bool allowed(const api::Request& request) const;
+    // Returns kOk if the command is valid and the store has room for it. It may choose a lease's id.
+    store::Status admit(store::Command& command);
 
     void respond(const api::HttpResponse& response);
     void refuse(const api::Problem& problem);
@@ -102,10 +104,14 @@ class ApiCall : public http::RequestHandler, public Request {
         return waits ? std::optional(client_.began()) : std::nullopt;
     }
     void check_leader();
+    bool check_token();
+    bool is_service() const { return restricted() && !server_.settings().services.empty(); }
+    bool admit_lease(store::LeaseGrantRequest& grant);
 
     const std::shared_ptr<bool> active_ = std::make_shared<bool>(true);
     const bool admitted_;  // within the bound on calls
     std::uint64_t reserved_bytes_ = 0;
+    api::Shares::Charges charges_;
     Alarm leader_poll_{[this](Instant) { check_leader(); }};
     unsigned leaderless_polls_ = 0;
 };
@@ -117,8 +123,6 @@ class BufferedCall : public ApiCall {
 
   protected:
     virtual void run() = 0;
-    // Returns kOk if the command is valid and the store has room for it.
-    store::Status admit(const store::Command& command) const;
 
     std::optional<api::Request> request_;  // set before run()
 

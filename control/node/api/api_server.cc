@@ -105,7 +105,11 @@ ApiServer::ApiServer(uv::Loop& loop, Node& node, Registry& metrics, const config
       node_(node),
       metrics_(metrics),
       responses_(metrics.status_counters("control_requests_total", "Responses to API clients").at({}, 0)),
+      anonymous_(
+          metrics.counter("control_anonymous_requests_total", "Calls without the right secret").at({}, 0)),
       settings_(settings),
+      tokens_(proofs_of(settings.secrets, api::kTokenText)),
+      shares_({settings.prefixes, settings.services.size(), settings.max_store.value, kRequestTimeout}),
       certificates_(certificates),
       open_files_(uv::raise_open_files(kDescriptorsReserved)),
       readiness_(loop, node, settings) {
@@ -175,9 +179,8 @@ std::string ApiServer::obstacle() const {
 void ApiServer::note_credentials() {
     if (std::exchange(credentials_noted_, true)) return;
     log_warning(
-        "a client sent a user name and a password, which protect nothing: the quorum has no users, and "
-        "serves clients without them. To restrict access, set control.tls = \"mutual\" and "
-        "control.operators");
+        "a client sent a user name and a password, which protect nothing: this node serves clients without "
+        "them. To restrict access, set control.secret without allow_anonymous, and use it as the password");
 }
 
 void ApiServer::run_later(std::function<void()> step) {

@@ -23,9 +23,11 @@
 #include "base/http2/server.h"
 #include "base/metrics/metrics.h"
 #include "base/result.h"
+#include "base/sha256.h"
 #include "base/uv/identity_files.h"
 #include "config/settings/control.h"
 #include "control/api/responses.h"
+#include "control/api/shares.h"
 #include "control/node/api/fleet_builder.h"
 #include "control/node/api/readiness_check.h"
 #include "control/node/node.h"
@@ -80,6 +82,9 @@ class ApiServer final : private WatchSink {
     bool healthy() const { return node_.has_leader() && !draining_; }
     // Returns why the node is not ready, or "" if it is ready.
     std::string obstacle() const;
+    api::Shares& shares() { return shares_; }
+    bool accepts(std::string_view tokens) const { return share_a_proof(tokens, tokens_); }
+    void count_anonymous() { anonymous_.add(); }
     // Warns once that the credentials of clients protect nothing.
     void note_credentials();
     // Counts the calls in progress. call_began() returns false if there are too many.
@@ -119,7 +124,10 @@ class ApiServer final : private WatchSink {
     Node& node_;
     Registry& metrics_;
     StatusCounters& responses_;
+    Counter& anonymous_;
     const config::ControlSettings& settings_;
+    const std::string tokens_;
+    api::Shares shares_;
     const uv::IdentityFiles& certificates_;
     const uv::OpenFiles open_files_;
     ReadinessCheck readiness_;

@@ -34,6 +34,7 @@ class UnaryCall final : public BufferedCall {
     }
     void propose(store::Command command);
 
+    void authenticate();
     void begin_txn();
     void begin_hash();
     void revoke();
@@ -91,14 +92,24 @@ void UnaryCall::run() {
             return send_members();
         case api::Call::kDefragment:
         case api::Call::kAlarm:
-        case api::Call::kAuthStatus:
             return respond(responder().empty());
+        case api::Call::kAuthStatus:
+            return respond(responder().auth_status(!server_.settings().secrets.empty()));
         case api::Call::kAuthenticate:
-            server_.note_credentials();
-            return refuse(api::kAuthNotEnabled);
+            return authenticate();
         default:
             return respond(api::refuse(api::Code::kUnimplemented, "unknown call"));
     }
+}
+
+void UnaryCall::authenticate() {
+    const std::string token =
+        proofs_of({&std::get<api::Authenticate>(*request_).password, 1}, api::kTokenText);
+    if (server_.accepts(token)) return respond(responder().token(node().store().revision(), token));
+    if (!server_.settings().secrets.empty() && !server_.settings().allow_anonymous)
+        return refuse(api::kAuthFailed);
+    server_.note_credentials();
+    refuse(api::kAuthNotEnabled);
 }
 
 // ---- commands ----

@@ -16,6 +16,7 @@
 #include "control/node/environment/frame.h"
 #include "control/node/environment/wire.h"
 #include "control/node/peers/log_throttle.h"
+#include "control/node/peers/peer_proof.h"
 #include "control/node/peers/peers.h"
 
 namespace outrider::node {
@@ -30,9 +31,10 @@ constexpr Duration kBetween = 500ms;
 class JoinCall final : public uv::TcpStream {
   public:
     using Done = std::function<void(const Result<proto::JoinTell>&)>;
-    JoinCall(uv::Loop& loop, std::string own_address, Done done)
+    JoinCall(uv::Loop& loop, const config::ControlSettings& settings, Done done)
         : TcpStream(loop),
-          own_address_(std::move(own_address)),
+          own_address_(config::to_string(settings.peers.at(settings.name))),
+          proof_(settings.secrets, settings.allow_anonymous, true),
           done_(std::move(done)),
           alarm_([this](Instant) { end(Error{"no response"}); }) {}
 
@@ -52,9 +54,13 @@ class JoinCall final : public uv::TcpStream {
     }
     void on_connected() override {
         start_reading();
+        send_request();
+    }
+    void send_request() {
         proto::Frame frame;
         frame.mutable_join_ask()->set_protocol(kPeerProtocol);
         frame.mutable_join_ask()->set_address(own_address_);
+        proof_.sign(frame);
         std::string bytes;
         append_frame(frame.SerializeAsString(), bytes);
         write_copy(bytes);
@@ -66,11 +72,14 @@ class JoinCall final : public uv::TcpStream {
             end(payload.error());
         } else if (*payload) {
             proto::Frame frame;
-            if (!frame.ParseFromArray((**payload).data(), static_cast<int>((**payload).size())) ||
-                !frame.has_join_tell())
-                end(Error{"the other end is not an outrider node"});
-            else
-                end(frame.join_tell());
+            if (!frame.ParseFromArray((**payload).data(), static_cast<int>((**payload).size())))
+                frame.Clear();
+            const PeerProof::Step step = proof_.check(frame);
+            if (step == PeerProof::Step::kAnswerNonce) return send_request();
+            // A node rejects this request only for the secret.
+            if (step == PeerProof::Step::kRefuse || frame.has_reject()) return end(Error{kPeerSecretDiffers});
+            if (!frame.has_join_tell()) return end(Error{"the other end is not an outrider node"});
+            end(frame.join_tell());
         }
     }
     void on_eof() override { end(Error{uv::end_text(0)}); }
@@ -83,20 +92,21 @@ class JoinCall final : public uv::TcpStream {
     }
 
     const std::string own_address_;
+    PeerProof proof_;
     const Done done_;
     FrameReader reader_;
     std::optional<Result<proto::JoinTell>> result_;
     Alarm alarm_;
 };
 
-Result<proto::JoinTell> ask(const config::HostPort& peer, const std::string& own_address,
+Result<proto::JoinTell> ask(const config::HostPort& peer, const config::ControlSettings& settings,
                             const tls::Options& options) {
     uv::Loop loop;
     uv::Resolver resolver(loop.raw());
     Result<proto::JoinTell> result = Error{"no response"};
     const auto begin = [&](const std::string& ip) {
         const auto address = uv::SocketAddress::parse(ip, peer.port);
-        auto* call = new JoinCall(loop, own_address, [&](const Result<proto::JoinTell>& reply) {
+        auto* call = new JoinCall(loop, settings, [&](const Result<proto::JoinTell>& reply) {
             result = reply;
             resolver.close();
             loop.after(1ms, [&] { loop.stop(); });  // libuv frees handles next turn
@@ -144,8 +154,8 @@ Result<Identity> ask_to_join(const config::ControlSettings& settings,
         bool lost = false;
         for (const auto& [name, peer] : settings.peers) {
             if (name == settings.name) continue;
-            Result<proto::JoinTell> reply = ask(peer, own_address, peer_tls.to_dial(peer));
-            if (!reply && peer_tls.falls_back()) reply = ask(peer, own_address, {});
+            Result<proto::JoinTell> reply = ask(peer, settings, peer_tls.to_dial(peer));
+            if (!reply && peer_tls.falls_back()) reply = ask(peer, settings, {});
             std::string problem;
             if (!reply) {
                 problem = name + ": " + reply.error().message;

@@ -10,6 +10,7 @@
 
 #include "base/uv/tcp_stream.h"
 #include "control/node/environment/frame.h"
+#include "control/node/peers/peer_proof.h"
 #include "control/node/peers/peers.h"
 
 namespace outrider::node {
@@ -67,6 +68,12 @@ class Peers::Link final : public uv::TcpStream {
         frame.AppendToString(&outgoing_);
         seal_frame(outgoing_, at);
         if (outgoing_.size() > kLinkBufferKept) send_queued();
+    }
+    PeerProof& proof() { return proof_; }
+    void send_handshake(proto::Frame frame) {
+        proof_.sign(frame);
+        queue(frame);
+        send_queued();
     }
     void send_queued() {
         if (outgoing_.empty()) return;
@@ -171,6 +178,7 @@ class Peers::Link final : public uv::TcpStream {
     Peers& owner_;
     raft::NodeId peer_;
     const bool dialled_ = false;
+    PeerProof proof_{owner_.self_.secrets, owner_.self_.allow_anonymous, dialled_};
     bool open_ = false;
     // The dialling node has accepted the handshake: it sent a frame other than Reject.
     bool handshake_accepted_ = false;

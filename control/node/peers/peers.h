@@ -61,6 +61,8 @@ class Peers final : public NodePeers {
         std::string api_address;
         std::uint64_t log_id = 0;
         PeerTls tls{};
+        std::vector<std::string> secrets{};
+        bool allow_anonymous = false;
     };
 
     // `at` is the listen address. `known_logs` is the persisted table.

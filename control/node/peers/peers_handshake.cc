@@ -27,11 +27,19 @@ proto::Hello Peers::hello(raft::NodeId to) const {
 void Peers::send_hello(Link& link) {
     proto::Frame frame;
     *frame.mutable_hello() = hello(link.peer());
-    link.queue(frame);
-    link.send_queued();
+    link.send_handshake(std::move(frame));
 }
 
 bool Peers::on_first_frame(Link& link, proto::Frame& frame) {
+    const PeerProof::Step step = link.proof().check(frame);
+    if (step == PeerProof::Step::kRefuse) {
+        reject(link, kPeerSecretDiffers);
+        return false;
+    }
+    if (step == PeerProof::Step::kAnswerNonce) {
+        link.dialled() ? send_hello(link) : link.send_handshake({});
+        return true;
+    }
     if (frame.has_reject()) {
         on_reject(link, frame.reject());
         return false;
@@ -40,8 +48,7 @@ bool Peers::on_first_frame(Link& link, proto::Frame& frame) {
     if (frame.has_join_ask() && !link.dialled()) {
         proto::Frame reply;
         handler_->on_join_ask(frame.join_ask(), *reply.mutable_join_tell());
-        link.queue(reply);
-        link.send_queued();
+        link.send_handshake(std::move(reply));
         return true;
     }
     link.end("the first message was not a handshake");
@@ -194,8 +201,7 @@ void Peers::reject(Link& link, const std::string& why, proto::Reject::Cause caus
     proto::Frame frame;
     frame.mutable_reject()->set_reason(why);
     frame.mutable_reject()->set_cause(cause);
-    link.queue(frame);
-    link.send_queued();
+    link.send_handshake(std::move(frame));
     bool say = false;
     if (cause == proto::Reject::LOST_LOG) {
         Peer& member = peer({link.peer_hello().node_id()});
@@ -231,8 +237,7 @@ void Peers::opened(Link& link, const proto::Hello& peer_hello) {
     } else {
         *frame.mutable_hello() = hello({});
     }
-    link.queue(frame);
-    link.send_queued();
+    link.send_handshake(std::move(frame));
     log_info("peer {} is connected", known.name);
     handler_->on_peer_connected(id);
 }

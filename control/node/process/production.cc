@@ -24,7 +24,9 @@ std::unique_ptr<Node> make_node(UvLoop& loop, const config::ControlSettings& set
                                             identity.name,
                                             api_address,
                                             storage->log_id(),
-                                            {settings.tls, std::move(certificates), settings.peers}},
+                                            {settings.tls, std::move(certificates), settings.peers},
+                                            settings.secrets,
+                                            settings.allow_anonymous},
                                 std::move(storage->found().known_logs), silence_timeout, uv::random_seed());
     Node::Options options;
     options.settings = settings;

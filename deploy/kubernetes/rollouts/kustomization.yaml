@@ -19,6 +19,9 @@ patches:
           spec:
             initContainers:
               - name: outrider
+                env:
+                  - name: OUTRIDER_CONTROL_SECRET
+                    valueFrom: { secretKeyRef: { name: outrider-control, key: secret } }
                 volumeMounts:
                   - { name: outrider-state, mountPath: /var/lib/outrider }
             volumes:

@@ -1,0 +1,53 @@
+// Divides the store among the quorum's `services`, so that no service can take the room of another. Pure.
+//
+// The services' newest values get equal shares of half the store, and their leases get equal shares of a
+// quarter. A service within its share may even write to a full store, so its groups keep their leaders.
+//
+// The store does not know who owns a lease. So each node counts the leases that it has granted since it
+// started, against its own part of the share.
+#pragma once
+
+#include <deque>
+#include <map>
+#include <string>
+#include <vector>
+
+#include "base/time.h"
+#include "control/store/store.h"
+
+namespace outrider::api {
+
+class Shares {
+  public:
+    struct Options {
+        std::vector<std::string> prefixes;
+        std::size_t services = 0;
+        std::uint64_t store_bytes_max = 0;
+        Duration request_timeout{};
+    };
+    // Maps each service to the bytes that writes may add to its keys.
+    using Charges = std::map<std::string, std::uint64_t>;
+
+    explicit Shares(Options options) : options_(std::move(options)) {}
+
+    Charges charges_of(const store::Command& command) const;
+    // Returns false if a service has no room. Otherwise the charges count until release().
+    bool reserve(const Charges& charges, store::Store& store);
+    void release(const Charges& charges);
+    // Counts a lease that is about to be proposed. Returns false if the service has no room.
+    bool add_lease(Instant now, const std::string& service, store::LeaseId id, const store::Store& store,
+                   std::size_t nodes);
+
+  private:
+    struct Grant {
+        store::LeaseId id;
+        Instant proposed;
+    };
+    void add_charges(const auto& request, Charges& out) const;
+
+    const Options options_;
+    Charges in_flight_;
+    std::map<std::string, std::deque<Grant>> grants_;  // by service
+};
+
+}  // namespace outrider::api

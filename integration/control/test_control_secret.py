@@ -1,0 +1,191 @@
+"""A quorum is closed to clients and peers without its secret (docs/reference/quorum.md, "The secret")."""
+import contextlib
+import json
+import os
+import pathlib
+import re
+
+import pytest
+
+from harness import free_port, toml_table
+from harness.clock import DEADLINE
+from harness.pki import LEDGER, tls_section
+from harness.quorum import QUORUM_SECRET, ControlNode, Quorum, text, token_field
+from harness.sidecar import Sidecar, app, cluster, route, run, wait_until
+
+OTHER = "another secret of at least 32 characters"
+ANONYMOUS = "outrider_control_anonymous_requests_total"
+REFUSED = pytest.mark.parametrize("secret, words", [(None, "secret is missing"), (OTHER, "secret is wrong")],
+                                  ids=["missing", "wrong"])
+
+
+@contextlib.contextmanager
+def running(quorum):
+    try:
+        yield quorum.start()
+    finally:
+        quorum.stop()
+
+
+@pytest.fixture(scope="module")
+def node():
+    with running(Quorum(1, secret=QUORUM_SECRET)) as quorum:
+        yield quorum.nodes[0]
+        assert QUORUM_SECRET not in quorum.nodes[0].log(None)
+
+
+def post(node, path, headers=None, **body):
+    with contextlib.closing(node.connect(DEADLINE)) as connection:
+        connection.request("POST", "/v3" + path, json.dumps(body), headers or {})
+        return json.load(connection.getresponse())
+
+
+def ctl(nodes, secret, *words):
+    return run("ctl", "--endpoints", ",".join(f"127.0.0.1:{one.port}" for one in nodes), *words,
+               env={**os.environ, "OUTRIDER_CONTROL_SECRET": secret or ""})
+
+
+def with_secret(secret):
+    return {"secret": secret} if secret else {}
+
+
+def await_peers(quorum):
+    wait_until(lambda: all(one.metric("outrider_control_peers_connected") == len(quorum.nodes) - 1
+                           for one in quorum.nodes), DEADLINE, "all connections")
+
+
+@pytest.mark.parametrize("key, address", [("api_listen", "[::]:1"), ("peer_listen", "10.0.0.1:1")])
+def test_a_node_listens_beyond_loopback_only_by_choice(tmp_path, key, address):
+    def check(command, **settings):
+        (tmp_path / "file").write_text(tls_section(LEDGER.directory) + toml_table(
+            "[control]", {"data": str(tmp_path / "data"), key: address, **settings}))
+        return run(command, "-c", tmp_path / "file")
+
+    for settings in ({}, {"tls": "optional"}, {"allow_anonymous": False}):
+        done = check("control", **settings)
+        assert done.returncode == 1
+        assert all(words in done.stderr for words in (key, "secret =", '"mutual"', "allow_anonymous = true"))
+    for settings in ({"secret": OTHER}, {"tls": "mutual"}, {"allow_anonymous": True}):
+        assert check("validate", **settings).returncode == 0
+    assert check("validate", tls="public").returncode == (key == "api_listen")
+    for secret in ("", [], "sesame", [OTHER, "sesame"]):
+        done = check("validate", secret=secret)
+        assert done.returncode == 1 and "sesame" not in done.stdout + done.stderr
+
+
+def test_only_version_health_and_members_are_open(node):
+    source = (pathlib.Path(__file__).parents[2] / "control/api/requests.cc").read_text()
+    paths = set(re.findall(r'\{"/v3(/[\w/]+)"', source)) - {"/cluster/member/list", "/auth/authenticate"}
+    assert len(paths) > 30
+    for path in paths:
+        assert post(node, path)["error"] == "etcdserver: user name is empty", path
+        assert post(node, path, token_field(OTHER))["error"] == "etcdserver: invalid auth token", path
+    for token in (",", token_field(QUORUM_SECRET)["Authorization"][:-1]):
+        assert post(node, "/kv/range", {"Authorization": token})["code"] == 16
+    for password in ("", OTHER):
+        assert "authentication failed" in post(node, "/auth/authenticate", password=password)["error"]
+    assert post(node, "/auth/authenticate", password="x" * 5000)["code"] == 8
+    assert post(node, "/cluster/member/list")["members"]
+    assert node.get("/version")[0] == node.get("/health")[0] == 200
+    assert node.call("/auth/status") == {"enabled": True}
+
+
+@REFUSED
+def test_each_command_says_how_to_give_the_secret(node, tmp_path, secret, words):
+    (tmp_path / "next.toml").write_text(route(respond={"body": "new"}))
+    rollouts = ("status", "history", "undo", "abort", f"apply {tmp_path}/next.toml")
+    for line in ("status", "kv get a", "kv put a b", "watch a", "watch a --revision 1", "lease grant 10",
+                 "lease keepalive 1", "member remove core-0", "fleet", f"snapshot save {tmp_path}/backup",
+                 *(f"rollout {verb} --service a" for verb in rollouts)):
+        done = ctl([node], secret, *line.split())
+        said = done.stdout + done.stderr
+        assert done.returncode == 1 and words in said and "$OUTRIDER_CONTROL_SECRET" in said, done
+        assert not re.search("respon|unknown|--stale|" + OTHER, said), done
+
+
+def test_ctl_presents_the_secret(node, tmp_path):
+    (tmp_path / "secret").write_text(QUORUM_SECRET + "\n")
+    assert ctl([node], OTHER, "--secret-file", tmp_path / "secret", "kv", "put", "a", "b").returncode == 0
+    assert ctl([node], None, "--secret-file", tmp_path / "missing", "status").returncode == 2
+    for line in ("status", "watch a --revision 1 --count 1", f"snapshot save {tmp_path}/backup"):
+        assert ctl([node], QUORUM_SECRET, *line.split()).returncode == 0, line
+
+
+def member(node, upstream, secret, service=None, leads=True):
+    return Sidecar(toml_table("[node]", {"name": "a", **({"service": service} if service else {})})
+                   + toml_table("[control]", {"endpoints": [f"127.0.0.1:{node.port}"], **with_secret(secret)})
+                   + (toml_table("[leadership.g]", {"secret": "s" * 32, "backend": "control"})
+                      + route(cluster="app", leader_guard="g") if leads else route(cluster="app"))
+                   + cluster("app", upstream.port, health={"timeout": "2s"}))
+
+
+def test_a_sidecar_leads_and_registers_with_one_secret_of_its_list(node):
+    before = node.metric(ANONYMOUS)
+    with app() as upstream, member(node, upstream, [OTHER, QUORUM_SECRET], "shop") as sidecar:
+        wait_until(lambda: sidecar.admin("/leader/g").status == 200 and sidecar.json("/rollout")["registered"]
+                   and node.metric("outrider_control_watchers"), DEADLINE, "the lead")
+        assert QUORUM_SECRET not in sidecar.admin("/config").body.decode() + sidecar.log(None)
+    assert node.metric(ANONYMOUS) == before
+
+
+@REFUSED
+@pytest.mark.parametrize("service", [None, "shop"])
+def test_a_sidecar_says_how_to_give_the_secret(node, secret, words, service):
+    with app() as upstream, member(node, upstream, secret, service, leads=not service) as sidecar:
+        sidecar.wait_for_log(words + ". A sidecar takes the secret from control.secret")
+        assert "Set control.secret" in str(sidecar.json("/overview?brief")["alerts"])
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("joins", [False, True])
+def test_a_peer_needs_the_secret(joins):
+    quorum = Quorum(2 if joins else 3, secret=QUORUM_SECRET, election_timeout="500ms")
+    port = free_port()
+    third = quorum.nodes.pop() if not joins else ControlNode(
+        "core-2", free_port(), port, {**quorum.peers, "core-2": f"127.0.0.1:{port}"}, join=True)
+    with running(quorum):
+        if joins:
+            assert ctl(quorum.nodes, QUORUM_SECRET, "member", "add", f"127.0.0.1:{port}").returncode == 0
+        quorum.nodes.append(third)
+        third.ready = lambda: True  # a joining node does not listen yet
+        third.settings.pop("secret", None)
+        for settings in ({}, {"secret": OTHER}, {"allow_anonymous": True}):
+            third.settings.update(settings)
+            third.start().wait_for_log("give both a common control.secret")
+            third.kill()
+            third.log_path.unlink()
+        for one in quorum.nodes[:2]:
+            assert "core-2 is connected" not in one.log(None)
+        del third.ready
+        third.settings.update(secret=[OTHER, QUORUM_SECRET], allow_anonymous=False)
+        third.start()
+        await_peers(quorum)
+
+
+@pytest.mark.slow
+def test_rolling_restarts_close_a_quorum_and_change_its_secret():
+    def restart(clients_secret, **settings):
+        for one in quorum.nodes:
+            one.stop_keeping_data()
+            one.settings.update(settings)
+            one.start()
+            await_peers(quorum)
+            assert ctl([one], clients_secret, "kv", "put", "a", "b").returncode == 0
+            # A client finds a node that already knows the new secret.
+            assert ctl(quorum.nodes, settings["secret"][-1], "kv", "get", "a").returncode == 0
+
+    def codes():
+        return {post(one, "/kv/range", token, key=text("a"), serializable=True).get("code")
+                for one in quorum.nodes}
+
+    with running(Quorum(3, election_timeout="500ms")) as quorum:
+        first = quorum.nodes[0]
+        restart(None, secret=[QUORUM_SECRET], allow_anonymous=True)
+        assert first.metric(ANONYMOUS) > 0
+        assert "not enabled" in post(first, "/auth/authenticate", password="of another etcd")["error"]
+        token = {"Authorization": post(first, "/auth/authenticate", password=QUORUM_SECRET)["token"]}
+        restart(QUORUM_SECRET, secret=[QUORUM_SECRET], allow_anonymous=False)
+        restart(QUORUM_SECRET, secret=[QUORUM_SECRET, OTHER])
+        assert codes() == {None}
+        restart(OTHER, secret=[OTHER])
+        assert codes() == {16}
