@@ -18,6 +18,7 @@ constexpr const char* kAddressAnnotation = "outrider/address";
 constexpr const char* kReleasedAnnotation = "outrider/released";
 constexpr const char* kSuccessorAnnotation = "outrider/successor";
 constexpr const char* kSecretAnnotation = "outrider/secret";
+constexpr const char* kWorkloadAnnotation = "outrider/workload";
 
 constexpr std::size_t kProcessDigits = 16;
 constexpr std::size_t kLeaseTextMax = 512;
@@ -108,6 +109,14 @@ std::string node_of_holder(const std::string& identity) {
     return ours ? identity.substr(0, mark) : std::string();
 }
 
+std::string workload_of_pod(std::string pod, std::uint64_t suffixes) {
+    // Kubernetes cuts a long name at 58 characters, and appends the five random ones without a dash.
+    if (pod.size() == 63 && pod.find('-', 57) == std::string::npos) pod.insert(58, "-");
+    for (; suffixes > 0 && pod.rfind('-') != std::string::npos; --suffixes)
+        pod.resize(pod.rfind('-'));
+    return pod;
+}
+
 std::optional<LeaseRecord> decode_lease(const LeaseJson& object) {
     const LeaseJson& metadata = lease_field(object, "metadata");
     const LeaseJson& annotations = lease_field(metadata, "annotations");
@@ -125,6 +134,7 @@ std::optional<LeaseRecord> decode_lease(const LeaseJson& object) {
     read_lease_address(lease_text(annotations, kAddressAnnotation), out);
     out.released = out.holder.empty() && lease_text(annotations, kReleasedAnnotation) == out.uid;
     out.successor = lease_text(annotations, kSuccessorAnnotation);
+    out.workload = lease_text(annotations, kWorkloadAnnotation);
     out.secret = lease_text(annotations, kSecretAnnotation);
     if (out.secret.size() < kLeaseSecretMin) out.secret.clear();
     out.object = object.dump(-1, ' ', false, LeaseJson::error_handler_t::replace);
@@ -151,6 +161,7 @@ std::string encode_lease(const LeaseRecord& record, const std::string& name) {
     set_or_erase(annotations, kReleasedAnnotation, record.released ? record.uid : std::string());
     set_or_erase(annotations, kSuccessorAnnotation, record.successor);
     set_or_erase(annotations, kSecretAnnotation, record.secret);
+    if (!record.workload.empty()) annotations[kWorkloadAnnotation] = record.workload;
 
     LeaseJson& spec = lease_table(out, "spec");
     set_or_erase(spec, "holderIdentity", record.holder);

@@ -8,6 +8,7 @@
 //   outrider/released            annotation: the Lease's uid, once the holder has stopped leading
 //   outrider/successor           annotation: "wanted" before a hand-over, then the identity of a volunteer
 //   outrider/secret              annotation: the group's secret, unless the holder's file has one
+//   outrider/workload            annotation: the only workload whose pods may use the Lease
 #pragma once
 
 #include <cstdint>
@@ -37,11 +38,14 @@ struct LeaseRecord {
     std::string secret{};
     // Holds the JSON text that was read, so that a write keeps the labels and annotations of other programs.
     std::string object{};
+    std::string workload{};
 };
 
 std::string holder_identity(const std::string& node, std::uint64_t process);
 // Returns the node's name, or an empty string if no sidecar has this identity.
 std::string node_of_holder(const std::string& identity);
+// Returns a pod's name without the parts that controllers append, such as a Deployment's two.
+std::string workload_of_pod(std::string pod, std::uint64_t suffixes);
 
 // Returns nothing for an object without a uid or a version. A malformed field counts as absent.
 std::optional<LeaseRecord> decode_lease(const nlohmann::json& object);

@@ -105,6 +105,22 @@ def losing_no_write(replicas, *sidecars):
     replicas.check(writers.acknowledged())
 
 
+def test_a_renamed_copy_of_a_workload_neither_follows_nor_leads(replicas):
+    def pod(name):
+        replicas.account = {**replicas.account, "POD_NAME": name, "OUTRIDER_POD_SUFFIXES": "2"}
+        return replicas.add(hold="1s")
+
+    replicas.shorten_first_wait()
+    red = leads(pod("red-shop-7d9f8b6c5d-x2x4z"))
+    blue = pod("blue-shop-7d9f8b6c5d-bq7rt")
+    says(blue, "/ready", "belongs to the workload red-shop, not to blue-shop")
+    assert post(blue, b"a").status == 503 and not replicas.written
+    red.signal(signal.SIGTERM)
+    assert red.wait() == 0
+    leads(pod("red-shop-55c8b6f9-m5n6p"))
+    assert blue.admin("/ready").status == 503
+
+
 def test_two_replicas_hand_over_without_a_failed_request(replicas):
     first, second = replicas.pair()
     assert replicas.lease()["spec"]["leaseDurationSeconds"] == 15

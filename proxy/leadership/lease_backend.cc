@@ -5,8 +5,10 @@
 
 #include <fmt/format.h>
 
+#include "base/bytes.h"
 #include "base/log.h"
 #include "base/uv/acceptor.h"
+#include "config/text/source.h"
 #include "config/text/syntax.h"
 #include "control/leadership/lease_election.h"
 #include "control/mesh/sealing.h"
@@ -52,6 +54,9 @@ class LeaseBackend final : public ElectionBackend, private Timer {
         Result<std::shared_ptr<kubernetes::Api>> api = kubernetes::Api::open(loop_);
         if (!api) return api.error();
         api_ = std::move(*api);
+        const config::EnvLookup variable = config::process_environment();
+        if (const auto suffixes = parse_decimal(variable("OUTRIDER_POD_SUFFIXES").value_or("")))
+            workload_ = leadership::workload_of_pod(variable("POD_NAME").value_or(""), *suffixes);
         leases_ = {"coordination.k8s.io", "leases", api_->own_namespace(), group_,
                    "get, watch, create, update"};
         return {};
@@ -63,10 +68,11 @@ class LeaseBackend final : public ElectionBackend, private Timer {
     }
     leadership::Candidacy& candidacy() override { return election_; }
     void carry_out() override {
-        const std::optional<leadership::LeaseRequest> request = election_.take_request();
+        std::optional<leadership::LeaseRequest> request = election_.take_request();
         if (!request) return;
         const bool writes = request->write.has_value();
         const bool creates = writes && request->write->uid.empty();
+        if (writes) request->write->workload = workload_;
         // A Role for one name allows no POST, so a PUT also creates the Lease.
         call_ = api_->call(leases_, writes ? "PUT" : "GET", "/" + group_,
                            writes ? encode_lease(*request->write, group_) : std::string(), request->timeout,
@@ -130,9 +136,21 @@ class LeaseBackend final : public ElectionBackend, private Timer {
         return {};
     }
 
+    // A renamed copy of a workload has the same file. The election must never see the other copy's leader.
+    bool is_foreign(const LeaseRecord& record) const {
+        return !workload_.empty() && !record.workload.empty() && record.workload != workload_;
+    }
+
     void on_read(const kubernetes::Reply& reply) {
         const std::optional<LeaseRecord> record = reply.status == 404 ? LeaseRecord{} : record_of(reply);
         if (!record) return fail(reply, read_failure_);
+        if (is_foreign(*record)) {
+            read_failure_ = fmt::format(
+                "the Lease belongs to the workload {0}, not to {1}. Run `outrider inject` after the "
+                "renaming. If {0} is gone, run `kubectl delete lease {2}`",
+                record->workload, workload_, group_);
+            return election_.on_failed(uv::read_boot_clock());
+        }
         if (!std::exchange(read_failure_, {}).empty()) {
             log_info("{}: the Lease can be read again", group_);
             write_failure_.clear();
@@ -194,7 +212,7 @@ class LeaseBackend final : public ElectionBackend, private Timer {
     void on_event(const std::string& type, const nlohmann::json& object) {
         const std::optional<LeaseRecord> record =
             type == "DELETED" ? LeaseRecord{} : leadership::decode_lease(object);
-        if (!record) return;
+        if (!record || is_foreign(*record)) return;
         watched_version_ = record->version;
         election_.on_watch_event(*record, uv::read_boot_clock());
         forget_write_failure();
@@ -206,6 +224,7 @@ class LeaseBackend final : public ElectionBackend, private Timer {
     const std::string name_;
     const config::HostPort address_;
     const std::vector<std::string> secrets_;  // from the file
+    std::string workload_;                    // empty: any may share
     leadership::LeaseElection election_;
     const std::function<void()> changed_;
     std::shared_ptr<kubernetes::Api> api_;

@@ -58,6 +58,16 @@ LeaseRecord released() {
     return {.uid = "u", .version = "1", .lease = kLease, .token = 7, .released = true};
 }
 
+TEST(LeaseRecord, APodsNameGivesItsWorkloadAlsoWhenKubernetesHasCutIt) {
+    EXPECT_EQ(workload_of_pod("red-shop-12", 1), "red-shop");
+    for (std::size_t size = 1; size < 70; ++size) {
+        const std::string name = "red-" + std::string(size, 'a');
+        const std::string found = workload_of_pod((name + "-7d9f8b6c5d-").substr(0, 58) + "x2x4z", 2);
+        EXPECT_EQ(workload_of_pod((name + "-55c8b6f9-").substr(0, 58) + "bq7rt", 2), found);
+        EXPECT_TRUE(found == name || name.size() > 56) << found;
+    }
+}
+
 TEST(LeaseElection, CreatesTheLeaseWithASecretAtOnceAndLeadsOneLeaseLater) {
     Process a;
     a.run(100ms);
