@@ -1,15 +1,18 @@
 """What a pod needs of its sidecar: the admin socket, the port, both families, the drain, and warnings."""
+import contextlib
 import os
 import pathlib
 import signal
 import socket
+import socketserver
 import stat
 import subprocess
 import tempfile
+import threading
 
 import pytest
 
-from harness import accepts, free_port
+from harness import Process, accepts, free_port
 from harness.clock import DEADLINE
 from harness.sidecar import (Sidecar, app, apps, ask, changed_environment, cluster, listener,
                              namespace_or_skip, route, run, run_unprivileged, wait_until)
@@ -144,6 +147,76 @@ def test_a_file_without_what_inject_asked_for_is_not_ready(network, variable, re
     with sidecar:
         response = sidecar.admin("/ready")
         assert response.status == 503 and reason in response.body
+
+
+# ---- probes ----
+
+
+@pytest.mark.needs("namespaces")
+@pytest.mark.parametrize("admin, metrics", [({}, 404), ({"status_listen": "127.0.0.1:9902"}, 404),
+                                            ({"status_listen": "[::]:19902"}, 200)])
+def test_the_probes_work_with_any_file_and_open_nothing_else(network, admin, metrics):
+    with Sidecar(OK, admin=admin, environment={"OUTRIDER_PROBE_PORT": "19902"}):
+        for host in "127.0.0.2", "::1":
+            found = [get(host, 19902, path) for path in ("/live", "/ready", "/metrics", "/config")]
+            assert found == [200, 200, metrics, 404]
+
+
+@contextlib.contextmanager
+def pod_with_port_that_sends(reply):
+    class Handler(socketserver.BaseRequestHandler):
+        def handle(self):
+            with contextlib.suppress(OSError):
+                self.request.sendall(reply(self.request.recv(4096)))
+
+    with socketserver.ThreadingTCPServer(("127.0.0.1", 0), Handler) as server:
+        threading.Thread(target=server.serve_forever, args=(0.02,), daemon=True).start()
+        sidecar = Sidecar(route(cluster="app") + cluster("app", server.server_address[1]),
+                          environment={"OUTRIDER_PORT": "8080"})
+        sidecar.ready = lambda: "serves with" in sidecar.log()
+        try:
+            with sidecar:
+                yield sidecar
+        finally:
+            server.shutdown()
+
+
+@pytest.mark.parametrize("reply", [
+    b"", b"-ERR unknown command\r\n", b"\x15\x03\x01\x00\x02\x02\x46",
+    b"HTTP/1.0 400 Bad Request\r\n\r\nClient sent an HTTP request to an HTTPS server.\n"],
+    ids=["nothing", "lines", "alert of TLS", "TLS in Go"])
+def test_a_pod_whose_port_speaks_no_plain_http_is_never_ready(reply):
+    def has_reason():
+        response = sidecar.admin("/ready")
+        assert response.status == 503
+        return b"speaks TLS or another protocol" in response.body
+
+    with pod_with_port_that_sends(lambda _: reply) as sidecar:
+        wait_until(has_reason)
+        sidecar.wait_for_log("speaks TLS or another protocol")
+
+
+def test_one_response_with_any_status_shows_that_the_port_speaks_http():
+    requests = []
+    reply = b"HTTP/1.1 400 Bad Request\r\nContent-Length: 9\r\n\r\nuse HTTPS"
+    with pod_with_port_that_sends(lambda request: requests.append(request) or reply) as sidecar:
+        wait_until(lambda: sidecar.admin("/ready").status == 200)
+    assert [request.split(b"\r\n")[0] for request in requests if request] == [b"GET / HTTP/1.1"]
+
+
+@pytest.mark.needs("node")
+def test_a_pod_whose_port_speaks_only_http2_is_ready():
+    port, server = free_port(), Process()
+    script = f"require('http2').createServer((_, response) => response.end()).listen({port}, '127.0.0.1')"
+    server.command = lambda: ["node", "-e", script]
+    server.ready = lambda: accepts(port)
+    server.start()
+    try:
+        with Sidecar(route(cluster="app") + cluster("app", port),
+                     environment={"OUTRIDER_PORT": "8080"}) as sidecar:
+            wait_until(lambda: sidecar.admin("/ready").status == 200)
+    finally:
+        server.kill()
 
 
 # ---- drain --inbound ----

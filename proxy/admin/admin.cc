@@ -30,8 +30,8 @@ constexpr std::uint64_t kBodyMax = 64 * 1024;
 
 class Admin::AdminExchange final : public http::RequestHandler, private uv::DeferredDeletable {
   public:
-    AdminExchange(Admin& admin, http::ServerStream& client, bool status_only)
-        : admin_(admin), client_(client), status_only_(status_only) {}
+    AdminExchange(Admin& admin, http::ServerStream& client, Pages pages)
+        : admin_(admin), client_(client), pages_(pages) {}
 
   private:
     void on_request() override {
@@ -86,7 +86,7 @@ class Admin::AdminExchange final : public http::RequestHandler, private uv::Defe
                std::ranges::none_of(head.all(), forwards);
     }
     bool has_own_host() const {
-        if (status_only_) return true;
+        if (pages_ != Pages::kAll) return true;
         for (const http::FieldRef& field : client_.request().all()) {
             if (field.id == http::FieldId::kHost && !admin_.is_own_name(client_.request().value(field)))
                 return false;
@@ -109,7 +109,9 @@ class Admin::AdminExchange final : public http::RequestHandler, private uv::Defe
                                          {},
                                          std::move(body_),
                                          from_operator()};
-        admin_.handle(admin_request, status_only_,
+        if (pages_ == Pages::kProbes && admin_request.path != "/ready" && admin_request.path != "/live")
+            return send(text_reply(404, "this port serves only /ready and /live\n"));
+        admin_.handle(admin_request, pages_ != Pages::kAll,
                       replies_.wrap([this](const AdminReply& reply) { send(reply); }));
     }
 
@@ -132,30 +134,30 @@ class Admin::AdminExchange final : public http::RequestHandler, private uv::Defe
 
     Admin& admin_;
     http::ServerStream& client_;
-    const bool status_only_;
+    const Pages pages_;
     std::string body_;
     CallbackScope replies_;
 };
 
 class Admin::Port final : public http2::Server {
   public:
-    Port(Admin& admin, bool status_only)
+    Port(Admin& admin, Pages pages)
         : http2::Server(admin.server_.loop(),
-                        status_only ? http2::page_limits() : http2::page_limits(kAdminIdleTimeout),
+                        pages != Pages::kAll ? http2::page_limits() : http2::page_limits(kAdminIdleTimeout),
                         {.connections_max = http2::kPageConnectionsMax, .files = admin.server_.open_files()}),
           admin_(admin),
-          status_only_(status_only) {}
+          pages_(pages) {}
     ~Port() override { kill(); }
 
   private:
     http::RequestHandler& new_handler(http::AcceptedConnection& connection,
                                       http::ServerStream& stream) override {
         mark_used(connection);
-        return *new AdminExchange(admin_, stream, status_only_);
+        return *new AdminExchange(admin_, stream, pages_);
     }
 
     Admin& admin_;
-    const bool status_only_;
+    const Pages pages_;
 };
 
 Admin::Admin(Server& server) : server_(server), overview_(std::make_unique<Overview>(server)) {}
@@ -163,10 +165,10 @@ Admin::Admin(Server& server) : server_(server), overview_(std::make_unique<Overv
 Admin::~Admin() = default;
 
 Result<void> Admin::listen(const config::AdminSettings& settings) {
-    const auto open = [&](const config::HostPort& where, bool status_only) -> Result<void> {
+    const auto open = [&](const config::HostPort& where, Pages pages) -> Result<void> {
         const auto address = uv::SocketAddress::to_listen(where.host, where.port);
         if (!address) return address.error().with_context("admin");
-        auto port = std::make_unique<Port>(*this, status_only);
+        auto port = std::make_unique<Port>(*this, pages);
         const uv::InheritedSocket* const inherited = server_.inherited_sockets().find(*address);
         const Result<void> ok = inherited != nullptr
                                     ? port->listen_inherited(inherited->fd, uv::Descriptors::kReserved)
@@ -176,14 +178,19 @@ Result<void> Admin::listen(const config::AdminSettings& settings) {
         return {};
     };
     host_ = settings.listen.host;
-    if (auto ok = open(settings.listen, false); !ok) return ok;
+    if (auto ok = open(settings.listen, Pages::kAll); !ok) return ok;
     if (settings.status_listen) {
-        if (auto ok = open(*settings.status_listen, true); !ok) return ok;
+        if (auto ok = open(*settings.status_listen, Pages::kStatus); !ok) return ok;
+    }
+    // The file may give this port to [admin], which then responds to the probes.
+    if (const std::uint16_t port = server_.pod().probe_port; port != 0) {
+        if (auto ok = open({"::", port}, Pages::kProbes); !ok)
+            log_warning("OUTRIDER_PROBE_PORT: {}; the pod's probes need this port", ok.error());
     }
     const std::optional<config::HostPort>& socket = server_.pod().socket;
     if (!socket) return {};
     if (*socket != settings.listen) {
-        if (auto ok = open(*socket, false); !ok) return ok.error().with_context("OUTRIDER_SOCKET");
+        if (auto ok = open(*socket, Pages::kAll); !ok) return ok.error().with_context("OUTRIDER_SOCKET");
         if (config::is_unix_socket(settings.listen.host)) return {};
     }
     const std::string path = uv::SocketAddress::to_listen(socket->host, 0)->path();

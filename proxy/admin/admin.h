@@ -1,7 +1,8 @@
 // Serves the admin HTTP endpoint: GET reads, POST changes. Runs on the main loop.
 //
 // There are two listeners. `listen` serves everything, but accepts changes only from loopback peers.
-// `status_listen` serves /ready, /live, /metrics and /leader/GROUP.
+// `status_listen` serves /ready, /live, /metrics and /leader/GROUP. In a pod, OUTRIDER_PROBE_PORT serves
+// /ready and /live, so that kubelet's probes work with any file.
 //
 // The socket of OUTRIDER_SOCKET serves the same as `listen`, and admits the same local users. Beside a TCP
 // `listen` those are all users, so that a wrapper may run as another one. Beside another Unix socket, the
@@ -17,6 +18,7 @@
 // A port at its connection limit closes the longest-idle connection to admit a new one.
 #pragma once
 
+#include <cstdint>
 #include <functional>
 #include <memory>
 #include <string>
@@ -74,6 +76,7 @@ class Admin final : public AdminInterface {
     void handle(AdminRequest request, bool status_only, const Done& done);
 
   private:
+    enum class Pages : std::uint8_t { kAll, kStatus, kProbes };
     class Port;
     class AdminExchange;
     struct Route;

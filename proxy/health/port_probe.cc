@@ -1,5 +1,6 @@
 #include "proxy/health/port_probe.h"
 
+#include <algorithm>
 #include <cerrno>
 #include <utility>
 
@@ -17,6 +18,11 @@ namespace outrider::proxy {
 namespace {
 // Linux usually completes a handshake on loopback within connect().
 constexpr int kHandshakeMillisMax = 5;
+constexpr Duration kProtocolTimeout = std::chrono::seconds(30);
+constexpr Duration kProtocolBackoff = std::chrono::seconds(2);
+// On a port for TLS, Go, nginx, Apache and Tomcat respond to plain HTTP with a plain 400.
+constexpr const char* kTlsDemands[] = {"request to an HTTPS server", "sent to HTTPS port",
+                                       "to an SSL-enabled server", "port requires TLS"};
 
 bool connect_has_ended(int fd, int wait_millis) {
     pollfd entry{fd, POLLOUT, 0};
@@ -103,6 +109,34 @@ void HalfCloseProbe::close() {
     if (fd_ >= 0) ::close(std::exchange(fd_, -1));
     if (stage_ == Stage::kConnecting) ipv6_ = !ipv6_;
     was_reset_ = false;
+}
+
+void ProtocolProbe::poll(uv::Loop& loop, const uv::SocketAddress& address, const std::string& path) {
+    if (passed_ || fetch_.in_flight() || loop.now() < next_at_) return;
+    const bool http2 = failures_ % 2 == 1;
+    http::FetchSink sink;
+    sink.on_head = [](const http::ResponseHead& head) {
+        return head.status == 400 ? http::FetchStep::kContinue : http::FetchStep::kStop;
+    };
+    sink.on_done = [this, &loop, http2](const http::FetchResult& result) {
+        const auto is_in_body = [&](const char* text) { return result.body.find(text) != std::string::npos; };
+        passed_ = result.head.status != 0 && std::ranges::none_of(kTlsDemands, is_in_body);
+        const bool closed = result.failure && result.failure->kind == http::FetchFailure::Kind::kConnection &&
+                            result.failure->connection.error == http::ClientError::kConnectRefused;
+        failures_ = passed_ || closed ? 0 : failures_ + 1;
+        if (http2) {
+            next_at_ = loop.now() + kProtocolBackoff;
+        } else {
+            failure_ =
+                result.head.status == 0 && result.failure ? result.failure->reason : "the server demands TLS";
+        }
+    };
+    fetch_ = http::fetch(loop, {.server = address, .http2 = http2},
+                         {.path = path,
+                          .authority = "localhost",
+                          .fields = "User-Agent: outrider-health\r\n",
+                          .timeout = kProtocolTimeout},
+                         std::move(sink));
 }
 
 }  // namespace outrider::proxy

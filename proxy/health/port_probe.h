@@ -1,11 +1,12 @@
-// Probes an endpoint's port without a request. The health checker uses these probes where a cluster's own
-// check is missing or proves too little.
+// Probes an endpoint's port where a cluster's own check is missing or proves too little.
 #pragma once
 
 #include <chrono>
 #include <cstdint>
 #include <optional>
+#include <string>
 
+#include "base/http2/fetch.h"
 #include "base/time.h"
 #include "base/uv/tcp_stream.h"
 
@@ -43,6 +44,24 @@ class HalfCloseProbe {
     Duration close_timeout_ = std::chrono::seconds(1);
     bool was_reset_ = false;
     bool ipv6_ = false;  // for localhost
+};
+
+// Finds out whether a port speaks HTTP without TLS. It sends a GET, by HTTP/1.1 and HTTP/2 in turn, until one
+// gets a response with any status.
+class ProtocolProbe {
+  public:
+    // Sends the next request, if one is due.
+    void poll(uv::Loop& loop, const uv::SocketAddress& address, const std::string& path);
+    bool passed() const { return passed_; }
+    // Says how HTTP/1.1 has failed, once HTTP/2 has failed too. Empty while the port is closed.
+    std::string failure() const { return failures_ >= 2 ? failure_ : ""; }
+
+  private:
+    http::Fetch fetch_;
+    Instant next_at_{};
+    unsigned failures_ = 0;
+    std::string failure_;
+    bool passed_ = false;
 };
 
 }  // namespace outrider::proxy

@@ -31,6 +31,7 @@ void Readiness::observe(const Facts& facts, Instant now) {
         if (!why.empty() && facts.refusal.empty()) all_ += (all_.empty() ? "" : "; ") + why;
     };
     add(facts.alone);
+    add(facts.wrong_protocol);
     bool all_watched = true;
     std::map<std::string, History> before = std::exchange(histories_, {});
     for (const Dependency& dependency : facts.dependencies) {

@@ -44,6 +44,7 @@ class Readiness {
         std::string cut_off{};   // counts after the start
         std::string alone{};     // no other member was ever heard
         std::vector<Dependency> dependencies{};
+        std::string wrong_protocol{};  // of the application's port
     };
 
     // Call it after each change of a dependency, and before reason(). An outage counts from the first call

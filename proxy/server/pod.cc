@@ -65,6 +65,11 @@ Result<Pod> read_pod(const config::EnvLookup& env) {
     // For a Service named `outrider`, Kubernetes itself sets OUTRIDER_PORT to "tcp://IP:PORT".
     if (const auto port = parse_decimal(env("OUTRIDER_PORT").value_or("")); port && *port <= UINT16_MAX)
         pod.port = static_cast<std::uint16_t>(*port);
+    if (const auto port = parse_decimal(env("OUTRIDER_PROBE_PORT").value_or("")); port && *port <= UINT16_MAX)
+        pod.probe_port = static_cast<std::uint16_t>(*port);
+    const std::string path = env("OUTRIDER_CHECK_PATH").value_or(pod.port != 0 ? "/" : "");
+    if (path.starts_with('/') && std::ranges::all_of(path, [](char c) { return c > ' ' && c <= '~'; }))
+        pod.check_path = path;
     pod.guard = env("OUTRIDER_GUARD").value_or("");
     // Outside an injected pod, KEYS_URL may mean something else.
     pod.shared_keys = pod.port != 0 && env("KEYS_URL");

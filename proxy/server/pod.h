@@ -21,8 +21,11 @@ struct Pod {
     std::uint16_t port = 0;                    // OUTRIDER_PORT, where Services lead
     std::optional<config::HostPort> socket{};  // OUTRIDER_SOCKET
     // `outrider inject` may not see the file, so it sets these for the options that the file must fulfil.
-    std::string guard{};       // OUTRIDER_GUARD, a group
-    bool shared_keys = false;  // KEYS_URL is set
+    std::string guard{};           // OUTRIDER_GUARD, a group
+    bool shared_keys = false;      // KEYS_URL is set
+    std::uint16_t probe_port = 0;  // OUTRIDER_PROBE_PORT
+    // A GET of this path shows that the application speaks HTTP (OUTRIDER_CHECK_PATH). Empty: no check.
+    std::string check_path{};
 };
 Result<Pod> read_pod(const config::EnvLookup& env);
 // Returns the admin socket that OUTRIDER_SOCKET names, with or without "unix:". Empty counts as unset.

@@ -508,6 +508,7 @@ void Server::finish(Duration span_flush_timeout) {
 void Server::close_parts(Duration span_flush_timeout) {
     discovery_->close();
     health_->close();
+    protocol_probes_.clear();
     gossip_.reset();
     leader_poll_.close();
     leadership_->close();

@@ -20,6 +20,7 @@
 #include "config/load.h"
 #include "proxy/discovery/discovery.h"
 #include "proxy/health/health_checker.h"
+#include "proxy/health/port_probe.h"
 #include "proxy/health/readiness.h"
 #include "proxy/leadership/leader_poll.h"
 #include "proxy/leadership/leadership.h"
@@ -159,6 +160,7 @@ class Server {
     policy::Readiness::Facts readiness_facts() const;
     std::vector<policy::Readiness::Dependency> application_state() const;
     void poll_application();
+    void probe_protocols();
     bool ready_for_callers();
     void observe_readiness();
     // Compares a text with the configuration in use, as far as the served version leaves it in force.
@@ -217,6 +219,7 @@ class Server {
     mutable policy::Readiness readiness_;
     std::vector<const config::ClusterSettings*> application_;  // in snapshot_
     bool watches_application_ = false;
+    std::map<std::string, ProtocolProbe> protocol_probes_;  // by endpoint
     std::string logged_reason_;
     // Remembers the last result of would_change_settings(), which parses the whole file.
     mutable struct {

@@ -3,6 +3,7 @@
 #include <utility>
 
 #include "base/log.h"
+#include "config/text/syntax.h"
 #include "proxy/rollout/rollouts.h"
 #include "proxy/server/server.h"
 
@@ -51,6 +52,14 @@ Readiness::Facts Server::readiness_facts() const {
     for (const ReachWatch::Finding& finding : leadership_->reach_findings()) {
         if (finding.unready && facts.cut_off.empty()) facts.cut_off = finding.what + ". " + finding.action;
     }
+    // A cold standby is ready before its program has run, so the failure must also count later.
+    for (const auto& [endpoint, probe] : protocol_probes_) {
+        if (probe.failure().empty()) continue;
+        facts.wrong_protocol = fmt::format(
+            "{} speaks TLS or another protocol, not plain HTTP ({}). Name the right port in the pod "
+            "annotation outrider/upstream, or remove the sidecar",
+            endpoint, probe.failure());
+    }
     for (const config::LeadershipSettings& group : snapshot_->settings.leadership) {
         if (leadership_->blocked(group.name))
             facts.cut_off = group.name +
@@ -87,9 +96,34 @@ std::string Server::not_ready_reason(Readiness::Scope scope) const {
 
 std::vector<Readiness::Dependency> Server::application_state() const {
     std::vector<Readiness::Dependency> out;
-    for (const config::ClusterSettings* const cluster : application_)
-        out.push_back(health_->dependency(*cluster, watches_application_));
+    for (const config::ClusterSettings* const cluster : application_) {
+        Readiness::Dependency& one = out.emplace_back(health_->dependency(*cluster, watches_application_));
+        const auto probe = protocol_probes_.find(config::to_string(cluster->endpoints.front()));
+        if (one.state == Readiness::Dependency::State::kUp && probe != protocol_probes_.end() &&
+            !probe->second.passed()) {
+            one.state = Readiness::Dependency::State::kDown;
+            one.problem = "the application has sent no response in plain HTTP at " + probe->first;
+        }
+    }
     return out;
+}
+
+// In a pod the application's port may be a guess, and an open port would let the rollout replace all pods.
+void Server::probe_protocols() {
+    if (pod_.check_path.empty()) return;
+    auto before = std::exchange(protocol_probes_, {});
+    for (const config::ClusterSettings& cluster : snapshot_->settings.clusters) {
+        const bool proven =
+            cluster.health && cluster.health->kind != config::HealthKind::kTcp && cluster.health->port == 0;
+        if (proven || !is_local(cluster) || cluster.tls != tls::Mode::kOff ||
+            !snapshot_->reachable_names.contains(cluster.name))
+            continue;
+        const config::HostPort& endpoint = cluster.endpoints.front();
+        const std::string id = config::to_string(endpoint);
+        protocol_probes_.insert(before.extract(id));
+        if (const auto address = uv::SocketAddress::to_connect(endpoint.host, endpoint.port))
+            protocol_probes_[id].poll(loop_, *address, pod_.check_path);
+    }
 }
 
 void Server::look_for_application() {
@@ -104,6 +138,7 @@ void Server::watch_application() {
 void Server::poll_application() {
     if (finishing_) return;
     look_for_application();
+    probe_protocols();
     observe_readiness();
     const bool down = std::ranges::count(application_state(), Readiness::Dependency::State::kDown,
                                          &Readiness::Dependency::state) != 0;
