@@ -5,6 +5,7 @@
 #include <cstring>
 #include <filesystem>
 #include <optional>
+#include <set>
 #include <system_error>
 #include <utility>
 
@@ -55,6 +56,17 @@ Result<void> check_store_roots(const std::vector<config::StoreSettings>& stores)
             return roots.error().with_context("store " + store.name);
     }
     return {};
+}
+
+// Like kubectl, this takes a folder's manifests in the order of their names, and enters no other folder.
+std::set<std::string> manifest_files(const std::string& path) {
+    std::set<std::string> files;
+    std::error_code error;
+    for (std::filesystem::directory_iterator entry(path, error), end; entry != end; entry.increment(error)) {
+        const std::string extension = entry->path().extension();
+        if (extension == ".yaml" || extension == ".yml" || extension == ".json") files.insert(entry->path());
+    }
+    return error ? std::set{path} : files;
 }
 
 int serve(std::string config_path, std::optional<std::string> text) {
@@ -177,11 +189,19 @@ int validate(const std::string& config_path) {
     return 0;
 }
 
-int inject_manifests(const std::string& path, const InjectOptions& options) {
-    const auto text = config::read_file(path == "-" ? "/dev/stdin" : path);
-    if (!text) return failed(path + " " + text.error().message);
-    const auto injected = inject(*text, options);
-    if (!injected) return failed(path + ":" + injected.error().message);
+int inject_manifests(const std::vector<std::string>& paths, const InjectOptions& options) {
+    std::vector<ManifestFile> files;
+    for (const std::string& path : paths) {
+        const std::set<std::string> names = manifest_files(path);
+        if (names.empty()) return failed(path + " has no .yaml, .yml or .json file");
+        for (const std::string& name : names) {
+            auto text = config::read_file(name == "-" ? "/dev/stdin" : name);
+            if (!text) return failed(name + " " + text.error().message);
+            files.push_back({name, std::move(*text)});
+        }
+    }
+    const auto injected = inject_files(files, options);
+    if (!injected) return failed(injected.error().message);
     for (const std::string& note : injected->notes)
         std::fprintf(stderr, "outrider: %s\n", note.c_str());
     const bool written =

@@ -133,7 +133,7 @@ class CommandLine {
     std::string config_path_;
     outrider::config::Shorthand shorthand_;
     bool print_config_ = false;
-    std::string manifests_;
+    std::vector<std::string> manifests_;
     cli::InjectOptions inject_options_;
     cli::AdminTarget target_;
     std::string timeout_ = "2s";
@@ -206,7 +206,12 @@ void CommandLine::add_file_commands() {
 void CommandLine::add_inject() {
     auto* inject =
         app_.add_subcommand("inject", "Add the sidecar to Kubernetes workloads; prints the manifests");
-    inject->add_option("-f,--file", manifests_, "Manifests (YAML, JSON); - is standard input")->required();
+    inject
+        ->add_option("-f,--file", manifests_,
+                     "Manifests (YAML, JSON): a file, a folder, or - for standard input; may be repeated")
+        ->required();
+    inject->add_flag("--new", inject_options_.is_new,
+                     "No pod runs yet, so inject may name the application's port");
     inject
         ->add_option("--image", inject_options_.image,
                      "The sidecar's image, where your cluster pulls it from")
@@ -215,6 +220,10 @@ void CommandLine::add_inject() {
         ->add_option("--keys-secret", inject_options_.keys_secret,
                      "Share idempotency keys in the store whose URL this Secret has under `url`; or NAME/KEY")
         ->check(check_with(cli::is_secret_reference, "a Secret's NAME or NAME/KEY"));
+    inject
+        ->add_option("--service", inject_options_.service,
+                     "The Service to which the keys belong, if the input has none or several")
+        ->check(check_with(cli::is_object_name, "the name of a Service"));
     inject->add_flag("--leader", inject_options_.leader,
                      "Send all requests to one replica, elected by a Lease");
     inject->add_flag("--exec", inject_options_.exec, "Like --leader, and only that replica runs the program");

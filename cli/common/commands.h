@@ -24,9 +24,9 @@ int validate(const std::string& config_path);
 int print_config_schema();
 int print_postgres_schema();
 
-// Prints the manifests in the file ("-": standard input) with the sidecar added to their workloads. Prints
-// nothing if a manifest is invalid.
-int inject_manifests(const std::string& path, const InjectOptions& options);
+// Prints the manifests in the files and folders ("-": standard input) with the sidecar added to their
+// workloads. Prints nothing if a manifest is invalid.
+int inject_manifests(const std::vector<std::string>& paths, const InjectOptions& options);
 
 // Locates the admin endpoint, directly or through a configuration file. With both empty, OUTRIDER_SOCKET
 // or else the default applies.

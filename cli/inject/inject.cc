@@ -1,9 +1,12 @@
 #include "cli/inject/inject.h"
 
 #include <algorithm>
+#include <cstdlib>
+#include <map>
 #include <set>
 
 #include "base/check.h"
+#include "cli/inject/network_policies.h"
 #include "cli/inject/pod.h"
 #include "cli/inject/ports.h"
 #include "cli/inject/services.h"
@@ -73,12 +76,19 @@ const char* why_skipped(const Workload& workload, const InjectOptions& options) 
         return "it has the label `outrider: none`";
     if (!named(at(workload.pod(), "containers"), "outrider").is_null())
         return "one of its own containers is named outrider";
+    if (!at(workload.object(), "metadata", "annotations", "helm.sh/hook").is_null())
+        return "it is a hook of Helm, and may run before the sidecar's Secret, ConfigMap and Role exist";
     if (!workload.earlier_sidecar().is_null() || !workload.annotation(kUpstreamAnnotation).empty()) return "";
-    if (serves_no_http(workload))
+    if (workload.is_job() && std::ranges::all_of(at(workload.pod(), "containers"),
+                                                 [](const Json& one) { return at(one, "ports").empty(); }))
+        return "it is a Job without a port";
+    if (has_port_for_requests(workload)) return "";
+    if (has_port_without_http(workload))
         return "it seems to speak no HTTP, like a database or broker; if a port speaks HTTP, name it `http`";
-    // Such a pod would never be ready. A wrapper or a user's own file needs no port, and a Job no readiness.
-    if (!options.exec && options.config.empty() && !workload.is_job() && takes_no_requests(workload))
-        return "it has no port for requests; if it takes any, add the port to the container's `ports`";
+    // Such a pod would never be ready. A wrapper or a user's own file needs no port.
+    if (!options.exec && options.config.empty())
+        return "it has no port for requests; if it takes any, add the port to the container's `ports` and to "
+               "its Service";
     return "";
 }
 
@@ -96,7 +106,7 @@ class Injector {
                          (notes.empty() ? "" : "; " + notes.front())};
         if (injected_ == 0 && notes.empty())
             notes.emplace_back(
-                "the input has no Deployment, StatefulSet, DaemonSet, Job or CronJob; unchanged");
+                "the input has no Deployment, Rollout, StatefulSet, DaemonSet, Job or CronJob; unchanged");
         return for_each_workload(check_services);
     }
 
@@ -128,18 +138,33 @@ class Injector {
         if (const std::string why = why_skipped(workload, options); !why.empty())
             return workload.note("unchanged, because " + why);
         const InjectPlan plan = plan_injection(workload, options);
-        const std::string space = text_of(at(workload.object(), "metadata", "namespace"));
+        const std::string space = namespace_of(workload.object());
         if (plan.standby && !leases_.insert(space + "/" + plan.lease).second)
             throw InjectRefusal{"another workload has the same name, and so the same Lease; rename one"};
+        if (!options.service.empty()) refuse_second_application(workload, space);
         change_pod(workload, plan);
         point_services(workload, plan);
+        fit_network_policies(workload, plan);
         warn_about_plan(workload, plan);
         ++injected_;
+    }
+
+    void refuse_second_application(const Workload& workload, const std::string& space) {
+        std::vector<const Json*> own;
+        for (const Manifest* service : workload.services())
+            own.push_back(service->given);
+        if (own.empty() ||
+            std::ranges::find_first_of(own, first_services_.emplace(space, own).first->second) != own.end())
+            return;
+        throw InjectRefusal{
+            "with --service it would share keys with a workload behind other Services; set the pod "
+            "annotation `outrider/service: NAME` instead"};
     }
 
     const std::string& text_;
     std::vector<Manifest> all_;
     std::set<std::string> leases_;
+    std::map<std::string, std::vector<const Json*>> first_services_;  // by namespace
     std::size_t injected_ = 0;
 };
 
@@ -179,6 +204,27 @@ Result<Injected> inject(const std::string& text, const InjectOptions& options) {
     Result<std::string> changed = rewrite_yaml(text, wanted);
     if (!changed) return changed.error();
     return Injected{std::move(*changed), std::move(injector.notes)};
+}
+
+Result<Injected> inject_files(const std::vector<ManifestFile>& files, const InjectOptions& options) {
+    std::string text;
+    std::vector<std::int64_t> lines_before;
+    for (const ManifestFile& file : files) {
+        // The first file needs the marker too: kubectl reads all of a text as JSON if it begins with a brace.
+        if (files.size() > 1) text += text.empty() || text.ends_with('\n') ? "---\n" : "\n---\n";
+        lines_before.push_back(std::ranges::count(text, '\n'));
+        text += file.text.substr(files.size() > 1 && file.text.starts_with("\xEF\xBB\xBF") ? 3 : 0);
+    }
+    Result<Injected> injected = inject(text, options);
+    if (injected) return injected;
+    const std::string& message = injected.error().message;
+    const std::int64_t line =
+        std::max<std::int64_t>(std::strtoll(message.c_str(), nullptr, 10), lines_before[0] + 1);
+    std::size_t i = files.size() - 1;
+    while (lines_before[i] >= line)
+        --i;
+    return Error{files[i].name + ":" + std::to_string(line - lines_before[i]) +
+                 message.substr(message.find(':'))};
 }
 
 }  // namespace outrider::cli

@@ -23,6 +23,8 @@ struct InjectOptions {
     bool leader = false;
     bool exec = false;
     std::string lease{};  // a duration
+    bool is_new = false;  // no pod runs yet
+    std::string service{};
 };
 
 struct Injected {
@@ -38,5 +40,12 @@ bool is_secret_reference(std::string_view text);
 
 // An error is "LINE:COLUMN: reason".
 Result<Injected> inject(const std::string& text, const InjectOptions& options = {});
+
+struct ManifestFile {
+    std::string name;
+    std::string text;
+};
+// Joins one or more files into one text. An error is "NAME:LINE:COLUMN: reason".
+Result<Injected> inject_files(const std::vector<ManifestFile>& files, const InjectOptions& options);
 
 }  // namespace outrider::cli

@@ -4,6 +4,7 @@
 #include <utility>
 
 #include <fmt/format.h>
+#include <fmt/ranges.h>
 
 #include "cli/inject/ports.h"
 #include "cli/inject/sidecar_file.h"
@@ -24,11 +25,22 @@ std::string lease_name(const Workload& workload) {
     return name.substr(0, name.find_last_not_of("-.", kLeaseNameMax - 10) + 1) + "-" + short_digest(name);
 }
 
-// Labels and Services may span several applications, and would then merge their keys.
-std::string service_name(const Workload& workload) {
-    if (std::string given = workload.annotation(kServiceAnnotation); !given.empty()) return given;
-    const std::string name = name_of(workload.object());
-    return is_object_name(name) ? name : "";
+// The name is fixed in the output, so a canary that is copied from the output shares the keys.
+std::string service_name(const Workload& workload, const InjectPlan& plan) {
+    std::set<std::string> names;
+    for (const Manifest* service : workload.services()) {
+        for (const Json& port : items_of(at(*service->given, "spec", "ports"))) {
+            if (takes_requests(workload, plan, target_of(port))) names.insert(name_of(*service->given));
+        }
+    }
+    if (names.size() == 1) return *names.begin();
+    std::string earlier =
+        text_of(at(named(at(workload.earlier_sidecar(), "env"), kServiceVariable), "value"));
+    if (!earlier.empty() || plan.keys_secret.empty() || plan.own_file || !plan.upstream) return earlier;
+    throw InjectRefusal{
+        fmt::format("shared keys belong to a Service, and the input has {} for this workload; name one with "
+                    "--service NAME, or in the pod annotation {}",
+                    names.empty() ? "none" : fmt::to_string(fmt::join(names, " and ")), kServiceAnnotation)};
 }
 
 // Returns `url`, unless the input has the Secret and shows a better key.
@@ -72,7 +84,8 @@ InjectPlan earlier_options(const Workload& workload) {
 bool take_options(const Workload& workload, const InjectOptions& options, InjectPlan& plan) {
     const InjectPlan earlier = plan;
     plan.image = options.image;
-    plan.service = service_name(workload);
+    plan.service_is_option = !options.service.empty();
+    plan.service = plan.service_is_option ? options.service : workload.annotation(kServiceAnnotation);
     // --leader never turns a cold standby into a hot one, because then several programs would run.
     if (options.leader && !plan.standby) plan.standby = config::Standby::kHot;
     if (options.exec) plan.standby = config::Standby::kCold;
@@ -179,6 +192,11 @@ Result<void> follow_own_file(const Workload& workload, InjectPlan& plan) {
     if (plan.inbound) plan.port = port;
     plan.status_port = plan.settings->admin.status_listen.value_or(config::HostPort{}).port;
     refuse_collisions(workload, plan);
+    std::set<std::uint16_t> used = ports_in_use(workload, plan);
+    used.insert({plan.status_port, plan.settings->admin.listen.port});
+    for (const config::ListenerSettings& listener : plan.settings->listeners)
+        used.insert(listener.listen.port);
+    plan.probe_port = take_port(used, plan.probe_port);
     return {};
 }
 
@@ -225,14 +243,16 @@ void plan_with_own_file(const Workload& workload, InjectPlan& plan, bool needs_m
                        : ""));
 }
 
+void refuse_tls(const Workload& workload, const InjectPlan& plan) {
+    if (!speaks_tls(workload, plan)) return;
+    throw InjectRefusal{fmt::format(
+        "port {} of the application seems to speak TLS, and the sidecar would serve plain HTTP in its "
+        "place. Name a plain port in the pod annotation {}: \"localhost:PORT\", or use --config with a "
+        "file for TLS, or give the workload the label `outrider: none`",
+        plan.application_port(), kUpstreamAnnotation)};
+}
+
 void plan_with_written_file(const Workload& workload, InjectPlan& plan) {
-    if (speaks_tls(workload, plan)) {
-        throw InjectRefusal{fmt::format(
-            "port {} of the application seems to speak TLS, and the sidecar would serve plain HTTP in its "
-            "place. Name a plain port in the pod annotation {}: \"localhost:PORT\", or use --config with a "
-            "file for TLS, or give the workload the label `outrider: none`",
-            plan.application_port(), kUpstreamAnnotation)};
-    }
     plan.inbound = plan.upstream.has_value();
     plan.file = write_sidecar_file(workload, plan);
     Result<config::Settings> loaded = load_sidecar_file(workload, plan);
@@ -242,19 +262,52 @@ void plan_with_written_file(const Workload& workload, InjectPlan& plan) {
     plan.settings = std::move(*loaded);
 }
 
-// A port has only one name. The application's name wins, because pods with and without a sidecar have it.
-std::string sidecar_port_name(const Workload& workload, const InjectPlan& plan) {
-    const std::string earlier = text_of(at(earlier_port(workload), "name"));
+std::string command_that_names_port(const Workload& workload, const InjectPlan& plan,
+                                    const std::string& name) {
+    const Json port = {{"containerPort", plan.application_port()}, {"name", name}};
+    Json container = {{"name", at(plan.container(), "name")}, {"ports", Json::array({port})}};
+    Json patch = {{"spec", {{"template", {{"spec", {{"containers", Json::array({container})}}}}}}}};
+    // A custom resource takes no strategic merge patch.
+    if (workload.kind() == "Rollout") {
+        container = plan.container();
+        declared_port(container, plan.application_port())["name"] = name;
+        const std::string path = fmt::format("/spec/template/spec/containers/{}/ports", plan.application);
+        patch = Json::array({{{"op", "add"}, {"path", path}, {"value", container["ports"]}}});
+    }
+    const std::string space = namespace_of(workload.object());
+    return fmt::format("kubectl patch {} {}{}{} -p '{}'", workload.kind(), name_of(workload.object()),
+                       space.empty() ? "" : " -n " + space, patch.is_array() ? " --type=json" : "",
+                       patch.dump());
+}
+
+// The sidecar takes the name of the application's port. A Service with that name reaches pods with and
+// without a sidecar, so it serves during the rollout and after an undo.
+std::string sidecar_port_name(const Workload& workload, const InjectPlan& plan, bool is_new) {
+    std::string earlier = text_of(at(earlier_port(workload), "name"));
+    if (!plan.inbound || plan.application_port() == 0) return earlier.empty() ? "outrider" : earlier;
+    bool by_number = false;
+    bool prepared = false;
     for (const Manifest* service : workload.services()) {
         for (const Json& port : items_of(at(*service->given, "spec", "ports"))) {
             const Json& target = target_of(port);
-            if (plan.inbound && target.is_string() && target != kStatusPortName &&
-                plan.application_port() != 0 &&
-                port_number(target, plan.containers) == plan.application_port())
-                return text_of(target);
+            prepared |= target == "outrider";
+            if (target == kStatusPortName || port_number(target, plan.containers) != plan.application_port())
+                continue;
+            if (target.is_string()) return text_of(target);
+            by_number = true;
         }
     }
-    return earlier.empty() ? "outrider" : earlier;
+    if (!earlier.empty()) return earlier;
+    std::string name = port_name(plan.application_port(), plan.containers);
+    if (name == kStatusPortName || (!by_number && (prepared || (name.empty() && !is_new)))) return "outrider";
+    if (!name.empty()) return name;
+    name = unused_port_name(workload, plan);
+    if (is_new || workload.is_job()) return name;
+    throw InjectRefusal{fmt::format(
+        "port {} has no name, so no Service could reach both the running pods and the sidecars, and `kubectl "
+        "rollout undo` would stop the service. First roll out this patch:\n  {}\n"
+        "Then write `name: {}` into your manifests too, or add --new. If no pod runs yet, --new is enough",
+        plan.application_port(), command_that_names_port(workload, plan, name), name)};
 }
 
 }  // namespace
@@ -267,7 +320,9 @@ InjectPlan plan_injection(const Workload& workload, const InjectOptions& options
     choose_sidecar_ports(workload, plan);
     if (plan.own_file) plan_with_own_file(workload, plan, needs_more);
     plan.application = find_application(workload, plan);
-    plan.port_name = sidecar_port_name(workload, plan);
+    if (!plan.own_file) refuse_tls(workload, plan);
+    plan.port_name = sidecar_port_name(workload, plan, options.is_new);
+    if (plan.service.empty()) plan.service = service_name(workload, plan);
     if (plan.cold()) plan_wrapper(workload, plan);
     if (!plan.own_file) plan_with_written_file(workload, plan);
     return plan;

@@ -21,12 +21,15 @@ inline constexpr const char* kLeaseTimeAnnotation = "outrider/lease";
 // Keeps the probes that --exec removes, because each injection makes the health check from them.
 inline constexpr const char* kProbesAnnotation = "outrider/probes";
 inline constexpr const char* kKeysVariable = "KEYS_URL";
+inline constexpr const char* kServiceVariable = "SERVICE_NAME";
+inline constexpr const char* kSidecarLabel = "outrider/sidecar";
 inline constexpr const char* kStatusPortName = "outrider-status";
 inline constexpr const char* kProbeKeys[] = {"startupProbe", "readinessProbe", "livenessProbe"};
 
 struct InjectPlan {
     std::string image;    // empty: stays
-    std::string service;  // node.service, the keys' namespace
+    std::string service;  // owns the keys; empty: ambiguous
+    bool service_is_option = false;
     // The Secret with the store's URL. Both are empty without one.
     std::string keys_secret;
     std::string keys_key;
@@ -56,6 +59,7 @@ struct InjectPlan {
     std::string port_name;
     std::uint16_t admin_port = 0;
     std::uint16_t status_port = 0;  // 0: none
+    std::uint16_t probe_port = 0;
 
     bool cold() const { return standby == config::Standby::kCold; }
     const Json& container() const { return containers[application]; }

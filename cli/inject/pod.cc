@@ -1,6 +1,8 @@
 #include "cli/inject/pod.h"
 
 #include <algorithm>
+#include <cmath>
+#include <cstdlib>
 
 #include <fmt/format.h>
 
@@ -49,6 +51,44 @@ Json sidecar_ports(const Workload& workload, const InjectPlan& plan) {
     return ports;
 }
 
+// Returns a quantity such as 0.5, "500m" or "1Gi" in thousandths, or 0.
+double thousandths(const Json& quantity) {
+    const std::string text = quantity.is_string() ? text_of(quantity) : quantity.dump();
+    char* unit = nullptr;
+    const double number = std::strtod(text.c_str(), &unit);
+    const std::size_t power = std::string_view("m kMGTPE").find(*unit == 'K' ? 'k' : *unit);
+    if (power == std::string_view::npos) return std::round(number * 1000);
+    return std::round(number * 1000 * std::pow(unit[1] == 'i' ? 1024 : 1000, static_cast<double>(power) - 1));
+}
+
+bool is_guaranteed(const Json& container) {
+    const auto is_fixed = [&](const char* resource) {
+        const double limit = thousandths(at(container, "resources", "limits", resource));
+        const Json& request = at(container, "resources", "requests", resource);
+        return limit > 0 && (request.is_null() || thousandths(request) == limit);
+    };
+    return is_fixed("cpu") && is_fixed("memory");
+}
+
+// One container whose requests are below its limits costs the whole pod its QoS class Guaranteed.
+void fit_resources(const Json& pod, Json& resources) {
+    if (!at(pod, "resources").empty()) {
+        // The containers share the pod's own resources, and must not ask for more.
+        resources = Json::object();
+    } else if (std::ranges::all_of(at(pod, "containers"), is_guaranteed)) {
+        resources["limits"]["cpu"] = "500m";
+        resources["requests"] = resources["limits"];
+    }
+}
+
+// Returns how many parts the controllers append to the workload's name, in the name of a pod.
+int pod_suffixes(const Workload& workload) {
+    const bool cron = workload.kind() == "CronJob";
+    const Json& job = cron ? at(workload.object(), "spec", "jobTemplate") : workload.object();
+    const int owners = cron || workload.kind() == "Deployment" || workload.kind() == "Rollout" ? 2 : 1;
+    return owners + (at(job, "spec", "completionMode") == "Indexed" ? 1 : 0);
+}
+
 Json sidecar_container(const Workload& workload, const InjectPlan& plan) {
     const Json& shipped = named(at(shipped_pod(), "initContainers"), "outrider");
     Json sidecar = workload.earlier_sidecar();
@@ -65,12 +105,27 @@ Json sidecar_container(const Workload& workload, const InjectPlan& plan) {
         }
     }
     if (!plan.image.empty()) sidecar["image"] = plan.image;
+    if (same_value(sidecar["resources"], at(shipped, "resources")))
+        fit_resources(workload.pod(), sidecar["resources"]);
+    for (const char* key : kProbeKeys)
+        sidecar[key]["httpGet"]["port"] = plan.probe_port;
     Json& env = sidecar["env"];
-    put_named(env, {{"name", "OUTRIDER_PORT"}, {"value", std::to_string(plan.port)}});
+    const auto set = [&env](const char* name, const std::string& value) {
+        put_named(env, {{"name", name}, {"value", value}});
+    };
+    set("OUTRIDER_PORT", std::to_string(plan.port));
+    set("OUTRIDER_PROBE_PORT", std::to_string(plan.probe_port));
+    // The application may drop a request that lacks its probe's fields. That probe already proves the
+    // protocol.
+    if (const Json& probe = http_probe_of(plan.application_port(), plan.containers); !probe.is_null())
+        set("OUTRIDER_CHECK_PATH",
+            probe.contains("path") && at(probe, "httpHeaders").empty() ? text_of(probe["path"]) : "off");
+    if (!plan.service.empty()) set(kServiceVariable, plan.service);
+    if (plan.standby) set("OUTRIDER_POD_SUFFIXES", std::to_string(pod_suffixes(workload)));
     if (plan.upstream && workload.annotation(kUpstreamAnnotation).empty())
-        put_named(env, {{"name", "UPSTREAM"}, {"value", config::to_string(*plan.upstream)}});
+        set("UPSTREAM", config::to_string(*plan.upstream));
     // A user's own file may change, or be outside the input, so the sidecar checks its guard.
-    if (plan.standby && plan.own_file) put_named(env, {{"name", "OUTRIDER_GUARD"}, {"value", plan.lease}});
+    if (plan.standby && plan.own_file) set("OUTRIDER_GUARD", plan.lease);
     if (!plan.keys_secret.empty()) {
         const Json reference = {{"name", plan.keys_secret}, {"key", plan.keys_key}};
         put_named(env, {{"name", kKeysVariable}, {"valueFrom", {{"secretKeyRef", reference}}}});
@@ -97,6 +152,8 @@ void add_volumes(const InjectPlan& plan, Json& pod_template) {
 }
 
 void annotate(const InjectPlan& plan, Json& pod_template) {
+    pod_template["metadata"]["labels"][kSidecarLabel] = "true";
+    if (plan.service_is_option) pod_template["metadata"]["annotations"][kServiceAnnotation] = plan.service;
     if (plan.standby)
         pod_template["metadata"]["annotations"][kStandbyAnnotation] = plan.cold() ? "cold" : "hot";
     if (!plan.lease_time.empty())
@@ -168,6 +225,13 @@ void mount_token(Json& pod) {
                      {{"downwardAPI", file_of_field("namespace", "metadata.namespace")}}});
 }
 
+// `helm rollback` would delete the object at once, while the pods that still serve need their Lease.
+Json& add_lasting(Workload& workload, const char* api_version, const char* kind, const std::string& name) {
+    Json& object = workload.add(api_version, kind, name);
+    object["metadata"]["annotations"]["helm.sh/resource-policy"] = "keep";
+    return object;
+}
+
 // Returns the pod's service account. All other pods of the namespace share `default`, so it gets no rights.
 std::string choose_account(Workload& workload, const std::string& own) {
     Json& pod = workload.wanted_template()["spec"];
@@ -175,16 +239,18 @@ std::string choose_account(Workload& workload, const std::string& own) {
     if (account.empty()) account = text_of(at(pod, "serviceAccount"));
     if (account.empty() || account == "default") {
         pod["serviceAccountName"] = account = own;
-        if (pod.contains("serviceAccount")) pod["serviceAccount"] = own;
         workload.note(
             "the pods get the service account " + own +
             "; give it the imagePullSecrets and permissions of `default`, if they need any. An application "
             "that calls the API server also needs `automountServiceAccountToken: true` in its pod");
     }
     if (account != own) return account;
+    // The API server copies each of the two fields into the other. `kubectl apply` of the original manifests
+    // removes only the fields that it has written.
+    pod["serviceAccount"] = own;
     const Manifest* const shared = workload.beside("ServiceAccount", "default");
     const Json pull_secrets = shared != nullptr ? at(*shared->given, "imagePullSecrets") : Json();
-    Json& object = workload.add("v1", "ServiceAccount", own);
+    Json& object = add_lasting(workload, "v1", "ServiceAccount", own);
     object.emplace("automountServiceAccountToken", false);
     if (!pull_secrets.is_null()) object.emplace("imagePullSecrets", Json(pull_secrets));
     return account;
@@ -199,11 +265,11 @@ void grant_lease(Workload& workload, const InjectPlan& plan) {
                        {"resources", Json::array({"leases"})},
                        {"resourceNames", Json::array({plan.lease})},
                        {"verbs", Json::array({"get", "watch", "create", "update"})}};
-    Json& rules = workload.add(kRbacVersion, "Role", name)["rules"];
+    Json& rules = add_lasting(workload, kRbacVersion, "Role", name)["rules"];
     if (std::ranges::none_of(items_of(rules), [&](const Json& one) { return same_value(one, rule); }))
         rules.push_back(rule);
 
-    Json& binding = workload.add(kRbacVersion, "RoleBinding", name);
+    Json& binding = add_lasting(workload, kRbacVersion, "RoleBinding", name);
     binding["roleRef"] = {{"apiGroup", "rbac.authorization.k8s.io"}, {"kind", "Role"}, {"name", name}};
     if (!named(at(binding, "subjects"), account).is_null()) return;
     // A subject without a namespace is in the binding's.
@@ -228,6 +294,11 @@ void change_pod(Workload& workload, const InjectPlan& plan) {
     }
     add_volumes(plan, pod_template);
     if (plan.cold()) wrap_application(workload, plan);
+    // With --new, the port may have this name in the cluster alone. Only another name replaces it there.
+    if (workload.earlier_sidecar().is_null() && plan.port_name != "outrider" &&
+        port_name(plan.application_port(), plan.containers).empty())
+        declared_port(pod_template["spec"]["containers"][plan.application], plan.application_port())["name"] =
+            plan.port_name;
     for (Json& container : pod_template["spec"]["containers"])
         take_port_name(plan.port_name, container);
     fit_shutdown(workload, plan, pod_template["spec"]);

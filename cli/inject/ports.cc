@@ -5,6 +5,7 @@
 
 #include <fmt/format.h>
 
+#include "cli/inject/network_policies.h"
 #include "cli/inject/wrapping.h"
 #include "config/text/syntax.h"
 
@@ -12,6 +13,8 @@ namespace outrider::cli {
 namespace {
 
 constexpr std::uint16_t kFallbackPort = 3000;
+// Higher ports belong to outgoing connections.
+constexpr std::uint16_t kSidecarPortMax = 32767;
 // MySQL, PostgreSQL, AMQP, Redis, PgBouncer, Kafka, NATS, MQTT, SQL Server, Cassandra, memcached, MongoDB,
 // ZooKeeper, SSH, SMTP, DNS, LDAP.
 constexpr std::uint16_t kPortsWithoutHttp[] = {3306, 5432, 5672,  6379,  26379, 6432, 9092, 4222, 1883,
@@ -51,18 +54,29 @@ bool has_word(const std::string& name, std::initializer_list<const char*> words)
 }
 
 bool is_for_operators(const std::string& name) {
-    return has_word(name, {"metrics", "prometheus", "prom", "exporter", "debug", "pprof", "jmx"});
+    return has_word(name, {"metrics", "prometheus", "prom", "exporter", "debug", "pprof", "jmx", "monitoring",
+                           "telemetry"});
 }
 
 bool says_http(const std::string& name) {
     return has_word(name, {"http", "http2", "h2c", "grpc", "web", "api"});
 }
 
-bool is_without_http(const DeclaredPort& port) {
-    if (says_http(port.name) || is_for_operators(port.name)) return false;
-    return std::ranges::count(kPortsWithoutHttp, port.number) > 0 ||
-           has_word(port.name, {"mysql", "postgres", "postgresql", "redis", "mongodb", "amqp", "kafka",
-                                "mqtt", "ssh", "smtp", "dns", "ldap", "fastcgi", "fpm"});
+bool says_tls(const std::string& name) {
+    return has_word(name, {"https", "tls", "wss", "grpcs"});
+}
+
+bool says_database(const std::string& name) {
+    return has_word(name,
+                    {"mysql", "postgres", "postgresql", "redis", "mongo", "mongodb", "memcache", "memcached",
+                     "amqp", "kafka", "nats", "mqtt", "ssh", "smtp", "dns", "ldap", "fastcgi", "fpm"});
+}
+
+// Returns appProtocol in lower case and without Kubernetes's prefix, or "".
+std::string app_protocol(const Json& service_port) {
+    std::string text = text_of(at(service_port, "appProtocol"));
+    std::ranges::transform(text, text.begin(), [](unsigned char c) { return std::tolower(c); });
+    return text.starts_with("kubernetes.io/") ? text.substr(text.find('/') + 1) : text;
 }
 
 // Returns the ports of the pod's Services, apart from those that lead to the earlier sidecar.
@@ -93,55 +107,113 @@ std::vector<std::string> descriptions_of_port(const Workload& workload, const In
         if ((target != 0 && target == plan.application_port()) || target_of(*port) == plan.port_name ||
             leads_to_sidecar(port)) {
             // Istio's users name the protocol in the name of the Service's port.
-            const std::string protocol = text_of(at(*port, "appProtocol"));
+            const std::string protocol = app_protocol(*port);
             all.push_back(protocol.empty() ? text_of(at(*port, "name")) : protocol);
         }
     }
     return all;
 }
 
-// Returns the ports on which the application may listen, the likeliest first.
-std::vector<DeclaredPort> declared_candidates(const Workload& workload, const Json& containers) {
-    std::vector<DeclaredPort> all = declared_ports(containers);
-    std::set<std::uint16_t> targets;
-    std::set<std::uint16_t> http;
-    for (const Json* port : service_ports(workload)) {
-        const std::uint16_t target = port_number(target_of(*port), containers);
-        targets.insert(target);
-        if (says_http(text_of(at(*port, "name")))) http.insert(target);
+// Collects what the containers, Services and probes say about one port.
+struct PortEvidence {
+    std::uint16_t number = 0;
+    std::optional<std::size_t> container{};  // none: not declared
+    std::vector<std::string> names{};
+    std::string protocol{};  // appProtocol
+    bool served = false;     // by a Service
+    bool served_at_80 = false;
+    bool probed = false;  // by HTTP or gRPC
+    bool tls = false;
+
+    bool is_named(std::initializer_list<const char*> words) const {
+        return std::ranges::any_of(names, [&](const std::string& name) { return has_word(name, words); });
     }
-    // The other ports of a database or broker mostly serve its peers, so they count only by their name.
-    std::set<std::size_t> databases;
-    for (const DeclaredPort& port : all) {
-        if (says_http(port.name)) http.insert(port.number);
-        if (is_without_http(port)) databases.insert(port.container);
+    bool is_named_http() const {
+        return std::ranges::any_of(names, [](const std::string& name) {
+            return says_http(name) && !is_for_operators(name) && !name.starts_with("tcp-");
+        });
     }
-    std::erase_if(all, [&](const DeclaredPort& port) {
-        return is_without_http(port) || is_for_operators(port.name) ||
-               (databases.contains(port.container) && !http.contains(port.number));
-    });
-    const auto rank = [&](const DeclaredPort& port) {
-        return std::tuple(has_word(port.name, {"https", "tls"}) || port.number == 443 || port.number == 8443,
-                          !targets.contains(port.number),
-                          has_word(port.name, {"admin", "health", "healthz", "management", "status"}),
-                          !has_word(port.name, {"http", "web", "api"}), !http.contains(port.number));
+    bool is_declared_http() const {
+        return protocol.empty() ? is_named_http() : says_http(protocol) || protocol == "ws";
+    }
+    bool serves_operators() const {
+        return !is_named_http() && (std::ranges::any_of(names, is_for_operators) ||
+                                    (!served && is_named({"health", "healthz", "probe", "probes"})));
+    }
+    bool is_database() const {
+        return !is_declared_http() && !probed && !serves_operators() &&
+               (std::ranges::count(kPortsWithoutHttp, number) > 0 ||
+                std::ranges::any_of(names, says_database));
+    }
+    bool is_without_http() const {
+        if (is_declared_http()) return false;
+        if (!protocol.empty()) return !says_tls(protocol);
+        return is_database() || (!probed && !serves_operators() &&
+                                 is_named({"tcp", "udp", "thrift", "gossip", "memberlist", "raft"}));
+    }
+};
+
+// A container need not declare its port, so a Service or a probe may be the only one to mention it.
+std::vector<PortEvidence> evidence_of_ports(const Workload& workload, const Json& containers) {
+    std::vector<PortEvidence> all;
+    const auto entry = [&all](std::uint16_t number) -> PortEvidence& {
+        const auto found = std::ranges::find(all, number, &PortEvidence::number);
+        return found != all.end() ? *found : all.emplace_back(PortEvidence{number});
     };
-    std::ranges::stable_sort(all, {}, rank);
+    for (const DeclaredPort& port : declared_ports(containers)) {
+        entry(port.number).container = port.container;
+        entry(port.number).names.push_back(port.name);
+    }
+    for (const Json* port : service_ports(workload)) {
+        PortEvidence& one = entry(port_number(target_of(*port), containers));
+        one.names.push_back(text_of(at(*port, "name")));
+        one.served = true;
+        one.served_at_80 |= at(*port, "port") == 80;
+        if (one.protocol.empty()) one.protocol = app_protocol(*port);
+    }
+    for (const Json& container : containers)
+        entry(as_port(at(network_action(at(container, "readinessProbe")), "port")));
+    std::erase_if(all, [](const PortEvidence& one) { return one.number == 0; });
+    for (PortEvidence& one : all) {
+        const Json& probe = http_probe_of(one.number, containers);
+        one.probed = !probe.is_null();
+        // A load balancer that ends TLS sends the Service's ports `http` and `https` to one plain port.
+        const bool plain = !one.protocol.empty() || std::ranges::count(one.names, "http") > 0;
+        one.tls = one.probed
+                      ? at(probe, "scheme") == "HTTPS"
+                      : says_tls(one.protocol) || (!plain && (one.number == 443 || one.number == 8443 ||
+                                                              std::ranges::any_of(one.names, says_tls)));
+    }
     return all;
 }
 
-// A container need not declare its port. Returns 0 if neither a Service nor a probe names one.
-std::uint16_t undeclared_port(const Workload& workload, const Json& containers) {
-    std::vector<std::uint16_t> all;
-    for (const Json* port : service_ports(workload)) {
-        if (!is_for_operators(text_of(at(*port, "name")))) all.push_back(as_port(target_of(*port)));
+// Returns the ports on which the application may take requests, the likeliest first.
+std::vector<PortEvidence> candidate_ports(const Workload& workload, const Json& containers) {
+    std::vector<PortEvidence> all = evidence_of_ports(workload, containers);
+    // Requests come through the Services. One that leads to the sidecar no longer shows the application's
+    // port.
+    const auto is_sidecars = [&](const Json* port) {
+        return leads_to_sidecar(port) ||
+               (target_of(*port).is_string() && target_of(*port) == at(earlier_port(workload), "name"));
+    };
+    const bool follows_services = std::ranges::any_of(all, &PortEvidence::served) &&
+                                  std::ranges::none_of(service_ports(workload), is_sidecars);
+    // The other ports of a database or broker mostly serve its peers, so they count only by their name.
+    std::set<std::optional<std::size_t>> databases;
+    for (const PortEvidence& port : all) {
+        if (port.is_database()) databases.insert({port.container, std::nullopt});
     }
-    for (const Json& container : containers)
-        all.push_back(as_port(at(network_action(at(container, "readinessProbe")), "port")));
-    for (const DeclaredPort& port : declared_ports(containers))
-        std::erase(all, port.number);
-    std::erase_if(all, [](std::uint16_t port) { return port == 0 || is_without_http({port, "", 0}); });
-    return all.empty() ? 0 : all.front();
+    std::erase_if(all, [&](const PortEvidence& port) {
+        return port.is_without_http() || port.serves_operators() || (follows_services && !port.served) ||
+               (databases.contains(port.container) && !port.is_declared_http() && !port.served_at_80);
+    });
+    std::ranges::stable_sort(all, {}, [](const PortEvidence& port) {
+        return std::tuple(!port.served && !port.container,
+                          port.is_named({"admin", "health", "healthz", "management", "status"}), port.tls,
+                          !port.served_at_80, port.protocol != "http", !port.is_named({"http", "web", "api"}),
+                          !port.is_declared_http(), !port.probed);
+    });
+    return all;
 }
 
 // Unlike 127.0.0.1, this name also reaches an application that listens on IPv6 alone.
@@ -188,46 +260,64 @@ const Json& network_action(const Json& probe) {
     return at(probe, "tcpSocket");
 }
 
-bool serves_no_http(const Workload& workload) {
-    const Json& containers = at(workload.pod(), "containers");
-    if (!declared_candidates(workload, containers).empty() || undeclared_port(workload, containers) != 0)
-        return false;
-    const auto is_target_without_http = [](const Json* port) {
-        return is_without_http({as_port(target_of(*port)), "", 0});
-    };
-    return std::ranges::any_of(declared_ports(containers), is_without_http) ||
-           std::ranges::any_of(service_ports(workload), is_target_without_http);
+Json& declared_port(Json& container, std::uint16_t number) {
+    for (Json& port : container["ports"]) {
+        if (at(port, "containerPort") == number && is_tcp(port)) return port;
+    }
+    return container["ports"].emplace_back(Json{{"containerPort", number}});
 }
 
-bool takes_no_requests(const Workload& workload) {
-    const Json& containers = at(workload.pod(), "containers");
-    if (!declared_candidates(workload, containers).empty() || undeclared_port(workload, containers) != 0 ||
-        std::ranges::any_of(service_ports(workload), leads_to_sidecar))
-        return false;
-    // An input without any port or Service does not show whether the pod takes requests.
-    return !workload.beside("Service").empty() ||
-           std::ranges::any_of(containers, [](const Json& one) { return !at(one, "ports").empty(); });
+std::string unused_port_name(const Workload& workload, const InjectPlan& plan) {
+    const bool taken = port_number("http", plan.containers) != 0 ||
+                       port_number("http", at(workload.pod(), "initContainers")) != 0;
+    return taken ? fmt::format("http-{}", plan.application_port()) : "http";
+}
+
+const Json& http_probe_of(std::uint16_t number, const Json& containers) {
+    static const Json null;
+    for (const Json& container : containers) {
+        for (const char* key : kProbeKeys) {
+            const Json& action = network_action(at(container, key));
+            if (number != 0 && at(container, key, "tcpSocket").is_null() &&
+                port_number(at(action, "port"), containers) == number)
+                return action;
+        }
+    }
+    return null;
+}
+
+bool takes_requests(const Workload& workload, const InjectPlan& plan, const Json& target) {
+    if (target.is_null() || target == kStatusPortName) return false;
+    const std::uint16_t number = port_number(target, plan.containers);
+    const Json& earlier = earlier_port(workload);
+    return (number != 0 && number == plan.application_port()) || target == plan.port_name ||
+           target == plan.port || target == "outrider" || target == at(earlier, "name") ||
+           target == at(earlier, "containerPort");
+}
+
+bool has_port_for_requests(const Workload& workload) {
+    return !candidate_ports(workload, at(workload.pod(), "containers")).empty() ||
+           std::ranges::any_of(service_ports(workload), leads_to_sidecar);
+}
+
+bool has_port_without_http(const Workload& workload) {
+    return std::ranges::any_of(evidence_of_ports(workload, at(workload.pod(), "containers")),
+                               &PortEvidence::is_without_http);
 }
 
 bool speaks_h2c(const Workload& workload, const InjectPlan& plan) {
-    return std::ranges::any_of(descriptions_of_port(workload, plan), [](const std::string& text) {
-        return text == "kubernetes.io/h2c" || has_word(text, {"h2c", "http2"});
-    });
+    return std::ranges::any_of(descriptions_of_port(workload, plan),
+                               [](const std::string& text) { return has_word(text, {"h2c", "http2"}); });
 }
 
 bool speaks_tls(const Workload& workload, const InjectPlan& plan) {
-    const std::uint16_t port = plan.application_port();
-    if (port == 0) return false;
-    for (const char* key : kProbeKeys) {
-        const Json& get = at(plan.container(), key, "httpGet");
-        if (port_number(at(get, "port"), plan.containers) == port) return at(get, "scheme") == "HTTPS";
-    }
-    if (!workload.annotation(kUpstreamAnnotation).empty()) return false;
-    const auto says_tls = [](const std::string& text) { return has_word(text, {"https", "tls"}); };
-    const std::vector<std::string> descriptions = descriptions_of_port(workload, plan);
-    // A load balancer that ends TLS sends the Service's ports `http` and `https` to one plain port.
-    return port == 443 || port == 8443 ||
-           (std::ranges::any_of(descriptions, says_tls) && std::ranges::count(descriptions, "http") == 0);
+    // A user who has named the port knows better than its name does. An earlier injection has moved that
+    // name.
+    const bool settled =
+        !workload.annotation(kUpstreamAnnotation).empty() || !workload.earlier_sidecar().is_null();
+    return std::ranges::any_of(evidence_of_ports(workload, plan.containers), [&](const PortEvidence& port) {
+        return port.number == plan.application_port() && port.tls && (port.probed || !settled);
+    });
 }
 
 const Json& earlier_port(const Workload& workload) {
@@ -246,13 +336,14 @@ std::optional<config::HostPort> find_upstream(const Workload& workload, const In
         if (!address) throw InjectRefusal{fmt::format("{}: {}", kUpstreamAnnotation, address.error())};
         return *address;
     }
-    const std::vector<DeclaredPort> candidates = declared_candidates(workload, plan.containers);
+    const std::vector<PortEvidence> candidates = candidate_ports(workload, plan.containers);
     // The first injection changes the Services and names from which it chose, so its choice stays.
     if (const auto earlier = earlier_upstream(workload, plan)) {
         const bool declared =
             std::ranges::count(declared_ports(plan.containers), earlier->port, &DeclaredPort::number) > 0;
         const bool from_file = plan.own_file && *earlier != on_loopback(earlier->port);
-        if (declared || candidates.empty() || from_file) return earlier;
+        const auto is_declared = [](const PortEvidence& port) { return port.container.has_value(); };
+        if (declared || std::ranges::none_of(candidates, is_declared) || from_file) return earlier;
     }
     const std::string advice =
         fmt::format("set the pod annotation {}: \"localhost:PORT\"", kUpstreamAnnotation);
@@ -261,7 +352,6 @@ std::optional<config::HostPort> find_upstream(const Workload& workload, const In
                                   candidates.front().number, advice));
     }
     if (!candidates.empty()) return on_loopback(candidates.front().number);
-    if (const std::uint16_t port = undeclared_port(workload, plan.containers)) return on_loopback(port);
 
     if (plan.cold() && !plan.own_file && std::ranges::none_of(service_ports(workload), leads_to_sidecar)) {
         workload.warn(
@@ -318,22 +408,29 @@ std::set<std::uint16_t> ports_in_use(const Workload& workload, const InjectPlan&
     return used;
 }
 
+std::uint16_t take_port(std::set<std::uint16_t>& used, std::uint16_t port) {
+    for (; port == 0 || !used.insert(port).second; ++port) {
+        if (used.size() >= 65535) throw InjectRefusal{"the pod uses all ports"};
+    }
+    return port;
+}
+
 void choose_sidecar_ports(const Workload& workload, InjectPlan& plan) {
     std::set<std::uint16_t> used = ports_in_use(workload, plan);
-    const auto take = [&used](std::uint16_t port) {
-        for (; port == 0 || !used.insert(port).second; ++port) {
-            if (used.size() >= 65535) throw InjectRefusal{"the pod uses all ports"};
-        }
-        return port;
-    };
     const auto earlier_or = [](const Json& port, std::uint16_t otherwise) {
         const std::uint16_t number = as_port(at(port, "containerPort"));
         return number != 0 ? number : otherwise;
     };
-    plan.port = take(earlier_or(earlier_port(workload), 8080));
+    plan.port = take_port(used, earlier_or(earlier_port(workload), 8080));
+    while (const std::uint16_t last = opened_up_to(workload, plan)) {
+        if (last >= kSidecarPortMax) break;
+        used.erase(plan.port);
+        plan.port = take_port(used, last + 1);
+    }
     plan.status_port =
-        take(earlier_or(named(at(workload.earlier_sidecar(), "ports"), kStatusPortName), 9902));
-    plan.admin_port = take(9901);
+        take_port(used, earlier_or(named(at(workload.earlier_sidecar(), "ports"), kStatusPortName), 9902));
+    plan.admin_port = take_port(used, 9901);
+    plan.probe_port = take_port(used, 19902);
 }
 
 }  // namespace outrider::cli

@@ -18,10 +18,18 @@ const Json& target_of(const Json& service_port);
 // Returns the action of a probe that has a port (httpGet, tcpSocket, grpc), or null.
 const Json& network_action(const Json& probe);
 
-// Says whether the pod has a port of a database, a broker or the like, and none that may speak HTTP.
-bool serves_no_http(const Workload& workload);
-// Says whether the manifests show a worker: they have ports or Services, but none for requests to this pod.
-bool takes_no_requests(const Workload& workload);
+// Returns the container's entry for this TCP port. Adds it first, if the container lacks it.
+Json& declared_port(Json& container, std::uint16_t number);
+// Returns the name for an application's port that has none.
+std::string unused_port_name(const Workload& workload, const InjectPlan& plan);
+// Returns a probe's httpGet or grpc action for this port, or null.
+const Json& http_probe_of(std::uint16_t number, const Json& containers);
+// Says whether a Service's target is the application's port, or the sidecar's port in front of it.
+bool takes_requests(const Workload& workload, const InjectPlan& plan, const Json& target);
+
+bool has_port_for_requests(const Workload& workload);
+// Says whether the manifests declare a port as another protocol, such as a database's or a broker's.
+bool has_port_without_http(const Workload& workload);
 // Says whether the Service or the port's name asks for HTTP/2 without TLS.
 bool speaks_h2c(const Workload& workload, const InjectPlan& plan);
 bool speaks_tls(const Workload& workload, const InjectPlan& plan);
@@ -35,7 +43,9 @@ std::size_t find_application(const Workload& workload, const InjectPlan& plan);
 
 // Returns each port that a manifest mentions for the pod, apart from the sidecar's.
 std::set<std::uint16_t> ports_in_use(const Workload& workload, const InjectPlan& plan);
-// Sets the plan's three ports to their defaults, or to the next free ones.
+// Returns `port` or the next one that is not in `used`, and adds it.
+std::uint16_t take_port(std::set<std::uint16_t>& used, std::uint16_t port);
+// Sets the plan's ports to their defaults, or to the next free ones.
 void choose_sidecar_ports(const Workload& workload, InjectPlan& plan);
 
 }  // namespace outrider::cli

@@ -2,13 +2,16 @@
 
 #include <algorithm>
 #include <map>
+#include <sstream>
 
 #include <fmt/format.h>
+#include <fmt/ranges.h>
 
 #include "base/sha256.h"
 #include "base/units.h"
 #include "cli/inject/ports.h"
 #include "cli/inject/probes.h"
+#include "cli/inject/services.h"
 #include "cli/inject/wrapping.h"
 #include "config/load.h"
 #include "config/text/field_printer.h"
@@ -26,6 +29,12 @@ Duration hand_over_timeout(const Workload& workload, const InjectPlan& plan) {
     if (is_wrapped(plan.container())) grace -= plan.stop_timeout;
     return std::clamp<Duration>(plan.inbound ? grace : 0s, 20s, 1h) + plan.stop_timeout;
 }
+
+constexpr const char* kProxiesAnnotation = "outrider/pass-forwarded";
+constexpr const char* kPassPrivateNetworks =
+    R"(pass_forwarded = ["10.0.0.0/8", "172.16.0.0/12", "192.168.0.0/16", "100.64.0.0/10", "127.0.0.0/8", )"
+    R"("fc00::/7", "::1/128"])"
+    "\n";
 
 std::string first_line_for(std::string_view rest) {
     return fmt::format("# `outrider inject` updates this file until you edit it. Checksum: {}\n",
@@ -88,8 +97,28 @@ std::string leadership_table(const InjectPlan& plan) {
         plan.lease_time.empty() ? "" : "lease   = " + config::string_literal(plan.lease_time) + "\n");
 }
 
-std::string service_line(const InjectPlan& plan) {
-    return "service = " + config::string_literal(plan.service) + "\n";
+// A namespace's name has no dot, so two pairs never give the same text.
+std::string service_line(const std::string& service) {
+    return "service = " + config::toml_string("${POD_NAMESPACE:-default}." + service) + "\n";
+}
+
+// Behind a NodePort or a load balancer, a stranger may have a node's private address.
+std::string forwarding_line(const Workload& workload) {
+    if (const std::string given = workload.annotation(kProxiesAnnotation); !given.empty()) {
+        std::vector<std::string> networks;
+        std::istringstream list(given);
+        for (std::string network; std::getline(list >> std::ws, network, ',');)
+            networks.push_back(config::string_literal(network));
+        return fmt::format("pass_forwarded = [{}]\n", fmt::join(networks, ", "));
+    }
+    const bool earlier = workload.annotation(kFileAnnotation).find(kPassPrivateNetworks) != std::string::npos;
+    if (is_internal(workload) && (earlier || !workload.services().empty())) return kPassPrivateNetworks;
+    workload.warn(
+        fmt::format("clients outside the cluster may reach the pods, so the sidecar replaces "
+                    "X-Forwarded-Proto and similar fields. Behind an Ingress or another proxy, set "
+                    "pass_forwarded to that proxy's networks, with the pod annotation `{}: 10.0.0.0/8`",
+                    kProxiesAnnotation));
+    return "";
 }
 
 std::string shared_store_table() {
@@ -101,6 +130,7 @@ std::string routing_tables(const Workload& workload, const InjectPlan& plan) {
     const bool shared = !plan.keys_secret.empty();
     const bool keys = shared || !plan.standby;
     std::string text = fmt::format("\n[[listener]]\nname   = \"inbound\"\nlisten = \"[::]:{}\"\n", plan.port);
+    text += forwarding_line(workload);
     text += "\n[[route]]\nname         = \"app\"\nlistener     = \"inbound\"\ncluster      = \"app\"\n";
     if (plan.standby) text += "leader_guard = " + config::string_literal(plan.lease) + "\n";
     text += "observe_duplicates = true\n";
@@ -124,7 +154,8 @@ std::string short_digest(std::string_view text) {
 }
 
 std::string write_sidecar_file(const Workload& workload, const InjectPlan& plan) {
-    std::string text = "[node]\nname    = \"${POD_NAME}\"\naddress = \"${POD_IP}\"\n" + service_line(plan);
+    std::string text = "[node]\nname    = \"${POD_NAME}\"\naddress = \"${POD_IP}\"\n";
+    text += service_line(plan.service.empty() ? name_of(workload.object()) : plan.service);
     text += fmt::format("\n[admin]\nlisten        = \"127.0.0.1:{}\"\nstatus_listen = \"[::]:{}\"\n",
                         plan.admin_port, plan.status_port);
     if (plan.standby)
@@ -140,7 +171,7 @@ bool is_unedited(const std::string& file) {
 
 std::string lines_for_options(const InjectPlan& plan) {
     std::string text = "\n[node]\n";
-    if (!plan.keys_secret.empty()) text += service_line(plan);
+    if (!plan.keys_secret.empty()) text += service_line(plan.service.empty() ? "YOUR-SERVICE" : plan.service);
     if (plan.standby) text += "address = \"${POD_IP}\"\n" + leadership_table(plan);
     if (!plan.keys_secret.empty()) text += shared_store_table();
     text += "\n# In the application's [[route]]:\n";
@@ -153,6 +184,7 @@ std::string lines_for_options(const InjectPlan& plan) {
 
 Result<config::Settings> load_sidecar_file(const Workload& workload, const InjectPlan& plan) {
     std::map<std::string, std::string> known{{"POD_NAME", name_of(workload.object()) + "-0"},
+                                             {"POD_NAMESPACE", "default"},
                                              {"POD_IP", "192.0.2.1"},
                                              {"OUTRIDER_PORT", std::to_string(plan.port)}};
     if (plan.upstream) known["UPSTREAM"] = config::to_string(*plan.upstream);

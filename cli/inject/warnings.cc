@@ -30,12 +30,9 @@ void warn_about_keys(const Workload& workload, const InjectPlan& plan) {
             "idempotency keys are off, because the next leader would not know them: a request that is sent "
             "twice is executed twice. Add --keys-secret NAME for a shared store");
     }
-    if (!plan.keys_secret.empty() && !plan.own_file && workload.annotation(kServiceAnnotation).empty()) {
-        workload.note(fmt::format(
-            "the keys belong to the service {0}, in every Kubernetes namespace that uses this store. The pod "
-            "annotation `{1}: {0}` lets a canary share them; another name keeps staging apart",
-            plan.service, kServiceAnnotation));
-    }
+    if (!plan.keys_secret.empty() && !plan.own_file && plan.inbound)
+        workload.note("the keys belong to the pod's namespace and the Service " + plan.service +
+                      "; if you rename that Service, inject afterwards");
     const std::string pods = several_pods(workload);
     if (pods.empty() || !plan.settings) return;
     for (const config::StoreSettings& store : plan.settings->stores) {
@@ -110,6 +107,10 @@ void warn_about_cold_standby(const Workload& workload, const InjectPlan& plan) {
 void warn_about_plan(const Workload& workload, const InjectPlan& plan) {
     warn_about_keys(workload, plan);
     if (plan.standby) warn_about_lease(workload, plan);
+    if (plan.own_file && plan.inbound && plan.file.find("pass_forwarded") == std::string::npos)
+        workload.warn(
+            "behind an Ingress or another proxy, your file's listener needs that proxy's networks in "
+            "pass_forwarded");
     if (plan.cold()) {
         warn_about_cold_standby(workload, plan);
     } else if (plan.standby && workload.annotation(kStandbyAnnotation).empty()) {

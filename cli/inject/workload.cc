@@ -9,17 +9,20 @@ std::vector<const char*> template_path(const Json& object) {
     const std::string version = text_of(at(object, "apiVersion"));
     const std::string type = version.substr(0, version.find('/') + 1) + text_of(at(object, "kind"));
     if (type == "batch/CronJob") return {"spec", "jobTemplate", "spec", "template"};
+    // A Rollout may borrow the template of a Deployment, which then gets the sidecar.
+    if (type == "argoproj.io/Rollout" && at(object, "spec", "workloadRef").is_null())
+        return {"spec", "template"};
     for (const char* known : {"apps/Deployment", "apps/StatefulSet", "apps/DaemonSet", "batch/Job"}) {
         if (type == known) return {"spec", "template"};
     }
     return {};
 }
 
+}  // namespace
+
 std::string namespace_of(const Json& object) {
     return text_of(at(object, "metadata", "namespace"));
 }
-
-}  // namespace
 
 std::string name_of(const Json& object) {
     return text_of(at(object, "metadata", "name"));
@@ -67,14 +70,22 @@ Json& Workload::wanted_template() {
     return *value;
 }
 
-std::vector<Manifest*> Workload::beside(std::string_view kind) const {
+bool Workload::is_beside(const Json& other) const {
     const std::string own = namespace_of(object());
+    return own.empty() || namespace_of(other).empty() || own == namespace_of(other);
+}
+
+std::vector<Manifest*> Workload::all_of_kind(std::string_view kind) const {
     std::vector<Manifest*> found;
     for (Manifest& other : all_) {
-        if (other.given == nullptr || text_of(at(*other.given, "kind")) != kind) continue;
-        const std::string theirs = namespace_of(*other.given);
-        if (own.empty() || theirs.empty() || own == theirs) found.push_back(&other);
+        if (other.given != nullptr && text_of(at(*other.given, "kind")) == kind) found.push_back(&other);
     }
+    return found;
+}
+
+std::vector<Manifest*> Workload::beside(std::string_view kind) const {
+    std::vector<Manifest*> found = all_of_kind(kind);
+    std::erase_if(found, [&](const Manifest* other) { return !is_beside(*other->given); });
     return found;
 }
 

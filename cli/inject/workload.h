@@ -25,6 +25,7 @@ struct Manifest {
 // Returns "Deployment/shop".
 std::string title_of(const Json& object);
 std::string name_of(const Json& object);
+std::string namespace_of(const Json& object);
 bool is_workload(const Json& object);
 // Says whether each label of `selector` is among `labels`.
 bool selects(const Json& selector, const Json& labels);
@@ -47,8 +48,11 @@ class Workload {
 
     Json& wanted_template();
 
-    // Returns the objects of this kind in the workload's namespace. An object without a namespace may be
-    // applied to any, so it counts. add() invalidates the pointers.
+    // Says whether an object is in the workload's namespace. One without a namespace may be applied to any.
+    bool is_beside(const Json& other) const;
+    // These return objects of the input, in any namespace or in the workload's. add() invalidates the
+    // pointers.
+    std::vector<Manifest*> all_of_kind(std::string_view kind) const;
     std::vector<Manifest*> beside(std::string_view kind) const;
     Manifest* beside(std::string_view kind, std::string_view name) const;
     // Returns the Services that select the workload's pods.

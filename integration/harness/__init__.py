@@ -249,6 +249,9 @@ backend app
 
 class Nginx(Process):
     name = "nginx"
+    upstream_host = "127.0.0.1"
+    directives = ""
+    keepalive_requests = 1000
 
     def __init__(self, upstream_port, timeout="3s", **_):
         super().__init__()
@@ -274,7 +277,11 @@ http {{
   client_header_timeout {self.timeout};
   client_body_timeout {self.timeout};
   client_max_body_size 0;
-  upstream app {{ server 127.0.0.1:{self.upstream_port}; keepalive 8; }}
+  upstream app {{
+    server {self.upstream_host}:{self.upstream_port};
+    keepalive 8;
+    keepalive_requests {self.keepalive_requests};
+  }}
   server {{
     listen 127.0.0.1:{self.port};
     location / {{
@@ -282,6 +289,7 @@ http {{
       proxy_http_version 1.1;
       proxy_set_header Host $http_host;
       proxy_set_header Connection "";
+      {self.directives}
     }}
   }}
 }}

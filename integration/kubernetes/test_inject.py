@@ -2,11 +2,15 @@
 import json
 import os
 import pathlib
+import re
+import shlex
 import tarfile
 
 import pytest
 import yaml
 
+from harness import Nginx
+from harness.kubernetes import REPOSITORY
 from harness.kubernetes_load import Load
 from harness.sidecar import run
 
@@ -51,15 +55,81 @@ def test_the_first_injection_fails_no_request_if_the_service_names_the_port(clus
     assert_keys_hold(cluster_namespace)
 
 
-def test_the_two_steps_avoid_the_gap_of_a_service_with_a_number(cluster_namespace):
-    named = shop(cluster_namespace, 8080)
-    first_step = named.replace("targetPort: http", "targetPort: 8080")
-    deploy(cluster_namespace, first_step.replace("name: http, c", "c").replace("port: http", "port: 8080"))
+def test_the_printed_patch_prepares_a_port_without_a_name(cluster_namespace):
+    text = shop(cluster_namespace, 8080).replace("ort: http", "ort: 8080").replace("name: http, c", "c")
+    deploy(cluster_namespace, text)
+    refused = run("inject", "-f", "-", input=text)
+    assert refused.returncode == 1 and not refused.stdout
     with Load(cluster_namespace, "shop", 80) as load, load.step("two steps"):
-        deploy(cluster_namespace, first_step)
-        deploy(cluster_namespace, inject(cluster_namespace, named))
+        cluster_namespace.kubectl(*shlex.split(re.search(r"kubectl (patch .*)", refused.stderr)[1]))
+        cluster_namespace.rollout("deployment/shop")
+        deploy(cluster_namespace, inject(cluster_namespace, text, "--new"))
     assert not load.failed(), load.summary()
     assert_keys_hold(cluster_namespace)
+
+
+# Like Django in production, it redirects a request that has not come by TLS. It ends in order after SIGTERM.
+SITE = """
+let ending = false
+process.on('SIGTERM', () => { ending = true; setTimeout(process.exit, 2000) })
+require('http').createServer({keepAliveTimeout: 600000}, (request, response) => {
+  const secure = request.url === '/healthz' || request.headers['x-forwarded-proto'] === 'https'
+  response.writeHead(secure ? 200 : 301, ending ? {Connection: 'close'} : {})
+  request.resume().on('end', () => setTimeout(() => response.end(), 30))
+}).listen(3000)
+"""
+
+
+def site(namespace):
+    workload, service = yaml.safe_load_all(shop(namespace, 3000))
+    workload["spec"]["replicas"] = 2
+    service["spec"]["ports"][0]["targetPort"] = 3000
+    pod = workload["spec"]["template"]["spec"]
+    app = pod["containers"][0]
+    app.update(image=namespace.server.image("site:1", "node"), command=["node", "-e", SITE])
+    # Debian's Node.js keeps some of its own modules in this directory.
+    if os.path.isdir(modules := "/usr/share/nodejs"):
+        pod["volumes"] = [{"name": "modules", "hostPath": {"path": modules}}]
+        app["volumeMounts"] = [{"name": "modules", "mountPath": modules}]
+    return yaml.safe_dump_all([workload, service])
+
+
+@pytest.mark.needs("nginx")
+@pytest.mark.parametrize("flags", ["", "--keys-secret keys", "--leader"], ids=["plain", "keys", "leader"])
+def test_behind_an_ingress_no_request_fails_in_an_injection_or_its_undo(cluster_namespace, report, flags):
+    namespace, original = cluster_namespace, site(cluster_namespace)
+    if "keys" in flags:
+        namespace.server.image("redis:7", "redis-server")
+        namespace.kubectl("apply", "-f", REPOSITORY / "deploy/kubernetes/example/keys.yaml")
+        namespace.kubectl("create", "secret", "generic", "keys", "--from-literal=url=redis://ledger-keys")
+        namespace.rollout("statefulset/ledger-keys")
+    deploy(namespace, original)
+    injected = inject(namespace, original, *flags.split())
+    ingress = Nginx(80, timeout="60s")
+    ingress.upstream_host = namespace.address("shop", 80)[0]
+    # Only a new connection asks the Service for an endpoint.
+    ingress.keepalive_requests = 5
+    ingress.directives = "proxy_set_header X-Forwarded-Proto https; proxy_next_upstream off;"
+    steps = {"plain rolling update": lambda: namespace.kubectl("rollout", "restart", "deployment/shop"),
+             "inject": lambda: namespace.apply(injected),
+             "roll back": lambda: namespace.kubectl("rollout", "undo", "deployment/shop"),
+             "inject again": lambda: namespace.apply(injected),
+             "restore": lambda: namespace.apply(original)}
+
+    with namespace.server.network(), ingress, Load(namespace, "127.0.0.1", ingress.port) as load:
+        # Until kube-proxy has the rules of the new Service, nginx responds with 502.
+        load.await_successes()
+        for name, change in steps.items():
+            with load.step(name):
+                change()
+                namespace.rollout("deployment/shop")
+            path = namespace.path("endpointslices") + "?labelSelector=kubernetes.io/service-name=shop"
+            ports = {part["ports"][0]["port"] for part in namespace.server.get(path)["items"]
+                     if part["endpoints"]}
+            assert ports == {8080 if "inject" in name else 3000}, name
+    report.append(f"inject {flags} behind nginx, and its undo\n{load.summary()}")
+    assert not load.failed(*steps), load.summary()
+    assert {pod["spec"].get("serviceAccountName") for pod in namespace.pods("app=shop")} <= {None, "default"}
 
 
 @pytest.fixture

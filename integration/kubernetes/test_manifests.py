@@ -12,7 +12,7 @@ import yaml
 
 from harness.built import PROGRAM
 from harness.kubernetes import POLL_INTERVAL, REPOSITORY, TIMEOUT
-from harness.sidecar import wait_until
+from harness.sidecar import run, wait_until
 
 MANIFESTS = REPOSITORY / "deploy/kubernetes"
 DEPLOYMENT = pathlib.Path(__file__).with_name("deployment.yaml")
@@ -131,6 +131,54 @@ def test_inject_updates_objects_that_kubectl_apply_has_not_written(namespace, tm
     assert [port["name"] for port in spec["containers"][0]["ports"]] == ["app-3000"]
     assert spec["initContainers"][0]["ports"][0]["name"] == "http"
     assert inject_live()["spec"] == once["spec"]
+
+
+@pytest.mark.parametrize("side", ["--server-side=false", "--server-side"])
+@pytest.mark.needs("kube-apiserver")
+def test_the_original_manifests_restore_the_original(namespace, tmp_path, side):
+    def apply(text):
+        namespace.kubectl("apply", side, "-f", "-", input=text)
+        return [namespace.server.get(namespace.path(kind, "shop"))["spec"]
+                for kind in ("deployments", "services")]
+
+    original = DEPLOYMENT.read_text().replace("targetPort: http", "targetPort: 3000")
+    workload, service = parse(original)
+    (tmp_path / "a.json").write_text(json.dumps(workload))
+    (tmp_path / "b.yml").write_text(yaml.safe_dump(service))
+    before = apply(original)
+    assert apply(outrider("inject", "-f", tmp_path, "--exec"))[1]["ports"][0]["targetPort"] == "http"
+    assert apply(original) == before
+
+
+def test_inject_takes_folders_and_several_files(tmp_path):
+    (tmp_path / "README.md").write_text("a: b: c")
+    assert "has no .yaml" in run("inject", "-f", tmp_path).stderr
+    (tmp_path / "mail.yaml").write_text(DEPLOYMENT.read_text().replace("shop", "mail"))
+    objects = parse(outrider("inject", "-f", tmp_path, "-f", DEPLOYMENT))
+    assert [item["metadata"]["name"] for item in objects] == ["mail", "mail", "shop", "shop"]
+
+
+def test_the_pod_monitor_and_the_reference_fit_an_injected_pod():
+    objects = parse(outrider("inject", "-f", DEPLOYMENT, "--leader", "--keys-secret", "a", "--config", "b"))
+    sidecar = spec_of(objects)["initContainers"][0]
+    monitor = yaml.safe_load((MANIFESTS / "monitoring/podmonitor.yaml").read_text())["spec"]
+    assert monitor["selector"]["matchLabels"].items() <= pod_of(objects[0])["metadata"]["labels"].items()
+    assert monitor["podMetricsEndpoints"][0]["port"] in [port["name"] for port in sidecar["ports"]]
+    table = (REPOSITORY / "docs/reference/inject.md").read_text().partition("## Variables")[2]
+    assert set(re.findall(r"`([A-Z_]+)`", table)) == {variable["name"] for variable in sidecar["env"]}
+
+
+@pytest.mark.needs("kube-apiserver")
+def test_an_isolated_pod_of_the_class_guaranteed_keeps_its_class(restricted, tmp_path):
+    objects = parse(DEPLOYMENT.read_text())
+    spec_of(objects)["containers"][0]["resources"] = {"limits": {"cpu": 1, "memory": "1Gi"}}
+    rules = [{"ports": [{"port": 3000}, {"port": 6443}]}]
+    objects.append({"apiVersion": "networking.k8s.io/v1", "kind": "NetworkPolicy", "metadata": {"name": "a"},
+                    "spec": {"podSelector": {}, "ingress": rules, "egress": rules}})
+    (tmp_path / "all.yaml").write_text(yaml.safe_dump_all(objects))
+    objects = parse(outrider("inject", "-f", tmp_path, "--exec"))
+    assert_accepted(restricted, objects)
+    assert admit(restricted, pod_of(objects[0]))["status"]["qosClass"] == "Guaranteed"
 
 
 @pytest.mark.needs("kube-apiserver")

@@ -56,8 +56,8 @@ def test_a_pod_is_ready_with_its_application_and_calls_out_until_its_end(cluster
     namespace = cluster_namespace
     deploy(namespace, tmp_path)
     wait_until(lambda: "the application does not respond at 127.0.0.1:3000"
-               in namespace.kubectl("describe", "pod", "-l", "app=shop").stdout,
-               TIMEOUT, "the reason in the pod's events", 1)
+               in namespace.kubectl("logs", "deployment/shop", "-c", "outrider", check=False).stdout,
+               TIMEOUT, "the reason in the sidecar's log", 1)
     pod, = namespace.pods("app=shop")
     assert {one["type"]: one["status"] for one in pod["status"]["conditions"]}["Ready"] == "False"
     name = pod["metadata"]["name"]

@@ -10,8 +10,10 @@
 extern "C" int LLVMFuzzerTestOneInput(const std::uint8_t* data, std::size_t size) {
     using namespace outrider;
     const std::string text(reinterpret_cast<const char*>(data), size);
-    const cli::InjectOptions choices[] = {
-        {}, {.config = "own"}, {.keys_secret = "keys", .leader = true}, {.image = "a:1", .exec = true}};
+    const cli::InjectOptions choices[] = {{},
+                                          {.config = "own"},
+                                          {.keys_secret = "keys", .leader = true, .is_new = true},
+                                          {.image = "a:1", .exec = true}};
     const cli::InjectOptions& options = choices[size % std::size(choices)];
     const auto once = cli::inject(text, options);
     if (!once) {

@@ -51,11 +51,13 @@ spec:
           (size(variables.unhooked) == 0 ? [] :
            [JSONPatch{op: "add", path: "/spec/terminationGracePeriodSeconds", value: object.spec.terminationGracePeriodSeconds + 10}]) +
           (has(object.metadata.annotations) ? [] : [JSONPatch{op: "add", path: "/metadata/annotations", value: {}}]) +
+          (has(object.metadata.labels) ? [] : [JSONPatch{op: "add", path: "/metadata/labels", value: {}}]) +
           (has(object.spec.initContainers) ? [] : [JSONPatch{op: "add", path: "/spec/initContainers", value: []}]) +
           (has(object.spec.volumes) ? [] : [JSONPatch{op: "add", path: "/spec/volumes", value: []}]) +
           (object.spec.?volumes.orValue([]).exists(v, v.name == "outrider-run") ? [] :
            [JSONPatch{op: "add", path: "/spec/volumes/-", value: {"name": dyn("outrider-run"), "emptyDir": dyn({"medium": "Memory", "sizeLimit": "1Mi"})}}]) +
           [JSONPatch{op: "add", path: "/metadata/annotations/outrider~1upstream", value: variables.upstream},
+           JSONPatch{op: "add", path: "/metadata/labels/outrider~1sidecar", value: "true"},
            JSONPatch{op: "add", path: "/spec/volumes/-", value: {"name": dyn("outrider"), "configMap": dyn({"name": "outrider"})}},
            JSONPatch{op: "add", path: "/spec/initContainers/0", value: {
             "name": dyn("outrider"),
@@ -64,16 +66,18 @@ spec:
             "args": dyn(["run", "-c", "/etc/outrider/sidecar.toml"]),
             "env": dyn([
               {"name": dyn("POD_NAME"), "valueFrom": dyn({"fieldRef": {"fieldPath": "metadata.name"}})},
+              {"name": dyn("POD_NAMESPACE"), "valueFrom": dyn({"fieldRef": {"fieldPath": "metadata.namespace"}})},
               {"name": dyn("POD_IP"), "valueFrom": dyn({"fieldRef": {"fieldPath": "status.podIP"}})},
               {"name": dyn("UPSTREAM"), "valueFrom": dyn({"fieldRef": {"fieldPath": "metadata.annotations['outrider/upstream']"}})},
               {"name": dyn("OUTRIDER_PORT"), "value": dyn(string(variables.port))},
-              {"name": dyn("OUTRIDER_SOCKET"), "value": dyn("/run/outrider/admin.sock")}]),
+              {"name": dyn("OUTRIDER_SOCKET"), "value": dyn("/run/outrider/admin.sock")},
+              {"name": dyn("OUTRIDER_PROBE_PORT"), "value": dyn("19902")}]),
             "ports": dyn([
               {"name": dyn("outrider"), "containerPort": dyn(variables.port)},
               {"name": dyn("outrider-status"), "containerPort": dyn(9902)}]),
-            "startupProbe": dyn({"exec": dyn({"command": ["outrider", "live"]}), "periodSeconds": dyn(1), "timeoutSeconds": dyn(3), "failureThreshold": dyn(60)}),
-            "readinessProbe": dyn({"exec": dyn({"command": ["outrider", "ready"]}), "periodSeconds": dyn(2), "timeoutSeconds": dyn(3)}),
-            "livenessProbe": dyn({"exec": dyn({"command": ["outrider", "live"]}), "periodSeconds": dyn(10), "timeoutSeconds": dyn(3)}),
+            "startupProbe": dyn({"httpGet": dyn({"path": dyn("/live"), "port": dyn(19902)}), "periodSeconds": dyn(1), "timeoutSeconds": dyn(3), "failureThreshold": dyn(60)}),
+            "readinessProbe": dyn({"httpGet": dyn({"path": dyn("/ready"), "port": dyn(19902)}), "periodSeconds": dyn(2), "timeoutSeconds": dyn(3)}),
+            "livenessProbe": dyn({"httpGet": dyn({"path": dyn("/live"), "port": dyn(19902)}), "periodSeconds": dyn(10), "timeoutSeconds": dyn(3)}),
             "lifecycle": dyn({"preStop": {"exec": {"command": ["outrider", "drain", "--inbound"]}}}),
             "resources": dyn({"requests": {"cpu": "100m", "memory": "64Mi"}, "limits": {"cpu": "1", "memory": "256Mi"}}),
             "securityContext": dyn({

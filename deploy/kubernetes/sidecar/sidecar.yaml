@@ -6,6 +6,8 @@ metadata:
   name: any
 spec:
   template:
+    metadata:
+      labels: { outrider/sidecar: "true" }    # for ../monitoring/podmonitor.yaml
     spec:
       initContainers:
         - name: outrider
@@ -15,28 +17,32 @@ spec:
           env:
             - name: POD_NAME
               valueFrom: { fieldRef: { fieldPath: metadata.name } }
+            - name: POD_NAMESPACE
+              valueFrom: { fieldRef: { fieldPath: metadata.namespace } }
             - name: POD_IP
               valueFrom: { fieldRef: { fieldPath: status.podIP } }
             - name: UPSTREAM          # where the application listens: host:port or unix:/path
               valueFrom: { fieldRef: { fieldPath: "metadata.annotations['outrider/upstream']" } }
             - name: OUTRIDER_PORT     # the port named outrider
               value: "8080"
-            - name: OUTRIDER_SOCKET   # where probes and `kubectl exec` find the sidecar, whatever its file says
+            - name: OUTRIDER_SOCKET   # where hooks and `kubectl exec` find the sidecar, whatever its file says
               value: /run/outrider/admin.sock
+            - name: OUTRIDER_PROBE_PORT   # serves /ready and /live, whatever the file says
+              value: "19902"
           ports:
             - { name: outrider, containerPort: 8080 }
             - { name: outrider-status, containerPort: 9902 }
           startupProbe:               # the application starts once this has succeeded
-            exec: { command: ["outrider", "live"] }
+            httpGet: { path: /live, port: 19902 }
             periodSeconds: 1
             timeoutSeconds: 3
             failureThreshold: 60
           readinessProbe:
-            exec: { command: ["outrider", "ready"] }
+            httpGet: { path: /ready, port: 19902 }
             periodSeconds: 2
             timeoutSeconds: 3
           livenessProbe:
-            exec: { command: ["outrider", "live"] }
+            httpGet: { path: /live, port: 19902 }
             periodSeconds: 10
             timeoutSeconds: 3
           lifecycle:

@@ -24,7 +24,7 @@ const std::string kOldSidecar = R"(initContainers:
       - { name: UPSTREAM, valueFrom: { fieldRef: { fieldPath: "metadata.annotations['outrider/upstream']" } } }
       - { name: MINE, value: x }   # my variable
     ports: [{ name: outrider, containerPort: 8080 }, { name: outrider-status, containerPort: 9902 }]
-    livenessProbe: { httpGet: { path: /live, port: outrider-status } }
+    livenessProbe: { exec: { command: [outrider, live] } }
     resources: { limits: { memory: 1Gi } }
     volumeMounts: [{ name: identity, mountPath: /run/identity }]
 volumes:
@@ -46,15 +46,15 @@ downwardAPI: { items: [{ path: sidecar.toml, fieldRef: { fieldPath: "metadata.an
 }
 
 TEST(Inject, KnowsEveryWorkload) {
-    for (const std::string kind :
-         {"apps/v1\nkind: StatefulSet", "apps/v1\nkind: DaemonSet", "batch/v1\nkind: Job"})
+    for (const std::string kind : {"apps/v1\nkind: StatefulSet", "apps/v1\nkind: DaemonSet",
+                                   "batch/v1\nkind: Job", "argoproj.io/v1alpha1\nkind: Rollout"})
         EXPECT_FALSE(Output(replaced(deployment(), "apps/v1\nkind: Deployment", kind)).sidecar().is_null());
     const Output cron(
         "apiVersion: batch/v1\nkind: CronJob\nmetadata: { name: a }\n"
-        "spec: { jobTemplate: { spec: { template: { spec: { containers: [{ name: a }] } } } } }\n");
+        "spec: { jobTemplate: { spec: { template: { spec: { containers: "
+        "[{ name: a, ports: [{ containerPort: 80 }] }] } } } } }\n");
     EXPECT_EQ(at(cron.objects[0], "spec", "jobTemplate", "spec", "template", "spec", "initContainers").size(),
               1u);
-    EXPECT_EQ(cron.notes, "");
 }
 
 TEST(Inject, SkipsOtherObjectsDatabasesAndWorkloadsThatOptOut) {
@@ -62,7 +62,12 @@ TEST(Inject, SkipsOtherObjectsDatabasesAndWorkloadsThatOptOut) {
          {std::string(), service("{ port: 80 }") + "---\n# nothing\n---\na: b\n",
           replaced(deployment(), "apps/v1\nkind: Deployment", "batch.volcano.sh/v1\nkind: Job"),
           replaced(deployment(), "{ app: shop }", "{ outrider: none }"),
-          deployment("") + service("{ port: 5432 }"),
+          replaced(deployment(""), "apps/v1\nkind: Deployment", "batch/v1\nkind: Job") +
+              service("{ port: 80 }"),
+          replaced(deployment(), "name: shop", "name: shop, annotations: { helm.sh/hook: pre-install }"),
+          std::string(
+              "apiVersion: argoproj.io/v1alpha1\nkind: Rollout\nspec: { workloadRef: { name: a } }\n"),
+          deployment(""), deployment("") + service("{ port: 5432 }"),
           deployment("ports: [{ containerPort: 6379 }, { name: metrics, containerPort: 9121 }]")}) {
         const Output out(text);
         EXPECT_EQ(out.text, text);
@@ -73,7 +78,7 @@ TEST(Inject, SkipsOtherObjectsDatabasesAndWorkloadsThatOptOut) {
 
 TEST(Inject, StandsBeforeOtherInitContainers) {
     const std::string text =
-        deployment("", "initContainers:   # in this order\n# The first.\n- name: migrate");
+        deployment(kNamedPort, "initContainers:   # in this order\n# The first.\n- name: migrate");
     const Output out(text);
     EXPECT_TRUE(only_added(text, out.text));
     EXPECT_NE(out.text.find("# in this order\n      - name: outrider\n"), std::string::npos) << out.text;
@@ -136,7 +141,7 @@ kind: List
 )",
                      {.exec = true});
     EXPECT_EQ(out.text.find("---"), std::string::npos);
-    EXPECT_EQ(out.target(), "outrider");
+    EXPECT_EQ(out.target(), "http");
     EXPECT_EQ(out.pod()["serviceAccount"], "shop-outrider");
     EXPECT_VALUE(out.object("RoleBinding")["subjects"],
                  "[{ kind: ServiceAccount, name: shop-outrider, namespace: prod }]");
@@ -170,13 +175,63 @@ TEST(Inject, ErrorsHaveLineAndColumn) {
         {std::string("a\0b", 3), "1:2: the file is not UTF-8 text"},
         {head, "2:1: Deployment/a: spec is missing, or is not a map"},
         {head + "spec: { template: {} }\n", "2:1: Deployment/a: the pod template has no containers"},
-        {deployment("", "volumes: 3"), "2:1: Deployment/shop: volumes is not a list of maps"},
-        {deployment("lifecycle: 3"), "2:1: Deployment/shop: a field has the wrong type"},
-        {deployment("", "volumes: [{ name: outrider }]"),
+        {deployment(kNamedPort, "volumes: 3"), "2:1: Deployment/shop: volumes is not a list of maps"},
+        {deployment("ports: [{ containerPort: 80 }]\nlifecycle: 3"),
+         "2:1: Deployment/shop: a field has the wrong type"},
+        {deployment(kNamedPort, "volumes: [{ name: outrider }]"),
          "2:1: Deployment/shop: `outrider inject` adds a volume"},
     };
     for (const auto& [text, error] : cases)
         EXPECT_EQ(refusal(text).substr(0, error.size()), error) << text;
+}
+
+TEST(Inject, JoinsFilesAndNamesTheOneWithAnError) {
+    const ManifestFile first{"a.json", yaml(deployment(kNamedPort)).dump()};
+    EXPECT_PART(inject_files({first, {"b.yaml", "\xEF\xBB\xBF" + service("{ port: 8000 }")}}, {})->text,
+                "targetPort: web");
+    EXPECT_PART(inject_files({first, {"b.yaml", "\na: b: c\n"}, first}, {}).error().message, "b.yaml:2:5: ");
+    EXPECT_PART(inject_files({{"b.yaml", "a: b: c\n"}}, {}).error().message, "b.yaml:1:5: ");
+}
+
+TEST(Inject, LabelsThePodButNotASelectorWithTheSameAnchor) {
+    const std::string before =
+        replaced(deployment(kNamedPort, "", "selector: { matchLabels: &l { app: shop } }"),
+                 "labels: { app: shop }", "labels: *l");
+    const std::string after =
+        replaced(deployment(), "labels: {", "labels: &l {") + "  selector: { matchLabels: *l }\n";
+    for (const Output& out : {Output(before), Output(after)}) {
+        EXPECT_VALUE(at(out.pod_template(), "metadata", "labels"), "{ app: shop, outrider/sidecar: 'true' }");
+        EXPECT_VALUE(at(out.objects[0], "spec", "selector", "matchLabels"), "app: shop");
+    }
+}
+
+TEST(Inject, KeepsTheClassGuaranteed) {
+    const auto is_fixed = [](const std::string& requests) {
+        const Output out(deployment() +
+                         "          resources: { limits: { cpu: 0.5, memory: 1Gi }, requests: " + requests +
+                         " }\n");
+        return at(out.sidecar(), "resources", "requests") == at(out.sidecar(), "resources", "limits");
+    };
+    EXPECT_TRUE(is_fixed("{}"));
+    EXPECT_TRUE(is_fixed("{ cpu: 500m, memory: 1024Mi }"));
+    EXPECT_FALSE(is_fixed("{ memory: 1G }"));
+    EXPECT_TRUE(Output(shop("resources: { limits: { cpu: 200m } }")).sidecar()["resources"].empty());
+}
+
+TEST(Inject, PassesForwardingFieldsOnlyIfNoStrangerCanConnect) {
+    const auto networks = [](const Output& out) { return out.settings.listeners.at(0).passed_networks; };
+    for (const char* network : {"10.0.0.0/8", "100.64.0.0/10", "127.0.0.0/8", "fc00::/7"})
+        EXPECT_PART(Output(shop()).file(), network);
+    for (const std::string& text :
+         {deployment(), shop() + service("{ port: 8000 }", "b") + "  type: NodePort\n",
+          shop() + "  type: LoadBalancer\n", shop() + "  externalIPs: [192.0.2.1]\n",
+          shop("hostNetwork: true"), replaced(shop(), "8000", "8000, hostPort: 80")}) {
+        const Output out(text);
+        EXPECT_EQ(networks(out), config::ListenerSettings{}.passed_networks) << text;
+        EXPECT_PART(out.notes, "outrider/pass-forwarded");
+    }
+    EXPECT_PART(Output(annotated(deployment(), "outrider/pass-forwarded: '10.1.0.0/16, fd00::/8'")).file(),
+                R"(pass_forwarded = ["10.1.0.0/16", "fd00::/8"])");
 }
 
 TEST(InjectShutdown, EachContainerPausesAndKeepsItsTimeAfterSigterm) {
@@ -184,14 +239,14 @@ TEST(InjectShutdown, EachContainerPausesAndKeepsItsTimeAfterSigterm) {
     for (const Json& container : out.pod()["containers"])
         EXPECT_VALUE(container["lifecycle"], "preStop: { sleep: { seconds: 10 } }");
     EXPECT_EQ(out.pod()["terminationGracePeriodSeconds"], 40);
-    EXPECT_EQ(
-        Output(deployment("", "terminationGracePeriodSeconds: 0")).pod()["terminationGracePeriodSeconds"],
-        35);
+    EXPECT_EQ(Output(deployment(kNamedPort, "terminationGracePeriodSeconds: 0"))
+                  .pod()["terminationGracePeriodSeconds"],
+              35);
 }
 
 TEST(InjectShutdown, AShortPauseGrowsAndAnotherHookStays) {
     const auto with = [](const std::string& hook) {
-        return Output(deployment("lifecycle: { preStop: " + hook + " }"));
+        return Output(deployment("ports: [{ containerPort: 80 }]\nlifecycle: { preStop: " + hook + " }"));
     };
     EXPECT_VALUE(with("{ sleep: { seconds: 2 } }").app()["lifecycle"]["preStop"], "sleep: { seconds: 10 }");
     EXPECT_VALUE(with("{ sleep: { seconds: 20 } }").app()["lifecycle"]["preStop"], "sleep: { seconds: 20 }");
@@ -201,7 +256,7 @@ TEST(InjectShutdown, AShortPauseGrowsAndAnotherHookStays) {
 }
 
 TEST(InjectKeys, TheSecretsUrlChoosesTheStore) {
-    Output out(deployment("", "", "replicas: 3"), {.keys_secret = "keys"});
+    Output out(shop("", "replicas: 3"), {.keys_secret = "keys"});
     EXPECT_VALUE(out.variable("KEYS_URL")["valueFrom"], "secretKeyRef: { name: keys, key: url }");
     EXPECT_TRUE(out.says("the key url of Secret keys"));
     EXPECT_FALSE(out.says("twice"));
@@ -211,23 +266,43 @@ TEST(InjectKeys, TheSecretsUrlChoosesTheStore) {
     EXPECT_EQ(out.settings.stores.at(0).kind, config::StoreKind::kPostgres);
 }
 
-TEST(InjectKeys, TheKeysBelongToTheWorkloadOrToTheServiceThatItsAnnotationNames) {
-    const auto key_namespace = [](const std::string& text) {
-        return Output(text, {.keys_secret = "keys"}).settings.routes.at(0).idempotency.value().key_namespace;
-    };
-    const std::string canary = replaced(deployment(), "name: shop", "name: canary");
-    EXPECT_EQ(key_namespace(deployment()), "shop");
-    EXPECT_EQ(key_namespace(canary), "canary");
-    EXPECT_EQ(key_namespace(replaced(
-                  canary, "      labels:", "      annotations: { outrider/service: shop }\n      labels:")),
-              "shop");
-    EXPECT_TRUE(Output(deployment(), {.keys_secret = "keys"}).says("`outrider/service: shop`"));
-    EXPECT_TRUE(Output(deployment(), {.keys_secret = "keys"}).says("in every Kubernetes namespace"));
+std::string key_namespace(const std::string& text, const std::string& option = "") {
+    return Output(text, {.keys_secret = "keys", .service = option})
+        .settings.routes.at(0)
+        .idempotency.value()
+        .key_namespace;
+}
+
+TEST(InjectKeys, TheKeysBelongToThePodsNamespaceAndItsService) {
+    EXPECT_EQ(key_namespace(shop() + service("{ name: metrics, port: 9090 }", "metrics")), "prod.shop");
+    EXPECT_EQ(key_namespace(replaced(shop(), "shop }   # stays", "canary }")), "prod.shop");
+    const Output first(shop(), {.keys_secret = "keys"});
+    Json canary = first.objects[0];
+    canary["metadata"]["name"] = "canary";
+    EXPECT_EQ(Output(canary.dump()).file(), first.file());
+    EXPECT_EQ(key_namespace(replaced(first.text, "name: shop", "name: red-shop")), "prod.red-shop");
+}
+
+TEST(InjectKeys, NoServiceOrSeveralNeedAName) {
+    for (const std::string& text : {deployment(), shop() + service("{ port: 8000 }", "second")}) {
+        EXPECT_PART(refusal(text, {.keys_secret = "keys"}), "--service NAME");
+        EXPECT_EQ(refusal(text), "no refusal");
+        EXPECT_EQ(key_namespace(text, "pay"), "prod.pay");
+        EXPECT_EQ(key_namespace(annotated(text, "outrider/service: pay")), "prod.pay");
+    }
+}
+
+TEST(InjectKeys, TheOptionDoesNotJoinTwoApplications) {
+    EXPECT_PART(refusal(shop() + "---\n" + replaced(shop(), "shop", "mail"), {.service = "shop"}),
+                "would share keys");
+    EXPECT_EQ(
+        key_namespace(shop() + "---\n" + replaced(deployment(kNamedPort), "name: shop", "name: new"), "pay"),
+        "prod.pay");
 }
 
 TEST(InjectKeys, TheKeyComesFromTheOptionOrFromTheSecret) {
     const auto key = [](const std::string& more, const std::string& option) {
-        return Output(deployment() + more, {.keys_secret = option})
+        return Output(shop() + more, {.keys_secret = option})
             .variable("KEYS_URL")["valueFrom"]["secretKeyRef"]["key"];
     };
     const std::string secret = "---\nkind: Secret\nmetadata: { name: keys }\nstringData:\n  REDIS_URL: x\n";
@@ -240,18 +315,19 @@ TEST(InjectKeys, TheKeyComesFromTheOptionOrFromTheSecret) {
 TEST(InjectKeys, AStoreForOneSidecarAmongSeveralGetsAWarning) {
     const std::string scaler =
         "---\nkind: HorizontalPodAutoscaler\nspec: { scaleTargetRef: { name: shop }, maxReplicas: 4 }\n";
-    for (const std::string& text : {deployment("", "", "replicas: 2"), deployment() + scaler,
+    for (const std::string& text : {deployment(kNamedPort, "", "replicas: 2"), deployment() + scaler,
                                     replaced(deployment(), "Deployment", "DaemonSet")})
         EXPECT_TRUE(Output(text).says("is executed twice")) << text;
-    EXPECT_FALSE(Output(deployment("", "", "replicas: 1")).says("twice"));
+    EXPECT_FALSE(Output(deployment(kNamedPort, "", "replicas: 1")).says("twice"));
     const std::string log = "idempotency.store = 's'\n[store.s]\nkind = 'log'\npath = '/k'\n";
-    EXPECT_TRUE(Output(deployment("", "", "replicas: 2") + config_map(own_file("[::]:81", "[::1]:80", log)),
-                       {.config = "own"})
-                    .says("its own store s"));
+    EXPECT_TRUE(
+        Output(deployment(kNamedPort, "", "replicas: 2") + config_map(own_file("[::]:81", "[::1]:80", log)),
+               {.config = "own"})
+            .says("its own store s"));
 }
 
 TEST(InjectAgain, KeepsEarlierOptionsUnlessNewOnesReplaceThem) {
-    const Output first(deployment(), {.image = "a:1", .keys_secret = "keys", .exec = true});
+    const Output first(shop(), {.image = "a:1", .keys_secret = "keys", .exec = true});
     const Output second(first.text, {.image = "a:2", .leader = true});
     EXPECT_EQ(second.text, replaced(first.text, "a:1", "a:2"));
     EXPECT_EQ(Output(first.text, {.keys_secret = "other"}).text,
@@ -284,8 +360,8 @@ TEST(InjectAgain, UpdatesAnOldSidecarAndKeepsItsConfigMapAndTheUsersAdditions) {
     EXPECT_VALUE(named(out.pod()["volumes"], "outrider")["configMap"], "name: outrider");
     EXPECT_EQ(out.file(), "");
     EXPECT_EQ(out.sidecar()["image"], "mine/outrider:0.0.9");
-    EXPECT_VALUE(out.sidecar()["livenessProbe"]["exec"], "command: [outrider, live]");
-    EXPECT_FALSE(out.sidecar()["livenessProbe"].contains("httpGet"));
+    EXPECT_VALUE(out.sidecar()["livenessProbe"]["httpGet"], "{ path: /live, port: 19902 }");
+    EXPECT_FALSE(out.sidecar()["livenessProbe"].contains("exec"));
     EXPECT_VALUE(out.sidecar()["resources"], "limits: { memory: 1Gi }");
     EXPECT_FALSE(named(out.sidecar()["volumeMounts"], "identity").is_null());
     EXPECT_NE(out.text.find("value: x }   # my variable"), std::string::npos);
@@ -316,14 +392,20 @@ TEST(InjectConfig, MountsTheConfigMapAndSaysWhatAnUnknownFileMustDo) {
 }
 
 TEST(InjectConfig, TakesBothPortsAndTheDrainFromTheFile) {
-    const Output out(deployment("ports: [{ containerPort: 8000 }, { containerPort: 8080 }]") +
+    const Output out(deployment("ports: [{ containerPort: 8000 }, { name: http, containerPort: 8080 }]") +
                          service("{ port: 8080 }") +
                          config_map(own_file("0.0.0.0:7000", "127.0.0.1:8080", "[drain]\ndelay = '20s'\n")),
                      {.config = "own"});
-    EXPECT_VALUE(out.sidecar()["ports"], "[{ name: outrider, containerPort: 7000 }]");
+    EXPECT_VALUE(out.sidecar()["ports"], "[{ name: http, containerPort: 7000 }]");
     EXPECT_EQ(out.variable("OUTRIDER_PORT")["value"], "7000");
-    EXPECT_EQ(out.target(), "outrider");
+    EXPECT_EQ(out.target(), "http");
     EXPECT_EQ(at(out.app(), "lifecycle", "preStop", "sleep", "seconds"), 25);
+}
+
+TEST(InjectConfig, TheProbesAvoidThePortsOfTheFile) {
+    const Output out(shop() + config_map(own_file("[::]:19902", "${UPSTREAM}")), {.config = "own"});
+    EXPECT_EQ(out.variable("OUTRIDER_PROBE_PORT")["value"], "19903");
+    EXPECT_EQ(at(out.sidecar(), "readinessProbe", "httpGet", "port"), 19903);
 }
 
 TEST(InjectConfig, RefusesAFileThatTakesAPortOfThePod) {

@@ -39,6 +39,17 @@ inline std::string service(const std::string& ports, const std::string& name = "
            " }\nspec:\n  selector: { app: shop }\n  ports: [" + ports + "]\n";
 }
 
+inline constexpr const char* kNamedPort = "ports: [{ name: web, containerPort: 8000 }]";
+
+// Returns a Deployment with a named port, and its Service.
+inline std::string shop(const std::string& pod = "", const std::string& spec = "") {
+    return deployment(kNamedPort, pod, spec) + service("{ port: 80, targetPort: web }");
+}
+
+inline std::string annotated(const std::string& text, const std::string& annotation) {
+    return replaced(text, "      labels:", "      annotations: { " + annotation + " }\n      labels:");
+}
+
 inline std::string config_map(const std::string& file) {
     return "---\napiVersion: v1\nkind: ConfigMap\nmetadata: { name: own }\ndata:\n  sidecar.toml: " +
            Json(file).dump() + "\n";
@@ -49,6 +60,7 @@ inline Json yaml(const std::string& text) {
 }
 
 #define EXPECT_VALUE(value, text) EXPECT_TRUE(same_value(value, yaml(text))) << (value).dump()
+#define EXPECT_PART(text, part) EXPECT_PRED_FORMAT2(testing::IsSubstring, part, text)
 
 inline std::string refusal(const std::string& text, const InjectOptions& options = {}) {
     const Result<Injected> result = inject(text, options);
@@ -101,6 +113,7 @@ struct Output {
         const auto env = [&](const std::string& name) -> std::optional<std::string> {
             if (name == "POD_IP") return "fd00::1";
             if (name == "POD_NAME") return "shop-1";
+            if (name == "POD_NAMESPACE") return "prod";
             const Json& one = variable(name.c_str());
             if (one.is_null()) return std::nullopt;
             return name == "KEYS_URL" ? url : text_of(at(one, "value"));

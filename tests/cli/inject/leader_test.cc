@@ -31,12 +31,11 @@ TEST(InjectLeader, GuardsTheRouteByALeaseThatOnlyItsOwnAccountMayUse) {
     EXPECT_EQ(out.object("RoleBinding")["roleRef"]["name"], out.object("Role")["metadata"]["name"]);
     EXPECT_VALUE(out.object("RoleBinding")["subjects"], "[{ kind: ServiceAccount, name: shop-outrider }]");
     EXPECT_TRUE(out.says("idempotency keys are off"));
-    EXPECT_TRUE(
-        Output(deployment(), {.keys_secret = "keys", .leader = true}).settings.routes.at(0).idempotency);
+    EXPECT_TRUE(Output(shop(), {.keys_secret = "keys", .leader = true}).settings.routes.at(0).idempotency);
 }
 
 TEST(InjectLeader, KeepsAnAccountAndGivesOnlyTheSidecarAToken) {
-    const Output out(deployment("", "serviceAccountName: mine\nautomountServiceAccountToken: false"),
+    const Output out(deployment(kNamedPort, "serviceAccountName: mine\nautomountServiceAccountToken: false"),
                      {.leader = true});
     EXPECT_TRUE(out.object("ServiceAccount").is_null());
     EXPECT_EQ(out.object("RoleBinding")["subjects"][0]["name"], "mine");

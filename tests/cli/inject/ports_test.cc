@@ -5,12 +5,11 @@ namespace outrider::cli::injection {
 namespace {
 
 int upstream_port(const std::string& text) {
-    return Output(text).settings.clusters.at(0).endpoints.at(0).port;
+    return Output(text, {.is_new = true}).settings.clusters.at(0).endpoints.at(0).port;
 }
 
 std::string with_upstream(const std::string& text, const std::string& address) {
-    return replaced(
-        text, "      labels:", "      annotations: { outrider/upstream: '" + address + "' }\n      labels:");
+    return annotated(text, "outrider/upstream: '" + address + "'");
 }
 
 TEST(InjectPorts, FindsTheApplicationAmongSeveralPorts) {
@@ -26,8 +25,6 @@ TEST(InjectPorts, FindsTheApplicationAmongSeveralPorts) {
 TEST(InjectPorts, FindsAPortThatNoContainerDeclares) {
     EXPECT_EQ(upstream_port(deployment("") + service("{ port: 80, targetPort: 8080 }")), 8080);
     EXPECT_EQ(upstream_port(deployment("readinessProbe: { tcpSocket: { port: 81 } }")), 81);
-    EXPECT_EQ(upstream_port(deployment("")), 3000);
-    EXPECT_TRUE(Output(deployment("")).says("no container declares a port"));
 }
 
 TEST(InjectPorts, AWorkerOrABrokerWithSeveralPortsStaysUnchanged) {
@@ -53,7 +50,9 @@ TEST(InjectPorts, TheNameOfAServicesPortShowsTheProtocol) {
     const std::string https = "{ name: https, port: 443, targetPort: 8000 }";
     EXPECT_NE(refusal(deployment() + service(https)).find("seems to speak TLS"), std::string::npos);
     EXPECT_EQ(upstream_port(deployment() + service(https + ", { name: http, port: 8000 }")), 8000);
-    EXPECT_EQ(Output(deployment() + service("{ name: http2, port: 8000 }")).settings.clusters.at(0).protocol,
+    EXPECT_EQ(Output(deployment(kNamedPort) + service("{ name: http2, port: 8000 }"))
+                  .settings.clusters.at(0)
+                  .protocol,
               config::Protocol::kHttp2);
 }
 
@@ -62,9 +61,9 @@ TEST(InjectPorts, NeverCollide) {
                                 "livenessProbe: { httpGet: { port: 9901 } }",
                                 "initContainers: [{ name: mesh, ports: [{ containerPort: 8081 }] }]") +
                          service("{ port: 8080 }, { port: 8082 }"),
-                     {.exec = true});
+                     {.exec = true, .is_new = true});
     EXPECT_VALUE(out.sidecar()["ports"],
-                 "[{ name: outrider, containerPort: 8083 }, { name: outrider-status, containerPort: 9903 }]");
+                 "[{ name: http, containerPort: 8083 }, { name: outrider-status, containerPort: 9903 }]");
     EXPECT_EQ(out.variable("OUTRIDER_PORT")["value"], "8083");
     EXPECT_EQ(out.settings.listeners.at(0).listen.port, 8083);
     EXPECT_EQ(out.settings.admin.status_listen->port, 9903);
@@ -77,17 +76,54 @@ TEST(InjectPorts, TlsIsRefusedAndH2cIsKept) {
         EXPECT_NE(refusal(deployment(container)).find("seems to speak TLS"), std::string::npos);
     EXPECT_EQ(upstream_port(with_upstream(deployment("ports: [{ containerPort: 443 }]"), "localhost:443")),
               443);
-    const Output h2c(deployment() + service("{ port: 8000, appProtocol: kubernetes.io/h2c }"));
+    const Output h2c(deployment(kNamedPort) + service("{ port: 8000, appProtocol: kubernetes.io/h2c }"));
     EXPECT_EQ(h2c.settings.clusters.at(0).protocol, config::Protocol::kHttp2);
 }
 
-TEST(InjectServices, ANumberOrNoTargetPortIsPointedAtTheSidecarWithAWarning) {
-    for (const char* port : {"{ port: 80, targetPort: 8000 }", "{ port: 8000 }"}) {
-        const Output out(deployment() + service(port));
-        EXPECT_EQ(out.target(), "outrider");
-        EXPECT_TRUE(out.says("there is a gap") && out.says("\n  1. ") && out.says("\n  2. ")) << out.notes;
-        EXPECT_EQ(Output(out.text).notes, "");
+TEST(InjectPorts, FollowsServicesProbesAndAppProtocol) {
+    const std::string two = "ports: [{ containerPort: 7000 }, { containerPort: 7001 }]";
+    for (const std::string& text :
+         {deployment(two + "\nlivenessProbe: { httpGet: { port: 7001 } }"),
+          deployment(two) + service("{ name: a, port: 7000 }, { name: b, port: 7001, appProtocol: HTTP }"),
+          deployment(two) +
+              service("{ name: api, port: 7000, appProtocol: thrift }, { name: b, port: 7001 }"),
+          deployment(two) + service("{ name: metrics, port: 7000 }, { name: b, port: 7001 }"),
+          deployment(two + "\nreadinessProbe: { httpGet: { port: 7000 } }") + service("{ port: 7001 }"),
+          deployment("ports: [{ containerPort: 7000 }]") + service("{ port: 7001 }")})
+        EXPECT_EQ(upstream_port(text), 7001) << text;
+    EXPECT_PART(refusal(deployment(two) + service("{ name: https, port: 7001 }")), "seems to speak TLS");
+}
+
+TEST(InjectPorts, APortOfAnotherProtocolStaysUnchanged) {
+    const std::string pod = deployment(
+        "ports: [{ containerPort: 7000 }, { containerPort: 7001 }]\nreadinessProbe: { httpGet: { port: 7001 "
+        "} }");
+    for (const std::string declared : {"name: tcp", "name: tcp-api", "name: redis",
+                                       "name: http, appProtocol: tcp", "appProtocol: example.com/wire"}) {
+        const std::string text = pod + service("{ port: 7000, " + declared + " }");
+        EXPECT_EQ(Output(text).text, text);
     }
+}
+
+TEST(InjectServices, ANumberOrNoTargetPortBecomesTheNameThatRunningPodsHave) {
+    for (const char* port : {"{ port: 80, targetPort: 8000 }", "{ port: 8000 }"}) {
+        const Output out(deployment(kNamedPort) + service(port));
+        EXPECT_EQ(out.target(), "web");
+        EXPECT_EQ(out.sidecar()["ports"][0]["name"], "web");
+        EXPECT_EQ(out.notes, "");
+    }
+}
+
+TEST(InjectServices, APortWithoutANameNeedsThePatchOrNewAndBothGiveOneResult) {
+    const std::string numeric = service("{ port: 8000 }");
+    const Output patched(deployment("ports: [{ name: http, containerPort: 8000 }]") + numeric);
+    for (const std::string& text : {deployment() + numeric, deployment("") + numeric}) {
+        EXPECT_PART(refusal(text), R"({"name":"app","ports":[{"containerPort":8000,"name":"http"}]})");
+        EXPECT_TRUE(same_value(Output(text, {.is_new = true}).objects, patched.objects));
+    }
+    EXPECT_EQ(
+        Output(deployment("ports: [{ name: http, containerPort: 1 }]") + numeric, {.is_new = true}).target(),
+        "http-8000");
 }
 
 TEST(InjectServices, ANameMovesToTheSidecarAndTheApplicationsProbesGetTheNumber) {
@@ -107,7 +143,8 @@ TEST(InjectServices, ANameMovesToTheSidecarAndTheApplicationsProbesGetTheNumber)
 }
 
 TEST(InjectServices, OtherPortsAndOtherPodsServicesStay) {
-    const Output out(deployment() + service("{ port: 8000 }, { port: 9000 }, { port: 8000, protocol: UDP }") +
+    const Output out(deployment(kNamedPort) +
+                     service("{ port: 8000 }, { port: 9000 }, { port: 8000, protocol: UDP }") +
                      replaced(service("{ port: 8000 }"), "app: shop", "app: other"));
     EXPECT_TRUE(out.target(1).is_null() && out.target(2).is_null() && out.target(0, 1).is_null());
     EXPECT_TRUE(out.says("port 9000 of Service/shop leads to 9000, past the sidecar"));
@@ -118,43 +155,21 @@ TEST(InjectServices, EachWayPastTheSidecarGetsAWarning) {
     EXPECT_TRUE(Output(replaced(deployment(), "name: shop }", "name: shop, namespace: a }") +
                        service("{ port: 8000 }", "shop, namespace: b"))
                     .says("the input has no Service"));
-    EXPECT_TRUE(Output(deployment() + service("{ port: 8000 }") + "  clusterIP: None\n").says("is headless"));
+    EXPECT_TRUE(Output(shop() + "  clusterIP: None\n").says("is headless"));
     EXPECT_TRUE(Output(deployment("ports: [{ containerPort: 80, hostPort: 80 }]")).says("hostPort"));
-    EXPECT_TRUE(Output(deployment("", "hostNetwork: true")).says("the node's ports"));
-    EXPECT_TRUE(
-        Output(deployment() + "---\nkind: NetworkPolicy\nspec: { ingress: [{ ports: [{ port: 8000 }] }] }")
-            .says("add port 8080"));
-}
-
-TEST(InjectServices, ANetworkPolicyOfTheWorkloadAloneAdmitsTheSidecar) {
-    const std::string shop =
-        deployment("ports: [{ containerPort: 8000 }]", "", "selector: { matchLabels: { app: shop } }");
-    const std::string policy =
-        "---\nkind: NetworkPolicy\nspec:\n  podSelector: { matchLabels: { app: shop } }\n  ingress:\n"
-        "    - ports: [{ port: 8000 }]\n    - ports: [{ port: 9000 }]\n    - ports: [{ port: 1, endPort: "
-        "9000 }]\n";
-    const Output out(shop + policy);
-    EXPECT_VALUE(at(out.object("NetworkPolicy"), "spec", "ingress"),
-                 "- ports: [{ port: 8000 }, { port: 8080 }]\n- ports: [{ port: 9000 }]\n"
-                 "- ports: [{ port: 1, endPort: 9000 }]");
-    const std::string for_all = replaced(policy, "{ matchLabels: { app: shop } }", "{}");
-    const Output shared(shop + for_all);
-    EXPECT_TRUE(shared.text.ends_with(for_all) && shared.says("add port 8080")) << shared.notes;
+    EXPECT_TRUE(Output(shop("hostNetwork: true")).says("the node's ports"));
 }
 
 TEST(InjectServices, AServiceOfTwoWorkloadsKeepsReachingBoth) {
-    const std::string canary =
-        "---\n" + replaced(deployment("ports: [{ containerPort: 8000 }]"), "name: shop", "name: new");
-    const Output out(deployment() + canary + service("{ port: 8000 }"));
-    EXPECT_EQ(out.target(), "outrider");
-    // Only the files differ, because each workload names its own service.
-    EXPECT_EQ(at(out.object("Deployment", 1), "spec", "template", "spec"), at(out.pod_template(), "spec"));
-    EXPECT_EQ(at(out.object("Deployment", 1), "spec", "template", "metadata", "labels"),
-              at(out.pod_template(), "metadata", "labels"));
-    EXPECT_NE(refusal(deployment() + replaced(canary, "app: shop", "app: shop, outrider: none") +
-                      service("{ port: 8000 }"))
-                  .find("would no longer reach this one"),
-              std::string::npos);
+    const std::string stable = deployment(kNamedPort) + service("{ port: 8000 }");
+    const std::string canary = "---\n" + replaced(deployment(kNamedPort), "name: shop", "name: new");
+    const Output out(stable + canary);
+    EXPECT_EQ(out.target(), "web");
+    EXPECT_EQ(at(out.object("Deployment", 1), "spec", "template"), out.pod_template());
+    const std::string plain = replaced(canary, "app: shop", "app: shop, outrider: none");
+    EXPECT_EQ(Output(stable + plain).target(), "web");
+    for (const std::string& other : {canary, plain})
+        EXPECT_PART(refusal(stable + replaced(other, "web", "http")), "would no longer reach this one");
 }
 
 }  // namespace

@@ -1,0 +1,232 @@
+#include "cli/inject/network_policies.h"
+
+#include <algorithm>
+
+#include <fmt/format.h>
+
+#include "cli/inject/ports.h"
+
+namespace outrider::cli {
+namespace {
+
+constexpr const char* kPoliciesAnnotation = "outrider/network-policies";
+
+bool matches_pods(const Json& selector, const Workload& workload) {
+    const auto holds = [&](const Json& expression) {
+        const Json& value = at(workload.labels(), text_of(at(expression, "key")).c_str());
+        const std::string test = text_of(at(expression, "operator"));
+        if (test.ends_with("In"))
+            return (std::ranges::count(items_of(at(expression, "values")), value) > 0) == (test == "In");
+        return value.is_null() != (test == "Exists");
+    };
+    // A selector with the sidecar's label comes from an earlier injection.
+    return at(selector, "matchLabels", kSidecarLabel).is_null() &&
+           selects(at(selector, "matchLabels"), workload.labels()) &&
+           std::ranges::all_of(items_of(at(selector, "matchExpressions")), holds);
+}
+
+const Json& own_labels(const Workload& workload) {
+    const Json& selected = at(workload.object(), "spec", "selector", "matchLabels");
+    return selected.empty() ? workload.labels() : selected;
+}
+
+// Narrows a peer or a policy's spec to the workload's sidecars, because other pods may use the same number.
+Json only_sidecars(const Workload& workload, Json peer = {}) {
+    Json& labels = peer["podSelector"]["matchLabels"];
+    if (own_labels(workload).is_object()) labels.update(own_labels(workload));
+    labels[kSidecarLabel] = "true";
+    return peer;
+}
+
+bool has_type(const Json& spec, const std::string& type) {
+    const Json& types = items_of(at(spec, "policyTypes"));
+    return types.empty() ? type == "Ingress" || !at(spec, "egress").empty()
+                         : std::ranges::count(types, Json(type)) > 0;
+}
+
+bool isolates(const Workload& workload, const Json& policy, const std::string& type) {
+    return workload.is_beside(policy) && has_type(at(policy, "spec"), type) &&
+           matches_pods(at(policy, "spec", "podSelector"), workload);
+}
+
+// Returns the end of the range by which a rule admits this TCP port, or 0.
+std::uint16_t admitted_up_to(const Json& rule, std::uint16_t number, const std::string& name = "") {
+    for (const Json& entry : items_of(at(rule, "ports"))) {
+        const Json& port = at(entry, "port");
+        if (!at(entry, "protocol").is_null() && at(entry, "protocol") != "TCP") continue;
+        const std::int64_t last = number_of(at(entry, "endPort"), number_of(port, UINT16_MAX));
+        if (port.is_string() ? port == name : number_of(port) <= number && number <= last)
+            return static_cast<std::uint16_t>(std::min<std::int64_t>(last, UINT16_MAX));
+    }
+    return at(rule, "ports").empty() ? UINT16_MAX : 0;
+}
+
+bool admits_application(const Json& rule, const InjectPlan& plan) {
+    return admitted_up_to(rule, plan.application_port(),
+                          port_name(plan.application_port(), plan.containers)) != 0;
+}
+
+// Returns the ports that a rule needs in addition, to admit the same clients as before.
+Json missing_ports(const Workload& workload, const InjectPlan& plan, const Json& rule) {
+    Json ports = Json::array();
+    // After an earlier injection the application's port has lost its name.
+    const bool by_moved_name = admitted_up_to(rule, plan.application_port(), plan.port_name) != 0;
+    if (!plan.inbound || plan.application_port() == 0 || (!admits_application(rule, plan) && !by_moved_name))
+        return ports;
+    if (admitted_up_to(rule, plan.port, plan.port_name) == 0) ports.push_back({{"port", plan.port}});
+    // Clients of a headless Service still use the application's port, whose name moves to the sidecar.
+    const auto is_headless = [](const Manifest* one) {
+        return at(*one->given, "spec", "clusterIP") == "None";
+    };
+    if (admitted_up_to(rule, plan.application_port()) == 0 &&
+        std::ranges::any_of(workload.services(), is_headless))
+        ports.push_back({{"port", plan.application_port()}});
+    return ports;
+}
+
+// Returns the peers of an egress rule that may select the workload, narrowed to its sidecars.
+Json sidecars_among_peers(const Workload& workload, const Json& policy, const Json& rule) {
+    const Json everybody = Json::array({{{"namespaceSelector", Json::object()}}});
+    Json peers = Json::array();
+    for (const Json& peer : at(rule, "to").empty() ? everybody : items_of(at(rule, "to"))) {
+        if (at(peer, "ipBlock").is_null() && matches_pods(at(peer, "podSelector"), workload) &&
+            (workload.is_beside(policy) || !at(peer, "namespaceSelector").is_null()))
+            peers.push_back(only_sidecars(workload, peer));
+    }
+    return peers;
+}
+
+// A block with exceptions usually stands for the internet.
+bool may_contain_pods(const Json& peer) {
+    const std::string block = text_of(at(peer, "ipBlock", "cidr"));
+    const auto prefixes = {"0.", "10.", "100.", "172.", "192.168.", "::", "fc", "fd"};
+    return at(peer, "ipBlock", "except").empty() && !block.ends_with("/32") &&
+           std::ranges::any_of(prefixes, [&](const char* prefix) { return block.starts_with(prefix); });
+}
+
+void refuse_unless_checked(const Workload& workload, const std::string& problem) {
+    if (workload.annotation(kPoliciesAnnotation) == "checked") return;
+    throw InjectRefusal{
+        fmt::format("{}. If the policies are right as they are, set the pod annotation `{}: checked`",
+                    problem, kPoliciesAnnotation)};
+}
+
+void append_once(Json& list, const Json& item) {
+    if (std::ranges::none_of(items_of(list), [&](const Json& one) { return same_value(one, item); }))
+        list.push_back(item);
+}
+
+void fit_callers(const Workload& workload, const InjectPlan& plan, Manifest& policy) {
+    for (const Json& rule : items_of(at(*policy.given, "spec", "egress"))) {
+        const Json ports = missing_ports(workload, plan, rule);
+        if (ports.empty()) continue;
+        if (std::ranges::any_of(items_of(at(rule, "to")), may_contain_pods)) {
+            refuse_unless_checked(workload,
+                                  fmt::format("{} lets pods call port {} in an ipBlock that may contain this "
+                                              "workload; select the workload by labels",
+                                              title_of(*policy.given), plan.application_port()));
+        }
+        if (const Json peers = sidecars_among_peers(workload, *policy.given, rule); !peers.empty())
+            append_once(policy.wanted["spec"]["egress"], {{"to", peers}, {"ports", ports}});
+    }
+}
+
+// Changes a policy of this workload alone. The rules for any other policy go into `own`.
+void fit_ingress(const Workload& workload, const InjectPlan& plan, Manifest& policy, Json& own) {
+    const Json& spec = at(*policy.given, "spec");
+    const bool alone = !own_labels(workload).empty() &&
+                       selects(own_labels(workload), at(spec, "podSelector", "matchLabels"));
+    for (std::size_t i = 0; i < items_of(at(spec, "ingress")).size(); ++i) {
+        Json rule = spec["ingress"][i];
+        rule["ports"] = missing_ports(workload, plan, spec["ingress"][i]);
+        if (alone) {
+            for (const Json& port : rule["ports"])
+                append_once(policy.wanted["spec"]["ingress"][i]["ports"], port);
+        } else if (!rule["ports"].empty()) {
+            append_once(own["ingress"], rule);
+        }
+    }
+}
+
+// The input has neither the API server's address nor the store's, so a rule for a usual port must do.
+void check_own_calls(const Workload& workload, const InjectPlan& plan, const Json& rules) {
+    const auto admits = [&](std::initializer_list<std::uint16_t> ports, bool may_be_pod) {
+        return std::ranges::any_of(rules, [&](const Json& rule) {
+            const Json& peers = items_of(at(rule, "to"));
+            const auto fits = [&](const Json& peer) {
+                return peer.contains("ipBlock") || (may_be_pod && !at(rule, "ports").empty());
+            };
+            return (peers.empty() || std::ranges::any_of(peers, fits)) &&
+                   std::ranges::any_of(ports,
+                                       [&](std::uint16_t port) { return admitted_up_to(rule, port) != 0; });
+        });
+    };
+    if (plan.standby && !admits({443, 6443}, false))
+        refuse_unless_checked(
+            workload,
+            "no NetworkPolicy lets the sidecars reach the API server; add an egress rule with the ipBlock "
+            "and port of `kubectl get endpointslice kubernetes -n default`");
+    if (!plan.keys_secret.empty() && !admits({6379, 6380, 5432, 6432}, true))
+        refuse_unless_checked(workload,
+                              "no NetworkPolicy lets the sidecars reach the store of keys; add egress rules "
+                              "for the store's port and for DNS");
+}
+
+}  // namespace
+
+std::uint16_t opened_up_to(const Workload& workload, const InjectPlan& plan) {
+    if (!workload.earlier_sidecar().is_null() || !plan.inbound || plan.application_port() == 0) return 0;
+    for (const Manifest* manifest : workload.all_of_kind("NetworkPolicy")) {
+        const Json& policy = *manifest->given;
+        for (const bool ingress : {true, false}) {
+            for (const Json& rule : items_of(at(policy, "spec", ingress ? "ingress" : "egress"))) {
+                const std::uint16_t last = admitted_up_to(rule, plan.port);
+                if (last == 0 || admits_application(rule, plan)) continue;
+                if (ingress ? isolates(workload, policy, "Ingress")
+                            : !sidecars_among_peers(workload, policy, rule).empty())
+                    return last;
+            }
+        }
+    }
+    return 0;
+}
+
+void fit_network_policies(Workload& workload, const InjectPlan& plan) {
+    if (opened_up_to(workload, plan) != 0)
+        refuse_unless_checked(workload,
+                              fmt::format("a NetworkPolicy admits clients to the sidecar's port {} who may "
+                                          "not reach the application; take that port out of the rule",
+                                          plan.port));
+    // Followers forward requests to the leader's sidecar.
+    const bool forwards = plan.standby && plan.inbound;
+    const Json members = Json::array({only_sidecars(workload)});
+    const Json port = Json::array({{{"port", plan.port}}});
+    Json own = only_sidecars(workload);
+    Json calls;  // null: not isolated
+    for (Manifest* policy : workload.all_of_kind("NetworkPolicy")) {
+        const Json before = policy->wanted;
+        fit_callers(workload, plan, *policy);
+        if (isolates(workload, *policy->given, "Ingress")) {
+            fit_ingress(workload, plan, *policy, own);
+            if (forwards) append_once(own["ingress"], {{"from", members}, {"ports", port}});
+        }
+        if (isolates(workload, *policy->given, "Egress")) {
+            const Json& rules = items_of(at(*policy->given, "spec", "egress"));
+            if (calls.is_null()) calls = Json::array();
+            calls.insert(calls.end(), rules.begin(), rules.end());
+            if (forwards) append_once(own["egress"], {{"to", members}, {"ports", port}});
+        }
+        if (before != policy->wanted)
+            workload.warn(title_of(before) +
+                          " now also admits the sidecar. To undo the injection, roll the workload back "
+                          "before that policy");
+    }
+    if (!calls.is_null()) check_own_calls(workload, plan, calls);
+    if (own.contains("ingress")) own["policyTypes"].push_back("Ingress");
+    if (own.contains("egress")) own["policyTypes"].push_back("Egress");
+    if (own.contains("policyTypes"))
+        workload.add("networking.k8s.io/v1", "NetworkPolicy",
+                     name_of(workload.object()) + "-outrider")["spec"] = own;
+}
+
+}  // namespace outrider::cli
