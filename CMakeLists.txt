@@ -81,6 +81,7 @@ endif()
 pkg_check_modules(UV REQUIRED IMPORTED_TARGET libuv>=1.44)
 pkg_check_modules(CARES REQUIRED IMPORTED_TARGET libcares)
 pkg_check_modules(XXHASH REQUIRED IMPORTED_TARGET libxxhash)
+find_package(ZLIB REQUIRED)
 find_package(nlohmann_json 3.9 REQUIRED)
 # Since version 22, only protobuf's own CMake package names the libraries that it needs. Debian's 3.21 has none.
 find_package(Protobuf CONFIG QUIET)

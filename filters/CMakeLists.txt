@@ -1,3 +1,3 @@
 add_subdirectory(idempotency)
-outrider_layer(outrider_filters outrider_json outrider_rules outrider_config outrider_http2 PkgConfig::XXHASH)
+outrider_layer(outrider_filters outrider_json outrider_rules outrider_config outrider_http2 PkgConfig::XXHASH ZLIB::ZLIB)
 outrider_optimised(outrider_filters)

@@ -27,7 +27,7 @@ Chain::Chain() {
     filters_.push_back(make_rewrite());
     // The rules follow forwarding, so that they can replace or remove the fields that outrider adds.
     filters_.push_back(make_header_rules());
-    // The deadline follows the key, collapse and batch, which make the default timeout total.
+    // The deadline follows the key and collapse, which make the default timeout total.
     filters_.push_back(make_deadline());
     require(filters_.size() < 32, "a FilterSet must have a bit for every filter");
     all_ = (FilterSet{1} << filters_.size()) - 1;

@@ -29,9 +29,9 @@ std::optional<Duration> take_grpc_timeout(const Context& c) {
 }
 
 // The default timeout is total only where others wait for the request: duplicates of its key, or the requests
-// that share its call. For other requests it limits only the wait to leave (Exchange::arm_timeout).
+// collapsed into it. For other requests it limits only the wait to leave (Exchange::arm_timeout).
 bool timeout_is_total(const Context& c) {
-    return c.route->timeout_given || c.key != nullptr || !c.collapse_key.empty() || !c.batch_group.empty();
+    return c.route->timeout_given || c.key != nullptr || !c.collapse_key.empty();
 }
 
 // Returns nullopt when there is no limit.

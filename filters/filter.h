@@ -16,6 +16,7 @@
 #include "base/http/message.h"
 #include "base/random.h"
 #include "base/time.h"
+#include "filters/batch_outcome.h"
 #include "filters/flags.h"
 #include "filters/head_edits.h"
 #include "filters/idempotency/rules/key.h"
@@ -119,6 +120,7 @@ struct Context : SharedContext {
     Flags flags;
     bool dropped_forwarding = false;  // see proxy/snapshot/recent_warning.h
     KeyOutcome key_outcome = KeyOutcome::kNone;
+    policy::BatchOutcome why_unbatched = policy::BatchOutcome::kRequest;  // if batch_group is empty
     // Says why the request has no key, if that suggests a mistake in the route's `key`. Lives in the arena.
     std::string_view why_keyless;
 

@@ -86,21 +86,23 @@ std::size_t memory_to_read(std::string_view body) {
     return 3 * body.size() + kBytesPerValue * static_cast<std::size_t>(values);
 }
 
+std::string form_decoded(std::string_view text) {
+    std::string spaced(text);
+    std::replace(spaced.begin(), spaced.end(), '+', ' ');
+    std::optional<std::string> plain = percent_decoded(spaced);
+    return plain ? std::move(*plain) : std::move(spaced);
+}
+
 BodyValue form_value(std::string_view form, std::string_view name) {
-    const auto decoded = [](std::string_view text) {
-        std::string spaced(text);
-        std::replace(spaced.begin(), spaced.end(), '+', ' ');
-        std::optional<std::string> plain = percent_decoded(spaced);
-        return plain ? std::move(*plain) : std::move(spaced);
-    };
     BodyValue value = absent_value();
     while (!form.empty()) {
         const std::string_view field = form.substr(0, form.find('&'));
         form.remove_prefix(std::min(field.size() + 1, form.size()));
         const std::string_view spelt = field.substr(0, field.find('='));
-        if (spelt.size() < name.size() || decoded(spelt) != name) continue;
+        if (spelt.size() < name.size() || form_decoded(spelt) != name) continue;
         if (value.kind == BodyValue::Kind::kFound) return repeated_value();
-        value = {BodyValue::Kind::kFound, decoded(field.substr(std::min(spelt.size() + 1, field.size())))};
+        value = {BodyValue::Kind::kFound,
+                 form_decoded(field.substr(std::min(spelt.size() + 1, field.size())))};
     }
     return value;
 }

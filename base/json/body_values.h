@@ -46,7 +46,9 @@ std::vector<BodyValue> read_body_values(const EncodedBody& body, std::span<const
 // Estimates the bytes that read_body_values() uses until it returns. Many small values take the most.
 std::size_t memory_to_read(std::string_view body);
 
-// Returns the decoded value of the one field `name` in a form or a query. Invalid escapes stay as they are.
+// Decodes a name or a value of a form or a query. Invalid escapes stay as they are.
+std::string form_decoded(std::string_view text);
+// Returns the decoded value of the one field `name` in a form or a query.
 BodyValue form_value(std::string_view form, std::string_view name);
 
 }  // namespace outrider

@@ -93,11 +93,8 @@ void check_collapse(TableReader& table, const CollapseSettings& s) {
 void check_batch_format(TableReader& table, const BatchSettings& s) {
     if (s.envelope && s.format != BatchFormat::kJsonArray && s.format != BatchFormat::kNdjson)
         table.error("envelope", "can be used only with json-array and ndjson");
-    if (s.atomic && s.format == BatchFormat::kInflux)
-        table.warning(
-            "atomic",
-            "is not true of InfluxDB, which stores the good lines of a call that it refuses; they "
-            "would be written again. Remove it, unless your server stores all of a call or nothing");
+    if (!s.queries.empty() && !s.keeps_format())
+        table.error("queries", "can be used only with lines, influx and json-field");
     if (s.format != BatchFormat::kJsonField) {
         for (const char* key : {"items", "results", "renumber"})
             if (table.has(key)) table.error(key, "can be used only with format = \"json-field\"");

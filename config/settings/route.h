@@ -270,7 +270,7 @@ inline void describe(FieldVisitor& v, RouteSettings& s) {
              .doc = "The time limit for the whole exchange, from the request's head to the response's last "
                     "byte: 504, or a cut once the response has begun. `\"0s\"` is none. The default limits "
                     "only the wait until the request leaves, and `read_timeout` then limits silence. For "
-                    "keyed, collapsed and batched requests the default also limits the whole exchange, "
+                    "keyed and collapsed requests the default also limits the whole exchange, "
                     "except for a keyed stream or upload."});
     v.field("buffer_body", s.buffer_body, {Bytes{0}, Bytes{64 * kMiB}},
             {.shown = !s.clusters.empty(),

@@ -168,6 +168,8 @@ struct BatchSettings {
     std::string items{};
     std::string results{};
     std::string renumber{};
+    std::vector<std::string> queries{};  // empty: any
+    std::vector<std::string> ignore_query{};
     bool envelope = false;
     bool atomic = false;
     std::uint32_t max_items = 100;
@@ -192,10 +194,23 @@ inline void describe(FieldVisitor& v, BatchSettings& s) {
             {.unset = "the request's own",
              .values = "a path",
              .doc = "The path of the bulk interface, for POST. `rewrite.prefix` does not change it."});
+    v.list("queries", s.queries, parse_any_text, {1, 256},
+           {.unset = "any",
+            .values = "queries without the `?`",
+            .doc = "Only a request with one of these queries is batched, such as `\"query=INSERT INTO events "
+                   "FORMAT JSONEachRow\"`. "
+                   "Parameters are compared decoded and in any order. A request with a further parameter "
+                   "goes alone."});
+    v.list("ignore_query", s.ignore_query, parse_any_text, {1, 16},
+           {.unset = "none",
+            .values = "names of query parameters",
+            .doc = "Parameters that only name a request, such as `\"query_id\"`. They are not compared, and "
+                   "a shared call leaves them out."});
     v.field("items", s.items, parse_json_pointer,
             {.unset = "none",
              .values = "a JSON pointer",
-             .doc = "`json-field` requires it: the array of items in a request, such as `\"/instances\"`."});
+             .doc = "`json-field` requires it: the array of items in a request, such as `\"/instances\"`. A "
+                    "single text counts as one item."});
     v.field("results", s.results, parse_json_pointer,
             {.unset = "none",
              .values = "a JSON pointer",
@@ -213,9 +228,10 @@ inline void describe(FieldVisitor& v, BatchSettings& s) {
                     "status of its own. Without it each element is the body of a 200."});
     v.field(
         "atomic", s.atomic,
-        {.doc = "Says that the server stores all of a call or nothing. The requests of a refused call are "
-                "then sent again, as on a `safe` route, so that a bad item fails only its own client. "
-                "**A server that writes partly would store items twice.**"});
+        {.doc = "Says that sending a refused call again stores nothing twice. The call is then halved, as on "
+                "a `safe` route, so that a bad item fails only its own client. That is right if the server "
+                "stores all of a call or nothing, or overwrites an item that is sent again, as InfluxDB "
+                "does. **Any other server, such as VictoriaMetrics, would store items twice.**"});
     v.field(
         "max_items", s.max_items, {1, 10'000},
         {.doc = "The most items in a call: requests, or lines, or elements of `items`. A request with more "
@@ -226,8 +242,8 @@ inline void describe(FieldVisitor& v, BatchSettings& s) {
                 "`json-rpc` it gets 413."});
     v.field(
         "max_in_flight", s.max_in_flight, {1, 1024},
-        {.doc = "How many calls run at once, for each set of requests that may share a "
-                "call. Raise it for a server that works on several calls at once; calls become smaller."});
+        {.doc = "How many calls run at once at each usable endpoint, for each set of requests that may share "
+                "a call. Raise it for a server that works on several calls at once; calls become smaller."});
     v.field("linger", s.linger, {0s, 1s},
             {.doc = "A request waits this long for others, unless its call is full. This makes calls larger, "
                     "but every client waits longer."});

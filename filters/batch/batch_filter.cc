@@ -9,11 +9,14 @@
 
 #include "base/bytes.h"
 #include "base/http/field_names.h"
+#include "filters/batch/batch_request.h"
 #include "filters/filter.h"
 #include "filters/request_identity.h"
 
 namespace outrider::filters {
 namespace {
+
+using policy::BatchOutcome;
 
 constexpr std::size_t kGroupBytesMax = 8 * 1024;
 
@@ -44,9 +47,6 @@ bool is_per_request_field(const Context& c, const http::FieldRef& f) {
         case http::FieldId::kTransferEncoding:
         case http::FieldId::kTrailer:
         case http::FieldId::kExpect:
-        case http::FieldId::kXRequestId:
-        case http::FieldId::kTraceparent:
-        case http::FieldId::kTracestate:
         case http::FieldId::kVia:
             return true;
         case http::FieldId::kContentType:
@@ -59,60 +59,80 @@ bool is_per_request_field(const Context& c, const http::FieldRef& f) {
         case http::FieldId::kOutrider:
             return !c.trusted() || iequals(c.request->name(f), http::kDeadlineField);
         default:
-            return iequals(c.request->name(f), "Accept-Encoding") || is_stored_key(c, c.request->name(f));
+            const std::string_view name = c.request->name(f);
+            return iequals(name, "Accept-Encoding") || iequals(name, "Content-Encoding") ||
+                   policy::is_trace_field(name) || is_stored_key(c, name);
     }
 }
 
 // True for a field that would be wrong for a longer body.
 bool describes_body_bytes(std::string_view name) {
-    constexpr std::string_view kNames[] = {"Content-Digest", "Content-Encoding", "Content-MD5",
-                                           "Content-Range",  "Digest",           "Repr-Digest"};
+    constexpr std::string_view kNames[] = {"Content-Digest", "Content-MD5", "Content-Range", "Digest",
+                                           "Repr-Digest"};
     return std::any_of(std::begin(kNames), std::end(kNames),
                        [&](std::string_view one) { return iequals(one, name); });
 }
 
 bool fits_format(const http::RequestHead& request, const config::BatchSettings& batch) {
     const std::string_view type = request.value_of(http::FieldId::kContentType);
-    if (!batch.keeps_format()) return is_json(type) && request.query().empty();
-    // A large upload is an ordinary request, without the total timeout of a batch.
-    if (request.framing == http::Framing::kLength && request.content_length > batch.max_bytes.value)
-        return false;
+    if (!batch.keeps_format()) return is_json(type);
     // The body decides the rest, because curl labels every body as a form.
     constexpr std::string_view kMultipart = "multipart/";
     return !iequals(type.substr(0, kMultipart.size()), kMultipart);
 }
 
-bool is_batchable(const Context& c) {
-    if (c.pin_id != 0 || c.grpc) return false;  // a pin authenticates its connection
-    // The slash route's keys may have a fence, which no batch can carry.
-    if (c.slash_route != nullptr) return false;
+bool fits_query(std::string_view target, const config::BatchSettings& batch) {
+    take_until(target, '?');
+    if (batch.queries.empty()) return batch.keeps_format() || target.empty();
+    return std::ranges::any_of(batch.queries,
+                               [&](const std::string& one) { return policy::same_query(one, target); });
+}
+
+// Sets the request's group, or returns why the request has none.
+BatchOutcome set_batch_group(Context& c) {
     const http::RequestHead& request = *c.request;
-    if (request.method != http::Method::kPost || request.upgrade) return false;
-    if (request.framing == http::Framing::kNone || !fits_format(request, *c.route->batch)) return false;
+    const config::BatchSettings& batch = *c.route->batch;
+    // A pin authenticates its connection.
+    if (c.pin_id != 0 || c.grpc || request.method != http::Method::kPost || request.upgrade ||
+        request.framing == http::Framing::kNone || !fits_format(request, batch))
+        return BatchOutcome::kRequest;
+    // The slash route's keys may have a fence, which no batch can carry.
+    if (c.slash_route != nullptr) return BatchOutcome::kKey;
+    const std::string target = policy::without_parameters(request.path_and_query(), batch.ignore_query);
+    if (!fits_query(target, batch)) return BatchOutcome::kQuery;
+
+    std::string group = identity_of(c).text();
+    const auto add = [&group](std::string_view name, std::string_view value) {
+        for (const std::string_view part : {name, value})
+            group.append(std::to_string(part.size())).append(":").append(part);
+    };
+    add(client_scheme(c), target);
+    int codings = 0;
     for (const http::FieldRef& f : request.all()) {
         const std::string_view name = request.name(f);
-        if (describes_body_bytes(name) || (is_key_header(c, name) && !is_stored_key(c, name))) return false;
+        if (is_key_header(c, name) && !is_stored_key(c, name)) return BatchOutcome::kKey;
+        if (describes_body_bytes(name) ||
+            (iequals(name, "Content-Encoding") && (++codings > 1 || !policy::can_inflate(request.value(f)))))
+            return BatchOutcome::kEncoding;
+        if (f.dropped || is_per_request_field(c, f)) continue;
+        if (iequals(name, "Baggage")) {
+            // Sentry's members describe the trace. Any other member may name a tenant.
+            for_each_list_element(request.value(f), [&](std::string_view member) {
+                if (!member.starts_with("sentry-")) add("baggage", member);
+            });
+        } else {
+            add(to_lower(name), request.value(f));
+        }
     }
-    return true;
+    if (group.size() > kGroupBytesMax) return BatchOutcome::kTooLarge;
+    c.batch_group = c.arena->copy(group);
+    return BatchOutcome::kShared;
 }
 
 class Batch final : public Filter {
     bool applies_to(const config::RouteSettings& route) const override { return route.batch.has_value(); }
     FilterStatus on_request(Context& c) const override {
-        if (!c.route->batch || !is_batchable(c)) return Continue{};
-        std::string group = identity_of(c).text();
-        const auto add = [&group](std::string_view part) {
-            group.append(std::to_string(part.size())).append(":").append(part);
-        };
-        add(c.request->path_and_query());
-        add(client_scheme(c));
-        for (const http::FieldRef& f : c.request->all()) {
-            if (f.dropped || is_per_request_field(c, f)) continue;
-            add(to_lower(c.request->name(f)));
-            add(c.request->value(f));
-            if (group.size() > kGroupBytesMax) return Continue{};
-        }
-        c.batch_group = c.arena->copy(group);
+        if (c.route->batch) c.why_unbatched = set_batch_group(c);
         return Continue{};
     }
 };

@@ -170,13 +170,15 @@ BatchAdmission::BatchAdmission(BatchShape shape, FormatLimits limits)
       json_(std::make_unique<JsonReader>(limits.member_bytes_max.value, limits.depth_max)) {}
 BatchAdmission::~BatchAdmission() = default;
 
-BatchAdmission::Decision BatchAdmission::decide(std::string_view body) {
+BatchAdmission::Decision BatchAdmission::decide(std::string_view body, std::string_view timestamp) {
     if (shape_.format == BatchFormat::kJsonField) return decide_field(body);
     if (!is_lines(shape_.format)) return decide_value(trim_json(body));
-    const std::size_t count =
-        shape_.format == BatchFormat::kInflux ? joinable_points(body) : joinable_lines(body);
+    auto [count, text, lacks_timestamp] = shape_.format == BatchFormat::kInflux
+                                              ? joinable_points(body, timestamp)
+                                              : JoinablePoints{joinable_lines(body), std::string(body)};
+    if (lacks_timestamp) return {.fit = BatchFit::kBypass, .why_alone = BatchOutcome::kTimestamp};
     if (count == 0) return {.fit = BatchFit::kBypass};
-    return {.fit = BatchFit::kMember, .item = {.text = std::string(body), .count = count}};
+    return {.fit = BatchFit::kMember, .item = {.text = std::move(text), .count = count}};
 }
 
 BatchAdmission::Decision BatchAdmission::decide_value(std::string_view body) {

@@ -7,8 +7,7 @@
 //   ndjson       m1 LF m2 LF …     line i of the response belongs to member i
 //   json-rpc     [m1,m2,…] (2.0)   matched by id; the members' ids are replaced by 1, 2, … and restored
 //
-// The first three formats use the interface that the clients use. A body that does not fit is kBypass, and a
-// call of one member has that member's body.
+// The first three formats use the interface that the clients use. A body that does not fit is kBypass.
 //
 // In the other formats a member must be exactly one JSON value: well-formed UTF-8, no byte order mark, nested
 // at most depth_max deep, and nothing after it. Any other body is refused (400) before it can break the call
@@ -22,10 +21,11 @@
 // own framing. Without `envelope`, each element is the body of a 200.
 //
 // json-field
-//   * A member is an object with a non-empty array at `items`. Only members with an equal Decision::rest may
-//     share a call, which has the rest of its first member.
-//   * Each member gets the response with only its own results, and without the outermost member "usage". The
-//     response may contain NaN and Infinity.
+//   * A member is an object with a non-empty array or a single text at `items`. Only members with an equal
+//     Decision::rest may share a call, which has the rest of its first member.
+//   * Each member gets the response with only its own results. The response may contain NaN and Infinity.
+//   * The numbers in the outermost member "usage" are divided by the bytes of each member's items, and add
+//   up.
 //   * With `renumber`, that member of a result names its item, and counts from 0 again for each member.
 //
 // JSON-RPC 2.0 (jsonrpc.org/specification)
@@ -63,6 +63,7 @@
 #include "base/policy_kinds.h"
 #include "base/result.h"
 #include "base/units.h"
+#include "filters/batch_outcome.h"
 
 namespace outrider {
 class JsonReader;
@@ -93,6 +94,8 @@ struct BatchItem {
     std::size_t begin = 0;
     std::size_t size = 0;
     std::size_t count = 1;  // lines or items
+    // Holds the body as the client sent it, if `text` differs and the request may still go alone unchanged.
+    std::string received{};
 
     std::string_view piece() const { return std::string_view(text).substr(begin, size); }
     // Returns an upper bound on the bytes that the item adds to a call's body, for BatchQueue.
@@ -116,8 +119,11 @@ class BatchAdmission {
         std::string reason{};  // a sentence, with kRefused
         BatchItem item{};      // with kMember
         std::string rest{};    // with json-field
+        bool single_text = false;
+        BatchOutcome why_alone = BatchOutcome::kBody;  // with kBypass
     };
-    Decision decide(std::string_view body);
+    // Only influx uses `timestamp`; see joinable_points().
+    Decision decide(std::string_view body, std::string_view timestamp = {});
 
   private:
     Decision decide_value(std::string_view body);
@@ -139,10 +145,10 @@ class BatchSplitter {
     struct Part {
         std::string error;  // if not empty, respond 502
         int status = 0;     // 0: the status of the call
-        // The body in up to three pieces, valid until the next split() and while the items and Parts live.
+        // The body in up to four pieces, valid until the next split() and while the items and Parts live.
         // The body is JSON unless all pieces are empty.
-        std::array<std::string_view, 3> body{};
-        std::vector<std::pair<std::string, std::string>> fields;  // of an envelope
+        std::array<std::string_view, 4> body{};
+        std::vector<std::pair<std::string, std::string>> fields;
         std::string joined() const;
     };
     struct Parts {

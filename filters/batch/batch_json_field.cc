@@ -1,5 +1,6 @@
 // Implements the format json-field, whose items and results are arrays inside larger objects.
 #include <algorithm>
+#include <charconv>
 
 #include "base/json/reader.h"
 #include "filters/batch/batch_format.h"
@@ -50,8 +51,7 @@ std::string rest_of(dom::object root, std::string_view text, std::string_view it
     return minified(rest);
 }
 
-// Returns the response before the first result and after the last one. `usage` is left out, because it counts
-// the items of all clients.
+// Returns the response before the first result and after the last one, without `usage` and the closing brace.
 std::pair<std::string, std::string> frame_of(dom::object root, std::string_view text,
                                              std::string_view results) {
     std::string frame = "{";
@@ -70,7 +70,41 @@ std::pair<std::string, std::string> frame_of(dom::object root, std::string_view 
         cut = frame.append(before).size();
         frame.append(after);
     }
-    return {frame.substr(0, cut), frame.substr(cut) + '}'};
+    return {frame.substr(0, cut), frame.substr(cut)};
+}
+
+// One client's items take the bytes from `begin` to `end`, of `total`.
+struct ItemBytes {
+    std::uint64_t begin = 0;
+    std::uint64_t end = 0;
+    std::uint64_t total = 0;
+};
+
+// Returns one client's share of a value in `usage`. An array is emptied, because it may list other clients'
+// items.
+std::string usage_share(dom::element value, std::string_view text, const ItemBytes& bytes) {
+    if (std::uint64_t count = 0; value.get(count) == simdjson::SUCCESS) {
+        // Neighbours round their common border alike, so the shares add up.
+        const auto up_to = [&](std::uint64_t border) {
+            return count / bytes.total * border +
+                   (count % bytes.total * border + bytes.total / 2) / bytes.total;
+        };
+        return std::to_string(up_to(bytes.end) - up_to(bytes.begin));
+    }
+    if (double amount = 0; value.is_double() && value.get(amount) == simdjson::SUCCESS) {
+        amount *= static_cast<double>(bytes.end - bytes.begin) / static_cast<double>(bytes.total);
+        std::array<char, 32> digits{};
+        return {digits.data(), std::to_chars(digits.data(), digits.data() + digits.size(), amount).ptr};
+    }
+    dom::object object;
+    if (value.get(object) != simdjson::SUCCESS) return std::string(value.is_array() ? "[]" : text);
+    std::string out = "{";
+    JsonSlices slices(text);
+    for (const dom::key_value_pair pair : object) {
+        const std::string share = usage_share(pair.value, slices.next(), bytes);
+        out.append(out.size() == 1 ? "" : ",").append(slices.name()).append(":").append(share);
+    }
+    return out + '}';
 }
 
 struct FieldResult {
@@ -126,11 +160,21 @@ BatchAdmission::Decision BatchAdmission::decide_field(std::string_view body) {
     dom::object object;
     if (!root || root->get(object) != simdjson::SUCCESS) return decision;
     const JsonMember items = member_at({*root, text, 1}, shape_.items);
+    if (items.count == 1 && items.element.is_string()) {
+        const auto [before, after] = around(held, items.text);
+        return {.fit = BatchFit::kMember,
+                .item = {.text = std::string(before).append("[").append(items.text).append("]").append(after),
+                         .begin = before.size() + 1,
+                         .size = items.text.size()},
+                .rest = rest_of(object, text, items.text),
+                .single_text = true};
+    }
     dom::array array;
     if (items.count != 1 || items.element.get(array) != simdjson::SUCCESS || array.size() == 0)
         return decision;
-    // APIs for embeddings read an array of numbers as ONE item, the tokens of a text.
-    if (!shape_.renumber.empty() && (*array.begin()).is_number()) return decision;
+    // APIs for embeddings read an array with numbers as ONE item, the tokens of a text.
+    for (const dom::element element : array)
+        if (!shape_.renumber.empty() && element.is_number()) return decision;
     const std::string_view elements = without_brackets(items.text);
     return {.fit = BatchFit::kMember,
             .item = {.text = std::string(body),
@@ -151,8 +195,11 @@ Result<BatchSplitter::Parts> BatchSplitter::split_field(std::string_view held,
         found.element.get(array) != simdjson::SUCCESS)
         return Error{"the batch response is not an object with one array at " + shape_.results};
     std::size_t count = 0;
-    for (const BatchItem* item : items)
+    ItemBytes bytes;
+    for (const BatchItem* item : items) {
         count += item->count;
+        bytes.total += item->size;
+    }
     const auto results = read_results(array, found.text, count, shape_.renumber);
     if (!results) return results.error();
 
@@ -160,11 +207,19 @@ Result<BatchSplitter::Parts> BatchSplitter::split_field(std::string_view held,
     Parts parts;
     const std::string_view head = parts.texts.emplace_back(std::move(before));
     const std::string_view tail = parts.texts.emplace_back(std::move(after));
+    const auto [usage] = find_members<1>(object, held, {"usage"});
     std::span<const FieldResult> left(*results);
     for (const BatchItem* item : items) {
         const std::string_view own = parts.texts.emplace_back(join_results(left.first(item->count)));
-        parts.parts.emplace_back().body = {head, own, tail};
+        Part& part = parts.parts.emplace_back();
+        part.body = {head, own, tail, "}"};
         left = left.subspan(item->count);
+        if (usage.count == 0 || encloses(usage.text, found.text)) continue;
+        bytes.begin = std::exchange(bytes.end, bytes.end + item->size);
+        part.body.back() = parts.texts.emplace_back(",\"usage\":")
+                               .append(usage_share(usage.element, usage.text, bytes))
+                               .append("}");
+        part.fields.emplace_back("Outrider-Usage", "estimate");
     }
     return parts;
 }

@@ -3,6 +3,7 @@
 #include <algorithm>
 
 #include "base/bytes.h"
+#include "base/json/body_values.h"
 
 namespace outrider::policy {
 namespace {
@@ -45,14 +46,19 @@ bool skip_section(std::string_view& line, bool has_strings) {
         line.remove_prefix(c == '\\' && line.size() > 1 ? 2 : 1);
     }
     line.remove_prefix(std::min(line.find_first_not_of(' '), line.size()));
-    return true;
+    return !quoted;
 }
 
+enum class PointTime : std::uint8_t { kGiven, kMissing, kUnclear };
+
 // A point is "series fields timestamp". The line has no white space at its ends.
-bool has_timestamp(std::string_view line) {
-    if (!skip_section(line, false) || !skip_section(line, true)) return false;
+PointTime time_of_point(std::string_view line) {
+    if (line.front() == '#' || line.back() == '\\' || line.back() == '\r' || !skip_section(line, false) ||
+        line.find('=') == std::string_view::npos || !skip_section(line, true))
+        return PointTime::kUnclear;
+    if (line.empty()) return PointTime::kMissing;
     if (line.starts_with('-')) line.remove_prefix(1);
-    return !line.empty() && std::all_of(line.begin(), line.end(), ascii_digit);
+    return !line.empty() && std::ranges::all_of(line, ascii_digit) ? PointTime::kGiven : PointTime::kUnclear;
 }
 
 }  // namespace
@@ -66,18 +72,36 @@ std::size_t joinable_lines(std::string_view body) {
     return lines;
 }
 
-std::size_t joinable_points(std::string_view body) {
-    if (joinable_lines(body) == 0) return 0;
-    std::size_t points = 0;
-    while (!body.empty()) {
-        const std::string_view line = trim_ows(take_until(body, '\n'));
+JoinablePoints joinable_points(std::string_view body, std::string_view timestamp) {
+    if (joinable_lines(body) == 0) return {};
+    JoinablePoints points;
+    std::size_t copied = 0;
+    for (std::string_view rest = body; !rest.empty();) {
+        const std::string_view line = trim_ows(take_until(rest, '\n'));
         if (line.empty()) continue;
         // InfluxDB looks for strings and escapes even in a comment.
         if (line.front() == '#' && line.find_first_of("\"\\") == std::string_view::npos) continue;
-        if (line.front() == '#' || !has_timestamp(line)) return 0;
-        ++points;
+        const PointTime given = time_of_point(line);
+        if (given == PointTime::kUnclear) return {};
+        ++points.count;
+        if (given == PointTime::kGiven) continue;
+        if (timestamp.empty()) return {.lacks_timestamp = true};
+        const auto end = static_cast<std::size_t>(line.data() - body.data()) + line.size();
+        points.text.append(body, copied, end - copied).append(" ").append(timestamp);
+        copied = end;
     }
+    points.text.append(body, copied);
     return points;
+}
+
+std::string influx_timestamp(std::string_view target, std::int64_t unix_nanos) {
+    // Each version of the API has its own name for microseconds. Version 1 reads an unknown name as
+    // nanoseconds.
+    const std::string_view micros = take_until(target, '?').ends_with("/v2/write") ? "us" : "u";
+    const auto [kind, unit] = form_value(target, "precision");
+    if (kind == BodyValue::Kind::kAbsent || unit.empty() || unit == "n" || unit == "ns")
+        return std::to_string(unix_nanos);
+    return unit == micros ? std::to_string(unix_nanos / 1000) : "";
 }
 
 }  // namespace outrider::policy

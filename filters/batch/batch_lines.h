@@ -5,6 +5,8 @@
 #pragma once
 
 #include <cstddef>
+#include <cstdint>
+#include <string>
 #include <string_view>
 
 namespace outrider::policy {
@@ -15,8 +17,18 @@ namespace outrider::policy {
 //   * has the semicolon that ends an SQL statement, after which a server reads no further line.
 std::size_t joinable_lines(std::string_view body);
 
-// Does the same for InfluxDB's line protocol, and counts points. A body also goes alone when a point has no
-// timestamp: InfluxDB gives all such points of a call the same time, and keeps one for each series.
-std::size_t joinable_points(std::string_view body);
+struct JoinablePoints {
+    std::size_t count = 0;  // 0: the body goes alone
+    std::string text{};
+    bool lacks_timestamp = false;  // and `timestamp` is empty
+};
+
+// Does the same for InfluxDB's line protocol, and adds `timestamp` to each point that has none. InfluxDB
+// would give all such points of a call the same time, and keep one for each series.
+JoinablePoints joinable_points(std::string_view body, std::string_view timestamp);
+
+// Writes a time in the precision that a write's path and query ask for. Returns an empty text for a precision
+// that is unknown, or too coarse to tell requests apart.
+std::string influx_timestamp(std::string_view target, std::int64_t unix_nanos);
 
 }  // namespace outrider::policy

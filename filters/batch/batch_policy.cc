@@ -1,16 +1,47 @@
 #include "filters/batch/batch_policy.h"
 
 #include <algorithm>
+#include <utility>
 
 #include "base/check.h"
 
 namespace outrider::policy {
+namespace {
 
-BatchQueue::Arrival BatchQueue::arrive(const Member& member, Instant now) {
-    if (member.bytes > limits_.bytes_max || member.items > limits_.items_max) return Arrival::kTooLarge;
-    if (waiting_.size() >= limits_.waiting_max) return Arrival::kFull;
+// Fewer clients never wait for each other.
+constexpr std::size_t kCrowdMin = 8;
+// A call of this size has saved most of what batching can save.
+constexpr std::size_t kWantedSizeMax = 8;
+constexpr std::size_t kAbsentMax = 256;
+constexpr Duration kCrowdIdleMax = std::chrono::milliseconds(250);
+constexpr Duration kSuspensionMax = std::chrono::seconds(10);
+// A server that needs less for each member gains more from larger calls than from calls at every endpoint.
+constexpr Duration kQuickMember = std::chrono::milliseconds(1);
+
+std::size_t divide_up(std::size_t members, std::size_t calls) {
+    return (members + calls - 1) / calls;
+}
+
+}  // namespace
+
+bool BatchQueue::arrive(const Member& member, Instant now) {
+    require(member.bytes <= limits_.bytes_max && member.items <= limits_.items_max, "a member fits a call");
+    if (waiting_.size() >= limits_.waiting_max) return false;
     waiting_.push_back({.member = member, .since = now});
-    return Arrival::kQueued;
+    concurrent_ |= present() > 1;
+    crowd_ = present();
+    const auto own = std::ranges::find(absent_.rbegin(), absent_.rend(), member.connection,
+                                       [](const auto& one) { return one.first; });
+    if (own == absent_.rend()) return true;
+    const auto follows = [from = own->second - kPatience](const auto& one) { return one.second > from; };
+    absent_.erase(std::next(own).base());
+    crowd_ += static_cast<std::size_t>(std::ranges::count_if(absent_, follows));
+    return true;
+}
+
+void BatchQueue::responded(const void* connection, Instant now) {
+    if (absent_.size() == kAbsentMax) absent_.pop_front();
+    absent_.emplace_back(connection, now);
 }
 
 void BatchQueue::return_in_halves(std::span<const Member> members) {
@@ -35,18 +66,49 @@ bool BatchQueue::full() const {
     });
 }
 
+// Returns the size for which a call waits. Half of the crowd stays out, so that clients and server work at
+// the same time. A call never waits for the members of another call, whose endpoint may be frozen.
+std::size_t BatchQueue::wanted_size() const {
+    if (crowd_ < kCrowdMin || crowd_ <= members_in_flight_) return 1;
+    const std::size_t calls = last_finished_ < quick_until_ ? 2 : std::max<std::size_t>(2, calls_max());
+    return std::min({kWantedSizeMax, crowd_ / calls, crowd_ - members_in_flight_});
+}
+
+// Leaves members for the other free endpoints, and for busy endpoints that have less than their share.
+std::size_t BatchQueue::even_size() const {
+    const std::size_t free_endpoints = std::min(endpoints_.usable, calls_max() - in_flight_);
+    return std::min(divide_up(waiting_.size(), free_endpoints), divide_up(present(), endpoints_.usable));
+}
+
 std::optional<Instant> BatchQueue::next_deadline() const {
-    if (!may_send() || limits_.linger == Duration(0) || full()) return std::nullopt;
-    return waiting_.front().since + limits_.linger;
+    if (present() == 0 && concurrent_) return last_finished_ + kCrowdIdleMax;
+    if (!may_send() || full()) return std::nullopt;
+    if (limits_.linger != Duration(0)) return waiting_.front().since + limits_.linger;
+    if (!ready_since_ || *ready_since_ < suspended_until_ || waiting_.size() >= wanted_size())
+        return std::nullopt;
+    return std::clamp(waiting_.back().since, *ready_since_, *ready_since_ + kPatience) + kPatience;
 }
 
 std::vector<MemberId> BatchQueue::next(Instant now) {
-    if (!may_send() || now < next_deadline().value_or(now)) return {};
+    ready_since_ = may_send() ? std::optional(ready_since_.value_or(now)) : std::nullopt;
+    const std::optional<Instant> deadline = next_deadline();
+    if (now < deadline.value_or(now)) return {};
+    if (present() == 0) concurrent_ = false;
+    if (!std::exchange(ready_since_, std::nullopt)) return {};
+    const bool few = waiting_.size() < kCrowdMin / 2;
+    if (deadline && (few || now >= waiting_.back().since + kPatience)) {
+        suspended_until_ =
+            now + std::exchange(suspension_, std::min(4 * suspension_ + kPatience, kSuspensionMax));
+    } else if (waiting_.size() >= wanted_size() && wanted_size() > 1) {
+        suspended_until_ = now;
+        suspension_ = {};
+    }
+    const std::size_t size = std::max(wanted_size(), even_size());
     std::vector<MemberId> call;
     std::size_t items = 0;
     std::uint64_t bytes = 0;
     const std::uint64_t half = waiting_.front().half;
-    while (!waiting_.empty() && waiting_.front().half == half) {
+    while (!waiting_.empty() && waiting_.front().half == half && (half != 0 || call.size() < size)) {
         const Member& member = waiting_.front().member;
         items += member.items;
         bytes += member.bytes.value;
@@ -55,12 +117,16 @@ std::vector<MemberId> BatchQueue::next(Instant now) {
         waiting_.pop_front();
     }
     ++in_flight_;
+    members_in_flight_ += call.size();
     return call;
 }
 
-void BatchQueue::finished() {
+void BatchQueue::finished(std::size_t members, Instant began, Instant now) {
     require(in_flight_ != 0, "a batch call must end exactly once");
     --in_flight_;
+    members_in_flight_ -= members;
+    last_finished_ = now;
+    if (now - began < kQuickMember * static_cast<int>(members)) quick_until_ = now + std::chrono::seconds(1);
 }
 
 }  // namespace outrider::policy

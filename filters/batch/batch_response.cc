@@ -4,6 +4,7 @@
 #include <iterator>
 
 #include "base/bytes.h"
+#include "filters/batch/batch_request.h"
 
 namespace outrider::policy {
 namespace {
@@ -26,7 +27,10 @@ bool is_clickhouse_parse_error(std::string_view body) {
 AfterRefusal after_refusal(int status, std::string_view body, SecondTry second_try) {
     const bool bad_content =
         status == 400 || status == 413 || status == 422 || (status == 500 && is_clickhouse_parse_error(body));
-    if (second_try == SecondTry::kMayDouble)
+    // ClickHouse has stored the rows in their table before a materialized view refuses one.
+    const bool stored =
+        second_try == SecondTry::kAtomic && body.find("while pushing to view") != std::string_view::npos;
+    if (second_try == SecondTry::kMayDouble || stored)
         return bad_content ? AfterRefusal::kUnknown : AfterRefusal::kShareStatus;
     // One item may be forbidden, name something that is missing, or exist already.
     const bool bad_item = bad_content || status == 403 || status == 404 || status == 409 ||
@@ -43,11 +47,12 @@ bool is_for_every_client(std::string_view field_name) {
         "Signature-Input", "Trailer",
         // These count the rows of all clients.
         "X-ClickHouse-Progress", "X-ClickHouse-Summary",
-        // These echo the request whose head the call had.
-        "Request-Id", "X-Request-Id", "Traceparent", "Traceresponse", "Tracestate",
+        // These echo the request whose head the call had, as the trace fields do.
+        "Baggage", "X-ClickHouse-Query-Id",
         // InfluxDB quotes a refused line in this field.
         "X-Influxdb-Error"};
-    return std::none_of(std::begin(kWithheld), std::end(kWithheld),
+    return !is_trace_field(field_name) &&
+           std::none_of(std::begin(kWithheld), std::end(kWithheld),
                         [&](std::string_view name) { return iequals(name, field_name); });
 }
 

@@ -9,7 +9,7 @@ namespace outrider::policy {
 // Says what a second try of a refused call's items can do.
 enum class SecondTry : std::uint8_t {
     kMayDouble,  // the server may write partly
-    kAtomic,     // a refused call stored nothing
+    kAtomic,     // nothing is stored twice
     kSafe,       // the route has no effects
 };
 

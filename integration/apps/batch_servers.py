@@ -20,6 +20,7 @@ RECIPES = HERE.parents[1] / "docs" / "recipes"
 RECIPE_PORT = 8080
 # scripts/setup installs MLflow and llama.cpp from conda-forge into this directory.
 MODELS = "/usr/local/lib/outrider-tests/models/bin"
+NODE_MODULES = "/usr/local/lib/outrider-tests/node_modules"
 PATH = f"{os.environ['PATH']}:/usr/sbin"
 WITH_MODELS = ["env", f"PATH={MODELS}:{PATH}", "MLFLOW_DISABLE_TELEMETRY=true", "DO_NOT_TRACK=true"]
 START_SECONDS = 120
@@ -42,6 +43,7 @@ class Server:
 
     name = ""
     program = ""
+    package = ""  # its client in npm
     default_port = 0  # as in the recipe
     health = "/health"
     target = ""
@@ -71,6 +73,10 @@ class Server:
         block = re.findall(rf"^```{language}\n(.*?)^```$", page, re.M | re.S)[-1]
         ports = {RECIPE_PORT: sidecar_port, self.default_port: self.port}
         return re.sub(r"127\.0\.0\.1:(\d+)", lambda found: f"127.0.0.1:{ports[int(found[1])]}", block)
+
+    def client_command(self):
+        return ["env", f"NODE_PATH={NODE_MODULES}", "node", str(HERE / "batch_clients.js"), self.name,
+                str(self.port)]
 
     def item(self, number):
         """Returns the body of a request with one item."""
@@ -103,6 +109,7 @@ class Server:
 class ClickHouse(Server):
     name = "clickhouse"
     program = "clickhouse-server"
+    package = "@clickhouse/client"
     default_port = 8123
     health = "/ping"
     target = "/?query=INSERT+INTO+events+FORMAT+JSONEachRow"
@@ -139,6 +146,7 @@ class ClickHouse(Server):
 class InfluxDB(Server):
     name = "influxdb"
     program = "influxd"
+    package = "influx"
     default_port = 8086
     health = "/ping"
     target = "/write?db=metrics"
@@ -227,6 +235,7 @@ class Embeddings(Server):
 
     name = "embeddings"
     program = f"{MODELS}/llama-server"
+    package = "openai"
     default_port = 8000
     target = "/v1/embeddings"
     content_type = "application/json"
@@ -235,3 +244,6 @@ class Embeddings(Server):
         self.make_model()
         return [self.program, "--offline", "--embeddings", "--threads", "1", "--host", "127.0.0.1",
                 "--port", str(self.port), "--model", f"{self.directory}/model.gguf"]
+
+    def item(self, number):
+        return b'{"model":"small","input":"text %d"}' % number

@@ -13,7 +13,7 @@ import pytest
 
 from apps.batch_servers import (MODELS, START_SECONDS, ClickHouse, Embeddings, InfluxDB, MLflow,
                                 VictoriaMetrics, send)
-from harness import Process, free_port, not_applicable
+from harness import Process, free_port, node_environment, not_applicable
 from harness.clock import DEADLINE
 from harness.sidecar import Sidecar, wait_until
 
@@ -64,15 +64,32 @@ def servers():
 
 
 class Front(Sidecar):
-    """A sidecar that runs the server's recipe. `more` adds keys to its `batch`."""
+    """A sidecar that runs the server's recipe. `more` adds keys to its `batch`, and `form` is ClickHouse's.
 
-    def __init__(self, server, more=""):
-        self.server = server
-        super().__init__("", listeners=lambda _: server.recipe("toml", self.port).replace(
-            "{ format", "{ " + more + "format"))
+    With `more`, a first request has shown a 2xx, so that further ones are joined.
+    """
+
+    def __init__(self, server, more="", form="JSONCompactEachRow"):
+        self.server, self.more, self.calls_before = server, more, 0
+        super().__init__("", listeners=lambda _: server.recipe("toml", self.port)
+                         .replace("{ format", "{ " + more + "format").replace("JSONCompactEachRow", form)
+                         .replace("[route.batch]\n", "[route.batch]\n" + more.replace(", ", "\n")))
+
+    def __enter__(self):
+        super().__enter__()
+        if self.more:
+            self.prove(lambda: self.post(self.server.item(0)))
+        return self
+
+    def prove(self, request):
+        request()
+        if self.server.stored() is not None:
+            wait_until(self.server.stored, 20, "the first row", 0.2)
+        self.server.prepare()
+        self.calls_before += self.calls()
 
     def calls(self):
-        return self.json("/routes")["routes"][0]["batch"]["calls"]
+        return self.json("/routes")["routes"][0]["batch"]["calls"] - self.calls_before
 
     def post(self, body, target=None, fields=()):
         return send(self.port, target or self.server.target, body,
@@ -143,6 +160,19 @@ def test_many_clients_share_calls_and_each_item_counts_once(servers, kind, repor
         assert server.points_received() - before == len(responses)
 
 
+@pytest.mark.parametrize("kind", [ClickHouse, InfluxDB, Embeddings], ids=name)
+def test_the_official_client_in_its_simplest_form_shares_calls(servers, kind):
+    server, count = servers(kind), 640
+    with Front(server) as front:
+        run = json.loads(subprocess.check_output(
+            server.client_command(), input=json.dumps({"port": front.port, "count": count}), text=True,
+            env=node_environment(kind.package, "bench"), timeout=120))
+        assert (run["failed"], run["wrong"]) == ([], 0), run
+        assert front.json("/routes")["routes"][0]["batch"]["shared"] > count / 2
+    if kind in STORES:
+        assert_stored_once(server, range(count))
+
+
 @pytest.mark.parametrize("kind", STORES, ids=name)
 def test_compressed_requests_are_stored_beside_plain_ones(servers, kind):
     server = servers(kind)
@@ -154,12 +184,14 @@ def test_compressed_requests_are_stored_beside_plain_ones(servers, kind):
 
     with Front(server, LINGER) as front:
         assert_results(server, together(client, range(CLIENTS)))
+        assert front.json("/routes")["routes"][0]["batch"]["shared"] > CLIENTS / 2
     assert_stored_once(server, range(CLIENTS))
 
 
 @pytest.mark.parametrize("kind, bad", [
     (ClickHouse, b'{"id":"private"}'),
     (ClickHouse, b'{"id":99,"name":"private'),
+    (InfluxDB, b"load,host=a value=private 1"),
     (MLflow, b'{"instances":[["private",1,2,3]]}'),
     (MLflow, b'{"instances":[[1.0]]}'),
     (MLflow, b'{"instances":[]}'),
@@ -188,7 +220,8 @@ def test_a_bad_item_changes_nothing_for_others_and_gets_the_servers_response(ser
 @pytest.mark.parametrize("form, row", [("TSV", b"%d\tclick"), ("CSV", b'%d,"two\nlines"')])
 def test_clickhouse_takes_rows_with_and_without_a_final_newline(servers, form, row):
     server = servers(ClickHouse)
-    with Front(server, LINGER) as front:
+    with Front(server, LINGER, form) as front:
+        front.prove(lambda: front.post(row % 0, INSERT + form))
         bodies = [row % number + b"\n" * (number % 2) for number in range(CLIENTS)]
         assert_results(server, front.post_together(bodies, target=INSERT + form))
         assert 0 < front.calls() < CLIENTS / 2
@@ -198,7 +231,8 @@ def test_clickhouse_takes_rows_with_and_without_a_final_newline(servers, form, r
 def test_clickhouse_loses_no_row_after_a_semicolon(servers):
     """In one call, ClickHouse would ignore all rows after the first semicolon, and respond with 200."""
     server = servers(ClickHouse)
-    with Front(server, LINGER) as front:
+    with Front(server, LINGER, "Values") as front:
+        front.prove(lambda: front.post(b"(0,'')", INSERT + "Values"))
         bodies = [b"(%d,'click')" % number + b";" * (number % 2) for number in range(CLIENTS)]
         assert_results(server, front.post_together(bodies, target=INSERT + "Values"))
     assert_stored_once(server, range(CLIENTS))
@@ -206,18 +240,29 @@ def test_clickhouse_loses_no_row_after_a_semicolon(servers):
 
 def test_clickhouse_gets_binary_rows_unchanged(servers):
     server = servers(ClickHouse)
-    with Front(server, LINGER) as front:
+    with Front(server, LINGER, "RowBinary") as front:
+        front.prove(lambda: front.post(bytes(9), INSERT + "RowBinary"))
         bodies = [number.to_bytes(8, "little") + b"\x05click" for number in range(CLIENTS)]
         assert_results(server, front.post_together(bodies, target=INSERT + "RowBinary"))
     assert_stored_once(server, range(CLIENTS))
 
 
-def test_clickhouse_gets_each_query_id(servers):
+@pytest.mark.parametrize("target, body", [(INSERT + "CSVWithNames", b"id,name\n%d,a\n"),
+                                          ("/", b"INSERT INTO events FORMAT TSV\n%d\ta\n")])
+def test_clickhouses_recipe_batches_only_the_inserts_that_it_names(servers, target, body):
     server = servers(ClickHouse)
     with Front(server, LINGER) as front:
-        assert_results(server, together(lambda n: front.post(server.item(n), f"{server.target}&query_id={n}"),
-                                        range(CLIENTS)))
-        assert front.calls() == CLIENTS
+        assert_results(server, front.post_together([body % n for n in range(CLIENTS)], target=target))
+        assert front.calls() == 0
+    assert_stored_once(server, range(CLIENTS))
+
+
+def test_clickhouse_stores_no_row_twice_when_a_view_refuses_one(servers, request):
+    server = servers(ClickHouse)
+    with Front(server, LINGER) as front:
+        server.call("/", "CREATE MATERIALIZED VIEW v ENGINE = Log AS SELECT toUInt64(name) AS n FROM events")
+        request.addfinalizer(lambda: server.call("/", "DROP TABLE v"))
+        front.post_together([json.dumps({"id": n, "name": str(n or "bad")}) for n in range(CLIENTS)])
     assert_stored_once(server, range(CLIENTS))
 
 
@@ -245,20 +290,15 @@ def test_influxdb_keeps_every_row_of_one_series_without_timestamps(servers, line
     assert_stored_once(server, range(CLIENTS))
 
 
-def test_influxdb_writes_partly_so_nothing_is_sent_again(servers):
+def test_influxdb_overwrites_the_points_that_are_sent_again(servers):
     server = servers(InfluxDB)
-    before = server.points_received()
-    with Front(server, f'linger = "1s", max_items = {CLIENTS + 1}, ') as front:
-        responses = front.post_together([*items(server), b"load,host=a value=private 1"])
-        assert front.calls() == 1
-        for response in responses:
-            assert response.status == 502
-            assert "private" not in f"{response.body} {response.getheaders()}"
-        assert server.points_received() - before == CLIENTS
-        assert_stored_once(server, range(CLIENTS))
-
-        alone = front.post(b"load,host=a value=private 1")
-        assert alone.status == 400 and b"unable to parse" in alone.body
+    with Front(server, LINGER) as front:
+        server.call(server.target, server.item(0))
+        bad, *good = front.post_together([b'load,host=a value="text"',
+                                          *(b"load,host=a value=%d" % n for n in range(1, CLIENTS))])
+    assert bad.status == 400 and b"type conflict" in bad.body
+    assert_results(server, good)
+    assert_stored_once(server, range(CLIENTS))
 
 
 def test_influxdb_loses_no_row_between_two_open_quotes(servers):
@@ -289,7 +329,7 @@ def test_influxdbs_python_client_writes_and_queries(servers, compressed):
 
     with Front(server, LINGER) as front:
         assert all(together(write, range(CLIENTS)))
-        assert compressed or 0 < front.calls() < CLIENTS / 2
+        assert 0 < front.calls() < CLIENTS / 2
         with connect() as client:
             points = client.query("SELECT value FROM load").get_points()
             assert [point["value"] for point in points] == list(range(CLIENTS))
@@ -303,6 +343,7 @@ def test_influxdbs_shell_writes(servers):
                         "-execute", f"INSERT {server.item(number).decode()}"], check=True, timeout=DEADLINE)
 
     with Front(server, LINGER) as front:
+        front.prove(lambda: write(0))
         together(write, range(8))
         assert 0 < front.calls() < 8
     assert_stored_once(server, range(8))
@@ -319,6 +360,7 @@ def test_victoriametrics_takes_lines_of_json_with_timestamps(servers):
     with Front(server, LINGER) as front:
         front.listeners = front.listeners(front).replace("/import/prometheus", "/import")
         assert front.reload()[0] == 200
+        front.prove(lambda: front.post(bodies[0], "/api/v1/import"))
         assert_results(server, front.post_together(bodies, target="/api/v1/import"))
         assert 0 < front.calls() < CLIENTS / 2
     assert_stored_once(server, range(CLIENTS))
@@ -348,7 +390,7 @@ def assert_same_embeddings(server, request, status, response):
         assert response == expected
         return
     assert (response["model"], response["object"]) == (expected["model"], expected["object"])
-    assert response.get("usage") in (None, expected["usage"])
+    assert response["usage"].keys() == expected["usage"].keys()
     assert [each["index"] for each in response["data"]] == list(range(len(expected["data"])))
     for ours, theirs in zip(response["data"], expected["data"]):
         assert ours["embedding"] == pytest.approx(theirs["embedding"], abs=1e-3)

@@ -2,19 +2,26 @@
 import contextlib
 import gzip
 import json
+import pathlib
+import re
 import threading
+import zlib
 
 import pytest
 
+from harness import clock
 from harness.batches import STORE, behind, says, waiting
 from harness.clock import DEADLINE
 from harness.http2_upstream import Http2Upstream
-from harness.resilience import Gate, Subject, Turns, endpoints, flags_of, wait_until_idle
+from harness.resilience import Gate, Subject, Turns, endpoints, flags_of, resets, wait_until_idle
 from harness.sidecar import request_bytes, wait_until
 from harness.wire import RawClient
 
 LINES = {"format": "lines"}
+INFLUX = {"format": "influx"}
 FIELD = {"format": "json-field", "items": "/instances", "results": "/predictions"}
+REFERENCE = pathlib.Path(__file__).parents[2] / "docs/reference/batching.md"
+GZIP = [("Content-Encoding", "gzip")]
 FIELDS = [(b"X-Model", b"7"), (b"Set-Cookie", b"a=b"), (b"ETag", b'"1"'), (b"X-Request-Id", b"of-the-call")]
 
 
@@ -46,10 +53,24 @@ def ask(sidecar, data):
         return client.request(data, b"POST")
 
 
+def accepts(exchange):
+    """Sends a 2xx that the request's format can split."""
+    doubles(exchange) if exchange.read_body().startswith(b"{") else exchange.reply(status=204, body=b"")
+
+
+@contextlib.contextmanager
+def proven(serve, batch, script, first=post(b"m v=0 0"), **more):
+    """Yields a sidecar that joins requests like `first`, and its application."""
+    with endpoints(Turns(accepts, script)) as (app,):
+        sidecar = serve(app, batch, **more)
+        assert ask(sidecar, first).status < 300
+        app.requests.clear()
+        yield sidecar, app
+
+
 def share(serve, batch, script, requests, first=post(b"m v=0 0"), **more):
     """Makes the requests wait behind a first call. Returns their responses, and the later calls."""
-    with endpoints(Turns(gate := Gate(says(204, b"")), script)) as (app,):
-        sidecar = serve(app, batch, **more)
+    with proven(serve, batch, Turns(gate := Gate(accepts), script), first, **more) as (sidecar, app):
         with behind(sidecar, app, requests, first) as (_, clients):
             gate.open()
             return [client.response(b"POST") for client in clients], app.requests[1:]
@@ -92,30 +113,130 @@ def test_a_call_keeps_the_query_with_any_path(serve, batch, more, target):
     assert call.target == target
 
 
-@pytest.mark.parametrize("batch, other", [
-    (LINES, post(b"a", target="/write?db=b")),
-    (LINES, post(b"a", fields=[("Content-Type", "text/csv")])),
-    (LINES, post(b"a", fields=[("Authorization", "other")])),
-    (LINES, post(gzip.compress(b"a"), fields=[("Content-Encoding", "gzip")])),
-    (LINES, post(b"")),
-    (LINES, post(b'1,"open')),
-    ({**LINES, "max_items": 2}, post(b"a\nb\nc")),
-    ({**LINES, "max_bytes": "1KiB"}, post(b"a" * 2000)),
-    ({**LINES, "max_bytes": "1KiB"}, post(b"a" * 1024)),
-    ({"format": "influx"}, post(b"m v=1 1\nm v=2")),
-    (FIELD, instances(1, model="other")),
-    (FIELD, post(b'{"instances": "one text"}')),
-    (FIELD, post(b"{")),
-], ids=lambda value: value["format"] if isinstance(value, dict) else "")
-def test_a_request_that_cannot_share_does_not_wait_and_is_not_changed(serve, batch, other):
-    with endpoints(Turns(gate := Gate(), says(200, b"its own", FIELDS))) as (app,):
-        sidecar = serve(app, batch)
-        with behind(sidecar, app, [], instances(0) if batch is FIELD else post(b"m v=0 0")) as (first, _):
+@pytest.mark.parametrize("batch, other, why", [
+    (LINES, post(b"a", target="/write?db=b"), "unproven"),
+    (LINES, post(b"a", fields=[("Content-Type", "text/csv")]), "differs"),
+    (LINES, post(b"a", fields=[("Authorization", "other")]), "differs"),
+    (LINES, post(gzip.compress(b"a"), fields=[*GZIP, ("Authorization", "other")]), "differs"),
+    (LINES, post(gzip.compress(b"a")[:-1], fields=GZIP), "encoding"),
+    (LINES, post(gzip.compress(b"a" * (2 << 20)), fields=GZIP), "encoding"),
+    (LINES, post(b"a", fields=[("Content-Type", "multipart/mixed")]), "request"),
+    (LINES, post(b"a", fields=[("Idempotency-Key", "1")]), "key"),
+    (LINES, post(b"\n"), "body"),
+    (LINES, post(b'1,"open'), "body"),
+    ({**LINES, "queries": ["db=a"]}, post(b"a", target="/write?db=a&skip=1"), "query"),
+    ({**LINES, "max_items": 2}, post(b"a\nb\nc"), "too_large"),
+    ({**LINES, "max_bytes": "1KiB"}, post(b"a" * 2000), "too_large"),
+    ({**LINES, "max_bytes": "1KiB"}, post(b"a" * 1024), "too_large"),
+    (INFLUX, post(b"m v=1 1\nm v=2", "/write?precision=s"), "timestamp"),
+    (FIELD, instances(1, model="other"), "differs"),
+    (FIELD, post(b'{"instances": "one text"}'), "unproven"),
+    (FIELD, post(b"{"), "body"),
+], ids=lambda value: value if isinstance(value, str) else "")
+def test_a_request_that_cannot_share_does_not_wait_and_is_not_changed(serve, subject, batch, other, why):
+    usual = instances(0) if batch is FIELD else post(b"m v=0 0")
+    with proven(serve, batch, Turns(gate := Gate(), says(200, b"its own", FIELDS)), usual) as (sidecar, app):
+        with behind(sidecar, app, [], usual) as (first, _):
             response = ask(sidecar, other)
             gate.open()
             first.response()
         assert (response.status, response.body, response.one("set-cookie")) == (200, b"its own", b"a=b")
         assert app.requests[1].body == other.split(b"\r\n\r\n", 1)[1]
+        assert bool(app.requests[1].one("content-encoding")) == (b"gzip" in other)
+        assert subject.counted("outrider_batch_requests_total", outcome=why) == 1 + (why == "unproven")
+        assert f"| `{why}` |" in REFERENCE.read_text()
+
+
+def test_values_that_only_name_a_request_do_not_separate_requests(serve):
+    rows = re.findall(r"(?m)^\| (?:tracing libraries|balancers) .*", REFERENCE.read_text())
+    names = re.findall(r"`(.*?)`", (rows[0] + rows[1]).replace("*", "Id"))
+    requests = [post(b"a", f"/write?id={n}&db=%61", [(name, n) for name in names]) for n in "012"]
+    responses, (call,) = share(serve, {**LINES, "ignore_query": ["id"], "queries": ["db=a"]},
+                               says(204, b"", [(b"Sentry-Trace", b"1")]), requests[1:], requests[0])
+    assert (call.target, responses[1].one("sentry-trace")) == (b"/write?db=%61", None)
+
+
+def test_compressed_bodies_are_joined_with_plain_ones(serve):
+    requests = [post(gzip.compress(b"a"), fields=GZIP), post(b"b"),
+                post(zlib.compress(b"c"), fields=[("Content-Encoding", "deflate")])]
+    _, (call,) = share(serve, LINES, accepts, requests)
+    assert (call.body, call.one("content-encoding")) == (b"a\nb\nc\n", None)
+
+
+def test_each_request_gets_one_time_of_its_own_and_keeps_it_when_sent_again(serve):
+    _, (call, *halves) = share(serve, {**INFLUX, "atomic": True}, Turns(says(400), accepts),
+                               [post(b"m v=1\nn v=2\nm v=3 3"), post(gzip.compress(b"m v=4"), fields=GZIP)])
+    one, same, given, other = (int(line.split()[2]) for line in call.body.splitlines())
+    assert 10 ** 18 < one == same < other and given == 3
+    assert b"".join(half.body + b"\n" for half in halves) == call.body
+    assert halves[1].one("content-encoding") is None
+
+
+def test_before_a_server_whose_2xx_has_a_body_nothing_waits_and_routes_says_why(subject):
+    gates = Gate(says(200, b"own")), Gate(says(200, b"own"))
+    with endpoints(Turns(gates[0], gates[0], accepts, gates[1])) as (app,):
+        sidecar = subject.serve(app.port, batch=LINES, more=STORE, route_name="bulk")
+        for gate in gates:
+            with behind(sidecar, app, [post(b"b")], post(b"a"), queued=False) as (first, (second,)):
+                wait_until(lambda: gate.waiting == 2)
+                gate.open()
+                assert first.response().body == second.response().body == b"own"
+            assert ask(sidecar, post(b"c")).status < 300
+    shown = sidecar.json("/routes")["routes"][0]["batch"]
+    assert (shown["shared"], shown["alone"]) == (0, 6) and "cannot split" in shown["alone_reason"]
+
+
+def test_waiting_requests_leave_alone_after_a_2xx_that_cannot_be_split(serve):
+    one, later = Gate(says(200, b"own")), Gate(says(200, b"own"))
+    with proven(serve, LINES, Turns(one, later)) as (sidecar, app):
+        with behind(sidecar, app, [post(b"b"), post(b"c")], post(b"a")) as (_, clients):
+            one.open()
+            wait_until(lambda: later.waiting == 2)
+            later.open()
+            assert [client.response().body for client in clients] == [b"own"] * 2
+
+
+def test_a_safe_route_sends_each_request_alone_after_a_shared_2xx_that_cannot_be_split(serve):
+    responses, calls = share(serve, LINES, says(200, b"own"), [post(b"a"), post(b"b"), post(b"c")], safe=True)
+    assert [one.body for one in responses] == [b"own"] * 3
+    assert sorted(one.body for one in calls[1:]) == [b"a", b"b", b"c"]
+
+
+def test_a_safe_call_is_repeated_after_a_reset_as_its_requests_would_be(serve):
+    responses, calls = share(serve, LINES, Turns(resets, accepts), [post(b"a"), post(b"b")], safe=True)
+    assert ([one.status for one in responses], calls[-1].body) == ([204, 204], b"a\nb\n")
+
+
+@pytest.mark.parametrize("body", [b"fits", b'"declined'])
+def test_the_default_timeout_does_not_cut_a_request_that_has_left(serve, body):
+    script = Turns(gate := Gate(accepts), accepts)
+    with proven(serve, LINES, script, cluster_keys={"read_timeout": "1h"}) as (sidecar, app):
+        with behind(sidecar, app, [], post(body)) as (first, _):
+            clock.advance(301)
+            assert ask(sidecar, post(b"next")).status == 204
+            gate.open()
+            assert first.response().status == 204
+
+
+@pytest.mark.parametrize("balance", ["round-robin", "least-request"])
+def test_each_endpoint_gets_a_call_and_frozen_ones_get_no_second(subject, balance):
+    frozen, busy = Gate(accepts), Gate(accepts)
+    with endpoints(*[script := Turns(accepts, frozen, frozen, busy)] * 3) as apps:
+        sidecar = subject.serve(*(app.port for app in apps), batch=LINES, more=STORE,
+                                cluster_keys={"balance": balance})
+        ask(sidecar, post(b"proof"))
+        with contextlib.ExitStack() as stack:
+            clients = [stack.enter_context(RawClient(sidecar.port)) for _ in range(5)]
+            for number, client in enumerate(clients, 1):
+                client.send(post(b"a"))
+                expected = (min(number, 3), max(number - 3, 0))
+                wait_until(lambda: (script.count() - 1, waiting(sidecar)) == expected)
+            busy.open()
+            assert [client.response().status for client in clients[2:]] == [204] * 3
+            assert [ask(sidecar, post(b"a")).status for _ in range(6)] == [204] * 6
+            frozen.open()
+            assert [client.response().status for client in clients[:2]] == [204] * 2
+        assert sorted(sum(one.body != b"proof" for one in app.requests) for app in apps) == [1, 1, 8]
 
 
 def test_a_chunked_body_above_max_bytes_goes_alone(serve):
@@ -146,15 +267,14 @@ def test_a_client_that_does_not_read_its_response_does_not_hold_up_the_queue(ser
             while True:
                 exchange.send(b"x" * 65536)
 
-    with endpoints(Turns(endless, says(204, b""))) as (app,):
-        sidecar = serve(app, LINES)
+    with proven(serve, LINES, Turns(endless, accepts)) as (sidecar, app):
         with behind(sidecar, app, [], post(b"a")) as (first, _):
             assert ask(sidecar, post(b"b")).status == 204
             first.reset()
 
 
 def test_a_body_for_a_call_of_several_gives_502_and_an_alert(serve, subject):
-    responses, calls = share(serve, LINES, says(200, b"private"), [post(b"a"), post(b"b")], safe=True)
+    responses, calls = share(serve, LINES, says(200, b"private"), [post(b"a"), post(b"b")])
     assert [(one.status, b"private" in one.body) for one in responses] == [(502, False)] * 2
     assert len(calls) == 1
     wait_until(lambda: any("the response to a batch" in alert["what"]
@@ -162,8 +282,8 @@ def test_a_body_for_a_call_of_several_gives_502_and_an_alert(serve, subject):
 
 
 def test_max_in_flight_says_how_many_calls_run_at_once(serve):
-    with endpoints(gate := Gate(says(204, b""))) as (app,), contextlib.ExitStack() as stack:
-        sidecar = serve(app, {**LINES, "max_in_flight": 3})
+    batch, gate = {**LINES, "max_in_flight": 3}, Gate(accepts)
+    with proven(serve, batch, gate) as (sidecar, app), contextlib.ExitStack() as stack:
         clients = [stack.enter_context(RawClient(sidecar.port)) for _ in range(6)]
         for number, client in enumerate(clients, 1):
             client.send(post(b"%d" % number))
@@ -182,18 +302,28 @@ def test_each_client_gets_its_own_results_in_the_servers_shape(serve):
     responses, (call,) = share(serve, FIELD, doubles, requests, first=instances(0))
     assert json.loads(call.body) == {"instances": [1, 2, 1e308, 10 ** 30]}
     assert [json.loads(one.body) for one in responses] == [
-        {"model": "m", "predictions": own} for own in ([2], [4, float("inf")], [2 * 10 ** 30])]
+        {"model": "m", "predictions": own, "usage": {"items": used}}
+        for own, used in (([2], 0), ([4, float("inf")], 1), ([2 * 10 ** 30], 3))]
+    assert {one.one("outrider-usage") for one in responses} == {b"estimate"}
     assert [(one.one("x-model"), one.one("etag")) for one in responses] == [(b"7", None)] * 3
 
 
-def test_renumber_matches_results_that_are_out_of_order(serve):
+@pytest.mark.parametrize("codings, passed_on", [("gzip, deflate", b"gzip, deflate"), ("gzip, br", None)])
+def test_renumber_matches_compressed_results_that_are_out_of_order(serve, codings, passed_on):
     def embeds(exchange):
         texts = json.loads(exchange.read_body())["instances"]
         results = [{"index": index, "of": text} for index, text in enumerate(texts)]
-        exchange.reply(body=json.dumps({"predictions": results[::-1]}).encode())
+        exchange.reply(body=gzip.compress(json.dumps({"predictions": results[::-1]}).encode()),
+                       fields=[(b"Content-Encoding", b"gzip")])
 
-    responses, _ = share(serve, {**FIELD, "renumber": "index"}, embeds, [instances("a"), instances("b", "c")],
-                         first=instances("first"))
+    with endpoints(Turns(embeds, gate := Gate(embeds))) as (app,):
+        sidecar = serve(app, {**FIELD, "renumber": "index"})
+        ask(sidecar, post(b'{"instances": [""]}', fields=[("Accept-Encoding", codings)]))
+        assert app.requests[0].one("accept-encoding") == passed_on
+        requests = [post(b'{"instances": "a"}'), instances("b", "c")]
+        with behind(sidecar, app, requests, instances("first")) as (_, clients):
+            gate.open()
+            responses = [client.response() for client in clients]
     assert [json.loads(one.body)["predictions"] for one in responses] == [
         [{"index": 0, "of": "a"}], [{"index": 0, "of": "b"}, {"index": 1, "of": "c"}]]
 
@@ -236,6 +366,10 @@ def test_clients_of_both_protocols_share_a_call_to_an_upstream_of_either(serve, 
         else:
             (app,) = stack.enter_context(endpoints(lambda one: one.reply(body=result_of(one.read_body()))))
         sidecar = serve(app, batch, cluster_keys={"protocol": protocol})
+        released.set()
+        ask(sidecar, post(b"proof") if batch is LINES else instances(0))
+        released.clear()
+        calls.clear()
         clients = [stack.enter_context(RawClient(sidecar.port, timeout=DEADLINE, http2=number % 2 == 1))
                    for number in range(4)]
         for number, client in enumerate(clients):
@@ -289,11 +423,11 @@ def test_elsewhere_a_refused_call_gives_502_and_leaves_keys_unknown(serve, subje
 
 
 @pytest.mark.parametrize("name", ["lines", "influx"])
-def test_atomic_is_advised_with_its_condition_and_never_for_influx(serve, subject, name):
+def test_atomic_is_advised_with_its_condition(serve, subject, name):
     responses, _ = share(serve, {"format": name}, says(400), [post(b"m v=1 1"), post(b"m v=2 2")])
     for one in responses:
         assert one.status == 502
-        assert (b"atomic" in one.body) == (b"Only if the server stores all" in one.body) == (name == "lines")
+        assert b"atomic" in one.body and b"Only if the server stores all" in one.body
     assert "atomic" not in str(subject.sidecar.json("/overview?brief")["alerts"])
 
 

@@ -6,6 +6,7 @@ run, and OUTRIDER_EVERYTHING_SECONDS makes it longer (`scripts/soak everything`)
 import collections
 import concurrent.futures
 import contextlib
+import gzip
 import itertools
 import json
 import os
@@ -80,14 +81,16 @@ class World(contextlib.ExitStack):
     def execute(self, target, body, caller):
         """Returns a status, a body and a cookie, or None to cut the exchange."""
         (name, kind), rng = re.split("[/?]", target)[1:3], random.Random(self.rng.random())
+        body = gzip.decompress(body) if body.startswith(b"\x1f") else body
         request = json.loads(body) if name == "json-field" else {"in": body.decode().splitlines()}
         rows, database = request["in"], request.get("db") or target.rpartition("=")[2]
         names = set(NAME.findall(body.decode()))
         if len(names) > 1:
             self.shared.append((name, kind))
         if (any(f",by={caller},db={database}," not in row for row in rows)
-                or (name == "influx" and len(names) > 1 and not all(row.endswith(" 1") for row in rows))):
+                or (name == "influx" and len(names) > 1 and not all(row.count(" ") == 2 for row in rows))):
             self.wrong_calls.append((target, caller, body))
+        rows = [re.sub(r" \d{19}$", "", row) for row in rows]  # removes the sidecar's timestamps
         clock.sleep(rng.choice([0.02, 0.08] * 25 + [0.4, 0.6]))
         cookie, bad = "of=" + ".".join(names), [row for row in rows if "v=bad" in row]
         if rng.random() < 0.04:
@@ -124,6 +127,8 @@ class World(contextlib.ExitStack):
                 else "\n".join(write.rows) + "\n" * (int(write.name[-1]) % 2)).encode()
         fields = [("Authorization", write.caller)] + [("Idempotency-Key", write.name)] * is_keyed
         fields += [("Outrider-Deadline-Ms", rng.choice([5, 30, 80, 300]))] * (rng.random() < 0.1)
+        if int(write.name[-2]) < 2:
+            body, fields = gzip.compress(body, mtime=0), [*fields, ("Content-Encoding", "gzip")]
         target = f"/{write.format}/{write.kind}" + f"?db={write.database}" * (not is_json)
         head = request_bytes(target, "test", [*fields, ("Transfer-Encoding", "chunked")], "POST")
         data = rng.choice([request_bytes(target, "test", fields, "POST", body), head + chunked(body, rng)])

@@ -3,6 +3,7 @@
 #include <charconv>
 #include <cmath>
 #include <limits>
+#include <numeric>
 
 #include <unistd.h>
 
@@ -142,12 +143,19 @@ Json batch_json(const RouteEntry& route) {
     std::uint64_t requests = 0;
     std::uint64_t calls = 0;
     std::int64_t waiting = 0;
+    std::array<std::uint64_t, std::size(policy::kBatchOutcomes)> outcomes{};
     for (const BatchMetrics& cell : route.batch) {
         requests += cell.size->sum();
         calls += cell.size->count();
         waiting += cell.waiting->value();
+        for (std::size_t i = 0; i < outcomes.size(); ++i)
+            outcomes[i] += cell.outcomes[i]->value();
     }
     Json out = {{"calls", calls}, {"requests", requests}, {"waiting", waiting}, {"sizes", sizes_json(route)}};
+    out["shared"] = std::exchange(outcomes[static_cast<std::size_t>(policy::BatchOutcome::kShared)], 0);
+    out["alone"] = std::accumulate(outcomes.begin(), outcomes.end(), std::uint64_t{0});
+    const auto commonest = std::ranges::max_element(outcomes) - outcomes.begin();
+    if (out["alone"] != 0) out["alone_reason"] = policy::kBatchOutcomes[commonest].reason;
     if (!route.settings->batch->path.empty()) out["path"] = route.settings->batch->path;
     if (calls != 0) out["mean_size"] = static_cast<double>(requests) / static_cast<double>(calls);
     return out;

@@ -226,7 +226,8 @@ function extras() {
       [s.store, ' ', h('span', {class: 'soft'}, s.kind)], h('span', {class: 'dot ' + (s.ok ? 'good' : s.works ? 'warn' : 'bad')}, s.ok ? 'works' : s.problem),
       known(s.in_flight), known(s.done),
       s.unknown ? h('a', {class: 'warn', href: `/idempotency/${s.store}?state=unknown`}, count(s.unknown)) : known(s.unknown)])) : null,
-    batches.length ? part('Batches', [['Route', 't'], ['Requests', ''], ['Calls', ''], ['Waiting', '']], batches.map(r => [r.name, count(r.batch.requests), count(r.batch.calls), count(r.batch.waiting)])) : null,
+    batches.length ? part('Batches', [['Route', 't'], ['Calls', ''], ['Waiting', ''], ['Shared a call', ''], ['Went alone', ''], ['Commonest reason', 't']],
+      batches.map(r => [r.name, count(r.batch.calls), count(r.batch.waiting), count(r.batch.shared), count(r.batch.alone), r.batch.alone_reason || ''])) : null,
     shared.length ? part('Collapse', [['Route', 't'], ['Requests', ''], ['Served by a shared call', '']], shared.map(r => [r.name, count(r.requests), count(r.collapse.collapsed)])) : null,
     pipelines.length ? part('Pipelining', [['Endpoint', 't'], ['Pipelined', ''], ['Pooled to keep users apart', 'wide'], ['Mean wait behind others', '']], pipelines) : null,
   ];

@@ -2,6 +2,7 @@
 #include <algorithm>
 
 #include "base/bytes.h"
+#include "filters/batch/batch_request.h"
 #include "filters/batch/batch_response.h"
 #include "proxy/layers/batch_parts.h"
 #include "proxy/request/worker_context.h"
@@ -13,10 +14,16 @@ namespace {
 constexpr std::string_view kRefusedWithOthers =
     "The application gave this status to a batch of several requests. Its response body is withheld, "
     "because it may quote other clients' requests.";
-// The format influx does not get this advice, because InfluxDB stores the good lines of a refused call.
 constexpr const char* kAtomicAdvice =
-    " Only if the server stores all of a call or nothing, set route.batch.atomic: then a bad item fails only "
-    "its own client. With any other server, that setting stores items twice.";
+    " Only if the server stores all of a call or nothing, or overwrites an item that is sent again, set "
+    "route.batch.atomic: then a bad item fails only its own client. With any other server, that setting "
+    "stores items twice.";
+
+bool can_inflate_all(std::string_view codings) {
+    bool all = true;
+    for_each_list_element(codings, [&](std::string_view one) { all &= policy::can_inflate(one); });
+    return all;
+}
 
 bool has_field(std::span<const std::pair<std::string, std::string>> fields, std::string_view name) {
     return std::any_of(fields.begin(), fields.end(),
@@ -29,14 +36,18 @@ Instant ends_by(const Request& request) {
 
 }  // namespace
 
-BatchLayer::Batch::Batch(const Ref<BatchLayer>& layer, const Ref<Group>& group,
-                         std::span<const policy::MemberId> ids)
-    : layer_(layer), group_(group) {
-    slots_.reserve(ids.size());
-    for (const policy::MemberId id : ids) {
-        Part* const part = group->waiting.extract(id).mapped();
-        part->enter(*this);
-        slots_.push_back({part, part->request, std::move(part->item)});
+BatchLayer::Batch::Batch(const Ref<BatchLayer>& layer, const Ref<Group>& group, std::span<Part* const> parts,
+                         policy::BatchOutcome outcome)
+    : layer_(layer),
+      group_(group),
+      began_(layer->worker_.loop().now()),
+      queued_size_(group ? parts.size() : 0) {
+    slots_.reserve(parts.size());
+    for (Part* const part : parts) {
+        part->enter(*this, outcome);
+        // An item that is sent again must keep its timestamps, so that it overwrites itself.
+        if (parts.size() > 1 || !layer->settings_.keeps_format()) part->item.received.clear();
+        slots_.push_back({part, part->request, std::move(part->item), part->target});
     }
 }
 
@@ -52,23 +63,32 @@ void BatchLayer::Batch::begin() {
     request_->begin_batch(*head_owner_);
     write_head();
     compose();
-    if (const auto left = request_->time_left(layer_->worker_.loop().now()))
-        layer_->worker_.loop().schedule(*this, *left);
+    if (group_) {
+        ++group_->batches;
+        group_->calls.push_back(&request_->endpoint);
+        request_->batch_calls = &group_->calls;
+    }
+    const config::RouteSettings& route = *request_->route->settings;
+    request_->no_implicit_retry = !route.safe || request_->owns_key();
+    if (const auto left = request_->time_left(began_); left || route.timeout != Duration(0))
+        layer_->worker_.loop().schedule(*this, left.value_or(route.timeout));
     call_ = layer_->next_->handle(request_, *this);
     call_->start();
 }
 
 // Drops the fields that belong to one part. An idempotency key covers only its own request, and this layer
-// cannot decompress a response.
+// must be able to read the response to a shared call or to an unproven target.
 void BatchLayer::Batch::write_head() {
     const config::BatchSettings& settings = layer_->settings_;
     const auto& idempotency = request_->route->settings->idempotency;
     http::RequestHead& head = request_->head();
     for (http::FieldRef& f : head.all()) {
         const std::string_view name = head.name(f);
+        const bool drops_codings = iequals(name, "Accept-Encoding") &&
+                                   (!passes_through() || (!group_ && !can_inflate_all(head.value(f))));
         f.dropped |= f.id == http::FieldId::kTrailer || f.id == http::FieldId::kExpect ||
-                     (f.id == http::FieldId::kContentType && !settings.keeps_format()) ||
-                     (!passes_through() && iequals(name, "Accept-Encoding")) ||
+                     (f.id == http::FieldId::kContentType && !settings.keeps_format()) || drops_codings ||
+                     (slots_.front().item.received.empty() && iequals(name, "Content-Encoding")) ||
                      (idempotency && idempotency->key_in_field(name));
     }
     filters::Context& context = request_->context;
@@ -76,8 +96,11 @@ void BatchLayer::Batch::write_head() {
         const bool ndjson = settings.format == BatchFormat::kNdjson;
         context.edits.added.add("Content-Type", ndjson ? "application/x-ndjson" : "application/json");
     }
-    if (settings.path.empty()) return;
-    context.target = request_->arena.join({settings.path, head.query().empty() ? "" : "?", head.query()});
+    if (!settings.path.empty())
+        context.target = request_->arena.join({settings.path, head.query().empty() ? "" : "?", head.query()});
+    if (!passes_through())
+        context.target =
+            request_->arena.copy(policy::without_parameters(context.target, settings.ignore_query));
 }
 
 std::vector<const policy::BatchItem*> BatchLayer::Batch::items() const {
@@ -97,14 +120,16 @@ void BatchLayer::Batch::compose() {
         if (const std::optional<Instant> end = slot.request->attempt_end)
             request_->attempt_end = std::min(request_->attempt_end.value_or(*end), *end);
     }
-    request_->body.replace(policy::batch_body(layer_->settings_.format, items()));
+    const std::string& received = slots_.front().item.received;
+    request_->body.replace(received.empty() ? policy::batch_body(layer_->settings_.format, items())
+                                            : received);
     http::RequestHead& head = request_->head();
     head.framing = http::Framing::kLength;
     head.content_length = request_->body.size();
 }
 
 void BatchLayer::Batch::on_progress(Progress progress) {
-    if (in_flight_) group_->set_stalled(progress == Progress::kWaiting);
+    if (queued_size_ != 0) group_->set_stalled(progress == Progress::kWaiting);
     for (const Slot& slot : slots_)
         if (slot.part != nullptr) slot.part->sink().on_progress(progress);
 }
@@ -141,7 +166,9 @@ void BatchLayer::Batch::expire_unless_awaited() {
     if (std::ranges::none_of(slots_, &Slot::awaited)) layer_->worker_.loop().schedule(*this, Duration(0));
 }
 
+// A call without a total limit goes on after the route's timeout, but no longer holds up its queue.
 void BatchLayer::Batch::on_timeout(Instant) {
+    if (!request_->context.time_left && std::ranges::any_of(slots_, &Slot::awaited)) return dequeue();
     call_->expire();
 }
 
@@ -159,8 +186,9 @@ void BatchLayer::Batch::on_overdue(const Failed& failed) {
 
 // Lets the group's next call begin.
 void BatchLayer::Batch::dequeue() {
-    if (!std::exchange(in_flight_, false)) return;
-    group_->queue.finished();
+    if (queued_size_ == 0) return;
+    group_->queue.finished(std::exchange(queued_size_, 0), began_, layer_->worker_.loop().now());
+    std::erase(group_->calls, &request_->endpoint);
     group_->set_stalled(false);
     layer_->changed(group_);
 }
@@ -169,6 +197,10 @@ void BatchLayer::Batch::end_call() {
     layer_->worker_.loop().cancel(*this);
     call_.reset();
     dequeue();
+    if (group_) {
+        --group_->batches;
+        layer_->changed(group_);
+    }
     for (const Slot& slot : slots_)
         copy_log_fields(*slot.request);
     layer_->worker_.loop().defer_delete(*this);
@@ -202,12 +234,12 @@ std::size_t BatchLayer::Batch::response_limit() const {
 
 void BatchLayer::Batch::on_head(http::ResponseHead& head) {
     status_ = head.status;
+    content_encoding_ = head.value_of("Content-Encoding");
     if (passes_through()) {
         copy_log_fields(*only_part().request);
         only_part().note_other_attempts();
         return only_part().sink().on_head(head);
     }
-    content_encoding_ = head.value_of("Content-Encoding");
     for (const http::FieldRef& f : head.all()) {
         if (!f.dropped && f.id != http::FieldId::kTransferEncoding &&
             policy::is_for_every_client(head.name(f)))
@@ -216,7 +248,14 @@ void BatchLayer::Batch::on_head(http::ResponseHead& head) {
 }
 
 void BatchLayer::Batch::on_body(std::span<const std::string_view> slices, SliceLifetime valid) {
-    if (passes_through()) return only_part().sink().on_body(slices, valid);
+    if (passes_through()) {
+        for (const std::string_view s : slices) {
+            body_truncated_ = body_truncated_ || response_body_.size() + s.size() > kResponseMax ||
+                              !request_->reserve_bytes(s.size());
+            if (!body_truncated_) response_body_.append(s);
+        }
+        return only_part().sink().on_body(slices, valid);
+    }
     for (const std::string_view s : slices) {
         const bool fits = response_body_.size() + s.size() <= kResponseMax;
         if (!fits && slots_.size() > 1 && request_->route->settings->safe) {
@@ -241,7 +280,10 @@ void BatchLayer::Batch::on_failed(const Failed& failed) {
 
 void BatchLayer::Batch::on_end(std::span<const http::Field> trailers) {
     end_call();
-    if (passes_through()) return only_part().end_response(trailers);
+    if (passes_through()) {
+        check_lone_response();
+        return only_part().end_response(trailers);
+    }
     if (status_ / 100 != 2) return on_refused();
     split_response();
 }
@@ -295,14 +337,15 @@ void BatchLayer::Batch::on_refused() {
                              "The server responded " + std::to_string(status_) +
                                  " to a batch of several requests, and may have stored a part of it. This "
                                  "request may have taken effect, and was not sent again." +
-                                 (layer_->settings_.format == BatchFormat::kInflux ? "" : kAtomicAdvice),
+                                 (layer_->settings_.atomic ? "" : kAtomicAdvice),
                              {},
                              true});
     }
 }
 
 void BatchLayer::Batch::send_halves() {
-    not_executed_ = !request_->other_attempt_sent;
+    // InfluxDB has stored the good lines of a refused call.
+    not_executed_ = !request_->other_attempt_sent && layer_->settings_.format != BatchFormat::kInflux;
     std::vector<policy::BatchQueue::Member> members;
     for (Slot& slot : slots_) {
         if (slot.awaited()) {
@@ -317,13 +360,34 @@ void BatchLayer::Batch::send_halves() {
     group_->queue.return_in_halves(members);
 }
 
+// Returns false if the body stays compressed.
+bool BatchLayer::Batch::inflate_response() {
+    std::optional<std::string> plain = policy::inflated(content_encoding_, response_body_, kResponseMax);
+    if (!plain)
+        return content_encoding_.empty() || iequals(content_encoding_, "identity") || response_body_.empty();
+    response_body_ = std::move(*plain);
+    return true;
+}
+
+void BatchLayer::Batch::check_lone_response() {
+    if (status_ / 100 != 2 || body_truncated_ || !inflate_response()) return;
+    layer_->record_proof(slots_.front().target, layer_->splitter_.split(items(), response_body_).ok());
+}
+
 void BatchLayer::Batch::split_response() {
     const config::BatchSettings& settings = layer_->settings_;
     // A server that says 204 has done the work and has no results. A failure would make clients send again.
     const bool positional =
         settings.format == BatchFormat::kJsonArray || settings.format == BatchFormat::kNdjson;
     if (status_ == 204 && positional && !settings.envelope) return deliver_to_all({}, {});
+    inflate_response();
     const auto split = layer_->splitter_.split(items(), response_body_);
+    if (!split && settings.keeps_format()) {
+        for (const Slot& slot : slots_)
+            layer_->record_proof(slot.target, false);
+        // The queue then sends each part alone.
+        if (request_->route->settings->safe) return send_halves();
+    }
     if (!split) return fail_all({Failure::kBatchResponse, split.error().message, {}, true});
     for (std::size_t i = 0; i < slots_.size(); ++i) {
         if (slots_[i].part == nullptr) continue;

@@ -1,12 +1,34 @@
 #include "proxy/layers/batch_layer.h"
 
+#include <atomic>
+
+#include "filters/batch/batch_lines.h"
+#include "filters/batch/batch_request.h"
 #include "proxy/layers/batch_parts.h"
 #include "proxy/layers/stored_response.h"
 #include "proxy/request/worker_context.h"
 
 namespace outrider::proxy {
 
+using policy::BatchOutcome;
+
 namespace {
+
+// No event tells a queue that a further endpoint has become usable.
+constexpr Duration kEndpointsCheckInterval = std::chrono::milliseconds(100);
+
+// Gives each request of this process a microsecond of its own. The random nanoseconds keep sidecars apart.
+std::int64_t distinct_unix_nanos(WorkerContext& worker) {
+    constexpr std::int64_t kAheadMicrosMax = 60'000'000;  // more: the clock was set back
+    static std::atomic<std::int64_t> latest{0};
+    const std::int64_t now = worker.loop().wall().unix_micros;
+    std::int64_t last = latest.load();
+    std::int64_t own = 0;
+    do {
+        own = last >= now && last - now < kAheadMicrosMax ? last + 1 : now;
+    } while (!latest.compare_exchange_weak(last, own));
+    return own * 1000 + static_cast<std::int64_t>(worker.random().below(1000));
+}
 
 policy::BatchShape shape_of(const config::BatchSettings& settings) {
     return {settings.format, settings.envelope, settings.items, settings.results, settings.renumber};
@@ -30,8 +52,22 @@ BatchLayer::BatchLayer(WorkerContext& worker, const config::BatchSettings& setti
 BatchLayer::~BatchLayer() = default;
 
 ResponseHandle BatchLayer::handle(const Ref<Request>& request, ResponseSink& sink) {
-    if (request->context.batch_group.empty()) return next_->handle(request, sink);
-    return ResponseHandle(new Part(*this, request, sink));
+    if (!request->context.batch_group.empty()) return ResponseHandle(new Part(*this, request, sink));
+    count(request->context.why_unbatched);
+    return next_->handle(request, sink);
+}
+
+BatchOutcome BatchLayer::proof_of(std::uint64_t target) const {
+    if (!settings_.keeps_format()) return BatchOutcome::kShared;
+    const auto found = splittable_.find(target);
+    if (found == splittable_.end()) return BatchOutcome::kUnproven;
+    return found->second ? BatchOutcome::kShared : BatchOutcome::kUnsplittable;
+}
+
+void BatchLayer::record_proof(std::uint64_t target, bool splittable) {
+    if (splittable_.size() >= kTargetsMax && !splittable_.contains(target)) splittable_.clear();
+    splittable_.try_emplace(target, true).first->second &= splittable;
+    any_unsplittable_ |= !splittable;
 }
 
 // ---- queues -----------------------------------------------------------------------------------------------
@@ -59,6 +95,31 @@ void BatchLayer::Group::set_stalled(bool now) {
         part->sink().on_progress(now ? Progress::kWaiting : Progress::kSending);
 }
 
+// Each call of a weighted route draws its cluster, so the largest cluster counts.
+policy::BatchQueue::Endpoints BatchLayer::Group::endpoints() const {
+    const Request& request = *waiting.begin()->second->request;
+    if (request.hooks && request.hooks->pinned_endpoint()) return {};
+    std::size_t usable = 0;
+    bool panic = false;
+    for (std::size_t i = 0; i < request.route->clusters.size(); ++i) {
+        if (!request.route->pick && i != request.context.choice) continue;
+        const std::size_t index = request.route->clusters[i];
+        // The requests of a group have the same hash key, unless that key is their address.
+        const auto& hashed = request.configuration->shared->clusters[index].settings->hash_key;
+        const bool sticks = hashed && hashed->kind != config::Selector::Kind::kSource;
+        WorkerCluster& cluster = *request.configuration->clusters[index];
+        usable = std::max(usable, std::min<std::size_t>(cluster.usable_count(), sticks ? 1 : SIZE_MAX));
+        panic |= cluster.panic();
+    }
+    if (usable == 0) return {};
+    const auto is_stranded = [panic](const Ref<Endpoint>* call) {
+        const Endpoint* const at = call->get();
+        return at != nullptr &&
+               (at->removed() || (!panic && at->address.health && !at->address.health->usable()));
+    };
+    return {usable, static_cast<std::size_t>(std::ranges::count_if(calls, is_stranded))};
+}
+
 void BatchLayer::on_turn_end() {
     while (Part* const part = failing_.front()) {
         part->leave_list();
@@ -66,7 +127,6 @@ void BatchLayer::on_turn_end() {
     }
     for (const Ref<Group>& group : std::exchange(changed_, {}))
         send_from(group);
-    arm();
 }
 
 void BatchLayer::on_timeout(Instant) {
@@ -74,28 +134,34 @@ void BatchLayer::on_timeout(Instant) {
         changed(group);
 }
 
-void BatchLayer::arm() {
-    if (settings_.linger == Duration(0)) return;  // no part has a deadline
-    std::optional<Instant> first;
-    for (const auto& [key, group] : groups_) {
-        if (const std::optional<Instant> due = group->queue.next_deadline())
-            first = std::min(first.value_or(*due), *due);
-    }
-    if (first) {
-        worker_.loop().timers().schedule(*this, *first);
-    } else {
-        worker_.loop().cancel(*this);
-    }
-}
-
 void BatchLayer::send_from(const Ref<Group>& group) {
-    group->changed = false;
-    policy::BatchQueue& queue = group->queue;
-    for (auto ids = queue.next(worker_.loop().now()); !ids.empty(); ids = queue.next(worker_.loop().now())) {
-        metrics_.waiting->add(-static_cast<std::int64_t>(ids.size()));
-        (new Batch(Ref<BatchLayer>(this), group, ids))->begin();
+    if (any_unsplittable_) {
+        // A call that fails at once may cancel other parts.
+        for (const auto copy = group->waiting; const auto& [id, part] : copy) {
+            if (group->waiting.contains(id) && proof_of(part->target) == BatchOutcome::kUnsplittable)
+                part->skip_queue(BatchOutcome::kUnsplittable);
+        }
     }
-    if (!group->changed && queue.waiting() == 0 && queue.calls_in_flight() == 0) groups_.erase(group->key);
+    group->changed = false;
+    const Instant now = worker_.loop().now();
+    policy::BatchQueue& queue = group->queue;
+    if (queue.waiting() != 0) queue.set_endpoints(group->endpoints());
+    for (auto ids = queue.next(now); !ids.empty(); ids = queue.next(now)) {
+        metrics_.waiting->add(-static_cast<std::int64_t>(ids.size()));
+        std::vector<Part*> parts;
+        parts.reserve(ids.size());
+        for (const policy::MemberId id : ids)
+            parts.push_back(group->waiting.extract(id).mapped());
+        const BatchOutcome alone = groups_.size() > 1 ? BatchOutcome::kDiffers : BatchOutcome::kLone;
+        (new Batch(Ref<BatchLayer>(this), group, parts, ids.size() > 1 ? BatchOutcome::kShared : alone))
+            ->begin();
+    }
+    if (const std::optional<Instant> due = queue.next_deadline(); due || queue.waiting() != 0) {
+        worker_.loop().timers().schedule(*this,
+                                         std::min(deadline(), due.value_or(now + kEndpointsCheckInterval)));
+    } else if (!group->changed && group->batches == 0) {
+        groups_.erase(group->key);
+    }
 }
 
 // ---- a part -----------------------------------------------------------------------------------------------
@@ -108,24 +174,52 @@ BatchLayer::Part::Part(BatchLayer& layer, const Ref<Request>& from, ResponseSink
       id_(policy::MemberId{layer.next_id_++}) {}
 
 policy::BatchQueue::Member BatchLayer::Part::member() const {
-    return {id_, item.bytes_in_call(layer_->settings_.format), item.count};
+    return {id_, item.bytes_in_call(layer_->settings_.format), item.count, request->downstream.get()};
 }
 
 void BatchLayer::Part::on_body_refused(bool too_large) {
-    if (too_large && layer_->settings_.keeps_format()) return send_alone();
+    if (layer_->settings_.keeps_format() || !coding().empty())
+        return send_alone(too_large ? BatchOutcome::kTooLarge : BatchOutcome::kFull);
     fail({too_large ? Failure::kBatchMemberTooLarge : Failure::kBatchFull});
 }
 
 void BatchLayer::Part::on_whole_body() {
-    auto decision = layer_->admission_.decide(request->body.text());
+    const config::BatchSettings& settings = layer_->settings_;
+    const filters::Context& context = request->context;
+    const std::string_view body = request->body.text();
+    const auto plain = policy::inflated(coding(), body, settings.max_bytes.value);
+    if (!plain && !coding().empty()) return send_alone(BatchOutcome::kEncoding);
+    std::string timestamp;
+    if (settings.format == BatchFormat::kInflux)
+        timestamp = policy::influx_timestamp(context.target, distinct_unix_nanos(layer_->worker_));
+    auto decision = layer_->admission_.decide(plain ? std::string_view(*plain) : body, timestamp);
     using BatchFit = policy::BatchAdmission::BatchFit;
     if (decision.fit == BatchFit::kRefused) return fail({Failure::kBatchMember, std::move(decision.reason)});
-    if (decision.fit == BatchFit::kBypass) return send_alone();
+    if (decision.fit == BatchFit::kBypass) return send_alone(decision.why_alone);
     item = std::move(decision.item);
+    if (member().bytes > settings.max_bytes || item.count > settings.max_items) return on_body_refused(true);
+
+    // A server that does not number its results may respond to a single text without an array.
+    target = policy::key_hash(fmt::format("{} {} {} {}", decision.single_text && settings.renumber.empty(),
+                                          context.choice, context.authority,
+                                          policy::without_parameters(context.target, settings.ignore_query)));
+    const BatchOutcome proof = layer_->proof_of(target);
+    if (proof == BatchOutcome::kUnsplittable) return send_alone(proof);
+    if (plain || (settings.keeps_format() && item.text != body)) {
+        if (!request->reserve_bytes(item.text.size())) return on_body_refused(false);
+        item.received = body;
+    }
+    if (proof == BatchOutcome::kUnproven) return skip_queue(proof);
     queue(decision.rest);
 }
 
-void BatchLayer::Part::send_alone() {
+void BatchLayer::Part::skip_queue(BatchOutcome why) {
+    withdraw();
+    (new Batch(layer_, {}, std::array{this}, why))->begin();
+}
+
+void BatchLayer::Part::send_alone(BatchOutcome why) {
+    layer_->count(why);
     item = {};
     own_ = layer_->next_->handle(request, sink());
     own_->start();
@@ -135,11 +229,9 @@ void BatchLayer::Part::queue(std::string_view rest) {
     // The size keeps a field's value from imitating the rest of a body.
     group_ = layer_->group_for(
         std::to_string(rest.size()).append(":").append(rest).append(request->context.batch_group));
-    if (!group_) return send_alone();
-    using Arrival = policy::BatchQueue::Arrival;
-    const Arrival arrival = group_->queue.arrive(member(), layer_->worker_.loop().now());
-    layer_->changed(group_);  // also removes an empty queue
-    if (arrival != Arrival::kQueued) return on_body_refused(arrival == Arrival::kTooLarge);
+    if (!group_) return send_alone(BatchOutcome::kFull);
+    if (!group_->queue.arrive(member(), loop().now())) return on_body_refused(false);
+    layer_->changed(group_);
     begin_waiting();
     // The item replaces the body. A guarded request keeps its body, because it may have to go to another
     // leader.
@@ -149,16 +241,22 @@ void BatchLayer::Part::queue(std::string_view rest) {
 void BatchLayer::Part::begin_waiting() {
     layer_->metrics_.waiting->add(1);
     group_->waiting.emplace(id_, this);
+    // The route's timeout limits each wait to leave, also where that timeout is not total.
+    if (const Duration limit = request->route->settings->timeout; limit != Duration(0))
+        loop().schedule(*this, limit);
     sink().on_progress(group_->stalled ? Progress::kWaiting : Progress::kSending);
 }
 
-void BatchLayer::Part::enter(Batch& batch) {
+void BatchLayer::Part::enter(Batch& batch, BatchOutcome outcome) {
+    if (!std::exchange(counted_, true)) layer_->count(outcome);
+    loop().cancel(*this);
     batch_ = &batch;
     request->context.flags.set(filters::Flag::kBT);
 }
 
 void BatchLayer::Part::withdraw() {
     leave_list();
+    loop().cancel(*this);
     body_in_.stop();
     if (group_ && group_->waiting.erase(id_) != 0) {
         group_->queue.cancel_request(id_);
@@ -205,6 +303,7 @@ void BatchLayer::Part::note_other_attempts() {
 }
 
 void BatchLayer::Part::deliver(int status, const std::string& head, std::string_view body) {
+    if (group_) group_->queue.responded(request->downstream.get(), loop().now());
     note_other_attempts();
     detach_from_call();
     http::StoredHead kept;
@@ -215,6 +314,7 @@ void BatchLayer::Part::deliver(int status, const std::string& head, std::string_
 }
 
 void BatchLayer::Part::end_response(std::span<const http::Field> trailers) {
+    if (group_) group_->queue.responded(request->downstream.get(), loop().now());
     detach_from_call();
     take_sink().on_end(trailers);
 }

@@ -8,6 +8,10 @@
 // A part with a key stays in its call after its client's timeout, for the late response. A call that has only
 // such parts no longer holds up its queue.
 //
+// Where a call has the format of a request, a target (host, path and query) must first prove that its 2xx can
+// be split. Until then each request is a batch of one, outside the queue. After a 2xx that cannot be split,
+// the target's requests go alone until the next reload.
+//
 // Calls are sent at the end of the turn, so that requests which arrive in one turn share one call.
 #pragma once
 
@@ -32,6 +36,7 @@ class WorkerContext;
 class BatchLayer final : public Layer, private uv::TurnEnd, private Timer {
   public:
     static constexpr std::size_t kGroupsMax = 1024;                    // further groups are not batched
+    static constexpr std::size_t kTargetsMax = 4096;                   // then all are forgotten
     static constexpr std::size_t kWaitingMax = 1024;                   // in one queue
     static constexpr std::size_t kResponseMax = std::size_t{8} << 20;  // bytes of a split response
 
@@ -51,7 +56,12 @@ class BatchLayer final : public Layer, private uv::TurnEnd, private Timer {
     Ref<Group> group_for(std::string key);
     void changed(const Ref<Group>& group);
     void send_from(const Ref<Group>& group);
-    void arm();
+    void count(policy::BatchOutcome outcome) const {
+        metrics_.outcomes[static_cast<std::size_t>(outcome)]->add();
+    }
+    // Returns kShared, kUnproven or kUnsplittable.
+    policy::BatchOutcome proof_of(std::uint64_t target) const;
+    void record_proof(std::uint64_t target, bool splittable);
 
     WorkerContext& worker_;
     const config::BatchSettings settings_;
@@ -59,8 +69,10 @@ class BatchLayer final : public Layer, private uv::TurnEnd, private Timer {
     const Ref<Layer> next_;
     policy::BatchAdmission admission_;
     policy::BatchSplitter splitter_;
-    // Holds every group with a waiting part or a call in flight. A key points into its group.
+    // Holds every group with a waiting part, a call in flight or a crowd. A key points into its group.
     std::unordered_map<std::string_view, Ref<Group>> groups_;
+    std::unordered_map<std::uint64_t, bool> splittable_;  // by the target's hash
+    bool any_unsplittable_ = false;
     std::uint64_t next_id_ = 1;
     // The end of the turn looks at these groups, and fails these parts.
     std::vector<Ref<Group>> changed_;

@@ -14,16 +14,20 @@ struct BatchLayer::Group final : RefCounted {
     Group(std::string text, const policy::BatchLimits& limits) : key(std::move(text)), queue(limits) {}
     // Tells the waiting parts whether they wait for an endpoint, as the call before them does.
     void set_stalled(bool now);
+    // A part must be waiting.
+    policy::BatchQueue::Endpoints endpoints() const;
 
     const std::string key;
     policy::BatchQueue queue;
     std::unordered_map<policy::MemberId, Part*> waiting;
+    CallEndpoints calls;      // those that hold the queue
+    std::size_t batches = 0;  // their parts may still return
     bool stalled = false;
     bool changed = false;  // is in changed_
 };
 
 // Represents one client request that is in a batch or waits for one.
-class BatchLayer::Part final : public ResponseSource, public Linked, private WholeBody::Owner {
+class BatchLayer::Part final : public ResponseSource, public Linked, private WholeBody::Owner, private Timer {
   public:
     Part(BatchLayer& layer, const Ref<Request>& from, ResponseSink& sink);
 
@@ -34,7 +38,9 @@ class BatchLayer::Part final : public ResponseSource, public Linked, private Who
 
     policy::BatchQueue::Member member() const;
 
-    void enter(Batch& batch);
+    void enter(Batch& batch, policy::BatchOutcome outcome);
+    // Sends the item in a batch of one, outside the queue.
+    void skip_queue(policy::BatchOutcome why);
     // Must precede the response's head.
     void note_other_attempts();
     // These five end the part's time in its call. `head` has the format of http::serialize_head().
@@ -47,14 +53,17 @@ class BatchLayer::Part final : public ResponseSource, public Linked, private Who
     void fail_now() { fail(failure_); }
 
     const Ref<Request> request;
-    policy::BatchItem item;  // moves into its batch
+    policy::BatchItem item;    // moves into its batch
+    std::uint64_t target = 0;  // see proof_of()
 
   private:
     void cancel() override;
     void on_whole_body() override;
     void on_body_refused(bool too_large) override;
     void detach_from_call();
-    void send_alone();
+    void on_timeout(Instant) override { fail({Failure::kRouteTimeout}); }
+    std::string_view coding() const { return request->head().value_of("Content-Encoding"); }
+    void send_alone(policy::BatchOutcome why);
     void queue(std::string_view rest);
     void begin_waiting();
     // Takes the part out of its queue or its call.
@@ -69,6 +78,7 @@ class BatchLayer::Part final : public ResponseSource, public Linked, private Who
     ResponseHandle own_;
     // True if an earlier call that contained this part may have been executed.
     bool sent_ = false;
+    bool counted_ = false;
     Failed failure_;
 };
 
@@ -77,7 +87,9 @@ class BatchLayer::Part final : public ResponseSource, public Linked, private Who
 // or in which its last part leaves.
 class BatchLayer::Batch final : private uv::DeferredDeletable, private ResponseSink, private Timer {
   public:
-    Batch(const Ref<BatchLayer>& layer, const Ref<Group>& group, std::span<const policy::MemberId> ids);
+    // `group` is null for a batch of one that skips the queue.
+    Batch(const Ref<BatchLayer>& layer, const Ref<Group>& group, std::span<Part* const> parts,
+          policy::BatchOutcome outcome);
 
     void begin();
     void abandon(const Part& part);
@@ -94,6 +106,7 @@ class BatchLayer::Batch final : private uv::DeferredDeletable, private ResponseS
         Part* part;  // null: it has left
         Ref<Request> request;
         policy::BatchItem item;
+        std::uint64_t target;
         // True while a client waits for this part's response.
         bool awaited() const { return part != nullptr && !request->late; }
     };
@@ -126,6 +139,8 @@ class BatchLayer::Batch final : private uv::DeferredDeletable, private ResponseS
     void fail_all(const Failed& failed);
     void on_refused();
     void send_halves();
+    bool inflate_response();
+    void check_lone_response();
     void split_response();
 
     const Ref<BatchLayer> layer_;
@@ -135,12 +150,14 @@ class BatchLayer::Batch final : private uv::DeferredDeletable, private ResponseS
     Ref<Request> head_owner_;
     Ref<Request> request_;
     ResponseHandle call_;
-    bool in_flight_ = true;  // for the group's queue
+    const Instant began_;
+    std::size_t queued_size_;  // 0: not holding the queue
     bool not_executed_ = false;
     int status_ = 0;
     Fields fields_;  // those that every client gets
     std::string content_encoding_;
     std::string response_body_;
+    bool body_truncated_ = false;  // only if it passes through
 };
 
 }  // namespace outrider::proxy

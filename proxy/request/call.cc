@@ -61,7 +61,7 @@ void Call::start() {
     if (request_->sent && hooks_ && hooks_->pinned_endpoint().has_value()) history_.attempts = 1;
     if (!admitted_by_sink()) return;
     if (hooks_) held_until_ = hooks_->hold_until();
-    keeps_body_ = request_->no_implicit_retry && request_->body.complete();
+    keeps_body_ = (request_->no_implicit_retry || request_->is_batch) && request_->body.complete();
     const bool may_resend =
         request_->retryable() || request_->no_implicit_retry || protocol_ == config::Protocol::kHttp2;
     // The LeaderLayer has set the bound for a forwarded body.
@@ -105,7 +105,8 @@ Admission Call::admit(Ref<Endpoint>& endpoint) {
         endpoint = *pinned;
         return cluster_->admit_to(endpoint, protocol_, request_->downstream.get());
     }
-    return cluster_->admit(hash_, request_->endpoint.get(), protocol_, request_->downstream.get(), endpoint);
+    return cluster_->admit(hash_, request_->endpoint.get(), protocol_, request_->downstream.get(), endpoint,
+                           request_->batch_calls);
 }
 
 // A request that does not come from the cluster's queue must not overtake the waiters.

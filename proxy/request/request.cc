@@ -134,7 +134,7 @@ void Request::begin_batch(const Request& part) {
     context.edits = part.context.edits;
     context.request = &context.edits.head();
     hooks = part.hooks;
-    is_batch = no_implicit_retry = true;
+    is_batch = true;
 }
 
 bool Request::not_executed(int status, bool retry_after, std::optional<grpc::Code> code) const {

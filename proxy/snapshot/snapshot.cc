@@ -139,10 +139,16 @@ std::vector<BatchMetrics> batch_metrics(Registry& registry, unsigned workers, co
                                          {"listener", "route"});
     auto& waiting =
         registry.gauge("batch_waiting", "Requests that wait for a batch's call.", {"listener", "route"});
+    auto& outcomes =
+        registry.counter("batch_requests_total", "Requests that shared a call, or why they went alone.",
+                         {"listener", "route", "outcome"});
     std::vector<BatchMetrics> metrics(workers);
     for (unsigned w = 0; w < workers; ++w) {
         metrics[w].size = &size.at({listener, route}, w);
         metrics[w].waiting = &waiting.at({listener, route}, w);
+        for (std::size_t i = 0; i < metrics[w].outcomes.size(); ++i)
+            metrics[w].outcomes[i] =
+                &outcomes.at({listener, route, std::string(policy::kBatchOutcomes[i].label)}, w);
     }
     return metrics;
 }

@@ -112,6 +112,7 @@ struct RouteIdempotency {
 struct BatchMetrics {
     SizeHistogram* size = nullptr;  // requests in a call
     Gauge* waiting = nullptr;       // requests waiting for a call
+    std::array<Counter*, std::size(policy::kBatchOutcomes)> outcomes{};
 };
 
 // The counters of a guarded route, of one worker.

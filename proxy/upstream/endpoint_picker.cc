@@ -10,8 +10,6 @@
 
 namespace outrider::proxy {
 
-namespace {}  // namespace
-
 bool is_local_address(const uv::SocketAddress& address) {
     const std::string ip = address.ip();
     // The kernel connects the wildcard addresses to loopback.
@@ -101,6 +99,21 @@ Ref<Endpoint> EndpointPicker::pick(std::uint64_t hash, const Endpoint* avoid) {
     const bool all_usable = usable_count_ == endpoints_.size();
     const auto index = balancer_->pick(
         hash, loads_, all_usable ? policy::Usable::all() : policy::Usable::bitmap(usable_.data()), random_);
+    return index ? endpoints_[*index] : Ref<Endpoint>();
+}
+
+Ref<Endpoint> EndpointPicker::pick_free(const CallEndpoints& calls, const Endpoint* avoid) {
+    if (usable_count() <= 1) return pick(0, avoid);
+    std::vector<std::size_t> counts(endpoints_.size());
+    for (const Ref<Endpoint>* at : calls) {
+        // The endpoint may have been removed, or belong to another cluster of a weighted route.
+        if (*at && (*at)->index < counts.size() && endpoints_[(*at)->index] == *at) ++counts[(*at)->index];
+    }
+    for (std::size_t i = 0; i < counts.size(); ++i)
+        if (!is_usable(i) || endpoints_[i].get() == avoid) counts[i] = SIZE_MAX;
+    const std::size_t fewest = std::ranges::min(counts);
+    const auto is_free = [&](std::size_t i) { return counts[i] == fewest; };
+    const auto index = balancer_->pick(0, loads_, policy::Usable(is_free), random_);
     return index ? endpoints_[*index] : Ref<Endpoint>();
 }
 

@@ -23,6 +23,10 @@ namespace outrider::proxy {
 // True for loopback and for a Unix socket.
 bool is_local_address(const uv::SocketAddress& address);
 
+// Points to the endpoint of each call that is to be spread. An endpoint is null before its call's first
+// attempt.
+using CallEndpoints = std::vector<const Ref<Endpoint>*>;
+
 class EndpointPicker {
   public:
     explicit EndpointPicker(Random& random) : random_(random) {}
@@ -34,6 +38,8 @@ class EndpointPicker {
     // Picks the endpoint for a key hash (0: none), avoiding `avoid` if possible. Returns null if no endpoint
     // is usable.
     Ref<Endpoint> pick(std::uint64_t hash, const Endpoint* avoid);
+    // Picks among the usable endpoints that have the fewest of these calls.
+    Ref<Endpoint> pick_free(const CallEndpoints& calls, const Endpoint* avoid);
     std::size_t usable_count() {
         if (endpoints_.empty()) return 0;
         if (health_seen_ != health_->version()) [[unlikely]]

@@ -111,9 +111,9 @@ void WorkerCluster::close_idle() {
 }
 
 Admission WorkerCluster::admit(std::uint64_t hash, const Endpoint* avoid, config::Protocol protocol,
-                               Downstream* client, Ref<Endpoint>& endpoint) {
+                               Downstream* client, Ref<Endpoint>& endpoint, const CallEndpoints* spread) {
     if (holds_all()) return Admission::kNoEndpoint;
-    endpoint = picker_.pick(hash, avoid);
+    endpoint = spread != nullptr && hash == 0 ? picker_.pick_free(*spread, avoid) : picker_.pick(hash, avoid);
     if (!endpoint) return Admission::kNoEndpoint;
     const bool is_http2 = protocol == config::Protocol::kHttp2;
     // A pinned client is logged in at one endpoint. A hash key still wins, since it says where the data is.

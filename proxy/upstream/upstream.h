@@ -108,9 +108,9 @@ class WorkerCluster final : public ClusterCapacity {
 
     // --- requests
     // Picks an endpoint for a key hash (0: none), avoiding `avoid` if possible, and checks [cluster.limits].
-    // After kYes the caller must start at once, since nothing is reserved.
+    // After kYes the caller must start at once, since nothing is reserved. For `spread`, see pick_free().
     Admission admit(std::uint64_t hash, const Endpoint* avoid, config::Protocol protocol, Downstream* client,
-                    Ref<Endpoint>& endpoint);
+                    Ref<Endpoint>& endpoint, const CallEndpoints* spread = nullptr);
     // Works like admit(), but the caller has chosen the endpoint. A null endpoint gives kNoEndpoint.
     Admission admit_to(Ref<Endpoint> endpoint, config::Protocol protocol, Downstream* client) {
         return endpoint ? check_limits(endpoint, protocol, client, false) : Admission::kNoEndpoint;
@@ -157,7 +157,8 @@ class WorkerCluster final : public ClusterCapacity {
 
     // --- endpoints (see EndpointPicker and ClusterHealth)
     const std::vector<Ref<Endpoint>>& all() const { return picker_.all(); }
-    bool no_endpoint() override { return holds_all() || picker_.usable_count() == 0; }
+    std::size_t usable_count() { return holds_all() ? 0 : picker_.usable_count(); }
+    bool no_endpoint() override { return usable_count() == 0; }
     // True if another endpoint than this one is usable.
     bool has_other(const Endpoint& endpoint);
     bool panic() const { return picker_.panic(); }

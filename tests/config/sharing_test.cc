@@ -82,6 +82,7 @@ TEST(ConfigBatch, MistakesAreNamed) {
         {R"(format = "json-field", items = "a", results = "/b")", "not a JSON pointer"},
         {R"(format = "json-field", items = "/a", results = "/b", renumber = "/i")",
          "not the name of a member"},
+        {R"(format = "ndjson", queries = ["a=b"])", "only with lines"},
         {R"(format = "lines", max_in_flight = 0)", "max_in_flight"},
     };
     for (const auto& [keys, said] : cases) {
@@ -89,12 +90,6 @@ TEST(ConfigBatch, MistakesAreNamed) {
         EXPECT_FALSE(result.settings) << keys;
         EXPECT_THAT(lines_of(result), ElementsAre(HasSubstr(said))) << keys;
     }
-}
-
-TEST(ConfigBatch, AtomicWithInfluxIsWarnedAbout) {
-    const LoadResult result = parse_text(batching(R"(format = "influx", atomic = true)"));
-    EXPECT_TRUE(result.settings);
-    EXPECT_THAT(lines_of(result), ElementsAre(HasSubstr("is not true of InfluxDB")));
 }
 
 TEST(ConfigBatch, ARouteOfManyPathsIsWarnedAboutAndOneWithoutPostIsRefused) {
@@ -110,7 +105,7 @@ TEST(ConfigSharing, RoundTrips) {
          {std::string("collapse = {}"), std::string("collapse.vary = [\"Accept\", \"Cookie\"]"),
           std::string("match.path = \"/o\"\nbatch = { format = \"json-rpc\", path = \"/rpc\", linger = "
                       "\"3ms\", max_items = 7, max_bytes = \"2KiB\", atomic = true, max_in_flight = 3 }"),
-          std::string(R"(batch = { format = "influx" })"),
+          std::string(R"(batch = { format = "influx", queries = ["db=a b"], ignore_query = ["id"] })"),
           std::string(R"(batch = { format = "json-field", items = "/a/b", results = "/c", renumber = "i" })"),
           std::string("match.path = \"/o\"\nbatch = { format = \"ndjson\", path = \"/b\", envelope = true "
                       "}")}) {

@@ -19,6 +19,8 @@
 
 #include "base/check.h"
 #include "filters/batch/batch_format.h"
+#include "filters/batch/batch_lines.h"
+#include "filters/batch/batch_request.h"
 
 namespace {
 using namespace outrider;
@@ -39,11 +41,13 @@ BatchItem known(BatchFormat format, BatchAdmission& admission) {
 // Checks the formats whose call looks like a request.
 void check_joined(const BatchShape& shape, std::string_view body, BatchAdmission& admission,
                   BatchSplitter& splitter) {
-    const auto decision = admission.decide(body);
+    const auto decision = admission.decide(body, "7");
     require(decision.fit != BatchFit::kRefused, "a body that does not fit goes alone");
     if (decision.fit != BatchFit::kMember) return;
     const BatchItem& item = decision.item;
-    require(batch_body(shape.format, std::vector{&item}) == body, "a lone member is unchanged");
+    const bool stamped = admission.decide(body).fit == BatchFit::kBypass;
+    require((batch_body(shape.format, std::vector{&item}) != body) == (stamped || decision.single_text),
+            "only timestamps and brackets change a member");
     const BatchItem other = known(shape.format, admission);
     const std::vector<const BatchItem*> items{&item, &other, &item};
     const std::string call = batch_body(shape.format, items);
@@ -110,6 +114,14 @@ void check_response(BatchFormat format, std::size_t members, std::string_view re
     }
 }
 
+void check_request(std::string_view text) {
+    for (const char* coding : {"gzip", "deflate"})
+        require(inflated(coding, text, 5000).value_or("").size() <= 5000, "inflating has a bound");
+    require(same_query(text, text), "a query equals itself");
+    require(without_parameters(text, std::vector<std::string>{"a"}).size() <= text.size(), "no target grows");
+    require(std::string_view("1000").starts_with(influx_timestamp(text, 1000)), "only the unit changes");
+}
+
 }  // namespace
 
 extern "C" int LLVMFuzzerTestOneInput(const std::uint8_t* data, std::size_t size) {
@@ -121,6 +133,7 @@ extern "C" int LLVMFuzzerTestOneInput(const std::uint8_t* data, std::size_t size
     const BatchShape shape{format, option, "/a", "/a", option ? "i" : ""};
     const std::size_t zero = std::min(text.find('\0'), text.size());
 
+    check_request(text);
     BatchAdmission admission(shape, kLimits);
     BatchSplitter splitter(shape, kLimits);
     format > BatchFormat::kJsonRpc ? check_joined(shape, text.substr(0, zero), admission, splitter)

@@ -40,7 +40,8 @@ TEST_F(BatchFilter, BatchesOnlyEligibleRequests) {
         {post("", "/orders", "+json"), false},
         {post("", "/orders", "application/jsonp"), false},
         {post("", "/orders?x=1"), false},
-        {post("Content-Encoding: gzip\r\n"), false},
+        {post("Content-Encoding: gzip\r\n"), true},
+        {post("Content-Encoding: gzip\r\nContent-Encoding: gzip\r\n"), false},
         {"POST /o HTTP/1.1\r\nHost: h\r\nContent-Type: application/json\r\n", false},  // no body
         {"PUT /o HTTP/1.1\r\nHost: h\r\nContent-Type: application/json\r\nContent-Length: 2\r\n", false},
         {"GET /o HTTP/1.1\r\nHost: h\r\nContent-Type: application/json\r\n", false},
@@ -108,6 +109,8 @@ TEST_F(BatchFilter, OnlyEqualForwardedFieldsShareABatch) {
             false},
            {"request ids", post("X-Request-Id: a\r\n"), post("X-Request-Id: b\r\n"), true},
            {"traces", post("Traceparent: a\r\nTracestate: a\r\n"), post(), true},
+           {"Sentry's baggage", post("Baggage: sentry-trace_id=1, t=1\r\n"), post("Baggage: t=1\r\n"), true},
+           {"other baggage", post("Baggage: sentry-trace_id=1,t=1\r\n"), post("Baggage: t=2\r\n"), false},
            {"what they accept as coding", post("Accept-Encoding: gzip\r\n"), post(), true},
            {"types with parameters", post("", "/orders", "application/json; charset=utf-8"), post(), true},
            {"lengths and framing", post(),
@@ -128,8 +131,7 @@ TEST_F(BatchFilter, FormatsThatKeepTheRequestsFormCompareQueryAndContentType) {
              {"another type", post("", "/w", "text/csv"), post("", "/w", "text/csv; charset=latin1"), false},
              {"another user", post("Authorization: a\r\n"), post("Authorization: b\r\n"), false}});
         EXPECT_TRUE(gathers("POST /o HTTP/1.1\r\nHost: h\r\nContent-Length: 2\r\n"));
-        EXPECT_FALSE(gathers("POST /o HTTP/1.1\r\nHost: h\r\nContent-Length: 2000000\r\n"));
-        EXPECT_FALSE(gathers(post("Content-Encoding: gzip\r\n")));
+        EXPECT_FALSE(gathers(post("Content-Encoding: br\r\n")));
         EXPECT_FALSE(gathers(post("Content-MD5: a\r\n")));
         EXPECT_FALSE(gathers(post("", "/w", "Multipart/form-data; boundary=a")));
     }

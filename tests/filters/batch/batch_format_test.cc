@@ -337,10 +337,9 @@ BatchShape field_shape(std::string renumber = "") {
 
 TEST(BatchJsonField, ABodyWithoutOneArrayOfItemsGoesAlone) {
     BatchAdmission admission(field_shape());
-    for (const char* body :
-         {"", " ", "{", "[[1]]", "{}", R"({"in":"text"})", R"({"in":[]})", R"({"in":{"a":1}})",
-          R"({"in":null})", R"({"in":[NaN]})", R"({"in":[1],"in":[2]})", R"({"in":[1],"\u0069n":[2]})",
-          R"({"in":[1]}{"in":[2]})"}) {
+    for (const char* body : {"", " ", "{", "[[1]]", "{}", R"({"in":5})", R"({"in":[]})", R"({"in":{"a":1}})",
+                             R"({"in":null})", R"({"in":[NaN]})", R"({"in":[1],"in":[2]})",
+                             R"({"in":[1],"\u0069n":[2]})", R"({"in":[1]}{"in":[2]})"}) {
         EXPECT_EQ(admission.decide(body).fit, BatchFit::kBypass) << body;
     }
     EXPECT_EQ(admission.decide(R"({"in":[1,[2,3],"]"]})").item.count, 3u);
@@ -374,9 +373,17 @@ TEST(BatchJsonField, ItemsAndResultsPassByteForByte) {
     EXPECT_THAT(
         call.parts(
             R"({"usage": {"n": 3}, "model": "NaN", "out": [NaN, [-Infinity, 1e400], 0.10], "x": Infinity})"),
-        ElementsAre(R"(0 {"model":"NaN","out":[NaN],"x":Infinity})",
-                    R"(0 {"model":"NaN","out":[[-Infinity, 1e400],0.10],"x":Infinity})"));
+        ElementsAre(R"(0 {"model":"NaN","out":[NaN],"x":Infinity,"usage":{"n":0}})",
+                    R"(0 {"model":"NaN","out":[[-Infinity, 1e400],0.10],"x":Infinity,"usage":{"n":3}})"));
     EXPECT_EQ(Call(field_shape(), {" {\"in\": [ 1 ]}\n"}).body(), " {\"in\": [ 1 ]}\n");
+}
+
+TEST(BatchJsonField, UsageIsDividedByTheSizeOfTheItemsAndAddsUp) {
+    Call call(field_shape(), {R"({"in":"a"})", R"({"in":["bbbbbbb"]})"});
+    EXPECT_EQ(call.body(), R"({"in":["a","bbbbbbb"]})");
+    EXPECT_THAT(call.parts(R"({"usage":{"n":10,"d":{"cost":0.5,"x":null},"each":[3,7]},"out":[1,2]})"),
+                ElementsAre(R"(0 {"out":[1],"usage":{"n":3,"d":{"cost":0.125,"x":null},"each":[]}})",
+                            R"(0 {"out":[2],"usage":{"n":7,"d":{"cost":0.375,"x":null},"each":[]}})"));
 }
 
 TEST(BatchJsonField, PointersReachIntoNestedObjects) {
@@ -385,7 +392,8 @@ TEST(BatchJsonField, PointersReachIntoNestedObjects) {
               {R"({"frame":{"data":[[1]],"columns":["x"]}})", R"({"frame":{"data":[[2]],"columns":["x"]}})"});
     EXPECT_EQ(call.body(), R"({"frame":{"data":[[1],[2]],"columns":["x"]}})");
     EXPECT_THAT(call.parts(R"({"a":[{"b/c":[7,8],"usage":1}],"usage":2})"),
-                ElementsAre(R"(0 {"a":[{"b/c":[7],"usage":1}]})", R"(0 {"a":[{"b/c":[8],"usage":1}]})"));
+                ElementsAre(R"(0 {"a":[{"b/c":[7],"usage":1}],"usage":1})",
+                            R"(0 {"a":[{"b/c":[8],"usage":1}],"usage":1})"));
     BatchAdmission admission(shape);
     EXPECT_NE(admission.decide(R"({"frame":{"data":[[1]],"columns":["x"]}})").rest,
               admission.decide(R"({"frame":{"data":[[1]],"columns":["y"]}})").rest);

@@ -60,14 +60,31 @@ TEST(JoinablePoints, EveryPointNeedsATimestamp) {
         {"m v=1 1\r\n", 0},  // InfluxDB refuses it
     };
     for (const auto& [body, points] : rows)
-        EXPECT_EQ(joinable_points(body), points) << body;
+        EXPECT_EQ(joinable_points(body, "").count, points) << body;
+}
+
+TEST(JoinablePoints, OnlyPointsWithoutATimestampGetOne) {
+    EXPECT_EQ(joinable_points("m v=1 \n# c\nm v=2 2\nm\\ 5 s=\"a 5\"", "7").text,
+              "m v=1 7 \n# c\nm v=2 2\nm\\ 5 s=\"a 5\" 7");
+    for (const char* body : {"m", "m 5", "m v=1\r\n", "m v=1\\\nm v=2", "m s=\"a\nm s=\"b"})
+        EXPECT_EQ(joinable_points(body, "7").count, 0u) << body;
+}
+
+TEST(JoinablePoints, ATimestampNeedsAPrecisionThatTellsRequestsApart) {
+    for (const char* target : {"/write", "/write?precision=", "/write?db=a&precision=n", "/w?precision=ns"})
+        EXPECT_EQ(influx_timestamp(target, 5001), "5001") << target;
+    for (const char* target : {"/write?precision=u", "/api/v2/write?precision=us"})
+        EXPECT_EQ(influx_timestamp(target, 5001), "5") << target;
+    for (const char* target :
+         {"/write?precision=ms", "/write?%70recision=s", "/write?precision=us", "/w?precision=n&precision=s"})
+        EXPECT_EQ(influx_timestamp(target, 5001), "") << target;
 }
 
 TEST(JoinablePoints, AQuoteThatCouldSwallowTheNextLineGoesAlone) {
     for (const std::string_view body :
          {"m s=\"open 6", "m s=x\" 8", "m s=\"a 1\nm s=b\" 2", " m,t=\"a,u=\"b v=1 1",
           "# a=\"b\nm s=\"c\",t=\" 1", "# a\\\nm v=1 1", "m v=1 1\\"}) {
-        EXPECT_EQ(joinable_points(body), 0u) << body;
+        EXPECT_EQ(joinable_points(body, "7").count, 0u) << body;
     }
 }
 

@@ -14,7 +14,6 @@ namespace {
 using namespace std::chrono_literals;
 using testing::ElementsAre;
 using testing::IsEmpty;
-using Arrival = BatchQueue::Arrival;
 using Member = BatchQueue::Member;
 
 const Instant t0{1000s};
@@ -24,7 +23,7 @@ Member member(std::uint64_t id, std::uint64_t bytes = 10, std::size_t items = 1)
 }
 void arrive(BatchQueue& queue, std::uint64_t first, std::uint64_t last, Instant now = t0) {
     for (std::uint64_t id = first; id <= last; ++id) {
-        ASSERT_EQ(queue.arrive(member(id), now), Arrival::kQueued);
+        ASSERT_TRUE(queue.arrive(member(id), now));
     }
 }
 std::vector<std::uint64_t> next(BatchQueue& queue, Instant now = t0) {
@@ -48,7 +47,7 @@ TEST(BatchQueue, WhileACallIsInFlightTheNextOneFills) {
     arrive(queue, 2, 4);
     EXPECT_THAT(next(queue, t0 + 1h), IsEmpty());
     EXPECT_EQ(queue.next_deadline(), std::nullopt);
-    queue.finished();
+    queue.finished(1, t0, t0);
     EXPECT_THAT(next(queue), ElementsAre(2, 3, 4));
 }
 
@@ -60,7 +59,7 @@ TEST(BatchQueue, LingerIsABoundedWaitFromTheFirstMember) {
     EXPECT_EQ(queue.next_deadline(), t0 + 5ms);
     EXPECT_THAT(next(queue, t0 + 5ms), ElementsAre(1, 2));
     arrive(queue, 3, 4, t0 + 6ms);
-    queue.finished();
+    queue.finished(2, t0, t0);
     EXPECT_EQ(queue.next_deadline(), t0 + 11ms);
     arrive(queue, 5, 5, t0 + 7ms);
     EXPECT_EQ(queue.next_deadline(), std::nullopt) << "it is full";
@@ -69,8 +68,6 @@ TEST(BatchQueue, LingerIsABoundedWaitFromTheFirstMember) {
 
 TEST(BatchQueue, ACallIsBoundedByItemsAndByBytes) {
     BatchQueue queue({.items_max = 3, .bytes_max = {100}, .in_flight_max = 10});
-    EXPECT_EQ(queue.arrive(member(1, 101), t0), Arrival::kTooLarge);
-    EXPECT_EQ(queue.arrive(member(1, 10, 4), t0), Arrival::kTooLarge);
     arrive(queue, 1, 5);
     for (const Member& one : {member(6, 81), member(7, 100), member(8, 1, 2), member(9, 1, 2), member(10)})
         queue.arrive(one, t0);
@@ -90,16 +87,16 @@ TEST(BatchQueue, InFlightMaxBoundsConcurrentCalls) {
     }
     arrive(queue, 3, 5);
     EXPECT_THAT(next(queue, t0 + 1h), IsEmpty());
-    queue.finished();
+    queue.finished(1, t0, t0);
     EXPECT_THAT(next(queue), ElementsAre(3, 4, 5));
 }
 
 TEST(BatchQueue, AFullQueueRefusesAndDoesNotLinger) {
     BatchQueue queue({.linger = 1s, .waiting_max = 2});
     arrive(queue, 1, 2);
-    EXPECT_EQ(queue.arrive(member(3), t0), Arrival::kFull);
+    EXPECT_FALSE(queue.arrive(member(3), t0));
     queue.cancel_request(MemberId{1});
-    EXPECT_EQ(queue.arrive(member(3), t0), Arrival::kQueued);
+    EXPECT_TRUE(queue.arrive(member(3), t0));
     EXPECT_THAT(next(queue), ElementsAre(2, 3));
 }
 
@@ -124,7 +121,7 @@ TEST(BatchQueue, BisectionIsolatesOneBadMemberOf64Within13Calls) {
         std::size_t accepted = 0;
         for (auto call = next(queue); !call.empty(); call = next(queue)) {
             ++calls;
-            queue.finished();
+            queue.finished(call.size(), t0, t0);
             if (std::count(call.begin(), call.end(), bad) == 0) {
                 accepted += call.size();
             } else if (call.size() > 1) {
@@ -139,6 +136,89 @@ TEST(BatchQueue, BisectionIsolatesOneBadMemberOf64Within13Calls) {
     }
 }
 
+TEST(BatchQueue, MembersAreSpreadOverTheFreeEndpoints) {
+    BatchQueue queue({});
+    queue.set_endpoints({.usable = 3});
+    arrive(queue, 1, 5);
+    EXPECT_THAT(next(queue), ElementsAre(1, 2));
+    EXPECT_THAT(next(queue), ElementsAre(3, 4));
+    EXPECT_THAT(next(queue), ElementsAre(5));
+    arrive(queue, 6, 6);
+    queue.set_endpoints({.usable = 2, .stranded_calls = 1});
+    EXPECT_THAT(next(queue), IsEmpty());
+    queue.finished(1, t0, t0);
+    EXPECT_THAT(next(queue), ElementsAre(6));
+}
+
+// One process keeps `at_once` requests going, and needs `each` to follow a response with a request. It takes
+// the connection that has been idle longest. The server needs no time. The run begins with a request on every
+// connection.
+struct Served {
+    std::size_t calls = 0;
+    std::size_t delayed = 0;  // calls that stalled the client
+};
+Served serve_1000(std::size_t connections, std::size_t at_once, Duration each, bool rotates = true) {
+    const std::vector<char> pool(connections);
+    BatchQueue queue({});
+    Instant now = t0;
+    const auto respond = [&] {
+        const std::vector<std::uint64_t> call = next(queue, now);
+        if (!call.empty()) queue.finished(call.size(), now, now);
+        for (const std::uint64_t id : call)
+            queue.responded(&pool[id], now);
+        return !call.empty();
+    };
+    arrive(queue, 0, connections - 1);
+    respond();
+    Served served;
+    for (std::size_t i = 0; i < 1000; ++i) {
+        const std::size_t id = rotates ? i % connections : 0;
+        queue.arrive({.id = MemberId{id}, .connection = &pool[id]}, now += each);
+        served.calls += respond() ? 1 : 0;
+        if (queue.waiting() < at_once) continue;
+        now = queue.next_deadline().value();
+        EXPECT_TRUE(respond());
+        ++served.calls;
+        ++served.delayed;
+    }
+    return served;
+}
+
+TEST(BatchQueue, AClientThatIsSlowerThanItsServerSharesCallsAndNeverRunsOutOfWork) {
+    for (const std::size_t connections : {10u, 64u}) {
+        const Served served = serve_1000(connections, connections, 2ms);
+        EXPECT_LE(served.calls, 200u);
+        EXPECT_EQ(served.delayed, 0u);
+    }
+}
+
+TEST(BatchQueue, ClientsThatRemainOfACrowdSoonStopWaiting) {
+    EXPECT_EQ(serve_1000(7, 1, 1ms).delayed, 0u);
+    EXPECT_EQ(serve_1000(64, 1, 1ms, false).delayed, 1u);
+    for (const std::size_t at_once : {1u, 3u, 7u})
+        EXPECT_LE(serve_1000(64, at_once, 1ms).delayed, 6u) << at_once;
+}
+
+TEST(BatchQueue, ALoneClientDoesNotWaitForTheMembersOfAFrozenCall) {
+    BatchQueue queue({});
+    arrive(queue, 1, 64);
+    next(queue);
+    queue.set_endpoints({.usable = 2});
+    arrive(queue, 99, 99);
+    EXPECT_THAT(next(queue), ElementsAre(99));
+}
+
+TEST(BatchQueue, OnlyAQuickServerGetsLargerCallsInsteadOfOneAtEachEndpoint) {
+    for (const Duration call_time : {2ms, 20ms}) {
+        BatchQueue queue({});
+        arrive(queue, 1, 8);
+        queue.finished(next(queue).size(), t0 - call_time, t0);
+        queue.set_endpoints({.usable = 4});
+        arrive(queue, 1, 8);
+        EXPECT_EQ(next(queue).size(), call_time == 2ms ? 4u : 2u);
+    }
+}
+
 TEST(BatchQueue, SendsEachMemberOnceInOrderWithinTheBounds) {
     for (std::uint64_t seed = 1; seed <= 50; ++seed) {
         SCOPED_TRACE(seed);
@@ -149,6 +229,9 @@ TEST(BatchQueue, SendsEachMemberOnceInOrderWithinTheBounds) {
                                  .in_flight_max = 1 + random.below(3),
                                  .waiting_max = 30};
         BatchQueue queue(limits);
+        const std::size_t usable = 1 + random.below(3);
+        queue.set_endpoints({.usable = usable});
+        std::deque<std::size_t> calls;
         std::map<MemberId, Member> waiting;
         std::uint64_t next_id = 1;
         MemberId last_sent{};
@@ -157,17 +240,18 @@ TEST(BatchQueue, SendsEachMemberOnceInOrderWithinTheBounds) {
             now += Duration(random.below(500'000));
             const std::uint64_t what = random.below(10);
             if (what < 6) {
-                const Member m = member(next_id++, random.below(210), 1 + random.below(3));
-                const auto arrival = queue.arrive(m, now);
-                EXPECT_EQ(arrival == Arrival::kTooLarge, m.bytes.value > 200 || m.items > limits.items_max);
-                if (arrival == Arrival::kQueued) waiting[m.id] = m;
+                const Member m = member(next_id++, random.below(201),
+                                        1 + random.below(std::min<std::size_t>(3, limits.items_max)));
+                if (queue.arrive(m, now)) waiting[m.id] = m;
             } else if (what < 7 && !waiting.empty()) {
                 queue.cancel_request(waiting.begin()->first);
                 waiting.erase(waiting.begin());
-            } else if (queue.calls_in_flight() != 0) {
-                queue.finished();
+            } else if (!calls.empty()) {
+                queue.finished(calls.front(), now - 2ms, now);
+                calls.pop_front();
             }
             for (auto call = queue.next(now); !call.empty(); call = queue.next(now)) {
+                calls.push_back(call.size());
                 std::uint64_t bytes = 0;
                 std::size_t items = 0;
                 for (const MemberId id : call) {
@@ -181,10 +265,10 @@ TEST(BatchQueue, SendsEachMemberOnceInOrderWithinTheBounds) {
                 ASSERT_LE(bytes, 200u);
             }
             ASSERT_EQ(queue.waiting(), waiting.size());
-            ASSERT_LE(queue.calls_in_flight(), limits.in_flight_max);
+            ASSERT_LE(calls.size(), usable * limits.in_flight_max);
             const auto deadline = queue.next_deadline();
             ASSERT_TRUE(!deadline || *deadline > now) << "what is due has left";
-            ASSERT_TRUE(waiting.empty() || deadline || queue.calls_in_flight() == limits.in_flight_max)
+            ASSERT_TRUE(waiting.empty() || deadline || calls.size() == usable * limits.in_flight_max)
                 << "no member waits without a reason";
         }
     }
@@ -220,7 +304,7 @@ Rate closed_loop(std::size_t clients, BatchLimits limits, Duration fixed, Durati
         now = running.front().first;
         const std::vector<MemberId> call = std::move(running.front().second);
         running.pop_front();
-        queue.finished();
+        queue.finished(call.size(), t0, t0 + now);
         for (const MemberId client : call) {
             latencies.push_back(seconds_of(now - asked[static_cast<std::size_t>(client)]) * 1e3);
             ask(client);

@@ -187,6 +187,7 @@ class Layers : public testing::Test, private Timer {
         auto keys = std::make_shared<RouteIdempotency>();
         keys->late_responses = {&late_responses_};
         entry_.idempotency = keys;
+        batch_metrics_.outcomes.fill(&outcomes_);
         batch_metrics_.size = &sizes_;
         batch_metrics_.waiting = &waiting_;
     }
@@ -311,7 +312,9 @@ class Layers : public testing::Test, private Timer {
             response.sink().on_head(head);
             return;
         }
-        switch (random_.below(response.sent_body.size() > 40 ? 2 : 8)) {
+        // A 2xx with a body ends the joining of lines, so bodies come only late in a seed.
+        const bool bodiless = settings_.batch->keeps_format() && left_ > 150;
+        switch (random_.below(bodiless || response.sent_body.size() > 40 ? 2 : 8)) {
             case 0:
                 response.over();
                 response.sink().on_end({});
@@ -356,6 +359,7 @@ class Layers : public testing::Test, private Timer {
     SizeHistogram sizes_;
     Gauge waiting_;
     Counter collapsed_;
+    Counter outcomes_;
     Counter late_responses_;
     BatchMetrics batch_metrics_;
     Ref<Upstream> upstream_{new Upstream};

@@ -1,0 +1,51 @@
+// Says whether a request on a route with [route.batch] shared a call, or why it went alone.
+#pragma once
+
+#include <cstdint>
+#include <iterator>
+#include <string_view>
+
+namespace outrider::policy {
+
+enum class BatchOutcome : std::uint8_t {
+    kShared,
+    kLone,
+    kDiffers,
+    kUnproven,
+    kUnsplittable,
+    kRequest,
+    kQuery,
+    kKey,
+    kEncoding,
+    kBody,
+    kTimestamp,
+    kTooLarge,
+    kFull
+};
+
+struct BatchOutcomeText {
+    std::string_view label;
+    std::string_view reason;
+};
+
+// The rows are in the order of the enum.
+inline constexpr BatchOutcomeText kBatchOutcomes[] = {
+    {"shared", ""},
+    {"lone", "no other request was waiting"},
+    {"differs",
+     "concurrent requests differed in a header field, the path, the query or the rest of the body"},
+    {"unproven",
+     "no request with this path and query had got a 2xx yet; if a parameter differs in each request, see "
+     "batch.ignore_query"},
+    {"unsplittable", "the server has sent a 2xx for this path and query that batch.format cannot split"},
+    {"request", "the method, the content type or the connection's login does not allow a shared call"},
+    {"query", "batch.queries does not list the query, or batch.format takes none"},
+    {"key", "the application needs the request's idempotency key"},
+    {"encoding", "the body has a digest or a range, or is not gzip or deflate within batch.max_bytes"},
+    {"body", "the body does not fit batch.format"},
+    {"timestamp", "a point has no timestamp, and the precision is too coarse to give each request its own"},
+    {"too_large", "the request exceeds batch.max_items or batch.max_bytes, or has over 8 KiB of fields"},
+    {"full", "too many requests or bytes were waiting already"}};
+static_assert(std::size(kBatchOutcomes) == static_cast<std::size_t>(BatchOutcome::kFull) + 1);
+
+}  // namespace outrider::policy
