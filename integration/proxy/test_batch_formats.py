@@ -239,6 +239,27 @@ def test_each_endpoint_gets_a_call_and_frozen_ones_get_no_second(subject, balanc
         assert sorted(sum(one.body != b"proof" for one in app.requests) for app in apps) == [1, 1, 8]
 
 
+def test_a_call_at_an_ejected_endpoint_does_not_use_up_another_endpoints_turn(subject):
+    def script(exchange):
+        if exchange.request.target == b"/failing":
+            return says(500)(exchange)
+        (frozen if exchange.read_body() == b"stuck" else accepts)(exchange)
+
+    frozen = Gate(accepts)
+    with endpoints(script, script) as apps, RawClient(subject.sidecar.port) as stuck:
+        sidecar = subject.serve(*(app.port for app in apps), batch=LINES, more=STORE,
+                                cluster_keys={"outlier": {"consecutive_failures": 1, "ejection": "1h"}})
+        ask(sidecar, post(b"proof"))
+        stuck.send(post(b"stuck"))
+        wait_until(lambda: frozen.waiting)
+        # Round-robin brings the second of these requests to the frozen call's endpoint.
+        assert [ask(sidecar, post(b"a", target)).status for target in ("/other", "/failing")] == [204, 500]
+        assert [b"stuck", b"a"] in [[one.body for one in app.requests] for app in apps]
+        assert ask(sidecar, post(b"b")).status == 204
+        frozen.open()
+        assert stuck.response().status == 204
+
+
 def test_a_chunked_body_above_max_bytes_goes_alone(serve):
     with endpoints(says(204, b"")) as (app,):
         head = b"POST /write HTTP/1.1\r\nHost: test\r\nTransfer-Encoding: chunked\r\n\r\n"
