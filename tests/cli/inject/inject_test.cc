@@ -77,8 +77,8 @@ TEST(Inject, SkipsOtherObjectsDatabasesAndWorkloadsThatOptOut) {
 }
 
 TEST(Inject, StandsBeforeOtherInitContainers) {
-    const std::string text =
-        deployment(kNamedPort, "initContainers:   # in this order\n# The first.\n- name: migrate");
+    const std::string text = deployment("ports: [{ containerPort: 80 }]",
+                                        "initContainers:   # in this order\n# The first.\n- name: migrate");
     const Output out(text);
     EXPECT_TRUE(only_added(text, out.text));
     EXPECT_NE(out.text.find("# in this order\n      - name: outrider\n"), std::string::npos) << out.text;

@@ -126,6 +126,16 @@ TEST(InjectServices, APortWithoutANameNeedsThePatchOrNewAndBothGiveOneResult) {
         "http-8000");
 }
 
+TEST(InjectServices, ARolloutGetsAJsonPatch) {
+    const std::string rollout =
+        replaced(deployment(), "apps/v1\nkind: Deployment", "argoproj.io/v1alpha1\nkind: Rollout");
+    const std::string message = refusal(rollout + service("{ port: 8000 }"));
+    EXPECT_PART(message, "kubectl patch Rollout shop --type=json -p '[");
+    const std::size_t begin = message.find("'[") + 1;
+    const Json patch = Json::parse(message.substr(begin, message.find('\'', begin) - begin));
+    EXPECT_VALUE(yaml(rollout).patch(patch), replaced(rollout, "8000", "8000, name: http"));
+}
+
 TEST(InjectServices, ANameMovesToTheSidecarAndTheApplicationsProbesGetTheNumber) {
     const Output out(deployment("ports:\n  - name: web\n    containerPort: 8080\n"
                                 "readinessProbe: &probe { httpGet: { port: web } }\nlivenessProbe: *probe\n"
