@@ -81,6 +81,16 @@ def test_the_page_shows_pipelining_and_why_it_is_declined(browser):
         assert browser.console_errors() == []
 
 
+def test_the_page_shows_why_requests_shared_no_call(browser):
+    with app() as upstream, \
+         Sidecar(route(cluster="app", batch={"format": "lines"}) + cluster("app", upstream.port)) as one:
+        assert one.get(method="POST", body=b'"open').status == 200
+        browser.open(f"http://127.0.0.1:{one.admin_port}/")
+        wait_until(lambda: "the body does not fit batch.format" in browser.text("#more"))
+        assert "shared a call" in browser.text("#more").lower()
+        assert browser.console_errors() == []
+
+
 def test_the_page_shows_repeats_with_their_lines(browser):
     with app() as upstream, \
             Sidecar(route(cluster="app", observe_duplicates=True) + cluster("app", upstream.port)) as sidecar:
