@@ -15,8 +15,6 @@ from harness.sidecar import Sidecar, app, cluster, route, run, wait_until
 
 OTHER = "another secret of at least 32 characters"
 ANONYMOUS = "outrider_control_anonymous_requests_total"
-REFUSED = pytest.mark.parametrize("secret, words", [(None, "secret is missing"), (OTHER, "secret is wrong")],
-                                  ids=["missing", "wrong"])
 
 
 @contextlib.contextmanager
@@ -90,7 +88,7 @@ def test_only_version_health_and_members_are_open(node):
     assert node.call("/auth/status") == {"enabled": True}
 
 
-@REFUSED
+@pytest.mark.parametrize("secret, words", [(None, "secret is missing"), (OTHER, "secret is wrong")])
 def test_each_command_says_how_to_give_the_secret(node, tmp_path, secret, words):
     (tmp_path / "next.toml").write_text(route(respond={"body": "new"}))
     rollouts = ("status", "history", "undo", "abort", f"apply {tmp_path}/next.toml")
@@ -128,12 +126,18 @@ def test_a_sidecar_leads_and_registers_with_one_secret_of_its_list(node):
     assert node.metric(ANONYMOUS) == before
 
 
-@REFUSED
-@pytest.mark.parametrize("service", [None, "shop"])
-def test_a_sidecar_says_how_to_give_the_secret(node, secret, words, service):
-    with app() as upstream, member(node, upstream, secret, service, leads=not service) as sidecar:
-        sidecar.wait_for_log(words + ". A sidecar takes the secret from control.secret")
-        assert "Set control.secret" in str(sidecar.json("/overview?brief")["alerts"])
+@pytest.mark.parametrize("secret, words, service", [(None, "is missing", "shop"), (OTHER, "is wrong", None)])
+@pytest.mark.slow
+def test_a_sidecar_says_how_to_give_the_secret_also_after_an_outage(secret, words, service):
+    with running(Quorum(1)) as quorum, app() as upstream:
+        one = quorum.nodes[0]
+        with member(one, upstream, secret, service, leads=not service) as sidecar:
+            one.stop_keeping_data()
+            sidecar.wait_for_log("cannot be reached")
+            one.settings["secret"] = QUORUM_SECRET
+            one.start()
+            sidecar.wait_for_log(words + ". A sidecar takes the secret from control.secret")
+            assert "Set control.secret" in str(sidecar.json("/overview?brief")["alerts"])
 
 
 @pytest.mark.slow

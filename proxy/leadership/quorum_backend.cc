@@ -233,8 +233,14 @@ class QuorumBackend final : public ElectionBackend {
                      });
     }
     void fail(std::uint64_t round, const std::string& reason) {
-        if (failure_.empty()) log_warning("{}: the quorum does not respond: {}", group_, reason);
-        failure_ = reason;
+        // A refusal of the secret outranks other failures, because waiting does not mend it.
+        if (!client::is_about_secret(failure_)) {
+            const bool refused = client::is_about_secret(reason);
+            if (failure_.empty() || refused)
+                log_warning("{}: the quorum {}: {}", group_, refused ? "refuses" : "does not respond",
+                            reason);
+            failure_ = reason;
+        }
         election_.on_failed(round, uv::read_boot_clock());
     }
 

@@ -155,7 +155,10 @@ void Rollouts::watch() {
 }
 
 void Rollouts::set_failure(const std::string& reason) {
-    if (failure_.empty() && !reason.empty()) log_warning("control: {}", reason);
+    // A refusal of the secret outranks other failures, because waiting does not mend it.
+    if (!reason.empty() && client::is_about_secret(failure_)) return;
+    if ((failure_.empty() && !reason.empty()) || client::is_about_secret(reason))
+        log_warning("control: {}", reason);
     if (!failure_.empty() && reason.empty()) {
         log_info("control: the quorum responds again");
         // The watch may back off for seconds after its failures, which would delay a rollout.
