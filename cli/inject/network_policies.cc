@@ -73,7 +73,8 @@ Json missing_ports(const Workload& workload, const InjectPlan& plan, const Json&
     const bool by_moved_name = admitted_up_to(rule, plan.application_port(), plan.port_name) != 0;
     if (!plan.inbound || plan.application_port() == 0 || (!admits_application(rule, plan) && !by_moved_name))
         return ports;
-    if (admitted_up_to(rule, plan.port, plan.port_name) == 0) ports.push_back({{"port", plan.port}});
+    // A name is not enough, because some network plugins ignore the port names of init containers.
+    if (admitted_up_to(rule, plan.port) == 0) ports.push_back({{"port", plan.port}});
     // Clients of a headless Service still use the application's port, whose name moves to the sidecar.
     const auto is_headless = [](const Manifest* one) {
         return at(*one->given, "spec", "clusterIP") == "None";

@@ -300,6 +300,12 @@ std::string sidecar_port_name(const Workload& workload, const InjectPlan& plan, 
     if (!earlier.empty()) return earlier;
     std::string name = port_name(plan.application_port(), plan.containers);
     if (name == kStatusPortName || (!by_number && (prepared || (name.empty() && !is_new)))) return "outrider";
+    if (const std::uint16_t first = port_number(name, plan.containers);
+        first != 0 && first != plan.application_port())
+        throw InjectRefusal{
+            fmt::format("ports {} and {} are both named `{}`, and a Service finds only the first. Give port "
+                        "{} another name, and roll that out first",
+                        first, plan.application_port(), name, plan.application_port())};
     if (!name.empty()) return name;
     name = unused_port_name(workload, plan);
     if (is_new || workload.is_job()) return name;

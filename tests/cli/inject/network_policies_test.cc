@@ -17,12 +17,19 @@ Json policy_of(const Output& out, std::size_t index = 0) {
 }
 
 TEST(InjectPolicies, APolicyOfTheWorkloadAloneGetsTheSidecarsPort) {
-    const std::string others =
-        "{ ports: [{ port: 9000 }] }, { ports: [{ port: web }] }, { ports: [{ port: 1, endPort: 9000 }] }]";
+    const std::string others = "{ ports: [{ port: 9000 }] }, { ports: [{ port: 1, endPort: 9000 }] }]";
     const Output out(with_policy(
         "podSelector: { matchLabels: { app: shop } }, ingress: [{ ports: [{ port: 8000 }] }, " + others));
     EXPECT_VALUE(policy_of(out)["ingress"], "[{ ports: [{ port: 8000 }, { port: 8080 }] }, " + others);
     EXPECT_TRUE(policy_of(out, 1).is_null());
+}
+
+TEST(InjectPolicies, ARuleWithThePortsNameGetsTheSidecarsNumberToo) {
+    const Output out(
+        with_policy("podSelector: { matchLabels: { app: shop } }, ingress: [{ ports: [{ port: web }] }], "
+                    "egress: [{ ports: [{ port: web }] }]"));
+    EXPECT_VALUE(policy_of(out)["ingress"], "[{ ports: [{ port: web }, { port: 8080 }] }]");
+    EXPECT_VALUE(policy_of(out)["egress"][1]["ports"], "[{ port: 8080 }]");
 }
 
 TEST(InjectPolicies, ASharedPolicyOpensNoPortOfOtherPods) {
@@ -42,7 +49,7 @@ TEST(InjectPolicies, ASharedPolicyOpensNoPortOfOtherPods) {
 TEST(InjectPolicies, ClientsOfAHeadlessServiceKeepTheApplicationsPort) {
     const Output out(with_policy("ingress: [{ ports: [{ port: web }] }]") +
                      service("{ port: 8000 }", "peers") + "  clusterIP: None\n");
-    EXPECT_VALUE(policy_of(out, 1)["ingress"], "[{ ports: [{ port: 8000 }] }]");
+    EXPECT_VALUE(policy_of(out, 1)["ingress"], "[{ ports: [{ port: 8080 }, { port: 8000 }] }]");
 }
 
 TEST(InjectPolicies, CallersMayReachTheSidecarsAlone) {

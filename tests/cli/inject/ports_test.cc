@@ -126,6 +126,13 @@ TEST(InjectServices, APortWithoutANameNeedsThePatchOrNewAndBothGiveOneResult) {
         "http-8000");
 }
 
+TEST(InjectServices, ANameThatLeadsToAnotherContainerIsRefused) {
+    const std::string text =
+        deployment(kNamedPort) + "        - { name: second, ports: [{ name: web, containerPort: 3000 }] }\n";
+    EXPECT_PART(refusal(text + service("{ port: 3000 }")), "ports 8000 and 3000 are both named `web`");
+    EXPECT_EQ(Output(text + service("{ port: 8000 }")).target(), "web");
+}
+
 TEST(InjectServices, ARolloutGetsAJsonPatch) {
     const std::string rollout =
         replaced(deployment(), "apps/v1\nkind: Deployment", "argoproj.io/v1alpha1\nkind: Rollout");
