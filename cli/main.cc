@@ -323,7 +323,7 @@ void CommandLine::add_exec() {
     exec->add_option("--stop-signal", exec_options_.stop_signal,
                      "Stops the program, such as QUIT for nginx (default TERM)")
         ->transform(signal_number)
-        ->type_name("SIGNAL");
+        ->type_name("TEXT");
     const auto take_probes = [this](const std::string& json) {
         const auto probes = cli::parse_probes(json);
         if (!probes) throw CLI::ValidationError("--probes", probes.error().message);
