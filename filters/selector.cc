@@ -175,15 +175,19 @@ std::string_view decoded(std::string_view text, Arena& arena) {
 }
 
 // True for a request id or a trace field, which clients, balancers and agents write anew for each request.
+// It covers more than policy::is_trace_field(), because content mode compares only one person's requests.
 bool is_tracing_field(std::string_view lower_name) {
     constexpr std::string_view kParts[] = {
-        "request-id",  "requestid",    "correlation", "trace-id",   "traceid",         "trace-context",
-        "traceparent", "sentry-trace", "x-b3-",       "x-datadog-", "x-envoy-",        "newrelic",
-        "cf-ray",      "x-amz-cf-id",  "x-azure-ref", "x-varnish",  "x-request-start", "amz-sdk-"};
+        "request-id",    "requestid",       "correlation",  "trace-id",       "traceid",
+        "trace-context", "traceparent",     "sentry-trace", "x-b3-",          "x-datadog-",
+        "x-envoy-",      "newrelic",        "cf-ray",       "x-amz-cf-id",    "x-azure-ref",
+        "x-varnish",     "x-request-start", "amz-sdk-",     "traceresponse",  "ot-tracer-",
+        "span-context",  "x-dynatrace",     "x-instana-",   "grpc-trace-bin", "x-queue-start"};
     const auto has = [lower_name](std::string_view part) {
         return lower_name.find(part) != std::string_view::npos;
     };
-    return lower_name == "b3" || lower_name == "baggage" || std::ranges::any_of(kParts, has);
+    return lower_name == "b3" || lower_name == "sw8" || lower_name == "baggage" ||
+           std::ranges::any_of(kParts, has);
 }
 
 }  // namespace

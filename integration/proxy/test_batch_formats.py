@@ -13,8 +13,8 @@ from harness import clock
 from harness.batches import STORE, behind, says, waiting
 from harness.clock import DEADLINE
 from harness.http2_upstream import Http2Upstream
-from harness.resilience import Gate, Subject, Turns, endpoints, flags_of, resets, wait_until_idle
-from harness.sidecar import request_bytes, wait_until
+from harness.resilience import Gate, Subject, Turns, endpoint_of, endpoints, flags_of, resets, wait_until_idle
+from harness.sidecar import Sidecar, cluster, request_bytes, route, wait_until
 from harness.wire import RawClient
 
 LINES = {"format": "lines"}
@@ -258,6 +258,42 @@ def test_a_call_at_an_ejected_endpoint_does_not_use_up_another_endpoints_turn(su
         assert ask(sidecar, post(b"b")).status == 204
         frozen.open()
         assert stuck.response().status == 204
+
+
+def test_max_in_flight_holds_for_an_endpoint_whose_checks_time_out():
+    def script(exchange):
+        if exchange.request.target == b"/health" and busy.is_set():
+            return exchange.connection.wait_closed(DEADLINE)
+        (gate if exchange.read_body() == b"slow" else accepts)(exchange)
+
+    def is_unhealthy_after_a_check():
+        assert ask(sidecar, post(b"proof")).status == 204
+        clock.advance(1.1)
+        return endpoint_of(sidecar, app.port)["state"] == "unhealthy"
+
+    gate, busy = Gate(accepts), threading.Event()
+    health = {"path": "/health", "interval": "1s", "timeout": "1s", "unhealthy_after": 1}
+    with endpoints(script) as (app,), Sidecar(route(cluster="app", batch=LINES) + cluster(
+            "app", app.port, health=health)) as sidecar, clock.stopped():
+        busy.set()
+        assert any(is_unhealthy_after_a_check() for _ in range(5))
+        app.requests.clear()
+        with behind(sidecar, app, [post(b"a"), post(b"b")], post(b"slow")) as (_, clients):
+            gate.open()
+            assert [client.response(b"POST").status for client in clients] == [204, 204]
+        assert app.requests[-1].body == b"a\nb\n"
+
+
+def test_content_mode_ignores_every_trace_field_that_a_batch_ignores(subject):
+    rows = re.findall(r"^\| (?:tracing libraries|balancers).*", REFERENCE.read_text(), re.MULTILINE)
+    assert len(rows) == 2
+    with endpoints(accepts) as (app,):
+        sidecar = subject.serve(app.port, more=STORE,
+                                idempotency={"store": "keys", "mode": "content", "cookies": ["s"]})
+        with clock.stopped():
+            for name in re.findall(r"`(.+?)`", "".join(rows)):
+                ask(sidecar, post(b"a", fields=[("Cookie", "s=alice"), (name.replace("*", "Id"), "1")]))
+                assert len(app.requests) == 1, name
 
 
 def test_a_chunked_body_above_max_bytes_goes_alone(serve):

@@ -100,6 +100,17 @@ def test_a_cookie_for_an_anonymous_request_ends_their_pipelining_on_all_workers(
     assert count_pipelined() == 0 and "sets cookies" in endpoint(sidecar)["pooled_because"]
 
 
+@pytest.mark.parametrize("field, shared", [
+    (("Cookie", "consent=yes"), False), (("Cookie", "session="), False), (("Authorization", "site"), False),
+    (("Cookie", "consent=yes; session=new"), True)])
+def test_credentials_that_got_a_new_cookie_may_belong_to_many_people(stack, upstream, field, shared):
+    sidecar = stack.enter_context(Sidecar(pipelined(upstream.port, connections=1)))
+    sidecar.get("/login", fields=[field])
+    assert sidecar.reload(pipelined(upstream.port, connections=1, depth=8))[0] == 200
+    assert share(upstream, *((sidecar.client(), target, [field]) for target in ("/held", "/next"))) == shared
+    assert endpoint(sidecar)["kept_apart"] == (0 if shared else 3)
+
+
 def test_anonymous_requests_that_wait_in_a_pipeline_leave_it_after_the_first_cookie(stack, upstream):
     sidecar = stack.enter_context(Sidecar(pipelined(upstream.port, connections=1)))
     clients = {target: stack.enter_context(sidecar.client()) for target in ("/held", "/1", "/2")}

@@ -100,7 +100,11 @@ policy::BatchQueue::Endpoints BatchLayer::Group::endpoints() const {
     const Request& request = *waiting.begin()->second->request;
     if (request.hooks && request.hooks->pinned_endpoint()) return {};
     std::size_t usable = 0;
-    bool panic = false;
+    const auto is_healthy = [](const Ref<Endpoint>& one) {
+        return !one->address.health || one->address.health->usable();
+    };
+    // Unhealthy endpoints get calls in panic, and when only busy ones are left.
+    bool uses_unhealthy = false;
     for (std::size_t i = 0; i < request.route->clusters.size(); ++i) {
         if (!request.route->pick && i != request.context.choice) continue;
         const std::size_t index = request.route->clusters[i];
@@ -109,13 +113,12 @@ policy::BatchQueue::Endpoints BatchLayer::Group::endpoints() const {
         const bool sticks = hashed && hashed->kind != config::Selector::Kind::kSource;
         WorkerCluster& cluster = *request.configuration->clusters[index];
         usable = std::max(usable, std::min<std::size_t>(cluster.usable_count(), sticks ? 1 : SIZE_MAX));
-        panic |= cluster.panic();
+        uses_unhealthy |=
+            cluster.panic() || (!cluster.no_endpoint() && std::ranges::none_of(cluster.all(), is_healthy));
     }
     if (usable == 0) return {};
-    const auto is_stranded = [panic](const Ref<Endpoint>* call) {
-        const Endpoint* const at = call->get();
-        return at != nullptr &&
-               (at->removed() || (!panic && at->address.health && !at->address.health->usable()));
+    const auto is_stranded = [&](const Ref<Endpoint>* at) {
+        return *at && ((*at)->removed() || (!uses_unhealthy && !is_healthy(*at)));
     };
     return {usable, static_cast<std::size_t>(std::ranges::count_if(calls, is_stranded))};
 }
