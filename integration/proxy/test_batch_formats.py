@@ -277,18 +277,20 @@ def test_max_in_flight_holds_for_an_endpoint_whose_checks_time_out():
             "app", app.port, health=health)) as sidecar, clock.stopped():
         busy.set()
         assert any(is_unhealthy_after_a_check() for _ in range(5))
-        app.requests.clear()
-        with behind(sidecar, app, [post(b"a"), post(b"b")], post(b"slow")) as (_, clients):
+        with RawClient(sidecar.port) as first, RawClient(sidecar.port) as second:
+            for count, client in enumerate((first, second), 1):
+                client.send(post(b"slow"))
+                wait_until(lambda: gate.waiting and gate.waiting + waiting(sidecar) == count)
+            assert waiting(sidecar) == 1
             gate.open()
-            assert [client.response(b"POST").status for client in clients] == [204, 204]
-        assert app.requests[-1].body == b"a\nb\n"
+            assert [client.response(b"POST").status for client in (first, second)] == [204, 204]
 
 
 def test_content_mode_ignores_every_trace_field_that_a_batch_ignores(subject):
     rows = re.findall(r"^\| (?:tracing libraries|balancers).*", REFERENCE.read_text(), re.MULTILINE)
     assert len(rows) == 2
     with endpoints(accepts) as (app,):
-        sidecar = subject.serve(app.port, more=STORE,
+        sidecar = subject.serve(app.port, more=STORE, match={"path": "/write"},
                                 idempotency={"store": "keys", "mode": "content", "cookies": ["s"]})
         with clock.stopped():
             for name in re.findall(r"`(.+?)`", "".join(rows)):
