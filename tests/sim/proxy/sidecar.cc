@@ -16,7 +16,7 @@ Sidecar::Sidecar(World& world, Network& network, const Scenario& scenario)
               for (const auto& worker : workers_)
                   worker->health_changed(cluster);
           },
-          [](const std::string&, const std::string&) {}) {
+          [](const std::string&) { return [](const std::string&) {}; }) {
     placement_.max = 1000;
     std::vector<proxy::Worker*> peers;
     for (unsigned i = 0; i < scenario.workers; ++i) {
