@@ -221,6 +221,9 @@ def test_move_the_data_then_back_up_and_restore(machines):
         start_all(machine)
     for command in Section("quorum-backup", "Back up and restore the quorum").commands:
         machines[0].run(command)
+    for secret in "", "w" * 32:
+        said = machines[0].run(f"OUTRIDER_CONTROL_SECRET={secret} outrider ctl snapshot save other.snap", 1)
+        assert "secret" in said and "--stale" not in said and "--data" not in said
     machines[0].run("outrider ctl kv put greeting overwritten")
     restore(machines, machines[0])
 
