@@ -167,7 +167,9 @@ void Election::vote(const Message& message) {
 // Leaves the other candidate time for its round, which a higher ballot of this member would spoil.
 void Election::yield() {
     if (lead_ || bug(Bug::kNeverYields) || (yields_until_ && !bug(Bug::kAlwaysYields))) return;
-    yields_until_ = now_ + settings_.lease / 2;
+    // Its Propose may need three trips of a tenth of the lease each, and a quarter of the lease for clocks.
+    // A longer time would outlast the lease of a leader that dies in a renewal, and delay its successor.
+    yields_until_ = now_ + settings_.lease * 2 / 3;
     if (round_) return abort_round();
     try_after(0ms, kTryWithin);
 }
