@@ -278,7 +278,7 @@ class Service:
             self._tool("restore", "--data-dir", node.directory / "data", "--name", "m0", "--initial-cluster",
                        f"m0={peer}", "--initial-advertise-peer-urls", peer)
         else:
-            self._tool("restore", "--config", node.directory / "control.toml")
+            self._tool("restore", "--config", node.directory / "control.toml", "--revision", str(10**15))
         self.quorum.restart(0)
 
     def _tool(self, verb, *words):
