@@ -1,4 +1,4 @@
-# For a tag such as v0.2.0, this file calls scripts/package and attaches its files to a draft release.
+# For a tag such as v0.3.0, this file calls scripts/package and attaches its files to a draft release.
 # A maintainer publishes the draft.
 name: release
 

@@ -21,7 +21,7 @@ pytestmark = [pytest.mark.nightly, pytest.mark.realtime, pytest.mark.whole_clust
 
 PAGE = (REPOSITORY / "docs/recipes/kubernetes.md").read_text()
 DEPLOYMENT = pathlib.Path(__file__).with_name("deployment.yaml")
-IMAGE = "registry.example/outrider:0.2.0"
+IMAGE = "registry.example/outrider:0.3.0"
 NOT_RUN = {
     f"docker build -t {IMAGE} . && docker push {IMAGE}": "needs a registry",
     "kubectl apply -k deploy/kubernetes/admission": "needs Kubernetes 1.36"}
@@ -250,7 +250,7 @@ CHECKS = {
 
 def load_images(cluster):
     cluster.outrider_image(IMAGE)
-    cluster.outrider_image("outrider:0.2.0")
+    cluster.outrider_image("outrider:0.3.0")
     cluster.image("redis:7", "redis-server")
 
 

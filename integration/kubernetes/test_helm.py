@@ -52,7 +52,7 @@ def test_a_release_gets_the_sidecar_and_is_rolled_back(namespace, tmp_path, majo
     if major == 4:
         shell(PLUGIN)
     shell(UPGRADE)
-    assert template()["spec"]["initContainers"][0]["image"] == "registry.example/outrider:0.2.0"
+    assert template()["spec"]["initContainers"][0]["image"] == "registry.example/outrider:0.3.0"
     for _ in range(2):
         shell(UPGRADE + " --post-renderer-args=--leader")
         assert template()["spec"]["serviceAccountName"] == "shop-outrider"

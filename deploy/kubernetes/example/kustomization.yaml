@@ -6,4 +6,4 @@ components: [../sidecar]
 configMapGenerator:
   - { name: outrider, files: [sidecar.toml] }
 images:
-  - { name: outrider, newName: outrider, newTag: 0.2.0 }   # newName: where your cluster pulls it from
+  - { name: outrider, newName: outrider, newTag: 0.3.0 }   # newName: where your cluster pulls it from
