@@ -8,7 +8,6 @@
 #include <zlib.h>
 
 #include "base/bytes.h"
-#include "base/http/message.h"
 #include "base/json/body_values.h"
 
 namespace outrider::policy {
@@ -17,10 +16,12 @@ namespace {
 // Equal names keep their order, because servers take the first, the last or all.
 std::multimap<std::string, std::string> decoded_parameters(std::string_view query) {
     std::multimap<std::string, std::string> all;
-    http::for_each_parameter(query, [&](std::string_view name, std::optional<std::string_view> value) {
-        all.emplace(form_decoded(name), form_decoded(value.value_or("")));
-        return true;
-    });
+    while (!query.empty()) {
+        const std::string pair(take_until(query, '&'));
+        std::string_view value = pair;
+        const std::string_view name = take_until(value, '=');
+        all.emplace(form_decoded(name), form_decoded(value));
+    }
     return all;
 }
 
