@@ -65,7 +65,11 @@ BatchOutcome BatchLayer::proof_of(std::uint64_t target) const {
 }
 
 void BatchLayer::record_proof(std::uint64_t target, bool splittable) {
-    if (splittable_.size() >= kTargetsMax && !splittable_.contains(target)) splittable_.clear();
+    if (splittable_.size() >= kTargetsMax && !splittable_.contains(target)) {
+        // A proof is soon repeated, but a forgotten refusal could fail a shared call.
+        if (std::erase_if(splittable_, [](const auto& one) { return one.second; }) < kTargetsMax / 2)
+            splittable_.clear();
+    }
     splittable_.try_emplace(target, true).first->second &= splittable;
     any_unsplittable_ |= !splittable;
 }

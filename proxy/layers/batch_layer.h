@@ -36,7 +36,7 @@ class WorkerContext;
 class BatchLayer final : public Layer, private uv::TurnEnd, private Timer {
   public:
     static constexpr std::size_t kGroupsMax = 1024;                    // further groups are not batched
-    static constexpr std::size_t kTargetsMax = 4096;                   // then all are forgotten
+    static constexpr std::size_t kTargetsMax = 4096;                   // then proofs are forgotten
     static constexpr std::size_t kWaitingMax = 1024;                   // in one queue
     static constexpr std::size_t kResponseMax = std::size_t{8} << 20;  // bytes of a split response
 

@@ -1,8 +1,6 @@
 #include "proxy/request/attempt.h"
 
 #include <algorithm>
-#include <array>
-#include <atomic>
 
 #include "base/bytes.h"
 #include "base/http/service_field.h"
@@ -51,13 +49,6 @@ OutcomeMetric metric_for(const ClusterMetrics& metrics, AttemptOutcome outcome) 
     return {metrics.canceled, "canceled"};
 }
 
-// Many people send the same consent=yes, or a site's one password. A new cookie shows that the server may
-// tell them apart, so all workers stop pipelining these credentials. A later digest may take over the slot.
-std::atomic<std::uint64_t>& common_credentials_slot(policy::PipelineUser user) {
-    static std::array<std::atomic<std::uint64_t>, 8192> digests{};
-    return digests[user.digest % digests.size()];
-}
-
 bool has_cookie_pair(const http::RequestHead& request, std::string_view pair) {
     for (const http::FieldRef& f : request.all()) {
         if (f.id != http::FieldId::kCookie || f.dropped) continue;
@@ -91,12 +82,7 @@ void Attempt::start(const Ref<WorkerCluster>& cluster, const Ref<Endpoint>& endp
     if (call_.request().context.trace != nullptr) span_ = filters::new_span_id(call_.worker().random());
     per_try_timeout_ = per_try_timeout;
     if (per_try_timeout_ != Duration(0)) loop.schedule(*this, per_try_timeout_);
-    StreamOptions allowed = options;
-    if (const auto& user = options.pipeline_user; user && common_credentials_slot(*user) == user->digest) {
-        allowed.pipeline_user.reset();
-        ++endpoint_->pipelines.kept_apart;
-    }
-    stream_ = &cluster_->begin(endpoint_, *this, call_.request().head(), allowed);
+    stream_ = &cluster_->begin(endpoint_, *this, call_.request().head(), options);
     if (stream_->connected()) call_.attempt_ready();
 }
 
@@ -221,13 +207,8 @@ void Attempt::on_response_head(http::ResponseHead& head) {
     }
     const Request& request = call_.request();
     if (request.cluster().channel.mode == config::ChannelMode::kPipelined &&
-        sets_new_cookie(request.head(), head)) {
-        if (const policy::PipelineUser user = request.pipeline_user(); !user.anonymous) {
-            common_credentials_slot(user) = user.digest;
-        } else if (cluster_->pipelines_anonymous()) {
-            cluster_->record_anonymous_cookie();
-        }
-    }
+        sets_new_cookie(request.head(), head))
+        cluster_->record_new_cookie(request.pipeline_user());
     // Any other head shows that no refusal will come.
     if (go_ahead_timer_.scheduled()) call_.worker().loop().schedule(go_ahead_timer_, Duration(0));
     if (head.status == RequestBody::kGoAheadStatus && std::exchange(go_ahead_due_, false)) return;

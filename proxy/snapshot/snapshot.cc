@@ -333,7 +333,10 @@ std::vector<ClusterEntry> build_clusters(const std::vector<config::ClusterSettin
                            .health = parts.health(cluster.name),
                            .requests = had != nullptr ? had->requests : new_cells(),
                            .pending = had != nullptr ? had->pending : new_cells()});
-        if (had != nullptr) entries.back().sets_cookies = had->sets_cookies;
+        ClusterEntry& entry = entries.back();
+        if (had != nullptr) entry.cookie_users = had->cookie_users;
+        if (!entry.cookie_users && entry.settings->channel.mode == config::ChannelMode::kPipelined)
+            entry.cookie_users = std::make_shared<CookieUsers>();
     }
     return entries;
 }

@@ -28,6 +28,7 @@
 #include "filters/routing/route_index.h"
 #include "filters/routing/weighted_pick.h"
 #include "proxy/health/endpoint_address.h"
+#include "proxy/snapshot/cookie_users.h"
 #include "proxy/snapshot/recent_warning.h"
 #include "proxy/snapshot/shared_count.h"
 #include "proxy/telemetry/outcomes.h"
@@ -194,8 +195,8 @@ struct ClusterEntry {
     // because clusters beyond the registry's bound on label values share one gauge.
     std::shared_ptr<SharedCount::Cells> requests;
     std::shared_ptr<SharedCount::Cells> pending;
-    // Becomes true when an anonymous request gets a Set-Cookie (pipeline_pool.h), and is kept over reloads.
-    std::shared_ptr<std::atomic<bool>> sets_cookies = std::make_shared<std::atomic<bool>>(false);
+    // It is null until the cluster first pipelines, and is then kept over reloads.
+    std::shared_ptr<CookieUsers> cookie_users{};
 };
 
 struct Http2Metrics {

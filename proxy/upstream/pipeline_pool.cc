@@ -140,7 +140,7 @@ std::size_t PipelinePool::in_flight(const Endpoint& endpoint) {
 std::string_view PipelinePool::why_pooled(const Endpoint& endpoint) const {
     const policy::PipelineSupport& support = endpoint.pipelines.support;
     if (!support.can_pipeline(context_.loop.now())) return policy::to_text(*support.unfit());
-    return *context_.sets_cookies ? "it sets cookies for requests without credentials" : "";
+    return may_share({}) ? "" : "it sets cookies for requests without credentials";
 }
 
 void PipelinePool::on_pipeline_progress(PipelineDriver& driver) {

@@ -33,7 +33,10 @@ class PipelinePool final : private PipelineOwner {
     std::string_view why_pooled(const Endpoint& endpoint) const;
 
   private:
-    bool may_share(policy::PipelineUser user) const { return !user.anonymous || !*context_.sets_cookies; }
+    bool may_share(policy::PipelineUser user) const {
+        const CookieUsers* const known = context_.cookie_users.get();
+        return known == nullptr || !(user.anonymous ? known->anonymous.load() : known->contains(user.digest));
+    }
     UpstreamPipeline* choose(const Ref<Endpoint>& endpoint, policy::PipelineUser user);
     bool may_open(const Endpoint& endpoint, std::size_t active) const;
     UpstreamPipeline& open(const Ref<Endpoint>& endpoint);

@@ -45,8 +45,8 @@ struct PoolContext {
     const std::string name;
     config::ClusterSettings settings{};
     ClusterMetrics metrics{};
-    std::shared_ptr<std::atomic<bool>> sets_cookies{};  // see ClusterEntry
-    bool retired = false;                               // no longer configured
+    std::shared_ptr<CookieUsers> cookie_users{};  // see ClusterEntry
+    bool retired = false;                         // no longer configured
     std::uint32_t slots_max = 0;
     std::uint32_t slots_used = 0;
 

@@ -49,7 +49,7 @@ void WorkerCluster::configure(const ClusterEntry& entry, unsigned worker, std::u
     context_.settings = next;
     context_.metrics = entry.metrics[worker];
     context_.slots_max = max == 0 ? clients_max : std::max(1U, max / workers);
-    context_.sets_cookies = entry.sets_cookies;
+    context_.cookie_users = entry.cookie_users;
     context_.retired = false;
     requests_.attach(entry.requests, worker);
     picker_.configure(next, entry.health);

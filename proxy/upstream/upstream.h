@@ -134,11 +134,11 @@ class WorkerCluster final : public ClusterCapacity {
     bool keeps_requests_out() {
         return pending_.waits_for_connection() || picker_.health().overflows(loop().now());
     }
-    // Returns true while requests without credentials may share a pipelined connection.
-    bool pipelines_anonymous() const {
-        return context_.settings.channel.mode == config::ChannelMode::kPipelined && !*context_.sets_cookies;
+    void record_new_cookie(policy::PipelineUser user) const {
+        if (!context_.cookie_users) return;
+        if (user.anonymous) context_.cookie_users->anonymous = true;
+        context_.cookie_users->add(user.digest);
     }
-    void record_anonymous_cookie() { *context_.sets_cookies = true; }
     void count_replay() {
         if (metrics().pipeline.replays != nullptr) metrics().pipeline.replays->add();
     }
