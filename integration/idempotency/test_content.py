@@ -117,6 +117,8 @@ def test_a_cookie_that_no_client_sends_raises_an_alert(subject):
         return "forwarded without protection" in str(sidecar.json("/overview")["alerts"])
 
     with endpoints(ORDERS) as (app,):
+        post(subject.serve(app.port, {"cookies": ["sid"]}), fields=[("Cookie", "sid=ada")])
+        subject.wait_for_outcomes(first=1)
         sidecar = subject.serve(app.port)
         for _ in range(3):
             post(sidecar, fields=[("Cookie", "sid=ada")])

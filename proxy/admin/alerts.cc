@@ -285,15 +285,19 @@ void check_keys(std::vector<Alert>& out, const RouteEntry& route, WallTime now) 
         return sum;
     };
     using enum filters::KeyOutcome;
-    if (total(kFirst) + total(kReplayed) != 0) return;
-    if (route.settings->idempotency->content() && total(kUnprotected) >= kUnusableRequestsMin) {
+    const auto since_reload = [&](filters::KeyOutcome outcome) {
+        return total(outcome) - route.idempotency->counted_before[static_cast<std::size_t>(outcome)];
+    };
+    if (route.settings->idempotency->content() && since_reload(kUnprotected) >= kUnusableRequestsMin &&
+        since_reload(kFirst) + since_reload(kReplayed) == 0) {
         out.push_back({"unprotected " + name, false,
                        "Route " + name + ": every request so far was forwarded without protection",
                        "Compare the route's `cookies`, `scope` and `max_request` with what clients send."});
     }
     // With `require` the application sees no such request, so it cannot tell the sender from a stranger.
     if (route.settings->idempotency->webhook() &&
-        total(kMissing) + total(kMalformed) >= kUnusableRequestsMin) {
+        total(kMissing) + total(kMalformed) >= kUnusableRequestsMin &&
+        total(kFirst) + total(kReplayed) == 0) {
         out.push_back({"refused " + name, true,
                        "Route " + name + ": every delivery so far was refused for lack of a usable key",
                        "Compare the route's `key` with what the sender sends. The 400 in the sender's log "

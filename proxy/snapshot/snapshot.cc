@@ -235,8 +235,10 @@ std::shared_ptr<const RouteIdempotency> route_idempotency(const config::RouteSet
     for (unsigned w = 0; w < parts.workers; ++w)
         out->store_metrics.push_back(idempotency::store_metrics(parts.registry, route.idempotency->store, w));
     for (unsigned w = 0; w < parts.workers; ++w) {
-        for (std::size_t i = 1; i < filters::kKeyOutcomes.size(); ++i)
+        for (std::size_t i = 1; i < filters::kKeyOutcomes.size(); ++i) {
             out->metrics[w][i] = &requests.at({route.name, filters::kKeyOutcomes[i]}, w);
+            out->counted_before[i] += out->metrics[w][i]->value();
+        }
     }
     return out;
 }
@@ -335,8 +337,7 @@ std::vector<ClusterEntry> build_clusters(const std::vector<config::ClusterSettin
                            .pending = had != nullptr ? had->pending : new_cells()});
         ClusterEntry& entry = entries.back();
         if (had != nullptr) entry.cookie_users = had->cookie_users;
-        if (!entry.cookie_users && entry.settings->channel.mode == config::ChannelMode::kPipelined)
-            entry.cookie_users = std::make_shared<CookieUsers>();
+        if (pipelined && !entry.cookie_users) entry.cookie_users = std::make_shared<CookieUsers>();
     }
     return entries;
 }

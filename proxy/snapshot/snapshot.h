@@ -106,6 +106,8 @@ struct RouteIdempotency {
     std::vector<idempotency::StoreMetrics> store_metrics;                     // per worker
     std::vector<Counter*> early_marks;                                        // per worker
     std::vector<Counter*> unmarked;                                           // per worker
+    // Counters outlive a reload, but an alert about a setting must ignore the requests before that setting.
+    std::array<std::uint64_t, filters::kKeyOutcomes.size()> counted_before{};
     mutable RecentWarning keyless{kKeylessRequest};
 };
 
