@@ -22,6 +22,8 @@ keep_alive, service = sys.argv[3] == "keep-alive", float(sys.argv[4])
 class Handler(http.server.BaseHTTPRequestHandler):
     protocol_version = "HTTP/1.1" if keep_alive else "HTTP/1.0"
     disable_nagle_algorithm = True
+    # Head and body leave in one write. No proxy could hide an exit between the two.
+    wbufsize = -1
     def do_GET(self):
         self.rfile.read(int(self.headers.get("Content-Length") or 0))
         time.sleep(service)
