@@ -206,6 +206,7 @@ def test_the_oldest_mark_counts_and_none_while_all_others_are_unhealthy(start):
         a = start(Member("a", more=cluster("app", one.port, two.port,
                                            health={"interval": "500ms", "unhealthy_after": 1})))
         first, second = (f"127.0.0.1:{upstream.port}" for upstream in (high, low))
+        wait_until(lambda: a.endpoints("app") == {first: "healthy", second: "healthy"})
         assert not a.ctl("avoid", first).stderr
         assert "no effect" in a.ctl("avoid", second).stderr
         assert a.endpoints("app") == {first: "avoided", second: "healthy"}
