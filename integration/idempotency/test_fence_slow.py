@@ -34,7 +34,7 @@ def test_the_leaders_claim_reaches_its_application_through_any_member():
     with Postgres() as postgres:
         group = Group(kind=Marking)
         for sidecar in group.sidecars:
-            fence = 'idempotency = { store = "db", on_unknown = "fence" }\n'
+            fence = 'idempotency = { store = "db", namespace = "ledger", on_unknown = "fence" }\n'
             sidecar.body = (sidecar.body.replace("leader_guard", fence + "leader_guard")
                             + toml_table("[store.db]", {"kind": "postgres", "url": postgres.url()}))
         with group:

@@ -43,8 +43,8 @@ def test_a_leader_hands_over_after_the_late_response_to_a_forwarded_request():
         group = Group(lease=6.0, hold="15s", kind=SlowLedger)
         for sidecar in group.sidecars:
             sidecar.inbound = {"trust_forwarded": True}
-            sidecar.body = sidecar.body.replace(
-                "leader_guard", 'idempotency = { store = "keys" }\nleader_guard') + store.table()
+            keyed = 'idempotency = { store = "keys", namespace = "ledger" }\n'
+            sidecar.body = sidecar.body.replace("leader_guard", keyed + "leader_guard") + store.table()
         with group:
             leader, key = group.leader(), fresh_key()
             follower = next(one for one in group.sidecars if one is not leader)
