@@ -40,8 +40,8 @@ def replicated(**keys):
     for sidecar in one.sidecars:
         sidecar.ledger.peers = one.ledgers
         sidecar.ledger.log = [(1, b"first")]
-        sidecar.body = sidecar.body.replace('interval = "200ms"', 'interval = "60s"')
-        sidecar.body = sidecar.body.replace('timeout = "200ms"', 'timeout = "5s"')
+        sidecar.body = sidecar.body.replace('"interval" = "200ms"', '"interval" = "60s"')
+        sidecar.body = sidecar.body.replace('"timeout" = "200ms"', '"timeout" = "5s"')
     return one
 
 

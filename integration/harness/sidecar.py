@@ -60,6 +60,14 @@ def cluster(name, *ports, **keys):
                       {"name": name, **({"endpoints": endpoints} if endpoints else {}), **keys})
 
 
+class ConfigText(str):
+    """A replacement that matches nothing fails, because the test would go on with other settings."""
+
+    def replace(self, old, new, count=-1):
+        assert old in self, f"the configuration lacks {old!r}:\n{self}"
+        return ConfigText(super().replace(old, new, count))
+
+
 class Sidecar(Process):
     """One `outrider run` process.
 
@@ -87,6 +95,14 @@ class Sidecar(Process):
         self.environment = environment or {}
         self.config = self.directory / "outrider.toml"
         self.choose_ports()
+
+    @property
+    def body(self):
+        return ConfigText(self._body)
+
+    @body.setter
+    def body(self, text):
+        self._body = text
 
     def choose_ports(self):
         self.port, self.admin_port, self.status_port = free_port(), free_port(), free_port()

@@ -64,7 +64,6 @@ def test_the_secret_changes_in_two_rolling_updates(backend, monkeypatch):
                     sidecar.signal(signal.SIGTERM)
                     assert sidecar.wait() == 0
                     assert "cannot decrypt" not in sidecar.log() and "Outrider-Member" not in sidecar.log()
-                    assert old in sidecar.body
                     sidecar.body = sidecar.body.replace(old, new)
                     group.start(sidecar)
                     assert [post(one, f"{new} {sidecar.member} {one.member}".encode()).status

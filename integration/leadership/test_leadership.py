@@ -131,7 +131,6 @@ def test_a_member_with_another_value_is_not_ready(line, other, said):
     with Group() as group:
         odd = next(sidecar for sidecar in group.sidecars if sidecar is not group.leader())
         odd.kill()
-        assert line in odd.body
         odd.body = odd.body.replace(line, other)
         odd.ready = lambda: said in odd.log()
         group.start(odd)

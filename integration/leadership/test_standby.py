@@ -216,7 +216,6 @@ def test_gossip_announces_cold_followers_as_ready_and_reloads_keep_the_program()
         wait_until(lambda: [one["ready"] for one in leader.json("/members")["members"]] == [True] * 3, 30)
         for old, new in ('"1h"', '"30m"'), ('"app"', '"renamed"'):
             for sidecar in leader, follower:
-                assert old in sidecar.body
                 assert sidecar.reload(sidecar.body.replace(old, new))[0] == 200
             assert patient_post(follower, new.encode()).status == 200
             assert wrapper.order["action"] == "run" and follower.admin("/ready").status == 200
