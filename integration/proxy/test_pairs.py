@@ -109,8 +109,8 @@ def test_calls_pages_and_tunnels_share_an_http2_cluster_on_a_unix_socket(tmp_pat
         (talk := Talk(through)).say(b"x" * 500_000)
         client.send(request_bytes(fields=[("Connection", "Upgrade"), ("Upgrade", "websocket")]))
         assert client.sock.recv(4096).startswith(b"HTTP/1.1 101")
-        assert near.reload(near.body.replace('"http2"',
-                                             '"http1"').replace(LEDGER.name, "ledger.internal"))[0] == 200
+        renamed = near.body.replace(LEDGER.name, "ledger.internal") if secure else near.body
+        assert near.reload(renamed.replace('"http2"', '"http1"'))[0] == 200
         assert near.get().body == b"page"
         talk.say(b"after")
         client.send(b"a")
