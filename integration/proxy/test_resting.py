@@ -1,11 +1,13 @@
 """A client may rest in a transfer for five minutes, unless a limit needs its place."""
 import contextlib
+import socket
 
 import pytest
 
 from harness import clock
 from harness.frames import FrameClient
 from harness.resilience import echo, endpoint_of
+from harness.resources import open_files
 from harness.sidecar import Sidecar, ask, cluster, request_bytes, route, wait_until
 from harness.upstream import ScriptedUpstream
 from harness.wire import RawClient
@@ -47,11 +49,11 @@ def rest(seconds):
 
 
 @contextlib.contextmanager
-def resting(kinds, workers=1, **limits):
+def resting(kinds, workers=1, prefix=(), **limits):
     """Yields the sidecar, and a function that counts the transfers that go on."""
     with ScriptedUpstream(application) as app, contextlib.ExitStack() as stack:
         sidecar = stack.enter_context(Sidecar(route(cluster="app") + cluster("app", app.port, limits=limits),
-                                              workers=workers))
+                                              workers=workers, prefix=prefix))
         for kind in kinds:
             stack.enter_context(begin_and_rest(sidecar.port, kind))
         wait_until(lambda: len(app.heads) == len(kinds))
@@ -81,6 +83,22 @@ def test_resting_clients_give_way_when_a_limit_keeps_a_request_out(limit, worker
                 wait_until(lambda: transfers() == 0)
                 client.send(request_bytes())
             assert client.response().status == 200
+
+
+def test_resting_clients_give_way_when_the_budget_runs_out_of_sockets():
+    with resting(KINDS, prefix=open_files(400)) as (sidecar, transfers), \
+            socket.create_server(("127.0.0.1", 0), backlog=4096) as silent:
+        assert sidecar.reload(route("silent", match={"path": "/silent"}, cluster="silent") + sidecar.body
+                              + cluster("silent", silent.getsockname()[1]))[0] == 200
+        rest(40)
+        rest(40)
+        assert transfers() == len(KINDS)
+        with FrameClient(sidecar.port) as greedy:
+            for _ in range(400):
+                greedy.request("/silent")
+            greedy.fence()
+            clock.advance(3)
+            wait_until(lambda: transfers() == 0)
 
 
 def test_a_client_that_rests_before_the_last_bytes_is_not_idle():
