@@ -10,9 +10,8 @@ import pytest
 from harness import clock
 from harness.exposition import scrape
 from harness.resources import open_files
-from harness.sidecar import Sidecar, app, ask, cluster, request_bytes, route, wait_until
-from harness.wire import RawClient
-from harness.wire import ProtocolError
+from harness.sidecar import Sidecar, app, cluster, request_bytes, route, wait_until
+from harness.wire import ProtocolError, RawClient
 
 pytestmark = [pytest.mark.unsanitized, pytest.mark.slow]
 
@@ -91,10 +90,13 @@ def test_without_descriptors_the_workers_rest_and_no_endpoint_is_blamed():
                 flood.sendall(request_bytes("/held"))
         # Each held request needs a second descriptor, so that none is left.
         wait_until(lambda: scrape(sidecar).value("process_open_fds") >= 230, 10, "the end of the descriptors")
+        # Each request waits 5 s for a descriptor, so all are sent at once.
+        for client in others:
+            client.send(request_bytes("/good"))
         responses = []
         for client in others:
             with contextlib.suppress(ProtocolError):
-                responses.append(ask(client, "/good"))
+                responses.append(client.response())
         assert {response.status for response in responses} <= {200, 503}
         before = scrape(sidecar).value("process_cpu_seconds_total")
         clock.sleep(2)  # the measured time
@@ -104,6 +106,3 @@ def test_without_descriptors_the_workers_rest_and_no_endpoint_is_blamed():
         for one in (upstream, other):
             assert metrics.value("outrider_endpoint_healthy", cluster="good",
                                  endpoint=f"127.0.0.1:{one.port}") == 1
-
-
-# ---- reload ------------------------------------------------------------------------------------------------

@@ -98,4 +98,6 @@ target_link_options(sim_proxy_bugs PRIVATE LINKER:--allow-multiple-definition)
 if(PYTHON3)
   outrider_add_test(sim_bite second release
                     COMMAND ${PYTHON3} -B tests/sim/bite.py --no-build --build ${CMAKE_BINARY_DIR})
+  # It is the longest test of its tier, so it starts first.
+  set_tests_properties(sim_bite PROPERTIES COST 100)
 endif()
