@@ -57,7 +57,7 @@ def test_transfers_lose_no_acknowledged_row(backend, monkeypatch):
                     "INSERT INTO notes VALUES (1, 1, '')")
         for sidecar in group.sidecars:
             sidecar.ledger.store = primary  # until the first leader is known
-            sidecar.body = sidecar.body.replace('"timeout" = "200ms"', '"timeout" = "5s"')
+            sidecar.body = sidecar.body.replace('"200ms"', '"1s"')  # the check's interval and timeout
         stack.enter_context(group)
         leader, successor, stale = settle(group)
         for sidecar in successor, stale:
