@@ -48,6 +48,9 @@ if(OUTRIDER_SANITIZE)
   if(CMAKE_CXX_COMPILER_ID STREQUAL "GNU")
     # False alarms of g++ 12 inside std::function and std::string when instrumented.
     add_compile_options(-Wno-maybe-uninitialized -Wno-array-bounds -Wno-stringop-overflow -Wno-restrict)
+  else()
+    # The instrumented programs are huge. lld links them quickly, and at a fixed address they start without relocations.
+    add_link_options(-fuse-ld=lld -no-pie)
   endif()
 endif()
 include_directories(${CMAKE_SOURCE_DIR})

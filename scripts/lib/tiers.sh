@@ -4,7 +4,7 @@ cores=${OUTRIDER_TEST_JOBS:-$(nproc)}
 launcher=
 
 run_ctest() { # PRESET ARGUMENT…
-    $launcher ctest -j "$cores" --no-tests=error --preset "$@" -E '^integration$'
+    $launcher ctest -j "$cores" --no-tests=error -E '^integration$' --preset "$@"
 }
 
 run_pytest() { # PRESET ARGUMENT…
@@ -18,12 +18,19 @@ first_tier() {
     run_pytest release integration -n auto -m first
 }
 
+# The integration tests often wait, and the simulators get the CPU time that they leave.
 # Tests on the machine's clock can starve, so fewer of them run at once.
-second_tier() {
-    run_ctest release -C all -L second
-    run_pytest release integration -n $((5 * cores)) -m 'second and not realtime'
-    run_pytest release integration -n $((2 * cores)) -m 'second and realtime'
-}
+second_tier() (
+    run_ctest release -C all -L second -E '^sim_'
+    log=build/release/simulators.log
+    launcher='env --default-signal nice -n 19' run_ctest release -C all -L second -R '^sim_' >$log 2>&1 &
+    status=0
+    run_pytest release integration -n $((5 * cores)) -m 'second and not realtime' || status=$?
+    run_pytest release integration -n $((2 * cores)) -m 'second and realtime' || status=$?
+    wait $! || status=$?
+    cat $log
+    return $status
+)
 
 # Figures need a quiet machine, so one test runs at a time.
 nightly_tier() {

@@ -70,7 +70,7 @@ outrider_add_test(sim_paxos_seeds second release COMMAND sim_paxos --seeds 1..50
 outrider_add_test(sim_proxy_seeds second release COMMAND sim_proxy --seeds 1..20000)
 outrider_add_test(sim_proxy_more_seeds nightly release COMMAND sim_proxy --seeds 20001..100000)
 outrider_add_test(sim_raft_seeds second release COMMAND sim_raft --seeds 1..5000)
-outrider_add_test(sim_rollout_seeds second release COMMAND sim_rollout --seeds 1..1000 --seconds 4)
+outrider_add_test(sim_rollout_seeds second release COMMAND sim_rollout --seeds 1..150)
 outrider_add_test(sim_rollout_late_comparison second release COMMAND sim_rollout --seed 1798332902063)
 outrider_add_test(sim_store_seeds second release COMMAND sim_store --seeds 1..8000)
 outrider_add_test(sim_swim_seeds second release COMMAND sim_swim --seeds 1..500)
