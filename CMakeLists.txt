@@ -50,7 +50,7 @@ if(OUTRIDER_SANITIZE)
     add_compile_options(-Wno-maybe-uninitialized -Wno-array-bounds -Wno-stringop-overflow -Wno-restrict)
   else()
     # The instrumented programs are huge. lld links them quickly, and at a fixed address they start without relocations.
-    add_link_options(-fuse-ld=lld -no-pie)
+    string(APPEND CMAKE_EXE_LINKER_FLAGS " -fuse-ld=lld -no-pie")
   endif()
 endif()
 include_directories(${CMAKE_SOURCE_DIR})
