@@ -1,5 +1,6 @@
 #include "control/rollout/undo.h"
 
+#include <algorithm>
 #include <set>
 
 #include <fmt/format.h>
