@@ -242,10 +242,17 @@ class Writers(Workload):
         return {name: count for name, count in faults.items() if count}, doubled
 
 
-def test_two_replicas_never_have_two_leaders(cluster_namespace, report):
-    writers, cluster = Writers(cluster_namespace), cluster_namespace.server
+@pytest.fixture
+def own_cluster():
+    """After an outage of the API server, a new Service can stay unreachable for minutes."""
+    with Cluster() as cluster:
+        yield cluster
+
+
+def test_two_replicas_never_have_two_leaders(own_cluster, report):
+    writers, cluster = Writers(own_cluster.namespace()), own_cluster
     writers.start_redis()
-    cluster_namespace.kubectl("create", "secret", "generic", "keys",
+    writers.namespace.kubectl("create", "secret", "generic", "keys",
                               "--from-literal=url=redis://ledger-keys:6379/0")
     with writers.start("--leader", "--keys-secret", "keys") as load:
         with load.step("rolling restart"):
