@@ -41,8 +41,8 @@ IdempotencyTable::IdempotencyTable(TableLimits limits, ClockAnchor anchor, std::
 std::optional<ArrivalEffects> IdempotencyTable::evaluate(Entry* own, const Arrival& arrival,
                                                          const IdempotencyPolicy& policy) {
     if (own != nullptr && !would_forward(own->second.state, arrival, policy)) {
-        ClaimResult result = outrider::idempotency::arrive(own->second.state, arrival, policy, {}).result;
-        return ArrivalEffects{std::nullopt, std::move(result), own->first};
+        const ArrivalStep step = outrider::idempotency::arrive(own->second.state, arrival, policy, {});
+        return ArrivalEffects{std::nullopt, step.result, own->first};
     }
     const auto [first, last] = holders_.equal_range(arrival.request.operation);
     const auto found = std::find_if(first, last, [&](const Entry* entry) {
