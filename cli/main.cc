@@ -378,6 +378,9 @@ void CommandLine::add_demo() {
 
 int CommandLine::run(int argc, char** argv) {
     arguments_.assign(argv, argv + argc);
+    // We use none of CLI11's configuration files. There, `ctl --key` and the argument `key` would share a
+    // name, which CLI11 2.7 refuses.
+    app_.option_defaults()->configurable(false);
     app_.set_version_flag("--version", OUTRIDER_VERSION);
     app_.require_subcommand(1);
     add_run();
