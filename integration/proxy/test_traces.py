@@ -100,12 +100,13 @@ def test_an_idempotent_replay(serve, collector):
     store = toml_table("[store.keys]", {"kind": "memory"})
     with endpoints(echo) as (upstream,):
         sidecar = serve(upstream.port, more=store, route_name="pay", idempotency={"store": "keys"})
-        for path, expected in (("/pay?1", 200), ("/pay?1", 200)):
-            assert sidecar.get(path, method="POST", body=b"x",
-                               fields=[("Idempotency-Key", "k-1")]).status == expected
+        # The ids give the order, because the wall clocks of two workers can differ by a moment.
+        for request_id in ("request-1", "request-2"):
+            assert sidecar.get("/pay?1", method="POST", body=b"x",
+                               fields=[("Idempotency-Key", "k-1"), ("X-Request-Id", request_id)]).status == 200
         wait_until(lambda: sum(span["url.path"] == "/pay" for span in collector.spans) == 2)
-        first, second = sorted((span for span in collector.spans if span["url.path"] == "/pay"),
-                               key=lambda span: span.begin)
+        by_id = {span["outrider.request_id"]: span for span in collector.spans if span["url.path"] == "/pay"}
+        first, second = by_id["request-1"], by_id["request-2"]
         assert [first["outrider.idempotency"], second["outrider.idempotency"]] == ["first", "replayed"]
         assert (second["outrider.flags"], second["outrider.attempts"], second.failed) == ("IR", 0, False)
         assert not any(span.parent == second.id for span in collector.spans)
