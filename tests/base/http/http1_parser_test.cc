@@ -1,3 +1,5 @@
+#include <algorithm>
+#include <array>
 #include <chrono>
 #include <random>
 #include <string>
@@ -391,9 +393,15 @@ std::chrono::duration<double> time_for_connection_options(int fields) {
     return cpu_time() - began;
 }
 
-// Searching all fields for each option took half a second. A ratio holds on a slow or busy machine too.
+// Searching all fields for each option took half a second. A ratio holds on a slow machine too.
+// A busy neighbour on the same core adds even to CPU time, so the ratio is a median of several pairs.
 TEST(Http1RequestAtScale, TheTimeForConnectionOptionsDoesNotGrowWithTheFields) {
-    EXPECT_LT(time_for_connection_options(990) / time_for_connection_options(1), 4);
+    std::array<double, 9> ratios{};
+    for (double& ratio : ratios)
+        ratio = time_for_connection_options(990) / time_for_connection_options(1);
+    std::sort(ratios.begin(), ratios.end());
+    RecordProperty("ratios", testing::PrintToString(ratios));
+    EXPECT_LT(ratios[ratios.size() / 2], 4);
 }
 
 Feed response(bool to_head = false, bool eof = false) {
