@@ -4,6 +4,7 @@
 #include <array>
 #include <map>
 #include <optional>
+#include <vector>
 
 #include "base/bytes.h"
 #include "base/cgi_name.h"
@@ -667,7 +668,7 @@ void Http1Parser::read_connection(Head& head, const FieldFacts& facts) {
     bool keep_alive = false;
     bool upgrade = false;
     // A head may hold hundreds of thousands of options, so they are not compared with each field.
-    std::optional<std::multimap<std::string, FieldRef*>> by_name;
+    std::optional<std::map<std::string, std::vector<FieldRef*>>> by_name;
     if (facts.connection) {
         for (const FieldRef& f : head.all()) {
             if (f.id != FieldId::kConnection) continue;
@@ -683,12 +684,13 @@ void Http1Parser::read_connection(Head& head, const FieldFacts& facts) {
                         by_name.emplace();
                         // A Connection option must never remove Host.
                         for (FieldRef& any : head.all())
-                            if (any.id != FieldId::kHost) by_name->emplace(cgi_name(head.name(any)), &any);
+                            if (any.id != FieldId::kHost)
+                                (*by_name)[cgi_name(head.name(any))].push_back(&any);
                     }
-                    const auto [begin, end] = by_name->equal_range(cgi_name(token));
-                    for (auto named = begin; named != end; ++named)
-                        named->second->dropped = true;
-                    by_name->erase(begin, end);
+                    if (const auto named = by_name->extract(cgi_name(token))) {
+                        for (FieldRef* line : named.mapped())
+                            line->dropped = true;
+                    }
                 }
             });
         }
