@@ -145,11 +145,8 @@ void Lease::on_renewed(Instant sent, const Reply<v3::LeaseKeepAliveResponse>& re
         last_reason_ = reply.reason;
         keeper_->renewal_failed(now);
     }
-    if (keeper_->observe(now) == LeaseKeeper::State::kGone) {
-        lose("the lease has ended");
-        return;
-    }
-    arm();
+    // After a pause of the process, this response may be the first event after the expiry.
+    on_timeout(now);
 }
 
 void Lease::arm() {
@@ -157,21 +154,17 @@ void Lease::arm() {
 }
 
 void Lease::on_timeout(Instant now) {
-    if (!keeper_) {
-        if (exists_) {
-            renew();
-        } else {
-            grant();
-        }
-        return;
+    if (!keeper_) return exists_ ? renew() : grant();
+    switch (keeper_->observe(now)) {
+        case LeaseKeeper::State::kGone:
+            return lose("the lease has ended");
+        case LeaseKeeper::State::kExpired:
+            return lose(last_reason_.empty() ? "no renewal was acknowledged in time"
+                                             : "no renewal was acknowledged: " + last_reason_);
+        case LeaseKeeper::State::kHeld:
+            if (now >= keeper_->next_renewal()) renew();
+            return arm();
     }
-    if (keeper_->observe(now) != LeaseKeeper::State::kHeld) {
-        lose(last_reason_.empty() ? "no renewal was acknowledged in time"
-                                  : "no renewal was acknowledged: " + last_reason_);
-        return;
-    }
-    if (now >= keeper_->next_renewal()) renew();
-    arm();
 }
 
 void Lease::lose(const std::string& reason) {
