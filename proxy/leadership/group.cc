@@ -399,9 +399,12 @@ void Leadership::Group::publish_leader(Instant now) {
     // The log follows the token, because the leader of a group without a route has no address.
     if (const leadership::Token token = leader ? leader->token : 0;
         std::exchange(logged_token_, token) != token) {
-        if (!leader) log_info("{}: no member leads", name_);
-        if (leader && leader->name != self_)
+        // A record that does not prove the group's secret has no name.
+        if (!leader || leader->name.empty()) {
+            log_info("{}: no member leads", name_);
+        } else if (leader->name != self_) {
             log_info("{}: {} leads, with token {}", name_, leader->name, token);
+        }
     }
     if (address == leader_address_) return;
     leader_address_ = address;
