@@ -210,8 +210,8 @@ class Layers : public testing::Test, private Timer {
         left_ = 400;
     }
 
+    // In the program each request keeps its layers alive, through its configuration. Here none may be left.
     void end_seed() {
-        clients_.clear();
         EXPECT_TRUE(upstream_->running.empty());
         EXPECT_TRUE(worker_.detached_requests().empty());
         stack_.reset();
@@ -346,6 +346,8 @@ class Layers : public testing::Test, private Timer {
         for (const auto& client : clients_) {
             if (!client->over()) return false;
         }
+        // A keyed request can outlast its client's timeout. It is detached only when that client leaves.
+        if (upstream_->running.empty() && store_.idle()) clients_.clear();
         return upstream_->running.empty() && store_.idle() && worker_.detached_requests().empty();
     }
 
