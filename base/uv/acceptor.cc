@@ -174,8 +174,14 @@ Result<int> open_listening_socket(const SocketAddress& wanted, bool reuse_port, 
 }
 
 Result<int> share_socket(int fd) {
+#ifdef __SANITIZE_THREAD__
+    // ThreadSanitizer does not see fcntl, and would take the copy for the former descriptor of that number.
+    const int copy = ::dup(fd);
+    if (copy >= 0) ::fcntl(copy, F_SETFD, FD_CLOEXEC);
+#else
     const int copy = ::fcntl(fd, F_DUPFD_CLOEXEC, 0);
-    if (copy < 0) return os_error("cannot share a listening socket", -errno);
+#endif
+    if (copy < 0) return os_error("cannot share a socket", -errno);
     return copy;
 }
 

@@ -25,7 +25,7 @@ Result<void> check_can_listen(const SocketAddress& address);
 // Sets the TCP options that a listening socket passes on to its connections. open_listening_socket() calls
 // it.
 void set_client_options(int fd);
-// Another descriptor of the same listening socket.
+// Another descriptor of the same socket.
 Result<int> share_socket(int fd);
 SocketAddress local_address(int fd);
 

@@ -8,7 +8,6 @@
 #include <utility>
 
 #include <arpa/inet.h>
-#include <fcntl.h>
 #include <linux/sock_diag.h>
 #include <linux/sockios.h>
 #include <netinet/in.h>
@@ -139,9 +138,9 @@ Result<void> TcpStream::adopt(int fd) {
 Result<void> TcpStream::take_over(TcpStream& from) {
     loop_.flush();
     if (from.blocked()) return Error{"cannot take over a connection whose peer does not read"};
-    const int copy = ::fcntl(from.fd(), F_DUPFD_CLOEXEC, 0);
-    if (copy < 0) return os_error("cannot take over a connection", -errno);
-    if (auto adopted = adopt(copy); !adopted) return adopted;
+    const Result<int> copy = share_socket(from.fd());
+    if (!copy) return copy.error();
+    if (auto adopted = adopt(*copy); !adopted) return adopted;
     bytes_written_ = from.bytes_written_;
     tls_ = std::move(from.tls_);
     if (tls_) tls_->move_to(*this);
