@@ -17,7 +17,8 @@ Instant LeaseKeeper::next_renewal() const {
 }
 
 Instant LeaseKeeper::next_action() const {
-    return state_ == State::kHeld ? std::min(renew_at_, expires_) : Instant::max();
+    // A loss is due at once, so that an owner who only follows this timer still learns of it.
+    return state_ == State::kHeld ? std::min(renew_at_, expires_) : newest_sent_;
 }
 
 void LeaseKeeper::renewal_sent(Instant now) {

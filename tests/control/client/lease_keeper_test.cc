@@ -30,7 +30,8 @@ TEST(LeaseKeeper, ALateResponseDoesNotReviveAnExpiredLease) {
     keeper.renewal_sent(t0 + 8s);
     keeper.renewal_acked(t0 + 8s, 9s, t0 + 9s);  // as late as the end
     EXPECT_EQ(keeper.observe(t0 + 9s), LeaseKeeper::State::kExpired);
-    EXPECT_EQ(keeper.next_action(), Instant::max());
+    EXPECT_EQ(keeper.next_renewal(), Instant::max());
+    EXPECT_LE(keeper.next_action(), t0 + 9s) << "the owner must wake up, and report the loss";
     keeper.renewal_acked(t0 + 8s, 9s, t0 + 10s);
     EXPECT_EQ(keeper.observe(t0 + 10s), LeaseKeeper::State::kExpired);
 }

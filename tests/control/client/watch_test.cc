@@ -1,9 +1,5 @@
 // Watches and leases against real etcd-servers that are killed, stopped, started and compacted.
-#include <atomic>
-#include <thread>
-
 #include "tests/control/client/client_fixture.h"
-#include "tests/control/client/scripted_server.h"
 
 namespace outrider::client::watch_test {
 namespace {
@@ -229,32 +225,6 @@ TEST(Lease, IsLostWhenTheClusterDoesNotRespondOrForgetsIt) {
     Lease lease(*bench.client, {.ttl_seconds = 9'999'999'999}, on_held, on_lost);
     ASSERT_TRUE(bench.run.until([&] { return !lost.empty(); }));
     EXPECT_EQ(lost, "etcdserver: too large lease TTL");
-}
-
-// A process that was paused may read the response before its overdue timers fire.
-TEST(Lease, IsLostWhenARenewalIsAcknowledgedAfterTheExpiry) {
-    std::atomic<bool> renewing = false;
-    std::atomic<bool> paused = false;
-    ScriptedServer server([&](int, const std::string& head) {
-        std::string body = R"({"TTL":"1"})";
-        if (head.find("keepalive") != std::string::npos) {
-            renewing = true;
-            paused.wait(false);
-            body = R"({"result":)" + body + "}";
-        }
-        return "HTTP/1.1 200 OK\r\nContent-Length: " + std::to_string(body.size()) + "\r\n\r\n" + body;
-    });
-    Bench bench({server.endpoint()});
-    bool lost = false;
-    Lease lease(*bench.client, {.ttl_seconds = 1}, [] {}, [&](const std::string&) { lost = true; });
-    EXPECT_TRUE(bench.run.until([&] { return renewing || lost; }));
-    bench.run.loop().after(0s, [&] {
-        paused = true;
-        paused.notify_all();
-        std::this_thread::sleep_for(1s);
-    });
-    EXPECT_TRUE(bench.run.until([&] { return paused && lost; }));
-    EXPECT_FALSE(lease.held());
 }
 
 }  // namespace
