@@ -102,8 +102,8 @@ def test_an_idempotent_replay(serve, collector):
         sidecar = serve(upstream.port, more=store, route_name="pay", idempotency={"store": "keys"})
         # The ids give the order, because the wall clocks of two workers can differ by a moment.
         for request_id in ("request-1", "request-2"):
-            assert sidecar.get("/pay?1", method="POST", body=b"x",
-                               fields=[("Idempotency-Key", "k-1"), ("X-Request-Id", request_id)]).status == 200
+            fields = [("Idempotency-Key", "k-1"), ("X-Request-Id", request_id)]
+            assert sidecar.get("/pay?1", method="POST", body=b"x", fields=fields).status == 200
         wait_until(lambda: sum(span["url.path"] == "/pay" for span in collector.spans) == 2)
         by_id = {span["outrider.request_id"]: span for span in collector.spans if span["url.path"] == "/pay"}
         first, second = by_id["request-1"], by_id["request-2"]
