@@ -175,7 +175,7 @@ Result<int> open_listening_socket(const SocketAddress& wanted, bool reuse_port, 
 
 Result<int> share_socket(int fd) {
 #ifdef __SANITIZE_THREAD__
-    // ThreadSanitizer does not see fcntl, and would take the copy for the former descriptor of that number.
+    // ThreadSanitizer does not see fcntl, and would confuse the copy with a closed socket of the same number.
     const int copy = ::dup(fd);
     if (copy >= 0) ::fcntl(copy, F_SETFD, FD_CLOEXEC);
 #else

@@ -17,7 +17,7 @@ Instant LeaseKeeper::next_renewal() const {
 }
 
 Instant LeaseKeeper::next_action() const {
-    // A loss is due at once, so that an owner who only follows this timer still learns of it.
+    // For a lost lease this time is in the past, so that the timer fires and the owner learns of the loss.
     return state_ == State::kHeld ? std::min(renew_at_, expires_) : newest_sent_;
 }
 

@@ -394,13 +394,12 @@ std::chrono::duration<double> time_for_connection_options(int fields) {
 }
 
 // Searching all fields for each option took half a second. A ratio holds on a slow machine too.
-// A busy neighbour on the same core adds even to CPU time, so the ratio is a median of several pairs.
+// Other work on the same core can inflate one sample, so the test takes the median of several ratios.
 TEST(Http1RequestAtScale, TheTimeForConnectionOptionsDoesNotGrowWithTheFields) {
     std::array<double, 9> ratios{};
     for (double& ratio : ratios)
         ratio = time_for_connection_options(990) / time_for_connection_options(1);
     std::sort(ratios.begin(), ratios.end());
-    RecordProperty("ratios", testing::PrintToString(ratios));
     EXPECT_LT(ratios[ratios.size() / 2], 4);
 }
 
