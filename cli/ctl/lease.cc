@@ -92,14 +92,17 @@ class KeepAliveRun {
         } else {
             keeper_->renewal_failed(now);
         }
+        if (keeper_->observe(now) != client::LeaseKeeper::State::kHeld) {
+            run_.fail("no renewal succeeded in time: " +
+                      (reply.ok() ? "the response came too late" : reply.reason));
+            return;
+        }
         if (reply.ok()) {
             run_.print(run_.json() ? client::to_json(reply.body) + "\n"
                                    : "lease " + lease_text(id_) + " renewed for " +
                                          std::to_string(reply.body.ttl()) + " s\n");
         }
-        if (keeper_->observe(now) != client::LeaseKeeper::State::kHeld) {
-            run_.fail("no renewal succeeded in time: " + reply.reason);
-        } else if (once_) {
+        if (once_) {
             run_.finish();
         } else {
             run_.loop().after(std::max(keeper_->next_action() - now, Duration(0)), [this] { renew(); });

@@ -92,6 +92,7 @@ void Lease::on_granted(Instant sent, const Reply<v3::LeaseGrantResponse>& reply)
 void Lease::begin(Instant sent, Duration ttl) {
     keeper_.emplace(sent, ttl);
     backoff_.reset();
+    last_reason_.clear();
     if (keeper_->observe(client_.loop().now()) != LeaseKeeper::State::kHeld) {
         keeper_.reset();  // may have expired already
         choose_id();
@@ -140,6 +141,7 @@ void Lease::on_renewed(Instant sent, const Reply<v3::LeaseKeepAliveResponse>& re
         return;
     }
     if (reply.ok()) {
+        last_reason_.clear();
         keeper_->renewal_acked(sent, ttl, now);
     } else {
         last_reason_ = reply.reason;

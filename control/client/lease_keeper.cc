@@ -17,7 +17,7 @@ Instant LeaseKeeper::next_renewal() const {
 }
 
 Instant LeaseKeeper::next_action() const {
-    // For a lost lease this time is in the past, so that the timer fires and the owner learns of the loss.
+    // A lost lease is due at once, so an owner that only sets its timer cannot miss the loss.
     return state_ == State::kHeld ? std::min(renew_at_, expires_) : newest_sent_;
 }
 
