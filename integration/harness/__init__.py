@@ -19,6 +19,7 @@ import shutil
 import signal
 import socket
 import subprocess
+import sys
 import tempfile
 import time
 
@@ -195,6 +196,8 @@ class Process:
         if kind is None:
             self.stop()
         else:
+            # The report of the failure comes later, when this process is no longer in RUNNING.
+            print(f"log of {self.name}:\n{self.log(3000)}", file=sys.stderr)
             self.kill()  # keeps the test's error visible
 
 

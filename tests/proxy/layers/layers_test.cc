@@ -210,7 +210,8 @@ class Layers : public testing::Test, private Timer {
         left_ = 400;
     }
 
-    // In the program each request keeps its layers alive, through its configuration. Here none may be left.
+    // In the program each request keeps its layers alive, through its configuration. Here nothing does,
+    // so every request must have ended.
     void end_seed() {
         EXPECT_TRUE(upstream_->running.empty());
         EXPECT_TRUE(worker_.detached_requests().empty());
