@@ -6,6 +6,7 @@
 #include <gmock/gmock.h>
 
 #include "base/bytes.h"
+#include "config/load.h"
 #include "config/text/source.h"
 
 namespace outrider::config::variables_test {
