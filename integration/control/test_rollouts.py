@@ -170,12 +170,18 @@ def test_a_frozen_quorum_expires_no_registration(service):
     service.start()
     service.quorum.put("idle", "x", lease=service.quorum.ok("/v3/lease/grant", {"TTL": 9})["ID"])
     service.quorum.members[0].signal(signal.SIGSTOP)
+    # One sidecar becomes unready, so a write of it fails before its lease ends.
+    writer = service.sidecars[0]
+    writer.routes = route(cluster="app") + cluster("app", 9)
+    assert writer.reload()[0] == 200
     for sidecar in service.sidecars:
         sidecar.wait_for_log("the registration has ended")
     clock.sleep(3)  # all leases are overdue
     service.quorum.members[0].signal(signal.SIGCONT)
     service.quorum.put("behind the expiries")
     assert service.quorum.get("idle") == "x" and len(service.keys("registry")) == service.size
+    writer.routes = says("own")
+    assert writer.reload()[0] == 200
     service.registered()
 
 

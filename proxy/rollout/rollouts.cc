@@ -134,6 +134,8 @@ void Rollouts::take_lease() {
         refresh();
     };
     const auto on_lost = [this](const std::string& reason) {
+        // Only an outage's first failure is logged. But callers now lose this sidecar, so this one is, too.
+        if (participant_->presence().registered() && !client::is_about_secret(failure_)) failure_.clear();
         set_failure("the registration has ended: " + reason);
         participant_->presence().on_lease({});
         loop_.after(uniform(100ms, 500ms, quorum_.picker().random()), [this] { take_lease(); });
