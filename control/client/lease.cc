@@ -85,18 +85,17 @@ void Lease::on_granted(Instant sent, const Reply<v3::LeaseGrantResponse>& reply)
     const bool never =
         is_code(reply.code, api::Code::kInvalidArgument) || is_code(reply.code, api::Code::kOutOfRange);
     if (never) return lose(reply.reason);
-    retry_later(reply.reason);
+    retry_later();
 }
 
 // If the grant was retried, `sent` is the time of the first copy.
 void Lease::begin(Instant sent, Duration ttl) {
     keeper_.emplace(sent, ttl);
     backoff_.reset();
-    last_reason_.clear();
     if (keeper_->observe(client_.loop().now()) != LeaseKeeper::State::kHeld) {
         keeper_.reset();  // may have expired already
         choose_id();
-        retry_later("the lease expired before its grant was acknowledged");
+        retry_later();
         return;
     }
     arm();
@@ -104,8 +103,7 @@ void Lease::begin(Instant sent, Duration ttl) {
     on_held();
 }
 
-void Lease::retry_later(const std::string& reason) {
-    last_reason_ = reason;
+void Lease::retry_later() {
     client_.loop().schedule(*this, backoff_.next(client_.picker().random()));
 }
 
@@ -137,7 +135,7 @@ void Lease::on_renewed(Instant sent, const Reply<v3::LeaseKeepAliveResponse>& re
             return;
         }
         if (reply.ok()) choose_id();  // expired meanwhile
-        retry_later(reply.reason);
+        retry_later();
         return;
     }
     if (reply.ok()) {

@@ -51,7 +51,7 @@ class Lease final : private Timer {
     void renew();
     void on_renewed(Instant sent, const Reply<v3::LeaseKeepAliveResponse>& reply);
     void begin(Instant sent, Duration ttl);
-    void retry_later(const std::string& reason);
+    void retry_later();
     void lose(const std::string& reason);
     void arm();
     void stop();

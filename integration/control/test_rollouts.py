@@ -170,7 +170,7 @@ def test_a_frozen_quorum_expires_no_registration(service):
     service.start()
     service.quorum.put("idle", "x", lease=service.quorum.ok("/v3/lease/grant", {"TTL": 9})["ID"])
     service.quorum.members[0].signal(signal.SIGSTOP)
-    # One sidecar becomes unready, so a write of it fails before its lease ends.
+    # One sidecar tries to report that it is not ready. That write fails before its lease ends.
     writer = service.sidecars[0]
     writer.routes = route(cluster="app") + cluster("app", 9)
     assert writer.reload()[0] == 200

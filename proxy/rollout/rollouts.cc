@@ -134,7 +134,7 @@ void Rollouts::take_lease() {
         refresh();
     };
     const auto on_lost = [this](const std::string& reason) {
-        // Only an outage's first failure is logged. But callers now lose this sidecar, so this one is, too.
+        // set_failure logs only an outage's first failure, but the operator must see this one too.
         if (participant_->presence().registered() && !client::is_about_secret(failure_)) failure_.clear();
         set_failure("the registration has ended: " + reason);
         participant_->presence().on_lease({});
