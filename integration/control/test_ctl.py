@@ -11,10 +11,10 @@ import uuid
 
 import pytest
 
-from harness import not_applicable
+from harness import free_port, not_applicable
 from harness.built import PROGRAM
 from harness.clock import DEADLINE
-from harness.coordination import KINDS, b64, closed_port, ctl, plain
+from harness.coordination import KINDS, b64, ctl, plain
 from harness.sidecar import run, wait_until
 from harness.tiers import QUORUMS
 
@@ -252,7 +252,7 @@ def test_members_are_listed_added_and_removed(cluster):
     assert sorted(member["NAME"] for member in members) == ["m0", "m1", "m2"]
     assert {member["ROLE"] for member in members} == {"voter"}
     # etcd refuses until all have been connected for five seconds; ctl asks again meanwhile.
-    result = ctl(cluster, "--timeout", "20s", "member", "add", f"127.0.0.1:{closed_port()}", "--learner",
+    result = ctl(cluster, "--timeout", "20s", "member", "add", f"127.0.0.1:{free_port()}", "--learner",
                  timeout=DEADLINE)
     added = done(result)
     new = re.match(r"member (0x[0-9a-f]{16}) added\n", added).group(1)
@@ -272,7 +272,7 @@ def test_status_asks_each_endpoint_for_itself(cluster):
     etcd = "etcd %d.%d." % cluster.api_version
     version = run("--version").stdout.split()[-1] if cluster.kind == "outrider" else etcd
     assert all(row["VERSION"].startswith(version) for row in table)
-    unusable = f"127.0.0.1:{closed_port()}"
+    unusable = f"127.0.0.1:{free_port()}"
     result = ctl(cluster, "status", endpoints=f"{cluster.endpoints},{unusable}")
     assert result.returncode == 1 and result.stderr == f"outrider ctl: {unusable}: cannot be reached\n"
     assert len(rows(result.stdout)) == 4
@@ -294,7 +294,7 @@ def test_endpoints_may_be_written_as_urls(cluster, at):
 
 @pytest.mark.slow
 def test_another_endpoint_is_asked_when_one_refuses_or_stops(cluster, at):
-    done(ctl(cluster, "kv", "put", at, "1", endpoints=f"127.0.0.1:{closed_port()},{cluster.endpoints}"))
+    done(ctl(cluster, "kv", "put", at, "1", endpoints=f"127.0.0.1:{free_port()},{cluster.endpoints}"))
     stopped = cluster.members[0]
     leaders = {row["ENDPOINT"] for row in rows(done(ctl(cluster, "status"))) if row["ROLE"] == "leader"}
     if leaders == {f"127.0.0.1:{stopped.port}"}:
@@ -346,7 +346,7 @@ def test_a_server_of_something_else_is_named(at):
 
 
 def test_without_a_responding_endpoint_it_fails_in_time(at):
-    unusable = f"127.0.0.1:{closed_port()}"
+    unusable = f"127.0.0.1:{free_port()}"
     for words in (["kv", "put", at, "x"], ["kv", "get", at], ["watch", at], ["lease", "keepalive", "1"]):
         failed(run("ctl", "--endpoints", unusable, "--timeout", "300ms", *words),
                f"no endpoint responded: {unusable}: cannot be reached.*")

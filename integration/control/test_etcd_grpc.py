@@ -17,9 +17,9 @@ import grpc
 import pytest
 from etcd3 import etcdrpc
 
-from harness import node_environment
+from harness import free_port, node_environment
 from harness.clock import DEADLINE
-from harness.coordination import EtcdCluster, OutriderCluster, closed_port, key
+from harness.coordination import EtcdCluster, OutriderCluster, key
 from harness.quorum import QUORUM_SECRET, Quorum
 from harness.sidecar import run, wait_until
 
@@ -186,7 +186,7 @@ def test_etcdctl_operates_the_cluster(cluster, scheme):
     assert cluster.leader() == target
     assert "bad leader transferee" in etcdctl(cluster.endpoints, "move-leader", "7b", check=False)
     added = etcdctl(cluster.endpoints, "member", "add", "m3", "--learner", "--peer-urls",
-                    f"http://127.0.0.1:{closed_port()}")
+                    f"http://127.0.0.1:{free_port()}")
     etcdctl(cluster.endpoints, "member", "remove", re.search(r"Member +(\w+) added", added)[1])
 
 

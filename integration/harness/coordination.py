@@ -11,7 +11,6 @@ import os
 import re
 import shutil
 import signal
-import socket
 import subprocess
 from email.utils import parsedate_to_datetime
 
@@ -284,13 +283,6 @@ peers = {{ {peers} }}
 
 
 KINDS = {kind.kind: kind for kind in (EtcdCluster, OutriderCluster)}
-
-
-def closed_port():
-    """Returns a port that refuses connections."""
-    with socket.socket() as taken:
-        taken.bind(("127.0.0.1", 0))
-        return taken.getsockname()[1]
 
 
 def ctl(cluster, *arguments, endpoints=None, **options):

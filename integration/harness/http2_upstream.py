@@ -7,6 +7,8 @@ import threading
 import hpack
 from hyperframe import frame as frames
 
+from harness import free_port
+
 NO_ERROR, INTERNAL_ERROR, REFUSED_STREAM, CANCEL = 0, 2, 7, 8
 MAX_CONCURRENT_STREAMS = 3
 
@@ -112,7 +114,7 @@ class Http2Upstream:
         self.connections, self.streams = [], []
         self.settings_allowed = threading.Event()
         self.settings_allowed.set()
-        self.listener = socket.create_server(("127.0.0.1", port))
+        self.listener = socket.create_server(("127.0.0.1", port or free_port()))
         self.port = self.listener.getsockname()[1]
         threading.Thread(target=self.accept, daemon=True).start()
 

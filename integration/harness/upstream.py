@@ -11,7 +11,7 @@ import struct
 import termios
 import threading
 
-from harness import clock
+from harness import clock, free_port
 from harness.clock import DEADLINE
 from harness.wire import CLOSE_SECONDS_MAX, ProtocolError, Truncated, Wire, chunked
 
@@ -167,7 +167,7 @@ class ScriptedUpstream:
         self._accepting = False
         self._listener = socket.socket(socket.AF_INET, socket.SOCK_STREAM)
         self._listener.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-        self._listener.bind((host, port))
+        self._listener.bind((host, port or free_port()))
         self._listener.listen(128)
         self.port = self._listener.getsockname()[1]
         self._acceptor = threading.Thread(target=self._accept, daemon=True)

@@ -293,7 +293,7 @@ def test_at_the_timeout_held_requests_get_503_and_their_keys_are_released(keep, 
 @pytest.mark.parametrize("management_port", [False, True])
 def test_a_port_that_only_listens_is_no_response(keep, management_port):
     """gunicorn listens before it has loaded the application, and resets its queue if that fails."""
-    listener = keep(socket.create_server(("127.0.0.1", 0)))
+    listener = keep(socket.create_server(("127.0.0.1", free_port())))
     port = listener.getsockname()[1]
     keys = {"health": {"path": "/healthz", "port": keep(Application()).port}} if management_port else {}
     sidecar = keep(Sidecar(keyed(port, **keys)))
@@ -309,7 +309,7 @@ def test_a_port_that_only_listens_is_no_response(keep, management_port):
 
 
 def test_a_probe_that_is_never_closed_is_repeated(keep, send):
-    listener = keep(socket.create_server(("127.0.0.1", 0)))
+    listener = keep(socket.create_server(("127.0.0.1", free_port())))
     listener.settimeout(DEADLINE)
     port = listener.getsockname()[1]
     sidecar = keep(Sidecar(plain(port)))

@@ -34,7 +34,7 @@ def test_kill_9_and_a_start_two_seconds_later(threads, keep_alive):
 def test_a_process_that_dies_closes_its_listener_last():
     """The kernel ends its connections first. A client that reconnects at once lands in a queue that is never
     accepted."""
-    dying = socket.create_server(("127.0.0.1", 0))
+    dying = socket.create_server(("127.0.0.1", free_port()))
     port = dying.getsockname()[1]
 
     def die():

@@ -7,6 +7,7 @@
 
 #include <gtest/gtest.h>
 
+#include "tests/base/uv/free_port.h"
 #include "tests/base/uv/loop_fixture.h"
 
 namespace outrider::http::test::client_connection_test {
@@ -483,10 +484,7 @@ TEST_F(ClientConnectionTest, AnUpgradeThatIsRefusedIsAnOrdinaryResponse) {
 // ---- connecting -------------------------------------------------------------------------------------------
 
 TEST_F(ClientConnectionTest, ReportsARefusedConnection) {
-    const int other = listen_on_loopback();
-    const uv::SocketAddress closed_port = uv::local_address(other);
-    ::close(other);
-    start(closed_port);
+    start(uv::free_address());
     EXPECT_TRUE(until([&] { return closed(); }));
     EXPECT_EQ(caller_.heard, "refused;");
     EXPECT_FALSE(caller_.failure.request_sent);

@@ -5,6 +5,7 @@
 #include <vector>
 
 #include "base/uv/poll.h"
+#include "tests/base/uv/free_port.h"
 #include "tests/base/uv/loop_fixture.h"
 
 namespace outrider::uv::turn_end_test {
@@ -124,9 +125,7 @@ TEST(Poll, ReportsRequestedEventsAndSurvivesDestructionInItsCallback) {
 
 TEST(Poll, ARefusedConnectionIsNoticed) {
     LoopRun run;
-    const int listening = http::test::listen_on_loopback();
-    const SocketAddress address = local_address(listening);
-    ::close(listening);
+    const SocketAddress address = free_address();
     const int fd = ::socket(AF_INET, SOCK_STREAM | SOCK_NONBLOCK, 0);
     ::connect(fd, address.raw(), address.size());
     Watcher watcher;

@@ -1,6 +1,7 @@
 // The client against real etcd-servers: one, and three of which some are killed, stopped and started.
 #include <set>
 
+#include "tests/base/uv/free_port.h"
 #include "tests/control/client/client_fixture.h"
 
 namespace outrider::client::client_test {
@@ -137,9 +138,7 @@ TEST(Client, NoCallbackFiresAfterCancelOrDestruction) {
 TEST(Client, WithoutAnEndpointThatRespondsACallEndsAtItsDeadline) {
     const int listening = http::test::listen_on_loopback();  // accepts, and never responds
     const std::string silent = uv::local_address(listening).text();
-    const int closed = http::test::listen_on_loopback();
-    const std::string refusing = uv::local_address(closed).text();
-    ::close(closed);
+    const std::string refusing = uv::free_address().text();
     {
         Bench bench({refusing});
         const auto write = bench.call(put("x", "y"), {.timeout = 300ms});

@@ -1,5 +1,6 @@
 // When no endpoint serves a call, the caller gets the most informative reason, and learns whether a write
 // took effect.
+#include "tests/base/uv/free_port.h"
 #include "tests/control/client/client_fixture.h"
 #include "tests/control/client/refusing_server.h"
 
@@ -8,20 +9,13 @@ namespace {
 
 using namespace test;
 
-std::string closed_endpoint() {
-    const int closed = http::test::listen_on_loopback();
-    std::string text = uv::local_address(closed).text();
-    ::close(closed);
-    return text;
-}
-
 // Sets up one server and two endpoints that refuse connections. The client's attempt timeout is `attempt`.
 class Refusals : public ::testing::Test {
   protected:
     void serve(std::string response, Duration after, Duration attempt) {
         server_ = std::make_unique<RefusingServer>(std::move(response), after);
         ClientOptions options;
-        options.endpoints = {closed_endpoint(), server_->endpoint(), closed_endpoint()};
+        options.endpoints = {uv::free_address().text(), server_->endpoint(), uv::free_address().text()};
         options.attempt_timeout = attempt;
         options.backoff = {.first = 10ms, .max = 50ms};
         client_ = std::make_unique<Client>(run_.loop(), options);

@@ -14,17 +14,10 @@
 #include <unistd.h>
 
 #include "base/check.h"
-#include "base/uv/acceptor.h"
+#include "tests/base/uv/free_port.h"
 
 namespace outrider::client::test {
 namespace {
-
-std::uint16_t free_port() {
-    const auto fd = uv::open_listening_socket(*uv::SocketAddress::parse("127.0.0.1", 0), false);
-    const std::uint16_t port = uv::local_address(*fd).port();
-    ::close(*fd);
-    return port;
-}
 
 std::string loopback(std::uint16_t port) {
     return "127.0.0.1:" + std::to_string(port);
@@ -33,36 +26,13 @@ std::string loopback(std::uint16_t port) {
 }  // namespace
 
 ServerCluster::ServerCluster(std::size_t size) {
-    // A port that was free may be taken by the time a member binds it.
-    for (int tries = 0; tries < 5; ++tries) {
-        make(size);
-        bool ready = true;
-        for (Member& member : members_)
-            ready = ready && wait_ready(member);
-        if (ready) return;
-        for (Member& member : members_)
-            end(member);
-    }
-    require(false, "the servers are installed, and start");
-}
-
-ServerCluster::~ServerCluster() {
-    for (Member& member : members_)
-        end(member);
-    std::error_code ignored;
-    std::filesystem::remove_all(directory_, ignored);
-}
-
-void ServerCluster::make(std::size_t size) {
-    std::error_code ignored;
-    if (!directory_.empty()) std::filesystem::remove_all(directory_, ignored);
     std::string name = (std::filesystem::temp_directory_path() / "outrider-quorum-XXXXXX").string();
     require(::mkdtemp(name.data()) != nullptr, "a directory for the servers can be made");
     directory_ = name;
     members_ = std::vector<Member>(size);
     for (Member& member : members_) {
-        member.client_port = free_port();
-        member.peer_port = free_port();
+        member.client_port = uv::free_port();
+        member.peer_port = uv::free_port();
     }
     const char* outrider = std::getenv("OUTRIDER_CONTROL");
     ready_ = outrider != nullptr ? "API on " : "serving client traffic insecurely";
@@ -70,6 +40,15 @@ void ServerCluster::make(std::size_t size) {
         members_[i].command = outrider != nullptr ? outrider_command(i) : etcd_command(i);
         launch(members_[i]);
     }
+    for (Member& member : members_)
+        require(wait_ready(member), "the servers are installed, and start");
+}
+
+ServerCluster::~ServerCluster() {
+    for (Member& member : members_)
+        end(member);
+    std::error_code ignored;
+    std::filesystem::remove_all(directory_, ignored);
 }
 
 std::vector<std::string> ServerCluster::etcd_command(std::size_t member) const {

@@ -39,7 +39,6 @@ class ServerCluster {
         std::thread reader;
         std::string log;
     };
-    void make(std::size_t size);
     void launch(Member& member);
     std::vector<std::string> etcd_command(std::size_t member) const;
     std::vector<std::string> outrider_command(std::size_t member) const;

@@ -15,15 +15,15 @@
 #include <sys/syscall.h>
 #include <unistd.h>
 
+#include "tests/base/uv/free_port.h"
+
 namespace outrider::proxy::port_probe_test {
 namespace {
 
-void expect_unnoticed_probe(uv::SocketAddress address) {
+void expect_unnoticed_probe(const uv::SocketAddress& address) {
     const int listener = ::socket(address.raw()->sa_family, SOCK_STREAM | SOCK_NONBLOCK | SOCK_CLOEXEC, 0);
     ASSERT_EQ(::bind(listener, address.raw(), address.size()), 0);
     ASSERT_EQ(::listen(listener, 1), 0);
-    socklen_t size = sizeof address.storage;
-    ASSERT_EQ(::getsockname(listener, reinterpret_cast<sockaddr*>(&address.storage), &size), 0);
     EXPECT_NE(is_listening(address), false);
     EXPECT_EQ(::accept(listener, nullptr, nullptr), -1);
     EXPECT_EQ(errno, EAGAIN);
@@ -32,7 +32,7 @@ void expect_unnoticed_probe(uv::SocketAddress address) {
 }
 
 TEST(PortProbe, ATcpListenerGetsNoConnection) {
-    expect_unnoticed_probe(*uv::SocketAddress::parse("127.0.0.1", 0));
+    expect_unnoticed_probe(uv::free_address());
 }
 
 TEST(PortProbe, AUnixListenerGetsNoConnection) {

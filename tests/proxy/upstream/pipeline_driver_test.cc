@@ -2,6 +2,7 @@
 // pipeline_driver_property_test.cc combines them.
 #include <random>
 
+#include "tests/base/uv/free_port.h"
 #include "tests/proxy/upstream/pipeline_driver_fixture.h"
 
 namespace outrider::proxy::test::pipeline_driver_test {
@@ -293,14 +294,9 @@ TEST_F(PipelineDriverTest, ARequestSentFromAnEndCallbackQueuesLast) {
 }
 
 TEST_F(PipelineDriverTest, OneThatCannotBeOpenedGivesEachRequestTheConnectError) {
-    ::close(listening_);
-    const int dead = http::test::listen_on_loopback();
-    const uv::SocketAddress nowhere = uv::local_address(dead);
-    ::close(dead);
-    listening_ = http::test::listen_on_loopback();
     create(policy::Pipeline::Start::kAlone);
     run_.in_event([&] {
-        driver_->open(nowhere, {});
+        driver_->open(uv::free_address(), {});
         send_request("r0");
         send_request("r1");
     });

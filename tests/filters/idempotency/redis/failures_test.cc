@@ -3,6 +3,7 @@
 
 #include <poll.h>
 
+#include "tests/base/uv/free_port.h"
 #include "tests/filters/idempotency/redis/fixture.h"
 
 namespace outrider::idempotency::test::redis_failures_test {
@@ -282,7 +283,7 @@ TEST(RedisFailures, AdminQueriesReportWhyRedisFailed) {
     config::StoreSettings settings;
     settings.name = "orders";
     settings.kind = config::StoreKind::kRedis;
-    settings.url.hosts = {{"127.0.0.1", free_port()}};
+    settings.url.hosts = {{"127.0.0.1", uv::free_port()}};
     settings.connect_timeout = 100ms;
     LoopRun run;
     const auto store = make_redis_store(settings, run.loop(), {});

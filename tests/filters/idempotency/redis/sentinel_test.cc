@@ -1,5 +1,6 @@
 // Real Sentinels replace a master that is killed, or one that is healthy.
 #include "filters/idempotency/redis/sentinels.h"
+#include "tests/base/uv/free_port.h"
 #include "tests/filters/idempotency/redis/fixture.h"
 
 namespace outrider::idempotency::test::redis_sentinel_test {
@@ -116,7 +117,7 @@ TEST(RedisSentinel, TheStoreFollowsTheMasterThroughAFailover) {
     const RedisServer replica({"--replicaof", "127.0.0.1", std::to_string(master.port())});
     const RedisServer sentinel = sentinel_of(master);
     // The first one is down.
-    Follower worker(settings_of({{"127.0.0.1", free_port()}, sentinel.address()}, "payments"));
+    Follower worker(settings_of({{"127.0.0.1", uv::free_port()}, sentinel.address()}, "payments"));
     ASSERT_TRUE(worker.becomes_ready());
     TestCall first, duplicate, fresh;
     worker.settle(worker.asked(first, "k"), "k", completed_with("before"));

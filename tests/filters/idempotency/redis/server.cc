@@ -12,7 +12,7 @@
 #include <unistd.h>
 
 #include "base/check.h"
-#include "base/uv/acceptor.h"
+#include "tests/base/uv/free_port.h"
 
 namespace outrider::idempotency::test {
 namespace {
@@ -36,44 +36,32 @@ std::string text_of(const redisReply& reply) {
 
 }  // namespace
 
-std::uint16_t free_port() {
-    const auto fd = uv::open_listening_socket(*uv::SocketAddress::parse("127.0.0.1", 0), false);
-    const std::uint16_t port = uv::local_address(*fd).port();
-    ::close(*fd);
-    return port;
-}
-
 RedisServer::RedisServer(std::vector<std::string> options) {
     make_directory();
     ready_ = "Ready to accept connections";
-    // A port that was free may be taken by the time Redis binds it.
-    for (int tries = 0; tries < 5; ++tries) {
-        port_ = free_port();
-        command_ = {"redis-server",
-                    "--port",
-                    std::to_string(port_),
-                    "--bind",
-                    "127.0.0.1",
-                    "--save",
-                    "",
-                    "--appendonly",
-                    "no",
-                    "--dir",
-                    directory_.string(),
-                    "--daemonize",
-                    "no",
-                    "--repl-diskless-sync-delay",
-                    "0"};
-        command_.insert(command_.end(), options.begin(), options.end());
-        if (launch()) return;
-        kill();
-    }
-    require(false, "Redis is installed, and starts");
+    port_ = uv::free_port();
+    command_ = {"redis-server",
+                "--port",
+                std::to_string(port_),
+                "--bind",
+                "127.0.0.1",
+                "--save",
+                "",
+                "--appendonly",
+                "no",
+                "--dir",
+                directory_.string(),
+                "--daemonize",
+                "no",
+                "--repl-diskless-sync-delay",
+                "0"};
+    command_.insert(command_.end(), options.begin(), options.end());
+    start();
 }
 
 RedisServer RedisServer::sentinel(const std::vector<std::string>& lines) {
     RedisServer server{Bare{}};
-    server.port_ = free_port();
+    server.port_ = uv::free_port();
     server.make_directory();
     const auto path = server.directory_ / "sentinel.conf";
     std::ofstream file(path);
@@ -110,11 +98,6 @@ void RedisServer::make_directory() {
 }
 
 void RedisServer::start() {
-    require(launch(), "Redis is installed, and starts");
-}
-
-// False: it ended before it served.
-bool RedisServer::launch() {
     int ends[2];
     require(::pipe2(ends, O_CLOEXEC) == 0, "a pipe can be made");
     std::vector<char*> words;
@@ -136,10 +119,10 @@ bool RedisServer::launch() {
     char buffer[4096];
     while (said.find(ready_) == std::string::npos) {
         const ssize_t size = ::read(output_, buffer, sizeof buffer);
-        if (size <= 0) return false;
+        require(size > 0, "Redis is installed, and starts");
         said.append(buffer, static_cast<std::size_t>(size));
     }
-    return true;  // later output fits the pipe
+    // Later output fits the pipe.
 }
 
 void RedisServer::kill() {

@@ -12,8 +12,6 @@
 
 namespace outrider::idempotency::test {
 
-std::uint16_t free_port();
-
 class RedisServer {
   public:
     // Starts it and waits until it serves. `options`: as on its command line ("--requirepass", "x").
@@ -39,7 +37,6 @@ class RedisServer {
     struct Bare {};
     explicit RedisServer(Bare) {}
     void make_directory();
-    bool launch();
 
     std::filesystem::path directory_;
     std::vector<std::string> command_;
