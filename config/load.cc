@@ -53,26 +53,31 @@ Settings read_sections(TableReader& root, TableReader& routing, const std::strin
     return settings;
 }
 
-LoadResult parse(std::string_view text, const std::string& file_name, const EnvLookup& env,
-                 const std::string& host_name, std::optional<Bytes> memory_limit) {
-    LoadResult result;
+ParsedFile parse_file(std::string_view text, const std::string& file_name, const EnvLookup& env,
+                      const std::string& host_name, std::optional<Bytes> memory_limit) {
+    ParsedFile file{file_name, std::string(text)};
     Diagnostics diagnostics(file_name);
-    const Value document = is_text(text, diagnostics) ? parse_document(text, diagnostics) : Value();
+    if (is_text(text, diagnostics)) file.document = parse_document(text, diagnostics);
     if (!diagnostics.has_errors()) {
         ReadContext context{diagnostics, env, all_keys};
-        TableReader root(context, document, "");
+        TableReader root(context, file.document, "");
         Settings settings = read_sections(root, root, host_name);
         root.finish();
         fit_stores(settings, memory_limit, diagnostics);
         validate(settings, diagnostics);
-        if (!diagnostics.has_errors()) result.settings = std::move(settings);
+        if (!diagnostics.has_errors()) file.loaded.settings = std::move(settings);
     }
-    result.diagnostics = diagnostics.take();
-    if (result.diagnostics.empty()) return result;
-    const Variables variables(document, env);
-    for (Diagnostic& found : result.diagnostics)
+    file.loaded.diagnostics = diagnostics.take();
+    if (file.loaded.diagnostics.empty()) return file;
+    const Variables variables(file.document, env);
+    for (Diagnostic& found : file.loaded.diagnostics)
         variables.conceal(found);
-    return result;
+    return file;
+}
+
+LoadResult parse(std::string_view text, const std::string& file_name, const EnvLookup& env,
+                 const std::string& host_name, std::optional<Bytes> memory_limit) {
+    return parse_file(text, file_name, env, host_name, memory_limit).loaded;
 }
 
 LoadResult load_file(const std::string& path) {

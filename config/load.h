@@ -14,6 +14,7 @@
 
 #include "config/settings/settings.h"
 #include "config/text/diagnostics.h"
+#include "config/text/document.h"
 #include "config/text/environment.h"
 
 namespace outrider::config {
@@ -26,6 +27,16 @@ struct LoadResult {
 // `host_name` is the default of node.name. Default bounds follow `memory_limit` (resources.h).
 LoadResult parse(std::string_view text, const std::string& file_name, const EnvLookup& env,
                  const std::string& host_name, std::optional<Bytes> memory_limit = {});
+
+// Holds a file with the results of parsing it, so that each version of a rollout can reuse them (overlay.h).
+struct ParsedFile {
+    std::string name;  // for diagnostics
+    std::string text;
+    Value document{};
+    LoadResult loaded{};  // what parse() returns
+};
+ParsedFile parse_file(std::string_view text, const std::string& file_name, const EnvLookup& env,
+                      const std::string& host_name, std::optional<Bytes> memory_limit = {});
 
 // Reads the file (at most 4 MiB) and parses it with the process's environment and memory limit.
 LoadResult load_file(const std::string& path);

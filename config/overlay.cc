@@ -195,13 +195,13 @@ void check_guardrails(const Routing& own, const Routing& version, const Proposal
 
 }  // namespace
 
-LoadResult parse_layers(const Layer& own, const Layer& version, const Proposal* proposal,
+LoadResult parse_layers(const ParsedFile& own, const Layer& version, const Proposal* proposal,
                         const EnvLookup& env, const std::string& host_name,
                         std::optional<Bytes> memory_limit) {
-    LoadResult alone = parse(own.text, own.name, env, host_name, memory_limit);
+    const LoadResult& alone = own.loaded;
     if (!alone.settings) return alone;
     Diagnostics diagnostics(version.name);
-    const Value lower = parse_document(own.text, diagnostics);
+    const Value& lower = own.document;
     Value upper = parse_version(version.text, diagnostics);
     // An earlier `ctl` stored the whole file.
     std::erase_if(upper.members, [](const Member& section) { return !is_routing(section.key); });

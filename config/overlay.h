@@ -31,7 +31,7 @@ struct Proposal {
 };
 
 // Each diagnostic names the layer that it is about. `proposal` is null for a committed version.
-LoadResult parse_layers(const Layer& own, const Layer& version, const Proposal* proposal,
+LoadResult parse_layers(const ParsedFile& own, const Layer& version, const Proposal* proposal,
                         const EnvLookup& env, const std::string& host_name,
                         std::optional<Bytes> memory_limit = {});
 

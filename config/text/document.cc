@@ -98,6 +98,7 @@ Value convert(const toml::node& node);
 Value convert_table(const toml::table& table) {
     Value out;
     out.kind = Value::Kind::kTable;
+    out.members.reserve(table.size());
     for (const auto& [key, node] : table) {
         out.members.push_back({std::string(key.str()), begin_of(key.source()), convert(node)});
     }

@@ -69,7 +69,7 @@ std::optional<std::string_view> removal_advice(std::string_view path, std::strin
 }  // namespace
 
 TableReader::TableReader(ReadContext& context, const Value& table, std::string path)
-    : context_(context), table_(&table), path_(std::move(path)) {
+    : context_(context), table_(&table), path_(std::move(path)), asked_(table.members.size()) {
     require(table.kind == Value::Kind::kTable, "a TableReader reads a table");
     if (!path_.empty()) context_.diagnostics.locate(path_, table.at);
 }
@@ -80,9 +80,11 @@ std::string TableReader::path_of(std::string_view key) const {
 
 const Member* TableReader::find(std::string_view key) {
     if (known_.empty() || known_.back() != key) known_.emplace_back(key);
-    for (const Member& member : table_->members) {
+    for (std::size_t i = 0; i < asked_.size(); ++i) {
+        const Member& member = table_->members[i];
         if (member.key != key) continue;
-        context_.diagnostics.locate(path_of(key), member.value.at);
+        if (!asked_[i]) context_.diagnostics.locate(path_of(key), member.value.at);
+        asked_[i] = true;
         return &member;
     }
     return nullptr;
@@ -378,8 +380,9 @@ void TableReader::warning(std::string_view key, std::string_view reason) {
 
 void TableReader::finish() {
     std::size_t unknown = 0;
-    for (const Member& member : table_->members) {
-        if (std::find(known_.begin(), known_.end(), member.key) != known_.end()) continue;
+    for (std::size_t i = 0; i < asked_.size(); ++i) {
+        if (asked_[i]) continue;
+        const Member& member = table_->members[i];
         if (++unknown > kDiagnosticsMax + 1) return;  // diagnostics are capped anyway
         if (const auto advice = removal_advice(path_, member.key)) {
             context_.diagnostics.error(member.at, path_of(member.key), *advice);

@@ -146,6 +146,7 @@ class TableReader {
     const Value* table_;
     std::string path_;
     std::vector<std::string> known_;
+    std::vector<bool> asked_;  // for each member of the table
     std::set<std::string, std::less<>> invalid_;
     std::map<std::string, std::vector<TableReader>, std::less<>> children_;
 };

@@ -128,9 +128,4 @@ void Variables::conceal(Diagnostic& diagnostic) const {
     reason = out + conceal(without_quotations(rest));
 }
 
-Variables variables_of(std::string_view text, const EnvLookup& env) {
-    Diagnostics ignored("");
-    return {parse_document(text, ignored), env};
-}
-
 }  // namespace outrider::config

@@ -40,7 +40,4 @@ class Variables {
     std::map<Position, Expanded> strings_;
 };
 
-// Returns the variables of a sidecar's file. They include all that a version may read (overlay.h).
-Variables variables_of(std::string_view text, const EnvLookup& env);
-
 }  // namespace outrider::config

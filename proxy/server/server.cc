@@ -73,7 +73,7 @@ Server::~Server() = default;
 
 std::vector<std::string> Server::start(const std::function<std::unique_ptr<AdminInterface>()>& make_admin) {
     std::signal(SIGPIPE, SIG_IGN);
-    config::LoadResult loaded = load_own_file(own_text_);
+    config::LoadResult loaded = load_own_file(own_file_);
     std::vector<std::string> problems;
     for (auto& d : loaded.diagnostics) {
         if (fixed_text_) d.line = 0;  // the user wrote no file

@@ -133,12 +133,12 @@ class Server {
     Result<void> open_access_log(const config::LogSettings& settings, unsigned workers);
     std::vector<config::ClusterSettings> clusters_in_use(const config::Settings& newest) const;
     void release_unused_clusters();
-    // Reads the file into `text`, and joins it with the version that is served.
-    config::LoadResult load_own_file(std::string& text) const;
+    // Reads the file into `own`, and joins it with the version that is served.
+    config::LoadResult load_own_file(config::ParsedFile& own) const;
     // Runs every check of a configuration, and changes nothing. A dry run and a rollout's check are just
     // this.
     ReloadResult check(const config::LoadResult& loaded) const;
-    void record_reload(const ReloadResult& result, std::string text);
+    void record_reload(const ReloadResult& result, config::ParsedFile own);
     Result<void> check_parts(const config::Settings& next) const;
     // Switches to a configuration, unless check() refuses it or a new socket or store cannot be opened.
     ReloadResult use(config::LoadResult& loaded);
@@ -179,7 +179,7 @@ class Server {
 
     std::string config_path_;
     const std::optional<std::string> fixed_text_;
-    std::string own_text_;  // as last accepted
+    config::ParsedFile own_file_;  // as last accepted
     Pod pod_;
     uv::Loop loop_;
     uv::IdentityFiles certificates_{loop_, [this] {

@@ -21,15 +21,15 @@ std::string listener_key(const config::ListenerSettings& l) {
 }
 
 // A reload changes this one key of [control].
-config::Settings without_rollout_keys(config::Settings settings) {
-    if (settings.control) settings.control->rollout_keys.clear();
-    return settings;
+std::optional<config::QuorumSettings> without_rollout_keys(std::optional<config::QuorumSettings> control) {
+    if (control) control->rollout_keys.clear();
+    return control;
 }
 
 // Lists the changed settings that need a restart.
 std::vector<std::string> needs_restart(const config::Settings& now, const config::Settings& next) {
-    std::vector<std::string> keys =
-        config::changes_needing_restart(without_rollout_keys(now), without_rollout_keys(next));
+    std::vector<std::string> keys = config::changes_needing_restart(now, next);
+    if (without_rollout_keys(now.control) == without_rollout_keys(next.control)) std::erase(keys, "control");
     // [node] needs a restart only if other processes know this sidecar by it.
     if (now.gossip && now.node != next.node) keys.emplace_back("node");
     if (now.control && std::tie(now.node.name, now.node.service, now.node.state) !=
@@ -57,7 +57,7 @@ std::string leadership_differs(const config::Settings& now, const config::Settin
             }
         }
         return std::tuple(settings.node.name, settings.node.address, settings.node.state,
-                          without_rollout_keys(settings).control, std::move(groups), std::move(guarded));
+                          without_rollout_keys(settings.control), std::move(groups), std::move(guarded));
     };
     if (identity(now) == identity(next)) return {};
     return "leadership: groups, members, secret, lease, standby, guarded listeners, [control], node.name, "
@@ -95,7 +95,7 @@ void Server::reload(const ReloadRequest& request, const std::function<void(const
         result.messages.emplace_back("draining: the configuration is not changed any more");
         return done(result);
     }
-    std::string text;
+    config::ParsedFile own;
     config::LoadResult loaded;
     const bool yields_to_rollouts = rollouts_ && !request.dry_run;
     if (yields_to_rollouts && !rollouts_->participant().started()) {
@@ -105,7 +105,7 @@ void Server::reload(const ReloadRequest& request, const std::function<void(const
                !rollouts_->participant().presence().view().next->id.dry_run()) {
         result.messages.emplace_back("a rollout is in progress (check or trial); reload after it ends");
     } else {
-        loaded = load_own_file(text);
+        loaded = load_own_file(own);
     }
     std::map<std::string, std::string> losses;
     if (loaded.settings && !request.allow_keys) losses = key_losses(snapshot_->settings, *loaded.settings);
@@ -127,11 +127,11 @@ void Server::reload(const ReloadRequest& request, const std::function<void(const
                                   "meant, use `outrider reload --allow keys`");
     }
     if (result.messages.empty()) result = request.dry_run ? check(loaded) : use(loaded);
-    if (!request.dry_run) record_reload(result, std::move(text));
+    if (!request.dry_run) record_reload(result, std::move(own));
     done(result);
 }
 
-void Server::record_reload(const ReloadResult& result, std::string text) {
+void Server::record_reload(const ReloadResult& result, config::ParsedFile own) {
     if (!result.ok) {
         ++rejected_;
         rejection_ = {rejection_ ? rejection_->since : loop_.wall(), result.messages};
@@ -140,7 +140,7 @@ void Server::record_reload(const ReloadResult& result, std::string text) {
         return;
     }
     rejection_.reset();
-    own_text_ = std::move(text);
+    own_file_ = std::move(own);
     warn_of_unused_sockets();
     if (rollouts_) rollouts_->reloaded(snapshot_->settings);
     (void)set_log_level(snapshot_->settings.log.level);
@@ -191,7 +191,7 @@ ReloadResult Server::check(const config::LoadResult& loaded) const {
     if (!loaded.settings) return result;
     if (const auto ok = check_parts(*loaded.settings); !ok) {
         result.messages.push_back(
-            config::variables_of(own_text_, config::process_environment()).conceal(ok.error().message));
+            config::Variables(own_file_.document, config::process_environment()).conceal(ok.error().message));
         return result;
     }
     result.ok = true;

@@ -12,11 +12,13 @@
 namespace outrider::proxy {
 namespace {
 
-config::LoadResult load_version(const config::Layer& own, const rollout::Version& version,
+config::ParsedFile parse_own_file(std::string_view text, const std::string& path) {
+    return config::parse_file(text, path, config::process_environment(), config::host_name(), memory_limit());
+}
+
+config::LoadResult load_version(const config::ParsedFile& own, const rollout::Version& version,
                                 std::string name = {}, const config::Proposal* proposal = nullptr) {
-    if (!version.text)
-        return config::parse(own.text, own.name, config::process_environment(), config::host_name(),
-                             memory_limit());
+    if (!version.text) return own.loaded;
     if (name.empty()) name = "version " + std::to_string(version.id.number);
     return config::parse_layers(own, {name, *version.text}, proposal, config::process_environment(),
                                 config::host_name(), memory_limit());
@@ -63,8 +65,8 @@ Result<void> Server::open_rollouts(const config::Settings& settings) {
     hooks.check = [this](const rollout::Participant::Check& asked) {
         const auto in_use = rollouts_->participant().committed().text;
         const config::Proposal proposal{in_use ? *in_use : std::string_view(), asked.allow, asked.trial};
-        config::LoadResult loaded = load_version({config_path_, own_text_}, asked.version, asked.file,
-                                                 asked.proposed ? &proposal : nullptr);
+        config::LoadResult loaded =
+            load_version(own_file_, asked.version, asked.file, asked.proposed ? &proposal : nullptr);
         Rollouts::Findings found{{}, take_warnings(loaded), {}};
         if (ReloadResult result = check(loaded); result.ok) {
             found.clusters = std::move(loaded.settings->clusters);
@@ -77,9 +79,9 @@ Result<void> Server::open_rollouts(const config::Settings& settings) {
     };
     hooks.serve = [this](const rollout::Version& version) { return serve_version(version); };
     hooks.own_file = [this] {
-        Rollouts::OwnFile out{config::variables_of(own_text_, config::process_environment()), {}};
+        Rollouts::OwnFile out{config::Variables(own_file_.document, config::process_environment()), {}};
         if (!rollouts_->participant().serving().text) return out;
-        if (const auto own = load_version({config_path_, own_text_}, {}).settings) {
+        if (const auto& own = own_file_.loaded.settings) {
             out.differs = {config::guardrails_of(config::weakenings(snapshot_->settings, *own)),
                            config::guardrails_of(config::weakenings(*own, snapshot_->settings))};
         }
@@ -107,7 +109,7 @@ std::vector<std::string> Server::serve_version(const rollout::Version& version) 
         config::LoadResult same{snapshot_->settings, {}};
         activate(make_snapshot(same));
     } else if (was_suspended || version.text || rollouts_->participant().serving().text) {
-        config::LoadResult loaded = load_version({config_path_, own_text_}, version);
+        config::LoadResult loaded = load_version(own_file_, version);
         take_warnings(loaded);
         if (ReloadResult result = use(loaded); !result.ok) {
             suspended_ = was_suspended;
@@ -124,23 +126,24 @@ std::vector<std::string> Server::serve_version(const rollout::Version& version) 
 
 // A rollout's file is usually copied into the ConfigMap afterwards, which changes nothing that is in use.
 bool Server::would_change_settings(const std::string& text) const {
-    if (text == own_text_) return false;
+    if (text == own_file_.text) return false;
     if (!rollouts_ || !rollouts_->participant().serving().text) return true;
     if (compared_.text != text || compared_.generation != generation_) {
-        const auto loaded = load_version({config_path_, text}, rollouts_->participant().serving());
+        const auto loaded =
+            load_version(parse_own_file(text, config_path_), rollouts_->participant().serving());
         compared_ = {text, generation_, loaded.settings != snapshot_->settings};
     }
     return compared_.differs;
 }
 
-config::LoadResult Server::load_own_file(std::string& text) const {
+config::LoadResult Server::load_own_file(config::ParsedFile& own) const {
     using Severity = config::Diagnostic::Severity;
     Result<std::string> read =
         fixed_text_ ? Result<std::string>(*fixed_text_) : config::read_file(config_path_);
     if (!read) return {std::nullopt, {{Severity::kError, config_path_, 0, 0, "", read.error().message}}};
-    text = std::move(*read);
+    own = parse_own_file(*read, config_path_);
     const rollout::Version version = rollouts_ ? rollouts_->participant().serving() : rollout::Version{};
-    config::LoadResult loaded = load_version({config_path_, text}, version);
+    config::LoadResult loaded = load_version(own, version);
     if (version.text) {
         loaded.diagnostics.push_back(
             {Severity::kWarning, config_path_, 0, 0, "",

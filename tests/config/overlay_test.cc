@@ -20,8 +20,9 @@ std::string route(const std::string& keys = "") {
 // Returns the errors, one a line.
 std::string errors(const std::string& own, const std::string& version,
                    std::optional<Proposal> proposal = {}) {
-    const LoadResult joined = parse_layers({"own", kTop + own + kApp}, {"new", version},
-                                           proposal ? &*proposal : nullptr, kEnvironment, "host");
+    const LoadResult joined =
+        parse_layers(parse_file(kTop + own + kApp, "own", kEnvironment, "host"), {"new", version},
+                     proposal ? &*proposal : nullptr, kEnvironment, "host");
     std::string out;
     for (const Diagnostic& found : joined.diagnostics)
         out += found.severity == Diagnostic::Severity::kError ? to_string(found) + "\n" : "";
@@ -30,8 +31,9 @@ std::string errors(const std::string& own, const std::string& version,
 }
 
 TEST(Layers, AVersionReplacesRoutesAndClustersAndNothingElse) {
+    const std::string own = "[store.idle]\nkind = 'memory'\n" + kTop + route("name = 'old'") + kApp;
     const LoadResult joined =
-        parse_layers({"own", "[store.idle]\nkind = 'memory'\n" + kTop + route("name = 'old'") + kApp},
+        parse_layers(parse_file(own, "own", kEnvironment, "host"),
                      {"new", kTop + "[drain]\ndelay = '1s'\n" + route("name = 'fresh'") + kApp}, nullptr,
                      kEnvironment, "host");
     ASSERT_EQ(joined.settings.value().routes.size(), 1U);

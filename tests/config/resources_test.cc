@@ -65,10 +65,9 @@ TEST(Resources, LocalStoresShareHalfOfTheLimit) {
 }
 
 TEST(Resources, AVersionOfARolloutKeepsTheDefaults) {
-    const std::string own = file("");
+    const ParsedFile own = parse_file(file(""), "own", no_variable, "host", mib(256));
     const std::string version = "[[route]]\nlistener = \"in\"\nrespond = {}\n";
-    const LoadResult loaded =
-        parse_layers({"own", own}, {"version", version}, nullptr, no_variable, "host", mib(256));
+    const LoadResult loaded = parse_layers(own, {"version", version}, nullptr, no_variable, "host", mib(256));
     ASSERT_TRUE(loaded.settings);
     EXPECT_EQ(loaded.settings->stores, load("", mib(256)).settings->stores);
 }

@@ -91,7 +91,8 @@ extern "C" int LLVMFuzzerTestOneInput(const std::uint8_t* data, std::size_t size
         return std::string(32, 's');
     };
     const config::Proposal proposal{bytes};
-    config::parse_layers({"own", kOwn}, {"version", bytes}, &proposal, environment, "host");
+    const config::ParsedFile own = config::parse_file(kOwn, "own", environment, "host");
+    config::parse_layers(own, {"version", bytes}, &proposal, environment, "host");
     require(lookups <= 4,
             "only the own file reads the environment: alone and joined, for values and messages");
 

@@ -16,6 +16,11 @@ EnvLookup giving(const std::string& value) {
     return [value](const std::string&) { return value; };
 }
 
+Variables variables_of(std::string_view text, const EnvLookup& env) {
+    Diagnostics ignored("");
+    return {parse_document(text, ignored), env};
+}
+
 TEST(Variables, ATextNamesTheVariableInPlaceOfItsValue) {
     const Variables variables = variables_of("a = 'x-${HOST}'", giving("Db.internal"));
     EXPECT_EQ(variables.conceal("db.internal:1, 'x-Db.in...' and mydb.internals"),

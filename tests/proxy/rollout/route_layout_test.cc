@@ -13,8 +13,8 @@ rollout::RouteLayout layout_with(const std::vector<std::string>& routes, const s
     for (const std::string& route : routes)
         text += "[[route]]\nlistener = 'in'\n" + route + "\n";
     const auto environment = [&](const std::string&) { return std::optional(secret); };
-    return layout_of(config::parse(text, "file", environment, "host").settings.value(),
-                     config::variables_of(text, environment));
+    const config::ParsedFile file = config::parse_file(text, "file", environment, "host");
+    return layout_of(file.loaded.settings.value(), config::Variables(file.document, environment));
 }
 
 bool first_is_meant(std::vector<std::string> routes) {
