@@ -9,7 +9,7 @@ import sys
 
 import pytest
 
-from harness import clock, toml_table
+from harness import clock, free_port, toml_table
 from harness.clock import DEADLINE
 from harness.coordination import KINDS
 from harness.exposition import scrape
@@ -112,7 +112,7 @@ def test_a_caller_with_a_wrong_key_is_not_ready_until_it_has_joined(start):
 
 
 def test_callers_leave_a_member_whose_application_is_dead(start):
-    with socket.create_server(("127.0.0.1", 0)) as application:
+    with socket.create_server(("127.0.0.1", free_port())) as application:
         a = start(Member("a"))
         b = Member("b", [a], more=cluster("app", application.getsockname()[1], limits={"hold": "0s"}))
         b.body = route("app", match={"host": "app"}, cluster="app") + b.body

@@ -413,7 +413,7 @@ def unix_listener(path):
 
 
 def test_a_dry_run_finds_a_port_in_use(own):
-    with socket.create_server(("127.0.0.1", 0)) as stranger:
+    with socket.create_server(("127.0.0.1", free_port())) as stranger:
         port = stranger.getsockname()[1]
         own.write(own.text() + listener(port, "second"))
         assert refusal_of_dry_run_and_reload(own) == (
