@@ -11,12 +11,13 @@ import uuid
 
 import pytest
 
-from harness import free_port, not_applicable
+from harness import clock, free_port, not_applicable
 from harness.built import PROGRAM
 from harness.clock import DEADLINE
 from harness.coordination import KINDS, b64, ctl, plain
 from harness.sidecar import run, wait_until
 from harness.tiers import QUORUMS
+from harness.upstream import ScriptedUpstream
 
 pytestmark = pytest.mark.unsanitized
 
@@ -242,6 +243,17 @@ def test_a_lease_is_kept_until_interrupted(cluster):
         finally:
             keeping.kill()
     assert int(cluster.ok("/v3/lease/timetolive", {"ID": lease})["TTL"]) >= 0
+
+
+def test_a_renewal_that_arrives_after_the_expiry_is_a_failure():
+    def respond_late(exchange):
+        exchange.read_body()
+        clock.advance(1.1)
+        exchange.reply(body=b'{"result": {"ID": "1", "TTL": "1"}}')
+
+    with ScriptedUpstream(respond_late) as server, clock.stopped():
+        failed(run("ctl", "--endpoints", f"127.0.0.1:{server.port}", "--timeout", "60s",
+                   "lease", "keepalive", 1), "no renewal succeeded in time: the response came too late")
 
 
 # ---- members, status, fail-over ----------------------------------------------------------------------------

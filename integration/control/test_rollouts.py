@@ -170,7 +170,7 @@ def test_a_frozen_quorum_expires_no_registration(service):
     service.start()
     service.quorum.put("idle", "x", lease=service.quorum.ok("/v3/lease/grant", {"TTL": 9})["ID"])
     service.quorum.members[0].signal(signal.SIGSTOP)
-    # One sidecar tries to report that it is not ready. That write fails before its lease ends.
+    # A closed port makes one sidecar unready. It cannot report that, so its lost lease is its second failure.
     writer = service.sidecars[0]
     writer.routes = route(cluster="app") + cluster("app", 9)
     assert writer.reload()[0] == 200
@@ -258,6 +258,20 @@ def test_versions_come_and_go_without_a_lost_request(service):
     assert first.word() == "one"
     service.ctl("undo", "--to", 0).ends(0)
     wait_until(lambda: first.word() == "edited", DEADLINE, "the own file", POLL_INTERVAL)
+
+
+@pytest.mark.slow
+def test_versions_build_on_the_last_accepted_file(service):
+    sidecar, *_ = service.start()
+    sidecar.control += 'prefix = "other/"\n'
+    status, result = sidecar.reload()
+    assert status == 200 and "control changed; it takes effect at the next start" in str(result)
+    sidecar.routes = route(cluster="missing")
+    assert sidecar.reload()[0] != 200
+    service.apply(says("one"), "--now").ends(0)
+    service.all_say("one")
+    service.ctl("undo", "--to", 0).ends(0)
+    service.all_say("own")
 
 
 def test_invalid_versions_change_nothing(service):

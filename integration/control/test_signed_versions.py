@@ -36,7 +36,7 @@ def trust(sidecar, *keys):
     if sidecar.alive():
         until(lambda: "next" not in sidecar.view(), "the end of the rollout")
         status, result = sidecar.reload()
-        assert status == 200 and "restart" not in str(list(result.values())), result
+        assert status == 200 and not re.search("restart|next start", str(list(result.values()))), result
 
 
 def add(service, *keys, cut=False, gossip=True, join=(), control=""):
