@@ -28,7 +28,7 @@ struct LoadResult {
 LoadResult parse(std::string_view text, const std::string& file_name, const EnvLookup& env,
                  const std::string& host_name, std::optional<Bytes> memory_limit = {});
 
-// Holds a file with the results of parsing it, so that each version of a rollout can reuse them (overlay.h).
+// A sidecar keeps its own file in this form, so that a rollout need not parse it again (overlay.h).
 struct ParsedFile {
     std::string name;  // for diagnostics
     std::string text;

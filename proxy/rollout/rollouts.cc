@@ -134,7 +134,8 @@ void Rollouts::take_lease() {
         refresh();
     };
     const auto on_lost = [this](const std::string& reason) {
-        // set_failure logs only an outage's first failure, but the operator must see this one too.
+        // set_failure logs only the first failure of an outage, so forget that one: the operator must see
+        // a registration end.
         if (participant_->presence().registered() && !client::is_about_secret(failure_)) failure_.clear();
         set_failure("the registration has ended: " + reason);
         participant_->presence().on_lease({});

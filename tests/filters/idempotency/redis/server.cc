@@ -115,6 +115,7 @@ void RedisServer::start() {
     }
     ::close(ends[1]);
     output_ = ends[0];
+    // Nothing reads the pipe after this loop. It has room for the later output.
     std::string said;
     char buffer[4096];
     while (said.find(ready_) == std::string::npos) {
@@ -122,7 +123,6 @@ void RedisServer::start() {
         require(size > 0, "Redis is installed, and starts");
         said.append(buffer, static_cast<std::size_t>(size));
     }
-    // Later output fits the pipe.
 }
 
 void RedisServer::kill() {
