@@ -9,6 +9,5 @@ namespace outrider {
 enum class BalancerKind : std::uint8_t { kRoundRobin, kLeastRequest, kMaglev };
 enum class BatchFormat : std::uint8_t { kJsonArray, kNdjson, kJsonRpc, kJsonField, kLines, kInflux };
 enum class InFlightPolicy : std::uint8_t { kWait, kConflict };
-enum class KeySyntax : std::uint8_t { kStrict, kLenient };  // strict: only a String of RFC 9651
 
 }  // namespace outrider

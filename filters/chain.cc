@@ -15,11 +15,10 @@ Chain::Chain() {
     // A request over the limit must cost neither an injected delay nor a key's digest.
     filters_.push_back(make_rate_limit());
     filters_.push_back(make_fault());
-    // The key precedes collapse and batch, which treat a request with a key differently.
+    // The key precedes batch, which treats a request with a key differently.
     filters_.push_back(make_idempotency());
-    filters_.push_back(make_collapse());
     filters_.push_back(make_batch());
-    // The three filters above compare what the client sent, so the filters that edit the head follow them.
+    // The two filters above compare what the client sent, so the filters that edit the head follow them.
     filters_.push_back(make_forwarding());
     // A redirect follows the check for loops, and precedes the rewrite: it uses the client's path.
     filters_.push_back(make_route_action());
@@ -27,7 +26,7 @@ Chain::Chain() {
     filters_.push_back(make_rewrite());
     // The rules follow forwarding, so that they can replace or remove the fields that outrider adds.
     filters_.push_back(make_header_rules());
-    // The deadline follows the key and collapse, which make the default timeout total.
+    // The deadline follows the key, which makes the default timeout total.
     filters_.push_back(make_deadline());
     require(filters_.size() < 32, "a FilterSet must have a bit for every filter");
     all_ = (FilterSet{1} << filters_.size()) - 1;

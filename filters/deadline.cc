@@ -28,10 +28,10 @@ std::optional<Duration> take_grpc_timeout(const Context& c) {
     return shortest;
 }
 
-// The default timeout is total only where others wait for the request: duplicates of its key, or the requests
-// collapsed into it. For other requests it limits only the wait to leave (Exchange::arm_timeout).
+// The default timeout is total only for a keyed request, because its duplicates wait for it. For other
+// requests it limits only the wait to leave (Exchange::arm_timeout).
 bool timeout_is_total(const Context& c) {
-    return c.route->timeout_given || c.key != nullptr || !c.collapse_key.empty();
+    return c.route->timeout_given || c.key != nullptr;
 }
 
 // Returns nullopt when there is no limit.

@@ -107,7 +107,6 @@ struct Context : SharedContext {
     // The request shares work with others under the keys below, which live in the arena. Filters compute them
     // from the head as the client sent it, except for id and trace. They are empty when nothing is shared.
     IdempotencyKey* key = nullptr;  // equal keys execute once
-    std::string_view collapse_key;  // equal keys share a response
     std::string_view batch_group;   // equal groups share a call
     // Points to the whole body while the filter that returned NeedBody runs again, and is null otherwise.
     const std::string_view* body = nullptr;
@@ -219,7 +218,6 @@ std::unique_ptr<const Filter> make_ranges();
 std::unique_ptr<const Filter> make_rate_limit();
 std::unique_ptr<const Filter> make_fault();
 std::unique_ptr<const Filter> make_idempotency();
-std::unique_ptr<const Filter> make_collapse();
 std::unique_ptr<const Filter> make_batch();
 std::unique_ptr<const Filter> make_deadline();
 std::unique_ptr<const Filter> make_forwarding();

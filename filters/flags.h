@@ -30,15 +30,14 @@ enum class Flag : std::uint8_t {
     kIC,   // idempotency: in flight or unknown
     kIM,   // idempotency: request mismatch
     kNL,   // no leader known
-    kCL,   // collapsed into another upstream call
     kBT,   // sent in a batch
     kIS,   // idempotency: store failed or full
     kLL,   // leader lost while in flight
 };
 
-inline constexpr std::array<std::string_view, 23> kFlagNames{
-    "UH", "UF", "UO", "UT", "UC", "UR", "URX", "RL", "NR", "DC", "DPE", "UPE",
-    "OM", "FI", "DI", "IR", "IC", "IM", "NL",  "CL", "BT", "IS", "LL"};
+inline constexpr std::array<std::string_view, 22> kFlagNames{
+    "UH",  "UF", "UO", "UT", "UC", "UR", "URX", "RL", "NR", "DC", "DPE",
+    "UPE", "OM", "FI", "DI", "IR", "IC", "IM",  "NL", "BT", "IS", "LL"};
 static_assert(static_cast<std::size_t>(Flag::kLL) + 1 == kFlagNames.size());
 
 inline constexpr std::string_view flag_name(Flag flag) {

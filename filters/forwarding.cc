@@ -169,12 +169,11 @@ class Forwarding final : public Filter {
         return times;
     }
 
-    // Any client may send a session, and a guarded route further on needs it. So does the leader, or it could
-    // collapse this read into an older call. The quorum's field of the same name has no dot.
+    // Any client may send a session, and a guarded route further on needs it. The quorum's field of the same
+    // name has no dot.
     static bool is_session_for_next_hop(const Context& c, const http::FieldRef& f) {
         if (!iequals(c.request->name(f), http::kSessionField)) return false;
-        return c.to_member ||
-               (c.route->leader_guard.empty() && c.request->value(f).find('.') != std::string_view::npos);
+        return c.route->leader_guard.empty() && c.request->value(f).find('.') != std::string_view::npos;
     }
 
     // Only a leader guard may set these fields on a guarded route.

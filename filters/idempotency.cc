@@ -153,8 +153,8 @@ FilterStatus read_content(Context& c, const config::IdempotencySettings& setting
 }
 
 FilterStatus read_key_field(Context& c, const config::IdempotencySettings& settings) {
-    const idempotency::KeyField field = idempotency::read_idempotency_key(lines_of(c, settings.key[0].name),
-                                                                          settings.syntax, settings.require);
+    const idempotency::KeyField field =
+        idempotency::read_idempotency_key(lines_of(c, settings.key[0].name), settings.require);
     if (std::holds_alternative<idempotency::NoKey>(field))
         return settings.content() ? read_content(c, settings) : Continue{};
     if (std::holds_alternative<idempotency::MissingKey>(field)) return refuse_missing_key(c, {});

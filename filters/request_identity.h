@@ -1,8 +1,8 @@
-// Lists what keeps two requests apart, whatever a route's `scope` or `vary` says. Requests that differ in any
-// member share no stored response (idempotency), no upstream call (collapse) and no batch.
+// Lists what keeps two requests apart, whatever a route's `scope` says. Requests that differ in any member
+// share neither a stored response nor a batch.
 //
-// Collapse and batch compare text(). Idempotency puts each member into one of its stored digests, so a new
-// member needs a place there that leaves the existing digests valid.
+// Batching compares text(). Idempotency puts each member into one of its stored digests, so a new member
+// needs a place there that leaves the existing digests valid.
 #pragma once
 
 #include <string>

@@ -16,24 +16,9 @@ bool same_value(const Json& a, const Json& b) {
     return true;
 }
 
-const Json& at(const Json& map, const char* key) {
-    static const Json null;
-    const auto found = map.find(key);
-    return found == map.end() ? null : *found;
-}
-
-std::string text_of(const Json& value) {
-    return value.is_string() ? value.get<std::string>() : std::string();
-}
-
 std::int64_t number_of(const Json& value, std::int64_t otherwise) {
     if (!value.is_number_integer()) return otherwise;
     return std::clamp<std::int64_t>(value.get<std::int64_t>(), 0, std::numeric_limits<std::int32_t>::max());
-}
-
-const Json& items_of(const Json& value) {
-    static const Json empty = Json::array();
-    return value.is_array() ? value : empty;
 }
 
 const Json& named(const Json& list, std::string_view name) {

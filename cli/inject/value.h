@@ -7,6 +7,8 @@
 
 #include <nlohmann/json.hpp>
 
+#include "base/json/accessors.h"
+
 namespace outrider::cli {
 
 // Keys keep their order. A new key invalidates all references to the other members of its map.
@@ -15,17 +17,12 @@ using Json = nlohmann::ordered_json;
 // Compares like ==, but ignores the order of keys.
 bool same_value(const Json& a, const Json& b);
 
-// Returns the value at the end of the keys, or null.
-const Json& at(const Json& map, const char* key);
-template <typename... Keys>
-const Json& at(const Json& map, const char* key, const char* next, Keys... rest) {
-    return at(at(map, key), next, rest...);
-}
+using json::at;
+using json::items_of;
+using json::text_of;
 
-// These return "", `otherwise` and an empty list for a value of another type. Numbers are from 0 to 2^31.
-std::string text_of(const Json& value);
+// Returns an integer, clamped to Kubernetes' range from 0 to 2^31 - 1. Other types give `otherwise`.
 std::int64_t number_of(const Json& value, std::int64_t otherwise = 0);
-const Json& items_of(const Json& value);
 
 // Most lists of Kubernetes identify their items by the key `name`.
 const Json& named(const Json& list, std::string_view name);

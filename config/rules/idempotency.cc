@@ -64,11 +64,6 @@ void apply_key_rules(TableReader& table, IdempotencySettings& s) {
         s.key = {{Selector::Kind::kHeader, std::exchange(s.header, {})}};
     }
     warn_about_repeats(table, "key", s.key);
-    if (table.has("syntax") && !s.key_has_syntax()) {
-        table.error("syntax",
-                    "only for a key in one header field, and not with mode = \"webhook\"; other keys are "
-                    "taken as they were sent");
-    }
 }
 
 void apply_webhook_rules(TableReader& table, IdempotencySettings& s) {

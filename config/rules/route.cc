@@ -140,7 +140,6 @@ void require_cluster(TableReader& route) {
         {"retry", "repeats requests to a cluster"},
         {"concurrency", "limits requests to a cluster"},
         {"idempotency", "stores the responses of a cluster"},
-        {"collapse", "shares the responses of a cluster"},
         {"batch", "combines requests to a cluster"}};
     if (route.has("cluster") || route.has("clusters") || route.has("ranges")) return;
     for (const auto& [key, purpose] : kPurposes) {

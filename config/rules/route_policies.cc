@@ -82,14 +82,6 @@ void check_fault(TableReader& route, TableReader& table, const FaultSettings& s)
     }
 }
 
-void check_collapse(TableReader& table, const CollapseSettings& s) {
-    for (std::size_t i = 0; i < s.vary.size(); ++i) {
-        const auto before = s.vary.begin() + static_cast<std::ptrdiff_t>(i);
-        if (std::any_of(s.vary.begin(), before, [&](const std::string& v) { return iequals(v, s.vary[i]); }))
-            table.error("vary", in_quotes(s.vary[i]) + " is listed twice");
-    }
-}
-
 void check_batch_format(TableReader& table, const BatchSettings& s) {
     if (s.envelope && s.format != BatchFormat::kJsonArray && s.format != BatchFormat::kNdjson)
         table.error("envelope", "can be used only with json-array and ndjson");
@@ -127,7 +119,6 @@ void apply_policy_rules(TableReader& route, RouteSettings& s) {
     if (TableReader* table = route.child("concurrency")) check_concurrency(*table, *s.concurrency);
     if (TableReader* table = route.child("fault")) check_fault(route, *table, *s.fault);
     if (TableReader* table = route.child("idempotency")) apply_idempotency_rules(*table, *s.idempotency);
-    if (TableReader* table = route.child("collapse")) check_collapse(*table, *s.collapse);
     if (TableReader* table = route.child("batch")) check_batch(route, *table, s.match, *s.batch);
     if (TableReader* table = route.child("idempotency")) apply_fence_rules(*table, s);
 }

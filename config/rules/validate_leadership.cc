@@ -144,10 +144,10 @@ void check_guard(const Settings& settings, std::size_t index, Diagnostics& diagn
     if (group == nullptr || listener == nullptr) return;
     if (const std::string why = why_unreachable(settings.node, *group, *listener); !why.empty())
         diagnostics.error(path + ".leader_guard", why);
-    if (group->partitions != 0 && (route.batch || route.collapse))
-        diagnostics.error(path + ".leader_guard",
-                          "leads to partitions, so " + std::string(route.batch ? "batch" : "collapse") +
-                              " cannot be used: it would join requests of several leaders");
+    if (group->partitions != 0 && route.batch)
+        diagnostics.error(
+            path + ".leader_guard",
+            "leads to partitions, so batch cannot be used: it would join requests of several leaders");
     if (group->partitions != 0 && group->reads != Reads::kLeader)
         diagnostics.error(
             path + ".leader_guard",

@@ -21,9 +21,6 @@ enum class KeyMode : std::uint8_t { kRequest, kWebhook, kContent };
 inline constexpr Choice<KeyMode> kKeyModes[] = {
     {"request", KeyMode::kRequest}, {"webhook", KeyMode::kWebhook}, {"content", KeyMode::kContent}};
 
-inline constexpr Choice<KeySyntax> kKeySyntaxes[] = {{"strict", KeySyntax::kStrict},
-                                                     {"lenient", KeySyntax::kLenient}};
-
 inline constexpr Choice<InFlightPolicy> kInFlights[] = {{"wait", InFlightPolicy::kWait},
                                                         {"conflict", InFlightPolicy::kConflict}};
 
@@ -41,7 +38,6 @@ struct IdempotencySettings {
     std::vector<Selector> key{{Selector::Kind::kHeader, "Idempotency-Key"}};
     std::string header;  // its rule moves it to `key`
     KeyMode mode = KeyMode::kRequest;
-    KeySyntax syntax = KeySyntax::kLenient;
     bool require = false;
     std::vector<std::string> methods{"POST", "PATCH"};
     std::vector<Selector> scope{{Selector::Kind::kCredentials}};
@@ -108,11 +104,6 @@ inline void describe(FieldVisitor& v, IdempotencySettings& s) {
                     "compares neither credentials nor bodies, keeps a key only after a 2xx, and replays "
                     "only the status. With [`content`](../recipes/double-clicks.md), a POST without a key is "
                     "its own key."});
-    v.field("syntax", s.syntax, kKeySyntaxes,
-            {.shown = s.key_has_syntax(),
-             .doc = "Only for a key in one header field, and not with `webhook`: `strict` takes only what "
-                    "the standard's draft says, a quoted string (RFC 9651); `lenient` also a bare word, as "
-                    "most clients in use send it. A malformed key gets 400 either way."});
     v.field("require", s.require,
             {.doc = "`true`: a request without a key gets 400. `false` forwards it, unprotected: friendly to "
                     "clients that know nothing of keys, and to those that forgot."});

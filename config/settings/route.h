@@ -223,7 +223,6 @@ struct RouteSettings {
     std::optional<ConcurrencySettings> concurrency;
     std::optional<FaultSettings> fault;
     std::optional<IdempotencySettings> idempotency;
-    std::optional<CollapseSettings> collapse;
     std::optional<BatchSettings> batch;
     std::vector<std::string> callers{};
     std::string leader_guard;
@@ -270,7 +269,7 @@ inline void describe(FieldVisitor& v, RouteSettings& s) {
              .doc = "The time limit for the whole exchange, from the request's head to the response's last "
                     "byte: 504, or a cut once the response has begun. `\"0s\"` is none. The default limits "
                     "only the wait until the request leaves, and `read_timeout` then limits silence. For "
-                    "keyed and collapsed requests the default also limits the whole exchange, "
+                    "keyed requests the default also limits the whole exchange, "
                     "except for a keyed stream or upload."});
     v.field("buffer_body", s.buffer_body, {Bytes{0}, Bytes{64 * kMiB}},
             {.shown = !s.clusters.empty(),
@@ -321,8 +320,6 @@ inline void describe(FieldVisitor& v, RouteSettings& s) {
     v.optional_table("fault", s.fault, {.doc = "Delays or fails requests on purpose, to test clients."});
     v.optional_table("idempotency", s.idempotency,
                      {.doc = "Executes a request with an idempotency key at most once. Needs a cluster."});
-    v.optional_table("collapse", s.collapse,
-                     {.doc = "Lets identical concurrent reads share one call. Needs a cluster."});
     v.optional_table("batch", s.batch,
                      {.doc = "Combines small concurrent POST requests into one call. Needs a cluster."});
 }

@@ -143,19 +143,6 @@ inline void describe(FieldVisitor& v, FaultSettings& s) {
              .doc = "After the `delay`, the client gets this status instead of the cluster's response."});
 }
 
-// [route.collapse]: identical requests at the same time share one upstream call.
-struct CollapseSettings {
-    std::vector<std::string> vary;
-    friend bool operator==(const CollapseSettings&, const CollapseSettings&) = default;
-};
-
-inline void describe(FieldVisitor& v, CollapseSettings& s) {
-    v.list("vary", s.vary, parse_vary, {0, 16},
-           {.values = "field names",
-            .doc = "Fields that make requests different, besides method, host and target. Name each field "
-                   "that the application's response depends on."});
-}
-
 inline constexpr Choice<BatchFormat> kBatchFormats[] = {
     {"lines", BatchFormat::kLines},          {"influx", BatchFormat::kInflux},
     {"json-field", BatchFormat::kJsonField}, {"json-array", BatchFormat::kJsonArray},

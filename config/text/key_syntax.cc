@@ -47,24 +47,6 @@ Result<std::string> parse_scheme(std::string_view text) {
     return Error{in_quotes(text) + " is not http or https"};
 }
 
-// Requests with the refused fields are never collapsed, so listing such a field would be a false promise.
-Result<std::string> parse_vary(std::string_view text) {
-    if (text == "*") return Error{"'*' is no field; without [route.collapse] no requests are collapsed"};
-    Result<std::string> name = parse_header_name(text);
-    if (!name) return name;
-    constexpr std::array<std::string_view, 5> kNever = {"Range", "If-Range", "Expect", "Upgrade",
-                                                        "Cache-Control"};
-    if (is_framing_field(text) || std::any_of(kNever.begin(), kNever.end(), [text](std::string_view never) {
-            return iequals(text, never);
-        })) {
-        return Error{
-            *name +
-            " cannot be listed: outrider already looks at this field to decide which requests are collapsed"};
-    }
-    if (iequals(text, "host")) return Error{"Host is always compared; leave it out"};
-    return name;
-}
-
 Result<std::string> parse_cookie_name(std::string_view text) {
     if (parse_header_name(text)) return std::string(text);
     return Error{"is not the name of a cookie; write the name without '=' and the value"};

@@ -50,15 +50,19 @@ constexpr Removed kRemoved[] = {
      "was removed; delete the key. To repeat a slow request, set retry.per_try_timeout"},
     {"route", "mirror", "",
      "was removed; delete the key. To try a new version, give it a weight in clusters"},
+    {"route", "collapse", "", "was removed; delete the key. To share equal reads, put a cache in front"},
+    {"idempotency", "syntax", "", "was removed; delete the key. Quoted and unquoted keys are both valid"},
     {"cluster", "balance", "ring-hash", "\"ring-hash\" was removed; write \"maglev\", and keep hash_key"},
     {"cluster", "discover",
      "dns-srv:", "SRV discovery was removed; write \"dns:NAME:PORT\", or list endpoints"},
 };
 
-// Returns the advice for a removed key, or for a removed value of a key. `path` is like "route[2]".
+// Returns the advice for a removed key, or for a removed value of a key. `path` is like "route[2]" or
+// "route[2].idempotency", and its last part names the table.
 std::optional<std::string_view> removal_advice(std::string_view path, std::string_view key,
                                                std::string_view value = {}) {
     if (path.ends_with(']')) path = path.substr(0, path.rfind('['));
+    if (const std::size_t dot = path.rfind('.'); dot != std::string_view::npos) path.remove_prefix(dot + 1);
     for (const Removed& removed : kRemoved) {
         const bool same_value = removed.value.empty() ? value.empty() : value.starts_with(removed.value);
         if (removed.table == path && removed.key == key && same_value) return removed.advice;

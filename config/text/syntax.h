@@ -87,7 +87,6 @@ Result<std::string> parse_pem_path(std::string_view text);
 Result<std::string> parse_scheme(std::string_view text);
 Result<std::string> parse_json_pointer(std::string_view text);
 Result<std::string> parse_member_name(std::string_view text);
-Result<std::string> parse_vary(std::string_view text);
 Result<std::string> parse_cookie_name(std::string_view text);
 Result<std::string> parse_key_header(std::string_view text);
 Result<std::string> parse_keyed_method(std::string_view text);

@@ -8,6 +8,8 @@
 #include <fmt/format.h>
 #include <nlohmann/json.hpp>
 
+#include "base/json/accessors.h"
+
 namespace outrider::leadership {
 namespace {
 
@@ -34,19 +36,9 @@ bool is_within_depth(const LeaseJson& value, int depth) {
            });
 }
 
-const LeaseJson& lease_field(const LeaseJson& object, const char* key) {
-    static const LeaseJson absent;
-    const auto found = object.find(key);
-    return found != object.end() ? *found : absent;
-}
-
 // Cuts a long text instead of dropping it, because a holder with a long identity is still a holder.
 std::string lease_text(const LeaseJson& object, const char* key) {
-    const LeaseJson& value = lease_field(object, key);
-    if (!value.is_string()) return {};
-    std::string out = value.get_ref<const std::string&>().substr(0, kLeaseTextMax);
-    std::replace_if(out.begin(), out.end(), [](char c) { return c < ' ' || c > '~'; }, '?');
-    return out;
+    return json::printable_text_of(json::at(object, key), kLeaseTextMax);
 }
 
 template <typename Number>
@@ -118,15 +110,15 @@ std::string workload_of_pod(std::string pod, std::uint64_t suffixes) {
 }
 
 std::optional<LeaseRecord> decode_lease(const LeaseJson& object) {
-    const LeaseJson& metadata = lease_field(object, "metadata");
-    const LeaseJson& annotations = lease_field(metadata, "annotations");
-    const LeaseJson& spec = lease_field(object, "spec");
+    const LeaseJson& metadata = json::at(object, "metadata");
+    const LeaseJson& annotations = json::at(metadata, "annotations");
+    const LeaseJson& spec = json::at(object, "spec");
     LeaseRecord out;
     out.uid = lease_text(metadata, "uid");
     out.version = lease_text(metadata, "resourceVersion");
     if (out.uid.empty() || out.version.empty() || !is_within_depth(object, kLeaseDepthMax)) return {};
     out.holder = lease_text(spec, "holderIdentity");
-    if (const LeaseJson& seconds = lease_field(spec, "leaseDurationSeconds"); seconds.is_number_unsigned())
+    if (const LeaseJson& seconds = json::at(spec, "leaseDurationSeconds"); seconds.is_number_unsigned())
         out.lease = std::chrono::seconds(std::min(seconds.get<std::uint64_t>(), kLeaseSecondsMax));
     out.token = decimal_or_zero<Token>(lease_text(annotations, kTokenAnnotation));
     // A token near the maximum counts as garbage, because later tokens could not rise above it.

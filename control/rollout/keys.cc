@@ -7,6 +7,7 @@
 #include <nlohmann/json.hpp>
 
 #include "base/bytes.h"
+#include "base/json/accessors.h"
 #include "base/sha256.h"
 
 namespace outrider::rollout {
@@ -16,12 +17,6 @@ using Json = nlohmann::json;
 
 std::string dump(const Json& value) {
     return value.dump(-1, ' ', false, Json::error_handler_t::replace);
-}
-
-const Json& field(const Json& object, const char* name) {
-    static const Json absent;
-    const auto it = object.find(name);
-    return it == object.end() ? absent : *it;
 }
 
 std::string cut_line(const std::string& line, std::size_t bytes = kLineBytesMax) {
@@ -38,15 +33,11 @@ Lines cut_lines(const Lines& lines) {
 }
 
 std::string as_text(const Json& value, std::size_t bytes = kLineBytesMax) {
-    return value.is_string() ? cut_line(value.get_ref<const std::string&>(), bytes) : std::string();
+    return cut_line(json::text_of(value), bytes);
 }
 
 std::uint64_t as_number(const Json& value) {
-    return value.is_number_unsigned() ? std::min(value.get<std::uint64_t>(), kNumberMax) : 0;
-}
-
-bool as_flag(const Json& value) {
-    return value.is_boolean() && value.get<bool>();
+    return std::min(json::unsigned_of(value).value_or(0), kNumberMax);
 }
 
 Lines as_lines(const Json& value, std::size_t count) {
@@ -58,12 +49,12 @@ Lines as_lines(const Json& value, std::size_t count) {
 }
 
 VersionId as_id(const Json& object, const char* number) {
-    return {as_number(field(object, number)), as_text(field(object, "sha256"))};
+    return {as_number(json::at(object, number)), as_text(json::at(object, "sha256"))};
 }
 
 Current as_current(const Json& in) {
-    const Current out{as_id(in, "version"), as_number(field(in, "previous")),
-                      as_text(field(in, "signature"))};
+    const Current out{as_id(in, "version"), as_number(json::at(in, "previous")),
+                      as_text(json::at(in, "signature"))};
     return out.id.number == 0 ? Current{} : out;
 }
 
@@ -74,11 +65,6 @@ Tally as_tally(const Json& requests, const Json& failures, const Json& rejection
     out.rejections = std::min(as_number(rejections), out.requests - out.failures);
     out.redirects = std::min(as_number(redirects), out.requests - out.failures - out.rejections);
     return out;
-}
-
-const Json& element(const Json& array, std::size_t index) {
-    static const Json absent;
-    return array.is_array() && index < array.size() ? array[index] : absent;
 }
 
 RouteId as_route_id(const Json& value) {
@@ -94,7 +80,8 @@ Json row_of(RouteId id, const Tally& tally) {
 }
 
 Tally as_row(const Json& row) {
-    return as_tally(element(row, 1), element(row, 2), element(row, 3), element(row, 4));
+    return as_tally(json::element(row, 1), json::element(row, 2), json::element(row, 3),
+                    json::element(row, 4));
 }
 
 Json rows_of(const std::map<RouteId, Tally>& routes) {
@@ -107,7 +94,7 @@ Json rows_of(const std::map<RouteId, Tally>& routes) {
 std::map<RouteId, Tally> as_rows(const Json& rows) {
     std::map<RouteId, Tally> out;
     for (const Json& row : rows) {
-        if (out.size() < Counts::kRoutesMax) out[as_route_id(element(row, 0))] = as_row(row);
+        if (out.size() < Counts::kRoutesMax) out[as_route_id(json::element(row, 0))] = as_row(row);
     }
     return out;
 }
@@ -137,32 +124,33 @@ Json json_of(const Counts& counts) {
 
 Counts as_counts(const Json& in) {
     Counts out;
-    out.version = as_number(field(in, "version"));
+    out.version = as_number(json::at(in, "version"));
     if (out.version == 0) return out;
-    out.canary = as_flag(field(in, "canary"));
-    out.millis = as_number(field(in, "millis"));
-    out.all =
-        as_tally(field(in, "requests"), field(in, "errors"), field(in, "rejections"), field(in, "redirects"));
-    out.usual_per_minute = as_number(field(in, "usual_per_minute"));
-    for (const auto& failure : field(in, "failures").items()) {
+    out.canary = json::flag_of(json::at(in, "canary")).value_or(false);
+    out.millis = as_number(json::at(in, "millis"));
+    out.all = as_tally(json::at(in, "requests"), json::at(in, "errors"), json::at(in, "rejections"),
+                       json::at(in, "redirects"));
+    out.usual_per_minute = as_number(json::at(in, "usual_per_minute"));
+    for (const auto& failure : json::at(in, "failures").items()) {
         if (out.failures.size() < kLinesMax)
             out.failures[cut_line(failure.key())] = as_number(failure.value());
     }
-    for (const auto& alert : field(in, "new_alerts").items()) {
+    for (const auto& alert : json::at(in, "new_alerts").items()) {
         if (out.new_alerts.size() < kLinesMax) out.new_alerts[cut_line(alert.key())] = as_text(alert.value());
     }
-    out.old_alerts = as_lines(field(in, "old_alerts"), kLinesMax);
-    out.layout = as_number(field(in, "layout"));
-    out.routes = as_rows(field(in, "routes"));
+    out.old_alerts = as_lines(json::at(in, "old_alerts"), kLinesMax);
+    out.layout = as_number(json::at(in, "layout"));
+    out.routes = as_rows(json::at(in, "routes"));
     if (!out.canary) return out;
-    out.all_before = as_row(field(in, "before"));
-    out.routes_before = as_rows(field(in, "routes_before"));
-    for (const Json& id : field(in, "removed")) {
+    out.all_before = as_row(json::at(in, "before"));
+    out.routes_before = as_rows(json::at(in, "routes_before"));
+    for (const Json& id : json::at(in, "removed")) {
         if (out.removed.size() < Counts::kRoutesMax) out.removed.push_back(as_route_id(id));
     }
-    for (const Json& row : field(in, "names")) {
+    for (const Json& row : json::at(in, "names")) {
         if (out.route_names.size() < Counts::kRouteNamesMax)
-            out.route_names[as_route_id(element(row, 0))] = as_text(element(row, 1), kNameBytesMax);
+            out.route_names[as_route_id(json::element(row, 0))] =
+                as_text(json::element(row, 1), kNameBytesMax);
     }
     return out;
 }
@@ -183,15 +171,16 @@ void add_health(Json& out, const Health& health) {
 Health as_health(const Json& in) {
     Health out;
     for (const auto known : {Health::Application::kHealthy, Health::Application::kUnhealthy}) {
-        if (as_text(field(in, "application")) == name_of(known)) out.application = known;
+        if (as_text(json::at(in, "application")) == name_of(known)) out.application = known;
     }
-    for (const Json& group : field(in, "leads")) {
+    for (const Json& group : json::at(in, "leads")) {
         if (out.leads.size() < kLeadsMax) out.leads.push_back(as_text(group, kNameBytesMax));
     }
-    for (const Json& alert : field(in, "alerts")) {
+    for (const Json& alert : json::at(in, "alerts")) {
         if (out.alerts.size() == kLinesMax) break;
-        out.alerts.push_back({as_text(field(alert, "id"), kNameBytesMax), as_flag(field(alert, "failing")),
-                              as_text(field(alert, "what"))});
+        out.alerts.push_back({as_text(json::at(alert, "id"), kNameBytesMax),
+                              json::flag_of(json::at(alert, "failing")).value_or(false),
+                              as_text(json::at(alert, "what"))});
     }
     return out;
 }
@@ -238,7 +227,8 @@ std::string encode(const Registration& value) {
 
 void decode(std::string_view text, Registration& out) {
     const Json in = Json::parse(text, nullptr, false);
-    out = {as_text(field(in, "process")), as_text(field(in, "address")), as_flag(field(in, "ready"))};
+    out = {as_text(json::at(in, "process")), as_text(json::at(in, "address")),
+           json::flag_of(json::at(in, "ready")).value_or(false)};
 }
 
 std::string encode(const Report& value) {
@@ -268,23 +258,23 @@ std::string encode(const Report& value) {
 
 void decode(std::string_view text, Report& out) {
     const Json in = Json::parse(text, nullptr, false);
-    out.process = as_text(field(in, "process"));
-    out.outrider = as_text(field(in, "outrider"));
-    out.serves = as_number(field(in, "serves"));
+    out.process = as_text(json::at(in, "process"));
+    out.outrider = as_text(json::at(in, "outrider"));
+    out.serves = as_number(json::at(in, "serves"));
     out.checked = as_id(in, "checked");
-    out.why = as_lines(field(in, "why"), kLinesMax);
-    out.warnings = as_lines(field(in, "warnings"), kLinesMax);
-    out.guardrails = as_lines(field(in, "guardrails"), kLinesMax);
-    out.draining = as_flag(field(in, "draining"));
-    out.no_version = as_flag(field(in, "no_version"));
+    out.why = as_lines(json::at(in, "why"), kLinesMax);
+    out.warnings = as_lines(json::at(in, "warnings"), kLinesMax);
+    out.guardrails = as_lines(json::at(in, "guardrails"), kLinesMax);
+    out.draining = json::flag_of(json::at(in, "draining")).value_or(false);
+    out.no_version = json::flag_of(json::at(in, "no_version")).value_or(false);
     out.health = as_health(in);
-    out.own_file = {as_lines(field(in, "own_file_weaker"), kLinesMax),
-                    as_lines(field(in, "own_file_stricter"), kLinesMax)};
-    out.counts = as_counts(field(in, "trial"));
-    out.requests_per_minute = as_number(field(in, "requests_per_minute"));
-    out.public_keys = as_lines(field(in, "public_keys"), kLinesMax);
-    out.committed = as_current(field(in, "committed"));
-    for (const auto& one : field(in, "unregistered").items()) {
+    out.own_file = {as_lines(json::at(in, "own_file_weaker"), kLinesMax),
+                    as_lines(json::at(in, "own_file_stricter"), kLinesMax)};
+    out.counts = as_counts(json::at(in, "trial"));
+    out.requests_per_minute = as_number(json::at(in, "requests_per_minute"));
+    out.public_keys = as_lines(json::at(in, "public_keys"), kLinesMax);
+    out.committed = as_current(json::at(in, "committed"));
+    for (const auto& one : json::at(in, "unregistered").items()) {
         if (out.unregistered.size() < kUnregisteredMax)
             out.unregistered[cut_line(one.key(), kNameBytesMax)] = as_number(one.value());
     }
@@ -305,13 +295,13 @@ std::string encode(const Next& value) {
 void decode(std::string_view text, Next& out) {
     const Json in = Json::parse(text, nullptr, false);
     out.id = as_id(in, "version");
-    out.by = as_text(field(in, "by"));
-    out.file = as_text(field(in, "file"));
-    out.trial = as_flag(field(in, "trial"));
-    out.allow = as_lines(field(in, "allow"), kLinesMax);
-    out.canaries = as_lines(field(in, "canaries"), kCanariesMax);
-    out.others = as_lines(field(in, "others"), kCanariesMax);
-    out.signature = as_text(field(in, "signature"));
+    out.by = as_text(json::at(in, "by"));
+    out.file = as_text(json::at(in, "file"));
+    out.trial = json::flag_of(json::at(in, "trial")).value_or(false);
+    out.allow = as_lines(json::at(in, "allow"), kLinesMax);
+    out.canaries = as_lines(json::at(in, "canaries"), kCanariesMax);
+    out.others = as_lines(json::at(in, "others"), kCanariesMax);
+    out.signature = as_text(json::at(in, "signature"));
 }
 
 std::string encode(const Current& value) {
@@ -333,8 +323,9 @@ std::string encode(const Record& value) {
 void decode(std::string_view text, Record& out) {
     const Json in = Json::parse(text, nullptr, false);
     // A text that is too large stays so after the cut.
-    out = {as_text(field(in, "by")), as_text(field(in, "at")), as_text(field(in, "text"), kTextBytesMax + 4),
-           as_text(field(in, "result")), as_text(field(in, "signature"))};
+    out = {as_text(json::at(in, "by")), as_text(json::at(in, "at")),
+           as_text(json::at(in, "text"), kTextBytesMax + 4), as_text(json::at(in, "result")),
+           as_text(json::at(in, "signature"))};
 }
 
 Unregistered View::unregistered() const {

@@ -1,7 +1,11 @@
 #include "filters/retry/retry.h"
 
 #include <algorithm>
+#include <array>
 #include <chrono>
+#include <cstring>
+#include <ctime>
+#include <string>
 
 #include "base/bytes.h"
 
@@ -63,124 +67,41 @@ namespace {
 
 constexpr std::int64_t kRetryAfterMaxSeconds = 24 * 60 * 60;
 
-// Parses a date from left to right. After the first error `ok` stays false and nothing is consumed.
-struct DateReader {
-    std::string_view rest;
-    bool ok = true;
+// RFC 9110 section 5.6.7. Outrider never sets a locale for times, so the names are English.
+constexpr const char* kHttpDateFormats[] = {
+    "%a, %d %b %Y %H:%M:%S GMT",  // IMF-fixdate
+    "%A, %d-%b-%y %H:%M:%S GMT",  // RFC 850
+    "%a %b %e %H:%M:%S %Y",       // asctime
+    "%a %b %d %H:%M:%S %Y",       // asctime with a leading zero
+};
+constexpr int kTmBaseYear = 1900;
 
-    void literal(std::string_view text) {
-        ok = ok && rest.substr(0, text.size()) == text;
-        if (ok) rest.remove_prefix(text.size());
-    }
+// strptime() also accepts other spellings, so the date must print as the same text again.
+std::optional<std::tm> parse_exactly(const std::string& text, const char* format) {
+    std::tm date{};
+    if (::strptime(text.c_str(), format, &date) == nullptr) return std::nullopt;
+    std::array<char, 64> printed{};
+    const std::size_t size = std::strftime(printed.data(), printed.size(), format, &date);
+    if (text != std::string_view(printed.data(), size)) return std::nullopt;
+    return date;
+}
 
-    int digits(std::size_t count) {
-        ok = ok && rest.size() >= count && std::all_of(rest.begin(), rest.begin() + count, ascii_digit);
-        if (!ok) return 0;
-        const auto value = static_cast<int>(*parse_decimal(rest.substr(0, count)));
-        rest.remove_prefix(count);
-        return value;
-    }
-
-    // The index of the name that comes next.
-    template <std::size_t N>
-    unsigned name(const std::string_view (&names)[N]) {
-        for (unsigned i = 0; ok && i < N; ++i) {
-            if (rest.substr(0, names[i].size()) != names[i]) continue;
-            rest.remove_prefix(names[i].size());
-            return i;
+// Returns the seconds since the Unix epoch, or nullopt for an invalid date. A leap second is valid.
+std::optional<std::int64_t> parse_http_date(const std::string& text, int year_now) {
+    for (const char* const format : kHttpDateFormats) {
+        std::optional<std::tm> date = parse_exactly(text, format);
+        if (!date) continue;
+        int year = kTmBaseYear + date->tm_year;
+        if (std::strstr(format, "%y") != nullptr) {
+            const int latest = year_now + 50;
+            year = latest - (latest - year % 100) % 100;
         }
-        ok = false;
-        return 0;
+        const auto day = std::chrono::year(year) / (date->tm_mon + 1) / date->tm_mday;
+        if (year < kTmBaseYear || !day.ok() || date->tm_sec > 60) return std::nullopt;
+        date->tm_year = year - kTmBaseYear;
+        return ::timegm(&*date);
     }
-};
-
-constexpr std::string_view kDays[] = {"Mon", "Tue", "Wed", "Thu", "Fri", "Sat", "Sun"};
-constexpr std::string_view kLongDays[] = {"Monday", "Tuesday",  "Wednesday", "Thursday",
-                                          "Friday", "Saturday", "Sunday"};
-constexpr std::string_view kMonths[] = {"Jan", "Feb", "Mar", "Apr", "May", "Jun",
-                                        "Jul", "Aug", "Sep", "Oct", "Nov", "Dec"};
-
-struct Date {
-    int year = 0;
-    unsigned month = 0;  // 1 to 12
-    int day = 0;
-    int hour = 0;
-    int minute = 0;
-    int second = 0;
-};
-
-void read_time(DateReader& in, Date& date) {
-    date.hour = in.digits(2);
-    in.literal(":");
-    date.minute = in.digits(2);
-    in.literal(":");
-    date.second = in.digits(2);
-}
-
-// "Sun, 06 Nov 1994 08:49:37 GMT"
-std::optional<Date> read_imf_fixdate(std::string_view text) {
-    DateReader in{text};
-    Date date;
-    in.name(kDays);
-    in.literal(", ");
-    date.day = in.digits(2);
-    in.literal(" ");
-    date.month = in.name(kMonths) + 1;
-    in.literal(" ");
-    date.year = in.digits(4);
-    in.literal(" ");
-    read_time(in, date);
-    in.literal(" GMT");
-    return in.ok && in.rest.empty() ? std::optional(date) : std::nullopt;
-}
-
-// "Sunday, 06-Nov-94 08:49:37 GMT"
-std::optional<Date> read_rfc850(std::string_view text, int year_now) {
-    DateReader in{text};
-    Date date;
-    in.name(kLongDays);
-    in.literal(", ");
-    date.day = in.digits(2);
-    in.literal("-");
-    date.month = in.name(kMonths) + 1;
-    in.literal("-");
-    // RFC 9110 section 5.6.7: more than 50 years ahead is the latest past year of the same two digits.
-    const int latest = year_now + 50;
-    date.year = latest - (latest - in.digits(2)) % 100;
-    in.literal(" ");
-    read_time(in, date);
-    in.literal(" GMT");
-    return in.ok && in.rest.empty() ? std::optional(date) : std::nullopt;
-}
-
-// "Sun Nov  6 08:49:37 1994"
-std::optional<Date> read_asctime(std::string_view text) {
-    DateReader in{text};
-    Date date;
-    in.name(kDays);
-    in.literal(" ");
-    date.month = in.name(kMonths) + 1;
-    in.literal(" ");
-    if (in.rest.substr(0, 1) == " ") {
-        in.literal(" ");
-        date.day = in.digits(1);
-    } else {
-        date.day = in.digits(2);
-    }
-    in.literal(" ");
-    read_time(in, date);
-    in.literal(" ");
-    date.year = in.digits(4);
-    return in.ok && in.rest.empty() ? std::optional(date) : std::nullopt;
-}
-
-// Returns nullopt for an invalid day or time. A leap second (60) is valid.
-std::optional<std::int64_t> unix_seconds(const Date& date) {
-    const std::chrono::year_month_day day(std::chrono::year(date.year), std::chrono::month(date.month),
-                                          std::chrono::day(static_cast<unsigned>(date.day)));
-    if (!day.ok() || date.hour > 23 || date.minute > 59 || date.second > 60) return std::nullopt;
-    const std::int64_t days = std::chrono::sys_days(day).time_since_epoch().count();
-    return ((days * 24 + date.hour) * 60 + date.minute) * 60 + date.second;
+    return std::nullopt;
 }
 
 int year_of(WallTime now) {
@@ -200,11 +121,7 @@ std::optional<Duration> parse_retry_after(std::string_view value, WallTime now) 
         }
         return std::chrono::seconds(seconds);
     }
-    std::optional<Date> date = read_imf_fixdate(value);
-    if (!date) date = read_rfc850(value, year_of(now));
-    if (!date) date = read_asctime(value);
-    if (!date) return std::nullopt;
-    const std::optional<std::int64_t> seconds = unix_seconds(*date);
+    const std::optional<std::int64_t> seconds = parse_http_date(std::string(value), year_of(now));
     if (!seconds) return std::nullopt;
     const std::int64_t micros = *seconds * 1'000'000 - now.unix_micros;
     return std::chrono::microseconds(std::clamp<std::int64_t>(micros, 0, kRetryAfterMaxSeconds * 1'000'000));

@@ -255,7 +255,6 @@ FORGERIES = {
     "plain": {},
     "stored": {"idempotency": {"store": "keys", "not_executed": ["429"]}},
     "batch": {"batch": {**BATCH, "envelope": True}},
-    "collapsed": {"collapse": {}},
 }
 
 
@@ -265,7 +264,7 @@ def test_an_application_cannot_forge_the_refusal(fleet, way):
     fleet.ledger_app.clear(forge)
     rules = {"remove": ["Via"], "set": {FIELD: "refused"}} if way == "plain" else {"remove": ["Via"]}
     key = [("Idempotency-Key", "one")] if way == "stored" else []
-    request = request_bytes() if way == "collapsed" else post(b"1", *key)
+    request = post(b"1", *key)
     with callee("ledger", fleet.ledger_app.port, STORE if key else "", headers={"response": rules},
                 **FORGERIES[way]) as ledger, fleet.shop(ledger.port, limits={"hold": "5s"}) as shop:
         for sidecar in (shop, shop, ledger):

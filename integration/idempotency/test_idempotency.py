@@ -73,10 +73,9 @@ MALFORMED = {
 
 
 @pytest.mark.parametrize("value", MALFORMED.values(), ids=MALFORMED)
-@pytest.mark.parametrize("syntax", ["lenient", "strict"])
-def test_malformed_keys(subject, syntax, value):
+def test_malformed_keys(subject, value):
     with endpoints(echo) as (app,):
-        sidecar = subject.serve(app.port, idempotency={"syntax": syntax})
+        sidecar = subject.serve(app.port)
         with RawClient(sidecar.port) as client:
             head = ("POST /m HTTP/1.1\r\nHost: t\r\nContent-Length: 1\r\nConnection: close\r\n"
                     "Idempotency-Key: %s\r\n\r\nx" % value)
@@ -86,16 +85,13 @@ def test_malformed_keys(subject, syntax, value):
         subject.wait_for_outcomes(malformed=1)
 
 
-@pytest.mark.parametrize("syntax, value, good", [
-    ("lenient", "{}", True), ("lenient", '"{}"', True), ("lenient", '"{}";v=1', True),
-    ("lenient", '"{} with a space"', True), ("strict", "{}", False), ("strict", '"{}"', True),
-    ("strict", '"{}";v=1', True), ("strict", "'{}'", False), ("strict", ":{}:", False)])
-def test_syntaxes(subject, syntax, value, good):
+@pytest.mark.parametrize("value", ["{}", '"{}"', '"{}";v=1', '"{} with a space"'])
+def test_quoted_and_unquoted_keys_are_valid(subject, value):
     with endpoints(echo) as (app,):
-        sidecar = subject.serve(app.port, idempotency={"syntax": syntax})
+        sidecar = subject.serve(app.port)
         response = post(sidecar, value.format(fresh_key()))
-        assert response.status == (200 if good else 400), response.body
-        assert heads(app) == (1 if good else 0)
+        assert response.status == 200, response.body
+        assert heads(app) == 1
 
 
 def test_two_lines_of_keys_are_refused_even_when_equal(subject):

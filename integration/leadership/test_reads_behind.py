@@ -1,13 +1,10 @@
 """reads = "followers" with applications that catch up only when a request has a token. Such followers
 lag, but their reads must stay right."""
-import concurrent.futures
-import threading
 import types
 
 import pytest
 
 from harness import clock
-from harness.clock import DEADLINE
 from harness.coordination import OutriderCluster
 from harness.ledger_group import Group, Ledger, post
 from harness.sidecar import Sidecar, cluster, route, wait_until
@@ -28,9 +25,6 @@ class Lazy(Ledger):
                 storage.last = b"%s.%d" % (token, len(self.everywhere) + 1)
             self.applied = storage.last
         applied = self.applied
-        if target == b"/slow" and exchange.request.all("outrider-fencing-token"):
-            storage.slow.append(applied)
-            storage.go_on.wait(DEADLINE)
         exchange.reply(body=applied, fields=[(b"Outrider-Applied", applied)])
 
 
@@ -39,28 +33,11 @@ def group(monkeypatch):
     with OutriderCluster(1) as quorum:
         monkeypatch.setattr(Group, "quorum", quorum)
         one = Group(kind=Lazy, lease=4, hold="10s", reads="followers", max_staleness="1s")
-        one.storage = types.SimpleNamespace(last=b"1.1", slow=[], go_on=threading.Event())
+        one.storage = types.SimpleNamespace(last=b"1.1")
         for sidecar in one.sidecars:
             sidecar.ledger.storage = one.storage
-            sidecar.runtime["workers"] = 1
-            sidecar.body = sidecar.body.replace("leader_guard =", "collapse = {}\nleader_guard =")
         with one:
             yield one
-
-
-def test_a_read_with_a_session_shares_no_call_from_before_its_write(group):
-    leader = group.leader()
-    follower = next(sidecar for sidecar in group.sidecars if sidecar is not leader)
-    with concurrent.futures.ThreadPoolExecutor() as pool:
-        before = post(leader, b"").body
-        wait_until(lambda: follower.get("/").body == before, what="the follower knowing that it is behind")
-        first = pool.submit(follower.get, "/slow")
-        wait_until(lambda: group.storage.slow)
-        session = post(leader, b"").one("outrider-session")
-        second = pool.submit(follower.get, "/slow", fields=[("Outrider-Session", session.decode())])
-        wait_until(lambda: len(group.storage.slow) == 2, what="a call of its own")
-        group.storage.go_on.set()
-        assert (first.result().body, second.result().body) == (before, session)
 
 
 def test_a_session_passes_an_outrider_in_front(group):

@@ -9,8 +9,8 @@ from harness import toml_table
 from harness.exposition import scrape
 from harness.frames import FrameClient
 from harness.http2_upstream import Http2Upstream
-from harness.resilience import Gate, echo
-from harness.sidecar import (Sidecar, app, apps, ask, cluster, namespace_or_skip, request_bytes, route,
+from harness.resilience import echo
+from harness.sidecar import (Sidecar, app, apps, ask, cluster, namespace_or_skip, route,
                              wait_until)
 from harness.wire import RawClient
 
@@ -124,18 +124,6 @@ def test_a_key_is_not_replayed_for_another_spelling(serve):
     sidecar = serve(route(cluster="app", idempotency={"store": "keys"}))
     assert [sidecar.get(target, method="POST", body=b"x", fields=[("Idempotency-Key", "spelling")]).status
             for target in ("/a//b", "/a/b", "/a//b")] == [200, 422, 200]
-
-
-def test_two_spellings_are_not_collapsed(serve, upstream):
-    sidecar = serve(route(cluster="app", collapse={}))
-    gate = Gate(echo)
-    upstream.clear(gate)
-    with sidecar.client() as first, sidecar.client() as second:
-        first.send(request_bytes("/a//b"))
-        second.send(request_bytes("/a/b"))
-        wait_until(lambda: len(upstream.heads) == 2)
-        gate.open()
-        assert (first.response().body, second.response().body) == (b"/a//b", b"/a/b")
 
 
 # ---- forwarding fields -------------------------------------------------------------------------------------

@@ -164,18 +164,6 @@ def test_each_caller_has_its_own_keys(scope):
         assert [entry["key"] for entry in sidecar.json("/idempotency/keys")["keys"]] == ["one"] * 3
 
 
-def test_callers_share_no_response():
-    both = threading.Barrier(2, timeout=DEADLINE)
-
-    def together(exchange):
-        both.wait()
-        tell_caller(exchange)
-
-    with serving(together, collapse={}) as (sidecar, _), concurrent.futures.ThreadPoolExecutor(2) as pool:
-        assert (list(pool.map(lambda own: get_as(own, sidecar).body.decode(), (WEB, ADMIN)))
-                == [WEB.name, ADMIN.name])
-
-
 def test_callers_share_no_batch():
     def bulk(exchange):
         caller = callers_of(exchange.request).decode()

@@ -52,16 +52,16 @@ def fire_http2(sidecar, fields=()):
         client.send(f.headers(1, f.head("/job", "POST", fields), end=False) + f.data(1, b"[1]", end=True))
 
 
-@pytest.mark.parametrize("kind", ["plain", "keyed", "batched", "collapsed"])
+@pytest.mark.parametrize("kind", ["plain", "keyed", "batched"])
 def test_every_whole_request_is_delivered(serve, kind):
-    settings = {"keyed": {"idempotency": {"store": "keys"}}, "collapsed": {"collapse": {}},
+    settings = {"keyed": {"idempotency": {"store": "keys"}},
                 "batched": {"batch": {"format": "json-array", "path": "/bulk", "linger": "50ms"}}}
     with endpoints(echo) as (app,):
         sidecar = serve(app.port, **settings.get(kind, {}))
         for n in range(40):
             key = [("Idempotency-Key", f"job-{n}")] if kind == "keyed" else []
-            fire(sidecar, request_bytes(f"/{n}") if kind == "collapsed" else job(fields=[JSON, *key]))
-        assert app.wait_for(lambda: sum(len(json.loads(one.body or "[1]")) for one in app.requests) == 40)
+            fire(sidecar, job(fields=[JSON, *key]))
+        assert app.wait_for(lambda: sum(len(json.loads(one.body)) for one in app.requests) == 40)
 
 
 def test_a_client_that_still_reads_gets_the_response(serve):

@@ -27,7 +27,6 @@ LARGE = random.Random(1).randbytes(3_000_000)
 
 def plain(upstream):
     return (route("keyed", cluster="app", match={"path_prefix": "/keyed"}, idempotency={"store": "keys"})
-            + route("shared", cluster="app", match={"path_prefix": "/shared"}, collapse={})
             + route(cluster="app") + cluster("app", upstream.port) + '[store.keys]\nkind = "memory"\n')
 
 
@@ -479,7 +478,7 @@ def test_a_random_mix_gives_each_stream_its_own_response(rng):
             assert scrape(sidecar).sum("outrider_http2_streams") == 0
             # The process must end cleanly with streams in every state.
             stalled = last.enter_context(FrameClient(sidecar.port, stream_window=10))
-            for target in ("/plain/length/1/x", "/plain/length/50000/x", "/shared/length/50000/x"):
+            for target in ("/plain/length/1/x", "/plain/length/50000/x"):
                 stalled.request(target)
                 stalled.request(target, "POST", end=False)
             stalled.fence()

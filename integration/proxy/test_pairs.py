@@ -118,7 +118,7 @@ def test_calls_pages_and_tunnels_share_an_http2_cluster_on_a_unix_socket(tmp_pat
 
 
 @pytest.mark.parametrize("keys", [{"batch": {"format": "json-array", "path": "/bulk"}},
-                                  {"collapse": {}, "safe": True}, {"fault": {"delay": "10ms"}}],
+                                  {"safe": True}, {"fault": {"delay": "10ms"}}],
                          ids=str)
 def test_streams_pass_routes_that_are_made_for_whole_requests(keys):
     with GrpcServer() as server, \

@@ -273,13 +273,12 @@ def test_a_slow_request_keeps_the_command_from_running(keep, app, send):
 
 def test_at_the_timeout_held_requests_get_503_and_their_keys_are_released(keep, app, send):
     batched = keyed_route("batched", match={"path": "/item"}, batch={"format": "json-array", "path": "/bulk"})
-    shared = route("shared", match={"path": "/shared"}, cluster="app", collapse={})
-    sidecar = keep(Sidecar(batched + shared + keyed(app.port)))
+    sidecar = keep(Sidecar(batched + keyed(app.port)))
     pause = paused(keep, sidecar, "--timeout", "3s")
-    held = [keep(posted(sidecar, "k")), keep(posted(sidecar, "a", "/item", b"1")), send(sidecar, "/shared")]
+    held = [keep(posted(sidecar, "k")), keep(posted(sidecar, "a", "/item", b"1")), send(sidecar, "/plain")]
     wait_until_held(sidecar, 3)
-    # These two wait behind a held call, outside the cluster's queue.
-    held += [keep(posted(sidecar, "b", "/item", b"2")), send(sidecar, "/shared")]
+    # This request waits behind a held call, outside the cluster's queue.
+    held.append(keep(posted(sidecar, "b", "/item", b"2")))
     for client in held:
         assert_refused(client.response())
     assert not app.requests

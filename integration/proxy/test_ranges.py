@@ -147,18 +147,15 @@ def test_an_idempotency_key_of_another_account_is_another_request(two):
     assert (len(low.requests), len(high.requests)) == (1, 0)
 
 
-@pytest.mark.parametrize("request_of, shared", [
-    (lambda name: request_bytes(fields=account(name)), {"collapse": {"vary": []}}),
-    (lambda name: request_bytes(fields=[*account(name), ("Content-Type", "application/json")], method="POST",
-                                body=b"{}"), {"batch": {"format": "json-array", "path": "/bulk"}})],
-                         ids=["collapse", "batch"])
-def test_requests_for_two_clusters_share_no_call(two, request_of, shared):
+def test_requests_for_two_clusters_share_no_call(two):
+    batch = {"format": "json-array", "path": "/bulk"}
     sidecar, clusters, low, high = two
     low.script, high.script = gates = [Gate(app.script) for app in (low, high)]
-    assert sidecar.reload(ranges({"": "accounts-a", "m": "accounts-m"}, **shared) + clusters)[0] == 200
+    assert sidecar.reload(ranges({"": "accounts-a", "m": "accounts-m"}, batch=batch) + clusters)[0] == 200
     clients = [RawClient(sidecar.port) for _ in range(6)]
     for client, name in zip(clients, "amamam"):
-        client.send(request_of(name))
+        client.send(request_bytes(fields=[*account(name), ("Content-Type", "application/json")],
+                                  method="POST", body=b"{}"))
     wait_until(lambda: sidecar.json("/server_info")["in_flight"] == len(clients))
     for gate in gates:
         gate.open()

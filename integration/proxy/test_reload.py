@@ -103,20 +103,6 @@ def test_a_request_keeps_the_settings_of_its_cluster(subject):
         wait_until_idle(sidecar)
 
 
-def test_no_response_of_the_old_configuration_is_shared_with_the_new_one(subject):
-    gate = Gate()
-    with endpoints(gate, echo) as (old, new):
-        sidecar = subject.serve(old.port, collapse={})
-        with waiting(sidecar, gate, "/same") as (client,):
-            body = route(cluster="next", collapse={}) + cluster("next", new.port)
-            assert sidecar.reload(body)[0] == 200
-            assert sidecar.get("/same").status == 200, "it waits for nobody"
-            gate.open()
-            assert client.response().status == 200
-        assert len(old.heads) == len(new.heads) == 1
-        wait_until_idle(sidecar)
-
-
 class Sick:
     """Well or not, as its health page says."""
 

@@ -219,20 +219,6 @@ def test_a_login_stays_with_one_of_several_weighted_clusters():
             assert {ask(alice).body for _ in range(20)} == {b"alice"}
 
 
-def test_tied_requests_are_not_collapsed(serve):
-    gate = Gate(with_login)
-    with endpoints(lambda e: (gate if e.request.target == b"/me" else with_login)(e)) as (app,):
-        sidecar = serve(app.port, match={"path_prefix": "/"}, collapse={})
-        with sidecar.client() as alice, sidecar.client() as bob:
-            log_in(alice)
-            log_in(bob, "bob")
-            for client in (alice, bob):
-                client.send(request_bytes("/me"))
-            wait_until(lambda: gate.waiting == 2)
-            gate.open()
-            assert [one.response().body for one in (alice, bob)] == [b"alice", b"bob"]
-
-
 def test_pinned_requests_are_not_batched(serve):
     with endpoints(with_login) as (app,):
         sidecar = serve(app.port, batch={"format": "json-array", "path": "/bulk"})

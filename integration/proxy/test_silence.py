@@ -70,7 +70,7 @@ def sidecar(upstream, tmp_path_factory):
     faulty.set_rate(SPEED - 1)
     with Http2Upstream(accepts_over_http2, early=True) as http2, Sidecar(
             on("plain") + on("total", timeout="5m") + on("keyed", idempotency={"store": "keys"})
-            + on("collapsed", collapse={}) + on("buffered", buffer_body="32MiB")
+            + on("buffered", buffer_body="32MiB")
             + on("retried", retry={"per_try_timeout": "4m"}) + on("http2", "http2") + on("queued", "narrow")
             + route("wake", respond={"body": "x"}) + cluster("app", upstream.port, connect_timeout="24h")
             + cluster("http2", http2.port, connect_timeout="24h", protocol="http2")
@@ -142,7 +142,5 @@ def test_silence_waiting_and_total_limits_still_end_a_request(sidecar, upstream)
             "no 100 Continue": (awaits_continue,),
             "timeout in the file": (is_whole, sidecar, "/total/events"),
             "key": (is_whole, sidecar, "/keyed/events", "POST", [("idempotency-key", "a")]),
-            "collapse": (is_whole, sidecar, "/collapsed/events"),
         }) == {"silence": b"connection_read_timeout", "no connection": b"http_response_timeout",
-               "no 100 Continue": b"http_response_timeout", "timeout in the file": False, "key": False,
-               "collapse": False}
+               "no 100 Continue": b"http_response_timeout", "timeout in the file": False, "key": False}

@@ -35,7 +35,7 @@ from harness.wire import ProtocolError, RawClient, TimedOut, Truncated
 
 CONFIGURATIONS = 30
 CLUSTERS = ("one", "two", "three")
-PATHS = ("/plain", "/same", "/orders", "/pay", "/other")
+PATHS = ("/plain", "/orders", "/pay", "/other")
 # These gauges count requests in flight and open connections.
 GAUGES = ("outrider_upstream_in_flight", "outrider_upstream_pending", "outrider_upstream_connections",
           "outrider_pipeline_depth",
@@ -59,8 +59,6 @@ def policies(rng, path):
     maybe(0.4, "concurrency", {"min": 1, "max": rng.choice([4, 64])})
     maybe(0.3, "rate_limit", {"rate": rng.choice([50, 100_000])})
     maybe(0.2, "fault", {"percent": 20, "delay": rng.choice(["1ms", "60ms"])})
-    if path == "/same":
-        maybe(0.7, "collapse", {"vary": rng.choice([[], ["Accept"]])})
     if path == "/orders":
         maybe(0.7, "batch", {"format": "json-array", "path": "/orders/bulk",
                              "max_items": rng.choice([2, 100]), "linger": rng.choice(["0s", "5ms"])})
@@ -206,9 +204,7 @@ class Clients:
         path = rng.choice(PATHS)
         target = f"{path}?n={number}"
         method, body, fields = rng.choice(["GET", "GET", "GET", "HEAD"]), None, []
-        if path == "/same":
-            target = f"{path}/{rng.randrange(3)}"
-        elif path in ("/orders", "/pay") and not safe:
+        if path in ("/orders", "/pay") and not safe:
             method, body, fields = ("POST", json.dumps({"n": number}).encode(),
                                     [("Content-Type", "application/json")])
             target = path if path == "/orders" and rng.random() < 0.8 else target

@@ -96,7 +96,7 @@ class Caller(Node):
         pick = self.rng.choice
         name = pick("ab")
         return (route("safe", match={"path_prefix": "/safe"}, cluster=name, safe=True,
-                      retry=GENEROUS_RETRY, collapse={})
+                      retry=GENEROUS_RETRY)
                 + route(cluster=name, retry=GENEROUS_RETRY, buffer_body=pick(BUFFERS))
                 + route("side", listener="side", cluster=name, buffer_body=pick(BUFFERS))
                 + cluster(name, discover=pick(["registry:ledger", "gossip:ledger"]),

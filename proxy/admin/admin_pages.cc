@@ -185,12 +185,6 @@ void add_policies(Json& entry, const RouteEntry& route) {
             {"in_flight", total(workers, [](const PolicyMetrics& c) { return c.concurrency_in_flight; })},
             {"shed", total(workers, [](const PolicyMetrics& c) { return c.shed; })}};
     }
-    if (s.collapse) {
-        std::uint64_t collapsed = 0;
-        for (const Counter* cell : route.collapsed)
-            collapsed += cell->value();
-        entry["collapse"] = {{"vary", s.collapse->vary}, {"collapsed", collapsed}};
-    }
     if (s.batch) entry["batch"] = batch_json(route);
     if (s.fault) {
         entry["fault"] = {{"percent", s.fault->percent},

@@ -55,7 +55,6 @@ std::string reason_of(const FailedRequest& failed) {
                           ? explain(ending)
                           : "the application returned " + std::to_string(ending.status);
     if (failed.flags.has(Flag::kURX)) out += "; no retry was left";
-    if (failed.flags.has(Flag::kCL)) out += "; it shared the call of an identical request";
     if (failed.flags.has(Flag::kBT)) out += "; it was sent in a batch";
     return out;
 }

@@ -215,7 +215,7 @@ function peers() {
 }
 
 function extras() {
-  const batches = data.routes.filter(r => r.batch), shared = data.routes.filter(r => r.collapse);
+  const batches = data.routes.filter(r => r.batch);
   const part = (title, ...rest) => [h('h2', {}, title), h('div', {class: 'card plain'}, table(...rest))];
   const pipelines = data.clusters.flatMap(c => c.endpoints.filter(e => 'pipelined' in e).slice(0, 20).map(e => [
     [c.name, ' ', h('span', {class: 'soft'}, e.endpoint), e.pooled_because ? h('small', {}, 'pooled, because ' + e.pooled_because) : null],
@@ -228,7 +228,6 @@ function extras() {
       s.unknown ? h('a', {class: 'warn', href: `/idempotency/${s.store}?state=unknown`}, count(s.unknown)) : known(s.unknown)])) : null,
     batches.length ? part('Batches', [['Route', 't'], ['Calls', ''], ['Waiting', ''], ['Shared a call', ''], ['Went alone', ''], ['Commonest reason', 't']],
       batches.map(r => [r.name, count(r.batch.calls), count(r.batch.waiting), count(r.batch.shared), count(r.batch.alone), r.batch.alone_reason || ''])) : null,
-    shared.length ? part('Collapse', [['Route', 't'], ['Requests', ''], ['Served by a shared call', '']], shared.map(r => [r.name, count(r.requests), count(r.collapse.collapsed)])) : null,
     pipelines.length ? part('Pipelining', [['Endpoint', 't'], ['Pipelined', ''], ['Pooled to keep users apart', 'wide'], ['Mean wait behind others', '']], pipelines) : null,
   ];
 }

@@ -60,7 +60,6 @@ enum class Failure : std::uint8_t {
     kWrongMember,  // Outrider-Member matches no group
     kNoLeader,
     kLeaderLost,
-    kReaderBehind,  // lagged on a shared response
     // Batches:
     kBatchMember,  // body in the wrong format
     kBatchMemberTooLarge,

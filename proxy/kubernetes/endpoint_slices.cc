@@ -6,6 +6,7 @@
 #include <fmt/format.h>
 #include <nlohmann/json.hpp>
 
+#include "base/json/accessors.h"
 #include "config/text/syntax.h"
 
 namespace outrider::kubernetes {
@@ -16,60 +17,44 @@ namespace {
 constexpr std::size_t kSliceTextBytesMax = 253;
 constexpr std::size_t kPortsShownMax = 8;
 
-const nlohmann::json& slice_member(const nlohmann::json& object, const char* name) {
-    static const nlohmann::json kAbsent;
-    const auto found = object.find(name);
-    return found == object.end() ? kAbsent : *found;
-}
-
 std::string slice_text(const nlohmann::json& value) {
-    if (!value.is_string()) return {};
-    std::string text = value.get_ref<const std::string&>().substr(0, kSliceTextBytesMax);
-    // The text may go into a log.
-    std::replace_if(text.begin(), text.end(), [](char c) { return c < ' ' || c > '~'; }, '?');
-    return text;
-}
-
-const nlohmann::json::array_t& slice_array(const nlohmann::json& value) {
-    static const nlohmann::json::array_t kNone;
-    return value.is_array() ? value.get_ref<const nlohmann::json::array_t&>() : kNone;
+    return json::printable_text_of(value, kSliceTextBytesMax);
 }
 
 bool slice_condition(const nlohmann::json& endpoint, const char* name, bool absent) {
-    const nlohmann::json& value = slice_member(slice_member(endpoint, "conditions"), name);
-    return value.is_boolean() ? value.get<bool>() : absent;
+    return json::flag_of(json::at(endpoint, "conditions", name)).value_or(absent);
 }
 
 }  // namespace
 
 EndpointSlices::Slice EndpointSlices::parse(const nlohmann::json& object) {
     Slice slice;
-    slice.ipv6 = slice_text(slice_member(object, "addressType")) == "IPv6";
+    slice.ipv6 = slice_text(json::at(object, "addressType")) == "IPv6";
     // Only a headless Service may have no ports. The slices of any other omit the ports that their pods lack.
-    const nlohmann::json& labels = slice_member(slice_member(object, "metadata"), "labels");
+    const nlohmann::json& labels = json::at(object, "metadata", "labels");
     slice.has_ports = !labels.contains("service.kubernetes.io/headless") &&
-                      slice_text(slice_member(labels, "endpointslice.kubernetes.io/managed-by")) ==
+                      slice_text(json::at(labels, "endpointslice.kubernetes.io/managed-by")) ==
                           "endpointslice-controller.k8s.io";
-    for (const nlohmann::json& port : slice_array(slice_member(object, "ports"))) {
-        const nlohmann::json& number = slice_member(port, "port");
+    for (const nlohmann::json& port : json::items_of(json::at(object, "ports"))) {
+        const nlohmann::json& number = json::at(port, "port");
         if (!number.is_number_integer() || number < 1 || number > 65535) continue;
         slice.has_ports = true;
-        if (const std::string protocol = slice_text(slice_member(port, "protocol"));
+        if (const std::string protocol = slice_text(json::at(port, "protocol"));
             protocol.empty() || protocol == "TCP") {
-            slice.ports.push_back({slice_text(slice_member(port, "name")), number.get<std::uint16_t>()});
+            slice.ports.push_back({slice_text(json::at(port, "name")), number.get<std::uint16_t>()});
         }
     }
-    for (const nlohmann::json& endpoint : slice_array(slice_member(object, "endpoints"))) {
+    for (const nlohmann::json& endpoint : json::items_of(json::at(object, "endpoints"))) {
         // The API defines no meaning for further addresses.
-        const auto& addresses = slice_array(slice_member(endpoint, "addresses"));
+        const auto& addresses = json::items_of(json::at(endpoint, "addresses"));
         std::string ip = addresses.empty() ? "" : slice_text(addresses.front());
         if (!config::is_ip_literal(ip)) continue;
-        const nlohmann::json& pod = slice_member(endpoint, "targetRef");
+        const nlohmann::json& pod = json::at(endpoint, "targetRef");
         const bool ready = slice_condition(endpoint, "ready", true);
         // With publishNotReadyAddresses, even a terminating pod is `ready`.
         slice.endpoints.push_back(
             {.ip = std::move(ip),
-             .pod = slice_text(slice_member(pod, "name")) + slice_text(slice_member(pod, "uid")),
+             .pod = slice_text(json::at(pod, "name")) + slice_text(json::at(pod, "uid")),
              .ready = ready && !slice_condition(endpoint, "terminating", false),
              .serving = ready || slice_condition(endpoint, "serving", false)});
     }
@@ -77,19 +62,19 @@ EndpointSlices::Slice EndpointSlices::parse(const nlohmann::json& object) {
 }
 
 std::string EndpointSlices::replace(const nlohmann::json& list) {
-    std::string version = slice_text(slice_member(slice_member(list, "metadata"), "resourceVersion"));
-    const nlohmann::json& items = slice_member(list, "items");
+    std::string version = slice_text(json::at(list, "metadata", "resourceVersion"));
+    const nlohmann::json& items = json::at(list, "items");
     if (version.empty() || !(items.is_array() || items.is_null())) return {};
     slices_.clear();
     entries_ = 0;
     overflowed_ = false;
-    for (const nlohmann::json& item : slice_array(items))
+    for (const nlohmann::json& item : json::items_of(items))
         apply("ADDED", item);
     return version;
 }
 
 void EndpointSlices::apply(const std::string& type, const nlohmann::json& object) {
-    std::string name = slice_text(slice_member(slice_member(object, "metadata"), "name"));
+    std::string name = slice_text(json::at(object, "metadata", "name"));
     if (name.empty()) return;
     if (const auto known = slices_.find(name); known != slices_.end()) {
         entries_ -= known->second.entries();

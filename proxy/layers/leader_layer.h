@@ -2,7 +2,7 @@
 // application (docs/explanations/leadership.md). Any other member forwards the request to the leader's
 // sidecar.
 //
-//     LeaderLayer -+- local:   FilterLayer -> [IdempotencyLayer, CollapseLayer, BatchLayer] -> Call
+//     LeaderLayer -+- local:   FilterLayer -> [IdempotencyLayer, BatchLayer] -> Call
 //                  +- forward: FilterLayer -> ForwardLayer -> Call
 //
 // Invariants:

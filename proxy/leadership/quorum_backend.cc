@@ -9,6 +9,7 @@
 #include <nlohmann/json.hpp>
 
 #include "base/http/grpc.h"
+#include "base/json/accessors.h"
 #include "base/log.h"
 #include "base/uv/acceptor.h"
 #include "config/text/syntax.h"
@@ -65,10 +66,7 @@ std::string leader_text(const leadership::Leader& leader) {
 
 leadership::Leader leader_from(const std::string& text) {
     const Json value = Json::parse(text, nullptr, false);
-    const auto field = [&](const char* name) {
-        const bool there = value.is_object() && value.contains(name) && value[name].is_string();
-        return there ? value[name].get<std::string>() : std::string();
-    };
+    const auto field = [&](const char* name) { return json::text_of(json::at(value, name)); };
     const Result<config::HostPort> parsed = config::parse_host_port(field("address"));
     const config::HostPort address = parsed ? *parsed : config::HostPort{};
     return {field("node"), address.host, address.port, token_of(field("token"))};

@@ -1,8 +1,7 @@
 // The interfaces between an exchange, the layers of its route, and the call. A layer passes a request to the
 // next layer, and may store, share or replace the response:
 //
-//     Exchange <- LeaderLayer <- FilterLayer <- IdempotencyLayer <- CollapseLayer <- BatchLayer
-//              <- ConcurrencyLayer <- Call
+//     Exchange <- LeaderLayer <- FilterLayer <- IdempotencyLayer <- BatchLayer <- ConcurrencyLayer <- Call
 //
 // The rule for lifetimes: an object on the request path is cancelled at once, and freed after the event.
 //   * A sink may release its ResponseHandle at any time, also inside a call from that source.

@@ -12,7 +12,6 @@
 #include "config/resources.h"
 #include "proxy/layers/batch_layer.h"
 #include "proxy/layers/buffer_layer.h"
-#include "proxy/layers/collapse_layer.h"
 #include "proxy/layers/concurrency_layer.h"
 #include "proxy/layers/filter_layer.h"
 #include "proxy/layers/forward_layer.h"
@@ -322,10 +321,6 @@ Ref<Layer> Worker::make_stack(const RouteEntry& route, idempotency::StoreClient*
     if (buffers && route.to_leader == nullptr) layer = Ref<Layer>(new BufferLayer(std::move(layer)));
     if (settings.batch)
         layer = Ref<Layer>(new BatchLayer(*this, *settings.batch, route.batch[index_], std::move(layer)));
-    if (settings.collapse) {
-        layer = Ref<Layer>(
-            new CollapseLayer(*this, settings.collapse->vary, *route.collapsed[index_], std::move(layer)));
-    }
     layer = Ref<Layer>(new IdempotencyLayer(*this, store, std::move(layer)));
     layer = Ref<Layer>(new FilterLayer(*this, std::move(layer)));
     if (route.to_leader == nullptr) return layer;

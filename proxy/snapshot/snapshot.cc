@@ -393,13 +393,6 @@ RouteEntry build_route(const Snapshot& snapshot, const config::RouteSettings& ro
     if (route.retry) entry.retry = retry_limits(*route.retry);
     if (route.retry) entry.retry_floor = retry_floor(route, parts.previous);
     if (route.idempotency) entry.idempotency = route_idempotency(route, parts);
-    if (route.collapse) {
-        auto& collapsed = registry.counter("collapsed_requests_total",
-                                           "Requests that were served with another request's response.",
-                                           {"listener", "route"});
-        for (unsigned w = 0; w < workers; ++w)
-            entry.collapsed.push_back(&collapsed.at({listener.name, route.name}, w));
-    }
     if (route.batch) entry.batch = batch_metrics(registry, workers, listener.name, route.name);
     if (route.observe_duplicates) add_observed_metrics(entry, parts);
     if (const std::string& group = route.leader_guard; !group.empty()) {

@@ -145,7 +145,6 @@ struct RouteEntry {
     std::shared_ptr<ConcurrencyView> concurrency;
     std::shared_ptr<filters::RetryFloor> retry_floor;     // kept over reloads
     std::shared_ptr<const RouteIdempotency> idempotency;  // null without
-    std::vector<Counter*> collapsed;                      // per worker; empty without [route.collapse]
     std::vector<BatchMetrics> batch;                      // per worker; empty without [route.batch]
     // Indexed by [worker][has a key][is a repeat]. It is empty without `observe_duplicates`.
     std::vector<std::array<std::array<Counter*, 2>, 2>> observed;

@@ -59,13 +59,12 @@ TEST(ConfigDocs, TheExamplesOfSharedCallsAreOneValidFile) {
     std::string file = "[[listener]]\nname = \"inbound\"\nlisten = \"127.0.0.1:8080\"\n\n";
     int found = 0;
     for (const std::string& block : blocks(reference(), "toml")) {
-        if (block.find("\ncollapse ") == std::string::npos && block.find("\nbatch ") == std::string::npos &&
-            block.find("\nchannel ") == std::string::npos)
+        if (block.find("\nbatch ") == std::string::npos && block.find("\nchannel ") == std::string::npos)
             continue;
         file += block + "\n";
         ++found;
     }
-    EXPECT_EQ(found, 3);
+    EXPECT_EQ(found, 2);
     EXPECT_EQ(printed(file), "");
 }
 
@@ -107,8 +106,8 @@ TEST(ConfigDocs, EveryKeyThatSettingsHaveIsExplained) {
     const std::string all = to_toml(*result.settings);
     for (const char* section :
          {"route.retry", "route.rate_limit", "route.concurrency", "route.fault", "route.idempotency",
-          "route.collapse", "route.batch", "cluster.health", "cluster.outlier", "cluster.limits",
-          "cluster.channel", "store.local", "store.shared", "store.scratch"}) {
+          "route.batch", "cluster.health", "cluster.outlier", "cluster.limits", "cluster.channel",
+          "store.local", "store.shared", "store.scratch"}) {
         EXPECT_THAT(all, HasSubstr("[" + std::string(section) + "]"));
     }
     std::istringstream lines(all);

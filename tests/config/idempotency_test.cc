@@ -66,7 +66,6 @@ TEST(ConfigIdempotency, OnlyAStoreIsRequiredAndTheRestHasDefaults) {
 TEST(ConfigIdempotency, EveryKeyIsRead) {
     const IdempotencySettings s = idempotency_of(with_memory(R"([route.idempotency]
 header = "X-Key"
-syntax = "strict"
 require = true
 methods = ["PUT", "DELETE"]
 scope = ["credentials", "header:X-User", "query:tenant", "source"]
@@ -83,7 +82,6 @@ policy_url = "https://api.example/keys#retry"
 )"));
     IdempotencySettings expected;
     expected.key = {{Selector::Kind::kHeader, "X-Key"}};
-    expected.syntax = KeySyntax::kStrict;
     expected.require = true;
     expected.methods = {"PUT", "DELETE"};
     expected.scope = {{Selector::Kind::kCredentials},
@@ -113,13 +111,9 @@ TEST(ConfigIdempotency, KeysAndWebhooks) {
                   {R"(key = ["header:A", "header:a"])", "key: 'header:a' is listed twice"},
                   {R"(scope = ["json:/id"])", "does not say who the caller is"},
                   {R"(key = ["json:/id"], header = "A")", "header: cannot be combined with key"},
-                  {R"(key = ["header:A"], syntax = "strict")", ""},
-                  {R"(key = ["json:/id"], syntax = "strict")", "syntax: only for a key in one header field"},
                   {R"(mode = "webhook")", "warning: route[1].idempotency.mode: without key or header"},
                   {R"(mode = "webhook", key = ["header:Idempotency-Key"])", ""},
                   {R"(mode = "webhook", header = "A", scope = [])", ""},
-                  {R"(mode = "webhook", header = "A", syntax = "strict")",
-                   "syntax: only for a key in one header field"},
                   {R"(mode = "webhook", header = "A", not_executed = [429])",
                    "not_executed: cannot be used with mode"},
                   {R"(mode = "webhook", header = "A", on_unknown = "reject")",
@@ -206,7 +200,6 @@ TEST(ConfigIdempotency, Values) {
             {"header = \"Connection\"", "Connection cannot carry a key"},
             {"header = \"Host\"", "Host cannot carry a key"},
             {"header = \"\"", "'' is not a header name"},
-            {"syntax = \"stict\"", "'stict' is not one of: strict, lenient (did you mean 'strict'?)"},
             {"require = \"true\"", "expected true or false, found a string; write it without quotes"},
             {"methods = []", "route[1].idempotency.methods: is empty; give at least one element"},
             {"methods = [\"POST\", \"post\"]",
@@ -663,7 +656,7 @@ TEST(ConfigStore, HoldsAtLeastFourResponses) {
 TEST(ConfigIdempotency, RoundTrips) {
     for (const std::string& text :
          {keyed(""), keyed("scope = []"), keyed("in_flight = \"conflict\""),
-          keyed("header = \"X\", syntax = \"strict\", require = true, methods = [\"PUT\"], scope = "
+          keyed("header = \"X\", require = true, methods = [\"PUT\"], scope = "
                 "[\"query:t\", \"source\"]"),
           keyed("window = \"6m\", wait_timeout = \"1ms\", max_request = \"0\", max_response = \"1B\", "
                 "policy_url = \"http://a\""),

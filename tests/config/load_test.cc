@@ -148,7 +148,7 @@ endpoints = ["app:80"]
 }
 
 TEST(ConfigLoad, KeysOfPartsThatDoNotExistYetAreUnknown) {
-    const char* const files[] = {"[route.collapse]\nmax = 1", "partitions = 4"};
+    const char* const files[] = {"[route.retry]\nmax = 1", "partitions = 4"};
     for (const char* lines : files) {
         const LoadResult result = parse_text(file_with_route("cluster = \"app\"\n" + std::string(lines)));
         ASSERT_THAT(result.diagnostics, SizeIs(1)) << lines;

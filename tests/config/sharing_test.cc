@@ -1,4 +1,4 @@
-// [route.collapse] and [route.batch]: values, contradictions, what is warned about.
+// [route.batch]: values, contradictions, what is warned about.
 #include <gmock/gmock.h>
 #include <gtest/gtest.h>
 
@@ -19,42 +19,10 @@ std::string batching(std::string_view keys) {
 }
 constexpr std::string_view kBatch = "format = \"json-array\", path = \"/orders/bulk\"";
 
-TEST(ConfigCollapse, AnEmptyTableTurnsItOn) {
-    const LoadResult result = parse_text(forwarding("collapse = {}"));
-    ASSERT_TRUE(result.settings) << testing::PrintToString(lines_of(result));
-    EXPECT_EQ(result.settings->routes.at(0).collapse, CollapseSettings{});
-    EXPECT_FALSE(parse_text(forwarding("")).settings->routes.at(0).collapse);
-}
-
-TEST(ConfigCollapse, VaryNamesFields) {
-    const LoadResult result = parse_text(forwarding("collapse.vary = [\"Accept\", \"authorization\"]"));
-    ASSERT_TRUE(result.settings) << testing::PrintToString(lines_of(result));
-    EXPECT_THAT(result.settings->routes.at(0).collapse->vary, ElementsAre("Accept", "authorization"));
-}
-
-TEST(ConfigCollapse, MistakesInVaryAreNamed) {
-    const std::pair<const char*, const char*> cases[] = {
-        {"[\"*\"]", "'*' is no field"},
-        {"[\"a b\"]", "a b"},
-        {"[\"Range\"]", "cannot be listed"},
-        {"[\"cache-control\"]", "cannot be listed"},
-        {"[\"Content-Length\"]", "cannot be listed"},
-        {"[\"host\"]", "Host is always compared"},
-        {"[\"Accept\", \"ACCEPT\"]", "listed twice"},
-    };
-    for (const auto& [vary, said] : cases) {
-        const LoadResult result = parse_text(forwarding("collapse.vary = " + std::string(vary)));
-        EXPECT_FALSE(result.settings) << vary;
-        EXPECT_THAT(lines_of(result), ElementsAre(HasSubstr(said))) << vary;
-    }
-}
-
-TEST(ConfigSharing, NeedsACluster) {
-    for (const char* table :
-         {"collapse = {}", "match.path = \"/o\"\nbatch = { format = \"ndjson\", path = \"/b\" }"}) {
-        const LoadResult result = parse_text(file_with_route("respond = {}\n" + std::string(table)));
-        EXPECT_THAT(lines_of(result), testing::Contains(HasSubstr("this route has no cluster"))) << table;
-    }
+TEST(ConfigBatch, NeedsACluster) {
+    const LoadResult result = parse_text(
+        file_with_route("respond = {}\nmatch.path = '/o'\nbatch = { format = 'ndjson', path = '/b' }"));
+    EXPECT_THAT(lines_of(result), testing::Contains(HasSubstr("this route has no cluster")));
 }
 
 TEST(ConfigBatch, TheFormatIsRequiredAndTheRestHasDefaults) {
@@ -102,8 +70,7 @@ TEST(ConfigBatch, ARouteOfManyPathsIsWarnedAboutAndOneWithoutPostIsRefused) {
 
 TEST(ConfigSharing, RoundTrips) {
     for (const std::string& lines :
-         {std::string("collapse = {}"), std::string("collapse.vary = [\"Accept\", \"Cookie\"]"),
-          std::string("match.path = \"/o\"\nbatch = { format = \"json-rpc\", path = \"/rpc\", linger = "
+         {std::string("match.path = \"/o\"\nbatch = { format = \"json-rpc\", path = \"/rpc\", linger = "
                       "\"3ms\", max_items = 7, max_bytes = \"2KiB\", atomic = true, max_in_flight = 3 }"),
           std::string(R"(batch = { format = "influx", queries = ["db=a b"], ignore_query = ["id"] })"),
           std::string(R"(batch = { format = "json-field", items = "/a/b", results = "/c", renumber = "i" })"),

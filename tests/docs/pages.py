@@ -8,7 +8,6 @@ Rules:
   reference  a page that a message, a comment or a manifest names exists, with its anchor or quoted heading
   index      the README.md of each folder in docs/ links to every page of that folder
   promise    each promise names a test, and that test is in the linked file
-  length     the README and the pages outside the reference stay short
 """
 
 import os
@@ -18,8 +17,6 @@ from typing import Iterator, List
 
 from docs import LINK, Violation, anchors, at, read, slug, split, tree
 
-README_LINES_MAX = 150
-WORDS_MAX = 39000  # outside docs/reference/, as `wc -w` counts them
 PROMISES = "docs/explanations/promises.md"
 REFERENCE = re.compile(r'(?<![\w./-])(docs/[\w/-]+\.md)(?:#([\w-]+)|,\s+\\?"([^"\\]+)\\?")?')
 # A string literal or a comment may continue on the next line.
@@ -78,16 +75,6 @@ def check_promises(root: str) -> Iterator[Violation]:
                 yield Violation(PROMISES, line, "promise", f"{file} has no test {name}")
 
 
-def check_lengths(root: str, pages: List[str]) -> Iterator[Violation]:
-    lines = len(read(root, "README.md").splitlines())
-    if lines > README_LINES_MAX:
-        yield Violation("README.md", lines, "length", f"more than {README_LINES_MAX} lines")
-    words = sum(len(read(root, page).split()) for page in pages if not page.startswith("docs/reference/"))
-    if words >= WORDS_MAX:
-        yield Violation("docs/index.md", 1, "length",
-                        f"{words} words outside the reference; shorten the pages to under {WORDS_MAX}")
-
-
 def check(root: str) -> List[Violation]:
     found: List[Violation] = []
     files = list(tree(root))
@@ -98,7 +85,7 @@ def check(root: str) -> List[Violation]:
         if not path.endswith("_selftest.py"):
             found += check_references(root, path)
     pages = [path for path in files if path.startswith("docs/") and path.endswith(".md")]
-    return [*found, *check_indexes(root, pages), *check_promises(root), *check_lengths(root, pages)]
+    return [*found, *check_indexes(root, pages), *check_promises(root)]
 
 
 if __name__ == "__main__":

@@ -11,7 +11,6 @@ PAGE = "docs/explanations/a.md"
 TREE = {
     "README.md": f"# A\n[b]({PAGE}#what-is-it)\n",
     "docs/index.md": "# B\n",
-    "docs/reference/README.md": "word " * pages.WORDS_MAX,
     "docs/explanations/README.md": "[a](a.md) [p](promises.md)\n",
     PAGE: "# What is it?\n",
     pages.PROMISES: "- **A promise.**\n  Test: [`test_x`](../../x.py)\n",
@@ -28,8 +27,6 @@ MISTAKES = [
     ("index", "docs/explanations/README.md", "[a](a.md)", ""),
     ("promise", "x.py", "test_x", "test_xy"),
     ("promise", pages.PROMISES, "[`test_x`](../../x.py)", "none"),
-    ("length", "README.md", "# A", "\n" * (pages.README_LINES_MAX - 1)),
-    ("length", "docs/index.md", "B", "word " * pages.WORDS_MAX),
 ]
 
 

@@ -22,7 +22,6 @@ TEST(Chain, EachFeatureConcernsOneFilterMore) {
         [](RouteSettings& r) { r.rate_limit.emplace(); },
         [](RouteSettings& r) { r.fault.emplace(); },
         [](RouteSettings& r) { r.idempotency.emplace(); },
-        [](RouteSettings& r) { r.collapse.emplace(); },
         [](RouteSettings& r) { r.batch.emplace(); },
         [](RouteSettings& r) { r.respond.emplace(); },
         [](RouteSettings& r) { r.rewrite.prefix.emplace("/"); },

@@ -115,7 +115,7 @@ TEST_F(IdempotencyFilter, TheAddressOfAReplicaMakesNoDifference) {
     EXPECT_NE(kept("X-Forwarded-Host: shop\r\n", "a"), kept("X-Forwarded-Host: shop\r\n", "b"));
 }
 
-TEST_F(IdempotencyFilter, CollapsingAndBatchingStillTellAddressesAndPortsApart) {
+TEST_F(IdempotencyFilter, BatchingStillTellsAddressesAndPortsApart) {
     std::set<std::string> identities;
     for (const char* const host : {"10.0.0.1", "10.0.0.2", "localhost", "h:1", "h:2"}) {
         kept("", host);

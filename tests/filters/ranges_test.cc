@@ -89,26 +89,19 @@ TEST_F(RangesFilter, ByASegmentOfThePathInAnySpelling) {
     EXPECT_EQ(choice("/accounts//d"), missing);
 }
 
-// Both filters take the fields that tell callers apart into account, and X-Account is none.
 TEST_F(RangesFilter, RequestsThatDifferInTheFieldShareNothing) {
     by({Kind::kHeader, "Via"});  // a batch disregards it
-    one_.route.collapse.emplace();
     one_.route.batch = config::BatchSettings{.path = "/bulk"};
-    const auto keys = [&](const std::string& value) {
+    const auto group_of = [&](const std::string& value) {
         const std::string fields = " HTTP/1.1\r\nHost: h\r\nVia: " + value + "\r\n";
-        (void)one_.ask(*filter_, "GET /" + fields);
-        (void)make_collapse()->on_request(one_.context);
-        std::string all(one_.context.collapse_key);
         (void)one_.ask(*filter_,
                        "POST /" + fields + "Content-Type: application/json\r\nContent-Length: 2\r\n");
         (void)make_batch()->on_request(one_.context);
-        EXPECT_FALSE(all.empty() || one_.context.batch_group.empty());
-        return std::pair(all, std::string(one_.context.batch_group));
+        EXPECT_FALSE(one_.context.batch_group.empty());
+        return std::string(one_.context.batch_group);
     };
-    const auto [collapse, batch] = keys("a");
-    EXPECT_EQ(keys("a"), std::pair(collapse, batch));
-    EXPECT_NE(keys("b").first, collapse);
-    EXPECT_NE(keys("b").second, batch);
+    EXPECT_EQ(group_of("a"), group_of("a"));
+    EXPECT_NE(group_of("a"), group_of("b"));
 }
 
 }  // namespace

@@ -112,17 +112,5 @@ TEST(RequestIdentities, DifferWhenAnyMemberDiffers) {
         EXPECT_TRUE(texts.insert(identity.text()).second);
 }
 
-TEST_F(Selectors, RequestsOfDifferentPartitionsAreNotCollapsed) {
-    one_.route.collapse.emplace();
-    const auto collapse_key = [&](std::string_view account) {
-        (void)one_.ask(*make_request_id(), "GET / HTTP/1.1\r\nHost: shop");
-        one_.context.partition_field = account;
-        (void)make_collapse()->on_request(one_.context);
-        return std::string(one_.context.collapse_key);
-    };
-    EXPECT_EQ(collapse_key("a"), collapse_key("a"));
-    EXPECT_NE(collapse_key("a"), collapse_key("b"));
-}
-
 }  // namespace
 }  // namespace outrider::filters::selector_test

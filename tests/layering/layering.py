@@ -39,7 +39,7 @@ def in_order(layers: Sequence[str], *below: str) -> Dict[str, Sequence[str]]:
 
 
 CONFIG = folders("config", "text settings rules .")
-FILTERS = folders("filters", "retry limits routing . batch collapse")
+FILTERS = folders("filters", "retry limits routing . batch")
 STORES = folders("filters/idempotency", ". shared local redis postgres factory")
 LEADERSHIP = folders("control/leadership", ". handover exec")
 NODE = folders("control/node", "environment storage peers . api process")
@@ -60,7 +60,7 @@ LAYERS: Dict[str, Sequence[str]] = {
     **in_order(STORES, *BASE, *CONFIG, "base/wal", "filters/idempotency/rules"),
     "control/proto": (), "control/raft": ("base",), "control/store": ("base",),
     "control/kubernetes": ("base",), "control/mesh": BASE, "control/swim": ("base", "control/proto"),
-    **in_order(LEADERSHIP, "base", "control/proto"),
+    **in_order(LEADERSHIP, "base", "base/json", "control/proto"),
     "control/rollout": (*PURE_BASE, "control/store"),
     "control/page": ("base", "base/page", "control/rollout"),
     "control/api": ("base", "base/http", "control/proto", "control/store"),
@@ -71,7 +71,7 @@ LAYERS: Dict[str, Sequence[str]] = {
                "filters/idempotency/rules", *folders("control", "client kubernetes mesh proto rollout swim")),
     **in_order(CLI, *BASE, *CONFIG, *FILTERS, *LEADERSHIP, *NODE, *PROXY, "base/wal", "cli/demo/ledger",
                "cli/inject", *folders("control", "client proto rollout")),
-    "cli/inject": ("base", *CONFIG),
+    "cli/inject": ("base", "base/json", *CONFIG),
     # The demo's application and the bench's peers are programs of their own beside the proxy.
     "cli/demo/ledger": BASE, "bench": BASE, "tests": ALL, "integration": ALL,
 }

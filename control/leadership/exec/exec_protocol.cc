@@ -1,50 +1,32 @@
 #include "control/leadership/exec/exec_protocol.h"
 
 #include <algorithm>
-#include <limits>
 
 #include <fmt/format.h>
 #include <nlohmann/json.hpp>
+
+#include "base/json/accessors.h"
 
 namespace outrider::leadership {
 
 namespace {
 
-// Reads the members of one JSON object. A member that is missing or out of bounds makes the object invalid.
-class JsonMembers {
-  public:
-    explicit JsonMembers(std::string_view text) {
-        if (text.size() <= kExecMessageBytesMax) object_ = nlohmann::json::parse(text, nullptr, false);
-    }
+nlohmann::json parse_exec_message(std::string_view text) {
+    if (text.size() > kExecMessageBytesMax) return nullptr;
+    return nlohmann::json::parse(text, nullptr, false);
+}
 
-    std::uint64_t number(const char* name, std::uint64_t max) {
-        const auto value = get<nlohmann::json::number_unsigned_t>(name, Type::number_unsigned);
-        if (value > max) valid_ = false;
-        return std::min(value, max);
-    }
-    Duration duration(const char* name) {
-        return std::chrono::milliseconds(
-            number(name, static_cast<std::uint64_t>(millis_of(kExecDurationMax))));
-    }
-    bool flag(const char* name) { return get<bool>(name, Type::boolean); }
-    std::string text(const char* name) { return get<std::string>(name, Type::string); }
-    bool has(const char* name) const { return object_.contains(name); }
-    bool valid() const { return valid_; }
+std::optional<std::uint64_t> exec_token(const nlohmann::json& message) {
+    const std::optional<std::uint64_t> token = json::unsigned_of(json::at(message, "token"));
+    if (!token || *token > kTokenMax) return std::nullopt;
+    return token;
+}
 
-  private:
-    using Type = nlohmann::json::value_t;
-
-    template <typename T>
-    T get(const char* name, Type type) {
-        const auto member = object_.find(name);
-        if (member != object_.end() && member->type() == type) return member->template get<T>();
-        valid_ = false;
-        return {};
-    }
-
-    nlohmann::json object_;
-    bool valid_ = true;
-};
+std::optional<Duration> exec_duration(const nlohmann::json& message, const char* name) {
+    const std::optional<std::uint64_t> millis = json::unsigned_of(json::at(message, name));
+    if (!millis || *millis > static_cast<std::uint64_t>(millis_of(kExecDurationMax))) return std::nullopt;
+    return std::chrono::milliseconds(*millis);
+}
 
 std::int64_t bounded_millis(Duration duration) {
     return millis_of(std::clamp(duration, Duration(0), kExecDurationMax));
@@ -67,28 +49,37 @@ std::string encode(const WrapperOrder& order) {
 }
 
 std::optional<WrapperReport> decode_report(std::string_view json) {
-    JsonMembers members(json);
-    const WrapperReport report{
-        .wrapper = members.number("wrapper", std::numeric_limits<std::uint64_t>::max()),
-        .token = members.number("token", kTokenMax),
-        .running = members.flag("running"),
-        .leaving = members.flag("leaving"),
-        .start_timeout = members.duration("start_timeout_ms"),
-        .stop_timeout = members.duration("stop_timeout_ms"),
-        .ready = members.has("ready") ? std::optional(members.flag("ready")) : std::nullopt};
-    if (!members.valid() || report.wrapper == 0) return std::nullopt;
-    return report;
+    const nlohmann::json message = parse_exec_message(json);
+    const std::uint64_t wrapper = json::unsigned_of(json::at(message, "wrapper")).value_or(0);
+    const auto token = exec_token(message);
+    const auto running = json::flag_of(json::at(message, "running"));
+    const auto leaving = json::flag_of(json::at(message, "leaving"));
+    const auto start_timeout = exec_duration(message, "start_timeout_ms");
+    const auto stop_timeout = exec_duration(message, "stop_timeout_ms");
+    const auto ready = json::flag_of(json::at(message, "ready"));
+    if (wrapper == 0 || !token || !start_timeout || !stop_timeout) return std::nullopt;
+    if (!running.has_value() || !leaving.has_value()) return std::nullopt;
+    if (message.contains("ready") && !ready.has_value()) return std::nullopt;
+    return WrapperReport{.wrapper = wrapper,
+                         .token = *token,
+                         .running = *running,
+                         .leaving = *leaving,
+                         .start_timeout = *start_timeout,
+                         .stop_timeout = *stop_timeout,
+                         .ready = ready};
 }
 
 std::optional<WrapperOrder> decode_order(std::string_view json) {
-    JsonMembers members(json);
-    const std::string action = members.text("action");
-    const bool runs = action == "run";
-    const WrapperOrder order{.action = runs ? WrapperOrder::Action::kRun : WrapperOrder::Action::kStop,
-                             .token = members.number("token", kTokenMax),
-                             .lease_left = members.duration("lease_left_ms")};
-    if (!members.valid() || (runs ? order.token == 0 : action != "stop")) return std::nullopt;
-    return order;
+    const nlohmann::json message = parse_exec_message(json);
+    const std::string action = json::text_of(json::at(message, "action"));
+    const auto token = exec_token(message);
+    const auto lease_left = exec_duration(message, "lease_left_ms");
+    if (!token || !lease_left) return std::nullopt;
+    const bool runs = action == "run" && *token != 0;
+    if (!runs && action != "stop") return std::nullopt;
+    return WrapperOrder{.action = runs ? WrapperOrder::Action::kRun : WrapperOrder::Action::kStop,
+                        .token = *token,
+                        .lease_left = *lease_left};
 }
 
 }  // namespace outrider::leadership

@@ -7,6 +7,7 @@
 #include <variant>
 
 #include "base/log.h"
+#include "base/log_throttle.h"
 #include "base/uv/identity_files.h"
 #include "base/uv/loop.h"
 #include "base/uv/resolver.h"
@@ -15,7 +16,6 @@
 #include "control/node/environment/alarm.h"
 #include "control/node/environment/frame.h"
 #include "control/node/environment/wire.h"
-#include "control/node/peers/log_throttle.h"
 #include "control/node/peers/peer_proof.h"
 #include "control/node/peers/peers.h"
 
@@ -178,7 +178,7 @@ Result<Identity> ask_to_join(const config::ControlSettings& settings,
                 given->cluster = settings.cluster;
                 continue;
             }
-            if (throttles[name].due(problem, uv::read_clock())) log_warning("joining: {}", problem);
+            if (throttles[name].allows(uv::read_clock(), problem)) log_warning("joining: {}", problem);
         }
         if (given && !lost) return std::move(*given);
     }

@@ -144,7 +144,7 @@ void Peers::dial_failed(raft::NodeId id, const std::string& why) {
 void Peers::note_problem(Peer& peer, const std::string& why) {
     if (peer.last_problem == why) return;
     peer.last_problem = why;
-    if (!peer.problems.due(why, loop_.now())) return;
+    if (!peer.problems.allows(loop_.now(), why)) return;
     log_warning("peer {} ({}): {}", peer.name, config::to_string(peer.address), why);
 }
 

@@ -27,6 +27,7 @@
 #include <string>
 #include <vector>
 
+#include "base/log_throttle.h"
 #include "base/random.h"
 #include "base/result.h"
 #include "base/uv/acceptor.h"
@@ -36,7 +37,6 @@
 #include "control/node/environment/environment.h"
 #include "control/node/environment/known_logs.h"
 #include "control/node/environment/wire.h"
-#include "control/node/peers/log_throttle.h"
 #include "control/node/peers/peer_tls.h"
 #include "control/raft/types.h"
 

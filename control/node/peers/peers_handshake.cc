@@ -205,10 +205,10 @@ void Peers::reject(Link& link, const std::string& why, proto::Reject::Cause caus
     bool say = false;
     if (cause == proto::Reject::LOST_LOG) {
         Peer& member = peer({link.peer_hello().node_id()});
-        say = member.lost_log.due("", loop_.now());  // the log id may vary
-        member.last_problem = why;                   // avoids a second log line
+        say = member.lost_log.allows(loop_.now());  // the log id may vary
+        member.last_problem = why;                  // avoids a second log line
     } else {
-        say = !link.dialled() && refusals_.due(why, loop_.now());
+        say = !link.dialled() && refusals_.allows(loop_.now(), why);
     }
     if (say) log_warning("refused a peer: {}", why);
     link.end(why);

@@ -157,7 +157,7 @@ Result<std::string> parse_quoted(std::string_view value) {
 
 }  // namespace
 
-Result<std::string> parse_idempotency_key(std::string_view value, KeySyntax syntax) {
+Result<std::string> parse_idempotency_key(std::string_view value) {
     value = trim_ows(value);
     if (value.empty()) return malformed("is empty");
     for (const char c : value) {
@@ -172,7 +172,6 @@ Result<std::string> parse_idempotency_key(std::string_view value, KeySyntax synt
         key = std::move(*quoted);
         if (key.empty()) return malformed("is empty");
     } else {
-        if (syntax == KeySyntax::kStrict) return malformed("must be a string in double quotes");
         if (!std::all_of(value.begin(), value.end(), bare_key_char)) {
             return malformed("must be in double quotes if it holds a space or one of \" , ; \\");
         }
@@ -182,11 +181,11 @@ Result<std::string> parse_idempotency_key(std::string_view value, KeySyntax synt
     return key;
 }
 
-KeyField read_idempotency_key(std::span<const std::string_view> lines, KeySyntax syntax, bool require_key) {
+KeyField read_idempotency_key(std::span<const std::string_view> lines, bool require_key) {
     if (lines.empty()) return require_key ? KeyField(MissingKey{}) : KeyField(NoKey{});
     // The draft's section 2.1: clients must not send more than one.
     if (lines.size() > 1) return MalformedKey{"there is more than one line with an idempotency key"};
-    Result<std::string> key = parse_idempotency_key(lines.front(), syntax);
+    Result<std::string> key = parse_idempotency_key(lines.front());
     if (!key) return MalformedKey{key.error().message};
     return ValidKey{std::move(*key)};
 }

@@ -1,9 +1,8 @@
 // Decides whether two requests are "the same", by the client's key and the request's fingerprint. Pure.
 //
 // The field follows draft-ietf-httpapi-idempotency-key-header-07: an RFC 9651 Item whose value is a String.
-//   strict   exactly that: "8e03978e-40d5-43e8-bc93-6894a57f9324"
-//   lenient  also unquoted, as most clients send it: 1 or more bytes of printable ASCII other than space
-//            and " , ; \ (so a list, parameters or a half-quoted string are not mistaken for a key)
+// Most clients send the key without quotes, so that is valid too. An unquoted key is printable ASCII without
+// spaces and " , ; \ so that a list, parameters or a half-quoted string are not mistaken for a key.
 // Quotes and escapes are not part of the key: abc and "abc" are one key. So a client that starts quoting
 // keeps its recorded responses.
 //
@@ -55,14 +54,14 @@ struct ValidKey {
 using KeyField = std::variant<NoKey, MissingKey, MalformedKey, ValidKey>;
 
 // `lines` holds the value of each line of the field, and may be empty.
-KeyField read_idempotency_key(std::span<const std::string_view> lines, KeySyntax syntax, bool require_key);
+KeyField read_idempotency_key(std::span<const std::string_view> lines, bool require_key);
 
 // Returns the one key that several values form, as an operator types it. A space separates the values, and a
 // backslash precedes each space and backslash within a value. A single value is the key as it is.
 std::string join_key(std::span<const std::string> values);
 
 // Parses the key of one line.
-Result<std::string> parse_idempotency_key(std::string_view value, KeySyntax syntax);
+Result<std::string> parse_idempotency_key(std::string_view value);
 
 struct Digest {
     static constexpr std::size_t kSize = 32;

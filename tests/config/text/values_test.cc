@@ -26,12 +26,12 @@ TEST(ConfigRemoved, ARemovedKeyOrValueGetsAdvice) {
                        {"discover = 'dns-srv:_http._tcp.a'", ".discover: SRV discovery was removed; write"}});
 }
 
-TEST(ConfigRemoved, HedgeAndMirrorGetAdvice) {
+TEST(ConfigRemoved, KeysOfARouteGetAdvice) {
     const auto in_route = [](std::string_view lines) {
         return smallest_file() + "\n[[route]]\nname = 'other'\nmatch = { path = '/x' }\ncluster = 'app'\n" +
                std::string(lines) + "\n";
     };
-    for (const std::string key : {"hedge", "mirror"}) {
+    for (const std::string key : {"hedge", "mirror", "collapse", "idempotency.syntax"}) {
         EXPECT_THAT(lines_of(parse_text(in_route(key + " = {}"))),
                     testing::Contains(HasSubstr("." + key + ": was removed; delete the key")));
     }

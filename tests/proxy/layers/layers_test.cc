@@ -16,7 +16,6 @@
 #include "base/metrics/metrics.h"
 #include "base/random.h"
 #include "proxy/layers/batch_layer.h"
-#include "proxy/layers/collapse_layer.h"
 #include "proxy/layers/idempotency_layer.h"
 #include "proxy/server/worker.h"
 
@@ -193,9 +192,8 @@ class Layers : public testing::Test, private Timer {
     }
 
     // A loop runs only once, so all seeds share one run. Each seed gets a new stack of layers.
-    void run(std::function<Layer*()> new_stack, std::string method, std::string body) {
+    void run(std::function<Layer*()> new_stack, std::string body) {
         new_stack_ = std::move(new_stack);
-        method_ = std::move(method);
         body_ = std::move(body);
         begin_seed();
         worker_.loop().schedule(*this, Duration(0));
@@ -222,29 +220,22 @@ class Layers : public testing::Test, private Timer {
         Ref<Request> made = worker_.new_request();
         made->route = &entry_;
         made->began = worker_.loop().now();
-        text_ = method_ + " /orders a";
+        text_ = "POST /orders a";
         http::RequestHead& head = made->own_head();
         head.bytes = text_.data();
         head.bytes_size = static_cast<std::uint32_t>(text_.size());
-        head.method_size = static_cast<std::uint16_t>(method_.size());
-        head.method = method_ == "GET" ? http::Method::kGet : http::Method::kPost;
+        head.method_size = static_cast<std::uint16_t>(text_.find(' '));
+        head.method = http::Method::kPost;
         made->own_storage().keep(head);
         filters::Context& context = made->context;
         context.edits.begin(head);
         context.request = &context.edits.head();
         context.route = &settings_;
         context.arena = &made->arena;
-        const std::uint64_t kind = random_.below(3);
-        if (method_ == "GET") {
-            if (kind != 0) context.collapse_key = kind == 1 ? "one" : "two";
-        } else {
-            if (kind != 0) context.batch_group = "group";
-            if (random_.below(2) == 0)
-                context.key = &keys_.emplace_back(filters::IdempotencyKey{
-                    {idempotency::key_digest({}, "route", "key " + std::to_string(random_.below(40)))},
-                    {},
-                    {}});
-        }
+        if (random_.below(3) != 0) context.batch_group = "group";
+        if (random_.below(2) == 0)
+            context.key = &keys_.emplace_back(filters::IdempotencyKey{
+                {idempotency::key_digest({}, "route", "key " + std::to_string(random_.below(40)))}, {}, {}});
         made->body.replace(body_);
         return made;
     }
@@ -361,7 +352,6 @@ class Layers : public testing::Test, private Timer {
     RouteEntry entry_;
     SizeHistogram sizes_;
     Gauge waiting_;
-    Counter collapsed_;
     Counter outcomes_;
     Counter late_responses_;
     BatchMetrics batch_metrics_;
@@ -375,7 +365,6 @@ class Layers : public testing::Test, private Timer {
     Random random_{1};
     std::function<Layer*()> new_stack_;
     Ref<Layer> stack_;
-    std::string method_;
     std::string body_;
     std::string text_;
     std::deque<filters::IdempotencyKey> keys_;
@@ -383,18 +372,13 @@ class Layers : public testing::Test, private Timer {
     std::vector<std::unique_ptr<Client>> clients_;
 };
 
-TEST_F(Layers, SharedResponses) {
-    run([&] { return new CollapseLayer(worker_, {}, collapsed_, Ref<Layer>(upstream_.get())); }, "GET", "");
-    EXPECT_GT(collapsed_.value(), 0u);
-}
-
 TEST_F(Layers, KeysAroundBatches) {
     const auto new_stack = [&] {
         const Ref<Layer> batches(
             new BatchLayer(worker_, *settings_.batch, batch_metrics_, Ref<Layer>(upstream_.get())));
         return new IdempotencyLayer(worker_, &store_, batches);
     };
-    run(new_stack, "POST", "{\"a\":1}");
+    run(new_stack, "{\"a\":1}");
     EXPECT_EQ(waiting_.value(), 0);
     EXPECT_GT(late_responses_.value(), 0u);
 }
@@ -408,7 +392,7 @@ TEST_F(Layers, KeysAroundAtomicBatchesOfLines) {
             new BatchLayer(worker_, *settings_.batch, batch_metrics_, Ref<Layer>(upstream_.get())));
         return new IdempotencyLayer(worker_, &store_, batches);
     };
-    run(new_stack, "POST", "a line");
+    run(new_stack, "a line");
     EXPECT_EQ(waiting_.value(), 0);
     EXPECT_GT(sizes_.sum(), sizes_.count());
 }

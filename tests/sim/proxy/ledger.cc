@@ -45,7 +45,7 @@ std::size_t Ledger::new_request() {
         requests_.push_back({*std::exchange(timed_out_, std::nullopt)});
         return requests_.size() - 1;
     }
-    const double repeats = scenario_.stores_keys || scenario_.collapses ? 0.45 : 0.1;
+    const double repeats = scenario_.stores_keys ? 0.45 : 0.1;
     if (!operations_.empty() && dice.chance(repeats)) {
         requests_.push_back({dice.below(operations_.size())});
         return requests_.size() - 1;
@@ -104,13 +104,10 @@ void Ledger::on_response(std::size_t request, const MessageReader& response) {
     }
     const Response& sent = responses_.at(*number);
     if (sent.request != request) {
-        const bool collapsible =
-            scenario_.collapses && (operation.method == "GET" || operation.method == "HEAD");
-        if (requests_[sent.request].operation != requests_[request].operation ||
-            !(collapsible || is_stored(operation)))
+        if (requests_[sent.request].operation != requests_[request].operation || !is_stored(operation))
             world_.violate(fmt::format("request {} got the response to request {}", request, sent.request));
-        ++(collapsible ? collapsed_ : replayed_);
-        replayed_late_ += is_stored(operation) && requests_[sent.request].timed_out;
+        ++replayed_;
+        replayed_late_ += requests_[sent.request].timed_out;
     }
     if (status != sent.status || (operation.method != "HEAD" && response.body() != sent.body))
         world_.violate(fmt::format("request {} got a changed or cut response that looks complete", request));
@@ -195,7 +192,6 @@ std::vector<std::pair<std::string_view, std::uint64_t>> Ledger::counts() const {
             {"cut or missing responses", incomplete_},
             {"replayed for a key", replayed_},
             {"replayed after a timeout", replayed_late_},
-            {"collapsed", collapsed_},
             {"sent again", resent},
             {"executed again (idempotent)", idempotent},
             {"executed again (route permits)", permitted},

@@ -10,7 +10,7 @@
 //   * a proxy's 503 with Retry-After means that the request has no effect, so none may be executed
 //   * an upstream gets the method and the body that the client sent
 //   * a complete response is the sidecar's own error, or the unchanged response to that client's request;
-//     only collapsed requests and requests with one key share a response
+//     only requests with one key share a response
 //   * without faults and limits, each request succeeds, also if another service has an endpoint's address
 //   * a request names the endpoints' service, and no client sees Outrider-Service
 //   * an upstream that is merely slow makes no key unknown, unless a limit or a retry ends an attempt
@@ -112,7 +112,6 @@ class Ledger {
     std::uint64_t incomplete_ = 0;
     std::uint64_t replayed_ = 0;
     std::uint64_t replayed_late_ = 0;
-    std::uint64_t collapsed_ = 0;
 };
 
 }  // namespace outrider::sim_proxy

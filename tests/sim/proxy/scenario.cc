@@ -42,8 +42,6 @@ std::string route_toml(Scenario& scenario, Dice& dice) {
     scenario.upstream_deduplicates = dice.chance(0.2);
     out += setting("safe", scenario.safe) + setting("upstream_deduplicates", scenario.upstream_deduplicates);
     if (dice.chance(0.65)) out += retry_toml(scenario, dice);
-    scenario.collapses = dice.chance(0.2);
-    if (scenario.collapses) out += "[route.collapse]\n";
     scenario.stores_keys = dice.chance(0.35);
     if (scenario.stores_keys) {
         out += "[route.idempotency]\nstore = \"keys\"\n";

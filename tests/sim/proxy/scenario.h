@@ -20,7 +20,6 @@ struct Scenario {
     bool safe = false;
     bool upstream_deduplicates = false;
     bool stores_keys = false;
-    bool collapses = false;
     bool limited = false;  // may refuse healthy requests
     // The endpoints are sidecars of the service "app". Another service has the first of several addresses.
     bool names_service = false;

@@ -14,12 +14,12 @@ namespace {
 using Values = std::vector<ScopeValue>;
 constexpr std::nullopt_t kAbsent = std::nullopt;
 
-std::string parsed(std::string_view value, KeySyntax syntax) {
-    const Result<std::string> key = parse_idempotency_key(value, syntax);
+std::string parsed(std::string_view value) {
+    const Result<std::string> key = parse_idempotency_key(value);
     return key ? *key : "refused: " + key.error().message;
 }
 
-TEST(IdempotencyKey, AQuotedStringIsTakenInBothSyntaxes) {
+TEST(IdempotencyKey, AQuotedStringIsValid) {
     const struct {
         std::string_view value;
         std::string_view key;
@@ -36,21 +36,18 @@ TEST(IdempotencyKey, AQuotedStringIsTakenInBothSyntaxes) {
         {R"("a";v=:aGk=:;w=@-1659578233;x=%"f%c3%bc")", "a"},
     };
     for (const auto& row : rows) {
-        EXPECT_EQ(parsed(row.value, KeySyntax::kStrict), row.key) << row.value;
-        EXPECT_EQ(parsed(row.value, KeySyntax::kLenient), row.key) << row.value;
+        EXPECT_EQ(parsed(row.value), row.key) << row.value;
     }
 }
 
-TEST(IdempotencyKey, ABareKeyIsTakenOnlyWhenLenient) {
+TEST(IdempotencyKey, AnUnquotedKeyIsValid) {
     const std::string_view rows[] = {
         "8e03978e-40d5-43e8-bc93-6894a57f9324", "a", "order_17:retry/2", "dGhpcw+/==", "0", ":YWJj:",
         "~!#$%&'()*+-./<=>?@[]^_`{|}"};
     for (const std::string_view value : rows) {
-        EXPECT_EQ(parsed(value, KeySyntax::kLenient), value);
-        EXPECT_EQ(parsed(value, KeySyntax::kStrict),
-                  "refused: the idempotency key must be a string in double quotes");
+        EXPECT_EQ(parsed(value), value);
     }
-    EXPECT_EQ(parsed("\tabc ", KeySyntax::kLenient), "abc");
+    EXPECT_EQ(parsed("\tabc "), "abc");
 }
 
 TEST(IdempotencyKey, EachWayToBeMalformedHasItsSentence) {
@@ -118,25 +115,24 @@ TEST(IdempotencyKey, EachWayToBeMalformedHasItsSentence) {
         {"a\\b", bare},
     };
     for (const auto& row : rows) {
-        EXPECT_EQ(parsed(row.value, KeySyntax::kLenient), row.reason) << row.value;
-        EXPECT_EQ(parsed(row.value, KeySyntax::kStrict).substr(0, 8), "refused:") << row.value;
+        EXPECT_EQ(parsed(row.value), row.reason) << row.value;
     }
 }
 
 TEST(IdempotencyKey, LengthCountsWhatIsLeftAfterUnquoting) {
     const std::string longest(255, 'k');
     const std::string reason = "refused: the idempotency key is longer than 255 characters";
-    EXPECT_EQ(parsed(longest, KeySyntax::kLenient), longest);
-    EXPECT_EQ(parsed("\"" + longest + "\"", KeySyntax::kStrict), longest);
-    EXPECT_EQ(parsed(longest + "k", KeySyntax::kLenient), reason);
-    EXPECT_EQ(parsed("\"" + longest + "k\"", KeySyntax::kStrict), reason);
+    EXPECT_EQ(parsed(longest), longest);
+    EXPECT_EQ(parsed("\"" + longest + "\""), longest);
+    EXPECT_EQ(parsed(longest + "k"), reason);
+    EXPECT_EQ(parsed("\"" + longest + "k\""), reason);
     std::string escaped;
     for (int i = 0; i < 255; ++i) {
         escaped += "\\\\";
     }
-    EXPECT_EQ(parsed("\"" + escaped + "\"", KeySyntax::kStrict), std::string(255, '\\'));
-    EXPECT_EQ(parsed("\"" + escaped + "k\"", KeySyntax::kStrict), reason);
-    EXPECT_EQ(parsed(std::string(1 << 20, 'k'), KeySyntax::kLenient), reason);
+    EXPECT_EQ(parsed("\"" + escaped + "\""), std::string(255, '\\'));
+    EXPECT_EQ(parsed("\"" + escaped + "k\""), reason);
+    EXPECT_EQ(parsed(std::string(1 << 20, 'k')), reason);
 }
 
 TEST(IdempotencyKey, OfNoneOneAndSeveralLines) {
@@ -144,7 +140,7 @@ TEST(IdempotencyKey, OfNoneOneAndSeveralLines) {
     const std::string_view broken[] = {"\"abc"};
     const std::string_view two[] = {"abc", "abc"};
     const auto read = [](std::span<const std::string_view> lines, bool require_key) {
-        return read_idempotency_key(lines, KeySyntax::kLenient, require_key);
+        return read_idempotency_key(lines, require_key);
     };
     EXPECT_TRUE(std::holds_alternative<NoKey>(read({}, false)));
     EXPECT_TRUE(std::holds_alternative<MissingKey>(read({}, true)));
@@ -162,11 +158,11 @@ TEST(IdempotencyKey, EveryPrefixAndEveryChangedByteIsReadWithinBounds) {
     for (std::size_t i = 0; i < whole.size(); ++i) {
         // In a buffer of its own size, for the sanitizer.
         const std::vector<char> prefix(whole.begin(), whole.begin() + static_cast<std::ptrdiff_t>(i));
-        (void)parse_idempotency_key({prefix.data(), prefix.size()}, KeySyntax::kStrict);
+        (void)parse_idempotency_key({prefix.data(), prefix.size()});
         for (int byte = 0; byte < 256; ++byte) {
             std::string changed = whole;
             changed[i] = static_cast<char>(byte);
-            const Result<std::string> key = parse_idempotency_key(changed, KeySyntax::kStrict);
+            const Result<std::string> key = parse_idempotency_key(changed);
             if (!key) continue;
             EXPECT_GE(key->size(), 1u);
             for (const char c : *key) {

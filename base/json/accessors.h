@@ -1,0 +1,66 @@
+// Reads a parsed JSON document that comes from outside, and so may have any shape. No function throws: a part
+// that is absent, or has another type, reads as empty. `Json` is nlohmann::json or nlohmann::ordered_json.
+#pragma once
+
+#include <algorithm>
+#include <cstddef>
+#include <cstdint>
+#include <optional>
+#include <string>
+
+namespace outrider::json {
+
+// Follows the keys through nested objects. Returns the value at their end, or null.
+template <typename Json, typename... Keys>
+const Json& at(const Json& object, const char* key, Keys... inner_keys) {
+    static const Json null;
+    const auto found = object.find(key);
+    if (found == object.end()) return null;
+    if constexpr (sizeof...(inner_keys) == 0) {
+        return *found;
+    } else {
+        return at(*found, inner_keys...);
+    }
+}
+
+// Returns an array's element, or null.
+template <typename Json>
+const Json& element(const Json& array, std::size_t index) {
+    static const Json null;
+    return array.is_array() && index < array.size() ? array[index] : null;
+}
+
+// Returns `value` if it is an array, and an empty array otherwise.
+template <typename Json>
+const Json& items_of(const Json& value) {
+    static const Json empty = Json::array();
+    return value.is_array() ? value : empty;
+}
+
+template <typename Json>
+std::string text_of(const Json& value) {
+    return value.is_string() ? value.template get<std::string>() : std::string();
+}
+
+// Returns a text that is safe in a log: at most `bytes_max` bytes, with '?' for all but printable ASCII.
+template <typename Json>
+std::string printable_text_of(const Json& value, std::size_t bytes_max) {
+    std::string text = text_of(value).substr(0, bytes_max);
+    std::replace_if(text.begin(), text.end(), [](char c) { return c < ' ' || c > '~'; }, '?');
+    return text;
+}
+
+template <typename Json>
+std::optional<bool> flag_of(const Json& value) {
+    if (!value.is_boolean()) return std::nullopt;
+    return value.template get<bool>();
+}
+
+// Returns nullopt also for a negative number, and for a fraction.
+template <typename Json>
+std::optional<std::uint64_t> unsigned_of(const Json& value) {
+    if (!value.is_number_unsigned()) return std::nullopt;
+    return value.template get<std::uint64_t>();
+}
+
+}  // namespace outrider::json
