@@ -34,4 +34,11 @@ inline constexpr std::string_view key_outcome_name(KeyOutcome outcome) {
     return kKeyOutcomes[static_cast<std::size_t>(outcome)];
 }
 
+// True if an earlier copy of the request held the key, so that the application did not get this copy.
+inline constexpr bool is_stopped_repeat(KeyOutcome outcome) {
+    using enum KeyOutcome;
+    return outcome == kReplayed || outcome == kWaited || outcome == kConflict || outcome == kUnknown ||
+           outcome == kOtherCredentials;
+}
+
 }  // namespace outrider::filters

@@ -192,6 +192,13 @@ bool is_tracing_field(std::string_view lower_name) {
 
 }  // namespace
 
+std::string_view client_address(const Context& context) {
+    if (context.from_balancer) return *client_of_balancer(context);
+    if (context.listener == nullptr || !context.listener->trust_forwarded) return context.peer_ip;
+    const std::string_view list = forwarded_for(context).value_or(context.peer_ip);
+    return trim_ows(list.substr(list.rfind(',') + 1));
+}
+
 bool names_person(const Context& context) {
     const config::IdempotencySettings& keys = *context.keys();
     if (!keys.cookies.empty() && named_cookies(context).empty()) return false;

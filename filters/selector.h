@@ -32,6 +32,10 @@ std::optional<std::string_view> select_verbatim(const config::Selector& selector
 // apart by such a field must not get each other's responses.
 std::optional<std::string_view> select_scope(const config::Selector& selector, const Context& context);
 
+// Returns the client's address as outrider believes it. Behind a trusted proxy, that is the last entry of
+// X-Forwarded-For outside the trusted networks. Otherwise it is the peer's address.
+std::string_view client_address(const Context& context);
+
 // True if the request has every value by which its route's `cookies` and `scope` identify one person.
 bool names_person(const Context& context);
 

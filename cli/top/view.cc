@@ -218,6 +218,36 @@ void add_routes(Screen& out, const Overview& overview, std::size_t columns) {
     add_table(out, "<>>>>>", rows, columns);
 }
 
+void add_paths(Screen& out, const Overview& overview, std::size_t columns) {
+    std::vector<TableRow> rows{{{"PATH, LAST MINUTE", "REQUESTS", "FAILED", "OVERDUE", "MEAN WAIT"}}};
+    for (const Overview& path : overview.value("paths", Overview::array())) {
+        const std::uint64_t requests = number_at(path, "requests");
+        const std::uint64_t failures = number_at(path, "failures");
+        const std::uint64_t overdue = number_at(path, "overdue");
+        Tone tone = Tone::kPlain;
+        if (overdue != 0) tone = Tone::kWarning;
+        if (failures != 0) tone = Tone::kBad;
+        rows.push_back(
+            {{text_at(path, "method") + " " + text_at(path, "path"), std::to_string(requests),
+              share(failures, requests), std::to_string(overdue), latency(number_at(path, "mean_wait_us"))},
+             tone});
+    }
+    if (rows.size() > 1) add_table(out, "<>>>>", rows, columns);
+}
+
+void add_requests(Screen& out, const Overview& overview, std::size_t columns) {
+    if (!overview.contains("in_flight")) return;
+    const Overview& in_flight = overview.at("in_flight");
+    std::vector<TableRow> rows{{{fmt::format("OLDEST OF {} IN FLIGHT", number_at(in_flight, "count")), "AGE",
+                                 "WAITS FOR", "ENDPOINT"}}};
+    for (const Overview& request : in_flight.at("requests")) {
+        rows.push_back({{text_at(request, "method") + " " + text_at(request, "path"),
+                         spell_seconds(number_at(request, "age_ms") / 1000), text_at(request, "waits_for"),
+                         text_at(request, "endpoint")}});
+    }
+    if (rows.size() > 1) add_table(out, "<><<", rows, columns);
+}
+
 void add_clusters(Screen& out, const Overview& overview, std::size_t columns) {
     std::vector<TableRow> rows{{{"CLUSTER, ENDPOINT", "ATTEMPTS", "FAILED", "STATE"}}};
     for (const Overview& cluster : overview.at("clusters")) {
@@ -328,6 +358,8 @@ Result<Screen> overview_lines(std::string_view json, std::optional<std::size_t> 
         add_chart(out, overview.at("hour"), width);
         add_routes(out, overview, width);
         add_clusters(out, overview, width);
+        add_paths(out, overview, width);
+        add_requests(out, overview, width);
         add_leaders(out, overview, width);
         add_members(out, overview, width);
         add_certificates(out, overview, width);

@@ -1,4 +1,5 @@
 """`outrider ctl fleet` with real sidecars, on outrider's quorum and on Debian's etcd-server."""
+import contextlib
 import json
 import signal
 
@@ -8,7 +9,7 @@ from harness import clock, free_port, toml_table
 from harness.clock import DEADLINE
 from harness.coordination import KINDS, b64, ctl, key
 from harness.service import POLL_INTERVAL, says
-from harness.sidecar import cluster, route, wait_until
+from harness.sidecar import app, cluster, request_bytes, route, wait_until
 from harness.tiers import QUORUMS
 
 HOSTILE = "\x1b[2J\x07\r\x7f\x9b\u202e\u2066"
@@ -54,6 +55,17 @@ def test_a_killed_sidecar_vanishes_and_a_drained_one_does_not(service):
     until(service, lambda one: one["state"] == "well" and not one["vanished"], "its return")
     killed.end()
     assert service.keys("seen") == {}
+
+
+@pytest.mark.slow
+def test_a_service_whose_requests_hang_is_not_well(service):
+    with app(script=lambda exchange: exchange.connection.wait_closed(DEADLINE)) as upstream, \
+            contextlib.ExitStack() as clients:
+        sidecar, = service.start(route(cluster="app") + cluster("app", upstream.port), size=1)
+        until(service, lambda one: one["state"] == "well", "a good start")
+        for _ in range(10):
+            clients.enter_context(sidecar.client()).send(request_bytes("/export"))
+        until(service, lambda one: one["state"] == "warning" and "GET /export" in str(one), "the warning")
 
 
 @pytest.mark.slow

@@ -17,8 +17,8 @@ from harness.wire import RawClient
 
 pytestmark = pytest.mark.threads
 
-GETS = ["/", "/overview", "/help",
-        "/ready", "/live", "/metrics", "/config", "/config?format=toml", "/clusters", "/listeners", "/routes",
+GETS = ["/", "/overview", "/help", "/ready", "/live", "/metrics", "/config", "/config?format=toml",
+        "/clusters", "/listeners", "/routes", "/requests",
         "/leader", "/members", "/idempotency", "/server_info", "/certificates"]
 WITH_NAMES = ["/idempotency/{store}", "/idempotency/{store}/{key}", "/idempotency/{store}/{key}/resolve",
               "/idempotency/{store}/{key}/forget",  # test_store_rules.py
@@ -30,7 +30,7 @@ WITH_NAMES = ["/idempotency/{store}", "/idempotency/{store}/{key}", "/idempotenc
 POSTS = ["/reload", "/reload?dry_run", "/drain", "/logging?level=info", "/health/fail", "/health/ok",
          "/shutdown", "/pause", "/pause/{id}/renew", "/pause/{id}/release"]
 JSON_PAGES = ["/help", "/clusters", "/listeners", "/routes", "/leader", "/idempotency", "/server_info",
-              "/certificates"]
+              "/certificates", "/requests"]
 OPEN_METRICS = "application/openmetrics-text; version=1.0.0"
 
 BODY = (route("pay", match={"host": "pay.example",

@@ -268,6 +268,8 @@ const std::vector<Admin::Route>& Admin::routes() {
         {"/metrics", "GET", "Prometheus text, OpenMetrics when asked for", &Admin::metrics, kStatus},
         {"/config", "GET", "the configuration in use, defaults spelled out; ?format=toml as TOML",
          &Admin::config, kAsIs},
+        {"/requests", "GET", "the oldest 100 requests in flight, and what each waits for", &Admin::requests,
+         kHtml},
         {"/clusters", "GET", "clusters and endpoints with their load", &Admin::clusters, kHtml},
         {"/listeners", "GET", "listeners and the addresses they are bound to", &Admin::listeners, kHtml},
         {"/rollout", "GET", "the version of the service that this sidecar serves, and why",

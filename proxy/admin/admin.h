@@ -109,6 +109,7 @@ class Admin final : public AdminInterface {
     AdminReply shutdown(const AdminRequest& request);
     // These handlers may wait for a worker, a store or another member.
     void overview(const AdminRequest& request, const Done& done);
+    void requests(const AdminRequest& request, const Done& done);
     void clusters(const AdminRequest& request, const Done& done);
     void stores(const AdminRequest& request, const Done& done);
     void list_keys(const AdminRequest& request, const Done& done);

@@ -115,8 +115,8 @@ std::string html_page(std::string_view title, std::string_view body) {
         "th{font-weight:600;color:#4a5568}ul{margin:0;padding-left:1.1rem}h1{font-size:1.3rem}h2{font-size:1."
         "05rem;margin-top:1.6rem}"
         ".good{color:#0a7d33}.bad{color:#b3261e}</style></head><body><nav>";
-    for (const char* path : {"/", "/clusters", "/listeners", "/routes", "/idempotency", "/server_info",
-                             "/config", "/metrics", "/help"}) {
+    for (const char* path : {"/", "/requests", "/clusters", "/listeners", "/routes", "/idempotency",
+                             "/server_info", "/config", "/metrics", "/help"}) {
         out += std::string("<a href=\"") + path + "\">" + (path[1] == '\0' ? "overview" : path + 1) + "</a>";
     }
     out += "</nav><h1>";

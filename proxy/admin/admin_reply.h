@@ -15,12 +15,17 @@ namespace outrider::proxy {
 class Server;
 struct ClusterReport;
 struct Snapshot;
+struct TrafficReport;
 
 using Json = nlohmann::ordered_json;
 
 // These build the contents of /clusters, /routes and /server_info.
 Json clusters_json(const Server& server, const std::vector<ClusterReport>& reports);
 Json routes_json(const Snapshot& snapshot);
+// Builds the contents of /requests, with at most `listed_max` requests.
+Json requests_json(const TrafficReport& traffic, std::size_t listed_max);
+// Lists the last minute's overdue, failing, slowest and busiest paths.
+Json paths_json(const TrafficReport& traffic);
 // Returns null unless a route has `observe_duplicates`.
 Json repeats_json(const Snapshot& snapshot);
 Json server_json(Server& server);

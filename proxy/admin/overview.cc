@@ -111,6 +111,7 @@ Json points_json(const TrafficHour& hour, std::int64_t from, std::int64_t last) 
     return {{"requests", requests}, {"failures", failures}, {"p50_us", p50}, {"p99_us", p99}};
 }
 
+constexpr std::size_t kRequestsListedMax = 5;
 constexpr std::size_t kMembersListedMax = 20;
 // A file of roots may be a bundle of hundreds.
 constexpr std::size_t kRootsListedMax = 3;
@@ -149,6 +150,9 @@ Overview::Overview(Server& server) : server_(server), history_(server.loop().wal
 
 void Overview::sample_routes(Instant now) {
     const Snapshot& snapshot = server_.snapshot();
+    const auto& table = snapshot.outcomes->routes();
+    for (const auto& [key, outcomes] : table)
+        outcomes->end_interval();
     std::map<std::string, OutcomeCounts> charted;
     std::vector<RouteMinute> active;
     const auto sample = [&](const OutcomeTable::Key& key, TrafficCounts totals) {
@@ -167,7 +171,6 @@ void Overview::sample_routes(Instant now) {
             sample({listener.settings->name, route.settings->name}, counts_of(route));
     }
     traffic_alerts_ = traffic_alerts(std::move(active));
-    const auto& table = snapshot.outcomes->routes();
     std::erase_if(minutes_, [&](const auto& minute) { return !table.contains(minute.first); });
     OutcomeCounts& all = charted[""];
     for (const auto& [key, outcomes] : table)
@@ -192,8 +195,11 @@ void Overview::sample() {
     std::erase_if(reloads_,
                   [&](const Reload& reload) { return reload.point <= number - TrafficHour::kPoints; });
     stores_.poll(server_.stores(), now);
-    // Record when each alert begins, even while no page is open.
-    alerts();
+    server_.collect_traffic([this](TrafficReport traffic) {
+        traffic_ = std::move(traffic);
+        // Record when each alert begins, even while no page is open.
+        alerts();
+    });
     // A timer may fire within the millisecond before its time.
     server_.loop().after(TrafficHour::kStep - now.time_since_epoch() % TrafficHour::kStep + 10ms,
                          [this] { sample(); });
@@ -202,6 +208,7 @@ void Overview::sample() {
 std::vector<Alert> Overview::alerts() {
     const WallTime now = server_.loop().wall();
     std::vector<Alert> found = find_alerts(server_, traffic_alerts_, stores_.reports(), now);
+    if (std::optional<Alert> overdue = overdue_alert(traffic_.paths)) found.push_back(std::move(*overdue));
     if (std::optional<Alert> nodes =
             quorum_probe_ ? quorum_probe_->alert(server_.loop().now()) : std::nullopt)
         found.push_back(std::move(*nodes));
@@ -212,6 +219,8 @@ void Overview::collect(Points points, const std::function<void(Json)>& done) {
     // A request can arrive before the timer of the first sample.
     if (hours_.empty()) sample_routes(server_.loop().now());
     const auto respond = [this, points, done] {
+        // Each worker reports in order, so the traffic arrives first.
+        server_.collect_traffic([this](TrafficReport traffic) { traffic_ = std::move(traffic); });
         server_.collect_reports(
             [this, points, done](const WorkerReport& report) { done(overview_json(report, points)); });
     };
@@ -276,6 +285,8 @@ Json Overview::overview_json(const WorkerReport& report, Points points) {
     out["server"] = server_json(server_);
     out["minute"] = minute_json(minute_.counts().outcomes);
     out["routes"] = all_routes_json();
+    out["paths"] = paths_json(traffic_);
+    out["in_flight"] = requests_json(traffic_, kRequestsListedMax);
     out["clusters"] = clusters_json(server_, report.clusters);
     out["stores"] = Json::array();
     for (const StoreReport& store : stores_.reports())

@@ -17,6 +17,7 @@
 #include "proxy/admin/store_monitor.h"
 #include "proxy/telemetry/traffic_hour.h"
 #include "proxy/telemetry/traffic_minute.h"
+#include "proxy/telemetry/traffic_report.h"
 
 namespace outrider::proxy {
 
@@ -59,6 +60,7 @@ class Overview {
     std::map<OutcomeTable::Key, TrafficMinute> minutes_;
     TrafficMinute minute_;                     // of all requests
     std::vector<Alert> traffic_alerts_;        // as of the last sample
+    TrafficReport traffic_;                    // renewed by samples and pages
     std::optional<QuorumProbe> quorum_probe_;  // from the first look on
     struct Reload {
         std::int64_t point;

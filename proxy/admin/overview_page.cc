@@ -10,6 +10,7 @@ namespace outrider::proxy {
 namespace {
 
 constexpr const char* kFooter = R"(<footer>
+<a href="/requests">requests</a>
 <a href="/clusters">clusters</a><a href="/listeners">listeners</a><a href="/routes">routes</a>
 <a href="/idempotency">keys</a><a href="/server_info">server</a><a href="/config">configuration</a>
 <a href="/metrics">metrics</a><a href="/overview">this page as JSON</a><a href="/help">all paths</a>
@@ -69,7 +70,9 @@ std::string tables(const Json& overview) {
                                                 "failures", "wait_behind_others_ms", "pooled_because"}));
         append_html_value(out, endpoints);
     }
-    for (const auto& [key, title] : {std::pair{"duplicates", "Duplicates"},
+    for (const auto& [key, title] : {std::pair{"paths", "Paths, last minute"},
+                                     {"in_flight", "Requests in flight"},
+                                     {"duplicates", "Duplicates"},
                                      {"rollout", "Version"},
                                      {"leaders", "Leaders"},
                                      {"members", "Members of gossip"},

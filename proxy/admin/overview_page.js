@@ -163,6 +163,33 @@ function routes() {
     })), shown.length < data.routes.length ? h('p', {class: 'note'}, h('a', {href: '/routes'}, `and ${count(data.routes.length - shown.length)} more`)) : null];
 }
 
+function paths() {
+  if (!data.paths.length) return null;
+  const heads = [['failing, slowest and busiest in the last minute', 't'], ['Requests', ''], ['Failed', ''], ['Mean wait', ''], ['Longest', 'wide']];
+  const row = p => [
+    [`${p.method} ${p.path}`,
+      data.routes.length > 1 ? h('span', {class: 'soft'}, ` · ${p.route}`) : null,
+      p.overdue ? h('span', {class: 'warn'}, ` · ${count(p.overdue)} overdue`) : null],
+    count(p.requests),
+    h('span', {class: p.failures ? 'bad' : 'soft'}, share(p.failures, p.requests)),
+    latency(p.mean_wait_us),
+    latency(p.longest_wait_us)];
+  return [h('h2', {}, 'Paths'), h('div', {class: 'card plain'}, table(heads, data.paths.map(row), 'paths'))];
+}
+
+// Younger requests come and go with each poll, and would make the page jump.
+const IN_FLIGHT_AGE_MIN_MS = 500;
+
+function in_flight() {
+  const oldest = data.in_flight.requests.filter(r => r.age_ms >= IN_FLIGHT_AGE_MIN_MS);
+  if (!oldest.length) return null;
+  const row = r => [
+    [latency(r.age_ms * 1e3), r.has_client ? null : h('small', {}, 'its client has left')],
+    [`${r.method} ${r.path}`, h('small', {}, r.request_id)],
+    [r.waits_for, h('small', {}, r.endpoint)]];
+  return list('requests', 'Oldest requests in flight', ['Age', 'Request', 'Waits for'], oldest.map(row), data.in_flight.count - oldest.length);
+}
+
 function duplicates() {
   const d = data.duplicates;
   if (!d?.requests) return null;
@@ -236,8 +263,8 @@ function draw(first = false) {
   const page = document.getElementById('page');
   const part = (id, content) => h('section', {id}, content);
   update(page, h('main', {id: 'page', class: first ? 'first' : lost ? 'stale' : null}, part('now', top_part()),
-    first ? null : [part('hour', traffic()), part('routes', routes()), part('clusters', clusters()),
-      part('duplicates', duplicates()), part('peers', peers()), part('more', extras())]));
+    first ? null : [part('hour', traffic()), part('routes', routes()), part('paths', paths()), part('in-flight', in_flight()),
+      part('clusters', clusters()), part('duplicates', duplicates()), part('peers', peers()), part('more', extras())]));
 }
 
 // Appends the new points. Point numbers continue across a restart of the sidecar, so the history stays.

@@ -19,6 +19,7 @@
 #include "config/text/diagnostics.h"
 #include "proxy/admin/admin_reply.h"
 #include "proxy/snapshot/snapshot.h"
+#include "proxy/telemetry/folded_path.h"
 
 namespace outrider::proxy {
 namespace {

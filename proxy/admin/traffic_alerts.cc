@@ -1,6 +1,7 @@
 #include "proxy/admin/traffic_alerts.h"
 
 #include <algorithm>
+#include <functional>
 #include <map>
 
 #include <fmt/format.h>
@@ -157,6 +158,31 @@ void check_connections(std::vector<Alert>& out, const RouteMinute& route) {
 }
 
 }  // namespace
+
+std::optional<Alert> overdue_alert(std::vector<PathReport> paths) {
+    const auto overdue_at = [](const PathReport& path) { return path.minute.overdue; };
+    std::erase_if(paths, [&](const PathReport& path) { return overdue_at(path) == 0; });
+    std::ranges::stable_sort(paths, std::greater(), overdue_at);
+    std::uint64_t overdue = 0;
+    std::vector<std::string> details;
+    for (const PathReport& path : paths) {
+        overdue += overdue_at(path);
+        if (details.size() == kCausesMax) continue;
+        details.push_back(fmt::format("{} {} on route {}: {} waited up to {:.0f} s", path.method, path.path,
+                                      path.route, count_of(overdue_at(path), "request"),
+                                      seconds_of(path.minute.longest_wait)));
+    }
+    if (overdue < kSymptomsMin) return std::nullopt;
+    const std::string others = paths.size() > 1 ? " and " + count_of(paths.size() - 1, "other path") : "";
+    return Alert{.id = "traffic overdue",
+                 .failing = false,
+                 .what = fmt::format("{} {}{}: {} requests had no response in time in the last minute",
+                                     paths.front().method, paths.front().path, others, overdue),
+                 .action =
+                     "/requests shows what each request in flight waits for. If that is the response head, "
+                     "look at the application.",
+                 .details = std::move(details)};
+}
 
 std::vector<Alert> traffic_alerts(std::vector<RouteMinute> routes) {
     std::map<std::string, std::uint64_t> by_listener;

@@ -4,10 +4,12 @@
 // skips those alerts, because it weighs the same requests itself.
 #pragma once
 
+#include <optional>
 #include <string>
 #include <vector>
 
 #include "proxy/admin/alerts.h"
+#include "proxy/telemetry/path_table.h"
 #include "proxy/telemetry/traffic_minute.h"
 
 namespace outrider::proxy {
@@ -23,5 +25,9 @@ struct RouteMinute {
 inline constexpr std::size_t kTrafficAlertsMax = 20;
 
 std::vector<Alert> traffic_alerts(std::vector<RouteMinute> routes);
+
+// Warns when ten requests are overdue (path_table.h), and names their paths. The requests of all paths count
+// together, because an application that hangs as a whole spreads them over many.
+std::optional<Alert> overdue_alert(std::vector<PathReport> paths);
 
 }  // namespace outrider::proxy

@@ -130,8 +130,12 @@ void BatchLayer::Batch::compose() {
 
 void BatchLayer::Batch::on_progress(Progress progress) {
     if (queued_size_ != 0) group_->set_stalled(progress == Progress::kWaiting);
-    for (const Slot& slot : slots_)
-        if (slot.part != nullptr) slot.part->sink().on_progress(progress);
+    for (const Slot& slot : slots_) {
+        if (slot.part == nullptr) continue;
+        slot.request->endpoint = request_->endpoint;
+        slot.request->waits_for = request_->waits_for;
+        slot.part->sink().on_progress(progress);
+    }
 }
 
 // ---- parts that leave, and the call's end -----------------------------------------------------------------

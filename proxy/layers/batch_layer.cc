@@ -248,6 +248,7 @@ void BatchLayer::Part::queue(std::string_view rest) {
 void BatchLayer::Part::begin_waiting() {
     layer_->metrics_.waiting->add(1);
     group_->waiting.emplace(id_, this);
+    request->waits_for = WaitsFor::kBatch;
     // The route's timeout limits each wait to leave, also where that timeout is not total.
     if (const Duration limit = request->route->settings->timeout; limit != Duration(0))
         loop().schedule(*this, limit);

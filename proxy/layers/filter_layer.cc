@@ -64,6 +64,7 @@ class FilterLayer::StoppedRequest final : public Relay {
         if (const auto* local = std::get_if<filters::LocalResponse>(&stop_))
             return sink().on_local_response(*local);
         request_->policy_metrics().fault_delays->add();
+        request_->waits_for = WaitsFor::kInjectedDelay;
         layer_.worker_.loop().schedule(*this, std::get<filters::Delay>(stop_).time);
     }
 

@@ -210,6 +210,7 @@ void ForwardLayer::ForwardedRequest::call_or_wait() {
             return fail(Failure::kTooManyPending);
         }
         waiting_ = true;
+        request_->waits_for = WaitsFor::kLeader;
         if (debug_log_enabled()) log_debug("request {}: waits for a leader", request_->context.request_id);
         if (request_->attempts == 0) cluster_.metrics().held->add();
         sink().on_progress(Progress::kWaiting);

@@ -267,6 +267,7 @@ void IdempotencyLayer::IdempotentRequest::claim() {
     const filters::RequestIdentity identity = filters::identity_of(request_->context);
     stage_ = Stage::kClaiming;
     request_->claims_key = true;
+    request_->waits_for = WaitsFor::kKey;
     const filters::IdempotencyKey& key = *request_->context.key;
     const idempotency::Digest fingerprint =
         fingerprint_of(request_->context, identity.range_key, request_->body.text());
@@ -548,6 +549,7 @@ void IdempotencyLayer::IdempotentRequest::report_response(idempotency::Report re
 
 void IdempotencyLayer::IdempotentRequest::report(idempotency::Report result) {
     stage_ = Stage::kReport;
+    request_->waits_for = WaitsFor::kStore;
     // Only a 2xx or 3xx keeps the key of a content, even if its body breaks off. No operator resolves such
     // keys.
     if (request_->context.key->from_content && std::holds_alternative<idempotency::Aborted>(result)) {
@@ -560,6 +562,7 @@ void IdempotencyLayer::IdempotentRequest::report(idempotency::Report result) {
 
 void IdempotencyLayer::IdempotentRequest::on_settled(idempotency::Settled settled, bool durable) {
     stage_ = Stage::kDone;
+    request_->waits_for = WaitsFor::kResponseBody;
     if (!durable) request_->context.flags.set(filters::Flag::kIS);
     const bool early = settled == idempotency::Settled::kEarlyMark;
     if (early || settled == idempotency::Settled::kUnmarked)

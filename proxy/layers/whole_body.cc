@@ -32,6 +32,7 @@ void WholeBody::collect() {
         return;
     }
     reading_ = true;
+    request_->waits_for = WaitsFor::kRequestBody;
     body.set_reader(this);
     if (expect != nullptr && head.expects_continue) {
         http::ResponseHead go_on;

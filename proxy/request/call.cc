@@ -18,6 +18,11 @@ constexpr Duration kIdleMaxWithoutRetry = std::chrono::seconds(1);
 // A late attempt charges this to the budget, for the request state that no client connection accounts for.
 constexpr std::size_t kLateAttemptBytes = 16 * 1024;
 
+WaitsFor queued_for(Admission why, const RouteEntry& route) {
+    if (why != Admission::kNoEndpoint) return WaitsFor::kCapacity;
+    return route.forwards ? WaitsFor::kLeader : WaitsFor::kEndpoint;
+}
+
 }  // namespace
 
 ResponseHandle CallLayer::handle(const Ref<Request>& request, ResponseSink& sink) {
@@ -170,6 +175,7 @@ void Call::on_leader_change(const LeaderChange& change) {
 void Call::try_endpoint(const Ref<Endpoint>& endpoint, bool fresh) {
     request_->endpoint = endpoint;
     ++request_->attempts;
+    request_->waits_for = WaitsFor::kConnection;
     if (history_.attempts++ == 0 && policies().retries)
         policies().retries->budget.on_request(worker_.loop().now());
     sink().on_progress(request_->sent ? Progress::kSent : Progress::kSending);
@@ -228,6 +234,7 @@ void Call::wait_for(Admission why) {
     if (!was_held_) cluster_->metrics().held->add();
     was_held_ = true;
     wait_ = paused ? Wait::kPause : Wait::kQueue;
+    request_->waits_for = paused ? WaitsFor::kPause : queued_for(why, *request_->route);
     sink().on_progress(Progress::kWaiting);
     if (!paused && (held || why == Admission::kNoEndpoint))
         worker_.loop().schedule(*this, *held_until_ - now);
@@ -262,6 +269,7 @@ void Call::start_hold() {
 
 void Call::back_off(Duration time) {
     wait_ = Wait::kBackoff;
+    request_->waits_for = WaitsFor::kRetry;
     worker_.loop().schedule(*this, time);
 }
 
@@ -331,6 +339,7 @@ void Call::resend_or_fail(const http::ClientFailure& failure, const policy::Atte
     }
     if (step.action == policy::Step::Action::kAwaitProbe) {
         wait_ = Wait::kProbe;
+        request_->waits_for = WaitsFor::kRetry;
         probed_failure_ = failure;
         return cluster_->await_probe(*attempt_.endpoint(), *this);
     }

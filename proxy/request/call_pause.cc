@@ -43,6 +43,7 @@ void Call::recall() {
     --history_.attempts;  // costs no retry
     if (!obeys_pause()) return begin_attempt();
     wait_ = Wait::kRecalled;
+    request_->waits_for = WaitsFor::kPause;
     sink().on_progress(Progress::kWaiting);
 }
 

@@ -49,6 +49,7 @@ void Call::attempt_ready() {
     if (end_if_caller_removed(false)) return;
     if (!expect(!request_->body.lost(), "an attempt sends the body from its first byte"))
         return fail(Failure::kInternal);
+    request_->waits_for = WaitsFor::kResponseHead;
     attempt_.sending();
     request_->sent = true;
     ++history_.delivered;
@@ -200,6 +201,7 @@ Call::Response Call::kind_of(const http::ResponseHead& head) const {
 // Makes the attempt's response the call's response. No retry follows.
 void Call::accept(Response kind, int status) {
     response_ = kind;
+    request_->waits_for = kind == Response::kPlain ? WaitsFor::kResponseBody : WaitsFor::kStream;
     request_->other_attempt_sent = history_.delivered > 1;
     head_at_ = worker_.loop().now();
     request_->upstream_time = head_at_ - attempt_.began();

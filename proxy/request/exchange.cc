@@ -12,6 +12,7 @@
 #include "base/log_throttle.h"
 #include "filters/limits/deadline.h"
 #include "proxy/request/members.h"
+#include "proxy/request/traffic.h"
 #include "proxy/request/worker_context.h"
 #include "proxy/snapshot/routing.h"
 
@@ -104,6 +105,7 @@ void Exchange::identify_caller() {
 
 void Exchange::on_request() {
     request_->began = worker_.loop().now();
+    request_->last_received = request_->began;
     request_->body.open(*client_);
     if (!client_->request_complete()) begin_upload_window();
     // The fields go before the edits begin, so that no route, key or branch sees them.
@@ -190,6 +192,7 @@ void Exchange::route_request() {
     if (debug_log_enabled())
         log_debug("request {}: route {} matches", context().request_id, route->settings->name);
     request_->set_route(*route);
+    worker_.open_requests().push_back(*request_);
     http::RequestHead& head = request_->head();
     // Servers that decline an upgrade may read its body as the next request.
     if (head.framing != http::Framing::kNone && !route->settings->upgrade_with_body) head.upgrade = false;
@@ -217,6 +220,7 @@ void Exchange::on_filters_passed() {
 void Exchange::on_request_end(std::span<const http::Field> trailers) {
     leave_list();
     if (delivery_.discards_upload) return client_->finish();
+    request_->last_received = worker_.loop().now();
     request_->body.end(trailers, request_->arena, context().route);
 }
 
@@ -224,12 +228,14 @@ void Exchange::on_request_end(std::span<const http::Field> trailers) {
 
 void Exchange::on_informational(http::ResponseHead& head) {
     http::drop_service_field(head);
+    if (head.status == 100) request_->got_continue = true;
     if (!detached()) client_->send_informational(head);
 }
 
 void Exchange::on_head(http::ResponseHead& head) {
     if (detached()) return discard_response();
     http::drop_service_field(head);
+    request_->head_wait = worker_.loop().now() - request_->last_received;
     if (context().grpc) begin_grpc_response(head);
     const bool tunnel = head.status == 101;
     if (tunnel) worker_.loop().cancel(*this);
@@ -363,6 +369,7 @@ void Exchange::on_local_response(const filters::LocalResponse& response) {
 
 // Sends a complete, locally generated response.
 void Exchange::send_local_response(int status, std::string_view body, http::Framing framing) {
+    request_->head_wait = worker_.loop().now() - request_->last_received;
     request_->body.drop();
     context().response = nullptr;
     context().status = status;
@@ -455,6 +462,7 @@ void Exchange::on_closed() {
     client.bytes_out = client_->response_bytes();
     client.took = worker_.loop().now() - client_->began();
     record_ending(client);
+    if (request_->route != nullptr) count_path(worker_, *request_);
     request_->body.close();
     if (!must_deliver()) response_.reset();
     if (!response_ && !request_->outlives_client) {

@@ -150,6 +150,7 @@ bool Request::not_executed(int status, bool retry_after, std::optional<grpc::Cod
 
 // Counts and logs the finished request, then resets it for the pool, which keeps only its memory.
 void Request::on_unused() {
+    leave_list();
     if (client) {
         count();
         worker_.request_ended();
@@ -174,7 +175,7 @@ void Request::count() {
     if (!context.why_keyless.empty() && client->head_status / 100 == 2)
         key_route().idempotency->keyless.record(key_route().settings->name, context.why_keyless,
                                                 context.received);
-    if (observed) end_observation();
+    const bool observed_repeat = observed && end_observation();
     if (branch != Branch::kNone) {
         const GuardMetrics& guard = route->guard[worker];
         Counter* const outcome = context.flags.has(filters::Flag::kNL)   ? guard.no_leader
@@ -195,7 +196,7 @@ void Request::count() {
     RouteOutcomes& outcomes = route == nullptr ? *listener->unrouted_outcomes : *route->outcomes;
     if (outcomes.add(worker, ending, client->took) == RequestOutcome::kFailure) [[unlikely]]
         outcomes.remember(worker, as_failure());
-    if (worker_.access_log() != nullptr || context.trace != nullptr) log_line();
+    if (worker_.access_log() != nullptr || context.trace != nullptr) log_line(observed_repeat);
 }
 
 void Request::begin_observation() {
@@ -244,9 +245,9 @@ policy::PipelineUser Request::pipeline_user() const {
     return user;
 }
 
-void Request::end_observation() const {
+bool Request::end_observation() const {
     // The leader observes a forwarded request, because only its application gets that request.
-    if (branch == Branch::kForward) return;
+    if (branch == Branch::kForward) return false;
     RepeatObserver& observer = *configuration->shared->repeats;
     const std::string_view field = head().value_of("Idempotency-Key");
     const bool known_key = context.key != nullptr && !context.key->from_content;
@@ -268,8 +269,9 @@ void Request::end_observation() const {
     } else if (forwarded && body.complete()) {
         seen.digest = content_digest();
     }
-    const bool repeat = observer.record(worker_.index(), seen);
+    const bool repeat = observer.record(seen);
     route->observed[worker_.index()][seen.has_key ? 1 : 0][repeat ? 1 : 0]->add();
+    return repeat;
 }
 
 FailedRequest Request::as_failure() const {
@@ -286,7 +288,7 @@ FailedRequest Request::as_failure() const {
     return failed;
 }
 
-void Request::log_line() const {
+void Request::log_line(bool observed_repeat) const {
     AccessEntry entry;
     entry.time = context.received;
     entry.listener = listener->settings->name;
@@ -306,6 +308,18 @@ void Request::log_line() const {
     entry.request_id = context.request_id;
     entry.idempotency = filters::key_outcome_name(context.key_outcome);
     entry.client = context.peer_ip;
+    if (context.from_balancer || listener->settings->trust_forwarded) {
+        entry.client = filters::client_address(context);
+        if (entry.client != context.peer_ip) entry.peer = context.peer_ip;
+    }
+    entry.host = head().authority();
+    std::string key_id;
+    if (context.key != nullptr) {
+        key_id = context.key->digest.hex();
+        entry.key_id = key_id;
+        if (filters::is_stopped_repeat(context.key_outcome)) entry.repeat = "stopped";
+    }
+    if (observed_repeat) entry.repeat = "forwarded";
     entry.caller = context.caller;
     if (worker_.access_log() != nullptr) worker_.access_log()->append(entry, worker_.loop().now());
     if (context.trace == nullptr) return;

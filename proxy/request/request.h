@@ -18,10 +18,12 @@
 #include "base/budget.h"
 #include "base/http/grpc.h"
 #include "base/http/server_stream.h"
+#include "base/list.h"
 #include "base/ref.h"
 #include "filters/filter.h"
 #include "proxy/request/call_hooks.h"
 #include "proxy/snapshot/snapshot.h"
+#include "proxy/telemetry/traffic_report.h"
 #include "proxy/upstream/downstream.h"
 #include "proxy/upstream/pipeline.h"
 
@@ -58,6 +60,8 @@ class RequestBody {
         state_.complete = client.request_complete();
     }
     void close() { state_.client = nullptr; }
+    // Returns null once the client's stream has closed.
+    const http::ServerStream* client() const { return state_.client; }
     void write(std::span<const std::string_view> slices);
     void end(std::span<const http::Field> trailers, Arena& arena, const config::RouteSettings* route);
     std::size_t limit() const {
@@ -210,6 +214,10 @@ struct RequestClient {
     bool is_poll = false;
     bool from_sidecar = false;  // it named this service
     bool observed = false;      // see Request::begin_observation()
+    bool got_continue = false;  // the status 100
+    Instant last_received{};    // the client's latest bytes
+    // Runs from `last_received` until the client gets the head of its response.
+    std::optional<Duration> head_wait;
     // Holds the code of a gRPC call and the HTTP status that the code counts as.
     struct GrpcResult {
         grpc::Code code;
@@ -256,6 +264,8 @@ struct RequestSending {
     bool sent = false;
     // The same is true for an attempt other than the one whose response was accepted.
     bool other_attempt_sent = false;
+    // Each part that makes the request wait sets this, for GET /requests.
+    WaitsFor waits_for = WaitsFor::kRequestBody;
 };
 
 // The calls write this for the access log.
@@ -276,7 +286,8 @@ struct RequestState : RequestRouting, RequestClient, RequestLeadership, RequestS
 };
 
 // A new member belongs into a part of RequestState, unless it keeps memory for the next request.
-class Request final : public RefCounted, public RequestState {
+// Linked puts a routed request into WorkerContext::open_requests().
+class Request final : public RefCounted, public Linked, public RequestState {
   public:
     explicit Request(WorkerContext& worker);
     ~Request() override;
@@ -359,8 +370,9 @@ class Request final : public RefCounted, public RequestState {
 
   private:
     void on_unused() override;
-    void log_line() const;
-    void end_observation() const;
+    void log_line(bool observed_repeat) const;
+    // Returns true if the application has got this request before.
+    bool end_observation() const;
     std::uint64_t content_digest() const;
     FailedRequest as_failure() const;
 

@@ -67,6 +67,7 @@ void Exchange::on_request_body(std::span<const std::string_view> slices) {
     const std::uint64_t bytes_min = request_->listener->settings->min_body_rate.value *
                                     static_cast<std::uint64_t>(Uploads::kStalledAfter.count());
     if (in_list() && client_->request_bytes() - upload_.bytes >= bytes_min) begin_upload_window();
+    request_->last_received = worker_.loop().now();
     if (request_->observed) request_->body_hash.add(slices);
     request_->body.write(slices);
 }

@@ -70,6 +70,9 @@ class WorkerContext {
     List<uv::DeferredDeletable::Link>& detached_requests() { return detached_requests_; }
     // Exchanges that still deliver their request after the client connection has closed.
     List<Exchange>& detached_exchanges() { return detached_exchanges_; }
+    // Lists the routed requests in the order in which they began.
+    List<Request>& open_requests() { return open_requests_; }
+    PathTable& paths() { return paths_; }
     List<Call::Link>& open_calls() { return open_calls_; }
     List<LeaderObserver>& leader_observers() { return leader_observers_; }
     // Visits each open call once. `visit` may end any call. A call that starts meanwhile is not
@@ -106,10 +109,12 @@ class WorkerContext {
     Pool<Exchange> exchanges_;
     List<uv::DeferredDeletable::Link> detached_requests_;
     List<Exchange> detached_exchanges_;
+    List<Request> open_requests_;
     List<Call::Link> open_calls_;
     List<LeaderObserver> leader_observers_;
     Uploads uploads_{loop_};
     std::atomic<std::int64_t> in_flight_{0};
+    PathTable paths_;
 };
 
 }  // namespace outrider::proxy

@@ -122,6 +122,8 @@ class Server {
     const std::optional<Rejection>& rejection() const { return rejection_; }
     // Sums the workers' reports by endpoint. `done` runs later, on the main thread.
     void collect_reports(std::function<void(WorkerReport)> done);
+    // Collects the workers' paths and requests in flight. `done` runs later, on the main thread.
+    void collect_traffic(std::function<void(TrafficReport)> done);
     const ListenerSet& listeners() const { return listeners_; }
     const uv::InheritedSockets& inherited_sockets() const { return inherited_; }
     const uv::OpenFiles& open_files() const { return descriptors_.open_files(); }

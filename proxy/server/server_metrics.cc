@@ -149,6 +149,25 @@ std::int64_t Server::in_flight() const {
     return sum;
 }
 
+void Server::collect_traffic(std::function<void(TrafficReport)> done) {
+    struct Collection {
+        std::function<void(TrafficReport)> done;
+        std::vector<WorkerTraffic> parts{};
+    };
+    const auto collection = std::make_shared<Collection>(Collection{.done = std::move(done)});
+    for (auto& worker : workers_) {
+        worker->report_traffic([this, collection](WorkerTraffic part) {
+            loop_.post([this, collection, part = std::move(part)]() mutable {
+                collection->parts.push_back(std::move(part));
+                if (collection->parts.size() < workers_.size()) return;
+                // A worker may release the collection last, but the callback must end on this thread.
+                const auto finish = std::exchange(collection->done, nullptr);
+                finish(merge_traffic(std::move(collection->parts)));
+            });
+        });
+    }
+}
+
 void Server::collect_reports(std::function<void(WorkerReport)> done) {
     auto left = std::make_shared<std::size_t>(workers_.size());
     auto sum = std::make_shared<WorkerReport>();

@@ -18,6 +18,7 @@
 #include "proxy/layers/idempotency_layer.h"
 #include "proxy/layers/leader_layer.h"
 #include "proxy/request/exchange.h"
+#include "proxy/request/traffic.h"
 #include "proxy/server/placement.h"
 #include "proxy/server/stores.h"
 
@@ -525,6 +526,10 @@ void Worker::close_stores() {
     while (uv::DeferredDeletable::Link* const detached = detached_requests_.front())
         loop_.defer_delete(detached->object);
     loop_.delete_deferred();  // cancels their calls
+}
+
+void Worker::report_traffic(std::function<void(WorkerTraffic)> done) {
+    loop_.post([this, done = std::move(done)] { done(proxy::report_traffic(*this)); });
 }
 
 void Worker::report(std::function<void(WorkerReport)> done) {

@@ -78,6 +78,7 @@ class Worker final : public WorkerContext, private Timer {
     void stop(std::function<void(std::size_t aborted)> aborted);
     void join();
     void report(std::function<void(WorkerReport)> done);
+    void report_traffic(std::function<void(WorkerTraffic)> done);
     std::int64_t connections() const { return placement_.open[index_].value.load(std::memory_order_relaxed); }
     // True until every socket from listen() is closed. Afterwards the worker accepts no connection.
     bool accepting() const { return listening_sockets_.load() != 0; }

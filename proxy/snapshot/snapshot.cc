@@ -517,7 +517,7 @@ std::shared_ptr<const Snapshot> build_snapshot(config::Settings settings, std::u
     snapshot->outcomes->trim();
     if (std::ranges::any_of(snapshot->settings.routes, &config::RouteSettings::observe_duplicates)) {
         if (parts.previous != nullptr) snapshot->repeats = parts.previous->repeats;
-        if (!snapshot->repeats) snapshot->repeats = std::make_shared<RepeatObserver>(workers, parts.seed);
+        if (!snapshot->repeats) snapshot->repeats = std::make_shared<RepeatObserver>(parts.seed);
     }
     snapshot->http2 = http2_metrics(registry, workers);
     auto& connections =

@@ -16,9 +16,11 @@ namespace {
 
 constexpr std::string_view kEllipsis = "\xE2\x80\xA6";  // …
 
-// The longest line has nine short strings and the path, each with quotes and an ellipsis, six numbers of 20
+// The longest line has thirteen strings and the path, each with quotes and an ellipsis, six numbers of 20
 // digits, every flag, and the keys.
-static_assert(9 * (kAccessFieldMax + 5) + kAccessPathMax + 5 + 6 * 21 + 22 * 4 + 320 <= kAccessLineMax);
+static_assert(7 * (kAccessFieldMax + 5) + 6 * (kAccessShortFieldMax + 5) + kAccessPathMax + 5 + 6 * 21 +
+                  22 * 4 + 400 <=
+              kAccessLineMax);
 
 enum class Style : std::uint8_t {
     kBare,    // text, not quoted
@@ -233,13 +235,13 @@ class Line {
     }
 
     // Writes a string that needs no quotes in the text format.
-    void word(std::string_view s) {
+    void word(std::string_view s, std::size_t max = kAccessFieldMax) {
         if constexpr (json) {
-            in_quotes(s, kAccessFieldMax);
+            in_quotes(s, max);
         } else if (s.empty()) {
             none();
         } else {
-            p_ = put_escaped<Style::kBare>(p_, s, kAccessFieldMax);
+            p_ = put_escaped<Style::kBare>(p_, s, max);
         }
     }
     void in_quotes(std::string_view s, std::size_t max) {
@@ -307,7 +309,7 @@ std::size_t format(const AccessEntry& e, char* out, std::size_t cap) {
     line.key(" path=", ",\"path\":");
     line.in_quotes(e.path, kAccessPathMax);
     line.key(" protocol=", ",\"protocol\":");
-    line.word(e.protocol);
+    line.word(e.protocol, kAccessShortFieldMax);
     line.key(" status=", ",\"status\":");
     line.number(e.status > 0 ? static_cast<std::uint64_t>(e.status) : 0);
     line.key(" flags=", ",\"flags\":");
@@ -331,9 +333,23 @@ std::size_t format(const AccessEntry& e, char* out, std::size_t cap) {
     line.key(" request_id=", ",\"request_id\":");
     line.in_quotes(e.request_id, kAccessFieldMax);
     line.key(" idempotency=", ",\"idempotency\":");
-    line.word(e.idempotency);
+    line.word(e.idempotency, kAccessShortFieldMax);
     line.key(" client=", ",\"client\":");
-    line.word(e.client);
+    line.word(e.client, kAccessShortFieldMax);
+    line.key(" host=", ",\"host\":");
+    line.word(e.host);
+    if (!e.peer.empty()) {
+        line.key(" peer=", ",\"peer\":");
+        line.word(e.peer, kAccessShortFieldMax);
+    }
+    if (!e.key_id.empty()) {
+        line.key(" key_id=", ",\"key_id\":");
+        line.word(e.key_id, kAccessShortFieldMax);
+    }
+    if (!e.repeat.empty()) {
+        line.key(" repeat=", ",\"repeat\":");
+        line.word(e.repeat, kAccessShortFieldMax);
+    }
     if (!e.caller.empty()) {
         line.key(" caller=", ",\"caller\":");
         line.word(e.caller);

@@ -40,14 +40,20 @@ struct AccessEntry {
     std::string_view request_id;
     // Is first, replayed, waited, conflict, mismatch, missing or store_error; empty without the filter.
     std::string_view idempotency;
-    std::string_view client;  // the peer's address
+    std::string_view client;  // see filters::client_address()
+    std::string_view host;
+    // A line has the remaining fields only if they are not empty.
+    std::string_view peer;  // if it differs from `client`
     std::string_view caller;
+    std::string_view key_id;
+    std::string_view repeat;  // "stopped" or "forwarded"
 };
 
 // Bounds the size of a field after escaping. The rest is replaced by "…"; the text format has no other
 // non-ASCII bytes, so that mark cannot be forged there.
 inline constexpr std::size_t kAccessPathMax = 1024;
-inline constexpr std::size_t kAccessFieldMax = 256;  // every other string
+inline constexpr std::size_t kAccessShortFieldMax = 64;  // addresses, and outrider's own words
+inline constexpr std::size_t kAccessFieldMax = 256;      // every other string
 
 // Bounds a line, including its newline. The bound is at most PIPE_BUF, so that a pipe write is atomic.
 inline constexpr std::size_t kAccessLineMax = 4096;

@@ -12,16 +12,19 @@ std::uint64_t OutcomeCounts::requests() const {
 std::uint32_t OutcomeCounts::quantile_us(double share) const {
     const double wanted = share * std::accumulate(durations.begin(), durations.end(), 0.0);
     double below = 0;
-    for (std::size_t i = 0; i < Histogram::kBounds.size(); ++i) {
+    for (std::size_t i = 0; i < durations.size(); ++i) {
         const auto here = static_cast<double>(durations[i]);
         if (here > 0 && below + here >= wanted) {
             const double from = i == 0 ? 0 : static_cast<double>(Histogram::kBounds[i - 1].limit);
-            const double to = static_cast<double>(Histogram::kBounds[i].limit);
-            return static_cast<std::uint32_t>((from + (to - from) * (wanted - below) / here) / 1000);
+            double to = std::max(from, static_cast<double>(longest.count()));
+            if (i < Histogram::kBounds.size())
+                to = std::min(to, static_cast<double>(Histogram::kBounds[i].limit));
+            const double micros = (from + (to - from) * (wanted - below) / here) / 1000;
+            return static_cast<std::uint32_t>(std::min<double>(micros, UINT32_MAX));
         }
         below += here;
     }
-    return wanted > 0 ? static_cast<std::uint32_t>(Histogram::kBounds.back().limit / 1000) : 0;
+    return 0;
 }
 
 OutcomeCounts& OutcomeCounts::operator+=(const OutcomeCounts& other) {
@@ -31,11 +34,12 @@ OutcomeCounts& OutcomeCounts::operator+=(const OutcomeCounts& other) {
         durations[i] += other.durations[i];
     for (const auto& [ending, count] : other.endings)
         endings[ending] += count;
+    longest = std::max(longest, other.longest);
     return *this;
 }
 
 OutcomeCounts OutcomeCounts::operator-(const OutcomeCounts& earlier) const {
-    OutcomeCounts out;
+    OutcomeCounts out{.longest = longest};
     for (std::size_t i = 0; i < by_outcome.size(); ++i)
         out.by_outcome[i] = growth(earlier.by_outcome[i], by_outcome[i]);
     for (std::size_t i = 0; i < durations.size(); ++i)
@@ -53,6 +57,8 @@ RequestOutcome RouteOutcomes::add(unsigned worker, const Ending& ending, Duratio
     Cell& cell = cells_[worker];
     cell.durations[Histogram::bucket_of(static_cast<std::uint64_t>(std::max(took, Duration(0)).count()))]
         .add();
+    if (took > cell.longest.load(std::memory_order_relaxed))
+        cell.longest.store(took, std::memory_order_relaxed);
     Counter& counter = cell.by_outcome[static_cast<std::size_t>(outcome)];
     if (outcome < RequestOutcome::kRejection) [[likely]] {
         counter.add();
@@ -87,8 +93,14 @@ std::vector<FailedRequest> RouteOutcomes::newest_failures() const {
     return out;
 }
 
+void RouteOutcomes::end_interval() {
+    longest_ = {};
+    for (Cell& cell : cells_)
+        longest_ = std::max(longest_, cell.longest.exchange({}, std::memory_order_relaxed));
+}
+
 OutcomeCounts RouteOutcomes::read() const {
-    OutcomeCounts out;
+    OutcomeCounts out{.longest = longest_};
     for (const Cell& cell : cells_) {
         const std::lock_guard lock(cell.mutex);
         for (std::size_t i = 0; i < out.by_outcome.size(); ++i)

@@ -5,6 +5,7 @@
 #pragma once
 
 #include <array>
+#include <atomic>
 #include <cstdint>
 #include <map>
 #include <memory>
@@ -29,12 +30,14 @@ struct OutcomeCounts {
     std::map<Ending, std::uint64_t> endings{};  // of rejections and failures
     // Counts requests by duration, in the buckets of Histogram.
     std::array<std::uint64_t, Histogram::kBounds.size() + 1> durations{};
+    // A maximum cannot be subtracted, so this covers only the last interval (RouteOutcomes::end_interval).
+    Duration longest{};
 
     std::uint64_t of(RequestOutcome outcome) const { return by_outcome[static_cast<std::size_t>(outcome)]; }
     std::uint64_t failures() const { return of(RequestOutcome::kFailure); }
     std::uint64_t requests() const;
-    // Returns the `share` quantile of the durations in microseconds, interpolated linearly within a bucket; 0
-    // without requests.
+    // Returns the `share` quantile of the durations in microseconds, interpolated linearly within a bucket.
+    // The result is never above the longest request, and is 0 without requests.
     std::uint32_t quantile_us(double share) const;
     OutcomeCounts& operator+=(const OutcomeCounts& other);
     OutcomeCounts operator-(const OutcomeCounts& earlier) const;
@@ -67,6 +70,8 @@ class RouteOutcomes {
     RequestOutcome add(unsigned worker, const Ending& ending, Duration took);
     void remember(unsigned worker, FailedRequest failed);
 
+    // Makes read() report the longest request between the previous call and this one.
+    void end_interval();
     OutcomeCounts read() const;
     // The newest comes first.
     std::vector<FailedRequest> newest_failures() const;
@@ -76,12 +81,14 @@ class RouteOutcomes {
         std::array<Counter, 4> by_outcome;
         // The metric's histogram cannot serve: a route gets another one when its cluster changes.
         std::array<Counter, Histogram::kBounds.size() + 1> durations;
+        std::atomic<Duration> longest{};  // since end_interval()
         mutable std::mutex mutex;
         std::map<Ending, std::uint64_t> endings;
         std::vector<FailedRequest> newest;  // a ring
         std::size_t oldest = 0;
     };
     std::vector<Cell> cells_;
+    Duration longest_{};
 };
 
 // Keeps the counts of removed routes too, so that no number falls when a rollout is undone. Only the main

@@ -7,32 +7,11 @@
 
 #include <xxhash.h>
 
-#include "base/bytes.h"
 #include "base/check.h"
 #include "config/text/credentials.h"
+#include "proxy/telemetry/folded_path.h"
 
 namespace outrider::proxy {
-namespace {
-
-constexpr std::size_t kPathWordMax = 32;  // bytes
-constexpr std::size_t kPathWordCapitalsMax = 4;
-constexpr std::size_t kFoldedPathMax = 160;  // bytes
-
-// A word has no digits, except those of a version: "v2", "shop.v1.Orders". Many capitals suggest a token.
-bool is_path_word(std::string_view segment) {
-    if (segment.size() > kPathWordMax) return false;
-    std::size_t capitals = 0;
-    for (std::size_t i = 0; i < segment.size(); ++i) {
-        const char c = segment[i];
-        const bool follows_v = i > 0 && segment[i - 1] == 'v' && (i == 1 || segment[i - 2] == '.');
-        const bool mark = c == '-' || c == '_' || c == '.' || c == ':';
-        if (!ascii_letter(c) && !mark && !(ascii_digit(c) && follows_v)) return false;
-        if (c != ascii_lower(c)) ++capitals;
-    }
-    return capitals <= kPathWordCapitalsMax;
-}
-
-}  // namespace
 
 std::uint64_t chained_hash(std::uint64_t earlier, std::string_view text) {
     return XXH3_64bits_withSeed(text.data(), text.size(), earlier);
@@ -51,19 +30,6 @@ void BodyHash::add(std::span<const std::string_view> slices) {
 
 std::uint64_t BodyHash::value() const {
     return XXH3_64bits_digest(state_.get());
-}
-
-void fold_ids(std::string_view path, std::string& out) {
-    out.clear();
-    while (!path.empty()) {
-        path.remove_prefix(1);
-        // The rest of a long path counts as one id.
-        const bool full = out.size() > kFoldedPathMax;
-        const std::string_view segment = full ? path : path.substr(0, path.find('/'));
-        out += '/';
-        out += !full && is_path_word(segment) ? segment : kFoldedId;
-        path.remove_prefix(segment.size());
-    }
 }
 
 Credential credential_in(std::string_view field_name, std::uint64_t seed) {
@@ -93,18 +59,19 @@ std::optional<bool> RepeatObserver::find_copy(const ObservedRequest& request) {
     return earlier;
 }
 
-bool RepeatObserver::record(unsigned worker, const ObservedRequest& request) {
+bool RepeatObserver::record(const ObservedRequest& request) {
     const std::optional<bool> earlier = request.digest ? find_copy(request) : std::nullopt;
-    Cell& cell = cells_[worker];
-    fold_ids(request.path, cell.folded);
+    FoldedPathBuffer buffer;
+    const std::string_view folded = fold_ids(request.path, buffer);
     const std::uint64_t id =
-        chained_hash(chained_hash(chained_hash(seed_, request.route), request.method), cell.folded);
+        chained_hash(chained_hash(chained_hash(seed_, request.route), request.method), folded);
     const std::lock_guard lock(locks_[id % paths_.size()].mutex);
     auto& rows = paths_[id % paths_.size()];
     auto* row = std::ranges::find(rows, id, &PathRepeats::id);
     if (row == rows.end()) {
         row = std::ranges::min_element(rows, {}, [](auto& r) { return std::pair(r.repeats, r.requests); });
-        *row = {std::string(request.route), std::string(request.method), cell.folded, request.grpc, id};
+        *row = {std::string(request.route), std::string(request.method), std::string(folded), request.grpc,
+                id};
     }
     ++row->requests;
     if (!earlier) return false;

@@ -42,10 +42,6 @@ class BodyHash {
     std::shared_ptr<XXH3_state_s> state_;
 };
 
-inline constexpr std::string_view kFoldedId = "{id}";
-// Replaces `out` with `path`, in which kFoldedId stands for each segment that may be an id or a secret.
-void fold_ids(std::string_view path, std::string& out);
-
 // Describes a POST or PATCH that has ended.
 struct ObservedRequest {
     std::string_view route;
@@ -79,10 +75,10 @@ class RepeatObserver {
     static constexpr std::size_t kDigestsMax = 65536;
     static constexpr std::size_t kPathsMax = 256;
 
-    RepeatObserver(unsigned workers, std::uint64_t seed) : seed_(seed), cells_(workers) {}
+    explicit RepeatObserver(std::uint64_t seed) : seed_(seed) {}
 
     // Counts the request, and returns whether it is a repeat.
-    bool record(unsigned worker, const ObservedRequest& request);
+    bool record(const ObservedRequest& request);
     // Returns the paths that have repeats, the one with the most first.
     std::vector<PathRepeats> repeated_paths() const;
 
@@ -98,9 +94,6 @@ class RepeatObserver {
     struct alignas(64) Lock {
         std::mutex mutex;
     };
-    struct alignas(64) Cell {
-        std::string folded;
-    };
 
     // Remembers the request. If it is a repeat, the result says whether an earlier copy has succeeded.
     std::optional<bool> find_copy(const ObservedRequest& request);
@@ -109,7 +102,6 @@ class RepeatObserver {
     std::vector<Bucket> buckets_ = std::vector<Bucket>(kDigestsMax / 4);
     std::array<std::array<PathRepeats, 8>, kPathsMax / 8> paths_;
     mutable std::array<Lock, kPathsMax / 8> locks_;
-    std::vector<Cell> cells_;  // per worker
 };
 
 }  // namespace outrider::proxy

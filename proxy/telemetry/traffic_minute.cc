@@ -1,5 +1,7 @@
 #include "proxy/telemetry/traffic_minute.h"
 
+#include <algorithm>
+
 namespace outrider::proxy {
 
 void TrafficMinute::sample(std::int64_t number, TrafficCounts totals) {
@@ -14,7 +16,10 @@ void TrafficMinute::sample(std::int64_t number, TrafficCounts totals) {
 TrafficCounts TrafficMinute::counts() const {
     if (changes_.empty()) return {};
     const TrafficCounts& now = changes_.back().second;
-    return {now.outcomes - before_.outcomes,
+    OutcomeCounts outcomes = now.outcomes - before_.outcomes;
+    for (const auto& [number, totals] : changes_)
+        outcomes.longest = std::max(outcomes.longest, totals.outcomes.longest);
+    return {std::move(outcomes),
             growth(before_.retries, now.retries),
             growth(before_.retries_refused, now.retries_refused),
             growth(before_.unmarked, now.unmarked),

@@ -44,6 +44,7 @@ AccessEntry common_entry() {
     entry.request_id = "5f0c6f0e-3b8e-4d55-9d2b-6b0f0b7d8c11";
     entry.idempotency = "first";
     entry.client = "[2001:db8::7]:51234";
+    entry.host = "shop.example";
     return entry;
 }
 
@@ -73,9 +74,9 @@ std::size_t json_string_end(std::string_view s, std::size_t at) {
     return std::string_view::npos;
 }
 
-// Whether the line is one flat object of seventeen members, each a string, a number or null, and a
+// Whether the line is one flat object of eighteen members, each a string, a number or null, and a
 // newline.
-bool json_line_ok(std::string_view s, int members = 17) {
+bool json_line_ok(std::string_view s, int members = 18) {
     if (!s.starts_with("{") || !s.ends_with("}\n")) return false;
     std::size_t at = 1;
     for (int member = 0; member < members; ++member) {
@@ -128,7 +129,7 @@ TEST(AccessLine, IsLogfmtWithKeysInAFixedOrder) {
               "path=\"/v1/transfers?limit=20\" protocol=HTTP/1.1 status=503 flags=UF,URX bytes_in=12 "
               "bytes_out=1024 duration_ms=1.234 upstream_ms=1.101 attempts=3 "
               "endpoint=10.0.12.34:8080 request_id=\"5f0c6f0e-3b8e-4d55-9d2b-6b0f0b7d8c11\" "
-              "idempotency=first client=[2001:db8::7]:51234\n");
+              "idempotency=first client=[2001:db8::7]:51234 host=shop.example\n");
 }
 
 TEST(AccessLine, IsAJsonObjectWithTheSameKeys) {
@@ -138,7 +139,7 @@ TEST(AccessLine, IsAJsonObjectWithTheSameKeys) {
               "\"HTTP/1.1\",\"status\":503,\"flags\":\"UF,URX\",\"bytes_in\":12,\"bytes_out\":1024,"
               "\"duration_ms\":1.234,\"upstream_ms\":1.101,\"attempts\":3,\"endpoint\":"
               "\"10.0.12.34:8080\",\"request_id\":\"5f0c6f0e-3b8e-4d55-9d2b-6b0f0b7d8c11\","
-              "\"idempotency\":\"first\",\"client\":\"[2001:db8::7]:51234\"}\n");
+              "\"idempotency\":\"first\",\"client\":\"[2001:db8::7]:51234\",\"host\":\"shop.example\"}\n");
     EXPECT_TRUE(json_line_ok(json_of(common_entry())));
 }
 
@@ -147,7 +148,7 @@ TEST(AccessLine, MarksWhatIsAbsent) {
     EXPECT_EQ(text_of(nothing),
               "time=1970-01-01T00:00:00.000Z listener=- route=- method=- path=- protocol=HTTP/1.1 "
               "status=0 flags=- bytes_in=0 bytes_out=0 duration_ms=0.000 upstream_ms=- attempts=0 "
-              "endpoint=- request_id=- idempotency=- client=-\n");
+              "endpoint=- request_id=- idempotency=- client=- host=-\n");
     EXPECT_TRUE(json_line_ok(json_of(nothing)));
     EXPECT_THAT(json_of(nothing), HasSubstr("\"flags\":null"));
     EXPECT_THAT(json_of(nothing), HasSubstr("\"upstream_ms\":null"));
@@ -205,32 +206,17 @@ TEST(AccessLine, NeverExceedsItsBound) {
     const std::string monster(5000, '\n');
     const std::string plain(5000, 'x');
     for (const std::string& value : {monster, plain}) {
-        AccessEntry entry{{INT64_MAX},
-                          value,
-                          value,
-                          value,
-                          value,
-                          value,
-                          2147483647,
-                          {},
-                          16,
-                          UINT64_MAX,
-                          UINT64_MAX,
-                          Duration::max(),
-                          Duration::max(),
-                          UINT32_MAX,
-                          value,
-                          value,
-                          value,
-                          value,
-                          value};
+        AccessEntry entry{{INT64_MAX},     value,      value, value,      value,      value,
+                          2147483647,      {},         16,    UINT64_MAX, UINT64_MAX, Duration::max(),
+                          Duration::max(), UINT32_MAX, value, value,      value,      value,
+                          value,           value,      value, value,      value};
         for (std::size_t i = 0; i < filters::kFlagNames.size(); ++i) {
             entry.flags.set(static_cast<Flag>(i));
         }
         const std::string text = text_of(entry);
         EXPECT_TRUE(text_line_ok(text)) << text;
         EXPECT_LT(text.size(), kAccessLineMax);
-        EXPECT_TRUE(json_line_ok(json_of(entry), 19)) << json_of(entry);
+        EXPECT_TRUE(json_line_ok(json_of(entry), 23)) << json_of(entry);
         EXPECT_THAT(text, HasSubstr(" flags=UH,UF,UO,UT,UC,UR,URX,RL,NR,DC,DPE,UPE,OM,FI,DI,IR,IC,"
                                     "IM,NL,BT,IS,LL "));
     }

@@ -9,6 +9,8 @@
 
 #include <gtest/gtest.h>
 
+#include "proxy/telemetry/folded_path.h"
+
 namespace outrider::proxy::repeats_test {
 namespace {
 using namespace std::chrono_literals;
@@ -26,9 +28,8 @@ ObservedRequest post(std::uint64_t content, Duration at = 0s, std::string_view p
 }
 
 std::string folded(std::string_view path) {
-    std::string out = "stale";
-    fold_ids(path, out);
-    return out;
+    FoldedPathBuffer buffer;
+    return std::string(fold_ids(path, buffer));
 }
 
 TEST(Repeats, FoldsIdsAndKeepsWords) {
@@ -66,55 +67,55 @@ TEST(Repeats, HashesABodyAlikeHoweverItIsCut) {
 }
 
 TEST(Repeats, CountsTheWindowFromTheEndOfTheEarlierCopy) {
-    RepeatObserver observer(2, 1);
+    RepeatObserver observer(1);
     ObservedRequest slow = post(1);
     slow.ended += 30s;
-    EXPECT_FALSE(observer.record(0, slow));
-    EXPECT_TRUE(observer.record(1, post(1, 40s)));
-    EXPECT_FALSE(observer.record(0, post(1, 50s + 1ns)));
-    EXPECT_FALSE(observer.record(0, post(2, 51s)));
+    EXPECT_FALSE(observer.record(slow));
+    EXPECT_TRUE(observer.record(post(1, 40s)));
+    EXPECT_FALSE(observer.record(post(1, 50s + 1ns)));
+    EXPECT_FALSE(observer.record(post(2, 51s)));
 }
 
 TEST(Repeats, FindsAKeyAfterAnyTime) {
-    RepeatObserver observer(1, 1);
+    RepeatObserver observer(1);
     for (const auto& [at, repeat] : {std::pair(0h, false), std::pair(5h, true)}) {
         ObservedRequest request = post(1, at);
         request.has_key = true;
-        EXPECT_EQ(observer.record(0, request), repeat);
+        EXPECT_EQ(observer.record(request), repeat);
     }
     EXPECT_EQ(observer.repeated_paths().at(0).repeats_with_key, 1u);
 }
 
 TEST(Repeats, SaysWhetherBothCopiesSucceeded) {
-    RepeatObserver observer(1, 1);
+    RepeatObserver observer(1);
     for (const bool succeeded : {false, true, false, true}) {
         ObservedRequest request = post(1);
         request.succeeded = succeeded;
-        observer.record(0, request);
+        observer.record(request);
     }
     EXPECT_EQ(observer.repeated_paths().at(0).repeats, 3u);
     EXPECT_EQ(observer.repeated_paths().at(0).both_succeeded, 1u);
 }
 
 TEST(Repeats, AFullTableForgetsItsOldestDigests) {
-    RepeatObserver observer(1, 1);
+    RepeatObserver observer(1);
     constexpr std::uint64_t kMany = 8 * RepeatObserver::kDigestsMax;
     for (std::uint64_t i = 0; i < kMany; ++i)
-        ASSERT_FALSE(observer.record(0, post(i, Duration(i))));
-    EXPECT_TRUE(observer.record(0, post(kMany - 100, 1s)));
-    EXPECT_FALSE(observer.record(0, post(0, 1s)));
+        ASSERT_FALSE(observer.record(post(i, Duration(i))));
+    EXPECT_TRUE(observer.record(post(kMany - 100, 1s)));
+    EXPECT_FALSE(observer.record(post(0, 1s)));
 }
 
 TEST(Repeats, AFloodOfPathsLeavesThePathWithTheMostRepeats) {
-    RepeatObserver observer(1, 1);
+    RepeatObserver observer(1);
     for (int i = 0; i < 3; ++i)
-        observer.record(0, post(0));
+        observer.record(post(0));
     for (std::uint64_t i = 1; i < 4000; ++i) {
         std::string path = "/";
         for (std::uint64_t rest = i; rest != 0; rest /= 26)
             path += static_cast<char>('a' + rest % 26);
-        observer.record(0, post(i, 0s, path));
-        observer.record(0, post(i, 0s, path));
+        observer.record(post(i, 0s, path));
+        observer.record(post(i, 0s, path));
     }
     const std::vector<PathRepeats> paths = observer.repeated_paths();
     EXPECT_EQ(paths.size(), RepeatObserver::kPathsMax);
@@ -123,13 +124,13 @@ TEST(Repeats, AFloodOfPathsLeavesThePathWithTheMostRepeats) {
 }
 
 TEST(Repeats, WorkersThatRaceFindEachRepeatOnce) {
-    RepeatObserver observer(2, 1);
-    const auto work = [&](unsigned worker) {
+    RepeatObserver observer(1);
+    const auto work = [&] {
         for (std::uint64_t i = 0; i < 1000; ++i)
-            observer.record(worker, post(i));
+            observer.record(post(i));
     };
-    std::thread other(work, 1);
-    work(0);
+    std::thread other(work);
+    work();
     EXPECT_LE(observer.repeated_paths().size(), 1u);
     other.join();
     EXPECT_EQ(observer.repeated_paths().at(0).requests, 2000u);

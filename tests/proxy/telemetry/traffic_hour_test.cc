@@ -92,7 +92,7 @@ TEST(TrafficMinute, ATotalThatFallsCountsAsNothing) {
 }
 
 TEST(OutcomeCounts, QuantilesLieWithinTheirBucket) {
-    OutcomeCounts some;
+    OutcomeCounts some{.longest = 1s};
     EXPECT_EQ(some.quantile_us(0.99), 0u);
     some.durations[Histogram::bucket_of(3'000'000)] = 99;   // 2.5 to 5 ms
     some.durations[Histogram::bucket_of(700'000'000)] = 1;  // 500 ms to 1 s
@@ -101,6 +101,21 @@ TEST(OutcomeCounts, QuantilesLieWithinTheirBucket) {
     EXPECT_EQ(some.quantile_us(1), 1'000'000u);
     some.durations.back() = 1000;  // longer than any bound
     EXPECT_EQ(some.quantile_us(0.99), 60'000'000u);
+}
+
+TEST(TrafficMinute, APercentileIsNeverAboveTheLongestRequestOfItsMinute) {
+    RouteOutcomes route(2);
+    TrafficMinute minute;
+    const auto p99_after = [&](std::int64_t sample, Duration took) {
+        route.add(sample % 2, {.status = 200}, took);
+        route.end_interval();
+        minute.sample(sample, {route.read()});
+        return std::chrono::microseconds(minute.counts().outcomes.quantile_us(0.99));
+    };
+    EXPECT_EQ(p99_after(1, 29s), 28810ms);
+    EXPECT_EQ(p99_after(2, 1ms), 28620ms);
+    EXPECT_EQ(p99_after(14, 11s), 10990ms);
+    EXPECT_EQ(p99_after(26, 160s), 159s);
 }
 
 }  // namespace

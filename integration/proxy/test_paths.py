@@ -1,0 +1,176 @@
+"""An engineer on call finds the path that hangs, the requests in flight, and a customer's repeats."""
+import contextlib
+
+import pytest
+
+from harness import clock, free_port
+from harness.clock import DEADLINE
+from harness.keyed import post_bytes
+from harness.resilience import Gate
+from harness.sidecar import Sidecar, app, cluster, request_bytes, route, run, wait_until
+
+STORE = '[store.keys]\nkind = "memory"\n'
+KEYS = {"store": "keys"}
+CHUNKED = b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n"
+
+
+@pytest.fixture
+def keep():
+    with contextlib.ExitStack() as stack:
+        yield stack.enter_context
+
+
+def shop(exchange):
+    target = exchange.request.target
+    if target.endswith((b"/ok", b"/refund")):
+        exchange.read_body()
+        return exchange.reply(500 if target.endswith(b"/refund") else 200)
+    if target == b"/events":
+        exchange.send(CHUNKED + b"Content-Type: text/event-stream\r\n\r\n")
+    if target == b"/download":
+        exchange.send(CHUNKED + b"\r\n")
+    exchange.connection.wait_closed(DEADLINE)
+
+
+@pytest.fixture
+def upstream(keep):
+    return keep(app(script=shop))
+
+
+@pytest.fixture
+def send(keep):
+    """Sends each request on its own connection, and waits until the sidecar has them all."""
+    def send_all(sidecar, requests):
+        expected = sidecar.json("/requests")["count"] + len(requests)
+        clients = [keep(sidecar.client()) for _ in requests]
+        for client, request in zip(clients, requests):
+            client.send(request)
+        wait_until(lambda: sidecar.json("/requests")["count"] == expected)
+        return clients
+    return send_all
+
+
+def serving(upstream, **options):
+    return Sidecar(route(cluster="app", idempotency=KEYS, observe_duplicates=True)
+                   + cluster("app", upstream.port) + STORE, workers=2, **options)
+
+
+def warnings(sidecar):
+    return [one["what"] for one in sidecar.json("/overview?brief")["alerts"] if "in time" in one["what"]]
+
+
+def top(sidecar):
+    return run("top", "--admin", f"127.0.0.1:{sidecar.admin_port}").stdout
+
+
+@pytest.mark.parametrize("keyed", [False, True], ids=["plain", "keyed"])
+def test_a_path_that_hangs_warns_before_and_after_its_clients_give_up(keep, upstream, send, keyed):
+    sidecar = keep(serving(upstream))
+    expected = ["POST /export/{id}: 10 requests had no response in time in the last minute"]
+    clients = send(sidecar, [post_bytes(f"k{n}" if keyed else None, f"/export/{n}") for n in range(10)])
+    clock.advance(5.1)
+    assert warnings(sidecar) == expected
+    assert "OLDEST OF 10 IN FLIGHT" in top(sidecar)
+    for client in clients:
+        client.reset()
+    wait_until(lambda: not any(one["has_client"] for one in sidecar.json("/requests")["requests"]))
+    assert warnings(sidecar) == expected
+    clock.advance(60)
+    assert warnings(sidecar) == []
+
+
+def test_streams_downloads_uploads_and_quick_cancels_never_warn(keep, upstream, send):
+    sidecar = keep(serving(upstream))
+    with clock.stopped():
+        send(sidecar, 10 * [request_bytes("/events"), request_bytes("/download"),
+                            request_bytes("/silent", fields=[("Accept", "text/event-stream")]),
+                            post_bytes(target="/upload")[:-1]])
+        for client in send(sidecar, 10 * [request_bytes("/search")]):
+            client.reset()
+        clock.advance(8)
+        assert warnings(sidecar) == []
+
+
+def test_long_polls_warn_only_until_the_first_response(keep, send):
+    gate = Gate()
+    upstream = keep(app(script=gate))
+    sidecar = keep(serving(upstream))
+    polls = send(sidecar, 10 * [request_bytes("/poll")])
+    clock.advance(30)
+    assert warnings(sidecar)
+    gate.open()
+    assert all(poll.response().status == 200 for poll in polls)
+    upstream.script = shop
+    send(sidecar, 10 * [request_bytes("/poll")])
+    clock.advance(30)
+    assert warnings(sidecar) == []
+    clock.advance(90)
+    assert warnings(sidecar)
+
+
+def test_each_request_in_flight_says_what_it_waits_for(keep, upstream, send):
+    def at(name, to="app", **keys):
+        return route(name, match={"path": "/" + name}, cluster=to, **keys)
+
+    sidecar = keep(Sidecar(
+        at("narrow", "narrow") + at("down", "down") + at("delayed", fault={"delay": "1m"})
+        + at("item", batch={"format": "json-array", "path": "/bulk", "max_in_flight": 1})
+        + route(cluster="app", idempotency={**KEYS, "wait_timeout": "1m"}) + cluster("app", upstream.port)
+        + cluster("narrow", upstream.port, limits={"max_connections": 1})
+        + cluster("down", free_port(), limits={"hold": "1m"}) + STORE))
+    item = request_bytes("/item", method="POST", body=b"1", fields=[("Content-Type", "application/json")])
+    for request, waits_for in [
+            (request_bytes("/orders/7?card=4111"), "response head"),
+            (request_bytes("/download"), "response body"), (request_bytes("/events"), "end of stream"),
+            (post_bytes()[:-1], "request body"), (request_bytes("/delayed"), "injected delay"),
+            (post_bytes(body=b"x", fields=[("Expect", "100-continue")])[:-1], "response head"),
+            (post_bytes("k"), "response head"), (post_bytes("k"), "idempotency key"),
+            (request_bytes("/narrow"), "response head"), (request_bytes("/narrow"), "capacity"),
+            (request_bytes("/down"), "endpoint"), (item, "response head"), (item, "batch")]:
+        clock.sleep(0.002)  # gives each request its own age
+        send(sidecar, [request])
+        wait_until(lambda: sidecar.json("/requests")["requests"][-1]["waits_for"] == waits_for,
+                   what=waits_for)
+    oldest = sidecar.json("/requests")["requests"][0]
+    assert (oldest["method"], oldest["path"]) == ("GET", "/orders/7")
+    assert oldest["endpoint"] == f"127.0.0.1:{upstream.port}"
+    wait_until(lambda: oldest["request_id"].encode() in [one.one("x-request-id") for one in upstream.heads])
+
+
+def test_the_list_has_the_oldest_hundred(keep, upstream, send):
+    sidecar = keep(serving(upstream))
+    send(sidecar, 100 * [request_bytes("/old")])
+    clock.advance(1)
+    send(sidecar, 5 * [request_bytes("/young")])
+    assert [one["path"] for one in sidecar.json("/requests")["requests"]] == 100 * ["/old"]
+    assert len(sidecar.json("/overview?brief")["in_flight"]["requests"]) == 5
+
+
+def test_paths_are_shown_to_the_operator_but_not_on_the_status_port(keep, upstream):
+    status_port = free_port()
+    sidecar = keep(serving(upstream, admin={"status_listen": f"127.0.0.1:{status_port}"}))
+    for target in ("/items/1/ok", "/items/2/ok", "/orders/3/refund"):
+        sidecar.get(target)
+    wait_until(lambda: sidecar.json("/requests")["count"] == 0)
+    paths = [(one["path"], one["requests"], one["failures"]) for one in sidecar.json("/overview")["paths"]]
+    assert paths == [("/orders/{id}/refund", 1, 1), ("/items/{id}/ok", 2, 0)]
+    assert "GET /orders/{id}/refund" in top(sidecar)
+    assert sidecar.admin("/requests", port=status_port).status == 404
+    for page in ("/", "/overview", "/metrics", "/ready"):
+        assert b"refund" not in sidecar.admin(page, port=status_port).body
+
+
+@pytest.mark.parametrize("trusted, client, peer", [
+    (False, "127.0.0.1", None), (["127.0.0.1"], "203.0.113.7", "127.0.0.1"),
+    (True, "203.0.113.7", "127.0.0.1")], ids=["nobody", "a balancer", "any peer"])
+def test_the_access_log_traces_a_customer_who_paid_twice(keep, upstream, trusted, client, peer):
+    sidecar = keep(serving(upstream, inbound={"trust_forwarded": trusted}))
+    with sidecar.client() as connection:
+        for key in (None, None, "order-1", "order-1"):
+            connection.request(post_bytes(key, "/pay/ok", fields=[("X-Forwarded-For", "fake, 203.0.113.7")]))
+    wait_until(lambda: len(sidecar.access_lines()) == 4)
+    lines = sidecar.access_lines()
+    key_id = sidecar.json("/idempotency/keys/order-1")["id"]
+    assert {(line["host"], line["client"], line.get("peer")) for line in lines} == {("test", client, peer)}
+    assert [(line.get("key_id"), line.get("repeat")) for line in lines] == [
+        (None, None), (None, "forwarded"), (key_id, None), (key_id, "stopped")]
