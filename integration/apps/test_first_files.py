@@ -17,25 +17,21 @@ def running(text, **options):
     return Sidecar("", listeners=lambda sidecar: text.replace(":8080", f":{sidecar.port}"), **options)
 
 
-def order(sidecar, session):
-    return post(sidecar, target="/orders", fields=[("Cookie", f"sessionid={session}")])
-
-
 @pytest.mark.skipif(bool(MISSING), reason=MISSING)
-def test_the_readme_stops_duplicates_at_one_replica_and_then_at_two():
+def test_the_readme_stops_duplicates_at_one_replica_and_then_at_two(tmp_path):
     readme = (DOCS.parent / "README.md").read_text()
     with app() as shop, Postgres() as database:
         text = re.search(r"```toml\n(.*?)```", readme, re.S)[1].replace(":3000", f":{shop.port}")
-        with running(text) as sidecar:
-            first = order(sidecar, "ada")
-            assert_replay(order(sidecar, "ada"), first)
-            assert order(sidecar, "bob").one("idempotent-replayed") is None
+        with running(text.replace("./keys", str(tmp_path / "keys"))) as sidecar:
+            first = post(sidecar, "order-1")
+            assert_replay(post(sidecar, "order-1"), first)
+            assert post(sidecar, "order-2").one("idempotent-replayed") is None
 
-        text = text.replace(*re.search(r"Replace `(.*?)` with `(.*?)`", readme).groups())
+        text = "\n".join([*text.splitlines()[:-2], re.search(r"last two lines with `(.*?)`", readme)[1], ""])
         environment = {"DATABASE_URL": database.url()}
         with running(text, environment=environment) as one, running(text, environment=environment) as two:
-            first = order(one, "ada")
-            assert_replay(order(two, "ada"), first)
+            first = post(one, "order-1")
+            assert_replay(post(two, "order-1"), first)
 
 
 def test_the_canary_gets_about_a_tenth():
