@@ -1,5 +1,6 @@
 #include "base/sha256.h"
 
+#include <algorithm>
 #include <utility>
 
 #include <openssl/crypto.h>
@@ -9,6 +10,7 @@
 #include "base/bytes.h"
 #include "base/check.h"
 #include "base/hex.h"
+#include "base/secret.h"
 
 namespace outrider {
 namespace {
@@ -55,8 +57,11 @@ Sha256::Digest hmac_sha256(std::string_view key, std::string_view text) {
 }
 
 std::string proofs_of(std::span<const std::string> secrets, std::string_view text) {
+    std::vector<std::string> spellings = spellings_to_offer(secrets);
+    // A receiver reads only kProofsMax proofs, so a further spelling needs a free place.
+    spellings.resize(std::min(spellings.size(), std::max(secrets.size(), kProofsMax)));
     std::string out;
-    for (const std::string& secret : secrets) {
+    for (const std::string& secret : spellings) {
         if (!out.empty()) out += ',';
         for (const unsigned char byte : hmac_sha256(secret, text))
             out += {kHexLower[byte >> 4], kHexLower[byte & 15]};

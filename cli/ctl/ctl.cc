@@ -5,6 +5,7 @@
 
 #include "base/bytes.h"
 #include "base/log.h"
+#include "base/secret.h"
 #include "base/units.h"
 #include "base/uv/identity_files.h"
 #include "config/text/source.h"
@@ -69,9 +70,9 @@ std::string CtlOptions::token_field() const {
     if (!secret_file.empty()) {
         const Result<std::string> text = config::read_file(secret_file);
         if (!text) throw CLI::ValidationError("--secret-file", text.error().message);
-        secret = text->substr(0, text->find_last_not_of("\r\n") + 1);
+        secret = *text;
     }
-    return secret.empty() ? "" : client::token_field({&secret, 1});
+    return bare_secret(secret).empty() ? "" : client::token_field({&secret, 1});
 }
 
 std::vector<std::string> CtlOptions::endpoint_list() const {

@@ -177,7 +177,7 @@ void read_header_lines(TableReader& rules, std::string_view key, bool several,
         for (const std::string& raw : values) {
             Result<std::string> value = parse_header_value(raw);
             if (!value) table.error(name, value.error().message);
-            out.emplace_back(name, raw);
+            out.emplace_back(name, value ? *value : raw);
         }
     });
 }

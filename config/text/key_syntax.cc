@@ -7,6 +7,7 @@
 #include "base/bytes.h"
 #include "base/ed25519.h"
 #include "base/grpc_code_names.h"
+#include "base/secret.h"
 #include "config/text/diagnostics.h"
 #include "config/text/suggest.h"
 #include "config/text/syntax.h"
@@ -116,9 +117,10 @@ Result<std::string> parse_grpc_service(std::string_view text) {
 }
 
 Result<std::string> parse_secret(std::string_view text) {
-    if (text.size() >= kSecretMin && text.size() <= kSecretMax) return std::string(text);
+    const std::size_t size = bare_secret(text).size();
+    if (size >= kSecretMin && size <= kSecretMax) return std::string(text);
     return Error{"must have " + std::to_string(kSecretMin) + " to " + std::to_string(kSecretMax) +
-                 " characters, and has " + std::to_string(text.size()) +
+                 " characters, and has " + std::to_string(size) +
                  "; `head -c 32 /dev/urandom | base64` makes one"};
 }
 

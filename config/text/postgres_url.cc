@@ -5,6 +5,8 @@
 
 #ifndef OUTRIDER_NO_POSTGRES
 #include <libpq-fe.h>
+
+#include "base/secret.h"
 #endif
 
 namespace outrider::config {
@@ -67,6 +69,8 @@ Error conninfo_error(std::string_view message) {
 }  // namespace
 
 Result<PostgresUrl> parse_postgres_url(std::string_view text) {
+    const std::string bare = bare_url(text);
+    text = bare;
     if (text.empty() || text.find('\0') != std::string_view::npos) return conninfo_error({});
     const bool is_url = has_postgres_scheme(text);
     // libpq would take another scheme's URL with a query for one long keyword.

@@ -5,6 +5,7 @@
 
 #include "base/bytes.h"
 #include "base/hex.h"
+#include "base/secret.h"
 #include "config/text/syntax.h"
 
 namespace outrider::config {
@@ -116,6 +117,8 @@ Result<void> read_path(std::string_view text, RedisUrl& out) {
 }  // namespace
 
 Result<RedisUrl> parse_redis_url(std::string_view text) {
+    const std::string bare = bare_url(text);
+    text = bare;
     RedisUrl out;
     if (text.size() > kRedisUrlMax) return Error{"the URL has more than 4 KiB"};
     if (std::any_of(text.begin(), text.end(), [](char c) { return c <= ' ' || c >= 0x7f; })) {

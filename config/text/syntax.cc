@@ -9,6 +9,7 @@
 
 #include "base/bytes.h"
 #include "base/http_syntax.h"
+#include "base/secret.h"
 #include "base/units.h"
 #include "config/text/diagnostics.h"
 #include "config/text/suggest.h"
@@ -148,6 +149,8 @@ Result<std::string> parse_node_name(std::string_view text) {
 }
 
 Result<std::string> parse_header_value(std::string_view text) {
+    // A value often ends with a secret, as in "Bearer ${TOKEN}".
+    text = bare_secret(text);
     if (!http::is_field_text(text)) {
         return Error{"a header value cannot contain control characters or line breaks"};
     }

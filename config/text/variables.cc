@@ -3,6 +3,7 @@
 #include <algorithm>
 
 #include "base/bytes.h"
+#include "base/secret.h"
 #include "config/text/environment.h"
 
 namespace outrider::config {
@@ -60,9 +61,9 @@ void Variables::note(const Value& value, const EnvLookup& env, bool published) {
     std::vector<std::string> names;
     Expansion expansion = expand_environment(value.string, [&](const std::string& name) {
         std::optional<std::string> found = env ? env(name) : std::nullopt;
-        if (!found || found->empty()) return found;
+        if (!found || bare_secret(*found).empty()) return found;
         names.push_back(name);
-        if (!published) values_[name] = *found;
+        if (!published) values_[name] = bare_secret(*found);
         return found;
     });
     for (const std::string& name : published ? std::vector<std::string>() : names) {

@@ -117,6 +117,21 @@ def member(node, upstream, secret, service=None, leads=True):
                    + cluster("app", upstream.port, health={"timeout": "2s"}))
 
 
+@pytest.mark.parametrize("of_node, of_others", [("\n", ""), ("", "\n"), ("\n", "\r\n")])
+def test_a_secret_means_the_same_with_a_last_newline(tmp_path, of_node, of_others):
+    secret = QUORUM_SECRET + of_others
+    (tmp_path / "secret").write_text(secret)
+    quorum = Quorum(2, secret=secret)
+    first = quorum.nodes[0]
+    first.settings["secret"] = QUORUM_SECRET + of_node
+    with running(quorum), app() as upstream, member(first, upstream, secret, "shop", leads=False) as sidecar:
+        wait_until(lambda: sidecar.json("/rollout")["registered"], DEADLINE, "the registration")
+        assert ctl([first], secret, "status").returncode == 0
+        assert ctl([first], None, "--secret-file", tmp_path / "secret", "status").returncode == 0
+        token = post(first, "/auth/authenticate", password=secret)["token"]
+        assert post(first, "/auth/status", {"Authorization": token})["enabled"]
+
+
 def test_a_sidecar_leads_and_registers_with_one_secret_of_its_list(node):
     before = node.metric(ANONYMOUS)
     with app() as upstream, member(node, upstream, [OTHER, QUORUM_SECRET], "shop") as sidecar:

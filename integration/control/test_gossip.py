@@ -101,6 +101,11 @@ def test_three_rolling_restarts_rotate_the_key(start):
             + a.admin("/config?format=toml").body.decode())
 
 
+def test_a_key_means_the_same_with_a_last_newline(start):
+    a = start(Member("a"))
+    agree([a, start(Member("b", [a], keys=[KEY + "\n"]))])
+
+
 def test_a_caller_with_a_wrong_key_is_not_ready_until_it_has_joined(start):
     a = start(Member("a"))
     caller = start(Member("caller", [a], service="shop", keys=["n" * 40]))

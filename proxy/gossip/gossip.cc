@@ -3,6 +3,7 @@
 #include <algorithm>
 
 #include "base/log.h"
+#include "base/secret.h"
 #include "base/sha256.h"
 #include "config/text/syntax.h"
 #include "control/swim/wire.h"
@@ -54,7 +55,7 @@ Gossip::Gossip(uv::Loop& loop, const config::Settings& settings, Discovery& disc
       discovery_(discovery),
       health_(health),
       hooks_(std::move(hooks)),
-      port_(loop, settings_.keys,
+      port_(loop, spellings_to_accept(settings_.keys),
             {[this](const uv::SocketAddress& from, const mesh::Envelopes::Packet& packet) {
                  on_packet(from, packet);
              },

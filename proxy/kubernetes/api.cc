@@ -6,6 +6,7 @@
 #include <fmt/format.h>
 
 #include "base/bytes.h"
+#include "base/secret.h"
 #include "base/uv/acceptor.h"
 #include "config/text/source.h"
 
@@ -24,7 +25,7 @@ constexpr Duration kWatchSilenceMax = std::chrono::seconds(90);
 Result<std::string> read_word(const std::string& path) {
     Result<std::string> text = config::read_file(path);
     if (!text) return Error{path + " " + text.error().message, text.error().code};
-    if (text->ends_with('\n')) text->pop_back();
+    text->resize(bare_secret(*text).size());
     if (text->empty() || !std::all_of(text->begin(), text->end(), [](char c) { return c > ' ' && c <= '~'; }))
         return Error{path + " does not hold one word"};
     return text;

@@ -7,6 +7,7 @@
 
 #include "base/bytes.h"
 #include "base/log.h"
+#include "base/secret.h"
 #include "base/uv/acceptor.h"
 #include "config/text/source.h"
 #include "config/text/syntax.h"
@@ -45,7 +46,7 @@ class LeaseBackend final : public ElectionBackend, private Timer {
           group_(context.group.name),
           name_(context.node.name),
           address_{published_host(context.listener.host, context.node.address), context.listener.port},
-          secrets_(context.group.secrets),
+          secrets_(spellings_to_offer(context.group.secrets)),
           election_(lease_election_settings(context), uv::random_seed(), uv::read_boot_clock()),
           changed_(std::move(context.changed)) {}
     ~LeaseBackend() override { loop_.cancel(*this); }

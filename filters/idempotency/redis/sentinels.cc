@@ -4,6 +4,7 @@
 
 #include "base/bytes.h"
 #include "base/log.h"
+#include "base/secret.h"
 #include "filters/idempotency/redis/connection.h"
 #include "filters/idempotency/redis/finder.h"
 #include "filters/idempotency/redis/handshake.h"
@@ -41,9 +42,10 @@ Result<config::HostPort> read_address(const redisReply& reply) {
 
 // Returns true if a reply to AUTH will come.
 bool log_in(RedisConnection& connection, const config::StoreSettings& settings) {
-    const bool own = !settings.sentinel_password.empty();
+    const std::string password(bare_secret(settings.sentinel_password));
+    const bool own = !password.empty();
     if (!own && settings.url.password.empty()) return false;
-    connection.command(own ? auth_command({}, settings.sentinel_password)
+    connection.command(own ? auth_command({}, password)
                            : auth_command(settings.url.user, settings.url.password));
     return true;
 }

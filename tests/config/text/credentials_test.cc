@@ -2,6 +2,9 @@
 
 #include <gtest/gtest.h>
 
+#include "config/load.h"
+#include "config/text/syntax.h"
+
 namespace outrider::config::credentials_test {
 namespace {
 
@@ -48,6 +51,24 @@ TEST(Credentials, CallersAreToldApartByNamesToo) {
     for (const char* name :
          {"Signature", "Signature-Input", "X-Hub-Signature-256", "X-CSRF-Token", "X-XSRF-Token", "X-Nonce"})
         EXPECT_TRUE(varies_per_request(name)) << name;
+}
+
+TEST(Credentials, MeanTheSameWithALastNewline) {
+    const auto settings_with = [](const std::string& token) {
+        constexpr std::string_view kFile = R"(
+            listener = [{ name = "in", listen = "127.0.0.1:80" }]
+            cluster = [{ name = "app", endpoints = ["h:1"], health.headers.X-Token = "${TOKEN}" }]
+            [[route]]
+            listener = "in"
+            cluster = "app"
+            match.headers.X-Token = "${TOKEN}"
+            headers.request.set.Authorization = "Bearer ${TOKEN}")";
+        const EnvLookup environment = [&](const std::string&) { return std::optional(token); };
+        return parse(kFile, "file", environment, "host").settings.value();
+    };
+    EXPECT_TRUE(settings_with("sesame\n") == settings_with("sesame"));
+    EXPECT_FALSE(parse_secret(std::string(31, 'k') + "\n"));
+    EXPECT_TRUE(parse_secret(std::string(256, 'k') + "\n"));
 }
 
 }  // namespace

@@ -156,7 +156,7 @@ TEST(RedisUrl, APasswordFromTheEnvironmentIsShownNowhere) {
     EXPECT_THAT(to_toml(*result.settings), Not(HasSubstr("leak")));
     EXPECT_THAT(to_toml(*result.settings), HasSubstr("url = \"redis://me:***@h:6379/0\"\n"));
     EXPECT_THAT(to_toml(*result.settings, Secrets::kShow), HasSubstr("url = \"redis://me:leak@h:6379/0\"\n"));
-    for (const char* password : {"le@ak", "le/ak", "leak%", "le ak", "leak\n"}) {
+    for (const char* password : {"le@ak", "le/ak", "leak%", "le ak", "leak\nx", "leak%\n"}) {
         const LoadResult wrong = parse_text(text, {{"PW", password}});
         ASSERT_FALSE(wrong.settings) << password;
         for (const std::string& line : lines_of(wrong)) {
@@ -165,6 +165,12 @@ TEST(RedisUrl, APasswordFromTheEnvironmentIsShownNowhere) {
         }
     }
     EXPECT_THAT(lines_of(parse_text(text)), ElementsAre(HasSubstr("environment variable PW is not set")));
+}
+
+TEST(RedisUrl, MeansTheSameWithALastNewline) {
+    const RedisUrl bare = parse_redis_url("redis://me:sesame@h").value();
+    EXPECT_EQ(parse_redis_url("redis://me:sesame@h\n").value(), bare);
+    EXPECT_EQ(parse_redis_url("redis://me:sesame\n@h").value(), bare);
 }
 
 }  // namespace

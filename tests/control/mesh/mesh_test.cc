@@ -71,6 +71,15 @@ TEST_F(MeshTest, EachMemberReachesEachOther) {
     EXPECT_TRUE(arrives("a>c " + longest));
 }
 
+TEST_F(MeshTest, ASecretMeansTheSameWithALastNewline) {
+    start("a");
+    start("b", std::string(kSecret) + "\n");
+    meshes_["a"]->send("b", "hello");
+    meshes_["b"]->send("a", "hello");
+    EXPECT_TRUE(arrives("a>b hello"));
+    EXPECT_TRUE(arrives("b>a hello"));
+}
+
 TEST_F(MeshTest, APayloadWaitsForAMemberThatStartsLater) {
     start("a");
     meshes_["a"]->send("b", "early");

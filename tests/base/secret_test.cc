@@ -1,0 +1,45 @@
+#include "base/secret.h"
+
+#include <gmock/gmock.h>
+
+#include "base/hex.h"
+#include "base/sha256.h"
+
+namespace outrider::secret_test {
+namespace {
+
+using testing::ElementsAre;
+using Secrets = std::vector<std::string>;
+
+TEST(Secret, LosesOnlyItsLastLineBreaks) {
+    EXPECT_EQ(bare_secret(" a\nb \r\n"), " a\nb ");
+    EXPECT_EQ(bare_secret("\n"), "");
+    EXPECT_EQ(bare_url("redis://host\n"), "redis://host");
+    EXPECT_EQ(bare_url("postgres://me:sesame\n@host/shop\n"), "postgres://me:sesame@host/shop");
+}
+
+TEST(Secret, HasAProofInCommonWithEachOfItsSpellings) {
+    const Secrets spellings{"d", "d\n", "d\r\n"};
+    for (const std::string& said : spellings) {
+        const std::string proofs = proofs_of(Secrets{"a\n", "b\n", "c\n", said}, "text");
+        for (const std::string& known : spellings)
+            EXPECT_TRUE(share_a_proof(proofs, proofs_of(Secrets{known}, "text")));
+        EXPECT_FALSE(share_a_proof(proofs, proofs_of(Secrets{"d "}, "text")));
+    }
+}
+
+TEST(Secret, StillHasTheProofOfAProcessThatKeepsTheNewline) {
+    std::string older;
+    for (const unsigned char byte : hmac_sha256("a\n", "text"))
+        older += {kHexLower[byte >> 4], kHexLower[byte & 15]};
+    const std::string newer = proofs_of(Secrets{"a\n"}, "text");
+    EXPECT_TRUE(share_a_proof(older, newer));
+    EXPECT_TRUE(share_a_proof(newer, older));
+}
+
+TEST(Secret, StaysFirstAsWrittenAmongTheAcceptedSpellings) {
+    EXPECT_THAT(spellings_to_accept(Secrets{"a\n"}), ElementsAre("a\n", "a", "a\r\n"));
+}
+
+}  // namespace
+}  // namespace outrider::secret_test
