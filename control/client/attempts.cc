@@ -78,6 +78,13 @@ AttemptDecision decide(const AttemptEnd& end, Effect effect, bool maybe_applied)
                                       : AttemptDecision::kDeliver;
 }
 
+bool denies_access(const AttemptEnd& end) {
+    // A port for TLS responds to plain text with 400, and without a gRPC code.
+    const bool expects_tls = end.http_status == 400 && end.code == 0;
+    return expects_tls || end.http_status == 401 || end.http_status == 403 ||
+           end.text == api::kTokenMissing.text;
+}
+
 bool endpoint_at_fault(const AttemptEnd& end) {
     if (end.kind != AttemptEnd::Kind::kResponded) return true;
     return end.http_status != 200 && (refused_before_proposal(end) || uncertain(end));

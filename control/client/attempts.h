@@ -57,6 +57,9 @@ AttemptDecision decide(const AttemptEnd& end, Effect effect, bool maybe_applied 
 // Says whether the endpoint is to blame and should be put into backoff.
 bool endpoint_at_fault(const AttemptEnd& end);
 
+// Says whether the endpoint refuses the caller, and not only this call. Waiting does not mend that.
+bool denies_access(const AttemptEnd& end);
+
 // Says whether this attempt certainly changed nothing.
 bool without_effect(const AttemptEnd& end);
 

@@ -197,6 +197,7 @@ void Client::on_pipeline_gone(Pipeline& pipeline, bool at_fault) {
     const std::size_t endpoint = pipeline.endpoint;
     const std::size_t lane = pipeline.lane;
     endpoints_[endpoint].lanes[lane].pipeline = nullptr;
+    if (pipeline.tls_refused()) was_denied_ = true;
     if (at_fault) picker_.failed(endpoint, loop_.now());
     if (!endpoints_[endpoint].lanes[lane].waiting.empty()) on_connect_failed(endpoint, lane);
 }

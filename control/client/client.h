@@ -137,6 +137,8 @@ class Client final : private PipelineOwner {
     std::size_t outstanding() const { return calls_.size(); }
     // Says why a call failed for the secret. It is empty once a later call has succeeded.
     const std::string& secret_refusal() const { return secret_refusal_; }
+    // True once any endpoint has refused this client's secret, certificate or permissions.
+    bool was_denied() const { return was_denied_; }
 
     // The next three functions serve users that open their own connections (watch.h).
     EndpointPicker& picker() { return picker_; }
@@ -202,6 +204,7 @@ class Client final : private PipelineOwner {
     std::size_t call_bytes_ = 0;
     CallId last_call_ = 0;
     std::string secret_refusal_;
+    bool was_denied_ = false;
     Session session_;
     bool opening_session_ = false;
     // Holds the calls with `once`. Only the first one may be in flight.

@@ -73,6 +73,7 @@ void Client::PendingCall::end_attempt(const AttemptEnd& end, std::string reason)
     if (endpoint_at_fault(end)) client_.picker_.failed(endpoint_, now);
     if (end.kind == AttemptEnd::Kind::kResponded && !endpoint_at_fault(end))
         client_.picker_.succeeded(endpoint_);
+    if (denies_access(end)) client_.was_denied_ = true;
     const AttemptDecision decision = decide(end, effect_, maybe_applied_);
     note_reason(end, reason, now);
     if (decision == AttemptDecision::kNewSession && now < deadline_ && ++sessions_lost_ <= kSessionsLostMax) {

@@ -320,6 +320,14 @@ void Participant::mark(Instant now, const Candidate* trial) {
     saved_.crashes = saved_.trying == crashed_ ? crashes_ : 0;
 }
 
+// An outage ends by itself, but a refusal lasts. A deploy with a wrong secret would replace the service's
+// version by the own file on every pod. A sidecar that serves already goes on, since all pods may be refused
+// at once.
+bool Participant::locked_out() const {
+    const bool knows_version = informed_ || saved_.current.id.number != 0 || saved_.never_rolled_out;
+    return denied_ && !knows_version && (!started_ || suspended());
+}
+
 // Returns what to serve outside of trials, or nothing while the start waits.
 std::optional<Version> Participant::wanted(Instant now) const {
     const Candidate& committed = *current();
@@ -327,6 +335,7 @@ std::optional<Version> Participant::wanted(Instant now) const {
     const bool missed = in_doubt() && saved_.accepted.id != crashed_ && !bug(Bug::kForgetsItsVote);
     const bool sure = (saved_.current.id.number != 0 || saved_.never_rolled_out) && !missed;
     if (!started_ && !informed_ && now < (sure ? start_by_ : long_start_by_)) return std::nullopt;
+    if (locked_out()) return Version::none();
     if (committed.good()) return committed.version;
     if (!committed.why.empty()) {
         if (bug(Bug::kFallsBack) && !started_) return Version{};
@@ -375,6 +384,10 @@ bool Participant::busy() const {
 }
 
 std::string Participant::not_ready() const {
+    if (locked_out()) {
+        return "the quorum refuses this sidecar, so the service's version is unknown; check control.secret, "
+               "control.tls and the certificate";
+    }
     if (!started_) return "waiting for the service's version from the quorum";
     if (suspended()) {
         const Lines why = refusal();

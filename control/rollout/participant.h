@@ -13,6 +13,7 @@
 //   * `current` and `trying` are durable before a version is served. Rolling back a trial does not wait for
 //     the disk.
 //   * After kCrashesMax crashes in a row, each within kProbation of its start, a version rests for kRetry.
+//   * A new sidecar that the quorum refuses never begins to serve its own file.
 //   * With public keys, each version from the quorum or from gossip needs a signature. Without keys, gossip
 //     brings no version (tests/sim/sim_versions.cc).
 #pragma once
@@ -112,6 +113,8 @@ class Participant {
     void on_served(Instant now, const Version& version, Lines why);
     // The sidecar's own file has changed, so all checks are void.
     void on_reloaded();
+    // The quorum has refused this sidecar's secret or certificate.
+    void on_denied() { denied_ = true; }
     // Call this before the first poll(), and after each reload.
     void trust(Lines public_keys);
     // Takes the offer() of the gossip member at `from`. If this returns a SHA-256, ask that member for the
@@ -185,6 +188,7 @@ class Participant {
     std::optional<Serve> follow(Instant now);
     void vote();
     bool in_doubt() const { return saved_.accepted.id.number > saved_.current.id.number; }
+    bool locked_out() const;
     bool all_saved() const { return !saving_ && disk_ == saved_; }
 
     const Settings settings_;
@@ -214,6 +218,7 @@ class Participant {
     Instant retry_at_;
     std::uint64_t round_ = 0;
     bool informed_ = false;
+    bool denied_ = false;
     bool offered_ = false;  // gossip has confirmed a commit
     bool started_ = false;
     bool confirmed_ = false;  // it has served the quorum's version

@@ -6,12 +6,12 @@ import subprocess
 
 import pytest
 
-from harness import free_port, toml_table
+from harness import clock, free_port, toml_table
 from harness.clock import DEADLINE
 from harness.pki import (ADMIN, DOMAIN, LEDGER, ROOT, STRANGER, WEB, TlsClient, TlsSidecar, client_context,
                          tls_section)
-from harness.quorum import ControlNode, Quorum, Refused, refused, text
-from harness.sidecar import app, ask, cluster, route, run, wait_until
+from harness.quorum import QUORUM_SECRET, ControlNode, Quorum, Refused, refused, text
+from harness.sidecar import Sidecar, app, ask, cluster, route, run, wait_until
 from harness.wire import RawClient
 
 CORE = ROOT.issue(f"{DOMAIN}/core", "localhost", "127.0.0.1")
@@ -214,6 +214,31 @@ def test_an_operator_rolls_out_to_a_sidecar(node, tmp_path):
         assert ask(client).body == b"own"
         assert ctl(node, *words).returncode == 0
         wait_until(lambda: ask(client).body == b"new", 30, "the version")
+
+
+@pytest.mark.parametrize("mistake", ["no secret", "wrong secret", "no TLS", "wrong certificate"])
+def test_a_new_sidecar_that_the_quorum_refuses_stays_unready(mistake):
+    own = STRANGER.issue(WEB.name) if mistake == "wrong certificate" else WEB
+    control = {"tls": "off" if mistake == "no TLS" else "mutual"}
+    if mistake != "no secret":
+        control["secret"] = "w" * 32 if mistake == "wrong secret" else QUORUM_SECRET
+    with running(Quorum(1, TlsNode, tls="mutual", secret=QUORUM_SECRET)) as quorum:
+        # The second node is down, which must not turn the refusal into an outage.
+        control["endpoints"] = [f"127.0.0.1:{port}" for port in (quorum.nodes[0].port, free_port())]
+        files = {"certificate": str(own.certificate), "key": str(own.key), "ca": str(ROOT.ca)}
+        sidecar = Sidecar(toml_table("[node]", {"name": "a", "service": "shop"}) + toml_table("[tls]", files)
+                          + toml_table("[control]", control) + route(respond={"body": "own"}))
+        sidecar.ready = lambda: True  # it never gets ready
+
+        def says_why():
+            with contextlib.suppress(OSError):
+                return b"the quorum refuses this sidecar" in sidecar.admin("/ready").body
+
+        with sidecar:
+            wait_until(says_why, DEADLINE, "the reason")
+            clock.advance(30)
+            assert sidecar.get().status == 503
+            assert sidecar.admin("/ready").status == 503
 
 
 def test_sidecars_elect_and_hand_over_by_tls(node):

@@ -80,6 +80,7 @@ void Rollouts::reloaded(const config::Settings& settings) {
 
 void Rollouts::on_timeout(Instant now) {
     if (!own_file_) look_at_own_file();
+    if (quorum_.was_denied()) participant_->on_denied();
     end_lookups(now);
     Participant::Condition condition = hooks_.condition();
     observe_health(now, condition.ready);
@@ -290,8 +291,9 @@ void Rollouts::carry_out(const Participant::Serve& serve) {
     const rollout::Version& version = serve.version;
     rollout::Lines why = hooks_.serve(version);
     if (version == rollout::Version::none()) {
-        log_error("cannot serve version {} of {}, so every request gets 503",
-                  participant_->committed().id.number, keys_.service);
+        const std::uint64_t number = participant_->committed().id.number;
+        log_error("cannot serve {} of {}, so every request gets 503",
+                  number == 0 ? "the current version" : fmt::format("version {}", number), keys_.service);
     } else if (why.empty()) {
         log_info("serving version {} of {}{}", version.id.number, keys_.service,
                  version.text ? "" : ": the routes of the own file");

@@ -155,6 +155,52 @@ TEST_F(Shell, WithoutAStoredVersionTheOwnFileComesAfterThirtySeconds) {
     EXPECT_EQ(core->doubt(), "");
 }
 
+TEST_F(Shell, ANewSidecarThatTheQuorumRefusesStaysUnreadyUntilItIsAdmitted) {
+    reachable = false;
+    core->on_denied();
+    for (const Duration time : {0s, 30s, 600s}) {
+        run(time);
+        EXPECT_THAT(core->not_ready(), HasSubstr("the quorum refuses this sidecar"));
+    }
+    EXPECT_TRUE(core->suspended());
+    reachable = true;
+    run(601s);
+    EXPECT_EQ(core->serving().id, id);
+    EXPECT_EQ(core->not_ready(), "");
+}
+
+TEST_F(Shell, ARefusedSidecarServesItsStoredVersion) {
+    run(0s);
+    reachable = false;
+    crash();
+    core->on_denied();
+    run(2s);
+    EXPECT_EQ(core->serving().id, id);
+    EXPECT_EQ(core->not_ready(), "");
+}
+
+TEST_F(Shell, ARefusalDoesNotStopASidecarThatServes) {
+    reachable = false;
+    run(30s);
+    core->on_denied();
+    run(31s);
+    EXPECT_EQ(core->not_ready(), "");
+}
+
+TEST_F(Shell, ARefusedSidecarTakesASignedVersionFromGossip) {
+    const std::string private_key = ed25519::new_private_key();
+    core->trust({ed25519::public_key_of(private_key)});
+    reachable = false;
+    core->on_denied();
+    run(30s);
+    ASSERT_TRUE(core->on_offer(
+        "b", encode(Current{.id = id, .signature = sign_commit(private_key, keys, id, "now")})));
+    core->on_offered_text("b", text);
+    run(31s);
+    EXPECT_EQ(core->serving().id, id);
+    EXPECT_EQ(core->not_ready(), "");
+}
+
 TEST_F(Shell, AServiceWithoutARolloutStartsAfterTwoSeconds) {
     id = {};
     run(0s);
