@@ -50,6 +50,12 @@ std::string json_line(const proxy::Json& value) {
     return printable_json(value.dump(-1, ' ', false, proxy::Json::error_handler_t::replace)) + "\n";
 }
 
+// docs/reference/ctl.md lists these codes.
+int exit_code_for(Command::Outcome outcome) {
+    if (outcome == Command::Outcome::kDone) return 0;
+    return outcome == Command::Outcome::kPartial ? 3 : 1;
+}
+
 class RolloutRun final : private Timer {
   public:
     RolloutRun(CtlRun& run, RolloutCommand given)
@@ -91,7 +97,8 @@ class RolloutRun final : private Timer {
     void step() {
         for (const Command::Line& line : command_->take_lines())
             print(line);
-        if (const auto outcome = command_->outcome()) return end(*outcome == Command::Outcome::kDone ? 0 : 1);
+        const std::optional<Command::Outcome> outcome = command_->outcome();
+        if (outcome) return end(exit_code_for(*outcome));
         if (const auto txn = command_->poll(run_.loop().now())) {
             client::transact(run_.client(), *txn, kRolloutCallTimeout,
                              [this](const Result<rollout::TxnResult>& reply) {

@@ -18,6 +18,8 @@ namespace {
 constexpr Duration kDelayPerSidecar = 300us;  // a read returns every report
 constexpr Duration kFailureBackoff = 300ms;
 constexpr Duration kRollbackTimeout = 2s;
+// A sidecar that died at the commit has lost its registration after this time.
+constexpr Duration kProofOfLife = kLease + 2s;
 constexpr unsigned kFailedWritesMax = 5;
 constexpr std::size_t kDropsMax = 100;  // etcd allows 128 operations
 constexpr std::size_t kRemarksMax = 20;
@@ -203,11 +205,16 @@ std::vector<store::Op> Command::commit_writes() const {
 
 // ---- waiting for the sidecars -----------------------------------------------------------------------------
 
-void Command::await_commit(Duration gap_max) {
+void Command::await_commit(std::optional<Duration> gap_max) {
     const std::uint64_t number = next_.id.number;
-    const Line result{"done",
-                      fmt::format("version {} is in use; `rollout status` shows who serves it", number)};
-    ending_ = Ending{number, Outcome::kDone, result, true, gap_max};
+    const Line result{
+        .step = gap_max ? "done" : "partial",
+        .text = fmt::format("version {} is in use; `rollout status` shows who serves it", number)};
+    ending_ = Ending{.number = number,
+                     .outcome = gap_max ? Outcome::kDone : Outcome::kPartial,
+                     .result = result,
+                     .committed = true,
+                     .gap_max = gap_max};
     stage_began_ = now_;
 }
 
@@ -223,53 +230,90 @@ void Command::watch_return() {
     if (!served || ending_->number == 0 || now_ - stage_began_ >= kRollbackTimeout) end_wait();
 }
 
-void Command::watch_commit() {
-    if (!plan_.reads_sidecars) return end_wait();
+Command::Spread Command::spread() const {
     const std::uint64_t number = ending_->number;
-    std::size_t serving = 0;
-    Remarks behind;
-    bool refused = false, expected = false;
+    Spread out;
+    const auto add = [this](Lines& names, const std::string& name) {
+        if (!listed(plan_.without, name)) names.push_back(name);
+    };
     for (const auto& [name, sidecar] : view_.sidecars) {
         const Report& report = sidecar.report.value;
         if (report.draining) continue;
         if (report.committed.id.number >= number && report.committed.id != next_.id &&
             view_.current->id == next_.id) {
             // Only a restored quorum is behind a sidecar. At the same number, the sidecar may still follow.
-            refused = true;
-            expected |= report.committed.id.number == number;
-            behind["has a version that the quorum has lost; run the command again"].push_back(name);
+            out.refused = true;
+            add(report.committed.id.number == number ? out.pending : out.refusing, name);
+            out.remarks["has a version that the quorum has lost; run the command again"].push_back(name);
         } else if (report.serves == number || is_older(number, report.serves)) {
-            ++serving;
+            ++out.serving;
         } else if (report.checked.number == number && !report.why.empty()) {
-            refused = true;
-            behind[fmt::format("not on version {}: {}", number, report.why.front())].push_back(name);
+            out.refused = true;
+            add(out.refusing, name);
+            out.remarks[fmt::format("not on version {}: {}", number, report.why.front())].push_back(name);
         } else {
-            expected |= !listed(plan_.without, name);
-            behind[fmt::format("not on version {} yet: dead, slow or cut off; see `rollout status`", number)]
+            add(out.pending, name);
+            out.remarks[fmt::format("not on version {} yet: dead, slow or cut off; see `rollout status`",
+                                    number)]
                 .push_back(name);
         }
     }
     for (const auto& [name, serves] : view_.unregistered()) {
-        serving += serves == number ? 1 : 0;
-        expected |= serves < number && !public_key_.empty() && !listed(plan_.without, name);
+        // A later commit may have overtaken this one.
+        if (serves >= number && serves <= view_.current->id.number) {
+            ++out.serving;
+        } else {
+            add(out.unregistered, name);
+        }
     }
-    if (serving > std::exchange(ending_->serving, serving)) ending_->progress_at = now_;
-    const bool recent = serving == 0 || now_ - ending_->progress_at < ending_->gap_max;
-    if (expected && recent && now_ - stage_began_ < kSilence) return;
-    for (std::string& line : remark_lines(behind))
+    return out;
+}
+
+void Command::watch_commit() {
+    if (!plan_.reads_sidecars) return end_wait();
+    Spread found = spread();
+    Ending& ending = *ending_;
+    std::erase_if(ending.awaited, [this](const std::string& name) { return view_.sidecars.contains(name); });
+    ending.awaited.insert(found.pending.begin(), found.pending.end());
+    if (found.serving > ending.serving) ending.progress_at = now_;
+    ending.serving = found.serving;
+
+    const Duration waited = now_ - stage_began_;
+    const bool stalled = ending.gap_max && found.serving != 0 && now_ - ending.progress_at >= *ending.gap_max;
+    if (!found.pending.empty() && !stalled && waited < (ending.gap_max ? kSilence : kProofOfLife)) return;
+    if (!found.unregistered.empty() && waited < kSilence) return;
+    end_commit(std::move(found));
+}
+
+void Command::end_commit(Spread spread) {
+    const std::uint64_t number = ending_->number;
+    const Unregistered in_gossip = view_.unregistered();
+    for (const std::string& name : ending_->awaited) {
+        if (view_.sidecars.contains(name) || in_gossip.contains(name)) continue;
+        spread.remarks[fmt::format("vanished without version {}: dead or cut off", number)].push_back(name);
+    }
+    for (std::string& line : remark_lines(spread.remarks))
         say("warning", std::move(line));
-    if (const Lines names = view_.left_behind(); !names.empty())
-        say("warning", left_behind_line(names, view_.current->id.number));
-    if (serving == 0 && refused) {
+    const Lines left_behind = view_.left_behind();
+    if (!left_behind.empty()) say("warning", left_behind_line(left_behind, view_.current->id.number));
+    if (spread.serving == 0 && spread.refused) {
         return finish(
             Outcome::kUnserved, "failed",
             fmt::format("version {} is current, but no sidecar serves it, and a new one may not start; "
                         "choose another version with `rollout undo --to` or `rollout apply`",
                         number));
     }
-    finish(Outcome::kDone, "done",
-           fmt::format("{} {} version {}", with_commas(serving),
-                       serving == 1 ? "sidecar serves" : "sidecars serve", number));
+    Lines lacking = std::move(spread.unregistered);
+    if (!ending_->gap_max) {
+        lacking.insert(lacking.end(), spread.pending.begin(), spread.pending.end());
+        lacking.insert(lacking.end(), spread.refusing.begin(), spread.refusing.end());
+    }
+    const std::string served = fmt::format("{} {} version {}", with_commas(spread.serving),
+                                           spread.serving == 1 ? "sidecar serves" : "sidecars serve", number);
+    if (lacking.empty()) return finish(Outcome::kDone, "done", served);
+    finish(Outcome::kPartial, "partial",
+           fmt::format("{}, but not {}. The version stays current; repair or stop each sidecar that lacks it",
+                       served, some_names(lacking)));
 }
 
 }  // namespace outrider::rollout

@@ -10,6 +10,7 @@
 //   * No key can use up the version numbers.
 #pragma once
 
+#include <set>
 #include <utility>
 
 #include "base/random.h"
@@ -37,12 +38,16 @@ struct Plan {
     std::string private_key;  // empty: nothing is signed
 };
 
+// Maps a sentence to the sidecars that said it, since most of them say the same.
+using Remarks = std::map<std::string, std::vector<std::string>>;
+
 class Command {
   public:
     static constexpr Duration kSilence = 10s;
 
     // kUnserved: the version is committed, but every sidecar refuses it or is silent.
-    enum class Outcome : std::uint8_t { kDone, kFailed, kUnknown, kUnserved };
+    // kPartial: the version is committed, but live sidecars outside Plan::without lack it.
+    enum class Outcome : std::uint8_t { kDone, kFailed, kUnknown, kUnserved, kPartial };
     // One line for the operator.
     struct Line {
         std::string step;
@@ -83,8 +88,10 @@ class Command {
     void say(std::string step, std::string text, bool timed = false);
     void finish(Outcome outcome, std::string step, std::string text);
     // The decision stands. These two wait a moment for the sidecars, so that a script finds them changed.
-    // Once a sidecar serves the version, each further one must follow within `gap_max`.
-    void await_commit(Duration gap_max);
+    // An undo gives `gap_max`: once a sidecar serves the version, each further registered one must follow
+    // within that time. That is too short to tell the dead from the living, so registered sidecars then cause
+    // no kPartial.
+    void await_commit(std::optional<Duration> gap_max = {});
     void await_return(std::uint64_t tried, Outcome outcome, Line result);
 
     // These two need a view with the keys of all versions.
@@ -113,11 +120,23 @@ class Command {
         Outcome outcome = Outcome::kDone;
         Line result;  // if the wait is cut short
         bool committed = false;
-        Duration gap_max{};
+        std::optional<Duration> gap_max{};
         std::size_t serving = 0;
         Instant progress_at{};
+        std::set<std::string> awaited{};  // registered without the version
+    };
+    // Says where the sidecars stand after a commit. The lists leave out Plan::without.
+    struct Spread {
+        std::size_t serving = 0;
+        Lines pending;  // registered, and may follow
+        Lines refusing;
+        Lines unregistered;    // alive in gossip
+        bool refused = false;  // also by Plan::without
+        Remarks remarks;
     };
 
+    Spread spread() const;
+    void end_commit(Spread spread);
     void watch_commit();
     void watch_return();
     void end_wait() { finish(ending_->outcome, ending_->result.step, ending_->result.text); }
@@ -134,8 +153,6 @@ class Command {
 // Returns "a, b, c", or "a, b, c, d, e and 25 more".
 std::string some_names(const std::vector<std::string>& names);
 
-// Maps a sentence to the sidecars that said it, since most of them say the same.
-using Remarks = std::map<std::string, std::vector<std::string>>;
 Lines remark_lines(const Remarks& remarks);
 
 // Returns the warning about View::left_behind().

@@ -121,7 +121,7 @@ void Coordinator::confirm_proposal() {
 
 void Coordinator::lead() {
     if (!owns_next()) {
-        if (commit_sent_ && view_.current->id == next_.id) return await_commit(kSilence);
+        if (commit_sent_ && view_.current->id == next_.id) return await_commit();
         return interrupt(
             "`rollout abort` or `rollout undo` ended the rollout, or the quorum ended the lease of this "
             "command");
@@ -174,7 +174,7 @@ void Coordinator::withdraw() {
     }
     if (!read_record_) return;
     const Stored<Record>& own = view_.versions[next_.id.number];
-    if (commit_sent_ && own->result == kInUse && own->text == plan_.text) return await_commit(kSilence);
+    if (commit_sent_ && own->result == kInUse && own->text == plan_.text) return await_commit();
     commit_sent_ = false;
     if (own && own.modified == proposed_at_ && own->result == kProposed)
         write_ = {{unchanged(keys.version(next_.id.number), own.modified)}, {record(next_.id, result)}, {}};

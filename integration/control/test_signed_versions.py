@@ -106,7 +106,10 @@ def test_a_cut_off_sidecar_without_keys_is_named(service, key, signs):
     far = add(service, cut=True)
     until(lambda: far.member in reported(service), "a report")
     warning = "ledger-1: alive in gossip, but not registered and not on version 1"
-    service.apply(says("one"), "--now", *(*key.option, "--without", far.member) * signs).ends(0, warning)
+    if signs:
+        service.apply(says("one"), "--now", *key.option, "--without", far.member).ends(0, warning)
+    else:
+        service.apply(says("one"), "--now").ends(3, warning, "partial 1 sidecar serves", "but not ledger-1")
     service.ctl("status").ends(0, warning)
     assert warning in run("ctl", "--endpoints", service.quorum.endpoints, "fleet").stdout
     assert far.view()["serves"] == 0

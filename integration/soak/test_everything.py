@@ -340,7 +340,7 @@ class World(contextlib.ExitStack):
     def check(self):
         for command in self.commands:
             command.signal(signal.SIGINT)
-            assert command.wait(DEADLINE) in (0, 1, -signal.SIGINT)
+            assert command.wait(DEADLINE) in (0, 1, 3, -signal.SIGINT)
             print(*command.ends(command.child.returncode).splitlines()[-1:])
         for node in self.nodes:
             wait_until(lambda: not any(map(scrape(node).sum, (f"outrider_{name}" for name in GAUGES))),

@@ -482,8 +482,10 @@ class Service {
     void check_ending(const Operator& one) {
         const VersionId& id = one.core->version();
         if (restored_at_ != Instant{} || id.number == 0) return;
+        const bool claims_commit = one.core->outcome() == Command::Outcome::kDone ||
+                                   one.core->outcome() == Command::Outcome::kPartial;
         // Two undos that race share one commit.
-        if (one.core->outcome() == Command::Outcome::kDone && !one.plan.dry_run)
+        if (claims_commit && !one.plan.dry_run)
             expect(one.wish ? committed_.contains(id) : one.committed, one.name + " claims a commit");
         if (one.core->outcome() == Command::Outcome::kFailed)
             expect(!one.committed, one.name + " denies its commit");

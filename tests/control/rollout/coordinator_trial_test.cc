@@ -1,3 +1,5 @@
+#include <functional>
+
 #include <gmock/gmock.h>
 
 #include "control/rollout/coordinator.h"
@@ -22,6 +24,9 @@ class Rollout {
     Rollout(std::vector<Member> members, std::size_t canaries, std::uint64_t seed = 1,
             const std::string& objection = {})
         : members_(std::move(members)), coordinator_(plan_with(canaries, objection), {7}, seed, kStart) {}
+    // Rolls out to three sidecars with --now.
+    explicit Rollout(const Lines& without)
+        : members_(3), coordinator_(plan_without(without), {7}, 1, kStart) {}
 
     std::vector<std::string> canaries() {
         while (next_.canaries.empty() && step())
@@ -32,9 +37,19 @@ class Rollout {
     std::string finish() {
         while (step())
             continue;
-        return coordinator_.take_lines().back().text;
+        const std::vector<Command::Line> lines = coordinator_.take_lines();
+        for (const Command::Line& line : lines)
+            output += line.step + " " + line.text + "\n";
+        return lines.back().text;
     }
+    std::optional<Command::Outcome> outcome() const { return coordinator_.outcome(); }
+    const Current& current() const { return current_; }
+    void interrupt() { coordinator_.abort(now_, "interrupted"); }
     Duration elapsed() const { return now_ - kStart; }
+
+    // Changes each report before it is written. `process` is the sidecar's name; clearing it ends the lease.
+    std::function<void(Report&)> edit = [](Report&) {};
+    std::string output;
 
   private:
     static constexpr Instant kStart{100s};
@@ -46,6 +61,13 @@ class Rollout {
         plan.text = "routes";
         plan.canary_count = canaries;
         plan.watch = 20s;
+        return plan;
+    }
+
+    static Plan plan_without(const Lines& without) {
+        Plan plan = plan_with(0, "");
+        plan.trial = false;
+        plan.without = without;
         return plan;
     }
 
@@ -64,9 +86,11 @@ class Rollout {
             report.counts.version = next_.id.number;
             report.counts.canary = listed(next_.canaries, name);
             report.counts.millis = static_cast<std::uint64_t>(elapsed() / kReportEvery) * 5000;
-            report.serves = report.counts.canary ? next_.id.number : 0;
+            report.serves = report.counts.canary ? next_.id.number : current_.id.number;
+            edit(report);
             set(keys_.registry() + name, encode(Registration{name, "a:1", members_[i].ready}), {9});
             set(keys_.reports() + name, encode(report), {9});
+            if (report.process.empty()) stored_.erase(keys_.registry() + name);
         }
     }
 
@@ -81,6 +105,7 @@ class Rollout {
         }
         const auto next = stored_.find(keys_.next());
         decode(next == stored_.end() ? "" : next->second.value, next_);
+        if (stored_.contains(keys_.current())) decode(stored_[keys_.current()].value, current_);
         write_reports();
         TxnResult reply{{2}, {}};
         for (const auto& [key, entry] : stored_)
@@ -95,6 +120,7 @@ class Rollout {
     Instant now_ = kStart;
     std::map<std::string, store::KeyValue> stored_;
     Next next_;
+    Current current_;
 };
 
 TEST(Trial, DrawsCanariesThatGetRequests) {
@@ -130,6 +156,64 @@ TEST(Trial, IsRolledBackAfterThreeWatchPeriodsWithoutRequests) {
 
 TEST(Coordinator, RefusesALossThatOlderSidecarsAccept) {
     EXPECT_EQ(Rollout({{}, {}}, 1, 1, "this needs --allow callers").finish(), "this needs --allow callers");
+}
+
+TEST(Commit, IsPartialIfGossipSeesASidecarWithoutTheVersionForTenSeconds) {
+    Rollout rollout(Lines{"excused"});
+    rollout.edit = [](Report& report) { report.unregistered = {{"excused", 0}, {"far", 0}}; };
+    EXPECT_THAT(rollout.finish(), HasSubstr("3 sidecars serve version 1, but not far."));
+    EXPECT_EQ(rollout.outcome(), Command::Outcome::kPartial);
+    EXPECT_GE(rollout.elapsed(), 10s);
+    EXPECT_LE(rollout.elapsed(), 12s);
+}
+
+TEST(Commit, IsDoneIfACutOffSidecarFollowsInTime) {
+    Rollout rollout(Lines{});
+    rollout.edit = [&](Report& report) { report.unregistered["far"] = rollout.elapsed() < 9s ? 0 : 1; };
+    EXPECT_EQ(rollout.finish(), "4 sidecars serve version 1");
+}
+
+TEST(Commit, IsPartialIfARegisteredSidecarLacksTheVersionAndIsNotExcused) {
+    for (const bool excused : {false, true}) {
+        Rollout rollout(excused ? Lines{"1"} : Lines{});
+        rollout.edit = [](Report& report) {
+            if (report.process == "1") report.serves = 0;
+        };
+        rollout.finish();
+        EXPECT_EQ(rollout.outcome(), excused ? Command::Outcome::kDone : Command::Outcome::kPartial);
+    }
+}
+
+TEST(Commit, IsPartialIfASidecarCannotSwitch) {
+    Rollout rollout(Lines{});
+    rollout.edit = [&](Report& report) {
+        if (report.process != "1" || report.serves == 0) return;
+        report.serves = 0;
+        report.checked = rollout.current().id;
+        report.why = {"no such store"};
+    };
+    EXPECT_THAT(rollout.finish(), HasSubstr("but not 1."));
+}
+
+TEST(Commit, IsDoneIfASidecarDiedAfterItsVote) {
+    Rollout rollout(Lines{});
+    rollout.edit = [&](Report& report) {
+        if (report.process != "1") return;
+        report.serves = 0;
+        if (rollout.elapsed() > kLease + 2s) report.process.clear();
+    };
+    EXPECT_EQ(rollout.finish(), "2 sidecars serve version 1");
+    EXPECT_THAT(rollout.output, HasSubstr("warning 1: vanished without version 1"));
+}
+
+TEST(Commit, IsPartialIfItsWaitIsInterrupted) {
+    Rollout rollout(Lines{});
+    rollout.edit = [&](Report& report) {
+        report.serves = 0;
+        if (rollout.elapsed() == 5s) rollout.interrupt();
+    };
+    rollout.finish();
+    EXPECT_EQ(rollout.outcome(), Command::Outcome::kPartial);
 }
 
 }  // namespace

@@ -125,6 +125,19 @@ TEST_F(UndoTest, NamesThoseWhoDoNotFollowAndWaitsBriefly) {
     EXPECT_LT(now_, Instant{4s});
 }
 
+TEST_F(UndoTest, IsPartialIfGossipSeesASidecarWithTheBadVersion) {
+    commit(1, "good");
+    commit(2, "bad");
+    report("a", 2);
+    const std::string said = run({}, [this] {
+        Report witness;
+        witness.serves = view().current->id.number;
+        witness.unregistered["far"] = 2;
+        set(keys_.reports() + "a", encode(witness), kSidecars);
+    });
+    EXPECT_EQ(outcome_, Command::Outcome::kPartial) << said;
+}
+
 TEST_F(UndoTest, FailsIfEverySidecarRefuses) {
     commit(1, "good");
     commit(2, "bad");
