@@ -141,6 +141,14 @@ std::string literal_of(const Value& value) {
     return toml_string(value.string);
 }
 
+void sort_keys(Value& value) {
+    std::ranges::sort(value.members, {}, &Member::key);
+    for (Value& element : value.elements)
+        sort_keys(element);
+    for (Member& member : value.members)
+        sort_keys(member.value);
+}
+
 void flatten(const Value& table, const std::string& prefix, FlatEntry& out) {
     for (const Member& member : table.members) {
         const std::string key = prefix + key_text(member.key);
@@ -282,6 +290,18 @@ std::string routing_text(std::string_view file) {
     while (out.ends_with("\n\n"))
         out.pop_back();
     return out;
+}
+
+std::string canonical_routing(std::string_view file) {
+    Value document = document_of(file);
+    sort_keys(document);
+    std::vector<std::string> lines;
+    for (const Value& cluster : entries_of(document, "cluster"))
+        lines.push_back("cluster " + literal_of(cluster));
+    std::sort(lines.begin(), lines.end());
+    for (const Value& route : entries_of(document, "route"))
+        lines.push_back("route " + literal_of(route));
+    return joined(lines, "\n");
 }
 
 VersionText version_from(const std::string& name, std::string_view file, std::string_view service) {

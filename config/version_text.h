@@ -22,6 +22,10 @@ Value parse_version(std::string_view text, Diagnostics& diagnostics);
 // sidecar's diagnostics fit the file. A text that is not TOML gives an empty one.
 std::string routing_text(std::string_view file);
 
+// Spells the routes and clusters of a file in one way, whatever its layout and its order of keys or clusters.
+// The result is empty if the text has neither, or is not TOML.
+std::string canonical_routing(std::string_view file);
+
 struct VersionText {
     std::string text;                   // for the quorum
     std::vector<std::string> left_out;  // the other sections

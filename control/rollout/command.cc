@@ -198,9 +198,12 @@ std::vector<store::Op> Command::commit_writes() const {
     const Current& before = view_.current.value;
     const bool repeated = before.id.sha256 == next_.id.sha256;
     const std::string signature = sign_commit(plan_.private_key, plan_.keys, next_.id, plan_.at);
-    return {put(plan_.keys.current(),
-                encode(Current{next_.id, repeated ? before.previous : before.id.number, signature})),
-            drop(plan_.keys.next()), record(next_.id, kInUse, signature)};
+    const Current current{.id = next_.id,
+                          .previous = repeated ? before.previous : before.id.number,
+                          .signature = signature,
+                          .own_files = own_files_of(view_)};
+    return {put(plan_.keys.current(), encode(current)), drop(plan_.keys.next()),
+            record(next_.id, kInUse, signature)};
 }
 
 // ---- waiting for the sidecars -----------------------------------------------------------------------------

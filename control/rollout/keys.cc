@@ -53,8 +53,10 @@ VersionId as_id(const Json& object, const char* number) {
 }
 
 Current as_current(const Json& in) {
-    const Current out{as_id(in, "version"), as_number(json::at(in, "previous")),
-                      as_text(json::at(in, "signature"))};
+    const Current out{.id = as_id(in, "version"),
+                      .previous = as_number(json::at(in, "previous")),
+                      .signature = as_text(json::at(in, "signature")),
+                      .own_files = as_lines(json::at(in, "own_files"), kOwnFilesMax)};
     return out.id.number == 0 ? Current{} : out;
 }
 
@@ -253,6 +255,9 @@ std::string encode(const Report& value) {
                             {"sha256", value.committed.id.sha256},
                             {"signature", value.committed.signature}};
     add_unregistered(out, value.unregistered);
+    const FileDigests& digests = value.digests;
+    out["digests"] = {
+        {"loaded", digests.loaded}, {"deployed", digests.deployed}, {"version", digests.version}};
     return dump(out);
 }
 
@@ -273,6 +278,10 @@ void decode(std::string_view text, Report& out) {
     out.counts = as_counts(json::at(in, "trial"));
     out.requests_per_minute = as_number(json::at(in, "requests_per_minute"));
     out.public_keys = as_lines(json::at(in, "public_keys"), kLinesMax);
+    const Json& digests = json::at(in, "digests");
+    out.digests = {.loaded = as_text(json::at(digests, "loaded"), kDigestBytes),
+                   .deployed = as_text(json::at(digests, "deployed"), kDigestBytes),
+                   .version = as_text(json::at(digests, "version"), kDigestBytes)};
     out.committed = as_current(json::at(in, "committed"));
     for (const auto& one : json::at(in, "unregistered").items()) {
         if (out.unregistered.size() < kUnregisteredMax)
@@ -305,9 +314,9 @@ void decode(std::string_view text, Next& out) {
 }
 
 std::string encode(const Current& value) {
-    return dump_signed(
-        {{"version", value.id.number}, {"sha256", value.id.sha256}, {"previous", value.previous}},
-        value.signature);
+    Json out{{"version", value.id.number}, {"sha256", value.id.sha256}, {"previous", value.previous}};
+    if (!value.own_files.empty()) out["own_files"] = value.own_files;
+    return dump_signed(std::move(out), value.signature);
 }
 
 void decode(std::string_view text, Current& out) {

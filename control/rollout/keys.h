@@ -25,6 +25,8 @@ inline constexpr std::size_t kLineBytesMax = 500;
 inline constexpr std::size_t kNameBytesMax = 260;  // of an alert's id, or a group
 inline constexpr std::size_t kLeadsMax = 32;
 inline constexpr std::size_t kUnregisteredMax = 512;  // in one report
+inline constexpr std::size_t kOwnFilesMax = 256;      // digests in `current`
+inline constexpr std::size_t kDigestBytes = 16;
 inline constexpr std::uint64_t kNumberMax = std::uint64_t{1} << 53;
 inline constexpr std::uint64_t kDryRunsFrom = kNumberMax / 2;
 inline constexpr std::uint64_t kNumberGapMax = 100'000;
@@ -106,6 +108,14 @@ struct OwnFile {
     friend bool operator==(const OwnFile&, const OwnFile&) = default;
 };
 
+// Identifies routes and clusters as they are written, before variables are expanded. A text without any has
+// "".
+struct FileDigests {
+    std::string loaded{};    // the own file in use
+    std::string deployed{};  // the own file on disk
+    std::string version{};   // the served text
+};
+
 // Says how a sidecar is. A report may lag behind by kReportEvery (health_pacer.h).
 struct Health {
     enum class Application : std::uint8_t { kUnknown, kHealthy, kUnhealthy };
@@ -130,6 +140,8 @@ struct Current {
     VersionId id;
     std::uint64_t previous = 0;  // what `undo` restores
     std::string signature{};     // see signatures.h
+    // Lists the digests of the sidecars' own files at the commit (own_files.h). Empty means unknown.
+    Lines own_files{};
 };
 
 // Maps sidecars that gossip sees alive, but that are not registered, to the version that they serve.
@@ -153,6 +165,7 @@ struct Report {
     Lines public_keys{};                    // empty: it needs no signature
     Current committed{};                    // its newest signed commit
     Unregistered unregistered{};            // the lowest versions are kept
+    FileDigests digests{};
 };
 
 // rollouts/SERVICE/next

@@ -17,7 +17,7 @@ constexpr Duration kAlertMemory = 10min;
 // The judge weighs the requests behind "traffic" alerts itself. The other alerts here are about files,
 // operators and clients, and say nothing against a version.
 bool concerns_the_judge(std::string_view id) {
-    constexpr std::array kIgnored{"traffic ", "file", "own file", "paused ", "forwarding "};
+    constexpr std::array kIgnored{"traffic ", "file", "own file", "overridden", "paused ", "forwarding "};
     return std::ranges::none_of(kIgnored, [&](const char* prefix) { return id.starts_with(prefix); });
 }
 

@@ -1,5 +1,7 @@
 #include "control/rollout/own_files.h"
 
+#include <set>
+
 #include <fmt/format.h>
 #include <fmt/ranges.h>
 
@@ -25,18 +27,44 @@ std::string describe(const OwnFile& file) {
     return (weaker.empty() ? "" : "weaker in " + weaker + " and ") + "stricter in " + stricter;
 }
 
+Lines own_files_of(const View& view) {
+    // An undo needs no sidecar.
+    if (view.sidecars.empty()) return view.current->own_files;
+    std::set<std::string> files;
+    for (const auto& [name, sidecar] : view.sidecars) {
+        files.insert(sidecar.report->digests.loaded);
+        files.insert(sidecar.report->digests.deployed);
+    }
+    files.erase("");
+    return files.size() > kOwnFilesMax ? Lines() : Lines(files.begin(), files.end());
+}
+
+bool is_overridden(const FileDigests& digests, std::uint64_t serves, const Current& current) {
+    if (serves != current.id.number || current.own_files.empty()) return false;
+    if (digests.version.empty() || digests.deployed.empty()) return false;
+    return digests.deployed != digests.version && !listed(current.own_files, digests.deployed);
+}
+
 Lines own_file_warnings(const View& view) {
+    Lines overridden;
     std::map<std::string, Lines> names;
     for (const auto& [name, sidecar] : view.sidecars) {
         if (!sidecar.registration || sidecar.report->serves != view.current->id.number) continue;
         if (const std::string how = describe(sidecar.report->own_file); !how.empty())
             names[how].push_back(name);
+        if (is_overridden(sidecar.report->digests, sidecar.report->serves, view.current.value))
+            overridden.push_back(name);
     }
     Lines out;
     for (const auto& [how, sidecars] : names) {
         out.push_back(
             fmt::format("{}: the own file is {} than version {}; make the file and the version agree",
                         some_names(sidecars), how, view.current->id.number));
+    }
+    if (!overridden.empty()) {
+        out.push_back(
+            fmt::format("{}: version {} overrides the changed routes and clusters of the own file. {}",
+                        some_names(overridden), view.current->id.number, kOverriddenAdvice));
     }
     return out;
 }

@@ -1,5 +1,8 @@
 // Describes the sidecars whose own configuration file has other guardrails (config/guardrails.h) than the
-// current version. Pure.
+// current version, or was changed without effect. Pure.
+//
+// Every rollout overrides the files that the sidecars have at that time, and the operator knows that. So a
+// commit records their digests, and only another file counts as *overridden*.
 #pragma once
 
 #include "control/rollout/keys.h"
@@ -8,6 +11,16 @@ namespace outrider::rollout {
 
 // Returns "weaker in callers", "stricter in keys, ranges", both, or "" if no guardrail differs.
 std::string describe(const OwnFile& file);
+
+// Returns Current::own_files for a commit. It is unknown above kOwnFilesMax different files.
+Lines own_files_of(const View& view);
+
+// Says whether the deployed file equals neither the current version nor a file that the sidecars had at its
+// commit. Without a record of those files, or with another version than `current`, the result is false.
+bool is_overridden(const FileDigests& digests, std::uint64_t serves, const Current& current);
+inline constexpr std::string_view kOverriddenAdvice =
+    "Roll the file out with `outrider ctl rollout apply FILE`, or return to each sidecar's own file with "
+    "`outrider ctl rollout undo --to 0`.";
 
 // Returns one sentence for each kind of difference, with the names of the sidecars that serve the current
 // version.

@@ -7,6 +7,7 @@
 #include <fmt/format.h>
 
 #include "control/rollout/bugs.h"
+#include "control/rollout/own_files.h"
 
 namespace outrider::rollout {
 namespace {
@@ -400,6 +401,10 @@ std::string Participant::not_ready() const {
     return presence_.was_registered() || overdue_ ? "" : "waiting for its registration";
 }
 
+bool Participant::file_overridden() const {
+    return is_overridden(digests_, serving_.id.number, presence_.view().current.value);
+}
+
 Lines Participant::refusal() const {
     const Candidate* const committed = current();
     return committed == nullptr ? Lines{} : committed->why;
@@ -418,6 +423,7 @@ Report Participant::report() const {
                vote_.why,         vote_.warnings,     draining_,          meter_.counts()};
     out.requests_per_minute = meter_.per_minute_at_vote();
     out.own_file = own_file_;
+    out.digests = digests_;
     out.guardrails = vote_.guardrails;
     out.no_version = !started_ || suspended();
     out.public_keys = public_keys_;

@@ -124,6 +124,7 @@ class Participant {
     void on_unregistered(Unregistered sidecars) { unregistered_ = std::move(sidecars); }
     // The report carries this comparison with the version that is served.
     void on_own_file(OwnFile differs) { own_file_ = std::move(differs); }
+    void on_digests(FileDigests digests) { digests_ = std::move(digests); }
     // Starts a graceful shutdown, after which only SendTxn effects follow. Returns the final state to save.
     const Saved& leave();
 
@@ -131,6 +132,8 @@ class Participant {
     bool started() const { return started_; }
     const Version& serving() const { return serving_; }
     const OwnFile& own_file() const { return own_file_; }
+    // True if the own file has changed without effect (own_files.h).
+    bool file_overridden() const;
     bool suspended() const { return serving_ == Version::none(); }
     // Returns the newest version that is known to be committed, whether or not it is served.
     const Version& committed() const { return saved_.current; }
@@ -201,6 +204,7 @@ class Participant {
     Unregistered unregistered_;
     Meter meter_;
     OwnFile own_file_;
+    FileDigests digests_;
     std::map<VersionId, Candidate> candidates_;
     Candidate vote_;  // the vote in the report
     Saved saved_;     // desired state on disk

@@ -65,6 +65,36 @@ def test_callers_go_only_with_allow_and_stricter_own_files_are_named(service):
     wait_until(lambda: "own file" not in alerts(first), DEADLINE, "the alert's end", POLL_INTERVAL)
 
 
+@pytest.mark.parametrize("way_out", ["apply", "undo"])
+def test_a_deployed_file_that_a_version_overrides_raises_an_alert(service, way_out):
+    def deploy(name, routes):
+        one = service.new(name, routes).start()
+        assert one.word() == f"one {name}"
+        return one
+
+    before, version = says("own ${NAME}"), says("one ${NAME}")
+    closing = route("admin", match={"path_prefix": "/admin"}, respond={"status": 403}) + before
+    first, = service.start(before, size=1)
+    service.apply(version, "--now").ends(0)
+    for one in first, deploy("same", "# a comment\n" + before), deploy("copied", version):
+        assert "overrides" not in alerts(one)
+    changed = deploy("changed", closing)
+    assert "version 1 overrides" in alerts(changed)
+    assert all(words in changed.page("/overview")[1] for words in ("rollout apply FILE", "undo --to 0"))
+    changed.wait_for_log("version 1 overrides")
+    wait_until(lambda: "changed: version 1 overrides" in service.ctl("status").ends(0), DEADLINE,
+               "the warning", POLL_INTERVAL)
+
+    # A ConfigMap changes without a reload.
+    first.routes = closing
+    first.write()
+    wait_until(lambda: "overrides" in alerts(first), DEADLINE, "the alert", POLL_INTERVAL)
+
+    (service.apply(closing, "--now") if way_out == "apply" else service.ctl("undo", "--to", 0)).ends(0)
+    wait_until(lambda: not any("overrides" in alerts(one) for one in service.all_sidecars)
+               and changed.fetch("/admin", changed.port)[0] == 403, DEADLINE, "the effect", POLL_INTERVAL)
+
+
 def test_keys_and_ranges_need_both_allow_and_now(service):
     def routes(name, start):
         return (route(name, ranges={"key": "path:1", "from": {"": "a", start: "b"}},

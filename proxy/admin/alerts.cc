@@ -354,6 +354,13 @@ void check_rollouts(std::vector<Alert>& out, const Rollouts& rollouts) {
                        "Make room in node.state, or correct its permissions.",
                        {participant.disk_error()}});
     }
+    if (participant.file_overridden()) {
+        out.push_back({.id = "overridden",
+                       .failing = false,
+                       .what = "The file's changed routes and clusters have no effect, because " + version +
+                               " overrides them",
+                       .action = std::string(rollout::kOverriddenAdvice)});
+    }
     // An alert that only canaries have would undo each trial that adds a guardrail.
     if (const std::string how = rollout::describe(rollouts.participant().own_file());
         !how.empty() && !rollouts.participant().canary()) {

@@ -2,8 +2,8 @@
 // rollout::Participant, with its lease, its watch and its files. Runs on the main thread.
 //
 // Invariants:
-//   * Hooks run from the loop, never from within a call of this class. Only `condition` and `health` run
-//     after leave().
+//   * Hooks run from the loop, never from within a call of this class. Only `condition`, `digests` and
+//     `health` run after leave().
 //   * The object lives until the loop has stopped. The quorum's client, discovery and gossip live until
 //     close() completes.
 #pragma once
@@ -38,6 +38,7 @@ class Rollouts final : private Timer {
     };
     struct Hooks {
         std::function<OwnFile()> own_file;
+        std::function<rollout::FileDigests()> digests;  // reads the own file
         std::function<Findings(const Participant::Check&)> check;
         std::function<rollout::Lines(const rollout::Version&)> serve;  // returns errors
         std::function<Participant::Condition()> condition;
@@ -118,6 +119,7 @@ class Rollouts final : private Timer {
     std::string failure_;
     rollout::Lines logged_refusal_;
     bool logged_successor_ = false;
+    bool logged_overridden_ = false;
     std::function<void()> on_closed_;
     bool closed_ = false;
     VersionFiles files_;

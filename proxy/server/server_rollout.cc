@@ -1,9 +1,12 @@
 // Connects the server to its service's versions: it merges them with the local file, and reports the
 // sidecar's condition to Rollouts.
+#include <filesystem>
+
 #include "base/process_limits.h"
 #include "config/guardrails.h"
 #include "config/overlay.h"
 #include "config/text/source.h"
+#include "config/version_text.h"
 #include "proxy/rollout/health.h"
 #include "proxy/rollout/rollouts.h"
 #include "proxy/rollout/route_layout.h"
@@ -57,6 +60,42 @@ rollout::Totals totals_of(const OutcomeTable& table, std::shared_ptr<const rollo
     return out;
 }
 
+// Parses a text only when it has changed.
+class RoutingDigest {
+  public:
+    const std::string& of(std::string_view text) {
+        if (text == text_) return digest_;
+        text_ = text;
+        const std::string routing = config::canonical_routing(text);
+        digest_ = routing.empty() ? "" : rollout::sha256_of(routing).substr(0, rollout::kDigestBytes);
+        return digest_;
+    }
+
+  private:
+    std::string text_;
+    std::string digest_;
+};
+
+class DigestReader {
+  public:
+    // Kubernetes replaces a ConfigMap's file without a reload, so the file on disk counts too.
+    rollout::FileDigests read(const config::ParsedFile& own, const rollout::Version& served) {
+        rollout::FileDigests out;
+        out.loaded = loaded_.of(own.text);
+        out.deployed = out.loaded;
+        if (served.text) out.version = version_.of(*served.text);
+        // A pipe has no second reading, and opening one could block.
+        std::error_code ignored;
+        if (!std::filesystem::is_regular_file(own.name, ignored)) return out;
+        const Result<std::string> on_disk = config::read_file(own.name);
+        if (on_disk && *on_disk != own.text) out.deployed = deployed_.of(*on_disk);
+        return out;
+    }
+
+  private:
+    RoutingDigest loaded_, deployed_, version_;
+};
+
 }  // namespace
 
 Result<void> Server::open_rollouts(const config::Settings& settings) {
@@ -86,6 +125,9 @@ Result<void> Server::open_rollouts(const config::Settings& settings) {
                            config::guardrails_of(config::weakenings(*own, snapshot_->settings))};
         }
         return out;
+    };
+    hooks.digests = [this, reader = DigestReader()]() mutable {
+        return reader.read(own_file_, rollouts_->participant().serving());
     };
     hooks.condition = [this, layout = std::shared_ptr<const rollout::RouteLayout>(),
                        generation = std::uint64_t{0}]() mutable {

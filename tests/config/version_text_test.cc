@@ -88,5 +88,16 @@ TEST(VersionText, ListsEachDifferenceAsItIsWritten) {
                 ElementsAre(R"(~ route 'a': headers.request.set.Authorization = "***" -> "${TOKEN}")"));
 }
 
+TEST(VersionText, HasOneSpellingForEqualRoutesAndClusters) {
+    const std::string a = "[[cluster]]\nname = 'a'\n", b = "[[cluster]]\nname = 'b'\n";
+    const std::string pay = kRoute + "match = { path = '${P}', host = 'h' }\n";
+    const std::string respelled = kRoute + "# why\nmatch.host = \"h\"\nmatch.path = '${P}'\n[drain]\n";
+    EXPECT_EQ(canonical_routing(pay + a + b), canonical_routing(b + respelled + a));
+    EXPECT_NE(canonical_routing(pay + a), canonical_routing(pay + b));
+    EXPECT_NE(canonical_routing(pay + kRoute), canonical_routing(kRoute + pay));
+    EXPECT_THAT(canonical_routing(pay), testing::HasSubstr("${P}"));
+    EXPECT_EQ(canonical_routing("[drain]\n"), "");
+}
+
 }  // namespace
 }  // namespace outrider::config::version_text_test

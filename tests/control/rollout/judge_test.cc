@@ -160,7 +160,7 @@ TEST(Judge, ExcusesAnAlertThatIsOldOrShortOrCommon) {
     EXPECT_TRUE(with_alert([](const Sidecar& one) {
                     return one.tried || (one.index == 1 && one.second > 6);
                 }).committed());
-    for (const char* const id : {"traffic failures pay", "own file", "file"})
+    for (const char* const id : {"traffic failures pay", "own file", "overridden", "file"})
         EXPECT_TRUE(with_alert([](const Sidecar& one) { return one.tried; }, id).committed()) << id;
 }
 
