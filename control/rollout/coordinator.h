@@ -6,6 +6,8 @@
 //   * A trial begins, and a commit takes effect, only if each registered sidecar voted yes. Sidecars in
 //     Plan::without, and those that drain without voting, are exempt.
 //   * Outcome::kDone means that the proposal was committed, or that all sidecars accept a dry run.
+//   * If the version changes guarded routes that have requests, a canary leads their group when the trial
+//   passes.
 //   * A dry run ends after the check, and writes only keys that vanish with its lease.
 #pragma once
 
@@ -62,10 +64,24 @@ class Coordinator final : public Command {
     // coordinator_trial.cc
     bool count_votes();
     void end_check();
+    bool has_busy_canary() const;
     std::vector<std::string> eligible();
     bool watch_canaries();
     void draw();
+    void add_canary(const std::string& name);
     void try_version(bool agreed);
+
+    // coordinator_leaders.cc
+    struct GroupTrial {
+        bool requested = false;  // at any sidecar
+        bool led = false;        // by a canary
+        bool tried = false;      // that canary has served requests
+        std::string recruit;     // a leader that should join
+    };
+    std::set<std::string> changed_groups() const;
+    GroupTrial trial_of(const std::string& group) const;
+    bool add_leaders();
+    bool leaders_have_tried(bool overdue);
 
     Stage stage_ = Stage::kLook;
     store::TxnRequest proposal_;
@@ -81,6 +97,7 @@ class Coordinator final : public Command {
     Line result_;               // why the proposal is withdrawn
     bool read_record_ = false;  // view_ has the proposal's record
     bool renumbered_ = false;
+    bool said_no_leader_ = false;
     std::set<Judge::CanaryResult> said_waiting_;
 };
 

@@ -78,6 +78,21 @@ void Coordinator::end_check() {
     canaries_wanted_ = std::clamp<std::size_t>(plan_.canary_count != 0 ? plan_.canary_count : share, 1,
                                                std::min(kCanariesMax, count - 1));
     enter(Stage::kTry);
+    add_leaders();
+    // Leaders with few requests would hold up the trial, so a busy sidecar joins them.
+    if (!canaries_.empty() && !has_busy_canary())
+        canaries_wanted_ = std::max(canaries_wanted_, std::min(canaries_.size() + 1, kCanariesMax));
+}
+
+bool Coordinator::has_busy_canary() const {
+    std::uint64_t busiest = 0;
+    std::uint64_t busiest_canary = 0;
+    for (const std::string& name : accepting_) {
+        const std::uint64_t rate = view_.sidecars.at(name).report->requests_per_minute;
+        busiest = std::max(busiest, rate);
+        if (canaries_.contains(name)) busiest_canary = std::max(busiest_canary, rate);
+    }
+    return kBusiestShare * busiest_canary >= busiest;
 }
 
 // Returns the sidecars that have not been canaries, the best first and otherwise in random order. A good
@@ -103,25 +118,33 @@ std::vector<std::string> Coordinator::eligible() {
     });
     // One of several busy sidecars stays for the comparison, even if an idle one must be a canary instead.
     const auto busy = std::ranges::count_if(names, is_busy);
-    const auto free = static_cast<std::ptrdiff_t>(canaries_wanted_ - canaries_.size());
+    const auto free = static_cast<std::ptrdiff_t>(canaries_wanted_) - std::ssize(canaries_);
     if (busy >= 2 && busy <= free && free < std::ssize(names))
         std::swap(names.begin()[busy - 1], names.begin()[free]);
     return names;
 }
 
-// Fills the free canary slots, at the start and after sidecars have drained.
+void Coordinator::add_canary(const std::string& name) {
+    canaries_[name] = {.process = view_.sidecars[name].registration->process, .heard = now_};
+    drawn_.insert(name);
+    std::erase(next_.others, name);
+}
+
+// Fills the free canary slots, at the start and after sidecars have drained. Leaders may exceed the slots.
 void Coordinator::draw() {
     const std::vector<std::string> names = eligible();
     const std::size_t others_before = next_.others.size();
     std::erase_if(next_.others, [&](const std::string& name) { return !listed(names, name); });
-    if (canaries_.size() == canaries_wanted_ && next_.others.size() == others_before && others_before != 0)
+    const bool all_named =
+        std::ranges::equal(canaries_, next_.canaries, {}, [](const auto& canary) { return canary.first; });
+    if (all_named && canaries_.size() >= canaries_wanted_ && next_.others.size() == others_before &&
+        others_before != 0)
         return;
     for (const std::string& name : names) {
-        // The last sidecar stays for the comparison, unless the trial would have no canary.
-        if (canaries_.size() < canaries_wanted_ && (canaries_.empty() || name != names.back())) {
-            canaries_[name] = {view_.sidecars[name].registration->process, now_};
-            drawn_.insert(name);
-            std::erase(next_.others, name);
+        // The last sidecar stays for the comparison, unless the trial would have no canary, or no busy one.
+        if (canaries_.size() < canaries_wanted_ &&
+            (canaries_.empty() || name != names.back() || !has_busy_canary())) {
+            add_canary(name);
         } else if (next_.others.size() < kCanariesMax && !listed(next_.others, name)) {
             next_.others.push_back(name);
         }
@@ -130,7 +153,7 @@ void Coordinator::draw() {
     for (const auto& [name, canary] : canaries_)
         chosen.push_back(name);
     if (chosen.empty()) return stop("undone", "all canaries have drained, and no other sidecar is left");
-    const std::string time = next_.canaries.empty() ? to_string(plan_.watch) : "the rest of the trial";
+    const std::string time = now_ == stage_began_ ? to_string(plan_.watch) : "the rest of the trial";
     if (std::exchange(next_.canaries, chosen) != chosen)
         say("try", fmt::format("{}: version {} for {}", some_names(chosen), next_.id.number, time));
 }
@@ -184,7 +207,8 @@ void Coordinator::try_version(bool agreed) {
                    return canary.second.millis != 0 && canary.second.heard >= end - 2s;
                });
     };
-    if (is_over(Judge::kOverdueFactor * plan_.watch)) canary_result = judge_.conclude();
+    const bool overdue = is_over(Judge::kOverdueFactor * plan_.watch);
+    if (overdue) canary_result = judge_.conclude();
     const std::string summary = some_names(next_.canaries) + ": " + judge_.summary();
     if (canary_result == Judge::CanaryResult::kBad) {
         say("try", summary, true);
@@ -195,7 +219,12 @@ void Coordinator::try_version(bool agreed) {
         write_->success = {put_next(next_)};
     } else if (!is_over(plan_.watch)) {
         return;
+    } else if (canary_result != Judge::CanaryResult::kSuspect && add_leaders()) {
+        // The new leader gets a whole trial.
+        enter(Stage::kTry);
+        draw();
     } else if (canary_result == Judge::CanaryResult::kGood) {
+        if (!leaders_have_tried(overdue)) return;
         say("try", summary, true);
         enter(Stage::kCommit);
     } else if (said_waiting_.insert(canary_result).second) {

@@ -45,6 +45,17 @@ bool only_redirects(const Tally& own, const Sample& other) {
            1 - other.share() >= kStarved && successes < kStarved * (1 - other.share());
 }
 
+// A few stray requests beside the guarded ones do not stand for a whole sidecar. RouteJudge still sees them.
+bool has_unguarded_traffic(const Counts& counts) {
+    if (counts.guarded.requests == 0) return counts.all.requests != 0;
+    return (counts.all - counts.guarded).requests >= Judge::kRequestsMin;
+}
+
+std::string failing_share(const Tally& tally) {
+    return fmt::format("{:.1f}% of {}", 100 * sample_of(tally, kRejections).share(),
+                       with_commas(tally.requests));
+}
+
 }  // namespace
 
 std::string with_commas(std::uint64_t number) {
@@ -61,10 +72,12 @@ void Judge::take(Reporter& reporter, const Counts& counts) {
             std::max(rise(0, counts.usual_per_minute) / 60'000,
                      rise(0, before.all.requests) / std::max(1.0, rise(0, before.millis)));
         reporter.window = counts.all - before.all;
+        reporter.unguarded = reporter.window - (counts.guarded - before.guarded);
         reporter.expected = per_milli * rise(before.millis, counts.millis);
         reporter.fresh = true;
         Side& side = counts.canary ? canaries_ : others_;
         side.all += reporter.window;
+        side.unguarded += reporter.unguarded;
         for (const auto& [what, count] : counts.failures) {
             if (side.failures.size() < kKindsMax) side.failures[what] += rise(before.failures[what], count);
         }
@@ -72,7 +85,10 @@ void Judge::take(Reporter& reporter, const Counts& counts) {
         for (const auto& [id, what] : counts.new_alerts) {
             if (before.new_alerts.contains(id)) reporter.lasting_alerts.push_back(id);
         }
-        if (counts.canary) routes_.add_window(before, counts);
+        if (counts.canary) {
+            routes_.add_window(before, counts);
+            reporter.worst_guarded = reporter.guarded.evaluate(before, counts);
+        }
     }
     before = counts;
 }
@@ -123,12 +139,13 @@ Judge::Samples Judge::baseline(bool last_window) const {
         Sample past;
         for (const auto& [name, reporter] : reporters_) {
             const Counts& counts = reporter.counts;
-            if (counts.canary) past += sample_of(counts.all_before, level);
+            if (counts.canary) past += sample_of(counts.all_before - counts.guarded_before, level);
             if (!counts.canary)
-                others.push_back(sample_of(last_window ? reporter.window : counts.all, level));
+                others.push_back(
+                    sample_of(last_window ? reporter.unguarded : counts.all - counts.guarded, level));
         }
         out[level] = median_of(std::move(others));
-        if (others_.all.requests < kRequestsMin) out[level] += past;
+        if (others_.unguarded.requests < kRequestsMin) out[level] += past;
     }
     return out;
 }
@@ -165,6 +182,11 @@ Judge::CanaryResult Judge::close_round(Instant now) {
     for (const auto& [name, reporter] : reporters_)
         (reporter.counts.canary ? canaries : others).push_back(&reporter.counts);
     worst_route_ = routes_.evaluate(std::move(canaries), std::move(others));
+    for (const auto& [name, reporter] : reporters_) {
+        const RouteJudge::Finding& guarded = reporter.worst_guarded;
+        if (guarded.evidence == RouteJudge::Evidence::kCertain) return fail_trial(guarded.text);
+        if (guarded.evidence > worst_route_.evidence) worst_route_ = guarded;
+    }
     const CanaryResult requests = evaluate_requests();
     if (requests == CanaryResult::kBad) return requests;
     const CanaryResult alerts = evaluate_alerts();
@@ -187,10 +209,10 @@ Judge::CanaryResult Judge::evaluate_requests() {
     unsigned busy = 0, worse = 0, bad = 0, longest = 0;
     for (auto& [name, reporter] : reporters_) {
         const bool fresh = std::exchange(reporter.fresh, false);
-        if (!reporter.counts.canary || reporter.counts.all.requests == 0) continue;
-        tried += reporter.window;
+        if (!reporter.counts.canary || !has_unguarded_traffic(reporter.counts)) continue;
+        tried += reporter.unguarded;
         if (fresh) {
-            reporter.open += reporter.window;
+            reporter.open += reporter.unguarded;
             for (const Level level : kLevels)
                 reporter.beside[level] += lately[level];
         }
@@ -199,9 +221,10 @@ Judge::CanaryResult Judge::evaluate_requests() {
         bad += reporter.streak >= kStreak ? 1 : 0;
         longest = std::max(longest, reporter.streak);
     }
-    if (fails_far_more(canaries_.all, so_far[kRejections]) || fails_far_more(tried, lately[kRejections]))
+    if (fails_far_more(canaries_.unguarded, so_far[kRejections]) ||
+        fails_far_more(tried, lately[kRejections]))
         return fail_trial("the canaries fail far more than the others");
-    if (only_redirects(canaries_.all, so_far[kRedirects])) {
+    if (only_redirects(canaries_.unguarded, so_far[kRedirects])) {
         reason_ = "the canaries redirect nearly all requests, perhaps in a loop; if that is meant, use --now";
         return CanaryResult::kBad;
     }
@@ -254,6 +277,8 @@ Judge::CanaryResult Judge::evaluate_traffic(Instant now) {
         double requests = 0, expected = 0;
     } tried, elsewhere;
     for (const auto& [name, reporter] : reporters_) {
+        // A leader loses its requests with the lead, which is no fault of the version.
+        if (reporter.counts.canary && !reporter.counts.served_groups.empty()) continue;
         Flow& flow = reporter.counts.canary ? tried : elsewhere;
         const Sample window = sample_of(reporter.window, kRedirects);
         flow.requests += reporter.counts.canary ? window.requests : window.requests - window.bad;
@@ -288,9 +313,17 @@ Judge::CanaryResult Judge::fail_trial(const std::string& finding) {
 }
 
 std::string Judge::summary() const {
-    return fmt::format("{:.1f}% of {} requests fail; elsewhere {:.1f}%",
-                       100 * sample_of(canaries_.all, kRejections).share(),
-                       with_commas(canaries_.all.requests), 100 * baseline(false)[kRejections].share());
+    std::string unguarded =
+        fmt::format("{} requests fail; elsewhere {:.1f}%", failing_share(canaries_.unguarded),
+                    100 * baseline(false)[kRejections].share());
+    const Tally guarded = canaries_.all - canaries_.unguarded;
+    if (guarded.requests == 0) return unguarded;
+    Tally past;
+    for (const auto& [name, reporter] : reporters_)
+        past += reporter.counts.guarded_before;
+    return fmt::format("{}{} guarded requests fail; before the trial {}",
+                       canaries_.unguarded.requests == 0 ? "" : unguarded + ". ", failing_share(guarded),
+                       failing_share(past));
 }
 
 }  // namespace outrider::rollout

@@ -3,7 +3,8 @@
 //
 // The judge counts canaries, not requests. A burst of errors affects one canary for one report, while a bad
 // version affects all canaries permanently. A *window* is the difference between two reports of one sidecar.
-// This class judges whole sidecars and their alerts. RouteJudge judges each route.
+// This class judges whole sidecars and their alerts. RouteJudge judges each route. The outcomes on guarded
+// routes count only for GuardedJudge.
 #pragma once
 
 #include <set>
@@ -32,7 +33,7 @@ class Judge {
     CanaryResult conclude();
     // True while some reports are not yet part of the result.
     bool round_open() const { return round_began_.has_value(); }
-    // Returns "0.1% of 3,604 requests fail; elsewhere 0.1%".
+    // Returns "0.1% of 3,604 requests fail; elsewhere 0.1%", and the like for guarded routes.
     std::string summary() const;
     // Says why the result is kBad.
     const std::string& reason() const { return reason_; }
@@ -42,18 +43,22 @@ class Judge {
     struct Reporter {
         Counts counts;
         Tally window;
+        Tally unguarded;       // a part of the window
         double expected = 0;   // requests, at the earlier rate
         Tally open;            // unjudged windows
         Samples beside{};      // the others meanwhile
         bool fresh = false;    // the window is not evaluated
         unsigned streak = 0;   // worse windows in a row
         Lines lasting_alerts;  // new in two reports
+        GuardedJudge guarded;
+        RouteJudge::Finding worst_guarded;
     };
     struct Margins {
         double failures = 0, rejections = 0;
     };
     struct Side {
         Tally all;
+        Tally unguarded;
         std::map<std::string, double> failures;
     };
 

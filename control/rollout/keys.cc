@@ -116,7 +116,13 @@ Json json_of(const Counts& counts) {
              {"routes", rows_of(counts.routes)}};
     for (const auto& [id, what] : counts.new_alerts)
         out["new_alerts"][cut_line(id)] = cut_line(what);
+    out["guarded"] = row_of(0, counts.guarded);
+    out["served_groups"] = counts.served_groups;
+    out["forwarded_groups"] = counts.forwarded_groups;
     if (!counts.canary) return out;
+    out["guarded_before"] = row_of(0, counts.guarded_before);
+    out["rerouted"] = counts.rerouted;
+    out["guarded_routes"] = counts.guarded_routes;
     out["before"] = row_of(0, counts.all_before);
     out["routes_before"] = rows_of(counts.routes_before);
     out["removed"] = counts.removed;
@@ -143,7 +149,15 @@ Counts as_counts(const Json& in) {
     out.old_alerts = as_lines(json::at(in, "old_alerts"), kLinesMax);
     out.layout = as_number(json::at(in, "layout"));
     out.routes = as_rows(json::at(in, "routes"));
+    out.guarded = as_row(json::at(in, "guarded"));
+    out.served_groups = as_lines(json::at(in, "served_groups"), kLeadsMax);
+    out.forwarded_groups = as_lines(json::at(in, "forwarded_groups"), kLeadsMax);
     if (!out.canary) return out;
+    out.rerouted = json::flag_of(json::at(in, "rerouted")).value_or(false);
+    out.guarded_before = as_row(json::at(in, "guarded_before"));
+    for (const Json& id : json::at(in, "guarded_routes")) {
+        if (out.guarded_routes.size() < Counts::kRoutesMax) out.guarded_routes.insert(as_route_id(id));
+    }
     out.all_before = as_row(json::at(in, "before"));
     out.routes_before = as_rows(json::at(in, "routes_before"));
     for (const Json& id : json::at(in, "removed")) {
@@ -242,6 +256,7 @@ std::string encode(const Report& value) {
     if (!value.checked.sha256.empty()) out["sha256"] = value.checked.sha256;
     if (!value.warnings.empty()) out["warnings"] = cut_lines(value.warnings);
     if (!value.guardrails.empty()) out["guardrails"] = cut_lines(value.guardrails);
+    if (!value.changed_groups.empty()) out["changed_groups"] = value.changed_groups;
     if (value.draining) out["draining"] = true;
     if (value.no_version) out["no_version"] = true;
     add_health(out, value.health);
@@ -270,6 +285,7 @@ void decode(std::string_view text, Report& out) {
     out.why = as_lines(json::at(in, "why"), kLinesMax);
     out.warnings = as_lines(json::at(in, "warnings"), kLinesMax);
     out.guardrails = as_lines(json::at(in, "guardrails"), kLinesMax);
+    out.changed_groups = as_lines(json::at(in, "changed_groups"), kLeadsMax);
     out.draining = json::flag_of(json::at(in, "draining")).value_or(false);
     out.no_version = json::flag_of(json::at(in, "no_version")).value_or(false);
     out.health = as_health(in);

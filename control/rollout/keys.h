@@ -6,6 +6,7 @@
 
 #include <cstdint>
 #include <map>
+#include <set>
 #include <string>
 #include <string_view>
 #include <vector>
@@ -93,9 +94,16 @@ struct Counts {
     // Hashes the ids of all routes in their order. It is 0 if this sidecar does not list its routes.
     std::uint64_t layout = 0;
     std::map<RouteId, Tally> routes;  // those with requests
+    // Counts the part of `all` on routes with a leader_guard. The lists name the groups of those requests.
+    Tally guarded;
+    Lines served_groups;
+    Lines forwarded_groups;
 
     // Only a canary reports the rest. "Before" means the last one or two minutes before the trial.
     Tally all_before;
+    Tally guarded_before;
+    bool rerouted = false;                       // `layout` was another before
+    std::set<RouteId> guarded_routes;            // among `routes`
     std::map<RouteId, Tally> routes_before;      // those that fail now
     std::vector<RouteId> removed;                // by the version on trial
     std::map<RouteId, std::string> route_names;  // those that fail most
@@ -166,6 +174,8 @@ struct Report {
     Current committed{};                    // its newest signed commit
     Unregistered unregistered{};            // the lowest versions are kept
     FileDigests digests{};
+    // Lists the groups whose guarded routes, or their clusters, `checked` changes.
+    Lines changed_groups{};
 };
 
 // rollouts/SERVICE/next

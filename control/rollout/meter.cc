@@ -67,6 +67,13 @@ std::map<RouteId, Tally> growth_by_route(const Totals& from, const Totals& to, b
     return out;
 }
 
+// Returns null unless the route has a leader_guard.
+const RouteLayout::Route* guarded_route(const Totals& totals, const std::string& key) {
+    if (!totals.layout) return nullptr;
+    const auto it = totals.layout->routes.find(key);
+    return it == totals.layout->routes.end() || it->second.group.empty() ? nullptr : &it->second;
+}
+
 std::set<RouteId> ids_of(const Totals& totals) {
     std::set<RouteId> out;
     if (!totals.layout) return out;
@@ -102,7 +109,7 @@ void Meter::observe(Instant now, const Totals& totals, const Alerts& alerts, con
     if (role.trial != counts_.version || role.canary != counts_.canary) restart(now, totals, role);
     if (role.canary) {
         recovered_at_ = now + kRecovery;
-    } else {
+    } else if (role.trial == 0 || totals.layout != past_[1].layout) {
         remember_totals(now, totals);
     }
     if (role.trial == 0) remember_alerts(now, alerts);
@@ -121,6 +128,8 @@ std::uint64_t Meter::per_minute(Instant now, const Totals& totals) const {
 }
 
 void Meter::restart(Instant now, const Totals& totals, const Role& role) {
+    // A late canary has forwarded requests to an earlier one, so its past ends where the trial began.
+    const Totals past_end = role.trial == counts_.version ? base_ : totals;
     counts_ = {};
     counts_.version = role.trial;
     counts_.canary = role.canary;
@@ -131,11 +140,18 @@ void Meter::restart(Instant now, const Totals& totals, const Role& role) {
     routes_before_.clear();
     removed_.clear();
     if (!role.canary) return;
-    for (const auto& [key, route] : totals.routes)
-        counts_.all_before += growth(totals_in(past_[0], key), route);
-    routes_before_ = growth_by_route(past_[0], totals, true);
+    count_past(past_end);
     std::ranges::set_difference(ids_of(past_[0]), ids_of(totals), std::back_inserter(removed_));
     if (removed_.size() > Counts::kRoutesMax) removed_.resize(Counts::kRoutesMax);
+}
+
+void Meter::count_past(const Totals& end) {
+    for (const auto& [key, route] : end.routes) {
+        const Tally tally = growth(totals_in(past_[0], key), route);
+        counts_.all_before += tally;
+        if (guarded_route(past_[0], key) != nullptr) counts_.guarded_before += tally;
+    }
+    routes_before_ = growth_by_route(past_[0], end, true);
 }
 
 void Meter::remember_totals(Instant now, const Totals& totals) {
@@ -171,12 +187,19 @@ bool Meter::is_usual(const std::string& id) const {
 
 void Meter::count_outcomes(const Totals& totals) {
     counts_.all = {};
+    counts_.guarded = {};
     counts_.failures.clear();
     for (const auto& [key, route] : totals.routes) {
         const RouteTotals& base = totals_in(base_, key);
-        counts_.all += growth(base, route);
+        const Tally tally = growth(base, route);
+        counts_.all += tally;
         add_causes(counts_.failures, base.failure_causes, route.failure_causes);
         add_causes(counts_.failures, base.rejection_causes, route.rejection_causes);
+        const RouteLayout::Route* const guarded = guarded_route(totals, key);
+        if (guarded == nullptr || tally.requests == 0) continue;
+        counts_.guarded += tally;
+        Lines& groups = guarded->forwards ? counts_.forwarded_groups : counts_.served_groups;
+        if (!listed(groups, guarded->group)) groups.push_back(guarded->group);
     }
     keep_greatest(counts_.failures, kLinesMax,
                   [](const std::string&, std::uint64_t count) { return static_cast<double>(count); });
@@ -193,11 +216,15 @@ void Meter::list_routes(const Totals& totals) {
                   [&](RouteId, const Tally& tally) { return badness(tally); });
     if (!counts_.canary) return;
     counts_.removed = removed_;
+    counts_.rerouted = past_[0].layout && past_[0].layout->hash != counts_.layout;
     counts_.routes_before.clear();
     counts_.route_names.clear();
+    counts_.guarded_routes.clear();
     for (const auto& [key, route] : totals.layout->routes) {
         const auto now = counts_.routes.find(route.id);
-        if (now == counts_.routes.end() || badness(now->second) == 0) continue;
+        if (now == counts_.routes.end()) continue;
+        if (!route.group.empty()) counts_.guarded_routes.insert(route.id);
+        if (badness(now->second) == 0) continue;
         counts_.route_names.try_emplace(route.id,
                                         route.name.empty() ? key.substr(key.find('/') + 1) : route.name);
         if (const auto before = routes_before_.find(route.id); before != routes_before_.end())

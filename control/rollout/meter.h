@@ -28,6 +28,7 @@ struct RouteLayout {
         bool forwards = false;           // to the group's leader
         bool meant_to_redirect = false;  // `redirect`, and no loop
         std::string name{};              // for reports; empty: the key's
+        std::string group{};             // its leader_guard
     };
     std::uint64_t hash = 1;  // see Counts::layout
     std::map<std::string, Route> routes{};
@@ -79,6 +80,7 @@ class Meter {
     void restart(Instant now, const Totals& totals, const Role& role);
     void remember_totals(Instant now, const Totals& totals);
     void remember_alerts(Instant now, const Alerts& alerts);
+    void count_past(const Totals& end);
     void count_outcomes(const Totals& totals);
     void list_routes(const Totals& totals);
     void list_alerts(const Alerts& alerts);

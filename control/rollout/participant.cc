@@ -47,8 +47,11 @@ std::optional<Participant::Effect> Participant::poll(Instant now, const Conditio
         vote();
         if (!saving_ && saved_ != disk_) return Save{saving_.emplace(saved_)};
     }
-    meter_.observe(now, condition.totals, presence_.health().alerts,
-                   Meter::role_of(settings_.name, presence_.view().next.value, canary(), vote_.version.id));
+    Meter::Role role =
+        Meter::role_of(settings_.name, presence_.view().next.value, canary(), vote_.version.id);
+    // No other canary's list shows how a leader's routes fare.
+    if (role.canary && !presence_.health().leads.empty()) role.lists_routes = true;
+    meter_.observe(now, condition.totals, presence_.health().alerts, role);
     auto txn =
         presence_.poll(now, {settings_.process, condition.address, condition.ready && !draining_}, report());
     if (txn) return SendTxn{std::move(*txn)};
@@ -241,13 +244,15 @@ void Participant::on_text(Instant now, const VersionId& id, std::optional<std::s
     }
 }
 
-void Participant::on_checked(std::uint64_t round, Lines why, Lines warnings, Lines guardrails) {
+void Participant::on_checked(std::uint64_t round, Lines why, Lines warnings, Lines guardrails,
+                             Lines changed_groups) {
     for (auto& [id, candidate] : candidates_) {
         if (candidate.round != round) continue;
         candidate.stage = Candidate::Stage::kChecked;
         candidate.why = std::move(why);
         candidate.warnings = std::move(warnings);
         candidate.guardrails = std::move(guardrails);
+        candidate.changed_groups = std::move(changed_groups);
         return;
     }
 }
@@ -425,6 +430,7 @@ Report Participant::report() const {
     out.own_file = own_file_;
     out.digests = digests_;
     out.guardrails = vote_.guardrails;
+    out.changed_groups = vote_.changed_groups;
     out.no_version = !started_ || suspended();
     out.public_keys = public_keys_;
     if (!saved_.signature.empty()) out.committed = own_commit();

@@ -107,7 +107,8 @@ class Participant {
     const Presence& presence() const { return presence_; }
     // `text` has no value if the request failed, and is empty if the quorum does not have the version.
     void on_text(Instant now, const VersionId& id, std::optional<std::string> text);
-    void on_checked(std::uint64_t round, Lines why, Lines warnings, Lines guardrails = {});
+    void on_checked(std::uint64_t round, Lines why, Lines warnings, Lines guardrails = {},
+                    Lines changed_groups = {});
     // An empty `error` or `why` means success.
     void on_saved(const std::string& error);
     void on_served(Instant now, const Version& version, Lines why);
@@ -169,7 +170,7 @@ class Participant {
         Version version;
         Instant fetch_at{};
         std::uint64_t round = 0;
-        Lines why, warnings, guardrails;
+        Lines why, warnings, guardrails, changed_groups;
         bool proposed = false;  // it is `next`
         bool good() const { return stage == Stage::kChecked && why.empty(); }
         void refuse(std::string reason);

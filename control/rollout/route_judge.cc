@@ -8,6 +8,11 @@ namespace outrider::rollout {
 namespace {
 
 constexpr std::array kRouteMargins{0.05, 0.1, 0.5};  // by Level
+// The rule for whole sidecars, which notices one point of failures, leaves guarded routes out.
+constexpr std::array kGuardedMargins{0.01, 0.1, 0.5};
+// Without a past, the judge cannot know how many rejections are ordinary.
+constexpr std::array kMarginsWithoutPast{0.05, 0.5, 0.5};
+constexpr double kPastMin = 10;  // requests
 constexpr double kFarWorse = 0.5;
 constexpr double kNearlyAll = 0.9;
 constexpr double kWeakChance = 0.2;
@@ -30,6 +35,80 @@ Sample baseline_of(Sample elsewhere, const Sample& before) {
     if (elsewhere.requests < kSmallSample || elsewhere.bad == 0) elsewhere += before;
     return elsewhere;
 }
+
+RouteJudge::Evidence evidence_of(double chance, const Sample& own, unsigned worse_windows, bool far_worse) {
+    using Evidence = RouteJudge::Evidence;
+    if (chance <= kCertainChance && worse_windows >= kRoundsMin)
+        return far_worse || worse_windows >= kWorseWindowsMin ? Evidence::kCertain : Evidence::kStrong;
+    if (chance <= kStrongChance && own.bad >= 3 && own.share() >= kNearlyAll) return Evidence::kStrong;
+    return chance <= kWeakChance ? Evidence::kWeak : Evidence::kNone;
+}
+
+// Compares one guarded route of a canary with its past, on one level.
+class PastComparison {
+  public:
+    PastComparison(const Counts& counts, RouteId id, Level level)
+        : counts_(counts),
+          id_(id),
+          level_(level),
+          own_(sample_of(tally_in(counts.routes, id), level)),
+          past_(sample_of(tally_in(counts.routes_before, id), level)) {
+        // A route with a new match has taken its requests from other routes.
+        if (past_.requests == 0 && counts.rerouted) past_ = sample_of(counts.guarded_before, level);
+    }
+
+    bool is_worse(const Sample& sample) const {
+        const auto& margins = past_.requests < kPastMin ? kMarginsWithoutPast : kGuardedMargins;
+        return sample.share() - past_.share() >= margins[level_];
+    }
+
+    RouteJudge::Finding finding(unsigned worse_windows) const {
+        if (own_.bad < 2 || !is_worse(own_)) return {};
+        const bool far_worse = own_.share() - past_.share() >= kFarWorse;
+        const double chance = p_value();
+        // All writes of the group are at stake, so a plain case needs no second report.
+        const bool plain = far_worse && own_.requests >= kSmallSample && chance <= kCertainChance;
+        return {.evidence = plain ? RouteJudge::Evidence::kCertain
+                                  : evidence_of(chance, own_, worse_windows, far_worse),
+                .text = text()};
+    }
+
+  private:
+    double p_value() const {
+        // A short past could never prove anything, so its share counts as if it came from as many requests.
+        const Sample usual = past_.requests < std::min(kPastMin, own_.requests)
+                                 ? Sample{.requests = own_.requests, .bad = own_.requests * past_.share()}
+                                 : past_;
+        const double chance = chance_of(own_, usual);
+        const Sample all_before = sample_of(counts_.all_before, level_);
+        if (!counts_.rerouted || all_before.bad == 0) return chance;
+        // The route may have lost its good requests to another route, or inherited the bad ones of a removed
+        // route. So its failures must also have grown as a share of all requests.
+        const Sample own_of_all{.requests = static_cast<double>(counts_.all.requests), .bad = own_.bad};
+        double bad_before = past_.bad;
+        for (const RouteId removed : counts_.removed)
+            bad_before += sample_of(tally_in(counts_.routes_before, removed), level_).bad;
+        const Sample past_of_all{.requests = all_before.requests,
+                                 .bad = std::min(bad_before, all_before.bad)};
+        return std::max(chance, chance_of(own_of_all, past_of_all));
+    }
+
+    std::string text() const {
+        const auto name = counts_.route_names.find(id_);
+        std::string out = fmt::format(
+            "{} {} {:.0f} of {:.0f} requests at a canary",
+            name == counts_.route_names.end() ? "a guarded route" : "the guarded route " + name->second,
+            level_ == kRedirects ? "redirects, perhaps in a loop," : "fails", own_.bad, own_.requests);
+        if (past_.requests != 0) out += fmt::format(", and {:.1f}% before the trial", 100 * past_.share());
+        return out;
+    }
+
+    const Counts& counts_;
+    const RouteId id_;
+    const Level level_;
+    const Sample own_;
+    Sample past_;
+};
 
 }  // namespace
 
@@ -125,12 +204,8 @@ class RouteJudge::Round {
     }
 
     Evidence weigh(double chance, const Sample& own, unsigned worse_windows, bool far_worse) const {
-        if (chance <= kCertainChance && worse_windows >= kRoundsMin) {
-            const bool lasts = number_ >= kRoundsMin && (far_worse || worse_windows >= kWorseWindowsMin);
-            return lasts ? Evidence::kCertain : Evidence::kStrong;
-        }
-        if (chance <= kStrongChance && own.bad >= 3 && own.share() >= kNearlyAll) return Evidence::kStrong;
-        return chance <= kWeakChance ? Evidence::kWeak : Evidence::kNone;
+        const Evidence evidence = evidence_of(chance, own, worse_windows, far_worse);
+        return number_ >= kRoundsMin ? evidence : std::min(evidence, Evidence::kStrong);
     }
 
     // Each route that often fails elsewhere gives chance one more try (Bonferroni's correction).
@@ -179,6 +254,7 @@ class RouteJudge::Round {
 
 void RouteJudge::add_window(const Counts& earlier, const Counts& later) {
     for (const auto& [id, tally] : later.routes) {
+        if (later.guarded_routes.contains(id)) continue;
         const Tally window = tally - tally_in(earlier.routes, id);
         if (window.requests == 0 || (routes_.size() >= kRoutesKept && !routes_.contains(id))) continue;
         Route& route = routes_[id];
@@ -205,6 +281,29 @@ RouteJudge::Finding RouteJudge::evaluate(Reports canaries, Reports others) {
                 consider(round.judge_route(id, route, level));
         }
         route.unjudged.clear();
+    }
+    return strongest;
+}
+
+RouteJudge::Finding GuardedJudge::evaluate(const Counts& earlier, const Counts& later) {
+    RouteJudge::Finding strongest;
+    for (const RouteId id : later.guarded_routes) {
+        if (windows_.size() >= kRoutesKept && !windows_.contains(id)) continue;
+        Windows& windows = windows_[id];
+        const Tally window = tally_in(later.routes, id) - tally_in(earlier.routes, id);
+        if (window.requests != 0) ++windows.all;
+        for (const Level level : kLevels) {
+            const PastComparison comparison(later, id, level);
+            const bool worse_now = comparison.is_worse(sample_of(window, level));
+            if (worse_now) ++windows.worse[level];
+            RouteJudge::Finding finding = comparison.finding(windows.worse[level]);
+            // A minority of bad windows is a burst, unless the canary has just begun to lead. Time will tell.
+            if (2 * windows.worse[level] <= windows.all) {
+                if (!worse_now) continue;
+                finding.evidence = std::min(finding.evidence, RouteJudge::Evidence::kWeak);
+            }
+            if (finding.evidence > strongest.evidence) strongest = std::move(finding);
+        }
     }
     return strongest;
 }

@@ -6,6 +6,9 @@
 //   * Chance does not explain the difference. The bar rises with the number of routes that fail elsewhere.
 //   * Its failures have not merely moved. A version that adds or removes a route moves requests between
 //     routes, and their failures with them. Then the canaries must also be worse as a whole.
+//
+// The others only forward the requests of a guarded route, so they are no comparison. GuardedJudge compares
+// such a route with its own past instead.
 #pragma once
 
 #include "control/rollout/sample.h"
@@ -41,6 +44,21 @@ class RouteJudge {
 
     std::map<RouteId, Route> routes_;
     unsigned rounds_ = 0;
+};
+
+// Judges the guarded routes of one canary. Followers among the canaries must not outvote a failing leader.
+class GuardedJudge {
+  public:
+    // Takes two successive reports, and returns the strongest finding.
+    RouteJudge::Finding evaluate(const Counts& earlier, const Counts& later);
+
+  private:
+    struct Windows {
+        unsigned all = 0;  // that had requests
+        std::array<unsigned, kLevels.size()> worse{};
+    };
+
+    std::map<RouteId, Windows> windows_;
 };
 
 }  // namespace outrider::rollout

@@ -22,19 +22,51 @@ def application(service, routes=says("app")):
     return service.new(f"app-{len(service.all_sidecars)}", routes, "app").start().port
 
 
-def test_a_wrong_port_behind_a_guard_is_undone_at_a_follower(service):
-    def guarded(port):
-        return (says("rare", name="open", match=RARE) + route(cluster="app", leader_guard="g")
-                + cluster("app", port, health={"path": "/"}))
-    sidecars = service.start(guarded(application(service)) + GROUP, size=2)
-    wait_until(lambda: any(one.page("/leader/g")[0] == 200 for one in sidecars), DEADLINE, "a leader",
+def guarded(port, **keys):
+    return (says("open", name="open", match={"path": "/open"})
+            + route(cluster="app", leader_guard="g", **keys) + cluster("app", port, health={"path": "/"}))
+
+
+def start_group(service, port):
+    """Returns the leader and its two followers. The long lease keeps the lead in its place."""
+    sidecars = service.start(guarded(port) + GROUP + 'lease = "30s"\n')
+    leader = wait_until(lambda: next((one for one in sidecars if one.page("/leader/g")[0] == 200), None),
+                        DEADLINE, "a leader", POLL_INTERVAL)
+    wait_until(lambda: service.keys("reports")[leader.member].get("leads"), DEADLINE, "the leader's report",
                POLL_INTERVAL)
-    follower = next(one for one in sidecars if one.page("/leader/g")[0] != 200)
-    # Only the follower gets requests, so it becomes the canary.
-    with service.traffic([follower], paths=["/rare"]) as statuses:
-        wait_until(lambda: statuses[200] >= 20, DEADLINE, "some requests", POLL_INTERVAL)
-        service.apply(guarded(free_port())).ends(1, f"only the canaries have an alert ({follower.member}: ")
+    return leader, [one for one in sidecars if one is not leader]
+
+
+def test_a_wrong_port_behind_a_guard_is_undone_and_does_not_follow_the_lead(service):
+    leader, followers = start_group(service, application(service))
+    with service.traffic(paths=["/open"]) as statuses:
+        wait_until(lambda: statuses[200] >= 60, DEADLINE, "some requests", POLL_INTERVAL)
+        service.apply(guarded(free_port())).ends(1, f"only the canaries have an alert ({leader.member}: ")
+    assert not any("serving version 1" in one.log(None) for one in followers)
     service.all_say("app")
+
+
+def test_the_leader_tries_a_version_that_breaks_a_guarded_route(service):
+    missing = route("v2", match={"path_prefix": "/v2"}, respond={"status": 404})
+    port = application(service, missing + says("app"))
+    leader, followers = start_group(service, port)
+    with service.traffic(followers, paths=["/pay"]) as statuses:
+        wait_until(lambda: statuses[200] >= 40, DEADLINE, "some requests", POLL_INTERVAL)
+        service.apply(guarded(port, rewrite={"prefix": "/v2"}), "--watch", "4s").ends(
+            1, f"the leader {leader.member} is a canary: all its writes take part",
+            "the guarded route all fails")
+    service.all_say("app")
+
+
+def test_a_leader_that_declines_a_fifth_passes_a_harmless_version(service):
+    port = application(service, route("rare", match=RARE, respond={"status": 402}) + says("app"))
+    leader, followers = start_group(service, port)
+    with service.traffic([leader], paths=["/pay"] * 4 + ["/rare"]) as statuses, \
+         service.traffic(followers, paths=["/open"]):
+        wait_until(lambda: statuses[402] >= 8, DEADLINE, "some requests", POLL_INTERVAL)
+        output = service.apply(guarded(port, timeout="20s"), "--watch", "4s").ends(
+            0, f"{leader.member}: version 1", "guarded requests fail; before the trial")
+    assert "untried" not in output
 
 
 def test_a_rare_route_is_judged_although_its_number_shifts(service):

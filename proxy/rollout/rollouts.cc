@@ -269,9 +269,12 @@ void Rollouts::carry_out(const Participant::Check& check) {
     if (found.why.empty()) discovery_.prepare(found.clusters);
     if (!found.why.empty() || !check.look_up) {
         return participant_->on_checked(check.round, std::move(found.why), std::move(found.warnings),
-                                        std::move(found.guardrails));
+                                        std::move(found.guardrails), std::move(found.changed_groups));
     }
-    lookups_.push_back({check.round, std::move(found.warnings), loop_.now() + kResolveTimeout});
+    lookups_.push_back({.round = check.round,
+                        .warnings = std::move(found.warnings),
+                        .changed_groups = std::move(found.changed_groups),
+                        .until = loop_.now() + kResolveTimeout});
     end_lookups(loop_.now());
 }
 
@@ -283,7 +286,8 @@ void Rollouts::end_lookups(Instant now) {
     while (!lookups_.empty() && (names.settled || now >= lookups_.front().until)) {
         Lookup& first = lookups_.front();
         first.warnings.insert(first.warnings.begin(), names.warnings.begin(), names.warnings.end());
-        participant_->on_checked(first.round, {}, std::move(first.warnings));
+        participant_->on_checked(first.round, {}, std::move(first.warnings), {},
+                                 std::move(first.changed_groups));
         lookups_.erase(lookups_.begin());
     }
 }

@@ -31,6 +31,7 @@ class Rollouts final : private Timer {
         rollout::Lines warnings;
         std::vector<config::ClusterSettings> clusters;
         rollout::Lines guardrails{};  // see rollout::Report
+        rollout::Lines changed_groups{};
     };
     struct OwnFile {
         config::Variables variables;
@@ -76,6 +77,7 @@ class Rollouts final : private Timer {
     struct Lookup {
         std::uint64_t round = 0;
         rollout::Lines warnings;
+        rollout::Lines changed_groups;
         Instant until;
     };
 

@@ -105,6 +105,47 @@ class RedirectWalk {
     std::set<std::string_view> secure_;  // listeners
 };
 
+// Holds the settings that only a group's leader applies.
+struct GuardedSettings {
+    std::vector<config::RouteSettings> routes;
+    std::map<std::string, config::ClusterSettings> clusters;
+    bool operator==(const GuardedSettings&) const = default;
+};
+
+GuardedSettings guarded_by(const std::string& group, const config::Settings& settings) {
+    GuardedSettings out;
+    for (const config::RouteSettings& route : settings.routes) {
+        if (route.leader_guard != group) continue;
+        out.routes.push_back(route);
+        out.routes.back().name.clear();
+        for (const config::WeightedCluster& choice : route.clusters)
+            out.clusters.try_emplace(choice.name);
+    }
+    for (const config::ClusterSettings& cluster : settings.clusters) {
+        if (out.clusters.contains(cluster.name)) out.clusters[cluster.name] = cluster;
+    }
+    return out;
+}
+
+// Returns the groups that get the requests of an unguarded route of `before`. If the search takes too long,
+// it returns all groups.
+std::set<std::string> inheriting_groups(const config::Settings& before, const config::Settings& after) {
+    std::set<std::string> out;
+    std::size_t work = 0;
+    for (const config::RouteSettings& old : before.routes) {
+        if (!old.leader_guard.empty()) continue;
+        const auto heir = std::ranges::find_if(after.routes, [&](const config::RouteSettings& route) {
+            return route.listener == old.listener && config::shadows(route.match, old.match, work);
+        });
+        if (heir != after.routes.end() && !heir->leader_guard.empty()) out.insert(heir->leader_guard);
+        if (work <= config::kShadowWorkMax) continue;
+        for (const config::LeadershipSettings& group : after.leadership)
+            out.insert(group.name);
+        break;
+    }
+    return out;
+}
+
 }  // namespace
 
 rollout::RouteLayout layout_of(const config::Settings& settings, const config::Variables& variables) {
@@ -116,12 +157,25 @@ rollout::RouteLayout layout_of(const config::Settings& settings, const config::V
         const rollout::RouteId id = id_of(route, variables);
         const std::string name = variables.conceal(route.name);
         const std::string key = route.listener + "/" + route.name;
-        out.routes[key] = {id, false, route.redirect && !walk.loops(route), name};
+        out.routes[key] = {.id = id,
+                           .meant_to_redirect = route.redirect && !walk.loops(route),
+                           .name = name,
+                           .group = route.leader_guard};
         if (!route.leader_guard.empty())
-            out.routes[key + std::string(kLeaderSuffix)] = {id, true, false, name};
+            out.routes[key + std::string(kLeaderSuffix)] = {
+                .id = id, .forwards = true, .name = name, .group = route.leader_guard};
         out.hash = mix64(out.hash + id) % rollout::kNumberMax | 1;
     }
     return out;
+}
+
+rollout::Lines changed_groups(const config::Settings& before, const config::Settings& after) {
+    if (after.leadership.empty()) return {};
+    std::set<std::string> groups = inheriting_groups(before, after);
+    for (const config::LeadershipSettings& group : after.leadership) {
+        if (guarded_by(group.name, before) != guarded_by(group.name, after)) groups.insert(group.name);
+    }
+    return {groups.begin(), groups.end()};
 }
 
 }  // namespace outrider::proxy

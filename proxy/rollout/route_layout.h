@@ -13,4 +13,8 @@ namespace outrider::proxy {
 // Ids and names go to the quorum, so they are made from the text without the values of `variables`.
 rollout::RouteLayout layout_of(const config::Settings& settings, const config::Variables& variables);
 
+// Lists the groups whose leader would treat a request differently. A guarded route or one of its clusters
+// differs, or a guarded route inherits the requests of a removed route. A route's name does not count.
+rollout::Lines changed_groups(const config::Settings& before, const config::Settings& after);
+
 }  // namespace outrider::proxy

@@ -108,6 +108,7 @@ Result<void> Server::open_rollouts(const config::Settings& settings) {
             load_version(own_file_, asked.version, asked.file, asked.proposed ? &proposal : nullptr);
         Rollouts::Findings found{{}, take_warnings(loaded), {}};
         if (ReloadResult result = check(loaded); result.ok) {
+            if (asked.trial) found.changed_groups = changed_groups(snapshot_->settings, *loaded.settings);
             found.clusters = std::move(loaded.settings->clusters);
         } else {
             found.why = std::move(result.messages);

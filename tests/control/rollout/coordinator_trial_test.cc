@@ -216,5 +216,91 @@ TEST(Commit, IsPartialIfItsWaitIsInterrupted) {
     EXPECT_EQ(rollout.outcome(), Command::Outcome::kPartial);
 }
 
+// Makes the report of a member of a group whose guarded routes get 20 requests a second.
+void join_group(Report& report, const std::string& group, const std::string& leader) {
+    report.changed_groups.push_back(group);
+    report.counts.all.requests = report.counts.millis / 50;
+    if (report.process == leader) {
+        report.health.leads.push_back(group);
+        report.counts.served_groups.push_back(group);
+    } else {
+        report.counts.forwarded_groups.push_back(group);
+    }
+}
+
+TEST(Trial, HasALeaderOfEachChangedGroupAsACanary) {
+    Rollout rollout({{900}, {600}, {0}, {900}}, 1);
+    rollout.edit = [](Report& report) {
+        join_group(report, "a", "1");
+        join_group(report, "b", "2");
+        if (report.process == "3") report.health.leads = {"another"};
+        // This leader runs an older program.
+        if (report.process == "2") report.changed_groups.clear();
+    };
+    EXPECT_THAT(rollout.canaries(), ElementsAre("1", "2"));
+    EXPECT_EQ(rollout.finish(), "4 sidecars serve version 1");
+    EXPECT_THAT(rollout.output, HasSubstr("the leader 1 is a canary: all its writes take part"));
+    EXPECT_LT(rollout.elapsed(), 25s);
+}
+
+TEST(Trial, EndsAlthoughEverySidecarLeads) {
+    Rollout rollout({{}, {}}, 1);
+    rollout.edit = [](Report& report) {
+        join_group(report, "a", "0");
+        join_group(report, "b", "1");
+    };
+    EXPECT_EQ(rollout.finish(), "2 sidecars serve version 1");
+}
+
+TEST(Trial, ReachesANewLeaderOnlyAfterItsTimeAndThenBeginsAgain) {
+    Rollout rollout({{}, {}, {}}, 1);
+    rollout.edit = [&](Report& report) {
+        join_group(report, "g", rollout.elapsed() < 3s ? "0" : "1");
+        EXPECT_FALSE(report.process == "1" && report.counts.canary && rollout.elapsed() < 20s);
+    };
+    EXPECT_EQ(rollout.finish(), "3 sidecars serve version 1");
+    EXPECT_THAT(rollout.output, HasSubstr("0, 1: version 1 for 20s"));
+    EXPECT_GE(rollout.elapsed(), 40s);
+}
+
+TEST(Trial, FindsTheLeaderOfThePartitionThatHasTheRequests) {
+    Rollout rollout({{900}, {0}, {600}}, 1);
+    rollout.edit = [](Report& report) {
+        join_group(report, "g", "2");
+        report.health.leads = {report.process == "2" ? "g (40 partitions)" : "g/" + report.process};
+        if (report.counts.millis == 0) report.counts.served_groups.clear();
+    };
+    EXPECT_THAT(rollout.canaries(), ElementsAre("0"));
+    EXPECT_EQ(rollout.finish(), "3 sidecars serve version 1");
+    EXPECT_THAT(rollout.output, HasSubstr("0, 2: version 1 for 20s"));
+}
+
+TEST(Trial, IsUndoneIfGuardedRequestsReachNoLeadingCanary) {
+    Rollout rollout({{}, {}, {}}, 1);
+    rollout.edit = [](Report& report) { join_group(report, "g", "a stranger"); };
+    EXPECT_THAT(rollout.finish(), HasSubstr("no leader of group g has tried the version"));
+    EXPECT_EQ(rollout.outcome(), Command::Outcome::kFailed);
+}
+
+TEST(Trial, IsNotHeldUpByGuardedRoutesWithoutRequests) {
+    for (const char* const leader : {"1", "nobody"}) {
+        Rollout rollout({{}, {}, {}}, 1);
+        rollout.edit = [&](Report& report) {
+            join_group(report, "g", leader);
+            report.counts.served_groups.clear();
+            report.counts.forwarded_groups.clear();
+        };
+        EXPECT_EQ(rollout.finish(), "3 sidecars serve version 1");
+        EXPECT_THAT(rollout.output, HasSubstr("warning the guarded routes of group g are untried"));
+        EXPECT_LT(rollout.elapsed(), 25s);
+    }
+}
+
+TEST(Trial, HasABusyCanaryBesideAnIdleLeader) {
+    Rollout rollout({{900}, {0}, {900}}, 1);
+    rollout.edit = [](Report& report) { join_group(report, "g", "1"); };
+    EXPECT_THAT(rollout.canaries(), AnyOf(ElementsAre("0", "1"), ElementsAre("1", "2")));
+}
+
 }  // namespace
 }  // namespace outrider::rollout::coordinator_trial_test

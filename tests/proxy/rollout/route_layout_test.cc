@@ -60,5 +60,38 @@ TEST(RouteLayout, ARedirectThatComesBackIsNotMeant) {
         {"match.path = '/a'\nredirect.path = '/b/c'", "match.path_prefix = '/b'\nredirect.path = '/a'"}));
 }
 
+// The groups `a` and `b` each guard a route to the cluster of their name.
+config::Settings two_groups() {
+    config::Settings out;
+    out.routes.emplace_back().match.path = "/a/open";
+    for (const std::string name : {"a", "b"}) {
+        out.leadership.emplace_back().name = name;
+        out.clusters.emplace_back().name = name;
+        config::RouteSettings& route = out.routes.emplace_back();
+        route.match.path_prefix = "/" + name;
+        route.leader_guard = name;
+        route.clusters = {{.name = name, .weight = 1}};
+    }
+    return out;
+}
+
+TEST(ChangedGroups, AreThoseWhoseRouteOrClusterDiffers) {
+    config::Settings after = two_groups();
+    after.routes[0].rewrite.prefix = "/v2";
+    after.routes[1].name = "renamed";
+    after.clusters.emplace_back().name = "other";
+    EXPECT_EQ(changed_groups(two_groups(), after), rollout::Lines{});
+    after.clusters[1].endpoints.emplace_back();
+    EXPECT_EQ(changed_groups(two_groups(), after), rollout::Lines{"b"});
+    after.routes[1].rewrite.prefix = "/v2";
+    EXPECT_EQ(changed_groups(two_groups(), after), (rollout::Lines{"a", "b"}));
+}
+
+TEST(ChangedGroups, IncludeOneThatInheritsTheRequestsOfARemovedRoute) {
+    config::Settings after = two_groups();
+    after.routes.erase(after.routes.begin());
+    EXPECT_EQ(changed_groups(two_groups(), after), rollout::Lines{"a"});
+}
+
 }  // namespace
 }  // namespace outrider::proxy::route_layout_test

@@ -1,0 +1,106 @@
+// The coordinator makes leaders canaries, because a follower only forwards the requests of a guarded route.
+//
+// Leaders join at the start of a trial, and when its time is over. They do not join as soon as the lead
+// moves: a version that makes each leader unhealthy would follow the lead through the whole group.
+#include <algorithm>
+
+#include <fmt/format.h>
+
+#include "control/rollout/coordinator.h"
+
+namespace outrider::rollout {
+namespace {
+
+// An entry of Health::leads is "GROUP", "GROUP/PARTITION" or "GROUP (N partitions)".
+bool leads_group(const Report& report, const std::string& group) {
+    return std::ranges::any_of(report.health.leads, [&](std::string_view entry) {
+        return entry.substr(0, entry.find_first_of("/ ")) == group;
+    });
+}
+
+}  // namespace
+
+// One vote is enough, since own files may differ, and a sidecar of 0.3 names no group.
+std::set<std::string> Coordinator::changed_groups() const {
+    std::set<std::string> out;
+    for (const std::string& name : accepting_) {
+        for (const std::string& group : view_.sidecars.at(name).report->changed_groups) {
+            if (out.size() < kLeadsMax) out.insert(group);
+        }
+    }
+    return out;
+}
+
+Coordinator::GroupTrial Coordinator::trial_of(const std::string& group) const {
+    GroupTrial out;
+    // The best recruit has served the group in this trial, and is the busiest.
+    std::pair<bool, std::uint64_t> best_rank;
+    for (const std::string& name : accepting_) {
+        const Report& report = view_.sidecars.at(name).report.value;
+        const bool counted = report.counts.version == next_.id.number;
+        const bool served = counted && listed(report.counts.served_groups, group);
+        out.requested |= served || (counted && listed(report.counts.forwarded_groups, group));
+        if (!leads_group(report, group)) continue;
+        const std::pair rank(served, report.requests_per_minute);
+        if (canaries_.contains(name)) {
+            out.led = true;
+            out.tried |= served;
+        } else if (out.recruit.empty() || rank > best_rank) {
+            out.recruit = name;
+            best_rank = rank;
+        }
+    }
+    // A second leader helps only if the requests go to its partitions, and not to those of the canary.
+    const bool recruit_served = best_rank.first;
+    if (out.tried || (out.led && !recruit_served)) out.recruit.clear();
+    return out;
+}
+
+// Returns whether a leader has joined the canaries.
+bool Coordinator::add_leaders() {
+    const bool starting = next_.canaries.empty();
+    bool added = false;
+    for (const std::string& group : changed_groups()) {
+        const GroupTrial trial = trial_of(group);
+        const bool wanted = starting || trial.requested;
+        if (!wanted || trial.recruit.empty() || canaries_.size() >= kCanariesMax) continue;
+        add_canary(trial.recruit);
+        added = true;
+        say("try",
+            fmt::format("the version changes guarded routes of group {}, so the leader {} is a canary: "
+                        "all its writes take part",
+                        group, trial.recruit));
+    }
+    return added;
+}
+
+// Returns whether a trial that the judge has passed may end with a commit.
+bool Coordinator::leaders_have_tried(bool overdue) {
+    Lines leaderless;
+    Lines idle;
+    for (const std::string& group : changed_groups()) {
+        const GroupTrial trial = trial_of(group);
+        if (trial.tried) continue;
+        const bool lacks_leader = trial.requested && (!trial.led || !trial.recruit.empty());
+        (lacks_leader ? leaderless : idle).push_back(group);
+    }
+    if (leaderless.empty()) {
+        for (const std::string& group : idle)
+            say("warning",
+                fmt::format(
+                    "the guarded routes of group {} are untried: no leading canary has reported a request",
+                    group));
+        return true;
+    }
+    const std::string problem =
+        fmt::format("no leader of group {} has tried the version", some_names(leaderless));
+    if (overdue) {
+        stop("undone", problem + "; check the group, --without and --canary, or skip the trial with --now");
+    } else if (!said_no_leader_) {
+        said_no_leader_ = true;
+        say("try", problem + "; waiting for a leader");
+    }
+    return false;
+}
+
+}  // namespace outrider::rollout
