@@ -88,7 +88,7 @@ bool Coordinator::leaders_have_tried(bool overdue) {
         for (const std::string& group : idle)
             say("warning",
                 fmt::format(
-                    "the guarded routes of group {} are untried: no leading canary has reported a request",
+                    "the guarded routes of group {} may be untried: no leading canary has reported a request",
                     group));
         return true;
     }

@@ -130,6 +130,8 @@ std::uint64_t Meter::per_minute(Instant now, const Totals& totals) const {
 void Meter::restart(Instant now, const Totals& totals, const Role& role) {
     // A late canary has forwarded requests to an earlier one, so its past ends where the trial began.
     const Totals past_end = role.trial == counts_.version ? base_ : totals;
+    // The failures that a follower has relayed from an undone version must not excuse the next attempt.
+    if (role.trial == 0 && !counts_.forwarded_groups.empty()) past_.fill(totals);
     counts_ = {};
     counts_.version = role.trial;
     counts_.canary = role.canary;

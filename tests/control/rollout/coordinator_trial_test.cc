@@ -291,7 +291,7 @@ TEST(Trial, IsNotHeldUpByGuardedRoutesWithoutRequests) {
             report.counts.forwarded_groups.clear();
         };
         EXPECT_EQ(rollout.finish(), "3 sidecars serve version 1");
-        EXPECT_THAT(rollout.output, HasSubstr("warning the guarded routes of group g are untried"));
+        EXPECT_THAT(rollout.output, HasSubstr("warning the guarded routes of group g may be untried"));
         EXPECT_LT(rollout.elapsed(), 25s);
     }
 }

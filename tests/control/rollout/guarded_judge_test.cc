@@ -117,5 +117,17 @@ TEST(Meter, ThePastOfALateCanaryEndsWhereTheTrialBegan) {
     EXPECT_EQ(meter.counts().guarded_before.failures, 0U);
 }
 
+TEST(Meter, FailuresThatWereForwardedInAnUndoneTrialAreNoPartOfThePast) {
+    constexpr Instant kStart{1h};
+    Meter meter;
+    Totals totals{.layout = guarding()};
+    meter.observe(kStart, totals, {}, {.trial = 7});
+    totals.routes[key_of(kPayForwarded)] = {.requests = 100, .failures = 100};
+    meter.observe(kStart + 4s, totals, {}, {.trial = 7});
+    meter.observe(kStart + 5s, totals, {}, {});
+    meter.observe(kStart + 9s, totals, {}, {.trial = 8, .canary = true});
+    EXPECT_EQ(meter.counts().guarded_before.failures, 0U);
+}
+
 }  // namespace
 }  // namespace outrider::rollout::guarded_judge_test
