@@ -13,6 +13,7 @@ namespace outrider::rollout {
 namespace {
 
 constexpr Duration kFetchAgain = 1s;
+constexpr Duration kFileSettled = 10s;
 // A member that withholds a text takes only one of these places.
 constexpr std::size_t kOffersMax = 3;
 
@@ -246,6 +247,7 @@ void Participant::on_text(Instant now, const VersionId& id, std::optional<std::s
 
 void Participant::on_checked(std::uint64_t round, Lines why, Lines warnings, Lines guardrails,
                              Lines changed_groups) {
+    reported_digests_ = digests_;
     for (auto& [id, candidate] : candidates_) {
         if (candidate.round != round) continue;
         candidate.stage = Candidate::Stage::kChecked;
@@ -255,6 +257,15 @@ void Participant::on_checked(std::uint64_t round, Lines why, Lines warnings, Lin
         candidate.changed_groups = std::move(changed_groups);
         return;
     }
+}
+
+// A file that keeps changing on disk must not flood the quorum. The report gets that file once it has
+// settled, or with a vote, a switch or a reload.
+void Participant::on_digests(Instant now, FileDigests digests) {
+    if (digests.deployed != digests_.deployed) deployed_at_ = now;
+    const bool switched = digests.loaded != digests_.loaded || digests.version != digests_.version;
+    digests_ = std::move(digests);
+    if (switched || now - deployed_at_ >= kFileSettled) reported_digests_ = digests_;
 }
 
 void Participant::on_reloaded() {
@@ -428,7 +439,7 @@ Report Participant::report() const {
                vote_.why,         vote_.warnings,     draining_,          meter_.counts()};
     out.requests_per_minute = meter_.per_minute_at_vote();
     out.own_file = own_file_;
-    out.digests = digests_;
+    out.digests = reported_digests_;
     out.guardrails = vote_.guardrails;
     out.changed_groups = vote_.changed_groups;
     out.no_version = !started_ || suspended();

@@ -125,7 +125,8 @@ class Participant {
     void on_unregistered(Unregistered sidecars) { unregistered_ = std::move(sidecars); }
     // The report carries this comparison with the version that is served.
     void on_own_file(OwnFile differs) { own_file_ = std::move(differs); }
-    void on_digests(FileDigests digests) { digests_ = std::move(digests); }
+    // Call this about once a second, and after each switch.
+    void on_digests(Instant now, FileDigests digests);
     // Starts a graceful shutdown, after which only SendTxn effects follow. Returns the final state to save.
     const Saved& leave();
 
@@ -206,6 +207,8 @@ class Participant {
     Meter meter_;
     OwnFile own_file_;
     FileDigests digests_;
+    FileDigests reported_digests_;
+    Instant deployed_at_{};
     std::map<VersionId, Candidate> candidates_;
     Candidate vote_;  // the vote in the report
     Saved saved_;     // desired state on disk

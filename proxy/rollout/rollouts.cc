@@ -104,7 +104,7 @@ void Rollouts::on_timeout(Instant now) {
 void Rollouts::observe_health(Instant now, bool ready) {
     if (std::exchange(health_ready_, ready) == ready && now < health_due_) return;
     health_due_ = now + kHealthEvery;
-    participant_->on_digests(hooks_.digests());
+    participant_->on_digests(loop_.now(), hooks_.digests());
     rollout::Health health = hooks_.health();
     for (auto& alert : health.alerts) {
         alert.id = own_file_->variables.conceal(alert.id);
@@ -116,7 +116,7 @@ void Rollouts::observe_health(Instant now, bool ready) {
 void Rollouts::look_at_own_file() {
     own_file_ = hooks_.own_file();
     participant_->on_own_file(own_file_->differs);
-    participant_->on_digests(hooks_.digests());
+    participant_->on_digests(loop_.now(), hooks_.digests());
 }
 
 // A SIGKILL that ends a long drain is no vanishing, so the key goes when the drain begins.
@@ -264,7 +264,7 @@ void Rollouts::carry_out(const Participant::Check& check) {
     // A young sidecar must know its alerts before a trial, or the judge would blame them on the version.
     if (check.trial) health_due_ = {};
     // The commit records the file that the vote reports.
-    if (check.proposed) participant_->on_digests(hooks_.digests());
+    if (check.proposed) participant_->on_digests(loop_.now(), hooks_.digests());
     Findings found = hooks_.check(check);
     if (found.why.empty()) discovery_.prepare(found.clusters);
     if (!found.why.empty() || !check.look_up) {

@@ -201,6 +201,18 @@ TEST_F(Shell, ARefusedSidecarTakesASignedVersionFromGossip) {
     EXPECT_EQ(core->not_ready(), "");
 }
 
+TEST_F(Shell, AChangedFileIsReportedOnceItHasSettledOrWithAVote) {
+    run(20s);
+    core->on_digests(start, {.loaded = "a", .deployed = "a"});
+    core->on_digests(start + 1s, {.loaded = "a", .deployed = "b"});
+    EXPECT_EQ(core->report().digests.deployed, "a");
+    core->on_digests(start + 11s, {.loaded = "a", .deployed = "b"});
+    EXPECT_EQ(core->report().digests.deployed, "b");
+    core->on_digests(now, {.loaded = "a", .deployed = "c"});
+    write(keys.next(), 18);
+    EXPECT_EQ(core->report().digests.deployed, "c");
+}
+
 TEST_F(Shell, AServiceWithoutARolloutStartsAfterTwoSeconds) {
     id = {};
     run(0s);
