@@ -6,6 +6,7 @@
 
 #include <cstdint>
 #include <map>
+#include <set>
 #include <string>
 #include <string_view>
 #include <vector>
@@ -25,6 +26,8 @@ inline constexpr std::size_t kLineBytesMax = 500;
 inline constexpr std::size_t kNameBytesMax = 260;  // of an alert's id, or a group
 inline constexpr std::size_t kLeadsMax = 32;
 inline constexpr std::size_t kUnregisteredMax = 512;  // in one report
+inline constexpr std::size_t kOwnFilesMax = 256;      // digests in `current`
+inline constexpr std::size_t kDigestBytes = 16;
 inline constexpr std::uint64_t kNumberMax = std::uint64_t{1} << 53;
 inline constexpr std::uint64_t kDryRunsFrom = kNumberMax / 2;
 inline constexpr std::uint64_t kNumberGapMax = 100'000;
@@ -91,9 +94,16 @@ struct Counts {
     // Hashes the ids of all routes in their order. It is 0 if this sidecar does not list its routes.
     std::uint64_t layout = 0;
     std::map<RouteId, Tally> routes;  // those with requests
+    // Counts the part of `all` on routes with a leader_guard. The lists name the groups of those requests.
+    Tally guarded;
+    Lines served_groups;
+    Lines forwarded_groups;
 
     // Only a canary reports the rest. "Before" means the last one or two minutes before the trial.
     Tally all_before;
+    Tally guarded_before;
+    bool rerouted = false;                       // `layout` was another before
+    std::set<RouteId> guarded_routes;            // among `routes`
     std::map<RouteId, Tally> routes_before;      // those that fail now
     std::vector<RouteId> removed;                // by the version on trial
     std::map<RouteId, std::string> route_names;  // those that fail most
@@ -104,6 +114,14 @@ struct OwnFile {
     Lines weaker{};    // serving the file would lose these
     Lines stricter{};  // the version lacks these
     friend bool operator==(const OwnFile&, const OwnFile&) = default;
+};
+
+// Identifies routes and clusters as they are written, before variables are expanded. A text without any has
+// "".
+struct FileDigests {
+    std::string loaded{};    // the own file in use
+    std::string deployed{};  // the own file on disk
+    std::string version{};   // the served text
 };
 
 // Says how a sidecar is. A report may lag behind by kReportEvery (health_pacer.h).
@@ -130,6 +148,8 @@ struct Current {
     VersionId id;
     std::uint64_t previous = 0;  // what `undo` restores
     std::string signature{};     // see signatures.h
+    // Lists the digests of the sidecars' own files at the commit (own_files.h). Empty means unknown.
+    Lines own_files{};
 };
 
 // Maps sidecars that gossip sees alive, but that are not registered, to the version that they serve.
@@ -153,6 +173,9 @@ struct Report {
     Lines public_keys{};                    // empty: it needs no signature
     Current committed{};                    // its newest signed commit
     Unregistered unregistered{};            // the lowest versions are kept
+    FileDigests digests{};
+    // Lists the groups whose guarded routes, or their clusters, `checked` changes.
+    Lines changed_groups{};
 };
 
 // rollouts/SERVICE/next

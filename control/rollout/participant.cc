@@ -7,11 +7,13 @@
 #include <fmt/format.h>
 
 #include "control/rollout/bugs.h"
+#include "control/rollout/own_files.h"
 
 namespace outrider::rollout {
 namespace {
 
 constexpr Duration kFetchAgain = 1s;
+constexpr Duration kFileSettled = 10s;
 // A member that withholds a text takes only one of these places.
 constexpr std::size_t kOffersMax = 3;
 
@@ -46,8 +48,11 @@ std::optional<Participant::Effect> Participant::poll(Instant now, const Conditio
         vote();
         if (!saving_ && saved_ != disk_) return Save{saving_.emplace(saved_)};
     }
-    meter_.observe(now, condition.totals, presence_.health().alerts,
-                   Meter::role_of(settings_.name, presence_.view().next.value, canary(), vote_.version.id));
+    Meter::Role role =
+        Meter::role_of(settings_.name, presence_.view().next.value, canary(), vote_.version.id);
+    // No other canary's list shows how a leader's routes fare.
+    if (role.canary && !presence_.health().leads.empty()) role.lists_routes = true;
+    meter_.observe(now, condition.totals, presence_.health().alerts, role);
     auto txn =
         presence_.poll(now, {settings_.process, condition.address, condition.ready && !draining_}, report());
     if (txn) return SendTxn{std::move(*txn)};
@@ -240,15 +245,27 @@ void Participant::on_text(Instant now, const VersionId& id, std::optional<std::s
     }
 }
 
-void Participant::on_checked(std::uint64_t round, Lines why, Lines warnings, Lines guardrails) {
+void Participant::on_checked(std::uint64_t round, Lines why, Lines warnings, Lines guardrails,
+                             Lines changed_groups) {
+    reported_digests_ = digests_;
     for (auto& [id, candidate] : candidates_) {
         if (candidate.round != round) continue;
         candidate.stage = Candidate::Stage::kChecked;
         candidate.why = std::move(why);
         candidate.warnings = std::move(warnings);
         candidate.guardrails = std::move(guardrails);
+        candidate.changed_groups = std::move(changed_groups);
         return;
     }
+}
+
+// A file that keeps changing on disk must not flood the quorum. The report gets that file once it has
+// settled, or with a vote, a switch or a reload.
+void Participant::on_digests(Instant now, FileDigests digests) {
+    if (digests.deployed != digests_.deployed) deployed_at_ = now;
+    const bool switched = digests.loaded != digests_.loaded || digests.version != digests_.version;
+    digests_ = std::move(digests);
+    if (switched || now - deployed_at_ >= kFileSettled) reported_digests_ = digests_;
 }
 
 void Participant::on_reloaded() {
@@ -320,6 +337,14 @@ void Participant::mark(Instant now, const Candidate* trial) {
     saved_.crashes = saved_.trying == crashed_ ? crashes_ : 0;
 }
 
+// An outage ends by itself, but a refusal lasts. A deploy with a wrong secret would replace the service's
+// version by the own file on every pod. A sidecar that serves already goes on, since all pods may be refused
+// at once.
+bool Participant::locked_out() const {
+    const bool knows_version = informed_ || saved_.current.id.number != 0 || saved_.never_rolled_out;
+    return denied_ && !knows_version && (!started_ || suspended());
+}
+
 // Returns what to serve outside of trials, or nothing while the start waits.
 std::optional<Version> Participant::wanted(Instant now) const {
     const Candidate& committed = *current();
@@ -327,6 +352,7 @@ std::optional<Version> Participant::wanted(Instant now) const {
     const bool missed = in_doubt() && saved_.accepted.id != crashed_ && !bug(Bug::kForgetsItsVote);
     const bool sure = (saved_.current.id.number != 0 || saved_.never_rolled_out) && !missed;
     if (!started_ && !informed_ && now < (sure ? start_by_ : long_start_by_)) return std::nullopt;
+    if (locked_out()) return Version::none();
     if (committed.good()) return committed.version;
     if (!committed.why.empty()) {
         if (bug(Bug::kFallsBack) && !started_) return Version{};
@@ -375,6 +401,10 @@ bool Participant::busy() const {
 }
 
 std::string Participant::not_ready() const {
+    if (locked_out()) {
+        return "the quorum refuses this sidecar, so the service's version is unknown; check control.secret, "
+               "control.tls and the certificate";
+    }
     if (!started_) return "waiting for the service's version from the quorum";
     if (suspended()) {
         const Lines why = refusal();
@@ -385,6 +415,10 @@ std::string Participant::not_ready() const {
     }
     // A rollout that follows a deploy must find each ready sidecar in the registry.
     return presence_.was_registered() || overdue_ ? "" : "waiting for its registration";
+}
+
+bool Participant::file_overridden() const {
+    return is_overridden(digests_, serving_.id.number, presence_.view().current.value);
 }
 
 Lines Participant::refusal() const {
@@ -405,7 +439,9 @@ Report Participant::report() const {
                vote_.why,         vote_.warnings,     draining_,          meter_.counts()};
     out.requests_per_minute = meter_.per_minute_at_vote();
     out.own_file = own_file_;
+    out.digests = reported_digests_;
     out.guardrails = vote_.guardrails;
+    out.changed_groups = vote_.changed_groups;
     out.no_version = !started_ || suspended();
     out.public_keys = public_keys_;
     if (!saved_.signature.empty()) out.committed = own_commit();

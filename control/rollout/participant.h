@@ -13,6 +13,7 @@
 //   * `current` and `trying` are durable before a version is served. Rolling back a trial does not wait for
 //     the disk.
 //   * After kCrashesMax crashes in a row, each within kProbation of its start, a version rests for kRetry.
+//   * A new sidecar that the quorum refuses never begins to serve its own file.
 //   * With public keys, each version from the quorum or from gossip needs a signature. Without keys, gossip
 //     brings no version (tests/sim/sim_versions.cc).
 #pragma once
@@ -106,12 +107,15 @@ class Participant {
     const Presence& presence() const { return presence_; }
     // `text` has no value if the request failed, and is empty if the quorum does not have the version.
     void on_text(Instant now, const VersionId& id, std::optional<std::string> text);
-    void on_checked(std::uint64_t round, Lines why, Lines warnings, Lines guardrails = {});
+    void on_checked(std::uint64_t round, Lines why, Lines warnings, Lines guardrails = {},
+                    Lines changed_groups = {});
     // An empty `error` or `why` means success.
     void on_saved(const std::string& error);
     void on_served(Instant now, const Version& version, Lines why);
     // The sidecar's own file has changed, so all checks are void.
     void on_reloaded();
+    // The quorum has refused this sidecar's secret or certificate.
+    void on_denied() { denied_ = true; }
     // Call this before the first poll(), and after each reload.
     void trust(Lines public_keys);
     // Takes the offer() of the gossip member at `from`. If this returns a SHA-256, ask that member for the
@@ -121,6 +125,8 @@ class Participant {
     void on_unregistered(Unregistered sidecars) { unregistered_ = std::move(sidecars); }
     // The report carries this comparison with the version that is served.
     void on_own_file(OwnFile differs) { own_file_ = std::move(differs); }
+    // Call this about once a second, and after each switch.
+    void on_digests(Instant now, FileDigests digests);
     // Starts a graceful shutdown, after which only SendTxn effects follow. Returns the final state to save.
     const Saved& leave();
 
@@ -128,6 +134,8 @@ class Participant {
     bool started() const { return started_; }
     const Version& serving() const { return serving_; }
     const OwnFile& own_file() const { return own_file_; }
+    // True if the own file has changed without effect (own_files.h).
+    bool file_overridden() const;
     bool suspended() const { return serving_ == Version::none(); }
     // Returns the newest version that is known to be committed, whether or not it is served.
     const Version& committed() const { return saved_.current; }
@@ -163,7 +171,7 @@ class Participant {
         Version version;
         Instant fetch_at{};
         std::uint64_t round = 0;
-        Lines why, warnings, guardrails;
+        Lines why, warnings, guardrails, changed_groups;
         bool proposed = false;  // it is `next`
         bool good() const { return stage == Stage::kChecked && why.empty(); }
         void refuse(std::string reason);
@@ -185,6 +193,7 @@ class Participant {
     std::optional<Serve> follow(Instant now);
     void vote();
     bool in_doubt() const { return saved_.accepted.id.number > saved_.current.id.number; }
+    bool locked_out() const;
     bool all_saved() const { return !saving_ && disk_ == saved_; }
 
     const Settings settings_;
@@ -197,6 +206,9 @@ class Participant {
     Unregistered unregistered_;
     Meter meter_;
     OwnFile own_file_;
+    FileDigests digests_;
+    FileDigests reported_digests_;
+    Instant deployed_at_{};
     std::map<VersionId, Candidate> candidates_;
     Candidate vote_;  // the vote in the report
     Saved saved_;     // desired state on disk
@@ -214,6 +226,7 @@ class Participant {
     Instant retry_at_;
     std::uint64_t round_ = 0;
     bool informed_ = false;
+    bool denied_ = false;
     bool offered_ = false;  // gossip has confirmed a commit
     bool started_ = false;
     bool confirmed_ = false;  // it has served the quorum's version

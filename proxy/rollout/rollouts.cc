@@ -80,6 +80,7 @@ void Rollouts::reloaded(const config::Settings& settings) {
 
 void Rollouts::on_timeout(Instant now) {
     if (!own_file_) look_at_own_file();
+    if (quorum_.was_denied()) participant_->on_denied();
     end_lookups(now);
     Participant::Condition condition = hooks_.condition();
     observe_health(now, condition.ready);
@@ -103,6 +104,7 @@ void Rollouts::on_timeout(Instant now) {
 void Rollouts::observe_health(Instant now, bool ready) {
     if (std::exchange(health_ready_, ready) == ready && now < health_due_) return;
     health_due_ = now + kHealthEvery;
+    participant_->on_digests(loop_.now(), hooks_.digests());
     rollout::Health health = hooks_.health();
     for (auto& alert : health.alerts) {
         alert.id = own_file_->variables.conceal(alert.id);
@@ -114,6 +116,7 @@ void Rollouts::observe_health(Instant now, bool ready) {
 void Rollouts::look_at_own_file() {
     own_file_ = hooks_.own_file();
     participant_->on_own_file(own_file_->differs);
+    participant_->on_digests(loop_.now(), hooks_.digests());
 }
 
 // A SIGKILL that ends a long drain is no vanishing, so the key goes when the drain begins.
@@ -207,6 +210,12 @@ void Rollouts::log_changes(const std::string& address) {
             "the own file is {} than version {}, which stays in force; see `outrider ctl rollout diff`", how,
             report.serves);
     }
+    const bool overridden = participant_->file_overridden();
+    if (overridden && !logged_overridden_) {
+        log_warning("version {} overrides the changed routes and clusters of the own file. {}", report.serves,
+                    rollout::kOverriddenAdvice);
+    }
+    logged_overridden_ = overridden;
     if (report.checked.dry_run()) return;
     if (std::exchange(logged_refusal_, report.why) != report.why && !report.why.empty())
         log_warning("refused version {} of {}: {}", report.checked.number, keys_.service, report.why.front());
@@ -254,13 +263,18 @@ void Rollouts::fetch_from_quorum(const rollout::VersionId& id) {
 void Rollouts::carry_out(const Participant::Check& check) {
     // A young sidecar must know its alerts before a trial, or the judge would blame them on the version.
     if (check.trial) health_due_ = {};
+    // The commit records the file that the vote reports.
+    if (check.proposed) participant_->on_digests(loop_.now(), hooks_.digests());
     Findings found = hooks_.check(check);
     if (found.why.empty()) discovery_.prepare(found.clusters);
     if (!found.why.empty() || !check.look_up) {
         return participant_->on_checked(check.round, std::move(found.why), std::move(found.warnings),
-                                        std::move(found.guardrails));
+                                        std::move(found.guardrails), std::move(found.changed_groups));
     }
-    lookups_.push_back({check.round, std::move(found.warnings), loop_.now() + kResolveTimeout});
+    lookups_.push_back({.round = check.round,
+                        .warnings = std::move(found.warnings),
+                        .changed_groups = std::move(found.changed_groups),
+                        .until = loop_.now() + kResolveTimeout});
     end_lookups(loop_.now());
 }
 
@@ -272,7 +286,8 @@ void Rollouts::end_lookups(Instant now) {
     while (!lookups_.empty() && (names.settled || now >= lookups_.front().until)) {
         Lookup& first = lookups_.front();
         first.warnings.insert(first.warnings.begin(), names.warnings.begin(), names.warnings.end());
-        participant_->on_checked(first.round, {}, std::move(first.warnings));
+        participant_->on_checked(first.round, {}, std::move(first.warnings), {},
+                                 std::move(first.changed_groups));
         lookups_.erase(lookups_.begin());
     }
 }
@@ -290,8 +305,9 @@ void Rollouts::carry_out(const Participant::Serve& serve) {
     const rollout::Version& version = serve.version;
     rollout::Lines why = hooks_.serve(version);
     if (version == rollout::Version::none()) {
-        log_error("cannot serve version {} of {}, so every request gets 503",
-                  participant_->committed().id.number, keys_.service);
+        const std::uint64_t number = participant_->committed().id.number;
+        log_error("cannot serve {} of {}, so every request gets 503",
+                  number == 0 ? "the current version" : fmt::format("version {}", number), keys_.service);
     } else if (why.empty()) {
         log_info("serving version {} of {}{}", version.id.number, keys_.service,
                  version.text ? "" : ": the routes of the own file");
