@@ -25,6 +25,9 @@ ADMIN_REFERENCE = "docs/reference/admin.md"
 # Its blocks are fragments and deliberate mistakes; tests/config/docs_test.cc runs them.
 NOT_WHOLE = {"docs/reference/configuration.md"}
 SECRETS = ("OUTRIDER_CONTROL_SECRET", "OUTRIDER_GOSSIP_KEY", "GROUP_SECRET", "LEDGER_SECRET", "ROOMS_SECRET")
+# A reader sets these variables. The public key is the first one of RFC 8032, section 7.1.
+VARIABLES = {**dict.fromkeys(SECRETS, "k" * 32), "POD_IP": "10.0.0.7",
+             "ROLLOUT_PUBLIC_KEY": "ed25519:d75a980182b10ab7d54bfed3c964073a0ee172f3daa62325af021a68f707511a"}
 SOURCE_FOLDERS = ("base", "config", "filters", "proxy", "control", "cli")
 FILE_ENDINGS = (".cc", ".h", ".py", ".md", ".toml", ".yaml", ".service", ".cmake", ".txt", ".conf")
 SKIPPED = {"build", ".git", ".cache", "node_modules", "__pycache__"}
@@ -155,7 +158,7 @@ def check_toml(root: str, outrider: str) -> Iterator[Violation]:
             file.flush()
             run = subprocess.run([outrider, "validate", "-c", file.name], capture_output=True, text=True,
                                  check=False, timeout=30,
-                                 env={**os.environ, **dict.fromkeys(SECRETS, "k" * 32), "POD_IP": "10.0.0.7"})
+                                 env={**os.environ, **VARIABLES})
             output = (run.stdout + run.stderr).replace(file.name, "block").strip()
         # The certificates that a page names are on the reader's machine.
         output = re.sub(r"\nblock: warning: tls: the certificate file cannot be read: no such file.*\Z", "",
