@@ -361,19 +361,22 @@ void CommandLine::add_top() {
 }
 
 void CommandLine::add_demo() {
-    auto* demo = app_.add_subcommand(
-        "demo", "See what outrider does: a restart under load, a payment sent three times, a double click");
-    demo->add_option("--port", demo_options_.port, "The sidecar's port (another one when taken)");
-    demo->add_option("--admin-port", demo_options_.admin_port, "The admin endpoint's port (likewise)");
-    auto* demo_leader = demo->add_subcommand(
-        "leader", "See one of three instances lead: its sidecar is killed, the next leader is paused");
-    demo_leader->fallthrough();
-    demo_leader
-        ->add_option("--lease", demo_options_.lease, "2s to 60s; the demonstration lasts ten times that")
-        ->check(check_duration);
-    demo->callback([=, this] {
-        code_ = demo_leader->parsed() ? cli::demo_leader(demo_options_) : cli::demo(demo_options_);
-    });
+    auto* demo =
+        app_.add_subcommand("demo", "Take a tour of the features; then a small fleet stays up to try");
+    auto* scene = demo->add_option("scene", demo_options_.scene,
+                                   "Run only this scene; the fleet stays up only after `fleet`")
+                      ->check(CLI::IsMember(cli::demo_scene_names()));
+    auto* exit_flag = demo->add_flag("--exit", demo_options_.exit_after_scenes,
+                                     "End after the scenes; exit 1 if a scene did not show its point");
+    demo->add_flag("--skip-scenes", demo_options_.skip_scenes, "Start only the fleet that stays up")
+        ->excludes(scene, exit_flag);
+    demo->add_option("--port", demo_options_.port,
+                     "The port of that fleet's first sidecar (default 8080, or any free port)");
+    demo->add_option("--admin-port", demo_options_.admin_port,
+                     "The port of that sidecar's page (default 9901, or any free port)");
+    demo->add_option("--fleet-port", demo_options_.fleet_port,
+                     "The port of the fleet's page (default 9902, or any free port)");
+    demo->callback([this] { code_ = cli::demo(demo_options_); });
 }
 
 int CommandLine::run(int argc, char** argv) {

@@ -1,116 +1,190 @@
-"""`outrider demo` as its reader meets it: what it says to try works, and Ctrl-C ends all of it."""
+"""`outrider demo` as its visitor meets it. The stage `tour` of .ci/run plays all scenes with --exit."""
+import contextlib
+import json
 import os
 import pathlib
 import re
 import signal
+import socket
 import subprocess
+import urllib.request
 
 import pytest
 
-from harness import accepts, clock, free_port
+from harness import free_port
 from harness.built import PROGRAM
 from harness.clock import DEADLINE
 from harness.sidecar import wait_until
-from harness.wire import RawClient
 
 pytestmark = [pytest.mark.unsanitized, pytest.mark.realtime]
 
-PAYMENT = b'{"from":1,"to":2,"amount":100}'
+LAST_LINE = "Ctrl-C ends everything"
 
 
-def pay(port):
-    with RawClient(port) as client:
-        return client.request(
-            b"POST /transfers HTTP/1.1\r\nHost: localhost\r\nIdempotency-Key: \"order-1\"\r\n"
-            b"Content-Type: application/json\r\nConnection: close\r\nContent-Length: %d\r\n\r\n"
-            % len(PAYMENT) + PAYMENT)
+class Demo:
+    def __init__(self, process):
+        self.process = process
+        self.said = ""
+
+    def read_until(self, text):
+        while text not in self.said:
+            line = self.process.stdout.readline()
+            assert line, f"the demo ended:\n{self.said}"
+            self.said += line
+
+    def exit_code(self):
+        self.said += self.process.stdout.read()
+        return self.process.wait(DEADLINE)
+
+    def pages(self):
+        return re.findall(r"'s page: +(\S+)", self.said)
 
 
-@pytest.mark.parametrize("line", ["", "1. A restart", "2. A payment"])
-@pytest.mark.parametrize("signum", [signal.SIGINT, signal.SIGTERM])
-def test_an_early_end_leaves_nothing(tmp_path, line, signum):
-    """At any moment: as soon as its folder is there, under load while the application is away, after that."""
-    command = [PROGRAM, "demo", "--port", str(free_port()), "--admin-port",
-               str(free_port())]
-    with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True,
-                          process_group=0, env={**os.environ, "TMPDIR": str(tmp_path)}) as demo:
+@contextlib.contextmanager
+def running_demo(folder, *arguments, program=PROGRAM, **variables):
+    with subprocess.Popen([program, "demo", *arguments], stdout=subprocess.PIPE, stderr=subprocess.STDOUT,
+                          text=True, env={**os.environ, **variables, "TMPDIR": str(folder)}) as process:
         try:
-            wait_until(lambda: list(tmp_path.iterdir()))
-            while line and not demo.stdout.readline().startswith(line):
-                assert demo.poll() is None
-            if line.startswith("1."):
-                clock.sleep(1.5)  # the application is killed after a second
-            demo.send_signal(signum)
-            assert demo.wait(DEADLINE) == 0
-            assert list(tmp_path.iterdir()) == []
+            yield Demo(process)
         finally:
-            if demo.poll() is None:
-                demo.kill()
+            process.kill()
 
 
-def test_a_payment_with_a_key_takes_effect_once():
-    command = [PROGRAM, "demo", "--port", str(free_port()), "--admin-port",
-               str(free_port())]
-    with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True,
-                          process_group=0) as demo:
-        try:
-            said = ""
-            while "Ctrl-C ends everything" not in said:
-                line = demo.stdout.readline()
-                assert line, f"the demo ended:\n{said}"
-                said += line
-            port = int(re.search(r"sidecar in front of it on http://127\.0\.0\.1:(\d+)", said)[1])
-            assert "Idempotency-Key" in said
-            assert re.findall(r"ledger booked (\d+)", said) == ["1", "2", "1"], said
-            first, second = pay(port), pay(port)
-            assert (first.status, second.status) == (201, 201)
-            assert second.one("idempotent-replayed") == b"true"
-            assert second.body == first.body
-            demo.send_signal(signal.SIGINT)
-            assert demo.wait(DEADLINE) == 0
-            assert not accepts(port)
-        finally:
-            if demo.poll() is None:
-                demo.kill()
+def processes_in(folder):
+    found = []
+    for link in pathlib.Path("/proc").glob("[0-9]*"):
+        with contextlib.suppress(OSError):
+            if os.readlink(link / "cwd").startswith(f"{folder}/"):
+                found.append(link.name)
+    return found
 
 
-def leader_demo(tmp_path):
-    command = [PROGRAM, "demo", "leader", "--lease", "2s", "--port", str(free_port()),
-               "--admin-port", str(free_port())]
-    return subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True,
-                            process_group=0, env={**os.environ, "TMPDIR": str(tmp_path)})
+def left_behind(folder):
+    return [*folder.iterdir(), *processes_in(folder)]
 
 
-def left_behind(tmp_path):
-    """Files, and processes that have the folder in their command line."""
-    return list(tmp_path.iterdir()) + [path for path in pathlib.Path("/proc").glob("[0-9]*/cmdline")
-                                       if str(tmp_path).encode() in read_or_nothing(path)]
+def port_options(port, admin_port, fleet_port):
+    return f"--port={port}", f"--admin-port={admin_port}", f"--fleet-port={fleet_port}"
 
 
-def read_or_nothing(path):
-    try:
-        return path.read_bytes()
-    except OSError:
-        return b""
+def get(url):
+    request = urllib.request.Request(url, headers={"Accept": "text/html"})
+    with urllib.request.urlopen(request, timeout=DEADLINE) as response:
+        return response.read().decode()
 
 
-def test_no_write_is_lost_when_the_leader_dies_or_stands_still(tmp_path):
-    with leader_demo(tmp_path) as demo:
-        said, _ = demo.communicate(timeout=120)
-    assert demo.returncode == 0, said
-    assert re.search(r"ledger-\d leads +\d+ writes/s\n.* killed ledger-\d's sidecar\n", said), said
-    assert len(re.findall(r"s without a writer; 0 of [\d,]+ acknowledged writes lost", said)) == 2, said
-    waiting = re.search(
-        r"(ledger-\d) woke up; ledger-\d leads +(\d+) old writes were waiting in \1; 0 took effect", said)
-    assert waiting and int(waiting[2]) > 0, said
+def shell(command):
+    return subprocess.check_output(command, shell=True, text=True)
+
+
+def test_a_named_scene_runs_alone_and_ends(tmp_path):
+    with running_demo(tmp_path, "keys") as demo:
+        assert demo.exit_code() == 0, demo.said
+    assert re.findall(r"^(\w+): ", demo.said, re.M) == ["keys"]
+    assert re.findall(r"(\d+) booked", demo.said) == ["3", "1"]
     assert not left_behind(tmp_path)
 
 
-def test_control_c_ends_the_leader_demo(tmp_path):
-    with leader_demo(tmp_path) as demo:
-        while " leads " not in demo.stdout.readline():
-            assert demo.poll() is None
-        assert left_behind(tmp_path)
-        demo.send_signal(signal.SIGINT)
-        assert demo.wait(DEADLINE) == 0
+def test_an_unknown_scene_is_refused_with_the_names(tmp_path):
+    with running_demo(tmp_path, "kyes") as demo:
+        assert demo.exit_code() == 2
+    assert "keys,restart,health,batch,leader,fleet" in demo.said
+
+
+def test_after_the_last_scene_both_pages_and_the_three_commands_work(tmp_path):
+    port, admin_port, fleet_port = free_port(), free_port(), free_port()
+    with running_demo(tmp_path, "fleet", *port_options(port, admin_port, fleet_port)) as demo:
+        demo.read_until(LAST_LINE)
+        sidecar_page, fleet_page = demo.pages()
+        assert demo.pages() == [f"http://127.0.0.1:{admin_port}/", f"http://127.0.0.1:{fleet_port}/"]
+        assert all("<!doctype html" in get(page).lower() for page in demo.pages())
+
+        def service():
+            return json.loads(get(fleet_page + "fleet.json"))["services"][0]
+
+        wait_until(lambda: service()["ready"] == 3)
+        pay, roll_out, break_ledger = re.findall(r"^ {5}(.*)", demo.said.partition("Try these")[2], re.M)
+
+        first, second = shell(pay), shell(pay)
+        assert first.startswith("HTTP/1.1 201")
+        assert "idempotent-replayed: true" in second.lower()
+        assert second.splitlines()[-1] == first.splitlines()[-1]
+
+        assert "3 sidecars serve version 2" in shell(roll_out)
+        assert get(f"http://127.0.0.1:{port}/greeting") == "hello\n"
+
+        shell(break_ledger)
+        wait_until(lambda: "requests failed" in get(sidecar_page + "overview?brief"))
+        wait_until(lambda: "requests failed" in json.dumps(service()))
+
+        demo.process.send_signal(signal.SIGINT)
+        assert demo.exit_code() == 0, demo.said
+    assert not left_behind(tmp_path)
+
+
+def test_taken_ports_and_the_visitors_variables_do_no_harm(tmp_path):
+    variables = {"PORT": "x", "APP": "x", "OUTRIDER_SOCKET": "/none/admin.sock", "OUTRIDER_CACERT": "/none"}
+    with socket.create_server(("127.0.0.1", 0)) as other_program:
+        taken = other_program.getsockname()[1]
+        with running_demo(tmp_path, "--skip-scenes", *port_options(taken, taken, taken), **variables) as demo:
+            demo.read_until(LAST_LINE)
+            assert f":{taken}/" not in demo.said
+            assert [bool(get(page)) for page in demo.pages()] == [True, True]
+
+
+@pytest.mark.parametrize("scene, moment, signum", [
+    ("leader", "leader: ", signal.SIGINT),
+    ("leader", "leader: ", signal.SIGTERM),
+    ("restart", "gets kill -9", signal.SIGINT),
+    ("restart", "gets kill -9", signal.SIGHUP),
+    ("health", "gets SIGSTOP", signal.SIGTERM),
+    ("fleet", "Version 1", signal.SIGINT),
+])
+def test_an_early_end_leaves_nothing(tmp_path, scene, moment, signum):
+    with running_demo(tmp_path, scene) as demo:
+        demo.read_until(moment)
+        demo.process.send_signal(signum)
+        assert demo.exit_code() == 0, demo.said
+    assert not left_behind(tmp_path)
+
+
+def test_kill_9_leaves_no_process_even_a_stopped_one(tmp_path):
+    with running_demo(tmp_path, "health") as demo:
+        demo.read_until("gets SIGSTOP")
+        assert len(processes_in(tmp_path)) == 5
+        demo.process.kill()
+    wait_until(lambda: not processes_in(tmp_path))
+
+
+def test_an_interrupted_tour_does_not_pass(tmp_path):
+    with running_demo(tmp_path, "--exit") as demo:
+        demo.read_until("keys: ")
+        demo.process.terminate()
+        assert demo.exit_code() == 1
+
+
+@pytest.mark.parametrize("scene, line, broken_line, complaint", [
+    ("keys", 'methods      = ["POST"]', 'methods = ["PUT"]', "not booked exactly once"),
+    ("keys", 'window       = "24h"', 'windo = "24h"', "sidecar exited with code 1"),
+    ("restart", 'hold        = "60s"', 'hold = "0s"', "failed instead of waiting"),
+    ("health", 'balance   = "round-robin"', "panic_percent = 100", "in spite of heartbeats"),
+    ("batch", "max_items     = 100", "max_items = 2", "batching saved too few calls"),
+    ("batch", "depth         = 64", "depth = 1", "pipelining saved too few connections"),
+    ("leader", 'leader_guard = "ledger"', "", "payments failed"),
+    # The scene waits a minute for gossip.
+    pytest.param("fleet", 'rollout_keys = ["${ROLLOUT_PUBLIC_KEY}"]', "", "gossip to deliver version 1",
+                 marks=pytest.mark.nightly),
+])
+def test_a_scene_fails_without_its_feature(tmp_path, scene, line, broken_line, complaint):
+    """Changes one line of the embedded example in a copy of the program."""
+    original = pathlib.Path(PROGRAM).read_bytes()
+    broken = original.replace(f"\n{line}".encode(), f"\n{broken_line.ljust(len(line))}".encode())
+    assert len(broken_line) <= len(line)
+    program = tmp_path / "outrider"
+    program.write_bytes(broken)
+    program.chmod(0o755)
+    with running_demo(tmp_path, scene, "--exit", program=program) as demo:
+        assert demo.exit_code() == 1, demo.said
+    program.unlink()
+    assert re.search(f"the scene {scene} failed: .*{complaint}", demo.said), demo.said
     assert not left_behind(tmp_path)

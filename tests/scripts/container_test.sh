@@ -41,9 +41,11 @@ expect "a stopped engine" 1 "docker does not respond: permission denied.*start t
 
 program podman 'echo "podman $*"'
 expect "the tests get their packages and arguments" 0 "SETUP_PROFILE=test.*podman run .* scripts/test -R Name" test -R Name
-expect "the demo is published on loopback" 0 "--publish 127.0.0.1:8080:1 --publish 127.0.0.1:9901:2 " demo
-expect "the demo's ports" 0 "1:7000:1 .*1:7001:2 .*demo --port 7000 --admin-port 7001 .* sh leader --lease 2s $" \
-    demo leader --port 7000 --lease 2s --admin-port=7000
+expect "the demo is published on loopback" 0 "--publish 127.0.0.1:8080:1 --publish 127.0.0.1:9901:2 --publish 127.0.0.1:9902:3 " demo
+expect "a printed command enters the container" 0 "OUTRIDER_DEMO_EXEC=podman exec outrider-demo-[0-9]" demo
+expect "the demo's ports" 0 \
+    "1:7000:1 .*1:7001:2 .*1:7002:3 .*demo --port 7000 --admin-port 7001 --fleet-port 7002 .* sh leader --exit $" \
+    demo leader --port 7000 --exit --admin-port=7000 --fleet-port 7000
 expect "a port that is no number" 2 "need a port number" demo --port '1; true'
 expect "a missing port" 2 "need a port number" demo --admin-port
 program bash 'case $2 in */8080) exit 0 ;; *) exit 1 ;; esac'

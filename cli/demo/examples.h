@@ -1,0 +1,22 @@
+// Declares the files of examples/ that the scenes run; cli/CMakeLists.txt embeds them. A scene compares
+// with and without a feature by editing the same file.
+#pragma once
+
+#include <string>
+
+namespace outrider::cli::tour {
+
+extern const char* const kKeysExample;
+extern const char* const kRestartExample;
+extern const char* const kHealthExample;
+extern const char* const kBatchExample;
+extern const char* const kLeaderExample;
+extern const char* const kFleetExample;
+extern const char* const kQuorumExample;
+
+// These two throw SceneFailure if the example lacks the text.
+std::string with_replacement(std::string example, const std::string& from, const std::string& to);
+// Removes the lines from a header such as "[gossip]" to the next empty line.
+std::string without_table(std::string example, const std::string& header);
+
+}  // namespace outrider::cli::tour

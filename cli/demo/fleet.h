@@ -1,0 +1,54 @@
+// Runs a quorum of three nodes, and three ledgers with a sidecar each, under light load. The scene `fleet`
+// breaks one such fleet, and the visitor then gets a new one.
+#pragma once
+
+#include <list>
+#include <string>
+#include <vector>
+
+#include "cli/demo/stage.h"
+
+namespace outrider::cli::tour {
+
+// Names the wanted ports of the first sidecar, and of the first node's page. 0 is any port.
+struct FleetPorts {
+    Port sidecar = 0;
+    Port sidecar_page = 0;
+    Port fleet_page = 0;
+};
+
+class Fleet {
+  public:
+    // Returns when all sidecars are ready and registered.
+    Fleet(Stage& stage, const FleetPorts& wanted);
+
+    // Starts a ledger and its sidecar, without load. Does not wait for the sidecar.
+    Sidecar start_pod(SidecarPlan plan);
+    void kill_quorum();
+
+    // Writes `config` to NAME.toml, and returns the arguments with which outrider rolls that file out.
+    std::vector<std::string> prepare_rollout(const std::string& name, const std::string& config) const;
+    // Returns the command's process after its end.
+    Process& roll_out(const std::string& name, const std::string& config, const std::string& option);
+
+    const std::vector<Sidecar>& sidecars() const { return sidecars_; }
+    // Counts the load since the start, for each of sidecars().
+    std::vector<Tally> tallies() const;
+    Port page_port() const { return node_admin_ports_.front(); }
+
+  private:
+    void start_quorum(Port wanted_page_port);
+
+    Stage& stage_;
+    Variables sidecar_variables_;
+    std::string signing_key_path_;
+    std::vector<Process*> nodes_;
+    std::vector<Port> node_admin_ports_;
+    std::vector<Sidecar> sidecars_;
+    std::list<Load> loads_;
+};
+
+// Returns the fleet's example with another response at /greeting.
+std::string fleet_config_with_greeting(const std::string& greeting);
+
+}  // namespace outrider::cli::tour

@@ -1,0 +1,58 @@
+// Runs this binary again, as a child process of the demo.
+//
+// A child never outlives its Process, nor the demo: the kernel kills the child even after a kill -9 of the
+// demo. The kernel watches the thread that started the child, so only the main thread may call start().
+#pragma once
+
+#include <filesystem>
+#include <map>
+#include <optional>
+#include <string>
+#include <vector>
+
+#include <sys/types.h>
+
+namespace outrider::cli::tour {
+
+using Variables = std::map<std::string, std::string>;
+
+struct Launch {
+    std::string name;
+    std::vector<std::string> arguments;
+    Variables variables{};
+    // A server must not exit by itself. Its stdout is discarded, because an access log has no bound.
+    bool is_server = true;
+};
+
+class Process {
+  public:
+    // The child runs in `folder`, and writes its output to NAME.log in that folder.
+    Process(std::filesystem::path folder, Launch launch);
+    ~Process() { kill(); }
+    Process(const Process&) = delete;
+    Process& operator=(const Process&) = delete;
+
+    // Starts the child, also again after kill().
+    void start();
+    // Sends SIGKILL, and returns when the child is gone.
+    void kill();
+    // Sends SIGSTOP, and returns when the child has stopped.
+    void freeze();
+    void thaw();
+
+    // Has a value once the child has ended without kill(). A signal counts as 128 plus its number.
+    std::optional<int> exit_code();
+    std::string output() const;
+    const std::string& name() const { return launch_.name; }
+    bool is_server() const { return launch_.is_server; }
+
+  private:
+    std::filesystem::path log_path() const { return folder_ / (launch_.name + ".log"); }
+
+    const std::filesystem::path folder_;
+    const Launch launch_;
+    std::optional<pid_t> pid_;
+    std::optional<int> exit_code_;
+};
+
+}  // namespace outrider::cli::tour

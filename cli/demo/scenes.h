@@ -1,0 +1,20 @@
+// Declares the scenes of the tour; each has a file scene_NAME.cc. A scene prints what it counted, and then
+// throws SceneFailure unless those numbers show its point.
+#pragma once
+
+#include "cli/demo/demo.h"
+#include "cli/demo/stage.h"
+
+namespace outrider::cli::tour {
+
+void show_keys(Stage& stage);
+void show_restart(Stage& stage);
+void show_health(Stage& stage);
+void show_batch(Stage& stage);
+void show_leader(Stage& stage);
+void show_fleet(Stage& stage);
+
+// Runs a fleet under light load for the visitor, until a signal throws Interrupted.
+[[noreturn]] void run_standing_fleet(Stage& stage, const DemoOptions& options);
+
+}  // namespace outrider::cli::tour

@@ -1,0 +1,73 @@
+// Owns what one scene needs: a temporary folder, ports on loopback, and processes. Destruction removes them
+// all. Each function throws SceneFailure if it fails, and each wait may throw Interrupted.
+#pragma once
+
+#include <filesystem>
+#include <list>
+#include <map>
+#include <string>
+#include <vector>
+
+#include "base/function_ref.h"
+#include "cli/demo/client.h"
+#include "cli/demo/process.h"
+
+namespace outrider::cli::tour {
+
+// Stands for a running `outrider ledger`, the application of all scenes.
+struct Ledger {
+    Process& process;
+    Port port = 0;
+
+    std::size_t booked() const;
+    std::size_t refused_for_old_token() const;
+};
+
+struct Sidecar {
+    Process& process;
+    Port port = 0;
+    Port admin_port = 0;
+};
+
+struct SidecarPlan {
+    std::string name = "sidecar";
+    std::string config;
+    // The stage adds NODE_NAME, PORT and ADMIN_PORT.
+    Variables variables{};
+    Port wanted_port = 0;
+    Port wanted_admin_port = 0;
+};
+
+class Stage {
+  public:
+    Stage();
+    ~Stage();
+    Stage(const Stage&) = delete;
+    Stage& operator=(const Stage&) = delete;
+
+    const std::filesystem::path& folder() const { return folder_; }
+    // Returns the file's whole path.
+    std::string write_file(const std::string& name, const std::string& text) const;
+
+    // Returns the wanted port if that is free, or else another one. The kernel assigns the TCP port to no
+    // other program, even while the scene's server is dead.
+    Port reserve_port(Port wanted = 0);
+
+    Process& start(Launch launch);
+    // Returns when the ledger serves.
+    Ledger start_ledger(const std::string& name, const std::vector<std::string>& options = {});
+    // Returns at once, because the members of a group become ready only together.
+    Sidecar start_sidecar(SidecarPlan plan);
+
+    // Fails after kPatience, or when a server exits. `event` completes the words "waited for".
+    void wait_for(const std::string& event, FunctionRef<bool()> has_happened);
+    void wait_until_ready(const Sidecar& sidecar);
+    Tally finish(const Load& load);
+
+  private:
+    std::filesystem::path folder_;
+    std::map<Port, int> reserving_sockets_;
+    std::list<Process> processes_;
+};
+
+}  // namespace outrider::cli::tour

@@ -1,0 +1,56 @@
+// Ends the tour with a fleet for the visitor. The fleet is new, so its pages show no failure of a scene.
+#include <cstdlib>
+
+#include "cli/ctl/run.h"
+#include "cli/demo/examples.h"
+#include "cli/demo/fleet.h"
+#include "cli/demo/scenes.h"
+
+namespace outrider::cli::tour {
+namespace {
+
+// Returns a line for the visitor's shell. In a container, scripts/demo names the command that enters it.
+std::string outrider_command(const std::vector<std::string>& arguments) {
+    const char* const enter_container = std::getenv("OUTRIDER_DEMO_EXEC");
+    std::string line = enter_container == nullptr ? "" : std::string(enter_container) + " ";
+    line += shell_word(std::filesystem::read_symlink("/proc/self/exe").string());
+    for (const std::string& argument : arguments)
+        line += " " + shell_word(argument);
+    return line;
+}
+
+void print_what_to_try(const Fleet& fleet) {
+    const Sidecar& sidecar = fleet.sidecars().front();
+    const std::string url = "http://" + loopback(sidecar.port);
+    constexpr const char* kJsonField = "-H 'Content-Type: application/json'";
+    report("a sidecar's page", "http://{}/", loopback(sidecar.admin_port));
+    report("the fleet's page", "http://{}/", loopback(fleet.page_port()));
+
+    print_line("\nTry these in a second terminal.");
+    say("Pay. Run the command again, and you get the stored response:");
+    say(R"(  curl -i {}/transfers -H 'Idempotency-Key: order-1' {} -d '{{"from":3,"to":4,"amount":100}}')",
+        url, kJsonField);
+    say("Roll out a version that changes {}/greeting:", url);
+    say("  {} --watch=8s",
+        outrider_command(fleet.prepare_rollout("next", fleet_config_with_greeting("hello"))));
+    say("Let one ledger fail a fifth of its requests, and watch both pages; 0 mends the ledger:");
+    say(R"(  curl {}/control {} -d '{{"fail_percent":20}}')", url, kJsonField);
+    print_line("\nCtrl-C ends everything.");
+}
+
+}  // namespace
+
+void run_standing_fleet(Stage& stage, const DemoOptions& options) {
+    print_line("\nA quorum of three, and three ledgers with their sidecars, now stay up under light load.");
+    Fleet fleet(
+        stage,
+        {.sidecar = options.port, .sidecar_page = options.admin_port, .fleet_page = options.fleet_port});
+    Process& command = fleet.roll_out("first", kFleetExample, "--now");
+    check(command.exit_code() == 0, "the first rollout failed:\n" + command.output());
+    print_what_to_try(fleet);
+    // The visitor may kill any of the processes, so an exit is no failure.
+    while (true)
+        nap();
+}
+
+}  // namespace outrider::cli::tour
