@@ -18,7 +18,7 @@ jobs:
       fail-fast: false
       matrix:
         debian: [12, 13]
-        stages: [lint test second, asan tidy fuzz, tsan]
+        stages: [lint test second tour, asan tidy fuzz, tsan]
     container:
       image: debian:${{ matrix.debian }}
       # Some tests make network namespaces, and the sanitizers need to turn address randomisation off.
