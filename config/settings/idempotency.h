@@ -227,6 +227,8 @@ struct StoreSettings {
     std::string sentinel_password;
     std::uint32_t wait_replicas = 0;
     bool accept_loss = false;
+    std::string password_file;
+    std::vector<std::string> encryption_keys;
     friend bool operator==(const StoreSettings&, const StoreSettings&) = default;
 };
 
@@ -251,6 +253,19 @@ inline void describe(FieldVisitor& v, StoreSettings& s) {
     } else {
         v.field("url", s.url, parse_redis_url, url);
     }
+    v.field("password_file", s.password_file, parse_file_path,
+            {.unset = "the password in `url`",
+             .values = "a path with a `/` in it",
+             .shown = shared,
+             .doc = "Only `redis` and `postgres`: a file with the password, which replaces the one in `url`. "
+                    "Outrider reads the file again every second, and uses a changed password for new "
+                    "connections."});
+    v.list("encryption_keys", s.encryption_keys, parse_secret, {1, 4},
+           {.unset = "none: responses are stored in clear",
+            .values = "32 to 256 characters",
+            .secret = true,
+            .doc = "Encrypts the stored responses. The first key encrypts, and all keys decrypt. "
+                   "`head -c 32 /dev/urandom | base64` makes a key. A reload is enough to change this list."});
     v.field("operation_timeout", s.operation_timeout, {1ms, 10s},
             {.shown = shared,
              .doc = "Only `redis` and `postgres`: the time limit for each command. A slower reply counts as "

@@ -90,6 +90,11 @@ Result<PostgresUrl> parse_postgres_url(std::string_view text) {
         // libpq marks passwords with "*", and keys with "D".
         const bool secret = option->dispchar[0] != '\0';
         url.without_secrets += keyword + "=" + (secret ? "***" : quote_conninfo(value)) + " ";
+        if (keyword == "password") {
+            url.password = value;
+        } else {
+            url.parameters += keyword + "=" + quote_conninfo(value) + " ";
+        }
     }
     if (url.without_secrets.empty()) {
         url.without_secrets = "postgres://";

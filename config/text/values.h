@@ -85,6 +85,9 @@ struct RedisUrl {
 struct PostgresUrl {
     std::string text{};             // as written; never printed
     std::string without_secrets{};  // as keyword=value pairs
+    // These two are for libpq, and are never printed. `parameters` has all pairs but the password.
+    std::string parameters{};
+    std::string password{};
     friend bool operator==(const PostgresUrl&, const PostgresUrl&) = default;
 };
 

@@ -137,6 +137,13 @@ struct StoreMetrics {
     Counter* errors = nullptr;      // idempotency_store_errors_total{store}
 };
 
+// The passwords with which a shared store logs in. An empty one means that there is none.
+struct Passwords {
+    std::string server{};    // from url or password_file
+    std::string sentinel{};  // sentinel_password
+    friend bool operator==(const Passwords&, const Passwords&) = default;
+};
+
 // A store is created and destroyed on the main thread, and outlives its clients.
 class Store {
   public:
@@ -150,6 +157,10 @@ class Store {
     // Counts the reports that no request waits for, and that the clients still try to store. A drain waits
     // for them. Any thread may call it.
     virtual std::uint64_t backlog() const { return 0; }
+
+    // Replaces the passwords of the store's settings for all later logins. Open connections stay, so a wrong
+    // password fails no request while they last. The main thread calls this.
+    virtual void set_passwords(const Passwords& /*passwords*/) {}
 
     // The admin endpoint calls these on the main thread. `done` runs later on that thread, exactly once.
     virtual void inspect(const Digest& key, std::function<void(Result<KeyView>)> done) = 0;
