@@ -265,7 +265,7 @@ inline void describe(FieldVisitor& v, StoreSettings& s) {
             .values = "32 to 256 characters",
             .secret = true,
             .doc = "Encrypts the stored responses. The first key encrypts, and all keys decrypt. "
-                   "`head -c 32 /dev/urandom | base64` makes a key. A reload is enough to change this list."});
+                   "`openssl rand -base64 32` makes a key. A reload is enough to change this list."});
     v.field("operation_timeout", s.operation_timeout, {1ms, 10s},
             {.shown = shared,
              .doc = "Only `redis` and `postgres`: the time limit for each command. A slower reply counts as "

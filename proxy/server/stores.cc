@@ -1,16 +1,71 @@
 #include "proxy/server/stores.h"
 
 #include <algorithm>
+#include <filesystem>
 
 #include "base/log.h"
+#include "config/text/source.h"
 #include "filters/idempotency/factory/open_store.h"
 
 namespace outrider::proxy {
+namespace {
+
+// The tokens of cloud providers have a few kilobytes.
+constexpr std::size_t kPasswordBytesMax = 16 * 1024;
+
+// No error names the path, because a user may have pasted the password in its place.
+Result<std::string> read_password(const std::string& path) {
+    // Opening a pipe could block.
+    std::error_code ignored;
+    if (std::filesystem::is_other(path, ignored)) return Error{"is not a regular file"};
+    Result<std::string> text = config::read_file(path);
+    if (!text) return text;
+    while (text->ends_with('\n') || text->ends_with('\r'))
+        text->pop_back();
+    if (text->empty()) return Error{"is empty"};
+    if (text->size() > kPasswordBytesMax) return Error{"is larger than 16 KiB"};
+    return text;
+}
+
+Result<idempotency::Passwords> passwords_of(const config::StoreSettings& settings) {
+    const bool postgres = settings.kind == config::StoreKind::kPostgres;
+    idempotency::Passwords passwords{
+        .server = postgres ? settings.postgres_url.password : settings.url.password,
+        .sentinel = settings.sentinel_password};
+    if (settings.password_file.empty()) return passwords;
+    const Result<std::string> from_file = read_password(settings.password_file);
+    if (!from_file) return from_file.error().with_context("store." + settings.name + ".password_file");
+    passwords.server = *from_file;
+    return passwords;
+}
+
+config::StoreSettings with_password(config::StoreSettings settings, const std::string& password) {
+    settings.url.password = password;
+    settings.postgres_url.password = password;
+    return settings;
+}
+
+// Returns the settings that an open store cannot change. The user is among them, because a pooler may choose
+// the database by the user.
+config::StoreSettings fixed_part(config::StoreSettings settings) {
+    settings.url.password.clear();
+    settings.postgres_url = {.parameters = settings.postgres_url.parameters};
+    settings.sentinel_password.clear();
+    settings.password_file.clear();
+    settings.encryption_keys.clear();
+    return settings;
+}
+
+}  // namespace
 
 Result<void> Stores::check(const std::vector<config::StoreSettings>& wanted) const {
     for (const config::StoreSettings& settings : wanted) {
         const auto it = stores_.find(settings.name);
-        if (it == stores_.end() || it->second.settings == settings) continue;
+        if (it == stores_.end() || it->second.settings.password_file != settings.password_file) {
+            const Result<idempotency::Passwords> passwords = passwords_of(settings);
+            if (!passwords) return passwords.error();
+        }
+        if (it == stores_.end() || fixed_part(it->second.settings) == fixed_part(settings)) continue;
         if (it->second.removed) {
             return Error{"store." + settings.name +
                          ": the removed store of this name is still in use; reload when the log says that it "
@@ -37,18 +92,38 @@ Result<void> Stores::open(const std::vector<config::StoreSettings>& wanted) {
         idempotency::StoreMetrics metrics = idempotency::store_metrics(metrics_, settings.name, shard);
         if (settings.kind == config::StoreKind::kLog)
             metrics.wal_sync = idempotency::wal_sync_histogram(metrics_, settings.name, shard);
-        auto store = idempotency::open_store(settings, loop_, metrics);
+        const Result<idempotency::Passwords> passwords = passwords_of(settings);
+        if (!passwords) return passwords.error();
+        auto store = idempotency::open_store(with_password(settings, passwords->server), loop_, metrics);
         if (!store) return store.error();  // it names the store
-        opened[settings.name] = {settings, std::move(*store)};
+        opened[settings.name] = {.settings = settings, .store = std::move(*store), .passwords = *passwords};
     }
     stores_.merge(opened);
+    for (const config::StoreSettings& settings : wanted)
+        stores_.at(settings.name).settings = settings;
+    refresh_passwords();
     for (auto& entry : stores_)
         entry.second.removed = std::ranges::count(wanted, entry.first, &config::StoreSettings::name) == 0;
-    if (stores_.size() > wanted.size()) loop_.schedule(*this, kCloseCheckInterval);
+    if (stores_.size() > wanted.size()) loop_.schedule(close_timer_, kCloseCheckInterval);
     return {};
 }
 
-void Stores::on_timeout(Instant) {
+void Stores::refresh_passwords() {
+    for (auto& [name, entry] : stores_) {
+        if (!entry.settings.password_file.empty()) loop_.schedule(password_timer_, kPasswordFileInterval);
+        const Result<idempotency::Passwords> passwords = passwords_of(entry.settings);
+        const std::string problem = passwords ? "" : passwords.error().message;
+        if (!passwords && problem != entry.password_problem)
+            log_warning("{}; the previous password stays in use", problem);
+        entry.password_problem = problem;
+        if (!passwords || *passwords == entry.passwords) continue;
+        entry.passwords = *passwords;
+        entry.store->set_passwords(*passwords);
+        log_info("store {}: new connections use the changed password", name);
+    }
+}
+
+void Stores::close_removed() {
     for (auto it = stores_.begin(); it != stores_.end();) {
         if (it->second.removed && it->second.store.use_count() == 1) {
             const std::string name = it->first;
@@ -56,7 +131,7 @@ void Stores::on_timeout(Instant) {
             log_info("store {}: closed, because the configuration no longer has it", name);
             continue;
         }
-        if (it->second.removed) loop_.schedule(*this, kCloseCheckInterval);
+        if (it->second.removed) loop_.schedule(close_timer_, kCloseCheckInterval);
         ++it;
     }
 }

@@ -4,7 +4,8 @@
 // has the lock.
 //
 // A directory or a table in memory cannot be handed over while requests are in flight. So a reload may add
-// and remove stores, but cannot change an open one. Adding a store that is still open continues it.
+// and remove stores, but changes only the secrets of an open one. Adding a store that is still open continues
+// it. The encryption keys belong to the snapshot; this class passes changed passwords on.
 #pragma once
 
 #include <cstdint>
@@ -12,6 +13,7 @@
 #include <map>
 #include <memory>
 #include <string>
+#include <utility>
 #include <vector>
 
 #include "base/metrics/metrics.h"
@@ -22,15 +24,17 @@
 
 namespace outrider::proxy {
 
-class Stores final : private Timer {
+class Stores final {
   public:
     // The main thread and the workers check this often whether a removed store is still in use.
     static constexpr Duration kCloseCheckInterval = std::chrono::milliseconds(100);
+    // Polling also works for mounted secrets, which swap a directory behind a symlink.
+    static constexpr Duration kPasswordFileInterval = std::chrono::seconds(1);
 
     // Both arguments must outlive this object.
     Stores(uv::Loop& main_loop, Registry& metrics) : loop_(main_loop), metrics_(metrics) {}
 
-    // Refuses a change to an open store. An error is a sentence that begins with the store's key.
+    // Refuses a change that an open store cannot follow. An error begins with the store's key.
     Result<void> check(const std::vector<config::StoreSettings>& wanted) const;
     // Opens all new stores and removes those that are not wanted. After an error nothing has changed.
     Result<void> open(const std::vector<config::StoreSettings>& wanted);
@@ -48,13 +52,27 @@ class Stores final : private Timer {
     struct Entry {
         config::StoreSettings settings;
         std::shared_ptr<idempotency::Store> store;
+        idempotency::Passwords passwords;  // in use
+        std::string password_problem{};    // logged already
         bool removed = false;
     };
-    void on_timeout(Instant now) override;
+    class StepTimer final : public Timer {
+      public:
+        explicit StepTimer(std::function<void()> step) : step_(std::move(step)) {}
+
+      private:
+        void on_timeout(Instant) override { step_(); }
+        const std::function<void()> step_;
+    };
+
+    void close_removed();
+    void refresh_passwords();
 
     uv::Loop& loop_;
     Registry& metrics_;
     std::map<std::string, Entry> stores_;
+    StepTimer close_timer_{[this] { close_removed(); }};
+    StepTimer password_timer_{[this] { refresh_passwords(); }};
 };
 
 }  // namespace outrider::proxy

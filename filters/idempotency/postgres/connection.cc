@@ -79,8 +79,9 @@ void fail_all(Calls calls, const Failure& failure) {
 
 }  // namespace
 
-Connection::Connection(uv::Loop& loop, const config::StoreSettings& settings, Listener& listener)
-    : loop_(loop), settings_(settings), listener_(listener), random_(uv::random_seed()) {
+Connection::Connection(uv::Loop& loop, const config::StoreSettings& settings, const Password& password,
+                       Listener& listener)
+    : loop_(loop), settings_(settings), password_(password), listener_(listener), random_(uv::random_seed()) {
     connect();
     arm_timer();
 }
@@ -92,7 +93,7 @@ Connection::~Connection() {
 // ---- Connecting -------------------------------------------------------------------------------------------
 
 void Connection::connect() {
-    connector_.emplace(loop_, settings_, [this](Result<Handle> connected) {
+    connector_.emplace(loop_, settings_, password_, [this](Result<Handle> connected) {
         on_connect_result(std::move(connected));
         arm_timer();
     });

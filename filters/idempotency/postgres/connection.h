@@ -67,8 +67,9 @@ class Connection final : private uv::Poll::Handler, private uv::TurnEnd, private
         ~Listener() = default;
     };
 
-    // Starts connecting. `settings` and `listener` must outlive the connection.
-    Connection(uv::Loop& loop, const config::StoreSettings& settings, Listener& listener);
+    // Starts connecting. The arguments must outlive the connection.
+    Connection(uv::Loop& loop, const config::StoreSettings& settings, const Password& password,
+               Listener& listener);
     ~Connection() override;
 
     // Says why a statement cannot be submitted: the last attempt to connect has failed, or the queue is full.
@@ -114,6 +115,7 @@ class Connection final : private uv::Poll::Handler, private uv::TurnEnd, private
 
     uv::Loop& loop_;
     const config::StoreSettings& settings_;
+    const Password& password_;
     Listener& listener_;
     Random random_;
 

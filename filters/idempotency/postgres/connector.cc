@@ -15,16 +15,20 @@ namespace {
 // The option counts only in the first call into OpenSSL.
 [[maybe_unused]] const int kOpenSslStarted = OPENSSL_init_crypto(OPENSSL_INIT_NO_ATEXIT, nullptr);
 
-Result<Handle> connect_blocking(const std::string& url, std::chrono::seconds timeout) {
+Result<Handle> connect_blocking(const std::string& parameters, const std::string& password,
+                                std::chrono::seconds timeout) {
     const std::string seconds = std::to_string(timeout.count());
     // The connection string comes last, so its own parameters replace these defaults.
+    // With an empty password, libpq looks into PGPASSWORD and its passfile.
     const char* const keywords[] = {"fallback_application_name",
                                     "target_session_attrs",
                                     "keepalives_idle",
                                     "connect_timeout",
+                                    "password",
                                     "dbname",
                                     nullptr};
-    const char* const values[] = {"outrider", "read-write", "30", seconds.c_str(), url.c_str(), nullptr};
+    const char* const values[] = {"outrider",       "read-write",       "30",   seconds.c_str(),
+                                  password.c_str(), parameters.c_str(), nullptr};
     Handle connection(PQconnectStartParams(keywords, values, /*expand_dbname=*/1));
     if (connection == nullptr) return Error{"out of memory"};
 
@@ -46,11 +50,14 @@ std::chrono::seconds timeout_per_host(const config::StoreSettings& settings) {
                     std::chrono::seconds(2));
 }
 
-Connector::Connector(uv::Loop& loop, const config::StoreSettings& settings, Done done) : mailbox_(loop) {
+Connector::Connector(uv::Loop& loop, const config::StoreSettings& settings, const Password& password,
+                     Done done)
+    : mailbox_(loop) {
     const Done finish = mailbox_.wrap<Result<Handle>>(std::move(done));
     try {
-        std::thread([finish, url = settings.postgres_url.text, timeout = timeout_per_host(settings)] {
-            finish(connect_blocking(url, timeout));
+        std::thread([finish, parameters = settings.postgres_url.parameters, text = password.get(),
+                     timeout = timeout_per_host(settings)] {
+            finish(connect_blocking(parameters, text, timeout));
         }).detach();
     } catch (const std::system_error& error) {
         finish(Error{std::string("cannot start a thread: ") + error.what()});

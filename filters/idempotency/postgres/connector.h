@@ -12,6 +12,9 @@
 #include <chrono>
 #include <functional>
 #include <memory>
+#include <mutex>
+#include <string>
+#include <utility>
 
 #include <libpq-fe.h>
 
@@ -30,12 +33,31 @@ using Handle = std::unique_ptr<PGconn, FinishConnection>;
 // Returns connect_timeout as libpq applies it to each host.
 std::chrono::seconds timeout_per_host(const config::StoreSettings& settings);
 
+// Holds the password for the next login. Any thread may use it.
+class Password {
+  public:
+    explicit Password(std::string text) : text_(std::move(text)) {}
+
+    void set(const std::string& text) {
+        const std::lock_guard lock(mutex_);
+        text_ = text;
+    }
+    std::string get() const {
+        const std::lock_guard lock(mutex_);
+        return text_;
+    }
+
+  private:
+    mutable std::mutex mutex_;
+    std::string text_;
+};
+
 class Connector {
   public:
     // A connection is non-blocking and in pipeline mode. An error is libpq's text, which has no password.
     using Done = std::function<void(Result<Handle>)>;
 
-    Connector(uv::Loop& loop, const config::StoreSettings& settings, Done done);
+    Connector(uv::Loop& loop, const config::StoreSettings& settings, const Password& password, Done done);
 
   private:
     Mailbox mailbox_;

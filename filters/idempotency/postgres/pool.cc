@@ -8,7 +8,8 @@ namespace outrider::idempotency::postgres {
 // One connection with its clients. Only the pool's thread uses it.
 class Pool::Shared final : private Connection::Listener {
   public:
-    explicit Shared(Pool& pool) : pool_(pool), connection_(pool.loop_, pool.state_.settings, *this) {}
+    explicit Shared(Pool& pool)
+        : pool_(pool), connection_(pool.loop_, pool.state_.settings, pool.state_.password, *this) {}
 
     void add(const std::function<void(bool)>& on_connect) {
         clients_.push_back(on_connect);

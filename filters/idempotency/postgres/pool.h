@@ -25,7 +25,8 @@ namespace outrider::idempotency::postgres {
 
 // All threads of a store share this.
 struct StoreState {
-    explicit StoreState(const config::StoreSettings& of) : settings(of), problems(of.name) {}
+    explicit StoreState(const config::StoreSettings& of)
+        : settings(of), password(of.postgres_url.password), problems(of.name) {}
 
     // One connection's success says nothing about a worker whose connection is down.
     void succeeded(bool stored_new_key) {
@@ -33,6 +34,7 @@ struct StoreState {
     }
 
     const config::StoreSettings settings;
+    Password password;
     ProblemLog problems;
     SharedCounts counts;
 };

@@ -122,7 +122,7 @@ class PostgresStore final : public Store, private Connection::Listener, private 
         : main_(main),
           state_(std::make_shared<StoreState>(settings)),
           metrics_(metrics),
-          connection_(main, state_->settings, *this) {}
+          connection_(main, state_->settings, state_->password, *this) {}
 
     std::unique_ptr<StoreClient> connect(uv::Loop& loop, const StoreMetrics& metrics) override {
         return std::make_unique<SharedClient>(
@@ -133,6 +133,7 @@ class PostgresStore final : public Store, private Connection::Listener, private 
     }
     bool settled(unsigned clients) const override { return state_->counts.tried >= clients; }
     std::uint64_t backlog() const override { return state_->counts.backlog; }
+    void set_passwords(const Passwords& passwords) override { state_->password.set(passwords.server); }
 
     void inspect(const Digest& key, std::function<void(Result<KeyView>)> done) override {
         ask(call_inspect(key), read_inspect, std::move(done));

@@ -37,8 +37,10 @@ Problem connect_problem(std::string_view message) {
     const auto has = [&](std::string_view words) { return message.find(words) != std::string_view::npos; };
     const std::string text = one_line(message);
     if (has("authentication failed") || has("no password supplied")) {
-        return {fmt::format("PostgreSQL refused the login; check user and password in the store's url ({})",
-                            text)};
+        return {
+            fmt::format("PostgreSQL refused the login; check user and password in the store's url, or its "
+                        "password_file ({})",
+                        text)};
     }
     if (has("session is read-only")) {
         return {fmt::format("only a standby or a read-only PostgreSQL is reachable; {} ({})", kNameThePrimary,
