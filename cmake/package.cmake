@@ -41,7 +41,7 @@ install(FILES deploy/outrider.socket DESTINATION lib/systemd/system)
 string(REGEX MATCH "^[0-9]+" compiler "${CMAKE_CXX_COMPILER_VERSION}")
 set(notices "outrider contains the following libraries.\n")
 foreach(package libuv1-dev libllhttp-dev libnghttp2-dev libc-ares-dev libhiredis-dev libprotobuf-dev zlib1g-dev libxxhash-dev libssl-dev
-                libsimdjson-dev libspdlog-dev libfmt-dev libtomlplusplus-dev libcli11-dev nlohmann-json3-dev libyaml-dev
+                libsimdjson-dev libspdlog-dev libfmt-dev libtomlplusplus-dev libcli11-dev nlohmann-json3-dev libyaml-dev libzstd-dev
                 libstdc++-${compiler}-dev libc6-dev)
   set(copyright /usr/share/doc/${package}/copyright)
   if(package STREQUAL "libllhttp-dev")

@@ -89,7 +89,7 @@ def test_an_absent_synchronous_standby_is_named_and_piles_up_no_processes(pooled
 
 def test_a_full_queue_is_named_and_loses_no_outcome(server):
     """One response is in the batch, eight fill the queue, and the last finds no room."""
-    gate = Gate(lambda exchange: exchange.reply(body=bytes(8 << 20)))
+    gate = Gate(lambda exchange: exchange.reply(body=os.urandom(8 << 20)))
     keys = [fresh_key() for _ in range(10)]
     with sidecar_on(server.url(), gate, {"max_response": "9MiB"}) as sidecar, contextlib.ExitStack() as stack:
         clients = [stack.enter_context(posted(sidecar, key)) for key in keys]

@@ -278,6 +278,13 @@ void check_keys(std::vector<Alert>& out, const RouteEntry& route, WallTime now) 
                        std::string(kKeylessRequest.advice),
                        {*why}});
     }
+    if (const std::optional<std::string> why = route.idempotency->unreadable.recent_detail(now)) {
+        out.push_back({.id = "unreadable " + name,
+                       .failing = true,
+                       .what = "Route " + name + ": a stored response cannot be read",
+                       .action = std::string(kUnreadableResponse.advice),
+                       .details = {*why}});
+    }
     const auto total = [&](filters::KeyOutcome outcome) {
         std::uint64_t sum = 0;
         for (const auto& worker : route.idempotency->metrics)

@@ -193,6 +193,7 @@ class IdempotencyLayer::IdempotentRequest final : public Relay,
     void claim();
     void on_claim_result(const idempotency::ClaimResult& result) override;
     void forward(const idempotency::Forward& allowed);
+    void decode_and_replay(const idempotency::Replay& stored);
     void replay_response(const idempotency::Replay& replay);
     void on_conflict(const idempotency::Conflict& conflict);
     void on_unknown(const idempotency::OutcomeUnknown& unknown);
@@ -303,7 +304,7 @@ void IdempotencyLayer::IdempotentRequest::on_claim_result(const idempotency::Cla
     }
     std::visit(Overloaded{
                    [&](const idempotency::Forward& allowed) { forward(allowed); },
-                   [&](const idempotency::Replay& replay) { replay_response(replay); },
+                   [&](const idempotency::Replay& replay) { decode_and_replay(replay); },
                    [&](const idempotency::Conflict& conflict) { on_conflict(conflict); },
                    [&](const idempotency::Mismatch&) { refuse(KeyOutcome::kMismatch, Failure::kKeyReused); },
                    [&](const idempotency::OtherCredentials&) {
@@ -332,6 +333,20 @@ void IdempotencyLayer::IdempotentRequest::forward(const idempotency::Forward& al
     request_->claim = request_->arena.copy(allowed.fence);
     request_->attempt_end = allowed.attempt_end;
     start_inner(*layer_.next_);
+}
+
+void IdempotencyLayer::IdempotentRequest::decode_and_replay(const idempotency::Replay& stored) {
+    const RouteEntry& route = request_->key_route();
+    const auto plain =
+        route.idempotency->codec.decode(request_->context.key->digest, stored.status, stored.response);
+    if (plain) return replay_response({.status = stored.status, .response = *plain});
+    route.idempotency->store_metrics[layer_.worker_.index()].errors->add();
+    route.idempotency->unreadable.record(
+        route.settings->name,
+        fmt::format("{} (request {})", plain.error().message, request_->context.request_id), loop().wall());
+    refuse(KeyOutcome::kConflict, Failure::kKeyDone,
+           "The first request with this key completed, but its stored response cannot be read. Look the "
+           "operation up; do not use a new key.");
 }
 
 void IdempotencyLayer::IdempotentRequest::replay_response(const idempotency::Replay& replay) {
@@ -533,7 +548,8 @@ idempotency::Report IdempotencyLayer::IdempotentRequest::report_at_end() const {
     if (settings().webhook()) {
         completion.response = status_only(status_);
     } else if (!too_large_) {
-        completion.response = record_;
+        completion.response = request_->key_route().idempotency->codec.encode(
+            request_->context.key->digest, static_cast<std::uint16_t>(status_), record_);
     }
     // A replay needs the status of the head. Otherwise report the HTTP status that the gRPC code maps to.
     completion.status = static_cast<std::uint16_t>(completion.response ? status_ : counted);

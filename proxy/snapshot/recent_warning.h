@@ -57,4 +57,14 @@ inline constexpr RecentWarning::Kind kKeylessRequest{
     .recent_seconds = 3600,
     .once_a_second = false};
 
+// The detail names the request, and says why the codec refused the stored response.
+inline constexpr RecentWarning::Kind kUnreadableResponse{
+    .subject = "route",
+    .event = "a stored response cannot be read:",
+    .advice =
+        "Its retries get 409, and are not executed. List in the store's encryption_keys every key with which "
+        "a sidecar has encrypted within the window (docs/recipes/store-secrets.md).",
+    .recent_seconds = 3600,
+    .once_a_second = true};
+
 }  // namespace outrider::proxy

@@ -208,6 +208,7 @@ idempotency::IdempotencyPolicy idempotency_policy(const config::RouteSettings& r
 }
 
 std::shared_ptr<const RouteIdempotency> route_idempotency(const config::RouteSettings& route,
+                                                          const std::vector<config::StoreSettings>& stores,
                                                           const SnapshotParts& parts) {
     auto out = std::make_shared<RouteIdempotency>();
     out->policy = out->content_policy = idempotency_policy(route);
@@ -215,6 +216,9 @@ std::shared_ptr<const RouteIdempotency> route_idempotency(const config::RouteSet
     out->content_policy.window_from_response = true;
     out->content_policy.on_unknown = idempotency::OnUnknown::kRelease;
     out->store = parts.store(route.idempotency->store);
+    const auto store = std::ranges::find(stores, route.idempotency->store, &config::StoreSettings::name);
+    require(store != stores.end(), "a route's store is in the settings");
+    out->codec = {.compress = config::is_shared(store->kind), .secrets = store->encryption_keys};
     auto& requests = parts.registry.counter(
         "idempotency_requests_total", "Requests with an idempotency key, or without one that was expected.",
         {"route", "outcome"});
@@ -392,7 +396,7 @@ RouteEntry build_route(const Snapshot& snapshot, const config::RouteSettings& ro
     }
     if (route.retry) entry.retry = retry_limits(*route.retry);
     if (route.retry) entry.retry_floor = retry_floor(route, parts.previous);
-    if (route.idempotency) entry.idempotency = route_idempotency(route, parts);
+    if (route.idempotency) entry.idempotency = route_idempotency(route, snapshot.settings.stores, parts);
     if (route.batch) entry.batch = batch_metrics(registry, workers, listener.name, route.name);
     if (route.observe_duplicates) add_observed_metrics(entry, parts);
     if (const std::string& group = route.leader_guard; !group.empty()) {

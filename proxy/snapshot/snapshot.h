@@ -18,6 +18,7 @@
 #include "config/rules/reachable_clusters.h"
 #include "config/settings/settings.h"
 #include "filters/filter.h"
+#include "filters/idempotency/response_codec.h"
 #include "filters/idempotency/rules/rules.h"
 #include "filters/idempotency/store.h"
 #include "filters/key_outcome.h"
@@ -101,6 +102,7 @@ struct RouteIdempotency {
     idempotency::IdempotencyPolicy policy;
     idempotency::IdempotencyPolicy content_policy;  // see IdempotencyKey::from_content
     std::shared_ptr<idempotency::Store> store;
+    idempotency::ResponseCodec codec;
     std::vector<std::array<Counter*, filters::kKeyOutcomes.size()>> metrics;  // per worker, by outcome
     std::vector<Counter*> late_responses;                                     // per worker
     std::vector<idempotency::StoreMetrics> store_metrics;                     // per worker
@@ -109,6 +111,7 @@ struct RouteIdempotency {
     // Counters outlive a reload, but an alert about a setting must ignore the requests before that setting.
     std::array<std::uint64_t, filters::kKeyOutcomes.size()> counted_before{};
     mutable RecentWarning keyless{kKeylessRequest};
+    mutable RecentWarning unreadable{kUnreadableResponse};
 };
 
 // The counters of one worker for [route.batch].

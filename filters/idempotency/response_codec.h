@@ -1,0 +1,51 @@
+// Compresses and encrypts responses on their way to a store, which treats the result as opaque bytes.
+// Pure, except for the random salt. Any thread may use a codec.
+//
+// A plain response is stored as it is. Its `headers` never begin with NUL (base/http/stored_head.h).
+// An encoded response has this layout:
+//
+//     headers     NUL, flags 1 (1: compressed, 2: encrypted)
+//     body        the content, compressed first and then encrypted
+//     content     size of the plain headers 4 (little-endian), plain headers, plain body
+//     compressed  one zstd frame that states its size (RFC 8878)
+//     encrypted   salt 24, AES-256-GCM's ciphertext, tag 16
+//
+// Random nonces are safe for only 2^32 messages (NIST SP 800-38D section 8.3). So the nonce is zero, and each
+// response has its own cipher key:
+//
+//     HMAC-SHA256(secret, "outrider response 1", flags 1, status 2 (little-endian), key 32, salt 24)
+//
+// Invariants
+//   * An encrypted response decodes only under the idempotency key and the status with which it was stored.
+//   * Every codec reads plain and compressed responses.
+//   * Encoding adds at most kOverheadMax bytes, and no input decompresses to more than kContentBytesMax.
+#pragma once
+
+#include <cstddef>
+#include <cstdint>
+#include <memory>
+#include <string>
+#include <vector>
+
+#include "base/result.h"
+#include "filters/idempotency/rules/rules.h"
+
+namespace outrider::idempotency {
+
+struct ResponseCodec {
+    using Response = std::shared_ptr<const StoredResponse>;
+
+    static constexpr std::size_t kOverheadMax = 46;
+    // This is above the largest max_response.
+    static constexpr std::size_t kContentBytesMax = std::size_t{17} << 20;
+
+    // Neither function takes a null response.
+    Response encode(const Digest& key, std::uint16_t status, const Response& plain) const;
+    Result<Response> decode(const Digest& key, std::uint16_t status, const Response& stored) const;
+
+    bool compress = false;
+    // The first secret encrypts, and all decrypt.
+    std::vector<std::string> secrets{};
+};
+
+}  // namespace outrider::idempotency
