@@ -1,5 +1,6 @@
 #include "config/text/postgres_url.h"
 
+#include <algorithm>
 #include <memory>
 #include <string>
 
@@ -7,14 +8,29 @@
 #include <libpq-fe.h>
 #endif
 
+#include "base/bytes.h"
+
 namespace outrider::config {
+namespace {
+
+// Returns the text before "://", or nothing if `text` is no URL.
+std::string_view url_scheme(std::string_view text) {
+    const std::size_t end = text.find("://");
+    return end < text.find_first_of("=/") ? text.substr(0, end) : std::string_view();
+}
+
+}  // namespace
 
 bool is_for_postgres(std::string_view text) {
-    return has_postgres_scheme(text) || text.find('=') < text.find_first_of(":/");
+    return url_scheme(text).find("postg") != std::string_view::npos ||
+           text.find('=') < text.find_first_of(":/");
 }
 
 bool has_postgres_scheme(std::string_view text) {
-    return text.starts_with("postgres://") || text.starts_with("postgresql://");
+    // SQLAlchemy appends its driver, as in postgresql+asyncpg.
+    std::string_view scheme = url_scheme(text);
+    const std::string_view name = take_until(scheme, '+');
+    return name == "postgres" || name == "postgresql" || name == "postgis";
 }
 
 std::string to_string(const PostgresUrl& url, Secrets secrets) {
@@ -55,8 +71,7 @@ std::string quote_conninfo(std::string_view value) {
 
 // libpq's own message quotes the string.
 Error conninfo_error(std::string_view message) {
-    if (message.starts_with("invalid URI query parameter") ||
-        message.starts_with("invalid connection option")) {
+    if (message.starts_with("invalid connection option")) {
         return Error{
             "libpq does not know one of the parameters; remove those that belong to the application's "
             "framework, such as `pool` or `schema`"};
@@ -64,20 +79,78 @@ Error conninfo_error(std::string_view message) {
     return Error{"expected postgres://user:password@host:5432/database, or libpq's keyword=value pairs"};
 }
 
+// These parameters tune a framework's own client. None of them chooses the database or protects a connection.
+bool is_framework_parameter(std::string_view name) {
+    constexpr std::string_view kNames[] = {
+        // Prisma
+        "schema", "pgbouncer", "connection_limit", "pool_timeout", "socket_timeout", "statement_cache_size",
+        // Rails
+        "pool", "encoding", "prepared_statements", "advisory_locks", "checkout_timeout", "schema_search_path",
+        // Doctrine, Django, SQLAlchemy, Ecto and pgx
+        "serverVersion", "charset", "currentSchema", "conn_max_age", "prepared_statement_cache_size",
+        "pool_size", "search_path", "pool_max_conns", "pool_min_conns"};
+    return std::ranges::find(kNames, name) != std::end(kNames);
+}
+
+bool libpq_accepts(std::string_view parameter) {
+    const std::string url = "postgres:///?" + std::string(parameter);
+    const std::unique_ptr<PQconninfoOption, decltype(&PQconninfoFree)> options(
+        PQconninfoParse(url.c_str(), nullptr), PQconninfoFree);
+    return options != nullptr;
+}
+
+// What looks like a name may be the rest of a password with an unencoded '?' or '&'.
+Error parameter_error(std::string_view query, std::string_view name, unsigned number) {
+    const auto has = [&](std::string_view part) { return query.find(part) != std::string_view::npos; };
+    const bool is_word = !name.empty() && name.size() <= 40 &&
+                         std::ranges::all_of(name, [](char c) { return ascii_letter(c) || c == '_'; });
+    const bool may_be_secret = !is_word || has("@") || has("pass") || has("secret");
+    const std::string which = may_be_secret ? "number " + std::to_string(number) + " after the '?'"
+                                            : std::string("`").append(name).append("`");
+    // Without such a parameter, the connection could fall back to plain text.
+    const char* const cure =
+        name.starts_with("ssl") ? "replace it with sslmode=verify-full or sslmode=require" : "remove it";
+    return Error{"libpq does not accept the parameter " + which + "; " + cure};
+}
+
+// Rewrites an application's URL for libpq.
+Result<std::string> url_for_libpq(std::string_view url) {
+    if (!has_postgres_scheme(url))
+        return Error{"expected postgres:// at the beginning; replace the URL's scheme"};
+    if (has_unencoded_password(url))
+        return Error{"in a user, password or database, write '@' as %40 and '/' as %2F"};
+    url.remove_prefix(url.find("://") + 3);
+    // libpq allows a '?' in the password.
+    const std::size_t host = url.find('@') < url.find('/') ? url.find('@') : 0;
+    const std::size_t mark = url.find('?', host);
+    std::string out = "postgres://" + std::string(url.substr(0, mark));
+    if (mark == std::string_view::npos) return out;
+
+    const std::string_view query = url.substr(mark + 1);
+    std::string_view rest = query;
+    char separator = '?';
+    for (unsigned number = 1; !rest.empty(); ++number) {
+        const std::string_view parameter = take_until(rest, '&');
+        const std::string_view name = parameter.substr(0, parameter.find('='));
+        if (parameter.empty() || is_framework_parameter(name)) continue;
+        if (!libpq_accepts(parameter)) return parameter_error(query, name, number);
+        out.append(1, separator).append(parameter);
+        separator = '&';
+    }
+    return out;
+}
+
 }  // namespace
 
 Result<PostgresUrl> parse_postgres_url(std::string_view text) {
     if (text.empty() || text.find('\0') != std::string_view::npos) return conninfo_error({});
-    const bool is_url = has_postgres_scheme(text);
-    // libpq would take another scheme's URL with a query for one long keyword.
-    if (!is_url && text.find("://") < text.find('=')) return conninfo_error({});
-    if (is_url && has_unencoded_password(text))
-        return Error{"in a user, password or database, write '@' as %40 and '/' as %2F"};
+    const Result<std::string> conninfo = url_scheme(text).empty() ? std::string(text) : url_for_libpq(text);
+    if (!conninfo) return conninfo.error();
 
     PostgresUrl url{.text = std::string(text)};
     char* message = nullptr;
     const std::unique_ptr<PQconninfoOption, decltype(&PQconninfoFree)> options(
-        PQconninfoParse(url.text.c_str(), &message), PQconninfoFree);
+        PQconninfoParse(conninfo->c_str(), &message), PQconninfoFree);
     const std::unique_ptr<char, decltype(&PQfreemem)> owned_message(message, PQfreemem);
     if (options == nullptr) return conninfo_error(message != nullptr ? message : "");
 

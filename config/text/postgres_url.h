@@ -5,9 +5,11 @@
 //   host=h1,h2 dbname=database user=user password=password
 //
 // libpq itself parses the string, so whatever `validate` accepts means the same when the store connects.
+// A URL may be the application's own: a driver in its scheme and a framework's parameters are dropped.
 // The static binary has no libpq. It refuses every string, with an error that names the binaries that work.
 //
-// Invariant: no error quotes any part of the string, because in a malformed one any part may be the password.
+// Invariant: no error quotes a part of the string that may be the password. In a malformed one, most parts
+// may.
 #pragma once
 
 #include <string_view>
@@ -17,9 +19,9 @@
 
 namespace outrider::config {
 
-// True if `text` begins with one of libpq's two schemes.
+// True if `text` begins with postgres://, postgresql:// or postgis://, perhaps with a "+driver".
 bool has_postgres_scheme(std::string_view text);
-// True if `text` has such a scheme, or looks like libpq's keyword=value pairs.
+// True if `text` has a similar scheme, or looks like libpq's keyword=value pairs.
 bool is_for_postgres(std::string_view text);
 
 Result<PostgresUrl> parse_postgres_url(std::string_view text);

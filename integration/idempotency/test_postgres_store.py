@@ -162,6 +162,12 @@ def test_a_wrong_password_is_named_and_not_shown(server):
         assert_works(sidecar)
 
 
+def test_the_url_of_a_framework_works(server):
+    url = server.url().replace("://", "+asyncpg://") + "?schema=public&sslmode=disable&pgbouncer=true"
+    with sidecar_on(url) as sidecar:
+        assert_works(sidecar)
+
+
 def test_a_closed_idle_connection_fails_no_request(server):
     with sidecar_on(server.url()) as sidecar:
         assert_works(sidecar)

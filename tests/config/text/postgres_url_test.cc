@@ -28,6 +28,10 @@ TEST(PostgresUrl, HidesEveryPasswordInBothForms) {
         {"postgresql://a:1,[::1]:2/shop", "dbname=shop host=a,::1 port=1,2"},
         {"postgres://me:ses%40a%2Fme@db", "user=me password=*** host=db"},
         {"postgres://db/?pass%77ord=sesame&user=me@azure", "user=me@azure password=*** host=db"},
+        {"postgresql+asyncpg://me:ses?me@db/shop", "user=me password=*** dbname=shop host=db"},
+        {"postgis://db/shop?pool=5", "dbname=shop host=db"},
+        {"postgres://db/shop?schema=public&sslmode=require&pgbouncer=true&port=1",
+         "dbname=shop host=db port=1 sslmode=require"},
         {"postgres://db?sslpassword=sesame", "host=db sslpassword=***"},
         {"host=/run/postgresql password = 'open \\' sesame'", "password=*** host=/run/postgresql"},
         {"dbname='my \\'shop\\'' user=''", "user='' dbname='my \\'shop\\''"}};
@@ -50,7 +54,12 @@ TEST(PostgresUrl, RefusesAMalformedStringWithoutQuotingIt) {
         {"postgres://me:open@sesame@db/shop", "%40"},
         {"postgres://me:1/sesame@db/shop", "%2F"},
         {"postgres://me:sesame/shop", "port"},
-        {"postgres://me:sesame@db/shop?pool=5", "does not know"}};
+        {"jdbc:postgresql://db/shop?password=sesame", "replace the URL's scheme"},
+        {"postgres://me:sesame@db/shop?pool=5&colour=red", "the parameter `colour`; remove it"},
+        {"postgres://me:sesame@db/shop?ssl=require", "`ssl`; replace it with sslmode="},
+        {"postgres://db/shop?password=open&sesame=1", "number 2 after"},
+        {"postgres://me:1/open?sesame=1@db/shop", "number 1 after"},
+        {"password=open sesame=1", "does not know"}};
     for (const auto& [text, words] : cases) {
         const Result<PostgresUrl> url = parse_postgres_url(text);
         ASSERT_FALSE(url.ok()) << text;
