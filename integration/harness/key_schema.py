@@ -68,6 +68,29 @@ class Key:
         return next((View(*row) for row in self.call("inspect", self.id)), None)
 
 
+def count_unknown(sidecar):
+    return query(sidecar, "SELECT outrider.count_unknown()")[0][0]
+
+
+def keep_up(sidecar):
+    """Does a sidecar's upkeep until none is left."""
+    while query(sidecar, "SELECT outrider.delete_expired(200)") == [(200,)]:
+        pass
+
+
+def listed(sidecar, state=None, client_key=None, page=2):
+    """Returns the sorted ids of all pages."""
+    found, after = [], None
+    while True:
+        rows = [View(*row) for row in query(sidecar, "SELECT * FROM outrider.list(%s, %s, %s, %s)",
+                                            state, client_key, after, page)]
+        after = rows.pop().id if rows and rows[-1].state == "more" else None
+        assert len(rows) <= page
+        found += [row.id for row in rows]
+        if after is None:
+            return sorted(found)
+
+
 class Handler:
     """An application's connection. Its statements run asynchronously, because a mark may wait for a lock."""
 

@@ -3,19 +3,20 @@ import concurrent.futures
 import contextlib
 import pathlib
 import random
+import tarfile
 
 import psycopg2
 import pytest
 
 from harness.clock import DEADLINE
-from harness.key_schema import ATTEMPT, ISOLATIONS, LEASE, SECOND, WINDOW, Key, View, assert_one_booking_each
+from harness.key_schema import (ATTEMPT, ISOLATIONS, LEASE, SECOND, WINDOW, Key, assert_one_booking_each,
+                                count_unknown, keep_up, listed)
 from harness.postgres import MISSING, SCHEMA, Postgres, query
 from harness.sidecar import wait_until
 
 pytestmark = [pytest.mark.unsanitized, pytest.mark.skipif(bool(MISSING), reason=MISSING)]
-SCHEMA_OF_0_2 = pathlib.Path(__file__).with_name("schema_0_2.sql").read_text()
-CLAIM_OF_0_2 = """SELECT result FROM outrider.claim(sha256(%s), '', sha256(''), 1, '', '', '',
-                                                    'reject', 1, 1, %s)"""
+with tarfile.open(pathlib.Path(__file__).parents[1] / "formats/0.3.tar.gz") as archive:
+    DUMP_OF_0_3 = archive.extractfile("./postgres").read().decode() + "RESET ALL;"
 
 
 @pytest.fixture(scope="module")
@@ -35,7 +36,8 @@ def connections(server):
 
 @pytest.fixture
 def owner(connections):
-    query(connections[0], "DELETE FROM outrider.keys; DELETE FROM outrider.renewals")
+    query(connections[0], "DELETE FROM outrider.keys; DELETE FROM outrider.renewals;"
+                          "UPDATE outrider.upkeep SET deleted_until = DEFAULT")
     return connections[0]
 
 
@@ -88,10 +90,6 @@ def refused_mark(app, claim):
 def result_and(key, column):
     claim = key.claim()
     return claim.result, getattr(claim, column)
-
-
-def count_unknown(sidecar):
-    return query(sidecar, "SELECT outrider.count_unknown()")[0][0]
 
 
 # ---- the rules of all stores -------------------------------------------------------------------------------
@@ -406,6 +404,17 @@ def test_the_longest_key_fits_its_index(sidecar):
     assert key.complete(key.claim()) == "stored"
 
 
+def test_keys_whose_tags_collide_stay_apart(sidecar):
+    (names,), = query(sidecar, "SELECT array_agg(n::text) FROM generate_series(1, 20000) n "
+                               "GROUP BY outrider.tag_of(n::text::bytea, '') HAVING count(*) = 2 LIMIT 1")
+    first, second = (Key(sidecar, name=name.encode()) for name in names)
+    fingerprint, operation = first.identity
+    second.identity = fingerprint, operation[:5] + bytes(27)
+    for key in first, second:
+        key.claim(lease=0)
+        assert listed(sidecar, None, key.name) == [key.id]
+
+
 def test_a_missing_or_forged_claim_fails_the_mark(sidecar, app):
     claim, other = Key(sidecar, "fence").claim(), Key(sidecar, "fence").claim()
     unfenced = Key(sidecar)
@@ -437,7 +446,7 @@ def test_the_application_may_mark_and_nothing_else(owner, sidecar, app):
         assert refusal(app, statement).startswith("42501"), statement
 
 
-def test_the_text_applies_twice_without_a_superuser_and_refuses_a_newer_schema(server):
+def test_the_text_applies_twice_without_a_superuser_and_refuses_other_versions(server):
     server.sql("CREATE DATABASE own OWNER app")
     with contextlib.closing(server.connect("app", database="own")) as connection:
         query(connection, SCHEMA.read_text())
@@ -445,12 +454,14 @@ def test_the_text_applies_twice_without_a_superuser_and_refuses_a_newer_schema(s
         key.complete(key.claim())
         query(connection, SCHEMA.read_text())
         assert key.claim().result == "replay"
-        query(connection, "CREATE OR REPLACE FUNCTION outrider.version() RETURNS int "
-                          "LANGUAGE sql AS 'SELECT 3'")
-        assert "has version 3, which is newer" in refusal(connection, SCHEMA.read_text())
+        for version, words in (4, "has version 4, which is newer"), (1, "DROP SCHEMA outrider CASCADE"):
+            query(connection, "CREATE OR REPLACE FUNCTION outrider.version() RETURNS int "
+                              f"LANGUAGE sql AS 'SELECT {version}'")
+            assert words in refusal(connection, SCHEMA.read_text())
+            query(connection, "ROLLBACK")
 
 
-@pytest.mark.parametrize("before", ["", SCHEMA_OF_0_2, SCHEMA.read_text()], ids=["nothing", "old", "same"])
+@pytest.mark.parametrize("before", ["", DUMP_OF_0_3, SCHEMA.read_text()], ids=["nothing", "old", "same"])
 def test_many_replicas_apply_the_text_at_the_same_moment(server, before, request):
     database = "racing_" + request.node.callspec.id
     server.sql(f"CREATE DATABASE {database}")
@@ -469,38 +480,30 @@ def test_many_replicas_apply_the_text_at_the_same_moment(server, before, request
         assert Key(first).claim().result == "claimed"
 
 
-@pytest.mark.parametrize("way_out", ["UPDATE outrider.keys SET expires = now()", "TRUNCATE outrider.keys"])
-def test_the_text_refuses_live_keys_of_0_2_and_then_upgrades_with_the_grants(server, way_out):
-    database = way_out.split()[0].lower() + "d"
-    server.sql(f"CREATE DATABASE {database}")
-    with contextlib.closing(server.connect(database=database)) as owner, \
-            contextlib.closing(server.connect("sidecar", database=database)) as sidecar:
-        query(owner, SCHEMA_OF_0_2 + "GRANT EXECUTE ON ALL FUNCTIONS IN SCHEMA outrider TO sidecar")
-        assert query(sidecar, CLAIM_OF_0_2, b"a", WINDOW * SECOND) == [("claimed",)]
-        rows = query(owner, "SELECT * FROM outrider.keys")
-        (until,), = query(owner, "SELECT (date_trunc('second', expires) + '1 s')::text FROM outrider.keys")
-        message = refusal(owner, SCHEMA.read_text())
-        query(owner, "ROLLBACK")
-        assert f"wait until {until}" in message and "TRUNCATE outrider.keys" in message
-        assert query(owner, "SELECT * FROM outrider.keys") == rows
-        query(owner, way_out)
+def test_a_table_of_0_3_keeps_its_keys_and_grants_and_locks_0_3_out(server):
+    guard_of_0_3 = "SELECT 1 / (outrider.version() = 2)::integer"  # begins each of its batches
+    definitions = """SELECT indexdef FROM pg_indexes WHERE schemaname = 'outrider' UNION
+                     SELECT pg_get_functiondef(oid) FROM pg_proc WHERE pronamespace = 'outrider'::regnamespace
+                     ORDER BY 1"""
+    server.sql("CREATE DATABASE converted")
+    with contextlib.closing(server.connect(database="converted")) as owner, \
+            contextlib.closing(server.connect("sidecar", database="converted")) as sidecar:
+        query(owner, DUMP_OF_0_3 + "TRUNCATE outrider.keys")
+        lost, done, fenced = Key(sidecar), Key(sidecar), Key(sidecar, "fence")
+        lost.claim(lease=0)
+        done.complete(done.claim())
+        claim = fenced.claim()
+        Key(sidecar).claim(lease=0)
+        query(sidecar, guard_of_0_3)
         query(owner, SCHEMA.read_text())
-        key = Key(sidecar)
-        assert key.complete(key.claim()) == "stored"
-        assert key.resolve(False, force=True) == "resolved"
-
-
-def test_a_claim_of_0_2_that_waits_for_the_upgrade_fails(server):
-    server.sql("CREATE DATABASE overtaken")
-    with contextlib.closing(server.connect(database="overtaken")) as owner, \
-            concurrent.futures.ThreadPoolExecutor(1) as pool:
-        query(owner, SCHEMA_OF_0_2)
-        query(owner, SCHEMA.read_text().removesuffix("COMMIT;\n"))
-        claim = pool.submit(server.sql, CLAIM_OF_0_2, b"a", WINDOW * SECOND, database="overtaken")
-        wait_until(lambda: server.sql("SELECT 1 FROM pg_locks WHERE NOT granted"), DEADLINE, "the claim")
-        query(owner, "COMMIT")
-        assert isinstance(claim.exception(), psycopg2.Error)
-        assert query(owner, "SELECT id FROM outrider.keys") == []
+        assert refusal(sidecar, guard_of_0_3).startswith("22012")
+        assert query(owner, definitions) == server.sql(definitions)
+        assert [key.claim().result for key in (lost, done, done.but(caller="bob"), fenced)] == [
+            "unknown", "replay", "other_credentials", "in_flight"]
+        query(owner, "SELECT pg_current_xact_id(), outrider.mark(%s)", claim.fence)
+        assert fenced.complete(claim) == "stored"
+        keep_up(sidecar)
+        assert count_unknown(sidecar) == len(listed(sidecar, "unknown")) == 2
 
 
 def test_the_text_runs_no_code_of_another_role(server):
@@ -562,17 +565,6 @@ def test_expired_keys_are_deleted_in_batches(sidecar, owner, later):
 
 
 def test_keys_are_listed_in_pages_by_state_and_by_the_clients_key(sidecar):
-    def listed(state=None, client_key=None):
-        found, after = [], None
-        while True:
-            rows = [View(*row) for row in query(sidecar, "SELECT * FROM outrider.list(%s, %s, %s, 2)",
-                                                state, client_key, after)]
-            after = rows.pop().id if rows and rows[-1].state == "more" else None
-            assert len(rows) <= 2
-            found += [row.id for row in rows]
-            if after is None:
-                return found
-
     odd = b"\0\xff" * 3000
     keys = {state: [Key(sidecar) for _ in range(3)] for state in ("in_flight", "unknown", "done")}
     twins = [Key(sidecar, name=odd), Key(sidecar, name=odd, caller="bob", request="pay 2")]
@@ -584,9 +576,9 @@ def test_keys_are_listed_in_pages_by_state_and_by_the_clients_key(sidecar):
                 key.complete(claim)
     Key(sidecar, "fence").claim(lease=0)
     for state, some in keys.items():
-        assert listed(state) == sorted(key.id for key in some)
-    assert len(listed()) == 12
-    assert listed(client_key=odd) == listed("unknown", odd) == sorted(key.id for key in twins)
+        assert listed(sidecar, state) == sorted(key.id for key in some)
+    assert len(listed(sidecar)) == 12
+    assert listed(sidecar, None, odd) == listed(sidecar, "unknown", odd) == sorted(key.id for key in twins)
     assert count_unknown(sidecar) == 6
     assert keys["done"][0].view()[1:8] == (*keys["done"][0].label, "done", None, 201, True)
     assert keys["done"][0].view().response_bytes == 8

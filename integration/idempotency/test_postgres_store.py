@@ -142,13 +142,12 @@ def test_a_missing_schema_or_grant_and_another_version_are_named_and_mended_with
             assert_refuses(sidecar, "run GRANT EXECUTE ON ALL FUNCTIONS IN SCHEMA outrider")
             server.apply_schema()
             assert_works(sidecar)
-        for version, words in ((0, "an older schema (version 0)"), (3, "a newer schema (version 3)"),
-                               (1, "how long to wait for them, or how to give them up")):
+        for version, words in (2, "an older schema (version 2)"), (4, "a newer schema (version 4)"):
             server.sql(SET_VERSION, version)
             key = fresh_key()
             assert_refuses(sidecar, words, key)
             assert rows_of(server, key) == []
-            server.sql(SET_VERSION, 2)
+            server.sql(SET_VERSION, 3)
             assert_works(sidecar, key)
         sidecar.wait_for_log("PostgreSQL works again")
 

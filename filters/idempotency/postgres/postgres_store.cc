@@ -181,7 +181,8 @@ class PostgresStore final : public Store, private Connection::Listener, private 
         main_.schedule(*this, Duration(0));
     }
 
-    // Deletes expired keys. The workers have logged a server that is down.
+    // Deletes expired keys, and does the other upkeep of schema.sql. The workers have logged a server that is
+    // down.
     void on_timeout(Instant) override {
         main_.schedule(*this, kDeleteInterval);
         if (connection_.refusal()) return;

@@ -92,17 +92,11 @@ Problem read_only_problem(std::string_view where) {
 }
 
 Problem version_problem(std::string_view where, std::uint64_t version) {
-    if (version == 1) {
-        return {
-            fmt::format("PostgreSQL at {} has the schema of outrider 0.2, whose keys this version cannot "
-                        "find; stop the sidecars of 0.2, and {}. If keys are still live, that says how long "
-                        "to wait for them, or how to give them up",
-                        where, kApplySchema)};
-    }
     const bool older = version < kSchemaVersion;
-    return {fmt::format("PostgreSQL at {} has {} schema (version {}) than this outrider (version {}); {}",
-                        where, older ? "an older" : "a newer", version, kSchemaVersion,
-                        older ? kApplySchema : "update outrider")};
+    return {fmt::format(
+        "PostgreSQL at {} has {} schema (version {}) than this outrider (version {}); {}", where,
+        older ? "an older" : "a newer", version, kSchemaVersion,
+        older ? fmt::format("stop the older sidecars, and {}", kApplySchema) : "update outrider")};
 }
 
 void ProblemLog::on_problem(const Problem& problem, Instant now) {

@@ -14,7 +14,7 @@
 namespace outrider::idempotency::postgres {
 
 // The version of schema.sql that this code calls.
-inline constexpr std::uint32_t kSchemaVersion = 2;
+inline constexpr std::uint32_t kSchemaVersion = 3;
 
 struct Problem {
     enum class Kind : std::uint8_t {

@@ -7,6 +7,9 @@
 --
 --     GRANT EXECUTE ON ALL FUNCTIONS IN SCHEMA outrider TO sidecar;
 --
+-- The text converts the table of outrider 0.3, and keeps its keys. It locks that table while it builds two
+-- indexes. Stop the sidecars of 0.3 first, because they refuse the converted table.
+--
 -- The functions follow the rules of outrider's other stores, by the database's clock. Durations are in
 -- microseconds, and times in microseconds since 1970.
 --
@@ -17,6 +20,7 @@
 --   * No sidecar writes the row of a claim before its report. Above READ COMMITTED that would fail the mark.
 --   * Only an operator deletes a marked claim, and a deleted claim cannot be marked. So at most one attempt
 --     commits within a key's window, whatever the leases say.
+--   * A row that is done stays done. A new claim of its key is a new row, with a higher generation.
 --   * No state outlives a transaction, so PgBouncer's transaction mode works.
 
 BEGIN ISOLATION LEVEL READ COMMITTED;
@@ -35,39 +39,25 @@ BEGIN
     END IF;
 END $$;
 
--- CREATE INDEX IF NOT EXISTS would lock the table of running sidecars, even if the index exists.
-DO $$ DECLARE
-    last_expiry timestamptz;
-BEGIN
-    IF to_regprocedure('outrider.version()') IS NULL THEN
-        IF to_regnamespace('outrider') IS NULL THEN CREATE SCHEMA outrider; END IF;
-        CREATE SEQUENCE outrider.generations;
-        CREATE TYPE outrider.key_view AS (
-            id bytea, route bytea, client_key bytea, request_id bytea, state text, cause text, status integer,
-            replayable boolean, generation bigint, claimed bigint, attempt_end bigint, expires bigint,
-            lease_end bigint, response_bytes bigint);
-    ELSIF outrider.version() > 2 THEN
-        RAISE 'the schema outrider has version %, which is newer than this text', outrider.version();
-    ELSIF outrider.version() = 2 THEN
-        RETURN;
-    ELSE
-        -- Version 1 has other digests, so its keys would not be found. Its sidecars may still run: a claim
-        -- that waits for this lock fails on the new columns, and later ones fail on the version.
-        SET LOCAL lock_timeout = '5s';
-        LOCK outrider.keys;
-        SELECT k.expires INTO last_expiry FROM outrider.keys k
-            WHERE k.expires > outrider.clock() AND outrider.state_of(k) <> 'absent'
-            ORDER BY k.expires DESC LIMIT 1;
-        IF FOUND THEN
-            RAISE 'outrider.keys holds live keys of outrider 0.2, which this version cannot find. Stop the '
-                  'sidecars of 0.2, wait until %, and apply this text again. Or give the keys up with '
-                  '"TRUNCATE outrider.keys"; their retries are then executed again.',
-                  date_trunc('second', last_expiry) + interval '1 second';
+-- This block creates what the versions 2 and 3 have in common.
+DO $$ BEGIN
+    IF to_regprocedure('outrider.version()') IS NOT NULL THEN
+        IF outrider.version() > 3 THEN
+            RAISE 'the schema outrider has version %, which is newer than this text', outrider.version();
+        ELSIF outrider.version() < 2 THEN
+            RAISE 'the schema outrider has version %, which this text cannot convert. When its keys have '
+                  'expired, run "DROP SCHEMA outrider CASCADE", and apply this text again.',
+                  outrider.version();
         END IF;
-        DROP FUNCTION outrider.view_of, outrider.cause_of, outrider.state_of;
-        DROP TABLE outrider.keys;
+        RETURN;
     END IF;
 
+    IF to_regnamespace('outrider') IS NULL THEN CREATE SCHEMA outrider; END IF;
+    CREATE SEQUENCE outrider.generations;
+    CREATE TYPE outrider.key_view AS (
+        id bytea, route bytea, client_key bytea, request_id bytea, state text, cause text, status integer,
+        replayable boolean, generation bigint, claimed bigint, attempt_end bigint, expires bigint,
+        lease_end bigint, response_bytes bigint);
     CREATE TABLE outrider.keys (
         token       bigint NOT NULL,       -- the owner
         generation  bigint NOT NULL DEFAULT nextval('outrider.generations'),
@@ -97,12 +87,7 @@ BEGIN
         body        bytea
     ) WITH (vacuum_truncate = false,       -- truncation locks the table
             autovacuum_vacuum_scale_factor = 0.02);
-    -- No index names `marked`: an index write would let unrelated serializable transactions conflict.
-    CREATE INDEX keys_by_operation ON outrider.keys (operation);
-    -- A client's key has at most four parts of 255 bytes, which an index entry can hold.
-    CREATE INDEX keys_by_client_key ON outrider.keys (client_key);
     CREATE INDEX keys_by_expiry ON outrider.keys (expires);
-    CREATE INDEX keys_not_done ON outrider.keys (id) WHERE state <> 'done';
 
     -- Each renewal adds a row, and so needs no lock.
     CREATE TABLE outrider.renewals (generation bigint NOT NULL, lease_end timestamptz NOT NULL)
@@ -111,7 +96,49 @@ BEGIN
     CREATE INDEX renewals_by_expiry ON outrider.renewals (lease_end);
 END $$;
 
-CREATE OR REPLACE FUNCTION outrider.version() RETURNS integer LANGUAGE plpgsql AS 'BEGIN RETURN 2; END';
+-- In a full table, each index with random values costs a key whole pages of WAL. So one small index finds
+-- both operations and client keys. An operation has only one client key. Tags collide, so a query also
+-- compares the whole values. This function must never change, because the index stores its results.
+CREATE OR REPLACE FUNCTION outrider.tag_of(client_key bytea, operation bytea) RETURNS bigint
+LANGUAGE sql IMMUTABLE PARALLEL SAFE AS $$
+    SELECT ('x' || encode(substr(sha256(client_key), 1, 3) || substr(operation, 1, 5), 'hex'))
+           ::bit(64)::bigint
+$$;
+
+-- This block adds the rest of version 3. CREATE INDEX IF NOT EXISTS would lock the table of running sidecars,
+-- even if the index exists.
+DO $$ DECLARE
+    converting constant boolean := to_regprocedure('outrider.version()') IS NOT NULL;
+BEGIN
+    IF to_regclass('outrider.upkeep') IS NOT NULL THEN RETURN; END IF;
+    IF converting THEN
+        -- While this lock waits, for example for pg_dump, all claims and marks wait behind it.
+        SET LOCAL lock_timeout = '5s';
+        LOCK outrider.keys;
+        DROP INDEX outrider.keys_by_operation, outrider.keys_by_client_key, outrider.keys_not_done;
+        DROP FUNCTION outrider.take_operation;
+    END IF;
+    -- No index names `marked`: an index write would let unrelated serializable transactions conflict.
+    CREATE INDEX keys_by_tag ON outrider.keys (outrider.tag_of(client_key, operation));
+    CREATE INDEX keys_not_done ON outrider.keys (generation) WHERE state <> 'done';
+    IF converting THEN ANALYZE outrider.keys; END IF;
+
+    -- These two tables are explained under "Upkeep".
+    CREATE TABLE outrider.stragglers (generation bigint PRIMARY KEY) WITH (vacuum_truncate = false);
+    CREATE TABLE outrider.upkeep (
+        id            integer PRIMARY KEY DEFAULT 1,  -- the only row
+        swept         bigint NOT NULL,                -- a generation
+        horizon       bigint NOT NULL,                -- the sweep's next goal
+        claimers      text[] NOT NULL DEFAULT '{}',   -- may commit below the horizon
+        checked       bigint NOT NULL DEFAULT 0,      -- the last straggler checked
+        deleted_until timestamptz NOT NULL DEFAULT '-infinity'
+    ) WITH (vacuum_truncate = false);
+    INSERT INTO outrider.stragglers SELECT DISTINCT generation FROM outrider.keys WHERE state <> 'done';
+    INSERT INTO outrider.upkeep (swept, horizon)
+        SELECT last_value - 1, last_value - 1 FROM outrider.generations;
+END $$;
+
+CREATE OR REPLACE FUNCTION outrider.version() RETURNS integer LANGUAGE plpgsql AS 'BEGIN RETURN 3; END';
 
 -- Helpers
 -- -----------------------------------------------------------------------------------------------------------
@@ -172,7 +199,7 @@ $$;
 
 -- Locks an operation for the key `id`, and returns NULL. If another key holds the operation, it returns that
 -- key's state instead. A busy lock counts as in_flight.
-CREATE OR REPLACE FUNCTION outrider.take_operation(id bytea, operation bytea) RETURNS text
+CREATE OR REPLACE FUNCTION outrider.take_operation(id bytea, client_key bytea, operation bytea) RETURNS text
 LANGUAGE plpgsql AS $$
 #variable_conflict use_variable
 DECLARE
@@ -180,7 +207,9 @@ DECLARE
 BEGIN
     IF NOT outrider.try_lock(operation) THEN RETURN 'in_flight'; END IF;
     FOR holder IN
-        SELECT * FROM outrider.keys k WHERE k.operation = operation AND k.id <> id AND NOT k.rejected
+        SELECT * FROM outrider.keys k
+            WHERE outrider.tag_of(k.client_key, k.operation) = outrider.tag_of(client_key, operation)
+              AND k.operation = operation AND k.id <> id AND NOT k.rejected
     LOOP
         IF outrider.state_of(holder) <> 'absent' THEN RETURN outrider.state_of(holder); END IF;
         -- The row must go, or its attempt could still mark it.
@@ -219,6 +248,7 @@ DECLARE
     expires constant timestamptz :=
         CASE WHEN on_unknown = 'release' OR from_response THEN attempt_end ELSE now + span END;
     secret constant uuid := CASE WHEN on_unknown = 'fence' THEN gen_random_uuid() END;
+    tag constant bigint := outrider.tag_of(client_key, operation);
     old outrider.keys;
     state text;
     locked boolean := false;
@@ -235,7 +265,9 @@ BEGIN
                 SELECT id, fingerprint, operation, token, route, client_key, request_id,
                        'in_flight', secret, reexecution, cause, now, lease_end, attempt_end,
                        expires, span, from_response
-                WHERE CASE WHEN EXISTS (SELECT FROM outrider.keys k WHERE k.operation = operation)
+                WHERE CASE WHEN EXISTS (SELECT FROM outrider.keys k
+                                        WHERE outrider.tag_of(k.client_key, k.operation) = tag
+                                          AND k.operation = operation)
                            THEN cleared ELSE outrider.try_lock(id) END
                 ON CONFLICT DO NOTHING;
             EXIT WHEN FOUND;
@@ -267,7 +299,7 @@ BEGIN
             IF NOT locked THEN result := 'in_flight'; RETURN; END IF;
         END LOOP;
 
-        result := outrider.take_operation(id, operation);
+        result := outrider.take_operation(id, client_key, operation);
         IF result <> 'in_flight' THEN result := 'other_credentials'; END IF;
         IF result IS NOT NULL THEN RETURN; END IF;
         -- This revokes a fenced claim: its mark will fail.
@@ -350,14 +382,14 @@ BEGIN
             RETURN 'lost';
         END IF;
         IF NOT outrider.try_lock(operation) THEN RETURN 'busy'; END IF;
-        IF outrider.take_operation(id, operation) IS NOT NULL THEN RETURN 'lost'; END IF;
+        IF outrider.take_operation(id, client_key, operation) IS NOT NULL THEN RETURN 'lost'; END IF;
         DELETE FROM outrider.keys k WHERE k.id = id;
         INSERT INTO outrider.keys (id, fingerprint, operation, token, generation, route, client_key,
                                    request_id, state, status, headers, body, rejected, claimed, lease_end,
                                    attempt_end, key_window, expires)
         VALUES (id, fingerprint, operation, token, generation, route, client_key,
                 request_id, 'done', status, headers, body, rejected, now, now,
-                now, outrider.duration(key_window), now + outrider.duration(key_window));
+                now, outrider.duration(key_window), now + outrider.duration(greatest(key_window, 0)));
         RETURN recorded;
     END IF;
 
@@ -390,18 +422,109 @@ BEGIN
     RETURN 'released';
 END $$;
 
--- Deletes up to `rows_max` expired keys, and as many expired renewals. Returns the greater number. Each key
--- takes a slot of the server's lock table until the transaction ends, so `rows_max` should be a few hundred.
-CREATE OR REPLACE FUNCTION outrider.delete_expired(rows_max integer) RETURNS integer
-LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET enable_seqscan = off AS $$
+-- Upkeep
+-- -----------------------------------------------------------------------------------------------------------
+-- Each finished key leaves a dead entry in keys_not_done, and each deleted key leaves one in keys_by_expiry.
+-- While an old snapshot is open, as in pg_dump, every scan must read the rows of those entries. So the table
+-- `upkeep` remembers how far both indexes were read. No claim and no mark depends on it.
+--
+-- Invariant: a key that is not done has a generation above `swept`, or is listed in `stragglers`.
+
+-- Only the holder of this lock writes `upkeep` and `stragglers`.
+CREATE OR REPLACE FUNCTION outrider.try_lock_upkeep() RETURNS boolean LANGUAGE sql
+    AS 'SELECT pg_try_advisory_xact_lock(1869968498, 1)';
+
+-- Returns the open transactions that have drawn a generation. nextval() holds this lock until their end.
+CREATE OR REPLACE FUNCTION outrider.claimers() RETURNS text[] LANGUAGE sql AS $$
+    SELECT ARRAY(SELECT l.virtualtransaction FROM pg_locks l JOIN pg_database d ON d.oid = l.database
+                     WHERE d.datname = current_database() AND l.mode = 'RowExclusiveLock'
+                       AND l.relation = 'outrider.generations'::regclass)
+$$;
+
+-- Takes one bounded step through keys_not_done. Returns true if another step may follow at once.
+CREATE OR REPLACE FUNCTION outrider.sweep() RETURNS boolean LANGUAGE plpgsql AS $$
 DECLARE
+    step constant integer := 2000;
+    old outrider.upkeep;
+    newest bigint;
+    reached bigint;
+    to_check bigint[];
+BEGIN
+    IF NOT outrider.try_lock_upkeep() THEN RETURN false; END IF;
+    SELECT * INTO old FROM outrider.upkeep WHERE id = 1;
+    SELECT last_value INTO newest FROM outrider.generations;
+    -- Logical replication copies the tables, but not the sequence.
+    IF newest <= old.horizon THEN
+        UPDATE outrider.upkeep SET swept = 0, horizon = 0 WHERE id = 1;
+        RETURN true;
+    END IF;
+    IF old.swept = old.horizon THEN
+        -- Most of the newest claims are about to finish, so the sweep stays one step behind.
+        IF newest < old.swept + 2 * step THEN RETURN false; END IF;
+        UPDATE outrider.upkeep SET horizon = newest - step, claimers = outrider.claimers() WHERE id = 1;
+        RETURN true;
+    END IF;
+    -- The sweep would pass over a claim that has not committed yet.
+    IF old.claimers <> '{}' AND old.claimers && outrider.claimers() THEN RETURN false; END IF;
+
+    -- The stragglers take turns to be checked, faster than new ones can come.
+    to_check := ARRAY(SELECT s.generation FROM outrider.stragglers s WHERE s.generation > old.checked
+                          ORDER BY s.generation LIMIT 2 * step);
+    DELETE FROM outrider.stragglers s WHERE s.generation = ANY (to_check) AND NOT EXISTS (
+        SELECT FROM outrider.keys k WHERE k.generation = s.generation AND k.state <> 'done' OFFSET 0);
+
+    reached := least(old.swept + step, old.horizon);
+    INSERT INTO outrider.stragglers
+        SELECT k.generation FROM outrider.keys k
+            WHERE k.generation > old.swept AND k.generation <= reached AND k.state <> 'done'
+        ON CONFLICT DO NOTHING;
+    UPDATE outrider.upkeep SET swept = reached, claimers = '{}', checked = coalesce(to_check[2 * step], 0)
+        WHERE id = 1;
+    RETURN true;
+END $$;
+
+-- Returns keys that are not done, among them the first `rows_max` above the generation `after`.
+-- Without OFFSET 0, a join could read all of keys_not_done.
+CREATE OR REPLACE FUNCTION outrider.open_keys(after bigint, rows_max integer) RETURNS SETOF outrider.keys
+LANGUAGE sql STABLE AS $$
+    (SELECT straggler.* FROM outrider.stragglers s, LATERAL (
+            SELECT * FROM outrider.keys k WHERE k.generation = s.generation AND k.state <> 'done' OFFSET 0
+        ) straggler
+        WHERE s.generation > after AND s.generation <= (SELECT u.swept FROM outrider.upkeep u WHERE u.id = 1)
+        ORDER BY s.generation LIMIT rows_max)
+    UNION ALL
+    (SELECT * FROM outrider.keys k
+        WHERE k.generation > greatest(after, (SELECT u.swept FROM outrider.upkeep u WHERE u.id = 1))
+          AND k.state <> 'done'
+        ORDER BY k.generation LIMIT rows_max)
+$$;
+
+-- Deletes up to `rows_max` expired keys and as many expired renewals, and takes a step of the sweep. Returns
+-- the greater number deleted, or `rows_max` if the sweep has more to do. Each key takes a slot of the
+-- server's lock table until the transaction ends, so `rows_max` should be a few hundred.
+CREATE OR REPLACE FUNCTION outrider.delete_expired(rows_max integer) RETURNS integer
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET enable_seqscan = off
+SET enable_bitmapscan = off SET jit = off AS $$
+DECLARE
+    now constant timestamptz := outrider.clock();
+    overlap constant interval := '10 seconds';
+    known constant timestamptz := u.deleted_until FROM outrider.upkeep u WHERE u.id = 1;
+    resume_at constant timestamptz := least(known, now) - overlap;
+    -- A very late commit can put a row before resume_at. Such a row is deleted with this delay.
+    overdue constant timestamptz := least(resume_at, now - interval '6 hours');
+    first_expiry timestamptz;
     locked bytea[];
     deleted integer;
     renewals integer;
 BEGIN
-    SELECT array_agg(oldest.id) FILTER (WHERE outrider.try_lock(oldest.id)) INTO locked
-        FROM (SELECT k.id FROM outrider.keys k WHERE k.expires <= outrider.clock()
-              ORDER BY k.expires LIMIT rows_max) oldest;
+    SELECT array_agg(oldest.id) FILTER (WHERE outrider.try_lock(oldest.id)),
+           min(oldest.expires) FILTER (WHERE oldest.expires >= resume_at) INTO locked, first_expiry
+        FROM ((SELECT k.id, k.expires FROM outrider.keys k WHERE k.expires < overdue
+                   ORDER BY k.expires LIMIT rows_max)
+              UNION ALL
+              (SELECT k.id, k.expires FROM outrider.keys k WHERE k.expires BETWEEN resume_at AND now
+                   ORDER BY k.expires LIMIT rows_max)
+              LIMIT rows_max) oldest;
     -- A key may have been claimed again before its lock was taken.
     DELETE FROM outrider.keys k WHERE k.id = ANY (locked) AND outrider.state_of(k) = 'absent';
     GET DIAGNOSTICS deleted = ROW_COUNT;
@@ -409,6 +532,16 @@ BEGIN
         SELECT r.ctid FROM outrider.renewals r WHERE r.lease_end <= outrider.clock()
             ORDER BY r.lease_end LIMIT rows_max FOR UPDATE SKIP LOCKED));
     GET DIAGNOSTICS renewals = ROW_COUNT;
+    BEGIN
+        IF first_expiry NOT BETWEEN known AND known + overlap THEN
+            UPDATE outrider.upkeep SET deleted_until = first_expiry
+                WHERE id = 1 AND outrider.try_lock_upkeep();
+        END IF;
+        IF outrider.sweep() THEN RETURN rows_max; END IF;
+    EXCEPTION WHEN disk_full THEN
+        -- The deletions must commit, because they make room.
+        NULL;
+    END;
     RETURN greatest(deleted, renewals);
 END $$;
 
@@ -422,44 +555,57 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET e
         WHERE k.id = inspect.id AND outrider.state_of(k) <> 'absent'
 $$;
 
--- Examines up to `rows_max` keys whose ids follow `after`, and returns those that match. NULL matches all.
--- If more keys may follow, the last row has the state 'more', and its id is the next `after`.
+-- Examines up to `rows_max` keys from the cursor `after` on, and returns those that match. NULL matches
+-- all. If more keys may follow, the last row has the state 'more', and its id is the next `after`.
 CREATE OR REPLACE FUNCTION outrider.list(state text, client_key bytea, after bytea, rows_max integer)
 RETURNS SETOF outrider.key_view
 LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET jit = off
-SET plan_cache_mode = force_custom_plan AS $$
+SET enable_seqscan = off SET enable_bitmapscan = off AS $$
 #variable_conflict use_variable
 DECLARE
+    by_generation constant boolean := client_key IS NULL AND state <> 'done';
+    candidates refcursor;
     found_key outrider.keys;
     more outrider.key_view;
     examined integer := 0;
 BEGIN
-    -- A custom plan drops the conditions that do not apply, and so finds the index for the others.
-    FOR found_key IN
-        SELECT * FROM outrider.keys k
-            WHERE k.id > coalesce(after, '')
-              AND (client_key IS NULL OR k.client_key = client_key)
-              AND (state IS NULL OR state = 'done' OR k.state <> 'done')
-            ORDER BY k.id LIMIT rows_max
+    after := coalesce(after, '');
+    IF by_generation THEN
+        -- This cursor has the size of an id, and begins with a generation.
+        OPEN candidates FOR SELECT * FROM outrider.open_keys(outrider.lock_of(after), rows_max) k
+            ORDER BY k.generation LIMIT rows_max;
+    ELSIF client_key IS NULL THEN
+        OPEN candidates FOR SELECT * FROM outrider.keys k WHERE k.id > after ORDER BY k.id LIMIT rows_max;
+    ELSE
+        -- Without OFFSET 0, the plan could walk through the primary key.
+        OPEN candidates FOR SELECT * FROM (
+                SELECT * FROM outrider.keys k
+                    WHERE outrider.tag_of(k.client_key, k.operation) BETWEEN outrider.tag_of(client_key, '')
+                          AND outrider.tag_of(client_key, decode('ffffffffff', 'hex')) OFFSET 0) tagged
+            WHERE tagged.client_key = client_key AND tagged.id > after ORDER BY tagged.id LIMIT rows_max;
+    END IF;
     LOOP
+        FETCH candidates INTO found_key;
+        EXIT WHEN NOT FOUND;
         examined := examined + 1;
         more.id := found_key.id;
+        IF by_generation THEN more.id := int8send(found_key.generation) || substr(found_key.id, 9); END IF;
         CONTINUE WHEN outrider.state_of(found_key) = 'absent' OR outrider.state_of(found_key) <> state;
         RETURN NEXT outrider.view_of(found_key);
     END LOOP;
+    CLOSE candidates;
     IF examined = rows_max THEN
         more.state := 'more';
         RETURN NEXT more;
     END IF;
 END $$;
 
--- Counts up to a million. Each finished key leaves a dead entry in keys_not_done until the next vacuum. An
--- index scan flags those entries and skips them afterwards, but a bitmap scan reads their rows every time.
+-- Counts up to about a million. An index scan flags dead entries and skips them afterwards, but a bitmap scan
+-- reads their rows every time.
 CREATE OR REPLACE FUNCTION outrider.count_unknown() RETURNS bigint
 LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET enable_seqscan = off
 SET enable_bitmapscan = off SET jit = off AS $$
-    SELECT count(*) FROM (SELECT FROM outrider.keys k
-                          WHERE k.state <> 'done' AND outrider.state_of(k) = 'unknown' LIMIT 1000000) counted
+    SELECT count(*) FROM outrider.open_keys(0, 1000000) k WHERE outrider.state_of(k) = 'unknown'
 $$;
 
 -- Settles an unknown key. With `force` and not `executed`, it also frees a key that is done. Returns
@@ -521,7 +667,8 @@ BEGIN
         -- Until this transaction ends, sidecars see the key in flight.
         PERFORM pg_advisory_xact_lock(outrider.lock_of(key_id));
         UPDATE outrider.keys k SET marked = true, early = wrote_nothing
-            WHERE k.id = key_id AND k.fence = secret AND NOT k.marked AND k.state <> 'done';
+            WHERE k.id = key_id AND k.fence = secret AND NOT k.marked
+              AND (k.state <> 'done') IS TRUE;  -- avoids keys_not_done
         IF FOUND THEN RETURN; END IF;
         PERFORM FROM outrider.keys k WHERE k.id = key_id AND k.fence = secret;
     END IF;
@@ -531,23 +678,6 @@ BEGIN
     END IF;
     RAISE 'outrider.mark: this claim was revoked, or was never issued in this database'
         USING ERRCODE = 'OR001', HINT = 'Let the transaction roll back, and respond with a 5xx.';
-END $$;
-
--- Two functions of version 1 had other arguments. Their successors inherit the grants.
-DO $$ DECLARE
-    old record;
-    grantee regrole;
-BEGIN
-    FOR old IN
-        SELECT p.oid::regprocedure AS signature, p.proname, p.proacl FROM pg_proc p
-            WHERE p.pronamespace = 'outrider'::regnamespace
-              AND (p.proname, p.pronargs) IN (('claim', 11), ('resolve', 2))
-    LOOP
-        EXECUTE format('DROP FUNCTION %s', old.signature);
-        FOR grantee IN SELECT a.grantee FROM aclexplode(old.proacl) a WHERE a.grantee <> 0 LOOP
-            EXECUTE format('GRANT EXECUTE ON FUNCTION outrider.%I TO %s', old.proname, grantee);
-        END LOOP;
-    END LOOP;
 END $$;
 
 REVOKE ALL ON ALL FUNCTIONS IN SCHEMA outrider FROM PUBLIC;
