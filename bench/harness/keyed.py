@@ -94,10 +94,11 @@ class Redis:
               "writes": "total_writes_processed", "bytes in": "total_net_input_bytes",
               "bytes out": "total_net_output_bytes"}
 
-    def __init__(self, core, run):
+    def __init__(self, core, run, program="redis-server", options=()):
         self.port = free_port(set())
-        self.child = Child(["redis-server", "--port", str(self.port), "--bind", "127.0.0.1", "--save", "",
-                            "--appendonly", "no", "--dir", run], core, log=os.path.join(run, "redis.log"))
+        self.child = Child([program, "--port", str(self.port), "--bind", "127.0.0.1", "--save", "",
+                            "--appendonly", "no", "--dir", run, *options], core,
+                           log=os.path.join(run, "redis.log"))
         if not wait_for_port(self.port, self.child):
             sys.exit("bench/idempotency: redis-server does not start")
 

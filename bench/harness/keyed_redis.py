@@ -6,7 +6,7 @@ import socket
 from harness.processes import run_seconds
 from harness.report import median, number, spread, table
 
-RATIO_MAX = 9
+RATIO_MAX = 5
 STORED_BYTES = 1024 + 100  # a response's body and fields
 LIFE_MILLIS = b"70000"
 

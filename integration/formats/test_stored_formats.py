@@ -1,4 +1,4 @@
-"""This version opens what each release since 0.3 has stored.
+"""This version opens what each release since 0.3 has stored, except the Redis of 0.3, which it refuses.
 
 Each release has an archive beside this file, which never changes afterwards. This command writes a new one:
 
@@ -21,7 +21,7 @@ from harness.clock import DEADLINE
 from harness.keyed import StoreKind, keyed_body, listed, post, problem_of, sidecar_with
 from harness.quorum import ControlNode, Quorum, ctl_at, text
 from harness.resilience import closes, endpoints, heads, status
-from harness.sidecar import wait_until
+from harness.sidecar import Sidecar, wait_until
 
 HERE = pathlib.Path(__file__).parent
 RELEASES = ["0.3"]
@@ -62,7 +62,23 @@ def load(store, dump):
         shutil.copytree(dump, store.directory, dirs_exist_ok=True)
 
 
-@pytest.mark.parametrize("kind", STORES)
+@pytest.mark.parametrize("stored", ["0.3"], indirect=True)
+def test_a_redis_with_live_keys_of_0_3_is_refused_until_they_are_given_up(stored):
+    with StoreKind("redis") as store, endpoints(status(200)) as (app,):
+        load(store, stored / "redis")
+        entries = store.redis.ask("DBSIZE")
+        with Sidecar(keyed_body(app.port) + store.table()) as sidecar:
+            sidecar.wait_for_log("the keys live at least until 2100-01-0")
+            for key in "done", "cut", "new":
+                problem_of(pay(sidecar, key), 503, "store")
+            assert (heads(app), store.redis.ask("DBSIZE")) == (0, entries)
+            store.redis.ask("DEL", "outrider:v2:generation")
+            assert pay(sidecar, "new").status == 200
+        assert store.redis.ask("GET", "outrider:generation").startswith(b"-WRONGTYPE"), "0.3 claims no more"
+
+
+@pytest.mark.parametrize("stored, kind", [(release, kind) for release in RELEASES for kind in STORES
+                                          if (release, kind) != ("0.3", "redis")], indirect=["stored"])
 def test_stored_keys_still_protect_their_requests(stored, kind):
     with StoreKind(kind) as store, endpoints(status(200)) as (app,):
         load(store, stored / kind)

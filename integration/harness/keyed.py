@@ -97,19 +97,11 @@ class Redis:
 # ---- stores ------------------------------------------------------------------------------------------------
 
 
-# Redis's clock cannot be moved, so this script moves all stored times back by ARGV[1] microseconds.
+# The remaining life of an entry is its clock, so this script shortens each life by ARGV[1] milliseconds.
 AGE_ENTRIES = """
 for _, name in ipairs(redis.call('KEYS', '*')) do
-  local kind = redis.call('TYPE', name).ok
-  if kind == 'hash' then
-    local state = {struct.unpack('<sBBBHdddddd', redis.call('HGET', name, 'state'))}
-    for i = 7, 11 do state[i] = state[i] - ARGV[1] end
-    redis.call('HSET', name, 'state', struct.pack('<sBBBHdddddd', unpack(state, 1, 11)))
-  elseif kind == 'zset' then
-    for _, member in ipairs(redis.call('ZRANGE', name, 0, -1)) do
-      redis.call('ZINCRBY', name, '-' .. ARGV[1], member)
-    end
-  end
+  local life = redis.call('PTTL', name)
+  if life >= 0 then redis.call('PEXPIRE', name, life - ARGV[1]) end
 end
 return 1
 """
@@ -165,7 +157,7 @@ class StoreKind:
         """Makes all keys older by this much. A local store's whole sidecar skips the time."""
         self.seconds_passed += seconds
         if self.redis:
-            assert self.redis.ask("EVAL", AGE_ENTRIES, "0", str(seconds * 1_000_000)) == b":1"
+            assert self.redis.ask("EVAL", AGE_ENTRIES, "0", str(seconds * 1000)) == b":1"
         elif self.postgres:
             self.postgres.advance_clock(self.seconds_passed)
         else:

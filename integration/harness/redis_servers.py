@@ -1,6 +1,8 @@
 """Redis and Valkey as people rent them: with TLS, replicas, Sentinels, or as a cluster."""
+import binascii
 import collections
 import contextlib
+import hashlib
 import itertools
 import os
 import shutil
@@ -18,6 +20,15 @@ SLOTS = 16384
 
 def installed(program):
     return shutil.which(program, path=PATH)
+
+
+def tag_of(key):
+    """Returns the hash tag of a client's key, as filters/idempotency/redis/entries.h specifies it."""
+    return hashlib.sha256(key.encode()).hexdigest()[:3]
+
+
+def slot_of(tag):
+    return binascii.crc_hqx(tag.encode(), 0) % SLOTS
 
 
 class Refused(Exception):
@@ -110,14 +121,16 @@ class Server(Process):
 
 
 class Cluster(contextlib.ExitStack):
-    """A cluster whose masters share the slots evenly. Only the shard of `tag` has replicas."""
+    """A cluster whose masters share the slots evenly, and have `replicas` each. The `empty` masters have
+    no slot. The members `slot`, `owner` and `replicas` describe the shard of `tag`."""
 
-    def __init__(self, masters, replicas=0, tag="keys", lines=(), **options):
+    def __init__(self, masters, replicas=0, tag="keys", lines=(), empty=0, **options):
         super().__init__()
-        self.bus_ports = [free_port() for _ in range(masters + replicas)]
+        self.bus_ports = [free_port() for _ in range(masters * (1 + replicas) + empty)]
         self.nodes = [Server("cluster-enabled yes", f"cluster-port {port}", *lines, **options)
                       for port in self.bus_ports]
         self.masters, self.tag = self.nodes[:masters], tag
+        self.empty = self.nodes[masters:masters + empty]
 
     def __enter__(self):
         with contextlib.ExitStack() as started:
@@ -141,13 +154,21 @@ class Cluster(contextlib.ExitStack):
         wait_until(lambda: all("cluster_state:ok" in node.ask("CLUSTER", "INFO") for node in self.nodes), 60,
                    "the cluster", 0.1)
         self.others = [node for node in self.masters if node is not self.owner]
-        self.replicas = self.nodes[len(self.masters):]
-        for node in self.replicas:
-            node.ask("CLUSTER", "REPLICATE", self.owner.id)
-        self.owner.wait_for_replicas(len(self.replicas))
+        wait_until(lambda: all(other.id in node.ask("CLUSTER", "NODES")
+                               for node in self.nodes for other in self.empty), 60, "the empty masters", 0.1)
+        replicas = self.nodes[len(self.masters) + len(self.empty):]
+        for node, master in zip(replicas, itertools.cycle(self.masters)):
+            node.ask("CLUSTER", "REPLICATE", master.id)
+        self.replicas = replicas[self.masters.index(self.owner)::len(self.masters)]
+        for master in self.masters:
+            master.wait_for_replicas(len(self.replicas))
         wait_until(lambda: all(node.ask("CLUSTER", "NODES").count(" slave ") +
-                               node.ask("CLUSTER", "NODES").count(",slave ") == len(self.replicas)
+                               node.ask("CLUSTER", "NODES").count(",slave ") == len(replicas)
                                for node in self.nodes), 60, "the replicas' roles", 0.1)
+
+    def first_owner(self, tag):
+        """Returns the master that had the tag's slot before any migration."""
+        return self.masters[((slot_of(tag) + 1) * len(self.masters) - 1) // SLOTS]
 
     def begin_migration(self, target):
         target.ask("CLUSTER", "SETSLOT", self.slot, "IMPORTING", self.owner.id)
@@ -194,9 +215,10 @@ def bookings(upstream):
 class Payers(contextlib.ExitStack):
     """Sends new payments through three sidecars until settle()."""
 
-    def __init__(self, store, clients=6, pause=0.05):
+    def __init__(self, store, clients=6, pause=0.05, tags=None):
+        """With `tags`, all keys have one of these hash tags."""
         super().__init__()
-        self.store, self.pause = store, pause
+        self.store, self.pause, self.tags = store, pause, tags
         self.first = {}  # key: status
         self.times = []  # of the payments that succeeded
         self.ending = threading.Event()
@@ -214,9 +236,11 @@ class Payers(contextlib.ExitStack):
 
     def _pay(self, client):
         for number in itertools.count():
+            key = f"{client}-{number}"
+            if self.tags and tag_of(key) not in self.tags:
+                continue
             if self.ending.wait(self.pause):
                 return
-            key = f"{client}-{number}"
             self.first[key] = pay(self.sidecars[number % 3], key).status
             if self.first[key] == 200:
                 self.times.append(clock.now())
@@ -293,7 +317,7 @@ def sentinel_failovers(rounds, wait_replicas=REPLICAS, program="redis-server"):
 
 
 def cluster_failovers(rounds, wait_replicas=REPLICAS, program="redis-server", kill=False):
-    """Runs CLUSTER FAILOVER in the store's shard while clients pay, and returns the figures. With `kill`, the
+    """Runs CLUSTER FAILOVER in one shard while clients pay, and returns the figures. With `kill`, the
     master dies instead, and comes back as a replica. The url names only the first master."""
     with Cluster(3, REPLICAS, lines=["cluster-node-timeout 3000"], program=program) as nodes, \
             Payers({"url": f"redis://{nodes.owner.address}", "wait_replicas": wait_replicas,
@@ -314,7 +338,9 @@ def cluster_failovers(rounds, wait_replicas=REPLICAS, program="redis-server", ki
                 clock.sleep(0.1)
             if kill:
                 if wait_replicas < REPLICAS:
-                    payers.wait_for_payments()
+                    claims = sum(node.calls("evalsha") for node in replicas)
+                    wait_until(lambda: sum(node.calls("evalsha") for node in replicas) > claims + 100, 120,
+                               "payments at the new master", 0.1)
                 master.start()
             master = next(filter(is_master, replicas))
             master.wait_for_replicas(REPLICAS)

@@ -1,6 +1,6 @@
 """Keys in a format that this version does not read are refused, and left untouched.
 
-Version 0.1 wrote SEGMENT and OLD_HASH, for requests like pay(). Never regenerate these bytes.
+Version 0.1 wrote SEGMENT, for requests like pay(). Never regenerate these bytes.
 """
 import base64
 
@@ -19,23 +19,9 @@ SEGMENT = base64.b64decode(
     "bg0KBQAAAGZpcnN0r88GhWEAAAECAAAAOAEAAAN01LlXCT2vAV2aWjJspQwoYwAa5m1UezVkPdfPYV7uCmTlBG2ZOJ0RSAP/ZqH2"
 )
 
-OLD_HASH = {"fingerprint": bytes.fromhex("4803ff66a1f6d88496f519f7af515a65e676c9de739a678b686b1bbcaf8a7825"),
-            "token": "8111060022816815685", "generation": "21", "again": "0", "claimed": "1798229882983476",
-            "lease_end": "1798230187983476", "expires": "7159436282983476", "phase": "done", "status": "201",
-            "headers": "Reason\r\n", "body": "first"}
-HASH_OF_0_2 = {**OLD_HASH, "operation": "0" * 64, "renewed_until": "1798229902983476",
-               "window_end": OLD_HASH["expires"], "route": "all", "key": "plain", "request_id": ""}
-FORMER_NAME = "outrider:" + "a" * 64
-
 
 def pay(sidecar, key, token="a"):
     return post(sidecar, key, fields=[("Authorization", "Bearer " + token)])
-
-
-def put_former_key(redis, fields):
-    words = [word for pair in fields.items() for word in pair]
-    assert redis.ask("HSET", FORMER_NAME, *words) == b":%d" % len(fields)
-    redis.ask("SET", "outrider:generation", fields["generation"])
 
 
 def dump_of(redis, name):
@@ -55,24 +41,24 @@ def test_a_log_of_another_format_is_refused_and_not_truncated(tmp_path):
         assert list(store.directory.glob("*.wal*")) == [segment] and segment.read_bytes() == SEGMENT
 
 
-@pytest.mark.parametrize("former", [OLD_HASH, HASH_OF_0_2], ids=["0.1", "0.2"])
-def test_a_redis_key_of_another_format_is_refused_and_unchanged(former):
+@pytest.mark.parametrize("marker", [("SET", "21"), ("HSET", "format", "4")], ids=["earlier", "later"])
+def test_a_redis_key_of_another_format_is_refused_and_unchanged(marker):
     with StoreKind("redis") as store, endpoints(status(201)) as (app,):
-        put_former_key(store.redis, former)
-        before = dump_of(store.redis, FORMER_NAME)
+        store.redis.ask(marker[0], "outrider:generation", *marker[1:])
+        before = dump_of(store.redis, "outrider:generation")
         with Sidecar(keyed_body(app.port) + store.table()) as sidecar:
-            sidecar.wait_for_log("the keys live at least until 2196-11-14")
+            sidecar.wait_for_log("a format that this version does not read")
             problem_of(pay(sidecar, "new"), 503, "store")
             assert "`DEL outrider:generation`" in store_page(sidecar)["problem"]
-            assert heads(app) == 0 and store.redis.ask("DBSIZE") == b":2"
+            assert heads(app) == 0 and store.redis.ask("DBSIZE") == b":1"
+            assert before.startswith(b"+") and dump_of(store.redis, "outrider:generation") == before
             store.redis.ask("DEL", "outrider:generation")
             wait_until(lambda: pay(sidecar, "new").status == 201)
-        assert before.startswith(b"+") and dump_of(store.redis, FORMER_NAME) == before
 
 
-def test_expired_redis_keys_of_0_2_are_no_obstacle():
+def test_expired_redis_keys_of_0_3_are_no_obstacle():
     with StoreKind("redis") as store, endpoints(status(201)) as (app,):
-        put_former_key(store.redis, {**HASH_OF_0_2, "expires": "1"})
+        store.redis.ask("INCR", "outrider:v2:generation")
         store.redis.ask("EVAL", "for i = 1, 5000 do redis.call('SET', 'cache:' .. i, '') end", "0")
         with Sidecar(keyed_body(app.port) + store.table()) as sidecar:
             wait_until(lambda: sidecar.admin("/ready").status == 200)

@@ -31,7 +31,8 @@ def test_the_new_master_is_found_while_the_only_seed_is_dead(program, report):
 
 
 def test_slot_migrations_cause_no_duplicate_execution(program, report):
-    with Cluster(2, program=program) as nodes, Payers({"url": f"redis://{nodes.owner.address}"}) as payers:
+    with Cluster(2, program=program) as nodes, \
+            Payers({"url": f"redis://{nodes.owner.address}", "prefix": "{keys}:"}) as payers:
         for _ in range(4):
             payers.wait_for_payments()
             (target,) = nodes.others

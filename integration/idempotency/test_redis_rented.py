@@ -1,4 +1,4 @@
-"""Redis as people rent it: TLS, Sentinels with a password, forbidden commands, cluster mode, replicas, and
+"""Redis as people rent it: TLS, Sentinels with a password, forbidden commands, wrong clocks, replicas, and
 settings that lose keys. test_valkey.py runs the same tests against Valkey."""
 import concurrent.futures
 import re
@@ -6,9 +6,11 @@ import signal
 
 import pytest
 
-from harness.keyed import assert_replay, keys_command, listed, problem_of, store_page
+from harness import clock, faulty_clock
+from harness.keyed import AGE_ENTRIES, assert_replay, keys_command, listed, problem_of, store_page
 from harness.pki import ROOT, STRANGER, TlsUpstream
-from harness.redis_servers import Cluster, Server, bookings, installed, pay, sidecar_for
+from harness.redis_servers import Server, bookings, installed, pay, sidecar_for
+from harness.resilience import closes, endpoints, heads
 from harness.sidecar import app, wait_until
 
 BY_NAME = ROOT.issue("localhost")
@@ -47,11 +49,6 @@ def assert_works(sidecar, store):
 def assert_refused(sidecar, store, reason):
     wait_until(lambda: re.search(f"store {store}: .*{reason}", sidecar.log(None)), 20, reason)
     problem_of(pay(sidecar, store, store), 503, "store")
-
-
-def redirected(node):
-    """Returns how many scripts the node has refused before their start."""
-    return int(node.info("commandstats")["cmdstat_evalsha"].split("rejected_calls=")[1].split(",")[0])
 
 
 def test_tls_verifies_the_chain_and_the_name(program, upstream):
@@ -133,8 +130,6 @@ def test_a_redis_that_may_forget_is_a_problem_unless_the_loss_is_accepted(progra
                 assert page["ok"] == (not risks), page
                 for risk in risks:
                     assert risk in str(page) and any(risk in line for line in logged), (page, logged)
-            # A single server needs no hash tag.
-            assert not safe.ask("KEYS", "*{*") and safe.ask("EXISTS", "outrider:v2:generation")
 
 
 def test_a_list_of_independent_servers_is_refused(program, upstream):
@@ -143,54 +138,42 @@ def test_a_list_of_independent_servers_is_refused(program, upstream):
         assert_refused(sidecar, "keys", "is not a node of a cluster")
 
 
-def test_a_cluster_is_followed_through_a_migration_that_never_doubles(program, upstream):
-    with Cluster(2, program=program, tls=BY_NAME) as nodes:
-        source, (target,) = nodes.owner, nodes.others
-        # The seed redirects to an IP address, which the certificate does not name.
-        stores = {"keys": {"url": f"rediss://localhost:{target.port}", "ca": CA, "operation_timeout": "10s"},
-                  "hasty": {"url": f"rediss://localhost:1,localhost:{source.port}", "ca": CA,
-                            "server_name": "localhost", "prefix": "{keys}-", "operation_timeout": "300ms"}}
-        with sidecar_for(upstream, stores) as sidecar, concurrent.futures.ThreadPoolExecutor() as pool:
-            first = {key: paid(sidecar, key) for key in ("a", "b", "c")}
-            paid(sidecar, "d", "hasty")
-            assert sorted(nodes.keys()) == sorted(source.ask("KEYS", "*")) and not target.ask("DBSIZE")
-            assert {name[:7] for name in nodes.keys()} == {"outride", "{keys}-"}
-
-            # Each node has a part of what a claim reads. Every call is refused, and a long move is reported.
-            nodes.begin_migration(target)
-            nodes.migrate(target, [name for name in nodes.keys() if "operation:" not in name])
-            for key, fields in ("d", []), ("d", [("Authorization", "Bearer new")]), ("e", []):
-                problem_of(pay(sidecar, key, "hasty", fields), 503, "store")
-            assert_refused(sidecar, "hasty", "is moving the store's hash slot")
-
-            # A short move only delays requests.
-            before = redirected(source)
-            retry = pool.submit(pay, sidecar, "a")
-            wait_until(lambda: redirected(source) > before and target.calls("asking"), what="an ASK")
-            fresh = pool.submit(pay, sidecar, "f")
-            nodes.end_migration(target)
-            assert_replay(retry.result(), first["a"])
-            assert fresh.result().status == 200
-            assert paid(sidecar, "d", "hasty").one("idempotent-replayed") == b"true"
-            paid(sidecar, "e", "hasty")
-
-            # The source has every key until the end, and still runs no script.
-            nodes.begin_migration(source)
-            problem_of(pay(sidecar, "d", "hasty"), 503, "store")
-            nodes.end_migration(source)
-            assert_replay(pay(sidecar, "b"), first["b"])
-            problem_of(pay(sidecar, "c", fields=[("Authorization", "Bearer new")]), 409, "other-credentials")
-            assert {entry["key"] for entry in listed(sidecar)} == set("abcdef")
+def test_the_passwords_of_a_master_and_its_sentinel_change_without_a_failed_request(program, upstream):
+    with Server(program=program, password="sesame") as master, \
+            Server(f"sentinel monitor m 127.0.0.1 {master.port} 1", "sentinel auth-pass m sesame",
+                   program=program, sentinel=True, password="barley") as sentinel:
+        store = {"url": f"redis-sentinel://:sesame@{sentinel.address}/m", "sentinel_password": "barley"}
+        with sidecar_for(upstream, {"keys": store}, workers=1) as sidecar:
+            first = paid(sidecar, "before")
+            for server in master, sentinel:
+                server.ask("ACL", "SETUSER", "default", f">new-{server.password}")
+            assert sidecar.reload(re.sub("sesame|barley", r"new-\g<0>", sidecar.body))[0] == 200
+            assert pay(sidecar, "during").status == 200
+            for server in master, sentinel:
+                server.ask("ACL", "SETUSER", "default", f"<{server.password}")
+                server.password = f"new-{server.password}"
+                server.ask("CLIENT", "KILL", "USER", "default")
+            assert_replay(paid(sidecar, "before"), first)
+            wait_until(lambda: " sub=3 " in sentinel.ask("CLIENT", "LIST"), what="the subscriptions")
+            assert not re.search("sesame|barley", sidecar.log(None))
 
 
-def test_a_cluster_with_a_live_key_of_0_2_is_refused_until_it_is_given_up(program, upstream):
-    with Cluster(2, program=program) as nodes:
-        nodes.owner.ask("INCR", "outrider:{keys}:generation")
-        nodes.owner.ask("HSET", "outrider:{keys}:" + "a" * 64, "phase", "done", "expires", 4102444800000000)
-        with sidecar_for(upstream, {"keys": {"url": f"redis://{nodes.others[0].address}"}}) as sidecar:
-            assert_refused(sidecar, "keys", "`DEL outrider:{keys}:generation`.* until 2100-01-01T00:00:00Z")
-            nodes.owner.ask("DEL", "outrider:{keys}:generation")
-            assert_works(sidecar, "keys")
+def test_sidecars_whose_clocks_differ_by_an_hour_agree_without_the_command_time(program, tmp_path):
+    wrong = faulty_clock.FaultyClock(tmp_path)
+    wrong.set_wall(3600)
+    environment = {"LD_PRELOAD": clock.preload(faulty_clock.library()), **wrong.environment()}
+    with Server('rename-command TIME ""', program=program) as server, endpoints(closes) as (cutting,):
+        stores = {"keys": {"url": f"redis://{server.address}"}}
+        with sidecar_for(cutting, stores) as behind, \
+                sidecar_for(cutting, stores, environment=environment) as ahead:
+            wait_until(lambda: all(one.admin("/ready").status == 200 for one in (behind, ahead)))
+            assert (pay(behind, "a").status, pay(ahead, "b").status) == (502, 502)
+            problem_of(pay(ahead, "a"), 409, "unknown")
+            assert "may execute" in keys_command(ahead, "resolve", "a", "--not-executed").stderr
+            server.ask("EVAL", AGE_ENTRIES, 0, 1_800_000)
+            assert keys_command(behind, "resolve", "b", "--not-executed").returncode == 0
+            assert heads(cutting) == 2 and wrong.wall_reads()
+    wrong.close()
 
 
 @pytest.mark.slow
@@ -228,8 +211,8 @@ def test_a_resolution_waits_for_the_replica_and_its_return_needs_no_request(prog
         with sidecar_for(upstream, {"keys": store}) as sidecar:
             paid(sidecar, "cut")
             (entry,) = listed(sidecar)
-            name = "outrider:v2:" + entry["id"]
-            master.ask("HSET", name, "state", master.ask("HGET", name, "state").replace("done", "unknown", 1))
+            (name,) = master.ask("KEYS", "*" + entry["id"])
+            master.ask("SETRANGE", name, 0, "\x03")  # the phase "unknown"
             replica.signal(signal.SIGSTOP)
             done = keys_command(sidecar, "resolve", entry["id"], "--executed")
             assert done.returncode != 0
@@ -250,7 +233,7 @@ def test_a_redis_that_takes_no_writes_still_counts_unknown_keys(program, upstrea
     with Server(program=program) as server, \
             sidecar_for(upstream, {"keys": {"url": f"redis://{server.address}"}}) as sidecar:
         paid(sidecar, "first")
-        server.ask("ZADD", "outrider:v2:unknown", 1, "expired")  # the index is now behind
+        server.ask("SADD", "outrider:v3:open", "outrider:v3:{000}k:" + "0" * 64)  # an expired key
         server.ask("CONFIG", "SET", "min-replicas-to-write", "1")
         page = store_page(sidecar)
         assert page["unknown"] == 0 and "permissions" not in str(page), page

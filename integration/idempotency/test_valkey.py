@@ -1,5 +1,6 @@
-"""The tests of rented Redis and of its fail-overs, against Valkey."""
+"""The tests of rented Redis, of clusters and of fail-overs, against Valkey."""
 import pytest
+from test_redis_cluster import *  # noqa: F401,F403
 from test_redis_failover import *  # noqa: F401,F403
 from test_redis_rented import *  # noqa: F401,F403
 

@@ -5,27 +5,38 @@
 #include "filters/idempotency/redis/cluster.h"
 #include "filters/idempotency/redis/connection.h"
 #include "filters/idempotency/redis/info.h"
-#include "filters/idempotency/redis/scripts.h"
+#include "filters/idempotency/redis/search.h"
+#include "filters/idempotency/redis/transaction.h"
 
 extern "C" int LLVMFuzzerTestOneInput(const std::uint8_t* data, std::size_t size) {
     using namespace outrider::idempotency;
     const outrider::config::HostPort from{"redis", 6379};
     const RedisReader reader = make_redis_reader();
     redisReaderFeed(reader.get(), reinterpret_cast<const char*>(data), size);
+    const RedisNames names{.prefix = "p:"};
+    const RedisTransaction::Intent intents[] = {
+        RedisTransaction::Claiming{}, RedisTransaction::Renewal{}, Report(Completed{}),
+        Report(Released{}),           Report(Aborted{}),           Resolution::kExecuted,
+        Resolution::kForceNotExecuted};
+    std::optional<RedisTransaction> transactions[std::size(intents)];
     void* next = nullptr;
     while (redisReaderGetReply(reader.get(), &next) == REDIS_OK && next != nullptr) {
         const RedisReply reply(static_cast<redisReply*>(next));
-        read_arrive(*reply);
-        read_renew(*reply);
-        read_settle(*reply);
-        read_resolve(*reply);
-        read_inspect(*reply);
-        read_list(*reply);
-        read_count_unknown(*reply);
-        read_find_former(*reply);
-        reports_claim_or_response(*reply);
-        read_redirect(*reply, from, size % 2 == 0);
-        read_cluster_nodes(*reply, from);
+        for (std::size_t i = 0; i < std::size(intents); ++i) {
+            std::optional<RedisTransaction>& transaction = transactions[i];
+            if (!transaction) {
+                transaction.emplace(names, RedisTransaction::Input{
+                                               .claim = {}, .intent = intents[i], .again = size % 2 == 0});
+                transaction->begin();
+            }
+            if (!std::holds_alternative<RedisRequest>(transaction->on_reply(*reply, {}))) transaction.reset();
+        }
+        read_peek(*reply, {}, {});
+        read_scan_page(*reply);
+        names.parse_key(text_of(*reply));
+        RedisCursor::parse(text_of(*reply));
+        read_redirect(*reply, from);
+        read_cluster_slots(*reply, from);
         read_redis_info(text_of(*reply));
     }
     return 0;

@@ -2,79 +2,143 @@
 
 #include <utility>
 
+#include "filters/idempotency/redis/format.h"
+
 namespace outrider::idempotency {
+namespace {
 
-// One script. The call keeps a way to write its command, because Redis may ask for the script's text.
-template <typename Reply>
-class RedisBackend::Call final : public RedisCall {
+class RunningTransaction : public std::enable_shared_from_this<RunningTransaction> {
   public:
-    using Write = std::function<void(std::string& out, ScriptBy by)>;
-    using Read = RedisResult<Reply> (*)(const redisReply&);
-    using Done = std::function<void(Reply)>;
+    RunningTransaction(uv::Loop& loop, RedisRouter& router, RedisTransaction::Input input,
+                       std::function<void(RedisTransactionResult)> done)
+        : loop_(loop),
+          router_(router),
+          transaction_(router.names(), std::move(input)),
+          done_(std::move(done)),
+          began_(loop.now()) {}
 
-    static bool start(RedisBackend& backend, Write write, Read read, Done done) {
-        write(backend.command_, ScriptBy::kSha);
-        std::unique_ptr<RedisCall> call =
-            std::make_unique<Call>(backend, std::move(write), read, std::move(done));
-        return backend.link_.submit(call, backend.command_);
+    bool begin() {
+        RedisRequest request = transaction_.begin();
+        slot_ = request.slot;
+        return router_.send(std::move(request), callback());
     }
-
-    Call(RedisBackend& backend, Write write, Read read, Done done)
-        : backend_(backend), write_(std::move(write)), read_(read), done_(std::move(done)) {}
-
-    void on_reply(std::unique_ptr<RedisCall> self, const redisReply& reply) override {
-        RedisResult<Reply> result = read_(reply);
-        const auto* const failure = std::get_if<RedisFailure>(&result);
-        if (failure == nullptr) return finish(std::move(*std::get_if<Reply>(&result)));
-        if (failure->kind == RedisError::kNoScript && done_ && write_) {
-            std::exchange(write_, nullptr)(backend_.command_, ScriptBy::kText);
-            if (backend_.link_.submit(self, backend_.command_)) return;
-        }
-        // Redis raises these two errors at any point of a script, and all others before its first write.
-        const bool in_doubt =
-            failure->kind == RedisError::kOther || failure->kind == RedisError::kNotPermitted;
-        finish(CommandFailed{in_doubt, failure->kind == RedisError::kMemoryFull});
-        backend_.link_.on_error(failure->kind, failure->error);
-    }
-    bool needs_replicas(const redisReply& reply) const override { return reports_claim_or_response(reply); }
-    void on_timeout() override { finish(CommandFailed{}); }
-    void on_lost(std::unique_ptr<RedisCall>) override { finish(CommandFailed{}); }
 
   private:
-    void finish(Reply reply) {
-        if (done_) std::exchange(done_, nullptr)(std::move(reply));
+    RedisRouter::Done callback() {
+        return [self = shared_from_this()](const RedisAnswer& answer) { self->on_answer(answer); };
+    }
+    void on_answer(const RedisAnswer& answer) {
+        if (answer.reply == nullptr) return done_(answer);
+        RedisTransaction::Step step = transaction_.on_reply(*answer.reply, loop_.now() - began_);
+        if (auto* request = std::get_if<RedisRequest>(&step))
+            return router_.ask(std::move(*request), callback());
+        if (auto* outcome = std::get_if<RedisTransaction::Outcome>(&step)) return done_(std::move(*outcome));
+        const Error& error = std::get<Error>(step);
+        router_.report(slot_, error);
+        done_(RedisAnswer{.failure = {.in_doubt = false}, .problem = error.message});
     }
 
-    RedisBackend& backend_;
-    Write write_;  // empty: sent as text
-    Read read_;
-    Done done_;  // empty: finished
+    uv::Loop& loop_;
+    RedisRouter& router_;
+    RedisTransaction transaction_;
+    const std::function<void(RedisTransactionResult)> done_;
+    const Instant began_;
+    std::uint16_t slot_ = 0;
 };
 
-RedisBackend::RedisBackend(uv::Loop& loop, RedisShared& shared, Backend::Listener& listener)
-    : listener_(listener),
-      link_(loop, shared.settings, shared.master, shared.error_log, *this, RedisLink::Use::kCommands),
-      notices_(loop, shared.settings, shared.master, shared.notices_error_log, listener) {}
+template <typename Reply>
+Reply reply_of_transaction(RedisTransactionResult result) {
+    if (const auto* failed = std::get_if<RedisAnswer>(&result)) return failed->failure;
+    return std::get<Reply>(std::get<RedisTransaction::Outcome>(std::move(result)));
+}
+
+}  // namespace
+
+bool run_redis_transaction(uv::Loop& loop, RedisRouter& router, RedisTransaction::Input input,
+                           std::function<void(RedisTransactionResult)> done) {
+    return std::make_shared<RunningTransaction>(loop, router, std::move(input), std::move(done))->begin();
+}
 
 bool RedisBackend::claim(const Claim& claim, std::function<void(ClaimReply)> done) {
-    auto write = [this, claim](std::string& out, ScriptBy by) { link_.scripts().arrive(out, claim, by); };
-    return ready() && Call<ClaimReply>::start(*this, std::move(write), read_arrive, std::move(done));
+    if (!up_) return false;
+    const bool converted = shared_.converted;
+    const auto owner = behind_owners_.find(claim.request.operation);
+    if (converted && owner == behind_owners_.end()) return send_claim(claim, std::move(done));
+    if (held_ == RedisLink::kOutstandingMax) return false;
+    ++held_;
+    HeldClaims& queue = converted ? owner->second : behind_format_check_;
+    queue.push_back({.claim = claim, .done = std::move(done)});
+    if (!converted) check_format();
+    return true;
+}
+
+bool RedisBackend::send_claim(const Claim& claim, std::function<void(ClaimReply)> done) {
+    return run_redis_transaction(loop_, router_, {.claim = claim, .intent = RedisTransaction::Claiming{}},
+                                 [done = std::move(done)](RedisTransactionResult result) {
+                                     done(reply_of_transaction<ClaimReply>(std::move(result)));
+                                 });
+}
+
+void RedisBackend::send_held(const HeldClaims& claims) {
+    held_ -= claims.size();
+    for (const HeldClaim& held : claims) {
+        if (!shared_.converted || !send_claim(held.claim, held.done))
+            held.done(CommandFailed{.in_doubt = false});
+    }
+}
+
+template <typename Reply>
+bool RedisBackend::send_for_owner(RedisTransaction::Input input, std::function<void(Reply)> done) {
+    if (!up_) return false;
+    const auto queue = behind_owners_.emplace(input.claim.request.operation, HeldClaims{});
+    auto finish = [this, queue, done = std::move(done)](RedisTransactionResult result) {
+        const HeldClaims held = std::move(queue->second);
+        behind_owners_.erase(queue);
+        done(reply_of_transaction<Reply>(std::move(result)));
+        send_held(held);
+    };
+    if (run_redis_transaction(loop_, router_, std::move(input), std::move(finish))) return true;
+    behind_owners_.erase(queue);
+    return false;
 }
 
 bool RedisBackend::renew(const Claim& claim, Generation generation, Duration age,
                          std::function<void(RenewReply)> done) {
-    auto write = [this, claim, generation, age](std::string& out, ScriptBy by) {
-        link_.scripts().renew(out, claim, generation, age, by);
-    };
-    return ready() && Call<RenewReply>::start(*this, std::move(write), read_renew, std::move(done));
+    return send_for_owner(
+        {.claim = claim, .intent = RedisTransaction::Renewal{}, .generation = generation, .age = age},
+        std::move(done));
 }
 
 bool RedisBackend::settle(const Settlement& settlement, std::function<void(SettleReply)> done) {
-    auto write = [this, of = settlement.claim, generation = settlement.generation, report = settlement.report,
-                  age = settlement.age, again = settlement.again](std::string& out, ScriptBy by) {
-        link_.scripts().settle(out, {of, generation, report, age, again}, by);
-    };
-    return ready() && Call<SettleReply>::start(*this, std::move(write), read_settle, std::move(done));
+    return send_for_owner({.claim = settlement.claim,
+                           .intent = settlement.report,
+                           .generation = settlement.generation,
+                           .age = settlement.age,
+                           .again = settlement.again},
+                          std::move(done));
+}
+
+void RedisBackend::check_format() {
+    if (checking_format_) return;
+    checking_format_ = true;
+    check_redis_format(router_, shared_, [this] {
+        checking_format_ = false;
+        send_held(std::exchange(behind_format_check_, {}));
+    });
+}
+
+void RedisBackend::on_links_changed() {
+    const bool was_up = std::exchange(up_, router_.ready());
+    if (up_ && !was_up) listener_.on_backend_up();
+    if (!up_ && was_up) listener_.on_backend_down();
+    if (tried_ || !router_.tried()) return;
+    tried_ = true;
+    listener_.on_backend_tried();
+}
+
+void RedisBackend::on_master_up() {
+    check_format();
+    listener_.on_shard_up();
 }
 
 }  // namespace outrider::idempotency

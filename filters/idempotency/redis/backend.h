@@ -1,63 +1,71 @@
-// One worker's commands to a Redis store: each is one script (redis/scripts.h) over the worker's link.
+// One worker's commands to a Redis store: each is one transaction (redis/transaction.h).
 //
-// A script that Redis has forgotten is sent once more, as text, with an operation_timeout of its own.
+// A transaction may take several round trips, and each has an operation_timeout of its own.
+//
+// A claim waits for this worker's renewal or report of the same operation. Otherwise a retry could take a key
+// that Redis has lost, between the read and the swap that restores the key.
 #pragma once
 
 #include <cstdint>
 #include <functional>
-#include <string>
+#include <map>
+#include <memory>
+#include <vector>
 
-#include "filters/idempotency/redis/link.h"
-#include "filters/idempotency/redis/notices.h"
+#include "filters/idempotency/redis/router.h"
+#include "filters/idempotency/redis/transaction.h"
 #include "filters/idempotency/shared/backend.h"
-#include "filters/idempotency/shared/counts.h"
 
 namespace outrider::idempotency {
 
-// State shared by all clients of a store. Any thread may use it.
-struct RedisShared : SharedCounts {
-    explicit RedisShared(const config::StoreSettings& of)
-        : settings(of),
-          master(of.url),
-          error_log(of.name),
-          notices_error_log(of.name + ", notices of settled keys") {}
+// Runs a transaction. Like RedisRouter::send(), it returns false or calls `done` later. A RedisAnswer
+// describes a failure.
+using RedisTransactionResult = std::variant<RedisAnswer, RedisTransaction::Outcome>;
+bool run_redis_transaction(uv::Loop& loop, RedisRouter& router, RedisTransaction::Input input,
+                           std::function<void(RedisTransactionResult)> done);
 
-    const config::StoreSettings settings;
-    RedisMaster master;
-    RedisErrorLog error_log;
-    RedisErrorLog notices_error_log;
-};
-
-class RedisBackend final : public Backend, private RedisLink::Listener {
+class RedisBackend final : public Backend, private RedisRouter::Listener {
   public:
     // `shared` must outlive the backend.
-    RedisBackend(uv::Loop& loop, RedisShared& shared, Backend::Listener& listener);
+    RedisBackend(uv::Loop& loop, RedisShared& shared, Backend::Listener& listener)
+        : loop_(loop), shared_(shared), listener_(listener), router_(loop, shared, *this) {}
 
-    bool ready() const override { return link_.ready(); }
+    bool ready() const override { return up_; }
     bool claim(const Claim& claim, std::function<void(ClaimReply)> done) override;
     bool renew(const Claim& claim, Generation generation, Duration age,
                std::function<void(RenewReply)> done) override;
     bool settle(const Settlement& settlement, std::function<void(SettleReply)> done) override;
 
-    bool notifies() const override { return true; }
-    void watch(const Digest& key) override { notices_.watch(key); }
-    void unwatch(const Digest& key) override { notices_.unwatch(key); }
-
     // For tests and figures.
-    std::uint64_t writes() const { return link_.writes(); }
+    std::uint64_t writes() const { return router_.writes(); }
 
   private:
+    struct HeldClaim {
+        Claim claim;
+        std::function<void(ClaimReply)> done;
+    };
+    using HeldClaims = std::vector<HeldClaim>;
+
+    bool send_claim(const Claim& claim, std::function<void(ClaimReply)> done);
+    void send_held(const HeldClaims& claims);
     template <typename Reply>
-    class Call;
+    bool send_for_owner(RedisTransaction::Input input, std::function<void(Reply)> done);
+    void check_format();
 
-    void on_link_up() override { listener_.on_backend_up(); }
-    void on_link_down() override { listener_.on_backend_down(); }
-    void on_link_tried() override { listener_.on_backend_tried(); }
+    void on_links_changed() override;
+    void on_master_up() override;
 
+    uv::Loop& loop_;
+    RedisShared& shared_;
     Backend::Listener& listener_;
-    std::string command_;
-    RedisLink link_;
-    RedisNotices notices_;
+    bool up_ = false;
+    bool tried_ = false;
+    bool checking_format_ = false;
+    HeldClaims behind_format_check_;
+    // Each running transaction of an owner has an element, under its operation.
+    std::multimap<Digest, HeldClaims> behind_owners_;
+    std::size_t held_ = 0;
+    RedisRouter router_;
 };
 
 }  // namespace outrider::idempotency

@@ -10,10 +10,11 @@ namespace outrider::idempotency {
 namespace {
 
 // Redis hashes the text between the first '{' and the next '}', unless that text is empty.
-bool has_hash_tag(std::string_view name) {
+std::string_view hashed_part(std::string_view name) {
     const std::size_t open = name.find('{');
     const std::size_t close = name.find('}', open);
-    return close != std::string_view::npos && close > open + 1;
+    if (close == std::string_view::npos || close == open + 1) return name;
+    return name.substr(open + 1, close - open - 1);
 }
 
 // A node that does not know how clients reach it sends no host, or "?" for a missing host name.
@@ -23,7 +24,30 @@ std::optional<config::HostPort> node_at(std::string_view host, std::uint64_t por
     return config::HostPort{host.empty() ? from.host : std::string(host), static_cast<std::uint16_t>(port)};
 }
 
+// A node is [host, port, …].
+std::optional<config::HostPort> read_cluster_node(const redisReply& reply, const config::HostPort& from) {
+    const auto fields = elements_of(reply);
+    if (fields.size() < 2) return std::nullopt;
+    return node_at(text_of(*fields[0]), static_cast<std::uint64_t>(integer_of(*fields[1]).value_or(0)), from);
+}
+
 }  // namespace
+
+// The checksum is CRC-16/XMODEM.
+std::uint16_t hash_slot(std::string_view name) {
+    constexpr unsigned kPolynomial = 0x1021;
+    unsigned crc = 0;
+    for (const char c : hashed_part(name)) {
+        crc ^= unsigned{static_cast<unsigned char>(c)} << 8;
+        for (int bit = 0; bit < 8; ++bit)
+            crc = (crc << 1) ^ ((crc & 0x8000) != 0 ? kPolynomial : 0);
+    }
+    return static_cast<std::uint16_t>(crc % kRedisSlots);
+}
+
+bool has_hash_tag(std::string_view name) {
+    return hashed_part(name).size() != name.size();
+}
 
 std::string with_hash_tag(std::string_view prefix) {
     const std::string plain(prefix);
@@ -34,11 +58,9 @@ std::string with_hash_tag(std::string_view prefix) {
 }
 
 // "MOVED 3999 10.0.0.1:6381" has no brackets around an IPv6 address.
-std::optional<RedisRedirect> read_redirect(const redisReply& reply, const config::HostPort& from,
-                                           bool asking) {
+std::optional<RedisRedirect> read_redirect(const redisReply& reply, const config::HostPort& from) {
     if (reply.type != REDIS_REPLY_ERROR) return std::nullopt;
     const std::string_view error = text_of(reply);
-    if (error.starts_with("TRYAGAIN")) return RedisRedirect{from, asking};
     const bool ask = error.starts_with("ASK ");
     if (!ask && !error.starts_with("MOVED ")) return std::nullopt;
     const std::string_view address = error.substr(error.rfind(' ') + 1);
@@ -50,23 +72,30 @@ std::optional<RedisRedirect> read_redirect(const redisReply& reply, const config
     return RedisRedirect{*server, ask};
 }
 
-// Each range is [first slot, last slot, master, replica…], and each node is [host, port, …].
-std::vector<config::HostPort> read_cluster_nodes(const redisReply& reply, const config::HostPort& from) {
-    const auto size_of = [](const redisReply& array) {
-        return array.type == REDIS_REPLY_ARRAY ? array.elements : 0;
-    };
-    std::vector<config::HostPort> nodes;
-    for (std::size_t i = 0; i < size_of(reply); ++i) {
-        const redisReply& range = *reply.element[i];
-        for (std::size_t j = 2; j < size_of(range) && nodes.size() < kClusterNodesMax; ++j) {
-            const redisReply& fields = *range.element[j];
-            if (size_of(fields) < 2 || fields.element[1]->type != REDIS_REPLY_INTEGER) continue;
-            const auto node = node_at(text_of(*fields.element[0]),
-                                      static_cast<std::uint64_t>(fields.element[1]->integer), from);
-            if (node && std::find(nodes.begin(), nodes.end(), *node) == nodes.end()) nodes.push_back(*node);
+// Each range is [first slot, last slot, master, replica…].
+RedisSlots read_cluster_slots(const redisReply& reply, const config::HostPort& from) {
+    constexpr auto kSlots = static_cast<std::int64_t>(kRedisSlots);
+    RedisSlots table;
+    std::int64_t covered = 0;
+    for (const redisReply* range : elements_of(reply)) {
+        const auto fields = elements_of(*range);
+        if (fields.size() < 3) continue;
+        const std::int64_t first = integer_of(*fields[0]).value_or(-1);
+        const std::int64_t last = integer_of(*fields[1]).value_or(-1);
+        const auto master = read_cluster_node(*fields[2], from);
+        if (!master || first < 0 || last < first || last >= kSlots) continue;
+        covered += last - first + 1;
+        if (covered > kSlots) break;
+        table.ranges.push_back({.first = static_cast<std::uint16_t>(first),
+                                .last = static_cast<std::uint16_t>(last),
+                                .master = *master});
+        for (const redisReply* field : fields.subspan(2)) {
+            const auto node = read_cluster_node(*field, from);
+            const bool is_new = node && std::ranges::find(table.nodes, *node) == table.nodes.end();
+            if (is_new && table.nodes.size() < kClusterNodesMax) table.nodes.push_back(*node);
         }
     }
-    return nodes;
+    return table;
 }
 
 }  // namespace outrider::idempotency

@@ -1,17 +1,14 @@
-// What a store needs to know about Redis Cluster: hash tags, redirects and the list of nodes. Pure.
+// What a store needs to know about Redis Cluster: hash tags, redirects and the table of slots. Pure.
 //
-// All keys of a store share one hash tag, and so one slot and one master, because a script reads several
-// keys.
-//
-// While a slot migrates, its keys are spread over two nodes. A script would abort halfway on the source, and
-// would take the source's keys for absent on the target. So each script declares a key that never exists
-// (redis/scripts.h). The source then replies ASK or TRYAGAIN, and the target TRYAGAIN, before the script
-// starts. No script runs until one node has the whole slot again.
+// While a slot migrates, its entries are spread over two nodes. Either node starts a script only if it has
+// all the entries that the script declares, and each script declares at least two. Otherwise the node replies
+// ASK or TRYAGAIN. So no script takes an entry for absent that is on the other node.
 //
 // Source: "Redis cluster specification", sections "Hash tags" and "Redirection and resharding".
 #pragma once
 
 #include <cstddef>
+#include <cstdint>
 #include <optional>
 #include <string>
 #include <string_view>
@@ -23,7 +20,11 @@
 
 namespace outrider::idempotency {
 
-// Returns a prefix whose keys all have the same slot. Sidecars share keys by it, so it is a stored format.
+inline constexpr std::size_t kRedisSlots = 16384;
+
+std::uint16_t hash_slot(std::string_view name);
+bool has_hash_tag(std::string_view name);
+// Returns a prefix whose keys all have the same slot, as version 0.3 chose it (redis/format.h).
 std::string with_hash_tag(std::string_view prefix);
 
 struct RedisRedirect {
@@ -32,15 +33,24 @@ struct RedisRedirect {
     friend bool operator==(const RedisRedirect&, const RedisRedirect&) = default;
 };
 
-// Reads MOVED, ASK or TRYAGAIN from the server `from`, which has not executed the command. `asking` says
-// whether ASKING preceded the command. TRYAGAIN redirects to the same server.
-std::optional<RedisRedirect> read_redirect(const redisReply& reply, const config::HostPort& from,
-                                           bool asking);
+// Reads MOVED or ASK from the server `from`, which has not executed the command.
+std::optional<RedisRedirect> read_redirect(const redisReply& reply, const config::HostPort& from);
 
 inline constexpr std::size_t kClusterNodesMax = 64;
 
-// Reads the masters and replicas from a reply to CLUSTER SLOTS, at most kClusterNodesMax. Any other reply has
-// none.
-std::vector<config::HostPort> read_cluster_nodes(const redisReply& reply, const config::HostPort& from);
+struct RedisSlots {
+    struct Range {
+        std::uint16_t first = 0;
+        std::uint16_t last = 0;  // inclusive
+        config::HostPort master;
+    };
+    // The ranges have at most kRedisSlots slots together.
+    std::vector<Range> ranges;
+    // These are masters and replicas, at most kClusterNodesMax.
+    std::vector<config::HostPort> nodes;
+};
+
+// Reads a reply to CLUSTER SLOTS. Any other reply has no ranges.
+RedisSlots read_cluster_slots(const redisReply& reply, const config::HostPort& from);
 
 }  // namespace outrider::idempotency

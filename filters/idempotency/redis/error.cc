@@ -14,7 +14,6 @@ struct Known {
 };
 
 constexpr std::array kKnown{
-    Known{"OUTRIDER_FORMAT ", RedisError::kFormat},
     Known{"NOSCRIPT", RedisError::kNoScript},
     Known{"WRONGPASS", RedisError::kCredentials},
     Known{"NOAUTH", RedisError::kCredentials},
@@ -74,7 +73,6 @@ bool ends_connection(RedisError kind) {
         case RedisError::kCredentials:
         case RedisError::kLoading:
         case RedisError::kNoReplicas:
-        case RedisError::kClusterDown:
         case RedisError::kRefused:
             return true;
         default:
@@ -97,8 +95,8 @@ std::string describe_redis_error(RedisError kind, std::string_view where, std::s
             return redis + " refuses the login: correct the user and password in this store's url";
         case RedisError::kNotPermitted:
             return redis +
-                   " refuses a command: allow this user EVALSHA, EVAL, SCRIPT LOAD and WAIT, and keys and "
-                   "channels that begin with the store's prefix: " +
+                   " refuses a command: allow this user the commands that the recipe for Redis lists, and "
+                   "keys that begin with the store's prefix: " +
                    quoted(error);
         case RedisError::kLoading:
             return redis + " has been started and is still loading its data";
@@ -123,14 +121,14 @@ std::string describe_redis_error(RedisError kind, std::string_view where, std::s
                    "check the replicas, or lower wait_replicas";
         case RedisError::kMoving:
             return redis +
-                   " is moving the store's hash slot to another node: keys are available again when the "
+                   " is moving a hash slot to another node: its keys are available again when the "
                    "migration has ended";
         case RedisError::kClusterDown:
             return redis + " belongs to a cluster that is down: " + quoted(error);
         case RedisError::kCrossSlot:
             return redis +
-                   " spreads the store's keys over several shards: use a prefix with a hash tag, such as "
-                   "\"{outrider}:\"";
+                   " spreads the entries of one key over several shards: remove the braces from the store's "
+                   "prefix, and allow this user EVAL";
         case RedisError::kNoCluster:
             return redis +
                    " is not a node of a cluster, but the url lists several servers: name only the master, or "
@@ -139,12 +137,8 @@ std::string describe_redis_error(RedisError kind, std::string_view where, std::s
             return redis + " is busy with a script of another client that runs too long";
         case RedisError::kRefused:
             return redis + " refuses the connection: " + quoted(error);
-        case RedisError::kFormat:
-            return redis +
-                   " was used by outrider 0.2, and takes no new key while a key of 0.2 may live: stop all "
-                   "sidecars of 0.2, and then wait until their keys have expired, or give the keys up with "
-                   "the Redis command `DEL " +
-                   quoted(error.substr(error.rfind(' ') + 1)) + "`, so that retries are executed again";
+        case RedisError::kTooOld:
+            return redis + " is older than version 6: upgrade the server";
         case RedisError::kOther:
             break;
     }

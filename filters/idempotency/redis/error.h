@@ -31,7 +31,7 @@ enum class RedisError : std::uint8_t {
     kBusy,           // BUSY: another client's slow script
     kNoScript,       // NOSCRIPT: restart or flush; harmless
     kRefused,        // too many clients, protected mode
-    kFormat,         // keys of version 0.2
+    kTooOld,         // before Redis 6
     kOther,
 };
 
@@ -44,12 +44,11 @@ bool ends_connection(RedisError kind);
 
 // Returns a sentence like "Redis at 10.0.0.1:6379 is a read-only replica: …". kOther and kUnreachable quote
 // `error`, shortened and without control characters. Redis puts no password or key into those errors.
-// For kFormat, the last word of `error` names the counter of version 0.2 (redis/scripts.h).
 std::string describe_redis_error(RedisError kind, std::string_view where, std::string_view error);
 
-// Logs errors for all connections of a store: one line per failure and one per recovery, however many threads
-// notice. An error that recurs within kLogInterval of its last line is not logged, nor is its recovery,
-// unless the error outlasts the interval. Any thread may use it.
+// Logs errors for all connections to one master: one line per failure and one per recovery, however many
+// threads notice. An error that recurs within kLogInterval of its last line is not logged, nor is its
+// recovery, unless the error outlasts the interval. Any thread may use it.
 class RedisErrorLog {
   public:
     static constexpr Duration kLogInterval = std::chrono::seconds(10);

@@ -1,45 +1,29 @@
 #include "filters/idempotency/redis/handshake.h"
 
-#include "filters/idempotency/redis/cluster.h"
-
 namespace outrider::idempotency {
 
 std::string auth_command(std::string_view user, std::string_view password) {
-    std::string out;
-    RedisCommand auth(out, user.empty() ? 2 : 3);
-    auth.word("AUTH");
-    if (!user.empty()) auth.word(user);
-    auth.word(password);
-    return out;
+    return user.empty() ? redis_command({"AUTH", password}) : redis_command({"AUTH", user, password});
 }
 
 RedisHandshake::RedisHandshake(const config::StoreSettings& settings, config::HostPort server,
-                               Options options)
-    : settings_(settings), server_(std::move(server)), options_(options), prefix_(settings.prefix) {
+                               std::string_view password)
+    : settings_(settings), server_(std::move(server)) {
     const config::RedisUrl& url = settings.url;
-    if (!url.password.empty()) {
-        commands_.push_back(auth_command(url.user, url.password));
-        steps_.push_back(Step::kAuth);
-    }
-    if (url.db != 0) add(Step::kRequired, {"SELECT", std::to_string(url.db)});
-    add(Step::kInfo, {"INFO"});
-    add(Step::kNodes, {"CLUSTER", "SLOTS"});
-    for (std::size_t i = 0; options.load_scripts && i < kRedisScripts; ++i)
-        add(Step::kRequired, {"SCRIPT", "LOAD", script_text(static_cast<RedisScript>(i))});
-    add_probe();
+    if (!password.empty()) add(Step::kAuth, auth_command(url.user, password));
+    if (url.db != 0) add(Step::kRequired, redis_command({"SELECT", std::to_string(url.db)}));
+    add(Step::kInfo, redis_command({"INFO"}));
+    add(Step::kNodes, redis_command({"CLUSTER", "SLOTS"}));
+    for (std::size_t i = 0; i < kRedisScripts; ++i)
+        add(Step::kRequired, redis_command({"SCRIPT", "LOAD", script_text(static_cast<RedisScript>(i))}));
+    // Without a hash tag, two names that differ in one bit of their last character never have the same slot.
+    add(Step::kProbe, redis_command({"EVAL", "return 'probed'", "2", settings.prefix + "absent0",
+                                     settings.prefix + "absent1"}));
 }
 
-void RedisHandshake::add(Step step, const std::vector<std::string_view>& words) {
-    RedisCommand command(commands_.emplace_back(), words.size());
-    for (const std::string_view word : words)
-        command.word(word);
+void RedisHandshake::add(Step step, std::string command) {
+    commands_.push_back(std::move(command));
     steps_.push_back(step);
-}
-
-// Without a hash tag, two names that differ in one bit of their last character never have the same slot.
-void RedisHandshake::add_probe() {
-    if (options_.asking) add(Step::kOptional, {"ASKING"});
-    add(Step::kProbe, {"EVAL", "return 'probed'", "2", prefix_ + "absent0", prefix_ + "absent1"});
 }
 
 std::optional<RedisFailure> RedisHandshake::on_reply(const redisReply& reply) {
@@ -60,9 +44,7 @@ std::optional<RedisFailure> RedisHandshake::on_reply(const redisReply& reply) {
             info_ = read_redis_info(text_of(reply));
             break;
         case Step::kNodes:
-            nodes_ = read_cluster_nodes(reply, server_);
-            break;
-        case Step::kOptional:
+            slots_ = read_cluster_slots(reply, server_);
             break;
     }
     // A server that refuses the connection sends one error and closes.
@@ -72,20 +54,26 @@ std::optional<RedisFailure> RedisHandshake::on_reply(const redisReply& reply) {
 
 std::optional<RedisFailure> RedisHandshake::on_probe_reply(const redisReply& reply) {
     std::optional<RedisFailure> error = error_of(reply);
-    if (error && error->kind == RedisError::kCrossSlot && prefix_ != with_hash_tag(prefix_)) {
-        prefix_ = with_hash_tag(prefix_);
-        add_probe();
-        return std::nullopt;
-    }
+    const RedisError kind = error ? error->kind : RedisError::kNone;
+    cluster_ =
+        kind == RedisError::kCrossSlot || kind == RedisError::kMoving || kind == RedisError::kClusterDown;
     // A user with EVALSHA but without EVAL can work until Redis forgets the scripts.
-    if (error && error->kind != RedisError::kNotPermitted) return error;
+    if (error && !cluster_ && kind != RedisError::kNotPermitted) return error;
     if (!error && text_of(reply) != "probed")
         return RedisFailure{RedisError::kUnreachable, "the server does not respond like a Redis"};
+    // An older server would accept a claim, and then refuse its response.
+    if (info_.major_version.value_or(6) < 6) return RedisFailure{RedisError::kTooOld, {}};
+    const bool has_no_slots = !error && !has_hash_tag(settings_.prefix);
+    if (!has_no_slots && !slots_.ranges.empty()) cluster_ = true;
+    if (cluster_) return std::nullopt;
     // Without INFO, a replica is noticed when it refuses the first write.
     if (info_.replica) return RedisFailure{RedisError::kReadOnly, {}};
+    if (settings_.url.sentinel) return std::nullopt;
     // Independent servers would each have a part of the keys.
-    if (!settings_.url.sentinel && settings_.url.hosts.size() > 1 && !cluster())
-        return RedisFailure{RedisError::kNoCluster, {}};
+    if (settings_.url.hosts.size() > 1) return RedisFailure{RedisError::kNoCluster, {}};
+    if (has_no_slots && server_ != settings_.url.hosts.front())
+        return RedisFailure{RedisError::kUnreachable,
+                            "another server has taken the address of a cluster's node"};
     return std::nullopt;
 }
 

@@ -18,6 +18,8 @@ RedisInfo read_redis_info(std::string_view text) {
         return rest.substr(0, std::min(kValueMax, static_cast<std::size_t>(end - rest.begin())));
     };
     RedisInfo info;
+    const std::string_view version = field("redis_version");
+    info.major_version = parse_decimal(version.substr(0, version.find('.')));
     info.replica = field("role") == "slave" || field("role") == "replica";
     if (const auto enabled = parse_decimal(field("aof_enabled"))) info.append_only = *enabled != 0;
     info.eviction_policy = field("maxmemory_policy");

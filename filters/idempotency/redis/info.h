@@ -14,6 +14,7 @@
 namespace outrider::idempotency {
 
 struct RedisInfo {
+    std::optional<std::uint64_t> major_version;
     bool replica = false;
     std::optional<bool> append_only;
     std::string eviction_policy;  // empty if not reported

@@ -4,6 +4,7 @@
 #include <utility>
 
 #include "base/check.h"
+#include "base/log.h"
 #include "base/uv/acceptor.h"
 #include "filters/idempotency/redis/info.h"
 
@@ -16,170 +17,155 @@ constexpr Duration kBackoffFirst = 50ms;
 constexpr Duration kBackoffMax = 2s;
 constexpr Duration kBrokenAfterMin = 200ms;
 constexpr Duration kReplicaProbeInterval = 1s;
-// A seed names the slot's owner, and the owner may name the target of a migration.
-constexpr unsigned kRedirectsAtOnce = 3;
 
 std::string describe_url(const config::RedisUrl& url) {
     return url.sentinel ? "Sentinel's \"" + url.service + "\"" : to_string(url.hosts.front());
 }
 }  // namespace
 
-RedisLink::RedisLink(uv::Loop& loop, const config::StoreSettings& settings, RedisMaster& master,
-                     RedisErrorLog& error_log, Listener& listener, Use use)
+RedisLink::RedisLink(uv::Loop& loop, RedisShared& shared, const std::optional<config::HostPort>& node,
+                     std::function<void(RedisLink&)> changed)
     : loop_(loop),
-      settings_(settings),
-      master_(master),
-      error_log_(error_log),
-      listener_(listener),
-      use_(use),
-      subscription_(master, loop, [this] { on_master_changed(); }),
+      settings_(shared.settings),
+      master_(shared.master),
+      is_entry_(!node),
+      node_log_(node ? shared.error_log_of(*node) : nullptr),
+      error_log_(node ? *node_log_ : shared.error_log),
+      changed_(std::move(changed)),
+      subscription_(master_, loop, [this] { on_master_changed(); }),
       finder_(loop),
       random_(uv::random_seed()),
-      scripts_(settings.prefix),
-      where_(describe_url(settings.url)) {
-    loop_.schedule(*this, 0ns);
+      server_(node.value_or(config::HostPort{})),
+      where_(node ? to_string(*node) : describe_url(settings_.url)) {
+    loop_.schedule(backoff_timer_, 0ns);
 }
-
-RedisLink::~RedisLink() = default;
 
 // ---- Connecting -------------------------------------------------------------------------------------------
 
 void RedisLink::find() {
-    loop_.cancel(*this);
+    loop_.cancel(backoff_timer_);
     const MasterChoice choice = master_.get();
     if (!choice.master && choice.problem.empty()) return;  // on_master_changed() follows
-    state_ = State::kFinding;
+    state_ = State::kConnecting;
     where_ = describe_url(settings_.url);
     if (!choice.problem.empty()) {
         fail(RedisError::kUnreachable, choice.problem);
         return;
     }
     // Each attempt uses the next server, and each round of the servers uses the next address of their names.
-    std::vector<config::HostPort> entries = master_.entries();
+    std::vector<config::HostPort> entries = is_entry_ ? master_.entries() : std::vector{server_};
     if (entries.empty()) entries.push_back(*choice.master);
-    server_ = redirect_ ? redirect_->server : entries[failures_ % entries.size()];
+    server_ = entries[attempts_ % entries.size()];
+    const std::size_t round = attempts_ / entries.size();
+    ++attempts_;
     if (!settings_.url.sentinel) where_ = to_string(server_);
-    finder_.find(server_,
-                 [this, round = failures_ / entries.size()](Result<std::vector<RedisAddress>> found) {
-                     if (found) {
-                         connect((*found)[round % found->size()]);
-                     } else {
-                         fail(RedisError::kUnreachable, found.error().message);
-                     }
-                 });
+    finder_.find(server_, [this, round](Result<std::vector<RedisAddress>> found) {
+        if (found) {
+            connect((*found)[round % found->size()]);
+        } else {
+            fail(RedisError::kUnreachable, found.error().message);
+        }
+    });
 }
 
 // A former master accepts writes for some seconds more, and then discards them.
 void RedisLink::on_master_changed() {
-    if (state_ != State::kBackoff && master_.get().master == server_) return;
+    const bool replaced = settings_.url.sentinel && master_.get().master != server_;
+    if (state_ != State::kBackoff && !replaced) return log_in_again();
     failures_ = 0;
     if (state_ == State::kBackoff) return find();
     fail(RedisError::kReplaced, {});
 }
 
 void RedisLink::connect(const RedisAddress& to) {
-    state_ = State::kConnecting;
     where_ = to.text();
     auto connection = RedisConnection::open(loop_, to, master_.tls_for(settings_, server_), *this);
     if (!connection) return fail(RedisError::kUnreachable, connection.error().message);
     connection_ = std::move(connection.value());
-    handshake_.emplace(settings_, server_,
-                       RedisHandshake::Options{.load_scripts = use_ == Use::kCommands,
-                                               .asking = redirect_ && redirect_->asking});
-    loop_.schedule(*this, settings_.connect_timeout);
+    password_ = master_.passwords().server;
+    handshake_.emplace(settings_, server_, password_);
+    loop_.schedule(connect_deadline_, settings_.connect_timeout);
 }
 
-void RedisLink::continue_handshake() {
+void RedisLink::on_connect_timeout() {
+    fail(RedisError::kUnreachable,
+         "no connection within connect_timeout" + RedisConnection::timeout_hint(settings_.url.tls));
+}
+
+void RedisLink::on_connected() {
     for (const std::string& command : handshake_->take_commands())
         connection_->command(command);
-    if (handshake_->done()) become_ready();
 }
 
 void RedisLink::on_handshake_reply(const redisReply& reply) {
     const auto failure = handshake_->on_reply(reply);
-    if (!failure) return continue_handshake();
-    if (!handshake_->nodes().empty()) master_.set_nodes(handshake_->nodes());
-    redirect_ = read_redirect(reply, server_, redirect_ && redirect_->asking);
-    // A link that is down holds no call, so it need not hurry. Otherwise move_timer_ ends the attempts.
-    if (redirect_ && (up_ || redirects_ < kRedirectsAtOnce)) return follow_redirect();
-    fail(failure->kind, failure->error);
+    if (failure) return fail(failure->kind, failure->error);
+    if (handshake_->done()) become_ready();
 }
 
 void RedisLink::become_ready() {
     state_ = State::kReady;
-    ++connections_;
-    loop_.cancel(move_timer_);
-    scripts_ = RedisScripts(handshake_->prefix());
-    cluster_ = handshake_->cluster();
-    master_.set_nodes(handshake_->nodes());
-    if (use_ == Use::kCommands) {
-        error_log_.on_risks(redis_risks(handshake_->info(), settings_));
-        error_log_.on_recovered(where_);
-    }
-    handshake_.reset();
-    redirect_.reset();
-    redirects_ = 0;
-    redirected_ = 0;
+    connection_id_ = random_.next();
+    loop_.cancel(connect_deadline_);
+    // The entry into a cluster may be a replica, so the status names the risks of its masters.
+    if (!handshake_->cluster()) error_log_.on_risks(redis_risks(handshake_->info(), settings_));
+    error_log_.on_recovered(where_);
     replicas_missing_ = false;
-    for (const PendingCall& pending : held_)
-        connection_->command(pending.command);
-    calls_.swap(held_);
-    arm();
-    const bool was_up = std::exchange(up_, true);
-    tried();
-    if (!was_up) listener_.on_link_up();
-}
-
-void RedisLink::tried() {
-    if (!tried_) listener_.on_link_tried();
     tried_ = true;
+    log_in_again();
+    changed_(*this);
+    handshake_.reset();
 }
 
-void RedisLink::disconnect(Duration until_next) {
+void RedisLink::log_in_again() {
+    const std::string password = master_.passwords().server;
+    if (!ready() || password.empty() || password == password_) return;
+    password_ = password;
+    // The reply may quote the password.
+    const auto warn = [this](const redisReply* reply) {
+        if (reply == nullptr || reply->type != REDIS_REPLY_ERROR) return;
+        log_warning("store {}: Redis at {} refuses the new password; only the open connections still work",
+                    settings_.name, where_);
+    };
+    send({.done = warn, .at = loop_.now()}, auth_command(settings_.url.user, password));
+}
+
+void RedisLink::fail(RedisError kind, std::string_view error) {
+    if (state_ == State::kBackoff) return;
     state_ = State::kBackoff;
+    error_log_.on_error(kind, where_, error, loop_.now());
+    const Duration backoff_cap = std::min(kBackoffMax, kBackoffFirst * (1 << std::min(failures_, 6u)));
+    ++failures_;
+    loop_.schedule(backoff_timer_, uniform(Duration(0), backoff_cap, random_));
+    loop_.cancel(connect_deadline_);
+    loop_.cancel(call_deadline_);
     finder_.cancel();
     connection_.reset();
     handshake_.reset();
     expired_at_.reset();
-    loop_.schedule(*this, until_next);
-}
-
-void RedisLink::fail(RedisError kind, std::string_view error) {
-    if (state_ == State::kBackoff && !up_) return;
-    const bool was_up = std::exchange(up_, false);
-    error_log_.on_error(kind, where_, error, loop_.now());
-    const Duration backoff_cap = std::min(kBackoffMax, kBackoffFirst * (1 << std::min(failures_, 6u)));
-    ++failures_;
-    disconnect(
-        Duration(static_cast<std::int64_t>(random_.below(static_cast<std::uint64_t>(backoff_cap.count())))));
-    loop_.cancel(move_timer_);
-    redirect_.reset();
-    redirects_ = 0;
-    overdue_ = redirected_ = 0;
+    overdue_ = 0;
     waiting_ = false;
-    std::deque<PendingCall> lost[] = {std::exchange(unconfirmed_, {}), std::exchange(calls_, {}),
-                                      std::exchange(held_, {})};
-    tried();
-    if (was_up) listener_.on_link_down();
-    for (std::deque<PendingCall>& queue : lost) {
-        for (PendingCall& pending : queue)
-            lose(std::move(pending));
+    tried_ = true;
+    const std::deque<PendingCall> lost[] = {std::exchange(unconfirmed_, {}), std::exchange(calls_, {})};
+    changed_(*this);
+    for (const std::deque<PendingCall>& queue : lost) {
+        for (const PendingCall& pending : queue)
+            finish(pending, nullptr);
     }
 }
 
 // ---- Calls ------------------------------------------------------------------------------------------------
 
-bool RedisLink::submit(std::unique_ptr<RedisCall>& call, std::string_view command) {
-    const bool full = outstanding() >= kOutstandingMax || pending_bytes_ + command.size() > kOutstandingBytes;
-    if (!up_ || (full && outstanding() != 0)) return false;
-    PendingCall pending{std::move(call), loop_.now(), command.size()};
-    pending_bytes_ += command.size();
-    if (cluster_ || state_ != State::kReady) pending.command = command;
-    if (state_ == State::kReady) {
-        send(std::move(pending), command);
-    } else {
-        held_.push_back(std::move(pending));
-    }
+bool RedisLink::submit(const RedisRequest& request, Done done) {
+    const std::size_t bytes = request.command.size();
+    const bool full = outstanding() >= kOutstandingMax || pending_bytes_ + bytes > kOutstandingBytes;
+    if (!ready() || (full && outstanding() != 0)) return false;
+    pending_bytes_ += bytes;
+    send({.done = std::move(done),
+          .at = loop_.now(),
+          .bytes = bytes,
+          .needs_replicas = request.needs_replicas && settings_.wait_replicas != 0},
+         request.command);
     return true;
 }
 
@@ -187,11 +173,7 @@ void RedisLink::send(PendingCall pending, std::string_view command) {
     connection_->command(command);
     calls_.push_back(std::move(pending));
     // A running timer already fires no later than this call needs.
-    if (!scheduled()) arm();
-}
-
-void RedisLink::channel_command(std::string_view command) {
-    if (state_ == State::kReady) connection_->channel_command(command);
+    if (!call_deadline_.scheduled()) arm();
 }
 
 void RedisLink::on_reply(RedisReply reply) {
@@ -199,61 +181,36 @@ void RedisLink::on_reply(RedisReply reply) {
     require(!calls_.empty(), "a Redis reply needs an outstanding call");
     PendingCall pending = std::move(calls_.front());
     calls_.pop_front();
-    if (pending.overdue) --overdue_;
-    if (pending.call == nullptr) {
+    if (overdue_ != 0) --overdue_;
+    if (pending.is_wait) {
         on_wait_reply(*reply);
-    } else if (auto redirect = read_redirect(*reply, server_, false)) {
-        on_redirect(std::move(pending), *reply, std::move(*redirect));
-    } else if (settings_.wait_replicas != 0 && !pending.overdue && pending.call->needs_replicas(*reply)) {
+    } else if (pending.needs_replicas && pending.done && reports_write(*reply)) {
         pending.reply = std::move(reply);
         unconfirmed_.push_back(std::move(pending));
         wait_for_replicas();
     } else {
-        deliver(std::move(pending), *reply);
+        finish(pending, reply.get());
     }
-    if (state_ == State::kLeaving && calls_.empty()) follow_redirect();
 }
 
-void RedisLink::deliver(PendingCall pending, const redisReply& reply) {
-    if (reply.type != REDIS_REPLY_ERROR) {
+void RedisLink::finish(const PendingCall& pending, const redisReply* reply) {
+    if (reply != nullptr && reply->type != REDIS_REPLY_ERROR) {
         failures_ = 0;
-        if (std::exchange(error_reported_, false) && !replicas_missing_) error_log_.on_recovered(where_);
+        if (error_reported_ && !replicas_missing_) error_log_.on_recovered(where_);
+        error_reported_ = false;
     }
     pending_bytes_ -= pending.bytes;
-    RedisCall& call = *pending.call;
-    call.on_reply(std::move(pending.call), reply);
-}
-
-void RedisLink::lose(PendingCall pending) {
-    pending_bytes_ -= pending.bytes;
-    if (RedisCall* const call = pending.call.get()) call->on_lost(std::move(pending.call));
+    if (pending.done) pending.done(reply);
 }
 
 void RedisLink::on_error(RedisError kind, std::string_view error) {
     if (kind == RedisError::kNoScript) return;
-    if (up_ && ends_connection(kind)) {
+    if (ready() && ends_connection(kind)) {
         fail(kind, error);
     } else {
         error_reported_ = true;
         error_log_.on_error(kind, where_, error, loop_.now());
     }
-}
-
-// ---- Redirects --------------------------------------------------------------------------------------------
-
-void RedisLink::on_redirect(PendingCall pending, const redisReply& reply, RedisRedirect redirect) {
-    redirect_ = std::move(redirect);
-    state_ = State::kLeaving;
-    const bool resend = !pending.overdue && !pending.command.empty();
-    // The move must end before the oldest held call times out.
-    const Instant until = (resend ? pending.at : loop_.now()) + settings_.operation_timeout;
-    if (until < move_timer_.deadline()) loop_.timers().schedule(move_timer_, until);
-    if (!resend) return deliver(std::move(pending), reply);
-    held_.insert(held_.begin() + static_cast<std::ptrdiff_t>(redirected_++), std::move(pending));
-}
-
-void RedisLink::follow_redirect() {
-    disconnect(++redirects_ <= kRedirectsAtOnce ? 0ns : kBackoffFirst);
 }
 
 // ---- Replicas ---------------------------------------------------------------------------------------------
@@ -270,15 +227,12 @@ void RedisLink::probe_replicas() {
 }
 
 void RedisLink::send_wait(Duration limit) {
-    if (std::exchange(waiting_, true)) return;
+    if (waiting_) return;
+    waiting_ = true;
     // The limit is rounded up, because 0 would mean that WAIT blocks forever.
     const auto millis = std::chrono::ceil<std::chrono::milliseconds>(limit);
-    std::string command;
-    RedisCommand(command, 3)
-        .word("WAIT")
-        .number(settings_.wait_replicas)
-        .number(static_cast<std::uint64_t>(millis.count()));
-    send({nullptr, loop_.now()}, command);
+    send({.at = loop_.now(), .is_wait = true},
+         redis_command({"WAIT", std::to_string(settings_.wait_replicas), std::to_string(millis.count())}));
 }
 
 // Replies come in order, so Redis has executed every unconfirmed call before this WAIT.
@@ -287,8 +241,8 @@ void RedisLink::on_wait_reply(const redisReply& reply) {
     if (const auto failure = error_of(reply)) {
         replicas_missing_ = true;
         error_log_.on_error(failure->kind, where_, failure->error, loop_.now());
-        for (PendingCall& pending : std::exchange(unconfirmed_, {}))
-            lose(std::move(pending));
+        for (const PendingCall& pending : std::exchange(unconfirmed_, {}))
+            finish(pending, nullptr);
         return;
     }
     if (reply.type != REDIS_REPLY_INTEGER || reply.integer < settings_.wait_replicas)
@@ -296,10 +250,8 @@ void RedisLink::on_wait_reply(const redisReply& reply) {
     replicas_missing_ = false;
     // The worker that has reported missing replicas may be idle now.
     error_log_.on_recovered(where_);
-    for (PendingCall& pending : std::exchange(unconfirmed_, {})) {
-        const RedisReply confirmed = std::move(pending.reply);
-        deliver(std::move(pending), *confirmed);
-    }
+    for (const PendingCall& pending : std::exchange(unconfirmed_, {}))
+        finish(pending, pending.reply.get());
 }
 
 // ---- Time limits ------------------------------------------------------------------------------------------
@@ -319,21 +271,18 @@ Instant RedisLink::next_deadline() const {
 
 void RedisLink::arm() {
     const Instant due = next_deadline();
-    if (due == Instant::max()) return loop_.cancel(*this);
-    loop_.timers().schedule(*this, due);
+    if (due == Instant::max()) return loop_.cancel(call_deadline_);
+    loop_.timers().schedule(call_deadline_, due);
 }
 
-void RedisLink::on_timeout(Instant now) {
-    if (state_ == State::kBackoff) return find();
-    if (state_ == State::kConnecting) {
-        return fail(RedisError::kUnreachable, "no connection within connect_timeout" +
-                                                  RedisConnection::timeout_hint(settings_.url.tls));
-    }
-    if (const auto expired_at = std::exchange(expired_at_, std::nullopt)) {
+void RedisLink::on_call_deadline() {
+    const Instant now = loop_.now();
+    const std::optional<Instant> expired_at = std::exchange(expired_at_, std::nullopt);
+    if (expired_at) {
         expire_calls(*expired_at);
     } else if (next_deadline() <= now) {
         expired_at_ = now;
-        return loop_.schedule(*this, RedisConnection::kReadDelay);
+        return loop_.schedule(call_deadline_, RedisConnection::kReadDelay);
     }
     if (connection_ != nullptr) arm();
 }
@@ -347,15 +296,15 @@ void RedisLink::expire_calls(Instant now) {
         replicas_missing_ = true;
         loop_.schedule(replica_timer_, kReplicaProbeInterval);
         error_log_.on_error(RedisError::kUnconfirmed, where_, {}, now);
-        lose(std::move(pending));
+        finish(pending, nullptr);
     }
     while (overdue_ < calls_.size() && calls_[overdue_].at + settings_.operation_timeout <= now) {
         PendingCall& pending = calls_[overdue_++];
-        pending.overdue = true;
-        if (pending.call == nullptr) continue;
+        if (pending.is_wait) continue;
         error_reported_ = true;
         error_log_.on_error(RedisError::kSlow, where_, {}, now);
-        pending.call->on_timeout();
+        const Done done = std::exchange(pending.done, nullptr);
+        done(nullptr);
     }
 }
 

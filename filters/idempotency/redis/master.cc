@@ -17,8 +17,9 @@ RedisMaster::Subscription::~Subscription() {
     std::erase(master_.subscriptions_, this);
 }
 
-RedisMaster::RedisMaster(const config::RedisUrl& url)
-    : seeds_(url.sentinel ? std::vector<config::HostPort>() : url.hosts) {
+RedisMaster::RedisMaster(const config::StoreSettings& settings)
+    : seeds_(settings.url.sentinel ? std::vector<config::HostPort>() : settings.url.hosts),
+      passwords_{.server = settings.url.password, .sentinel = settings.sentinel_password} {
     if (!seeds_.empty()) choice_.master = seeds_.front();
 }
 
@@ -31,6 +32,22 @@ void RedisMaster::set(MasterChoice choice) {
     const std::lock_guard lock(mutex_);
     if (choice == choice_) return;
     choice_ = std::move(choice);
+    notify();
+}
+
+Passwords RedisMaster::passwords() const {
+    const std::lock_guard lock(mutex_);
+    return passwords_;
+}
+
+void RedisMaster::set_passwords(const Passwords& passwords) {
+    const std::lock_guard lock(mutex_);
+    passwords_ = passwords;
+    notify();
+}
+
+// The caller holds the mutex.
+void RedisMaster::notify() const {
     for (const Subscription* subscription : subscriptions_) {
         subscription->loop_.post([weak = std::weak_ptr(subscription->changed_)] {
             if (const auto changed = weak.lock()) (*changed)();

@@ -1,5 +1,5 @@
 // Shares among all links of a store what they need to reach its master: the choice of the Sentinels, the
-// nodes of a cluster, and the roots for TLS.
+// nodes of a cluster, the passwords, and the roots for TLS.
 #pragma once
 
 #include <functional>
@@ -10,14 +10,15 @@
 #include "base/tls/options.h"
 #include "base/uv/loop.h"
 #include "filters/idempotency/redis/sentinel_choice.h"
+#include "filters/idempotency/store.h"
 
 namespace outrider::idempotency {
 
 // Any thread may use it.
 class RedisMaster {
   public:
-    // While it exists, `changed` is called on the thread of `loop` after each change. It is made and
-    // destroyed on that thread.
+    // While it exists, `changed` is called on the thread of `loop` after a change of master or passwords. It
+    // is made and destroyed on that thread.
     class Subscription {
       public:
         Subscription(RedisMaster& master, uv::Loop& loop, std::function<void()> changed);
@@ -33,7 +34,7 @@ class RedisMaster {
     };
 
     // Without Sentinels the choice is the url's first host, and never changes.
-    explicit RedisMaster(const config::RedisUrl& url);
+    explicit RedisMaster(const config::StoreSettings& settings);
 
     MasterChoice get() const;
     void set(MasterChoice choice);
@@ -43,15 +44,21 @@ class RedisMaster {
     std::vector<config::HostPort> entries() const;
     void set_nodes(std::vector<config::HostPort> nodes);
 
+    Passwords passwords() const;
+    void set_passwords(const Passwords& passwords);
+
     // Returns how to secure a connection to a server or a Sentinel.
     tls::Options tls_for(const config::StoreSettings& settings, const config::HostPort& server) const;
     // These roots replace those of the system.
     void set_roots(std::shared_ptr<const tls::Identity> roots);
 
   private:
+    void notify() const;
+
     mutable std::mutex mutex_;
     const std::vector<config::HostPort> seeds_;  // empty with Sentinels
     MasterChoice choice_;
+    Passwords passwords_;
     std::vector<config::HostPort> nodes_;
     std::shared_ptr<const tls::Identity> roots_;
     std::vector<const Subscription*> subscriptions_;

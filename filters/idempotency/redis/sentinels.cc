@@ -40,11 +40,10 @@ Result<config::HostPort> read_address(const redisReply& reply) {
 }
 
 // Returns true if a reply to AUTH will come.
-bool log_in(RedisConnection& connection, const config::StoreSettings& settings) {
-    const bool own = !settings.sentinel_password.empty();
-    if (!own && settings.url.password.empty()) return false;
-    connection.command(own ? auth_command({}, settings.sentinel_password)
-                           : auth_command(settings.url.user, settings.url.password));
+bool log_in(RedisConnection& connection, std::string_view user, const Passwords& passwords) {
+    const bool own = !passwords.sentinel.empty();
+    if (!own && passwords.server.empty()) return false;
+    connection.command(own ? auth_command({}, passwords.sentinel) : auth_command(user, passwords.server));
     return true;
 }
 
@@ -53,8 +52,8 @@ bool log_in(RedisConnection& connection, const config::StoreSettings& settings) 
 // Subscribes to one Sentinel's announcements of fail-overs.
 class RedisSentinels::Announcements final : private RedisConnection::Listener {
   public:
-    Announcements(const config::StoreSettings& settings, std::function<void()> announced)
-        : settings_(settings), announced_(std::move(announced)) {}
+    Announcements(const RedisSentinels& owner, std::function<void()> announced)
+        : owner_(owner), announced_(std::move(announced)) {}
 
     void keep_open(uv::Loop& loop, const RedisAddress& to, const tls::Options& tls) {
         if (connection_ != nullptr) return;
@@ -65,12 +64,10 @@ class RedisSentinels::Announcements final : private RedisConnection::Listener {
 
   private:
     void on_connected() override {
-        log_in(*connection_, settings_);
+        log_in(*connection_, owner_.settings_.url.user, owner_.master_.passwords());
         // The Sentinel that leads a fail-over sends +switch-master only at the very end.
         for (const char* channel : {"+failover-state-select-slave", "+promoted-slave", "+switch-master"}) {
-            std::string command;
-            RedisCommand(command, 2).word("SUBSCRIBE").word(channel);
-            connection_->channel_command(command);
+            connection_->channel_command(redis_command({"SUBSCRIBE", channel}));
         }
     }
     void on_reply(RedisReply) override {}
@@ -79,7 +76,7 @@ class RedisSentinels::Announcements final : private RedisConnection::Listener {
     }
     void on_broken(const std::string&) override { close(); }
 
-    const config::StoreSettings& settings_;
+    const RedisSentinels& owner_;
     const std::function<void()> announced_;
     std::unique_ptr<RedisConnection> connection_;
 };
@@ -92,7 +89,7 @@ class RedisSentinels::Sentinel final : private RedisConnection::Listener, privat
           index_(index),
           host_(owner.settings_.url.hosts[index]),
           finder_(owner.loop_),
-          announcements_(owner.settings_, [this] { query(); }) {
+          announcements_(owner, [this] { query(); }) {
         owner_.loop_.schedule(*this, Duration(0));
     }
 
@@ -118,9 +115,7 @@ class RedisSentinels::Sentinel final : private RedisConnection::Listener, privat
     tls::Options tls_options() const { return owner_.master_.tls_for(owner_.settings_, host_); }
     void send() {
         for (const char* subcommand : {"master", "get-master-addr-by-name"}) {
-            std::string command;
-            RedisCommand(command, 3).word("SENTINEL").word(subcommand).word(owner_.settings_.url.service);
-            connection_->command(command);
+            connection_->command(redis_command({"SENTINEL", subcommand, owner_.settings_.url.service}));
         }
     }
     void fail(const std::string& why) {
@@ -139,7 +134,7 @@ class RedisSentinels::Sentinel final : private RedisConnection::Listener, privat
     }
 
     void on_connected() override {
-        logging_in_ = log_in(*connection_, owner_.settings_);
+        logging_in_ = log_in(*connection_, owner_.settings_.url.user, owner_.master_.passwords());
         send();
     }
     void on_reply(RedisReply owned) override {

@@ -19,7 +19,7 @@
 namespace outrider::idempotency {
 
 // Makes a store of kind redis. Call it on the thread of `main`, to which `metrics` belong. It begins to look
-// for keys of version 0.2 at once (redis/scripts.h), and again with each status().
+// for keys of version 0.3 at once (redis/format.h), and again with each status().
 std::unique_ptr<Store> make_redis_store(const config::StoreSettings& settings, uv::Loop& main,
                                         const StoreMetrics& metrics);
 

@@ -11,6 +11,7 @@
 //   * A command returns false if it was not sent: the connection is down, or too many commands are
 //     outstanding. Its callback then never runs.
 //   * Otherwise the callback runs exactly once, within operation_timeout, on the loop, inside a Loop::Event.
+//     With Redis that limit applies to each round trip, and a moving slot extends it (redis/router.h).
 //     A reply that comes later is dropped. Destroying the backend drops all outstanding callbacks.
 //   * No callback, and no function of the Listener, runs from within a call to the backend or its
 //     constructor.
@@ -102,8 +103,8 @@ class Backend {
         virtual void on_backend_down() = 0;
         // The first attempt to connect has succeeded or failed. This comes once.
         virtual void on_backend_tried() = 0;
-        // A watched key may have changed.
-        virtual void on_key_changed(const Digest& key) = 0;
+        // One of several servers has come up, perhaps while ready() stayed true.
+        virtual void on_shard_up() = 0;
 
       protected:
         ~Listener() = default;
@@ -125,12 +126,6 @@ class Backend {
     // Records a report. Settled::kTooLate means that the key does not hold this claim, and nothing changed.
     // A completion for a claim that the server has lost is stored if the key is free, except under kFence.
     virtual bool settle(const Settlement& settlement, std::function<void(SettleReply)> done) = 0;
-
-    // A backend with notifications calls on_key_changed() for a key between watch() and unwatch(). They are
-    // hints, which may be lost. Without notifications, the waiting duplicates poll more often.
-    virtual bool notifies() const { return false; }
-    virtual void watch(const Digest& /*key*/) {}
-    virtual void unwatch(const Digest& /*key*/) {}
 };
 
 // Creates the backend of one client. The listener outlives the backend.

@@ -20,9 +20,9 @@ SharedClient::SharedClient(uv::Loop& loop, const config::StoreSettings& settings
     Backend::Listener& backend_listener = *this;
     WaitingDuplicates::Listener& duplicates_listener = *this;
     backend_ = make_backend(backend_listener);
-    duplicates_.emplace(loop, *backend_, settings.max_waiting, counts_->waiting, duplicates_listener);
+    duplicates_.emplace(loop, settings.max_waiting, counts_->waiting, duplicates_listener);
     claims_.emplace(loop, settings, *backend_, counts_->backlog, metrics,
-                    [this](const Digest& key) { on_key_changed(key); });
+                    [this](const Digest& key) { duplicates_->on_key_changed(key); });
     ++counts_->clients;
 }
 

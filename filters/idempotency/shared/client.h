@@ -65,7 +65,7 @@ class SharedClient final : public StoreClient,
     void on_backend_up() override;
     void on_backend_down() override;
     void on_backend_tried() override { ++counts_->tried; }
-    void on_key_changed(const Digest& key) override { duplicates_->on_key_changed(key); }
+    void on_shard_up() override { claims_->resume(); }
     bool poll(const PendingClaimRef& pending) override { return send(pending, true); }
     void deliver(PendingClaim& pending, const ClaimResult& result) override;
 

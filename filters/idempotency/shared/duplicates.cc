@@ -22,17 +22,13 @@ std::optional<ClaimResult> shared_result(const ClaimReply& reply, Instant now) {
 
 class WaitingDuplicates::WaitQueue final : public Timer {
   public:
-    WaitQueue(WaitingDuplicates& owner, const Digest& of)
-        : key(of),
-          owner_(owner),
-          intervals_(owner.backend_.notifies() ? kPollsWithNotifications : kPollsWithoutNotifications),
-          interval_(intervals_.first) {}
+    WaitQueue(WaitingDuplicates& owner, const Digest& of) : key(of), owner_(owner) {}
 
-    // Schedules the next poll: just after the lease expires, or earlier in case a notification was lost.
+    // Schedules the next poll: just after the lease expires, or earlier to notice a report.
     void arm(Instant now) {
         const Duration jittered = interval_ / 2 + Duration(static_cast<std::int64_t>(owner_.random_.below(
                                                       static_cast<std::uint64_t>(interval_.count()))));
-        interval_ = std::min(intervals_.max, interval_ * 2);
+        interval_ = std::min(kIntervalMax, interval_ * 2);
         Duration wait = jittered;
         if (lease_end > now) wait = std::min(wait, lease_end - now + 1ms);
         owner_.loop_.schedule(*this, wait);
@@ -46,23 +42,17 @@ class WaitingDuplicates::WaitQueue final : public Timer {
     Instant lease_end{};
 
   private:
-    struct PollIntervals {
-        Duration first;
-        Duration max;
-    };
-    static constexpr PollIntervals kPollsWithNotifications{250ms, 1s};
-    static constexpr PollIntervals kPollsWithoutNotifications{20ms, 250ms};
+    static constexpr Duration kIntervalFirst = 20ms;
+    static constexpr Duration kIntervalMax = 250ms;
 
     void on_timeout(Instant) override { owner_.poll_key(*this); }
     WaitingDuplicates& owner_;
-    const PollIntervals intervals_;
-    Duration interval_;
+    Duration interval_ = kIntervalFirst;
 };
 
-WaitingDuplicates::WaitingDuplicates(uv::Loop& loop, Backend& backend, std::uint64_t waiting_max,
+WaitingDuplicates::WaitingDuplicates(uv::Loop& loop, std::uint64_t waiting_max,
                                      std::atomic<std::uint64_t>& waiting, Listener& listener)
     : loop_(loop),
-      backend_(backend),
       waiting_max_(waiting_max),
       waiting_(waiting),
       listener_(listener),
@@ -97,10 +87,7 @@ bool WaitingDuplicates::park(const PendingClaimRef& pending, const InFlight& fou
     if (fresh) queue = std::make_unique<WaitQueue>(*this, found.key);
     queue->waiters.push_back(pending);
     queue->lease_end = loop_.now() + found.lease_left;
-    if (fresh) {
-        queue->arm(loop_.now());
-        backend_.watch(found.key);
-    }
+    if (fresh) queue->arm(loop_.now());
     arm();
     return true;
 }
@@ -120,7 +107,6 @@ void WaitingDuplicates::remove(PendingClaim& pending) {
     waiters_.erase(id);  // `pending` may be gone
     if (queue == nullptr || !queue->waiters.empty()) return;
     queues_.erase(key);
-    backend_.unwatch(key);
 }
 
 void WaitingDuplicates::poll_key(WaitQueue& queue) {

@@ -3,10 +3,9 @@
 //
 // The first waiter polls for the whole queue, and its result also applies to the others. A claim is the
 // exception: the first waiter becomes the owner, and the others keep waiting. A queue polls
-//   * when this worker has settled the key, or the backend says that the key may have changed;
+//   * when this worker has settled the key;
 //   * when the awaited lease has expired;
-//   * periodically, with jitter. Notifications may be lost: after 250 ms, later every second. If the
-//     backend has no notifications: after 20 ms, later every 250 ms.
+//   * periodically, with jitter: after 20 ms, later every 250 ms.
 //
 // While the server is unreachable, waiters keep waiting. A waiter that times out meanwhile gets StoreFailed.
 #pragma once
@@ -51,8 +50,8 @@ class WaitingDuplicates final : private Timer {
     };
 
     // `waiting` counts the waiters of all workers, and is bounded by `waiting_max`.
-    WaitingDuplicates(uv::Loop& loop, Backend& backend, std::uint64_t waiting_max,
-                      std::atomic<std::uint64_t>& waiting, Listener& listener);
+    WaitingDuplicates(uv::Loop& loop, std::uint64_t waiting_max, std::atomic<std::uint64_t>& waiting,
+                      Listener& listener);
     ~WaitingDuplicates() override;
 
     // Returns false when `waiting_max` is reached.
@@ -76,7 +75,6 @@ class WaitingDuplicates final : private Timer {
     void arm();
 
     uv::Loop& loop_;
-    Backend& backend_;
     std::uint64_t waiting_max_;
     std::atomic<std::uint64_t>& waiting_;
     Listener& listener_;

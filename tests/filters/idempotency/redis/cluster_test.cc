@@ -18,24 +18,57 @@ TEST(RedisCluster, EveryPrefixGetsAHashTagAndKeepsItsOwn) {
     EXPECT_EQ(with_hash_tag("a{}"), "{keys}:a{}");
 }
 
+TEST(RedisCluster, SlotsAreThoseOfTheSpecification) {
+    EXPECT_EQ(hash_slot("123456789"), 0x31c3);
+    EXPECT_EQ(hash_slot("a{123456789}{b}"), 0x31c3);
+    EXPECT_NE(hash_slot("a{}{123456789}"), 0x31c3);
+}
+
+TEST(RedisCluster, TheTagsSpreadEvenlyOverTheMasters) {
+    const RedisNames names{.prefix = "outrider:", .sharded = true};
+    for (std::size_t masters = 2; masters <= 12; ++masters) {
+        std::vector<std::size_t> tags(masters);
+        for (std::size_t tag = 0; tag < kRedisTags; ++tag)
+            ++tags[hash_slot(names.open_set(tag)) * masters / kRedisSlots];
+        EXPECT_LE(std::ranges::max(tags) * masters * 100 / kRedisTags, 108u) << masters << " masters";
+    }
+}
+
+TEST(RedisHandshake, RefusesAServerWithoutKeepTtl) {
+    config::StoreSettings settings;
+    settings.url.hosts = {{"redis", 6379}};
+    RedisHandshake handshake(settings, settings.url.hosts.front(), {});
+    std::optional<RedisFailure> failure;
+    for (const std::string& command : handshake.take_commands()) {
+        std::string text =
+            command == redis_command({"INFO"}) ? "# Server\r\nredis_version:5.0.14\r\n" : "probed";
+        redisReply reply{};
+        reply.type = REDIS_REPLY_STRING;
+        reply.str = text.data();
+        reply.len = text.size();
+        failure = handshake.on_reply(reply);
+    }
+    ASSERT_TRUE(failure);
+    EXPECT_EQ(failure->kind, RedisError::kTooOld);
+}
+
 TEST(RedisCluster, ARedirectNamesTheNextServer) {
     const config::HostPort from{"seed", 1};
-    const auto read = [&](std::string text, bool asking = false, int type = REDIS_REPLY_ERROR) {
+    const auto read = [&](std::string text, int type = REDIS_REPLY_ERROR) {
         redisReply reply{};
         reply.type = type;
         reply.str = text.data();
         reply.len = text.size();
-        return read_redirect(reply, from, asking);
+        return read_redirect(reply, from);
     };
-    EXPECT_EQ(read("MOVED 3999 10.0.0.1:6381", true), (RedisRedirect{{"10.0.0.1", 6381}, false}));
+    EXPECT_EQ(read("MOVED 3999 10.0.0.1:6381"), (RedisRedirect{{"10.0.0.1", 6381}, false}));
     EXPECT_EQ(read("ASK 3999 node.example:7"), (RedisRedirect{{"node.example", 7}, true}));
     EXPECT_EQ(read("MOVED 3999 2001:db8::1:7"), (RedisRedirect{{"2001:db8::1", 7}, false}));
     EXPECT_EQ(read("MOVED 3999 :7"), (RedisRedirect{{"seed", 7}, false}));
-    EXPECT_EQ(read("TRYAGAIN Multiple keys request", true), (RedisRedirect{from, true}));
     for (const char* text : {"MOVED ", "MOVED 1 h", "MOVED 1 h:0", "MOVED 1 h:65536", "MOVED 1 ?:7",
                              "MOVED 1 unix:/run/x:7", "CLUSTERDOWN The cluster is down", ""})
         EXPECT_FALSE(read(text)) << text;
-    EXPECT_FALSE(read("MOVED 3999 10.0.0.1:6381", false, REDIS_REPLY_STRING));
+    EXPECT_FALSE(read("MOVED 3999 10.0.0.1:6381", REDIS_REPLY_STRING));
 }
 
 TEST(RedisInfo, NamesEachRiskUnlessTheLossIsAccepted) {

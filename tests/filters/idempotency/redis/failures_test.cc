@@ -223,7 +223,7 @@ TEST(RedisFailures, TheRightPasswordUserAndDatabaseAreUsed) {
     Worker worker(settings);
     TestCall call;
     worker.asked(call, "k");
-    EXPECT_NE(server.ask({"INFO", "keyspace"}, "right-horse").find("db3:keys=5"), std::string::npos);
+    EXPECT_NE(server.ask({"INFO", "keyspace"}, "right-horse").find("db3:keys=4"), std::string::npos);
 }
 
 TEST(RedisFailures, AReplicaIsNoStoreAndAMasterThatBecomesOneIsLeft) {
@@ -262,21 +262,33 @@ TEST(RedisFailures, EvictionIsWarnedOfOnce) {
     EXPECT_EQ(log.count("may evict keys (maxmemory-policy is allkeys-lru)"), 1u) << log.text();
 }
 
-TEST(RedisFailures, WithoutThePermissionToPublishWaitersStillGetTheResponse) {
-    const RedisServer server({"--user", "ada", "on", ">pw", "~*", "resetchannels", "+@all"});
+TEST(RedisFailures, ANewPasswordIsSentOnTheOpenConnectionAndAWrongOneFailsNoRequest) {
+    const LogText log;
+    const RedisServer server({"--user", "ada", "on", ">first", ">second", "~*", "+@all"});
     config::StoreSettings settings = settings_for(server);
     settings.url.user = "ada";
-    settings.url.password = "pw";
+    settings.url.password = "first";
     Worker worker(settings);
-    Worker other(worker.shared);
-    TestCall first, second;
-    worker.asked(first, "k");
-    other.arrive(second, "k");
-    ASSERT_TRUE(other.run.until([&] { return other.shared->waiting == 1; }));
-    worker.settle(first, "k", completed_with("polled"));
-    EXPECT_TRUE(first.durable);
-    ASSERT_TRUE(other.run.until([&] { return second.results == 1; }));
-    EXPECT_NE(second.as<Replay>(), nullptr);
+    TestCall during, after;
+    worker.shared->master.set_passwords({.server = "donkey"});
+    ASSERT_TRUE(worker.run.until([&] { return log.count("refuses the new password") == 1; }));
+    EXPECT_NE(worker.asked(during, "during").as<Forward>(), nullptr);
+    EXPECT_EQ(log.count("donkey"), 0u);
+
+    worker.shared->master.set_passwords({.server = "second"});
+    server.ask({"ACL", "SETUSER", "ada", "<first"});
+    server.ask({"CLIENT", "KILL", "USER", "ada"});
+    ASSERT_TRUE(worker.run.until([&] { return log.count("responds again") == 1; }));
+    EXPECT_NE(worker.asked(after, "after").as<Forward>(), nullptr);
+}
+
+TEST(RedisFailures, ADamagedEntryIsNotTakenForAbsent) {
+    const RedisServer server;
+    Worker worker(settings_for(server));
+    TestCall first, retry;
+    worker.settle(worker.asked(first, "k"), "k", completed_with("x"));
+    server.ask({"APPEND", name_in_redis("k"), "x"});
+    EXPECT_NE(worker.asked(retry, "k").as<StoreFailed>(), nullptr);
 }
 
 TEST(RedisFailures, AdminQueriesReportWhyRedisFailed) {

@@ -32,13 +32,14 @@ inline KeyedRequest request_of(const std::string& key, const std::string& finger
 }
 
 inline std::string name_in_redis(const std::string& key) {
-    return "outrider:v2:" + digest(key).hex();
+    return RedisNames{.prefix = "outrider:"}.key(
+        {.tag = redis_tag(request_of(key).label.key), .id = digest(key)});
 }
 
-// Returns the stored phase, with which the field `state` begins.
+// Returns the stored phase, with which a record begins.
 inline std::string phase_in(const RedisServer& server, const std::string& name) {
-    const std::string script = "return string.match(redis.call('HGET', KEYS[1], 'state') or '', '^[%l_]*')";
-    return server.ask({"EVAL", script, "1", name});
+    const std::string first_byte = server.ask({"GETRANGE", name, "0", "0"});
+    return std::string(state_name(static_cast<KeyPhase>(first_byte[0])));
 }
 
 struct TestCall final : Claimant {
@@ -98,7 +99,7 @@ class Worker {
             });
         std::signal(SIGPIPE, SIG_IGN);
         if (wait) {
-            EXPECT_TRUE(run.until([&] { return client->ready(); }));
+            EXPECT_TRUE(run.until([&] { return client->ready() && shared->converted; }));
         }
     }
     ~Worker() {

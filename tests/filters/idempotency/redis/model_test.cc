@@ -1,5 +1,6 @@
-// Compares the scripts with rules/table.cc. Random sequences on a few keys, under a test clock, must give the
-// same results and leave the same state. The table never restores a claim, so that has tests of its own.
+// Compares the transactions with rules/table.cc. Random sequences on a few keys, under a test clock, must
+// give the same results and leave the same state. The table never restores a claim, so that has tests of its
+// own.
 #include <map>
 #include <set>
 
@@ -19,29 +20,88 @@ std::int64_t micros_at(Instant at) {
            std::chrono::duration_cast<std::chrono::microseconds>(at.time_since_epoch()).count();
 }
 
-template <typename T>
-T value_of(RedisResult<T> result) {
-    if (const auto* failure = std::get_if<RedisFailure>(&result)) ADD_FAILURE() << failure->error;
-    return std::holds_alternative<T>(result) ? std::move(*std::get_if<T>(&result)) : T{};
-}
+// This precedes each script. It replaces the expiry of Redis with a sorted set and the test's clock, and is
+// as strict as some hosted servers.
+constexpr std::string_view kTestClock = R"lua(
+local real = redis.call
+local now = tonumber(real('GET', 'now'))
+for _, name in ipairs(real('ZRANGEBYSCORE', 'expiry', '-inf', now)) do
+  real('DEL', name)
+  real('ZREM', 'expiry', name)
+end
+local function call(...)
+  local command, name, value, option, life = ...
+  local declared = false
+  for _, key in ipairs(KEYS) do declared = declared or key == name end
+  assert(declared, 'the command needs a declared key')
+  if command == 'PTTL' and real('EXISTS', name) == 1 then return real('ZSCORE', 'expiry', name) - now - 1 end
+  if option ~= 'PX' then return real(...) end
+  real('ZADD', 'expiry', now + life, name)
+  return real('SET', name, value)
+end
+local redis = {call = call, pcall = call}
+)lua";
+
+constexpr RedisNames kNames{.prefix = "m:"};
+using Input = RedisTransaction::Input;
+
+// A transaction that the test advances by one round trip at a time.
+struct Running {
+    explicit Running(const Input& input) : transaction(kNames, input), step(transaction.begin()) {}
+    bool finished() const { return !std::holds_alternative<RedisRequest>(step); }
+
+    RedisTransaction transaction;
+    RedisTransaction::Step step;
+};
 
 class Scripts {
   public:
     explicit Scripts(const RedisServer& server)
-        : context_(redisConnect("127.0.0.1", server.port()), redisFree), scripts("m:") {}
+        : context_(redisConnect("127.0.0.1", server.port()), redisFree) {
+        set_clock({});
+    }
 
-    std::unique_ptr<redisReply, void (*)(redisReply*)> ask(const std::string& command) {
-        redisAppendFormattedCommand(context_.get(), command.data(), command.size());
-        void* reply = nullptr;
-        EXPECT_EQ(redisGetReply(context_.get(), &reply), REDIS_OK) << context_->errstr;
-        return {static_cast<redisReply*>(reply), [](redisReply* each) { freeReplyObject(each); }};
+    void set_clock(Instant now) {
+        now_ = now;
+        ask(key_request({"SET", "now", std::to_string(millis_of(now.time_since_epoch()))}));
+    }
+    RedisReply ask(RedisRequest request) {
+        if (request.script)
+            send_script_as(request, std::string(kTestClock).append(script_text(*request.script)));
+        redisAppendFormattedCommand(context_.get(), request.command.data(), request.command.size());
+        void* raw = nullptr;
+        EXPECT_EQ(redisGetReply(context_.get(), &raw), REDIS_OK) << context_->errstr;
+        RedisReply reply(static_cast<redisReply*>(raw));
+        EXPECT_FALSE(error_of(*reply)) << text_of(*reply);
+        return reply;
+    }
+    void advance(Running& running) {
+        running.step = running.transaction.on_reply(*ask(std::get<RedisRequest>(running.step)), {});
+    }
+    template <typename Reply>
+    Reply finish(Running running) {
+        while (!running.finished())
+            advance(running);
+        return std::get<Reply>(std::get<RedisTransaction::Outcome>(running.step));
+    }
+    ClaimReply claim(const Claim& of) {
+        return finish<ClaimReply>(Running({.claim = of, .intent = RedisTransaction::Claiming{}}));
+    }
+    bool renew(const Claim& of, Duration age) {
+        return std::holds_alternative<Renewed>(
+            finish<RenewReply>(Running({.claim = of, .intent = RedisTransaction::Renewal{}, .age = age})));
+    }
+    Settled settle(const Input& input) { return std::get<Settled>(finish<SettleReply>(Running(input))); }
+    PeekedKey peek(const RedisKey& key) {
+        return read_peek(*ask(peek_request(kNames, key)), key.id, {micros_at(now_)}).value();
+    }
+    Resolved resolve(const RedisKey& key, Resolution resolution) {
+        return finish<Resolved>(Running(RedisTransaction::resolution_of(peek(key), resolution)));
     }
 
   private:
     std::unique_ptr<redisContext, void (*)(redisContext*)> context_;
-
-  public:
-    RedisScripts scripts;
+    Instant now_{};
 };
 
 constexpr std::size_t kReplies = std::variant_size_v<ClaimReply>;
@@ -55,7 +115,7 @@ class Comparison {
 
     void step() {
         now_ += std::chrono::milliseconds(random_.below(3) == 0 ? random_.below(30'000) : random_.below(200));
-        redis_.scripts.now_micros = static_cast<std::uint64_t>(micros_at(now_));
+        redis_.set_clock(now_);
         const std::size_t key = random_.below(owners_.size());
         const std::uint64_t choice = random_.below(20);
         if (choice < 10) {
@@ -68,7 +128,7 @@ class Comparison {
             resolves(key);
         }
         looks(key);
-        if (random_.below(8) == 0) lists(key);
+        if (random_.below(8) == 0) lists();
     }
 
     Seen seen{};
@@ -76,12 +136,17 @@ class Comparison {
   private:
     struct Granted {
         Claim claim;
-        Owner owner;
+        Owner owner;            // in the table
+        Generation generation;  // in Redis
+        Instant sent;
     };
 
     void count(const std::string& command, std::size_t outcome) { ++seen[command + std::to_string(outcome)]; }
     static std::string client_key_of(std::size_t key) { return "order-" + std::to_string(key / 2); }
     static Digest digest_of(std::size_t key) { return digest(std::to_string(key)); }
+    static RedisKey place_of(std::size_t key) {
+        return {.tag = redis_tag(client_key_of(key)), .id = digest_of(key)};
+    }
 
     void arrives(std::size_t number) {
         const std::string body = random_.below(8) == 0 ? "other" : "same";
@@ -100,15 +165,15 @@ class Comparison {
                                        .window_from_response = random_.below(4) == 0};
         const OwnerToken token{random_.next()};
         const ArrivalEffects expected = table_.arrive({request, token, now_, now_}, policy);
-        redis_.scripts.arrive(command_, {request, policy, token}, ScriptBy::kSha);
-        const ClaimReply got = value_of(read_arrive(*redis_.ask(command_)));
+        const ClaimReply got = redis_.claim({request, policy, token});
         count("claim", got.index());
         if (const auto* forward = std::get_if<Forward>(&expected.result)) {
             const auto* claim = std::get_if<Claimed>(&got);
             ASSERT_NE(claim, nullptr) << got.index();
-            ASSERT_EQ(claim->generation, forward->owner.generation);
+            ASSERT_EQ(claim->generation.value,
+                      forward->reexecution ? owners_[number].back().generation.value + 1 : 1);
             ASSERT_EQ(claim->reexecution, forward->reexecution);
-            owners_[number].push_back({{request, policy, token}, forward->owner});
+            owners_[number].push_back({{request, policy, token}, forward->owner, claim->generation, now_});
         } else if (std::holds_alternative<Wait>(expected.result)) {
             const auto* found = std::get_if<InFlight>(&got);
             ASSERT_NE(found, nullptr) << got.index();
@@ -150,15 +215,18 @@ class Comparison {
         if (granted == nullptr) return;
         const bool expected =
             table_.renewed(digest_of(number), granted->owner, granted->claim.policy.lease, now_);
-        redis_.scripts.renew(command_, granted->claim, granted->owner.generation, kAge, ScriptBy::kSha);
-        ASSERT_EQ(std::holds_alternative<Renewed>(value_of(read_renew(*redis_.ask(command_)))), expected);
+        ASSERT_EQ(redis_.renew(granted->claim, kAge), expected);
         count("renew", expected);
     }
 
     void settles(std::size_t number) {
         const Granted* const granted = pick_owner(number);
         if (granted == nullptr) return;
-        Owner owner = granted->owner;
+        const Owner owner = granted->owner;
+        // A young claim reports without a read.
+        const bool true_age = phase_of(number) != KeyPhase::kAbsent && random_.below(4) != 0;
+        const Duration age = true_age ? now_ - granted->sent : kAge;
+        Generation generation = granted->generation;
         Report report;
         OwnerEffects expected;
         const std::uint64_t choice = random_.below(6);
@@ -177,14 +245,15 @@ class Comparison {
             expected = table_.aborted(digest_of(number), owner, now_);
             report = Aborted{};
         }
-        if (std::holds_alternative<Released>(report) && random_.below(2) == 0) owner.generation = {};
+        if (std::holds_alternative<Released>(report) && random_.below(2) == 0) generation = {};
         // A report that is sent again, because its reply was lost, gets the same reply and changes nothing.
         for (const bool again : {false, true}) {
-            redis_.scripts.settle(command_, {granted->claim, owner.generation, report, kAge, again},
-                                  ScriptBy::kSha);
-            const SettleReply got = value_of(read_settle(*redis_.ask(command_)));
-            ASSERT_TRUE(std::holds_alternative<Settled>(got));
-            ASSERT_EQ(*std::get_if<Settled>(&got), expected.settled);
+            ASSERT_EQ(redis_.settle({.claim = granted->claim,
+                                     .intent = report,
+                                     .generation = generation,
+                                     .age = age,
+                                     .again = again}),
+                      expected.settled);
             if (expected.settled == Settled::kTooLate) break;
         }
         count("settle", static_cast<std::size_t>(expected.settled));
@@ -194,8 +263,7 @@ class Comparison {
         const Resolution resolution = std::array{Resolution::kExecuted, Resolution::kNotExecuted,
                                                  Resolution::kForceNotExecuted}[random_.below(3)];
         const Resolved expected = table_.resolve(digest_of(number), resolution, now_).resolved;
-        redis_.scripts.resolve(command_, digest_of(number), resolution, ScriptBy::kSha);
-        ASSERT_EQ(value_of(read_resolve(*redis_.ask(command_))), expected);
+        ASSERT_EQ(redis_.resolve(place_of(number), resolution), expected);
         count("resolve", static_cast<std::size_t>(expected));
     }
 
@@ -205,14 +273,13 @@ class Comparison {
     }
 
     void looks(std::size_t number) {
-        redis_.scripts.inspect(command_, digest_of(number), ScriptBy::kSha);
-        const KeyView view = value_of(read_inspect(*redis_.ask(command_)));
+        const KeyView view = redis_.peek(place_of(number)).view;
         ASSERT_EQ(view.phase, phase_of(number));
         if (view.phase == KeyPhase::kAbsent) return;
         const KeyState& state = *table_.find(digest_of(number));
         ASSERT_EQ(view.id, digest_of(number));
         ASSERT_EQ(view.label, owners_[number].back().claim.request.label);
-        ASSERT_EQ(view.generation, state.owner.generation.value);
+        ASSERT_EQ(view.generation, owners_[number].back().generation.value);
         ASSERT_EQ(view.claimed.unix_micros, micros_at(state.claimed));
         ASSERT_EQ(view.attempt_end.unix_micros, micros_at(state.attempt_end));
         ASSERT_EQ(view.expires.unix_micros, micros_at(state.expires));
@@ -226,42 +293,25 @@ class Comparison {
         }
     }
 
-    void lists(std::size_t number) {
-        KeyQuery query;
-        if (random_.below(3) != 0) query.phase = static_cast<KeyPhase>(1 + random_.below(3));
-        if (random_.below(2) == 0) query.key = client_key_of(number);
-        std::set<Digest> expected, got;
-        std::uint64_t unknown = 0;
+    // A listing reads each member of the set, so an expired key may remain there.
+    void lists() {
         for (std::size_t i = 0; i < owners_.size(); ++i) {
-            const KeyPhase phase = phase_of(i);
-            if (phase == KeyPhase::kUnknown) ++unknown;
-            if (phase == KeyPhase::kAbsent || query.phase.value_or(phase) != phase) continue;
-            if (!query.key || *query.key == client_key_of(i)) expected.insert(digest_of(i));
+            if (phase_of(i) == KeyPhase::kAbsent) continue;
+            const RedisReply member =
+                redis_.ask(key_request({"SISMEMBER", kNames.open_set(0), kNames.key(place_of(i))}));
+            ASSERT_EQ(integer_of(*member) == 1, phase_of(i) != KeyPhase::kDone);
         }
-        redis_.scripts.count_unknown(command_, ScriptBy::kSha);
-        ASSERT_EQ(value_of(read_count_unknown(*redis_.ask(command_))), unknown);
-        do {
-            redis_.scripts.list(command_, query, ScriptBy::kSha);
-            const KeyPage page = value_of(read_list(*redis_.ask(command_)));
-            for (const KeyView& view : page.keys)
-                got.insert(view.id);
-            query.cursor = page.cursor;
-        } while (!query.cursor.empty());
-        ASSERT_EQ(got, expected);
     }
 
     Random random_;
     Scripts redis_;
     Instant now_{};
     IdempotencyTable table_{{}, {}, 1};
-    std::string command_;
     std::array<std::vector<Granted>, 4> owners_;  // by key
 };
 
-TEST(RedisModel, TheLuaScriptsMatchThePolicy) {
+TEST(RedisModel, TransactionsMatchThePolicy) {
     const RedisServer server;
-    for (std::size_t i = 0; i < kRedisScripts; ++i)
-        server.ask({"SCRIPT", "LOAD", std::string(script_text(static_cast<RedisScript>(i)))});
     Seen seen{};
     for (std::uint64_t seed = 1; seed <= 20; ++seed) {
         server.ask({"FLUSHALL"});
@@ -278,41 +328,59 @@ TEST(RedisModel, TheLuaScriptsMatchThePolicy) {
         EXPECT_GT(times, 20u) << outcome << " hardly occurred";
 }
 
+// The operation's entry names a key that is gone, so each claim reads, decides and swaps.
+TEST(RedisModel, InterleavedClaimsOfOneOperationHaveOneWinner) {
+    const RedisServer server;
+    Scripts redis(server);
+    Random random(1);
+    for (int round = 0; round < 300; ++round) {
+        const std::string name = std::to_string(round);
+        redis.claim({request_of(name + "/alice"), {}, {random.next()}});
+        redis.ask(key_request({"DEL", kNames.key({.tag = redis_tag(name), .id = digest(name + "/alice")})}));
+        std::vector<Running> claims;
+        for (const char* sender : {"/alice", "/bob", "/bob", "/carol"}) {
+            claims.emplace_back(Input{.claim = {request_of(name + sender), {}, {random.next()}},
+                                      .intent = RedisTransaction::Claiming{}});
+        }
+        while (!std::ranges::all_of(claims, &Running::finished)) {
+            Running& next = claims[random.below(claims.size())];
+            if (!next.finished()) redis.advance(next);
+        }
+        const auto won = [&](const Running& claim) {
+            return std::holds_alternative<Claimed>(redis.finish<ClaimReply>(claim));
+        };
+        ASSERT_EQ(std::ranges::count_if(claims, won), 1) << "round " << round;
+    }
+}
+
 // One claim, whose owner's commands arrive late.
 class RedisLateCommands : public ::testing::Test {
   protected:
-    RedisLateCommands() {
-        redis.scripts.now_micros = kEpoch;
-        redis.scripts.arrive(command, claim, ScriptBy::kText);
-        generation = std::get<Claimed>(value_of(read_arrive(*redis.ask(command)))).generation;
-    }
-    bool renew() {
-        redis.scripts.renew(command, claim, generation, 7s, ScriptBy::kText);
-        return std::holds_alternative<Renewed>(value_of(read_renew(*redis.ask(command))));
-    }
+    RedisLateCommands() { redis.claim(claim); }
+    bool renew() { return redis.renew(claim, 7s); }
     Settled settle(const Report& report, bool again = false) {
-        redis.scripts.settle(command, {claim, generation, report, 10s, again}, ScriptBy::kText);
-        return std::get<Settled>(value_of(read_settle(*redis.ask(command))));
+        return redis.settle({.claim = claim, .intent = report, .age = 10s, .again = again});
+    }
+    void lose_claim() {
+        server.ask({"DEL", kNames.key(key), kNames.operation(key.tag, key.id), kNames.open_set(key.tag)});
     }
 
     RedisServer server;
     Scripts redis{server};
     const Claim claim{request_of("k"), {}, {42}};
-    Generation generation;
-    std::string command;
+    const RedisKey key{.tag = redis_tag("k"), .id = digest("k")};
 };
 
 TEST_F(RedisLateCommands, ARenewalDoesNotRestoreAReleasedClaim) {
     ASSERT_EQ(server.ask({"CONFIG", "SET", "maxmemory", "1"}), "OK");
     EXPECT_EQ(settle(Released{}, true), Settled::kReleased);
     EXPECT_FALSE(renew());
-    EXPECT_GT(std::stol(server.ask({"PTTL", "m:v2:void:000000000000002a"})), 0);
+    EXPECT_GT(std::stol(server.ask({"ZSCORE", "expiry", "m:v3:{825}v:000000000000002a"})), 0);
 }
 
 TEST_F(RedisLateCommands, OnlyAResponseRestoresAClaimThatWasResolvedAsNotExecuted) {
-    redis.scripts.now_micros = static_cast<std::uint64_t>(micros_at(Instant{} + claim.policy.attempt));
-    redis.scripts.resolve(command, claim.request.key, Resolution::kNotExecuted, ScriptBy::kText);
-    ASSERT_EQ(value_of(read_resolve(*redis.ask(command))), Resolved::kResolved);
+    redis.set_clock(Instant{} + claim.policy.attempt);
+    ASSERT_EQ(redis.resolve(key, Resolution::kNotExecuted), Resolved::kResolved);
     EXPECT_FALSE(renew());
     EXPECT_EQ(settle(Aborted{}), Settled::kTooLate);
     EXPECT_EQ(settle(completed_with("x")), Settled::kRecorded);
@@ -321,33 +389,47 @@ TEST_F(RedisLateCommands, OnlyAResponseRestoresAClaimThatWasResolvedAsNotExecute
 TEST_F(RedisLateCommands, AResentResponseDoesNotRestoreAKeyThatWasFreedByForce) {
     ASSERT_EQ(settle(completed_with("failure", 500)), Settled::kRecorded);
     ASSERT_EQ(server.ask({"CONFIG", "SET", "maxmemory", "1"}), "OK");
-    redis.scripts.resolve(command, claim.request.key, Resolution::kForceNotExecuted, ScriptBy::kText);
-    ASSERT_EQ(value_of(read_resolve(*redis.ask(command))), Resolved::kResolved);
+    ASSERT_EQ(redis.resolve(key, Resolution::kForceNotExecuted), Resolved::kResolved);
     EXPECT_EQ(settle(completed_with("failure", 500), true), Settled::kTooLate);
 }
 
 TEST_F(RedisLateCommands, AFullRedisRenewsRestoresAndAbortsAClaim) {
     ASSERT_EQ(server.ask({"CONFIG", "SET", "maxmemory", "1"}), "OK");
     EXPECT_TRUE(renew());
-    server.ask({"FLUSHALL"});
+    lose_claim();
     EXPECT_TRUE(renew());
     EXPECT_EQ(settle(Aborted{}), Settled::kUnknown);
 }
 
-TEST(RedisFormerKeys, AClaimDuringTheSearchMakesItStartAgain) {
-    const RedisServer server;
-    Scripts redis(server);
-    std::string command;
-    const auto step = [&](const FormerKeys& from) {
-        redis.scripts.find_former(command, from.position, ScriptBy::kText);
-        return value_of(read_find_former(*redis.ask(command)));
-    };
-    server.ask({"INCR", "m:generation"});
-    const FormerKeys scanned = step({});
-    server.ask({"INCR", "m:generation"});
-    server.ask({"HSET", "m:" + digest("k").hex(), "expires", "4102444800000000"});
-    EXPECT_EQ(step(scanned).until, 4'102'444'800);
-    EXPECT_EQ(server.ask({"GET", "m:generation"}), "2");
+TEST_F(RedisLateCommands, ARestoringSwapThatArrivesAfterTheReleaseChangesNothing) {
+    lose_claim();
+    Running renewal({.claim = claim, .intent = RedisTransaction::Renewal{}, .age = 7s});
+    redis.advance(renewal);
+    EXPECT_EQ(settle(Released{}, true), Settled::kReleased);
+    EXPECT_TRUE(std::holds_alternative<NotRenewed>(redis.finish<RenewReply>(renewal)));
+}
+
+TEST_F(RedisLateCommands, ARestoredClaimLeavesTheOperationToItsNewHolder) {
+    lose_claim();
+    ASSERT_TRUE(std::holds_alternative<Claimed>(redis.claim({request_of("k/bob"), {}, {43}})));
+    EXPECT_TRUE(renew());
+    EXPECT_EQ(settle(Released{}), Settled::kReleased);
+    EXPECT_EQ(std::get<InFlight>(redis.claim({request_of("k/carol"), {}, {44}})).key, digest("k/bob"));
+}
+
+TEST_F(RedisLateCommands, AResentResponseIsWrittenAgainForTheReplicas) {
+    ASSERT_EQ(settle(completed_with("x")), Settled::kRecorded);
+    Running resent({.claim = claim, .intent = Report(completed_with("x")), .age = 1min, .again = true});
+    redis.advance(resent);
+    EXPECT_TRUE(std::get<RedisRequest>(resent.step).needs_replicas);
+}
+
+TEST_F(RedisLateCommands, AResolutionSparesALaterClaim) {
+    const Running resolution(RedisTransaction::resolution_of(redis.peek(key), Resolution::kForceNotExecuted));
+    lose_claim();
+    ASSERT_EQ(redis.settle({.claim = {request_of("k"), {}, {43}}, .intent = Report(completed_with("x"))}),
+              Settled::kRecorded);
+    EXPECT_EQ(redis.finish<Resolved>(resolution), Resolved::kNotUnknown);
 }
 
 }  // namespace

@@ -10,7 +10,9 @@ using Ids = std::set<Digest>;
 
 struct Operator : Worker {
     explicit Operator(const config::StoreSettings& settings)
-        : Worker(settings), store(make_redis_store(settings, run.loop(), metrics())) {}
+        : Worker(settings, false), store(make_redis_store(settings, run.loop(), metrics())) {
+        EXPECT_TRUE(run.until([&] { return client->ready(); }));
+    }
 
     template <typename T, typename Start>
     T await(const Start& start) {
@@ -49,9 +51,14 @@ struct Operator : Worker {
 
     bool claims(const std::string& key) {
         TestCall call;
-        return asked(call, key).as<Forward>() != nullptr;
+        const auto connected = store->connect(run.loop(), {});
+        ++clients;
+        EXPECT_TRUE(run.until([&] { return store->settled(clients); }));
+        run.in_event([&] { connected->arrive(call, request_of(key), {}, run.loop().now()); });
+        EXPECT_TRUE(run.until([&] { return call.results == 1; }));
+        return call.as<Forward>() != nullptr;
     }
-    // Each status() moves the search for keys of 0.2 on.
+    // Each status() moves the search for keys of 0.3 on.
     bool comes_to_say(const std::string& text) {
         for (int i = 0; i < 100; ++i) {
             const std::string problem = status().problem;
@@ -61,15 +68,18 @@ struct Operator : Worker {
     }
 
     std::unique_ptr<Store> store;
+    unsigned clients = 0;
     int steps = 0;  // of the last listing
 };
 
-// Writes what version 0.2 leaves of a claim, as far as this version reads it.
+// Writes what version 0.3 leaves of a claim, as far as this version reads it.
 void add_former_key(const RedisServer& server, const std::string& key, const std::string& expires) {
-    server.ask({"INCR", "outrider:generation"});
-    server.ask({"HSET", "outrider:" + digest(key).hex(), "phase", "done", "expires", expires});
+    const std::string name = "outrider:v2:" + digest(key).hex();
+    server.ask({"INCR", "outrider:v2:generation"});
+    server.ask({"HSET", name, "state", "done"});
+    server.ask({"EXPIREAT", name, expires});
 }
-constexpr const char* kIn2100 = "4102444800000000";
+constexpr const char* kIn2100 = "4102488000";  // at noon
 
 void add_foreign_names(const RedisServer& server) {
     server.ask({"EVAL", "for i = 1, 5000 do redis.call('SET', 'cache:' .. i, '') end", "0"});
@@ -96,8 +106,6 @@ TEST(RedisOperator, FindsAKeyInEveryStateByTheClientsKey) {
     admin.run.in_event([&] { admin.client->arrive(second, other, {}, admin.run.loop().now()); });
     ASSERT_TRUE(admin.run.until([&] { return second.results == 1; }));
     EXPECT_EQ(admin.list({{}, "k", {}}), (Ids{digest("k/alice"), digest("k/bob")}));
-    for (const char* name : {"outrider:v2:label:k", "outrider:v2:labels:k"})
-        EXPECT_GT(std::stol(server.ask({"PTTL", name})), 0) << "the index expires with its keys";
 }
 
 TEST(RedisOperator, ResolvesOnlyUnknownKeys) {
@@ -148,16 +156,13 @@ TEST(RedisOperator, AListingTakesStepsAndDropsEvictedKeysFromTheIndex) {
     EXPECT_EQ(admin.status().unknown, 1u);
 }
 
-// The recipe of 0.2 gave these permissions, and two more.
 TEST(RedisOperator, ThePermissionsOfTheRecipeSuffice) {
     const RedisServer server;
-    ASSERT_EQ(
-        server.ask({"ACL",         "SETUSER",  "ada",      "on",           ">pw",          "~outrider:*",
-                    "&outrider:*", "+evalsha", "+eval",    "+script|load", "+hmget",       "+hset",
-                    "+hstrlen",    "+hexists", "+del",     "+incr",        "+set",         "+pexpire",
-                    "+time",       "+get",     "+scan",    "+zadd",        "+zcount",      "+zrangebyscore",
-                    "+zrem",       "+zscan",   "+publish", "+subscribe",   "+unsubscribe", "+info"}),
-        "OK");
+    ASSERT_EQ(server.ask({"ACL",      "SETUSER", "ada",          "on",    ">pw",       "~outrider:*",
+                          "+evalsha", "+eval",   "+script|load", "+get",  "+getrange", "+set",
+                          "+del",     "+exists", "+pttl",        "+sadd", "+srem",     "+sscan",
+                          "+scan",    "+type",   "+hget",        "+hset", "+info"}),
+              "OK");
     add_foreign_names(server);
     add_former_key(server, "expired", "1");
     config::StoreSettings settings = settings_for(server);
@@ -173,7 +178,7 @@ TEST(RedisOperator, ThePermissionsOfTheRecipeSuffice) {
     EXPECT_EQ(admin.list_unknown(), Ids{digest("cut")});
     EXPECT_EQ(admin.errors.value(), 0u);
 
-    server.ask({"ACL", "SETUSER", "ada", "-zadd"});
+    server.ask({"ACL", "SETUSER", "ada", "-sadd"});
     EXPECT_FALSE(admin.claims("forbidden"));
     EXPECT_EQ(admin.inspect("forbidden").phase, KeyPhase::kAbsent);
 }
@@ -186,36 +191,58 @@ TEST(RedisFormerKeys, OneLiveKeyInALargeDatabaseStopsClaimsUntilItIsGone) {
     add_former_key(server, "live", kIn2100);
     server.ask({"SAVE"});
     Operator admin(settings_for(server));
-    EXPECT_TRUE(admin.comes_to_say("at least until 2100-01-01T00:00:00Z"));
+    EXPECT_TRUE(admin.comes_to_say("at least until 2100-01-01T"));
     EXPECT_FALSE(admin.claims("new"));
     EXPECT_FALSE(admin.comes_to_say(""));
     EXPECT_EQ(log.count("at least until"), 1u) << log.text();
     EXPECT_NE(server.ask({"INFO"}).find("rdb_changes_since_last_save:0"), std::string::npos);
-    // A finished search is not repeated while no sidecar of 0.2 claims a key.
-    server.ask({"CONFIG", "RESETSTAT"});
-    admin.status();
-    EXPECT_EQ(server.ask({"INFO", "commandstats"}).find("cmdstat_scan"), std::string::npos);
 
-    server.ask({"DEL", "outrider:" + digest("live").hex()});
+    server.ask({"DEL", "outrider:v2:" + digest("live").hex()});
     EXPECT_TRUE(admin.comes_to_say(""));
     EXPECT_TRUE(admin.claims("new"));
 }
 
-TEST(RedisFormerKeys, ASidecarThatStillRunsIsNoticedAtOnceAndItsKeysCanBeGivenUp) {
+TEST(RedisFormerKeys, AFormerSidecarThatUsesAnEmptiedRedisIsNoticedAndItsKeysCanBeGivenUp) {
     const RedisServer server;
     Operator admin(settings_for(server));
-    TestCall open, retry;
-    admin.asked(open, "open");
+    admin.report("first", Released{});
+    EXPECT_TRUE(admin.status().ok);
+    server.ask({"FLUSHALL"});
     add_former_key(server, "live", kIn2100);
+    EXPECT_TRUE(admin.comes_to_say("`DEL outrider:v2:generation`"));
     EXPECT_FALSE(admin.claims("new"));
-    admin.settle(open, "open", completed_with("x"));
-    EXPECT_NE(admin.asked(retry, "open").as<Replay>(), nullptr);
-    EXPECT_TRUE(admin.comes_to_say("`DEL outrider:generation`"));
-    add_former_key(server, "later", "4133980800000000");
-    EXPECT_TRUE(admin.comes_to_say("until 2101-01-01"));
-    server.ask({"DEL", "outrider:generation"});
+    server.ask({"DEL", "outrider:v2:generation"});
     EXPECT_TRUE(admin.claims("new"));
     EXPECT_TRUE(admin.status().ok);
+    // Version 0.3 sends this command before each claim.
+    EXPECT_TRUE(server.ask({"GET", "outrider:generation"}).starts_with("WRONGTYPE"));
+}
+
+TEST(RedisFormerKeys, AClaimDuringTheSearchPreventsTheConversion) {
+    const RedisServer server;
+    const std::string script(script_text(RedisScript::kConvert));
+    server.ask({"SET", "counter", "2"});
+    EXPECT_NE(server.ask({"EVAL", script, "2", "marker", "counter", "3", "1", "", ""}), "3");
+    EXPECT_EQ(server.ask({"KEYS", "*"}), "counter\n");
+    EXPECT_EQ(server.ask({"EVAL", script, "2", "marker", "counter", "3", "2", "", ""}), "3");
+    EXPECT_EQ(server.ask({"KEYS", "*"}), "marker\n");
+}
+
+TEST(RedisOperator, ManyUnknownKeysAreListedInStepsAndTheirCountIsShared) {
+    const RedisServer server;
+    config::StoreSettings settings = settings_for(server);
+    settings.prefix = "[a*]\\";
+    Operator admin(settings);
+    for (int i = 0; i < 500; ++i)
+        admin.report(std::to_string(i), Aborted{});
+    EXPECT_EQ(admin.list_unknown().size(), 500u);
+    EXPECT_GT(admin.steps, 1);
+    server.ask({"CONFIG", "RESETSTAT"});
+    EXPECT_EQ(admin.status().unknown, 500u);
+    EXPECT_EQ(admin.list({}).size(), 500u);
+    EXPECT_NE(server.ask({"INFO", "commandstats"}).find("cmdstat_set:calls=1,"), std::string::npos);
+    server.ask({"SET", settings.prefix + "v3:unknown", "7"});
+    EXPECT_EQ(admin.status().unknown, 7u);
 }
 
 }  // namespace

@@ -134,8 +134,7 @@ TEST(RedisSentinel, TheStoreFollowsTheMasterThroughAFailover) {
     const auto* replay = worker.asked(duplicate, "k").as<Replay>();
     ASSERT_NE(replay, nullptr) << log.text();
     EXPECT_EQ(replay->response->body, "before");
-    worker.asked(fresh, "new");
-    EXPECT_GT(fresh.owner().generation, first.owner().generation);
+    EXPECT_NE(worker.asked(fresh, "new").as<Forward>(), nullptr);
     EXPECT_NE(log.count("responds again"), 0u) << log.text();
 }
 

@@ -64,7 +64,7 @@ TEST(RedisStore, WhatWasReleasedRunsAgainAndWhatWasCutIsUnknown) {
     worker.settle(worker.asked(a, "k"), "k", Released{});
     EXPECT_EQ(a.settled, Settled::kReleased);
     worker.asked(b, "k");
-    EXPECT_GT(b.owner().generation, a.owner().generation);
+    EXPECT_NE(b.owner().token, a.owner().token);
     worker.settle(b, "k", Aborted{});
     EXPECT_EQ(b.settled, Settled::kUnknown);
     EXPECT_NE(worker.asked(c, "k").as<OutcomeUnknown>(), nullptr);
@@ -113,10 +113,6 @@ TEST(RedisStore, DuplicatesWaitAndGetTheResponseFromOnePoll) {
     for (TestCall& call : waiting)
         other.arrive(call, "k");
     ASSERT_TRUE(other.run.until([&] { return other.shared->waiting == waiting.size(); }));
-    // The subscription is active, and the poll that follows it has its reply.
-    ASSERT_TRUE(
-        other.eventually([&] { return server.ask({"PUBSUB", "CHANNELS", name_in_redis("k")}).size() > 64; }));
-    other.run.settle(50);
     EXPECT_EQ(server.ask({"CONFIG", "RESETSTAT"}), "OK");
     worker.settle(first, "k", completed_with("once"));
     ASSERT_TRUE(other.run.until([&] { return waiting.back().results == 1; }));
@@ -164,10 +160,6 @@ TEST(RedisStore, CopiesWithOtherCredentialsWaitForWhicheverKeyHoldsTheirOperatio
     worker.settle(first, "k/alice", Released{});
     ASSERT_TRUE(worker.run.until([&] { return waiting[0].results == 1; }));
     EXPECT_EQ(worker.shared->waiting, 3u);
-    ASSERT_TRUE(worker.eventually([&] {
-        return server.ask({"PUBSUB", "CHANNELS", "outrider:v2:*"}).find(digest("k/bob").hex()) !=
-               std::string::npos;
-    }));
     worker.settle(waiting[0], "k/bob", completed_with("for bob"));
     ASSERT_TRUE(worker.run.until([&] { return worker.shared->waiting == 0; }));
     EXPECT_NE(waiting[1].as<OtherCredentials>(), nullptr);
@@ -175,13 +167,13 @@ TEST(RedisStore, CopiesWithOtherCredentialsWaitForWhicheverKeyHoldsTheirOperatio
     EXPECT_NE(waiting[3].as<OtherCredentials>(), nullptr);
 }
 
-TEST(RedisStore, AReleaseLeavesNothingButTheCounter) {
+TEST(RedisStore, AReleaseLeavesNothingButTheMarkerOfTheFormat) {
     const RedisServer server;
     Worker worker(settings_for(server));
     TestCall first;
     worker.asked(first, "k");
-    EXPECT_EQ(server.ask({"DBSIZE"}), "5");
-    EXPECT_GT(std::stol(server.ask({"PTTL", "outrider:v2:operation:" + digest("k").hex()})), 0);
+    EXPECT_EQ(server.ask({"DBSIZE"}), "4");
+    EXPECT_GT(std::stol(server.ask({"PTTL", "outrider:v3:{825}o:" + digest("k").hex()})), 0);
     worker.settle(first, "k", Released{});
     EXPECT_EQ(server.ask({"DBSIZE"}), "1");
 }
@@ -318,7 +310,7 @@ TEST(RedisStore, AWindowFromTheResponseFreesTheMemoryOfTheResponseEarly) {
     EXPECT_LE(left, 3600);
 }
 
-TEST(RedisStore, AFreshKeyTakesSixteenCommands) {
+TEST(RedisStore, AFreshKeyTakesNineCommands) {
     const RedisServer server;
     Worker worker(settings_for(server));
     TestCall first;
@@ -326,7 +318,7 @@ TEST(RedisStore, AFreshKeyTakesSixteenCommands) {
     worker.settle(worker.asked(first, "k"), "k", completed_with("x"));
     // The count includes CONFIG RESETSTAT.
     const std::string stats = server.ask({"INFO", "stats"});
-    EXPECT_NE(stats.find("total_commands_processed:17\r"), std::string::npos) << stats;
+    EXPECT_NE(stats.find("total_commands_processed:10\r"), std::string::npos) << stats;
 }
 
 }  // namespace

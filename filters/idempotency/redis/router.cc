@@ -1,0 +1,288 @@
+#include "filters/idempotency/redis/router.h"
+
+#include <algorithm>
+#include <utility>
+
+namespace outrider::idempotency {
+
+using namespace std::chrono_literals;
+
+namespace {
+
+// A former owner names the owner, and the owner may name the target of a migration.
+constexpr unsigned kRedirectsAtOnce = 3;
+constexpr Duration kMovingSlotPoll = 20ms;
+constexpr Duration kRouterMaintenanceInterval = 250ms;
+constexpr Duration kSlotTableLife = 30s;
+// The target of a first migration owns no slot yet.
+constexpr Duration kUnneededLinkLife = 10s;
+constexpr std::size_t kRedisLinksMax = 1024;
+constexpr std::size_t kRedisBatchWindow = 256;
+
+RedisAnswer no_answer_from(const RedisLink& link, CommandFailed failure) {
+    const std::string problem = link.problem();
+    return {.failure = failure, .problem = problem.empty() ? "Redis did not respond in time" : problem};
+}
+
+}  // namespace
+
+RedisRouter::RedisRouter(uv::Loop& loop, RedisShared& shared, Listener& listener)
+    : loop_(loop),
+      shared_(shared),
+      listener_(listener),
+      entry_(std::make_unique<RedisLink>(loop, shared, std::nullopt,
+                                         [this](RedisLink& link) { on_link_changed(link); })),
+      masters_{entry_.get()} {}
+
+bool RedisRouter::ready() const {
+    return std::ranges::any_of(masters_, &RedisLink::ready);
+}
+
+bool RedisRouter::tried() const {
+    return std::ranges::all_of(masters_, &RedisLink::tried);
+}
+
+RedisNames RedisRouter::names() const {
+    const std::string& prefix = shared_.settings.prefix;
+    return {.prefix = prefix, .sharded = !owners_.empty() && !has_hash_tag(prefix)};
+}
+
+void RedisRouter::report(std::uint16_t slot, const Error& error) {
+    owner_of(slot).on_error(RedisError::kOther, error.message);
+}
+
+// ---- The table of slots -----------------------------------------------------------------------------------
+
+RedisLink& RedisRouter::owner_of(std::uint16_t slot) const {
+    return owners_.empty() ? *entry_ : *owners_[slot];
+}
+
+// At the bound, the entry link stands in.
+RedisLink* RedisRouter::link_to(const config::HostPort& server) {
+    auto node = std::ranges::find_if(nodes_, [&](const Node& each) { return each.link->server() == server; });
+    if (node == nodes_.end()) {
+        if (nodes_.size() == kRedisLinksMax) return entry_.get();
+        const auto changed = [this](RedisLink& link) { on_link_changed(link); };
+        node = nodes_.insert(node, {.link = std::make_unique<RedisLink>(loop_, shared_, server, changed)});
+    }
+    node->needed_at = loop_.now();
+    return node->link.get();
+}
+
+void RedisRouter::on_link_changed(RedisLink& link) {
+    if (&link == entry_.get() && link.ready()) {
+        if (link.handshake().cluster()) {
+            owners_.resize(kRedisSlots, entry_.get());
+            loop_.schedule(maintenance_timer_, kRouterMaintenanceInterval);
+            use_table(link.handshake().slots());
+        } else {
+            owners_.clear();
+            has_table_ = false;
+        }
+        find_shards();
+    }
+    listener_.on_links_changed();
+    if (link.ready() && std::ranges::find(masters_, &link) != masters_.end()) listener_.on_master_up();
+}
+
+// A node that has left its cluster knows no slot.
+void RedisRouter::use_table(const RedisSlots& table) {
+    if (table.ranges.empty() || owners_.empty()) return;
+    has_table_ = true;
+    shared_.master.set_nodes(table.nodes);
+    const bool sharded = names().sharded;
+    const std::uint16_t only_slot = hash_slot(shared_.settings.prefix);
+    std::ranges::fill(owners_, entry_.get());
+    for (const RedisSlots::Range& range : table.ranges) {
+        if (sharded) {
+            std::fill(owners_.begin() + range.first, owners_.begin() + range.last + 1, link_to(range.master));
+        } else if (range.first <= only_slot && only_slot <= range.last) {
+            owners_[only_slot] = link_to(range.master);
+        }
+    }
+    find_shards();
+}
+
+void RedisRouter::find_shards() {
+    const std::vector<const RedisLink*> before = std::exchange(masters_, {});
+    shards_.clear();
+    const std::size_t slots = names().sharded ? kRedisSlots : 0;
+    for (std::size_t slot = 0; slot < slots; ++slot) {
+        const RedisLink* const owner = owners_[slot];
+        if (slot != 0 && owner == owners_[slot - 1]) continue;
+        const bool unserved = has_table_ && owner == entry_.get();
+        if (unserved || std::ranges::find(masters_, owner) != masters_.end()) continue;
+        shards_.push_back(static_cast<std::uint16_t>(slot));
+        masters_.push_back(owner);
+    }
+    if (shards_.empty()) {
+        shards_.push_back(hash_slot(shared_.settings.prefix));
+        masters_.push_back(&owner_of(shards_.front()));
+    }
+    if (std::ranges::is_permutation(masters_, before)) return;
+    listener_.on_links_changed();
+    if (ready()) listener_.on_master_up();
+}
+
+void RedisRouter::maintain() {
+    const Instant now = loop_.now();
+    loop_.schedule(maintenance_timer_, kRouterMaintenanceInterval);
+    if (table_is_stale_) find_shards();
+    std::erase_if(nodes_, [&](const Node& node) {
+        return now - node.needed_at > kUnneededLinkLife && node.link->outstanding() == 0 &&
+               std::ranges::find(masters_, node.link.get()) == masters_.end() &&
+               std::ranges::find(owners_, node.link.get()) == owners_.end();
+    });
+    // The entry link may have reached a node that is cut off from the majority.
+    if (cluster_down_ && entry_->ready()) entry_->fail(RedisError::kClusterDown, "CLUSTERDOWN");
+    cluster_down_ = false;
+    if (refreshing_) return;
+    const auto refreshed = [this] { refreshing_ = false; };
+    if (table_is_stale_ || !std::ranges::all_of(masters_, &RedisLink::ready)) {
+        table_is_stale_ = false;
+        refreshing_ = true;
+        refresh(refreshed);
+    } else if (now >= routine_refresh_at_) {
+        routine_refresh_at_ = now + kSlotTableLife;
+        refreshing_ = true;
+        refresh_through(*entry_, refreshed);
+    }
+}
+
+// The nodes take turns, because any of them may be behind.
+void RedisRouter::refresh(const std::function<void()>& done) {
+    std::vector<RedisLink*> links;
+    for (const std::uint16_t slot : shards_) {
+        if (owner_of(slot).ready()) links.push_back(&owner_of(slot));
+    }
+    if (links.empty() || entry_->ready()) links.push_back(entry_.get());
+    ++refreshes_;
+    refresh_through(*links[refreshes_ % links.size()], done);
+}
+
+void RedisRouter::refresh_through(RedisLink& link, const std::function<void()>& done) {
+    const auto on_table = [this, &link, done](const redisReply* reply) {
+        if (reply != nullptr) use_table(read_cluster_slots(*reply, link.server()));
+        if (!has_table_) forget_dead_owners();
+        done();
+    };
+    if (owners_.empty() || !link.submit({.command = redis_command({"CLUSTER", "SLOTS"})}, on_table)) done();
+}
+
+// Without a table, only a redirect can name the successor of a master.
+void RedisRouter::forget_dead_owners() {
+    const auto is_dead = [](const RedisLink* owner) { return owner->tried() && !owner->ready(); };
+    std::ranges::replace_if(owners_, is_dead, entry_.get());
+    find_shards();
+}
+
+// ---- Requests ---------------------------------------------------------------------------------------------
+
+bool RedisRouter::send(RedisRequest request, Done done) {
+    if (!entry_->tried()) return false;
+    const auto routed = std::make_shared<Routed>(
+        Routed{.request = std::move(request),
+               .done = std::move(done),
+               .waits_until = loop_.now() + kMoveTimeouts * shared_.settings.operation_timeout});
+    return dispatch(routed, owner_of(routed->request.slot), false);
+}
+
+void RedisRouter::ask(RedisRequest request, const Done& done) {
+    const RedisLink& owner = owner_of(request.slot);
+    if (send(std::move(request), done)) return;
+    loop_.post(posted_.wrap([done, answer = no_answer_from(owner, {.in_doubt = false})] { done(answer); }));
+}
+
+bool RedisRouter::dispatch(const RoutedRef& routed, RedisLink& link, bool asking) {
+    if (!link.tried()) return wait(routed);
+    if (asking && !link.submit({.command = redis_command({"ASKING"})}, [](const redisReply*) {}))
+        return false;
+    return link.submit(routed->request, [this, routed, &link, asking](const redisReply* reply) {
+        on_reply(routed, link, asking, reply);
+    });
+}
+
+void RedisRouter::on_reply(const RoutedRef& routed, RedisLink& link, bool asking, const redisReply* reply) {
+    if (reply == nullptr) return routed->done(no_answer_from(link, {.in_doubt = true}));
+    RedisRequest& request = routed->request;
+    const std::optional<RedisFailure> error = error_of(*reply);
+    const RedisError kind = error ? error->kind : RedisError::kNone;
+    if (kind == RedisError::kMoving) return follow(routed, read_redirect(*reply, link.server()));
+    if (!error || request.may_be_refused)
+        return routed->done({.reply = reply, .connection = link.connection_id()});
+    if (kind == RedisError::kNoScript && request.script) {
+        send_script_as(request, script_text(*request.script));
+        if (dispatch(routed, link, asking)) return;
+    }
+    if (kind == RedisError::kClusterDown) cluster_down_ = true;
+    link.on_error(kind, error->error);
+    // Redis raises these two errors at any point of a script, and all others before its first write.
+    const bool in_doubt = kind == RedisError::kOther || kind == RedisError::kNotPermitted;
+    routed->done(no_answer_from(link, {.in_doubt = in_doubt, .full = kind == RedisError::kMemoryFull}));
+}
+
+void RedisRouter::follow(const RoutedRef& routed, const std::optional<RedisRedirect>& redirect) {
+    const std::uint16_t slot = routed->request.slot;
+    ++routed->redirects;
+    if (!redirect || routed->redirects > kRedirectsAtOnce) {
+        if (!wait(routed)) routed->done(no_answer_from(owner_of(slot), {.in_doubt = false}));
+        return;
+    }
+    // A server that hides its table may show only now that it belongs to a cluster.
+    owners_.resize(kRedisSlots, entry_.get());
+    if (!maintenance_timer_.scheduled()) loop_.schedule(maintenance_timer_, kRouterMaintenanceInterval);
+    RedisLink& next = *link_to(redirect->server);
+    if (!redirect->asking) {
+        owners_[slot] = &next;
+        table_is_stale_ = true;
+    }
+    if (!dispatch(routed, next, redirect->asking)) routed->done(no_answer_from(next, {.in_doubt = false}));
+}
+
+bool RedisRouter::wait(const RoutedRef& routed) {
+    if (loop_.now() >= routed->waits_until || waiting_.size() >= RedisLink::kOutstandingMax ||
+        waiting_bytes_ >= RedisLink::kOutstandingBytes) {
+        RedisLink& owner = owner_of(routed->request.slot);
+        owner.on_error(owner.tried() ? RedisError::kMoving : RedisError::kSlow, {});
+        return false;
+    }
+    waiting_.push_back(routed);
+    waiting_bytes_ += routed->request.command.size();
+    if (!resend_timer_.scheduled()) loop_.schedule(resend_timer_, kMovingSlotPoll);
+    return true;
+}
+
+void RedisRouter::resend_waiting() {
+    waiting_bytes_ = 0;
+    for (const RoutedRef& routed : std::exchange(waiting_, {})) {
+        routed->redirects = 0;
+        RedisLink& owner = owner_of(routed->request.slot);
+        if (!dispatch(routed, owner, false)) routed->done(no_answer_from(owner, {.in_doubt = false}));
+    }
+}
+
+// ---- Batches ----------------------------------------------------------------------------------------------
+
+struct RedisRouter::RunningBatch {
+    Batch batch;
+    std::size_t sent = 0;
+    std::size_t answered = 0;
+};
+
+void RedisRouter::ask_all(Batch batch) {
+    continue_batch(std::make_shared<RunningBatch>(RunningBatch{.batch = std::move(batch)}));
+}
+
+void RedisRouter::continue_batch(const std::shared_ptr<RunningBatch>& running) {
+    const Batch& batch = running->batch;
+    if (running->answered == batch.count) return batch.done();
+    for (; running->sent < std::min(batch.count, running->answered + kRedisBatchWindow); ++running->sent) {
+        ask(batch.make(running->sent), [this, running, index = running->sent](const RedisAnswer& answer) {
+            ++running->answered;
+            if (!running->batch.take(index, answer)) running->batch.count = running->sent;
+            continue_batch(running);
+        });
+    }
+}
+
+}  // namespace outrider::idempotency

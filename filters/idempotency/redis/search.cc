@@ -1,0 +1,239 @@
+#include "filters/idempotency/redis/search.h"
+
+#include <algorithm>
+#include <memory>
+#include <utility>
+
+#include <fmt/format.h>
+
+#include "base/bytes.h"
+
+namespace outrider::idempotency {
+namespace {
+namespace redis_search {
+
+constexpr std::size_t kSetsPerStep = 128;
+constexpr std::size_t kKeysPerStep = 2000;
+// Both take Redis a few milliseconds: few names match a client's key, and only those are read.
+constexpr std::string_view kScanCount = "200";
+constexpr std::string_view kScanCountForKey = "5000";
+
+constexpr unsigned kAwaitedCountSteps = 40;
+constexpr std::uint64_t kUnsharedCommandsMax = 200;
+// Counting thus takes less than a hundredth of the time of Redis.
+constexpr std::uint64_t kSharedMillisPerCommand = 2;
+constexpr std::uint64_t kSharedMillisMax = 300'000;
+
+bool uses_open_sets(const KeyQuery& query) {
+    return !query.key && (query.phase == KeyPhase::kUnknown || query.phase == KeyPhase::kInFlight);
+}
+
+bool matches(const KeyQuery& query, const PeekedKey& key) {
+    const KeyPhase phase = key.view.phase;
+    return phase != KeyPhase::kAbsent && query.phase.value_or(phase) == phase &&
+           (!query.key || key.state.label.has_key(*query.key));
+}
+
+Error failure_of(const RedisAnswer& answer) {
+    return Error{answer.reply == nullptr ? answer.problem : "Redis sent " + std::string(kRedisNotUnderstood)};
+}
+
+RedisRequest scan_request(const RedisRouter& router, const KeyQuery& query, const RedisCursor& at) {
+    const RedisNames names = router.names();
+    const std::string cursor = std::to_string(at.scan);
+    if (uses_open_sets(query))
+        return key_request({"SSCAN", names.open_set(at.part), cursor, "COUNT", kScanCount});
+    if (!query.key) {
+        return {
+            .command = redis_command({"SCAN", cursor, "MATCH", names.key_pattern({}), "COUNT", kScanCount}),
+            .slot = router.shards()[at.part]};
+    }
+    const std::size_t tag = redis_tag(*query.key);
+    return {.command =
+                redis_command({"SCAN", cursor, "MATCH", names.key_pattern(tag), "COUNT", kScanCountForKey}),
+            .slot = hash_slot(names.open_set(tag))};
+}
+
+struct Scanned {
+    Result<RedisScanPage> page = RedisScanPage{};
+    std::uint64_t connection = 0;
+};
+
+// Takes the pages of consecutive parts, up to the first part that goes on. Moves `cursor` behind them.
+Result<std::vector<RedisKey>> take_pages(const RedisNames& names, const std::vector<Scanned>& pages,
+                                         RedisCursor& cursor) {
+    std::vector<RedisKey> keys;
+    for (const auto& [page, connection] : pages) {
+        if (!page) return page.error();
+        if (cursor.scan != 0 && cursor.connection != connection) {
+            cursor.scan = 0;
+            break;
+        }
+        for (const std::string& name : page->names) {
+            if (const auto key = names.parse_key(name)) keys.push_back(*key);
+        }
+        cursor.scan = page->cursor;
+        cursor.connection = connection;
+        if (cursor.scan != 0) break;
+        ++cursor.part;
+        if (keys.size() >= kKeysPerStep) break;
+    }
+    return keys;
+}
+
+}  // namespace redis_search
+}  // namespace
+
+std::string RedisCursor::text() const {
+    return fmt::format("{}-{}-{}", part, scan, connection);
+}
+
+std::optional<RedisCursor> RedisCursor::parse(std::string_view text) {
+    const std::size_t first = text.find('-');
+    const std::size_t last = text.rfind('-');
+    if (first == last) return std::nullopt;
+    const auto part = parse_scan_cursor(text.substr(0, first));
+    const auto scan = parse_scan_cursor(text.substr(first + 1, last - first - 1));
+    const auto connection = parse_scan_cursor(text.substr(last + 1));
+    if (!part || !scan || !connection) return std::nullopt;
+    return RedisCursor{.part = *part, .scan = *scan, .connection = *connection};
+}
+
+Result<PeekedKey> RedisSearch::peeked(const RedisAnswer& answer, const Digest& id) {
+    auto key = answer.reply != nullptr ? read_peek(*answer.reply, id, loop_.wall()) : std::nullopt;
+    if (!key) return redis_search::failure_of(answer);
+    return std::move(*key);
+}
+
+// A master that is down matters only if no other master has the key.
+void RedisSearch::find(const Digest& id, const std::function<void(Result<PeekedKey>)>& done) {
+    struct Probes {
+        std::optional<RedisKey> found;
+        Result<PeekedKey> otherwise = PeekedKey{};
+    };
+    const auto probes = std::make_shared<Probes>();
+    const auto key_at = [id, first = last_tag_](std::size_t i) {
+        return RedisKey{.tag = (first + i) % kRedisTags, .id = id};
+    };
+    const auto probe = [this, key_at](std::size_t i) {
+        return key_request({"EXISTS", router_.names().key(key_at(i))});
+    };
+    const auto take = [probes, key_at](std::size_t i, const RedisAnswer& answer) {
+        if (answer.reply == nullptr) {
+            probes->otherwise = Error{answer.problem};
+        } else if (integer_of(*answer.reply) == 1) {
+            probes->found = key_at(i);
+        }
+        return !probes->found;
+    };
+    const auto read = [this, probes, id, done] {
+        if (!probes->found) return done(probes->otherwise);
+        last_tag_ = probes->found->tag;
+        router_.ask(peek_request(router_.names(), *probes->found),
+                    [this, id, done](const RedisAnswer& answer) { done(peeked(answer, id)); });
+    };
+    router_.ask_all({.count = kRedisTags, .make = probe, .take = take, .done = read});
+}
+
+// ---- Listings ---------------------------------------------------------------------------------------------
+
+void RedisSearch::list(const KeyQuery& query, const Listed& done) {
+    if (query.key) last_tag_ = redis_tag(*query.key);
+    // No redirect corrects a SCAN that goes to the wrong master.
+    if (query.cursor.empty()) return router_.refresh([this, query, done] { scan(query, {}, done); });
+    const auto from = RedisCursor::parse(query.cursor);
+    if (!from) return done(Error{"the cursor is invalid; start the listing again"});
+    scan(query, *from, done);
+}
+
+void RedisSearch::scan(const KeyQuery& query, const RedisCursor& from, const Listed& done) {
+    const bool sets = redis_search::uses_open_sets(query);
+    const std::size_t shards = query.key ? 1 : router_.shards().size();
+    const std::size_t parts = sets ? router_.names().open_sets() : shards;
+    if (from.part >= parts) return done(Error{"the cluster has changed; start the listing again"});
+    const std::size_t count = sets ? std::min<std::size_t>(redis_search::kSetsPerStep, parts - from.part) : 1;
+    const auto pages = std::make_shared<std::vector<redis_search::Scanned>>(count);
+    const auto make = [this, query, from](std::size_t i) {
+        return redis_search::scan_request(router_, query, i == 0 ? from : RedisCursor{.part = from.part + i});
+    };
+    const auto take = [pages](std::size_t i, const RedisAnswer& answer) {
+        auto page = answer.reply != nullptr ? read_scan_page(*answer.reply) : std::nullopt;
+        if (page) {
+            (*pages)[i] = {.page = std::move(*page), .connection = answer.connection};
+        } else {
+            (*pages)[i].page = redis_search::failure_of(answer);
+        }
+        return true;
+    };
+    const auto read = [=, this] {
+        RedisCursor next = from;
+        const auto keys = redis_search::take_pages(router_.names(), *pages, next);
+        if (!keys) return done(keys.error());
+        if (sets) open_key_commands_ += count + keys->size();
+        read_keys(query, *keys, next.part == parts ? std::string() : next.text(), done);
+    };
+    router_.ask_all({.count = count, .make = make, .take = take, .done = read});
+}
+
+void RedisSearch::read_keys(const KeyQuery& query, const std::vector<RedisKey>& keys,
+                            const std::string& cursor, const Listed& done) {
+    const auto result = std::make_shared<Result<KeyPage>>(KeyPage{.keys = {}, .cursor = cursor});
+    const auto take = [this, query, keys, result](std::size_t i, const RedisAnswer& answer) {
+        Result<PeekedKey> key = peeked(answer, keys[i].id);
+        if (!key) *result = key.error();
+        if (!result->ok()) return false;
+        if (redis_search::matches(query, *key)) result->value().keys.push_back(std::move(key->view));
+        return true;
+    };
+    router_.ask_all({.count = keys.size(),
+                     .make = [this, keys](std::size_t i) { return peek_request(router_.names(), keys[i]); },
+                     .take = take,
+                     .done = [result, done] { done(std::move(*result)); }});
+}
+
+// ---- The count of unknown keys ----------------------------------------------------------------------------
+
+void RedisSearch::count_unknown(Counted done) {
+    awaiting_count_.push_back(std::move(done));
+    if (count_) return;
+    count_ = Count{.commands_before = open_key_commands_};
+    router_.ask(key_request({"GET", router_.names().unknown_count()}), [this](const RedisAnswer& answer) {
+        if (answer.reply == nullptr) return finish_count(std::nullopt);
+        const auto shared = parse_decimal(text_of(*answer.reply));
+        if (shared) return finish_count(shared);
+        count_from(RedisCursor{}.text());
+    });
+}
+
+void RedisSearch::count_from(const std::string& cursor) {
+    list({.phase = KeyPhase::kUnknown, .key = {}, .cursor = cursor}, [this](const Result<KeyPage>& page) {
+        if (!page) return finish_count(std::nullopt);
+        count_->unknown += page->keys.size();
+        ++count_->steps;
+        if (count_->steps > redis_search::kAwaitedCountSteps) report_count();
+        if (!page->cursor.empty()) return count_from(page->cursor);
+        const std::uint64_t commands = open_key_commands_ - count_->commands_before;
+        if (commands > redis_search::kUnsharedCommandsMax) {
+            const std::uint64_t millis =
+                std::min(commands * redis_search::kSharedMillisPerCommand, redis_search::kSharedMillisMax);
+            RedisRequest share = key_request({"SET", router_.names().unknown_count(),
+                                              std::to_string(count_->unknown), "PX", std::to_string(millis)});
+            share.may_be_refused = true;
+            router_.send(std::move(share), [](const RedisAnswer&) {});
+        }
+        finish_count(count_->unknown);
+    });
+}
+
+void RedisSearch::finish_count(std::optional<std::uint64_t> unknown) {
+    count_.reset();
+    last_count_ = unknown;
+    report_count();
+}
+
+void RedisSearch::report_count() {
+    for (const Counted& done : std::exchange(awaiting_count_, {}))
+        done(last_count_);
+}
+
+}  // namespace outrider::idempotency

@@ -1,0 +1,168 @@
+"""A store uses all shards of a Redis Cluster. test_valkey.py runs the same tests against Valkey."""
+import concurrent.futures
+import itertools
+import pathlib
+import re
+
+import pytest
+
+from harness.clock import DEADLINE
+from harness.keyed import assert_replay, keys_command, listed, look, problem_of, store_page
+from harness.pki import ROOT
+from harness.redis_servers import Cluster, Payers, bookings, installed, pay, sidecar_for, slot_of, tag_of
+from harness.resilience import closes, endpoints
+from harness.sidecar import app, wait_until
+
+RECIPE = pathlib.Path(__file__).parents[2] / "docs/recipes/idempotency-redis.md"
+KEYS = [f"order-{number}" for number in range(30)]
+OTHER_SENDER = [("Authorization", "Bearer new")]
+
+
+@pytest.fixture
+def program():
+    if not installed("redis-server"):
+        pytest.skip("no redis-server on this machine")
+    return "redis-server"
+
+
+@pytest.fixture
+def shop():
+    with app() as running:
+        yield running
+        assert set(bookings(running).values()) <= {1}, "a payment was executed twice"
+
+
+def store_at(node, login="", **keys):
+    return {"keys": {"url": f"redis://{login}{node.address}", "accept_loss": True, **keys}}
+
+
+def once_available(sidecar, key, store="keys"):
+    """Retries after 503, as a client does."""
+    responses = []
+    wait_until(lambda: responses.append(pay(sidecar, key, store)) or responses[-1].status != 503, DEADLINE,
+               f"a payment in the store {store}", 0.05)
+    return responses[-1]
+
+
+def stored_keys(node):
+    return len(node.ask("KEYS", "*}k:*"))
+
+
+def refused_scripts(node):
+    stats = node.info("commandstats").get("cmdstat_evalsha", "rejected_calls=0")
+    return int(re.search(r"rejected_calls=(\d+)", stats)[1])
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("denied", ["", "-cluster|slots"])
+def test_each_master_holds_its_keys_and_operators_find_them(program, denied):
+    permissions = re.search(">PASSWORD (.*)", RECIPE.read_text())[1]
+    with Cluster(3, program=program, lines=[f"user ada on >pw {permissions} {denied}"]) as nodes, \
+            endpoints(closes) as (cutting,), \
+            sidecar_for(cutting, store_at(nodes.owner, "ada:pw@")) as sidecar:
+        assert {once_available(sidecar, key).status for key in KEYS} == {502}
+        owners = [nodes.first_owner(tag_of(key)) for key in KEYS]
+        assert all(0 < stored_keys(node) == owners.count(node) for node in nodes.masters)
+        problem_of(pay(sidecar, KEYS[0], fields=OTHER_SENDER), 409, "other-credentials")
+        ids = {entry["key"]: entry["id"] for entry in listed(sidecar, "--state", "unknown")}
+        assert set(ids) == {entry["key"] for entry in listed(sidecar)} == set(KEYS)
+        assert all(look(sidecar, key)["id"] == ids[key] for key in KEYS)
+        assert keys_command(sidecar, "resolve", KEYS[0], ids[KEYS[1]], "--executed").returncode == 0
+        problem_of(pay(sidecar, KEYS[1]), 409, "done")
+        nodes.first_owner("outrider:v3:unknown").ask("DEL", "outrider:v3:unknown")
+        wait_until(lambda: store_page(sidecar).get("unknown") == len(KEYS) - 2, DEADLINE, "the count", 0.1)
+        assert store_page(sidecar)["ok"]
+
+
+@pytest.mark.slow
+def test_a_dead_master_fails_only_its_own_keys(program, shop):
+    with Cluster(3, program=program, lines=["cluster-require-full-coverage no", "appendonly yes"]) as nodes, \
+            sidecar_for(shop, store_at(nodes.owner)) as early:
+        first = {key: once_available(early, key) for key in KEYS}
+        # This master is the only one in the url, and has the marker of the format.
+        nodes.owner.kill()
+        with sidecar_for(shop, store_at(nodes.others[0])) as late:
+            wait_until(lambda: late.admin("/ready").status == 200)
+            for sidecar, key in itertools.product((early, late), KEYS):
+                for sent in key, f"{key}-{sidecar is late}":
+                    dead = nodes.first_owner(tag_of(sent)) is nodes.owner
+                    assert pay(sidecar, sent).status == (503 if dead else 200), sent
+            assert f"{nodes.owner.address} cannot be reached" in store_page(early)["problem"]
+        nodes.owner.start()
+        for key in KEYS:
+            assert_replay(once_available(early, key), first[key])
+
+
+def test_a_slot_on_two_masters_delays_only_its_own_keys(program, shop):
+    with Cluster(2, tag=tag_of("a"), program=program, tls=ROOT.issue("localhost")) as nodes:
+        source, (target,) = nodes.owner, nodes.others
+        # The seed names IP addresses, which the certificate lacks.
+        stores = {"keys": {"url": f"rediss://localhost:{target.port}", "ca": str(ROOT.ca),
+                           "operation_timeout": "10s"},
+                  "hasty": {"url": f"rediss://localhost:1,localhost:{source.port}", "ca": str(ROOT.ca),
+                            "server_name": "localhost", "prefix": "{%s}-" % tag_of("a"),
+                            "operation_timeout": "300ms"}}
+        neighbour = next(key for key in map(str, itertools.count()) if tag_of(key) == tag_of("a"))
+        with sidecar_for(shop, stores) as sidecar, concurrent.futures.ThreadPoolExecutor() as pool:
+            first = once_available(sidecar, "a")
+            assert {once_available(sidecar, key, "hasty").status for key in KEYS} == {200}
+            assert not stored_keys(target), "a hash tag in the prefix keeps a store on one shard"
+
+            # Each master has a part of what a claim reads. A long move is reported.
+            nodes.begin_migration(target)
+            nodes.migrate(target, [name for name in nodes.keys() if "}o:" not in name])
+            refused = [pool.submit(pay, sidecar, key, "hasty", fields)
+                       for key, fields in ((KEYS[0], []), (KEYS[0], OTHER_SENDER), ("new", []))]
+            for response in refused:
+                problem_of(response.result(), 503, "store")
+            sidecar.wait_for_log("is moving a hash slot")
+
+            before = refused_scripts(source)
+            waiting = [pool.submit(pay, sidecar, key, fields=fields)
+                       for key, fields in (("a", []), ("a", OTHER_SENDER), (neighbour, []))]
+            wait_until(lambda: refused_scripts(source) > before + 6, what="repeated scripts")
+            assert {pay(sidecar, key).status for key in "bcdefg"} == {200}
+            assert not any(response.done() for response in waiting)
+            target.ask("SCRIPT", "FLUSH")
+            nodes.end_migration(target)
+            assert_replay(waiting[0].result(), first)
+            problem_of(waiting[1].result(), 409, "other-credentials")
+            assert waiting[2].result().status == 200
+            assert once_available(sidecar, KEYS[0], "hasty").one("idempotent-replayed") == b"true"
+            assert {entry["key"] for entry in listed(sidecar)} == {*"abcdefg", neighbour, *KEYS}
+
+
+@pytest.mark.slow
+def test_no_request_fails_while_a_fourth_master_takes_slots(program, report):
+    tags = [f"{number:03x}" for number in range(16)]
+    with Cluster(3, empty=1, program=program) as nodes, \
+            Payers(store_at(nodes.owner, operation_timeout="10s")["keys"], pause=0.01, tags=tags) as payers:
+        (fourth,) = nodes.empty
+        for tag in tags:
+            payers.wait_for_payments(20)
+            nodes.slot, nodes.owner = slot_of(tag), nodes.first_owner(tag)
+            nodes.begin_migration(fourth)
+            for name in nodes.keys():
+                nodes.migrate(fourth, [name])
+            nodes.end_migration(fourth)
+        payers.wait_for_payments(20)
+        figures = payers.settle()
+        report.append(str(figures))
+        assert not any(figures[what] for what in ("refused at first", "doubled", "without response")), figures
+        assert stored_keys(fourth) == figures["payments"]
+
+
+def test_a_cluster_with_a_live_key_of_0_3_is_refused_until_that_key_is_gone(program, shop):
+    with Cluster(2, program=program) as nodes:
+        former = "outrider:{keys}:v2:" + "a" * 64
+        nodes.owner.ask("INCR", "outrider:{keys}:v2:generation")
+        nodes.owner.ask("HSET", former, "state", "done")
+        nodes.owner.ask("EXPIRE", former, 86400)
+        with sidecar_for(shop, store_at(nodes.others[0])) as sidecar:
+            wait_until(lambda: "`DEL outrider:{keys}:v2:generation`" in sidecar.log(None), what="the refusal")
+            assert {pay(sidecar, key).status for key in KEYS} == {503}
+            assert [node.ask("DBSIZE") for node in (nodes.owner, *nodes.others)] == [2, 0]
+            nodes.owner.ask("DEL", former)
+            wait_until(lambda: store_page(sidecar)["ok"], what="the conversion")
+            assert pay(sidecar, "new").status == 200
+            assert nodes.owner.ask("TYPE", "outrider:{keys}:generation") == "hash"
