@@ -138,12 +138,22 @@ void RedisSearch::find(const Digest& id, const std::function<void(Result<PeekedK
 // ---- Listings ---------------------------------------------------------------------------------------------
 
 void RedisSearch::list(const KeyQuery& query, const Listed& done) {
-    if (query.key) last_tag_ = redis_tag(*query.key);
-    // No redirect corrects a SCAN that goes to the wrong master.
-    if (query.cursor.empty()) return router_.refresh([this, query, done] { scan(query, {}, done); });
+    if (query.cursor.empty()) return begin_listing(query, done);
     const auto from = RedisCursor::parse(query.cursor);
     if (!from) return done(Error{"the cursor is invalid; start the listing again"});
     scan(query, *from, done);
+}
+
+// No redirect corrects a SCAN that goes to the wrong master, so the masters are looked up first.
+void RedisSearch::begin_listing(const KeyQuery& query, const Listed& done) {
+    if (!query.key) return router_.refresh([this, query, done] { scan(query, {}, done); });
+    // A script also waits until a moving slot is on one master again.
+    last_tag_ = redis_tag(*query.key);
+    router_.ask(peek_request(router_.names(), {.tag = last_tag_, .id = {}}),
+                [this, query, done](const RedisAnswer& answer) {
+                    if (answer.reply == nullptr) return done(Error{answer.problem});
+                    scan(query, {}, done);
+                });
 }
 
 void RedisSearch::scan(const KeyQuery& query, const RedisCursor& from, const Listed& done) {

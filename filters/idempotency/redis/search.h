@@ -49,6 +49,7 @@ class RedisSearch {
         unsigned steps = 0;
     };
 
+    void begin_listing(const KeyQuery& query, const Listed& done);
     void scan(const KeyQuery& query, const RedisCursor& from, const Listed& done);
     void read_keys(const KeyQuery& query, const std::vector<RedisKey>& keys, const std::string& cursor,
                    const Listed& done);
