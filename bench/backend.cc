@@ -2,7 +2,7 @@
 //
 //   outrider-bench-backend PORT            listens on 127.0.0.1
 //
-//   GET /SIZE            200 with SIZE bytes ('x'), up to 1 TiB; HEAD as well
+//   GET /SIZE            200 with SIZE bytes, up to 1 TiB; HEAD as well
 //   GET /SIZE/DELAY      the same, DELAY milliseconds after the request was complete
 //   POST, PUT, … /SIZE   the same, once the request's body (Content-Length or chunked) was read
 //   /api/…/SIZE          the same as /SIZE
@@ -20,6 +20,7 @@
 #include <deque>
 #include <memory>
 #include <optional>
+#include <random>
 #include <set>
 #include <string>
 #include <string_view>
@@ -90,7 +91,10 @@ Response make_response(std::string_view status, std::uint64_t length) {
     response.start = make_head(status, length);
     response.head = response.start.size();
     response.end = response.head + length;
-    response.start.append(static_cast<std::size_t>(std::min(length, kBlockBytes)), 'x');
+    // A shared store would compress equal bytes to nothing, and so have less work than its floor.
+    std::minstd_rand random;
+    for (std::uint64_t i = 0; i < std::min(length, kBlockBytes); ++i)
+        response.start.push_back(static_cast<char>(random()));
     return response;
 }
 

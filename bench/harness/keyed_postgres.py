@@ -126,7 +126,7 @@ def measure(session, load, clients):
             before = server.cpu_seconds()
             run()
             used = server.cpu_seconds() - before
-            stored = int(server.sql(f"SELECT count(*) FROM {relation} WHERE body IS NOT NULL"))
+            stored = int(server.sql(f"SELECT count(*) FROM {relation} WHERE length(body) = 1024"))
             if stored < keys:
                 sys.exit(f"bench/idempotency: {name} stored {stored} of {keys} keys in PostgreSQL")
             session.record(NAME, "first use", name, {"keys": stored, "cpu_us": used / stored * 1e6})

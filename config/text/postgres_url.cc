@@ -107,9 +107,11 @@ Error parameter_error(std::string_view query, std::string_view name, unsigned nu
     const bool may_be_secret = !is_word || has("@") || has("pass") || has("secret");
     const std::string which = may_be_secret ? "number " + std::to_string(number) + " after the '?'"
                                             : std::string("`").append(name).append("`");
+    if (libpq_accepts(std::string(name) + "="))
+        return Error{"the parameter " + which + " has a malformed value; write '=' as %3D and '%' as %25"};
     // Without such a parameter, the connection could fall back to plain text.
     const char* const cure =
-        name.starts_with("ssl") ? "replace it with sslmode=verify-full or sslmode=require" : "remove it";
+        name.starts_with("ssl") ? "replace it with sslmode=verify-full, require or disable" : "remove it";
     return Error{"libpq does not accept the parameter " + which + "; " + cure};
 }
 

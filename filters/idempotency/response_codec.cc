@@ -162,10 +162,12 @@ Result<ResponseCodec::Response> ResponseCodec::decode(const Digest& key, std::ui
     if (stored->headers.size() != 2 || (flags & ~(codec::kCompressed | codec::kEncrypted)) != 0)
         return Error{"the response has an unknown format"};
 
-    std::optional<std::string> bytes = stored->body;
+    std::optional<std::string> bytes;
     if ((flags & codec::kEncrypted) != 0) {
         bytes = codec::decrypted(secrets, codec::binding_of(flags, status, key), stored->body);
         if (!bytes) return Error{"none of the store's encryption_keys decrypts the response"};
+    } else {
+        bytes = stored->body;
     }
     if ((flags & codec::kCompressed) != 0) bytes = codec::decompressed(*bytes);
     Response plain = bytes ? codec::response_of(*bytes) : nullptr;

@@ -506,6 +506,22 @@ def test_a_table_of_0_3_keeps_its_keys_and_grants_and_locks_0_3_out(server):
         assert count_unknown(sidecar) == len(listed(sidecar, "unknown")) == 2
 
 
+def test_a_claim_of_0_3_that_waits_for_the_conversion_still_protects_its_request(server):
+    server.sql("CREATE DATABASE overtaken")
+    with contextlib.closing(server.connect(database="overtaken")) as owner, \
+            contextlib.closing(server.connect("sidecar", database="overtaken")) as old, \
+            concurrent.futures.ThreadPoolExecutor(1) as pool:
+        query(owner, DUMP_OF_0_3 + "TRUNCATE outrider.keys")
+        query(owner, SCHEMA.read_text().removesuffix("COMMIT;\n"))
+        key = Key(owner)
+        claim = pool.submit(key.but(connection=old).claim, lease=0)
+        wait_until(lambda: server.sql("SELECT 1 FROM pg_locks WHERE NOT granted"), DEADLINE, "the claim")
+        query(owner, "COMMIT")
+        assert claim.result().result == "claimed"
+        assert (key.claim().result, key.but(caller="bob").claim().result) == ("unknown", "other_credentials")
+        assert count_unknown(owner) == 1
+
+
 def test_the_text_runs_no_code_of_another_role(server):
     server.sql("CREATE DATABASE trap OWNER app")
     server.sql("CREATE SCHEMA outrider; CREATE FUNCTION outrider.version() RETURNS int LANGUAGE plpgsql "

@@ -65,7 +65,7 @@ def entries_read(session, work):
     return after - before
 
 
-def test_behind_an_old_snapshot_no_function_reads_all_dead_rows(session, other):
+def test_behind_an_old_snapshot_no_function_reads_all_dead_keys(session, other):
     def pay():
         key = Key(session, "fence")
         claim = key.claim()
@@ -121,9 +121,10 @@ def test_upkeep_does_not_wait_for_another_sidecars_upkeep(session, other):
     assert query(session, "SELECT outrider.delete_expired(200)") == [(1,)]
 
 
-def test_the_sweep_starts_again_after_the_sequence_was_reset(session):
+@pytest.mark.parametrize("loss", ["ALTER SEQUENCE outrider.generations RESTART", "TRUNCATE outrider.upkeep"])
+def test_the_sweep_starts_again_after_a_partial_copy_of_the_database(session, loss):
     sweep_past_all_keys(session)
-    query(session, "ALTER SEQUENCE outrider.generations RESTART")
+    query(session, loss)
     Key(session).claim(lease=0)
     keep_up(session)
     assert count_unknown(session) == 1

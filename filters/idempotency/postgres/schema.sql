@@ -26,6 +26,8 @@
 BEGIN ISOLATION LEVEL READ COMMITTED;
 SET LOCAL client_min_messages = warning;
 SET LOCAL search_path = pg_catalog, pg_temp;
+-- A conversion may take longer than the application's role allows.
+SET LOCAL statement_timeout = 0;
 
 -- Replicas that apply this text take turns. The numbers spell "outrider"; no key's lock has two numbers.
 DO $$ BEGIN PERFORM pg_advisory_xact_lock(1869968498, 1768187250); END $$;
@@ -122,6 +124,11 @@ BEGIN
     CREATE INDEX keys_by_tag ON outrider.keys (outrider.tag_of(client_key, operation));
     CREATE INDEX keys_not_done ON outrider.keys (generation) WHERE state <> 'done';
     IF converting THEN ANALYZE outrider.keys; END IF;
+    -- After a recent mark, PostgreSQL may withhold a new index until all older writers have ended.
+    IF (SELECT indcheckxmin FROM pg_index WHERE indexrelid = 'outrider.keys_by_tag'::regclass)
+       AND pg_snapshot_xmin(pg_current_snapshot()) < pg_current_xact_id() THEN
+        RAISE WARNING 'claims will be slow until the transactions from before this conversion have ended';
+    END IF;
 
     -- These two tables are explained under "Upkeep".
     CREATE TABLE outrider.stragglers (generation bigint PRIMARY KEY) WITH (vacuum_truncate = false);
@@ -129,7 +136,7 @@ BEGIN
         id            integer PRIMARY KEY DEFAULT 1,  -- the only row
         swept         bigint NOT NULL,                -- a generation
         horizon       bigint NOT NULL,                -- the sweep's next goal
-        claimers      text[] NOT NULL DEFAULT '{}',   -- may commit below the horizon
+        claimers      text[] NOT NULL DEFAULT '{}',   -- open at the horizon
         checked       bigint NOT NULL DEFAULT 0,      -- the last straggler checked
         deleted_until timestamptz NOT NULL DEFAULT '-infinity'
     ) WITH (vacuum_truncate = false);
@@ -452,6 +459,11 @@ DECLARE
 BEGIN
     IF NOT outrider.try_lock_upkeep() THEN RETURN false; END IF;
     SELECT * INTO old FROM outrider.upkeep WHERE id = 1;
+    -- A dump without data loses the row.
+    IF NOT FOUND THEN
+        INSERT INTO outrider.upkeep (swept, horizon) VALUES (0, 0);
+        RETURN true;
+    END IF;
     SELECT last_value INTO newest FROM outrider.generations;
     -- Logical replication copies the tables, but not the sequence.
     IF newest <= old.horizon THEN
@@ -483,7 +495,7 @@ BEGIN
     RETURN true;
 END $$;
 
--- Returns keys that are not done, among them the first `rows_max` above the generation `after`.
+-- Returns the first keys above the generation `after` that are not done: up to twice `rows_max`, in no order.
 -- Without OFFSET 0, a join could read all of keys_not_done.
 CREATE OR REPLACE FUNCTION outrider.open_keys(after bigint, rows_max integer) RETURNS SETOF outrider.keys
 LANGUAGE sql STABLE AS $$
@@ -528,6 +540,7 @@ BEGIN
     -- A key may have been claimed again before its lock was taken.
     DELETE FROM outrider.keys k WHERE k.id = ANY (locked) AND outrider.state_of(k) = 'absent';
     GET DIAGNOSTICS deleted = ROW_COUNT;
+    -- This scan does read dead rows, but those of renewals are tiny and lie side by side.
     DELETE FROM outrider.renewals WHERE ctid = ANY (ARRAY(
         SELECT r.ctid FROM outrider.renewals r WHERE r.lease_end <= outrider.clock()
             ORDER BY r.lease_end LIMIT rows_max FOR UPDATE SKIP LOCKED));
@@ -571,7 +584,7 @@ DECLARE
 BEGIN
     after := coalesce(after, '');
     IF by_generation THEN
-        -- This cursor has the size of an id, and begins with a generation.
+        -- This cursor has the size of an id, and begins with a generation. lock_of() reads those eight bytes.
         OPEN candidates FOR SELECT * FROM outrider.open_keys(outrider.lock_of(after), rows_max) k
             ORDER BY k.generation LIMIT rows_max;
     ELSIF client_key IS NULL THEN

@@ -59,6 +59,7 @@ TEST(PostgresUrl, RefusesAMalformedStringWithoutQuotingIt) {
         {"postgres://me:sesame@db/shop?ssl=require", "`ssl`; replace it with sslmode="},
         {"postgres://db/shop?password=open&sesame=1", "number 2 after"},
         {"postgres://me:1/open?sesame=1@db/shop", "number 1 after"},
+        {"postgres://db/shop?options=endpoint=sesame", "`options` has a malformed value"},
         {"password=open sesame=1", "does not know"}};
     for (const auto& [text, words] : cases) {
         const Result<PostgresUrl> url = parse_postgres_url(text);
