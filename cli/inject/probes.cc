@@ -14,7 +14,7 @@ ProbeSpec read_probe(const Json& probe) {
     };
     ProbeSpec check;
     std::ranges::transform(items_of(at(probe, "exec", "command")), std::back_inserter(check.command),
-                           text_of);
+                           text_of<Json>);
     check.delay = std::chrono::seconds(number_of(at(probe, "initialDelaySeconds")));
     check.port = value(at(network_action(probe), "port"), 0, 65535);
     check.timeout = std::chrono::seconds(value(at(probe, "timeoutSeconds"), 1, 3600));
