@@ -44,8 +44,6 @@ void fit_stores(Settings& settings, std::optional<Bytes> memory_limit, Diagnosti
         } else {
             store.max_memory = share(store.max_memory, memory_limit, 2 * count);
         }
-        if (store.kind == StoreKind::kLog && !diagnostics.located(path + ".segment_bytes"))
-            store.segment_bytes = share(store.segment_bytes, memory_limit, 8);
         total.value += store.max_memory.value;
     }
     if (given.empty() || total.value <= memory_limit->value / 4 * 3) return;

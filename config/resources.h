@@ -20,8 +20,7 @@ Bytes budget_bytes_max(unsigned workers, std::optional<Bytes> memory_limit);
 // Bounds the access-log lines that wait for a slow reader.
 Bytes access_log_bytes_max(std::optional<Bytes> memory_limit);
 
-// Lowers each max_memory and segment_bytes that the file does not set. Warns if the stores may still outgrow
-// the limit.
+// Lowers each max_memory that the file does not set. Warns if the stores may still outgrow the limit.
 void fit_stores(Settings& settings, std::optional<Bytes> memory_limit, Diagnostics& diagnostics);
 
 // Lowers the default of control.max_store. A node needs twice its store, and more while it loads a snapshot.

@@ -27,11 +27,23 @@ std::uint32_t header_check(const char* record, std::uint64_t seed) {
     return static_cast<std::uint32_t>(XXH3_64bits_withSeed(record + 4, kRecordHeaderBytes - 4, seed));
 }
 
+// One wrong bit in the version is damage, if the check was made for a known version.
+bool has_flipped_version(const char* header, std::uint32_t version_max) {
+    std::string restored(header, kSegmentHeaderBytes - 8);
+    for (std::uint32_t known = kFormatVersion; known <= version_max; ++known) {
+        store_little<std::uint32_t>(&restored[8], known);
+        if (std::has_single_bit(load_little<std::uint32_t>(header + 8) ^ known) &&
+            XXH3_64bits(restored.data(), restored.size()) == load_little<std::uint64_t>(header + 40))
+            return true;
+    }
+    return false;
+}
+
 }  // namespace
 
 void encode(SegmentHeader& header, char* out) {
     std::memcpy(out, kMagic.data(), kMagic.size());
-    store_little<std::uint32_t>(out + 8, kFormatVersion);
+    store_little<std::uint32_t>(out + 8, header.version);
     store_little<std::uint32_t>(out + 12, 0);
     store_little<std::uint64_t>(out + 16, header.log_id);
     store_little<std::uint64_t>(out + 24, header.segment_id);
@@ -40,7 +52,7 @@ void encode(SegmentHeader& header, char* out) {
     store_little<std::uint64_t>(out + 40, header.check);
 }
 
-Result<SegmentHeader> decode_segment_header(std::string_view segment) {
+Result<SegmentHeader> decode_segment_header(std::string_view segment, std::uint32_t version_max) {
     if (segment.size() < kSegmentHeaderBytes)
         return Error{"the segment's header is cut", Error::Code::kDamaged};
     const char* in = segment.data();
@@ -48,18 +60,14 @@ Result<SegmentHeader> decode_segment_header(std::string_view segment) {
         return Error{"this is not a write-ahead log's segment", Error::Code::kDamaged};
     // Before the check: another version may check itself in another way.
     const auto version = load_little<std::uint32_t>(in + 8);
-    std::string restored(in, kSegmentHeaderBytes - 8);
-    store_little<std::uint32_t>(&restored[8], kFormatVersion);
-    // One wrong bit in the version is damage, if the check was made for this version.
-    const bool flipped = std::has_single_bit(version ^ kFormatVersion) &&
-                         XXH3_64bits(restored.data(), restored.size()) == load_little<std::uint64_t>(in + 40);
-    if (version != kFormatVersion && !flipped) {
+    if ((version < kFormatVersion || version > version_max) && !has_flipped_version(in, version_max)) {
         return Error{
             fmt::format("the segment has format version {}; this version of outrider reads version {}. "
                         "Start the version of outrider that wrote the segment",
-                        version, kFormatVersion)};
+                        version, version_max)};
     }
     SegmentHeader header;
+    header.version = version;
     header.log_id = load_little<std::uint64_t>(in + 16);
     header.segment_id = load_little<std::uint64_t>(in + 24);
     header.first_index.value = load_little<std::uint64_t>(in + 32);

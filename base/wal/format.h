@@ -8,7 +8,7 @@
 //
 // Segment header, 48 bytes
 //    0   8  magic: "OUTRWAL\n"
-//    8   4  format version: 1
+//    8   4  format version: 1, or the higher one that the log's user has chosen (WalOptions)
 //   12   4  zero
 //   16   8  log id: random, the same in every segment of a log; it detects a segment of another log
 //   24   8  segment id: random, new for every file; it detects stale bytes of an earlier file
@@ -75,6 +75,7 @@ struct SegmentHeader {
     std::uint64_t segment_id = 0;
     Index first_index;
     std::uint64_t check = 0;  // set by encode() and decode_segment_header()
+    std::uint32_t version = kFormatVersion;
 };
 
 // A whole record as it lies in a segment; payload points into the segment's bytes.
@@ -94,7 +95,8 @@ constexpr std::size_t record_bytes(std::size_t payload_bytes) {
 void encode(SegmentHeader& header, char* out);
 
 // The error names what is wrong with the bytes, without the file's name.
-Result<SegmentHeader> decode_segment_header(std::string_view segment);
+Result<SegmentHeader> decode_segment_header(std::string_view segment,
+                                            std::uint32_t version_max = kFormatVersion);
 
 // Returns what a damaged header must have been, as far as its records need it; the ids are 0. Fails unless
 // the first record confirms the seed. A client might know any other seed, such as that of a zeroed header.

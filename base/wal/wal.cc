@@ -181,7 +181,10 @@ Result<void> Wal::create_segment(Index first_index) {
     const std::string temporary = name + std::string(kTemporarySuffix);
     FileSystem::Opened opened = files_.open(temporary, FileSystem::OpenMode::kCreate);
     if (opened.error) return error("create", name, opened.error);
-    SegmentHeader header{.log_id = log_id_, .segment_id = files_.random(), .first_index = first_index};
+    SegmentHeader header{.log_id = log_id_,
+                         .segment_id = files_.random(),
+                         .first_index = first_index,
+                         .version = options_.version};
     std::uint64_t size = 0;
     auto written = write_header(*opened.file, header, size);
     if (written) {

@@ -66,6 +66,9 @@ struct WalOptions {
     bool skip_damage = false;
     // If true, open() delivers the records and changes no file. The caller must not append.
     bool read_only = false;
+    // A user raises the version to lock older programs out. open() reads segments up to this version, and
+    // makes sure that the last segment has this version.
+    std::uint32_t version = kFormatVersion;
 };
 
 // Holds a record to append. The user defines `type`.
@@ -134,6 +137,9 @@ class Wal {
     // After an error with failed() false, some segments remain and the call may be retried.
     Result<void> release(Index before);
 
+    // Replaces options.segment_bytes from the next append() on.
+    void set_segment_bytes(std::uint64_t bytes);
+
     Index first_index() const { return segments_.front().first_index; }
     Index next_index() const { return next_index_; }
     // Returns the first index of the segment that follows the one with `index`, or nullopt for the last.
@@ -194,7 +200,7 @@ class Wal {
 
     FileSystem& files_;
     const std::string directory_;
-    const WalOptions options_;
+    WalOptions options_;
     std::unique_ptr<FileLock> lock_;
     // Segments are ordered by index, and the last one is active. An open log has at least one.
     std::deque<Segment> segments_;

@@ -41,6 +41,11 @@ Result<std::unique_ptr<Wal>> Wal::open(FileSystem& files, const std::string& dir
     return log;
 }
 
+void Wal::set_segment_bytes(std::uint64_t bytes) {
+    options_.segment_bytes = bytes;
+    options_ = within_limits(options_);
+}
+
 Result<void> Wal::list_segments(std::vector<std::string>& leftovers) {
     std::vector<std::string> names;
     if (const IoError failure = files_.list(directory_, names)) return error("read", directory_, failure);
@@ -84,7 +89,11 @@ Result<void> Wal::recover(const OnEntry& on_entry, const OnEnd& on_end) {
     if (segments_.back().damaged) return create_segment(next_index_);
     // The last owner may have ended between giving a segment its name and syncing the directory.
     if (const IoError failure = files_.sync_directory(directory_)) return error("sync", directory_, failure);
-    return {};
+    if (header_.version == options_.version) return {};
+    if (!last_segment_empty()) return rotate();
+    // The new segment has the name of the empty one, and replaces that file.
+    segments_.pop_back();
+    return create_segment(next_index_);
 }
 
 Result<SegmentReader::Step> Wal::read_segment(std::size_t position, std::string_view bytes,
@@ -98,7 +107,7 @@ Result<SegmentReader::Step> Wal::read_segment(std::size_t position, std::string_
     // Indexes that were skipped at a damaged end are an upper bound.
     if (position > 0 && segments_[position - 1].damaged) next_index_ = segment.first_index;
 
-    const Result<SegmentHeader> header = decode_segment_header(bytes);
+    const Result<SegmentHeader> header = decode_segment_header(bytes, options_.version);
     if (header) {
         if (auto placed = check_place(position, *header); !placed) return placed.error();
         header_ = *header;

@@ -164,7 +164,7 @@ void refuse_foreign(TableReader& table, StoreKind kind) {
         }
     };
     if (is_shared(kind)) refuse("\"memory\" or \"log\"", {"max_memory"});
-    if (kind != StoreKind::kLog) refuse("\"log\"", {"path", "sync", "segment_bytes"});
+    if (kind != StoreKind::kLog) refuse("\"log\"", {"path", "sync", "max_disk"});
     if (!is_shared(kind))
         refuse("\"redis\" or \"postgres\"", {"url", "password_file", "operation_timeout", "connect_timeout"});
     if (kind != StoreKind::kPostgres) refuse("\"postgres\"", {"max_connections"});

@@ -15,6 +15,8 @@ namespace {
 
 // A store must have room for several responses.
 constexpr std::uint64_t kResponsesMin = 4;
+// A log keeps max_disk only if a response fits into one of its files.
+constexpr std::uint64_t kLoggedResponsesMin = 64;
 // A log record is below 16 MiB (base/wal/format.h). 1 MiB is left for the response's headers.
 constexpr Bytes kLoggedResponseMax{15 << 20};
 
@@ -42,6 +44,11 @@ void check_response_fits(const IdempotencySettings& s, const StoreSettings& stor
     } else if (store.kind == StoreKind::kLog && s.max_response > kLoggedResponseMax) {
         diagnostics.error(key, size + " with its headers does not fit into a record of " + path_of(store) +
                                    " (kind = \"log\"): at most " + outrider::to_string(kLoggedResponseMax));
+    } else if (store.max_disk.value != 0 &&
+               s.max_response.value > store.max_disk.value / kLoggedResponsesMin) {
+        diagnostics.error(key, size + " is above a 64th of max_disk of " + path_of(store) + " (" +
+                                   outrider::to_string(store.max_disk) +
+                                   "): raise max_disk, or lower max_response");
     }
 }
 

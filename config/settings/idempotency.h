@@ -163,7 +163,7 @@ inline void describe(FieldVisitor& v, IdempotencySettings& s) {
     v.field("max_response", s.max_response, {Bytes{0}, Bytes{16 * kMiB}},
             {.doc = "The largest response body that is stored. A larger one is forwarded but not stored: "
                     "retries get 409, which says that the request completed. At most a quarter of the "
-                    "store's `max_memory`, and 15MiB with `kind = \"log\"`."});
+                    "store's `max_memory`, and with `kind = \"log\"` 15MiB and a 64th of `max_disk`."});
     v.field(
         "on_store_error", s.on_store_error, kOnStoreErrors,
         {.doc = "When the store fails or is full: with `reject` requests get 503. With `forward` they are "
@@ -215,7 +215,7 @@ struct StoreSettings {
     std::uint32_t max_waiting = 10000;
     std::string path;
     SyncMode sync = SyncMode::kGroup;
-    Bytes segment_bytes{64 << 20};
+    Bytes max_disk{};  // 0: not set
     RedisUrl url;
     PostgresUrl postgres_url;
     Duration operation_timeout = 1s;
@@ -327,21 +327,22 @@ inline void describe(FieldVisitor& v, StoreSettings& s) {
              "share this wait. `none` does not wait: this is faster, but **the newest keys are lost** when "
              "the machine crashes (a warning says so). A crash of the sidecar alone never loses keys."});
     v.field(
-        "segment_bytes", s.segment_bytes, {Bytes{kMiB}, Bytes{kGiB}},
-        {.shown = log,
+        "max_disk", s.max_disk, {Bytes{16 * kMiB}, Bytes{1024 * kGiB}},
+        {.unset = "half of the room that would be free without the store",
+         .shown = log,
          .doc =
-             "Only `log`: the size of one file of the log. A file is deleted when all its keys have expired, "
-             "so smaller files free the disk sooner. A file also ends at a quarter of `max_memory`, and "
-             "after a 24th of the longest `window`. The default is at most an eighth of the memory limit."});
+             "Only `log`: the most that the folder takes. **Set it on an `emptyDir`**, whose limit the store "
+             "cannot see. A full store gives up its oldest responses, whose retries then get 409. When keys "
+             "alone fill it, `on_store_error` decides about new keys until old ones expire."});
     v.field(
         "max_memory", s.max_memory, {Bytes{kMiB}, Bytes{1024 * kGiB}},
         {.shown = !shared,
-         .doc = "Only `memory` and `log`: the memory for all keys and responses. The default is lower "
-                "[under a memory limit](../explanations/limits.md#memory-limits). A full store gives up its "
-                "largest responses, whose retries then get 409. When keys alone fill it, "
-                "`on_store_error` decides about new keys until old ones expire. You need the rate of "
-                "requests with a key × `window` × (the size of a response + 600 bytes), and at least "
-                "four times the largest `max_response` of the store's routes."});
+         .doc =
+             "Only `memory` and `log`: the memory of the store. `memory` holds all keys and responses in it, "
+             "and `log` an index and the newest keys. The default is lower "
+             "[under a memory limit](../explanations/limits.md#memory-limits). See "
+             "[how much a store needs](../recipes/idempotency-keys.md#how-much-room-a-store-needs), "
+             "and what a full store gives up."});
     v.field("max_waiting", s.max_waiting, {0, 1'000'000},
             {.doc = "How many retries may wait for a first request (`in_flight = \"wait\"`), in the whole "
                     "process. A further one gets 409 at once."});

@@ -52,6 +52,7 @@ constexpr Removed kRemoved[] = {
      "was removed; delete the key. To try a new version, give it a weight in clusters"},
     {"route", "collapse", "", "was removed; delete the key. To share equal reads, put a cache in front"},
     {"idempotency", "syntax", "", "was removed; delete the key. Quoted and unquoted keys are both valid"},
+    {"store", "segment_bytes", "", "was removed; delete the key. To bound the folder, set max_disk"},
     {"cluster", "balance", "ring-hash", "\"ring-hash\" was removed; write \"maglev\", and keep hash_key"},
     {"cluster", "discover",
      "dns-srv:", "SRV discovery was removed; write \"dns:NAME:PORT\", or list endpoints"},
@@ -61,6 +62,8 @@ constexpr Removed kRemoved[] = {
 // "route[2].idempotency", and its last part names the table.
 std::optional<std::string_view> removal_advice(std::string_view path, std::string_view key,
                                                std::string_view value = {}) {
+    // The last part of a store's path is a name that the user chose.
+    if (path.starts_with("store.")) path = "store";
     if (path.ends_with(']')) path = path.substr(0, path.rfind('['));
     if (const std::size_t dot = path.rfind('.'); dot != std::string_view::npos) path.remove_prefix(dot + 1);
     for (const Removed& removed : kRemoved) {

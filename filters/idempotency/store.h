@@ -104,6 +104,15 @@ struct KeyPage {
     std::string cursor;  // empty after the last step
 };
 
+// At its present rate a local store cannot keep all keys and responses for their window.
+struct Shortage {
+    bool of_disk = false;  // else of memory
+    Duration full_in{};    // 0: full already
+    std::uint64_t used_bytes = 0;
+    std::uint64_t limit_bytes = 0;
+    std::uint64_t needed_bytes = 0;
+};
+
 struct StoreStatus {
     std::string kind;  // memory | log | redis | postgres
     bool ok = true;
@@ -128,6 +137,13 @@ struct StoreStatus {
     // These describe the file system of a log, with all its other files. Both are 0 if it reports no size.
     std::uint64_t volume_bytes = 0;
     std::uint64_t volume_bytes_max = 0;
+    std::uint64_t disk_bytes_max = 0;  // log
+    // A local store that works has no room for new keys. `problem` says why.
+    bool full = false;
+    std::optional<Shortage> shortage;
+    // A full store has given up responses or keys within their window. It still has all that are younger.
+    std::optional<Duration> responses_kept_for;
+    std::optional<Duration> keys_kept_for;  // memory
 };
 
 // The store's own threads write these metrics, and a scrape reads them.

@@ -158,9 +158,9 @@ def test_a_store_in_memory_that_is_full(policy):
     with StoreKind("memory", max_memory="1MiB") as store, endpoints(numbered()) as (app,), \
             sidecar_with(store, keyed_body(app.port, {"on_store_error": policy})) as sidecar:
         keys = post_until_store_fails(sidecar)
-        first = post(sidecar, keys[0])
-        assert (first.body, first.one("idempotent-replayed")) == (b"execution 1", b"true"), \
-               "what it has it gives"
+        problem_of(post(sidecar, keys[0]), 409, "done")
+        assert post(sidecar, keys[-100]).one("idempotent-replayed") == b"true", "the newest responses stay"
+        sidecar.wait_for_log("new keys are refused")
         key = fresh_key()
         response = post(sidecar, key)
         if policy == "reject":
@@ -179,10 +179,12 @@ def test_responses_beyond_the_memory_are_not_kept_but_their_keys_are():
     # Nine of these responses fit, and leave about 50 kB for the other keys.
     with StoreKind("memory", max_memory="1MiB") as store, endpoints(numbered(110_000)) as (app,), \
             sidecar_with(store, keyed_body(app.port, {"max_response": "128KiB"})) as sidecar:
-        for _ in range(30):
-            first = post(sidecar, key := fresh_key())
+        keys = [fresh_key() for _ in range(30)]
+        for key in keys:
+            first = post(sidecar, key)
             assert first.status == 200 and first.body.endswith(b".")
-        problem_of(post(sidecar, key), 409, "done")
+        problem_of(post(sidecar, keys[0]), 409, "done")
+        assert_replay(post(sidecar, keys[-1]), first)
         assert heads(app) == 30
         assert store_page(sidecar)["memory_bytes"] <= 1 << 20
 
@@ -193,8 +195,61 @@ def test_a_flood_of_responses_stops_no_new_key(kind):
             sidecar_with(store, keyed_body(app.port)) as sidecar:
         keys = [fresh_key() for _ in range(150)]
         assert {post(sidecar, key).status for key in keys} == {200}
-        assert {post(sidecar, key).status for key in keys} == {200, 409}
+        assert {post(sidecar, key).status for key in keys} == ({200} if kind == "log" else {200, 409})
         assert heads(app) == len(keys)
+
+
+def alert_with(sidecar, text):
+    return wait_until(lambda: [one for one in sidecar.json("/overview")["alerts"] if text in one["what"]],
+                      DEADLINE, f"an alert with '{text}'")[0]
+
+
+def test_a_log_announces_that_it_fills_up_and_then_gives_up_its_oldest_responses():
+    with StoreKind("log", movable_clock=True, max_disk="16MiB") as store, \
+         endpoints(numbered(200_000)) as (app,), sidecar_with(store, keyed_body(app.port)) as sidecar:
+        keys = [fresh_key() for _ in range(100)]
+        assert {post(sidecar, key).status for key in keys[:20]} == {200}
+        store.pass_time(60)
+        assert "at this rate the store is full in" in store_page(sidecar)["forecast"]
+        assert not alert_with(sidecar, "B for its window")["failing"]
+        responses = {key: post(sidecar, key) for key in keys[20:]}
+        sidecar.wait_for_log("max_disk is full")
+        store.pass_time(5)
+        assert not alert_with(sidecar, "keeps responses for only")["failing"]
+        sidecar.kill()
+        assert sum(file.stat().st_size for file in store.directory.iterdir()) <= 16 << 20
+        start_again(sidecar)
+        problem_of(post(sidecar, keys[0]), 409, "done")
+        for key in keys[-40:]:
+            assert_replay(post(sidecar, key), responses[key])
+        assert state_of(sidecar, keys[0]) == "done"
+        assert {entry["key"] for entry in listed(sidecar)} >= set(keys)
+        assert heads(app) == len(keys)
+
+
+@pytest.mark.slow
+def test_a_full_store_in_memory_refuses_keys_and_later_names_the_window_that_remains():
+    with StoreKind("memory", movable_clock=True, max_memory="1MiB") as store, \
+         endpoints(numbered()) as (app,), sidecar_with(store, keyed_body(app.port)) as sidecar:
+        post_until_store_fails(sidecar)
+        store.pass_time(5)
+        assert alert_with(sidecar, "refuses new keys")["failing"]
+        store.pass_time(3 * 3600)
+        assert post(sidecar, fresh_key()).status == 200
+        store.pass_time(5)
+        assert "executed again" in alert_with(sidecar, "keeps keys for only 3 hours")["action"]
+
+
+def test_only_requests_with_a_key_wait_for_the_index():
+    with StoreKind("log") as store, endpoints(numbered()) as (app,):
+        # The store's thread cannot open this index until the pipe has a writer.
+        index = store.directory / "0000000000000001.index"
+        os.mkfifo(index)
+        with Sidecar(keyed_body(app.port) + store.table()) as sidecar, posted(sidecar, fresh_key()) as client:
+            assert sidecar.admin("/live").status == 200
+            assert post(sidecar).body == b"execution 1"
+            with open(index, "r+b", buffering=0):
+                assert client.response().body == b"execution 2"
 
 
 def outcomes(sidecar):

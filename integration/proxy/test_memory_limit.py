@@ -27,10 +27,10 @@ def pay(client, key):
 
 
 def fill(sidecar):
-    """Returns how many responses the store has taken."""
+    """Returns how many responses the store has taken when it gives up the first one."""
     with sidecar.client() as client:
         for key in range(1000):
-            if pay(client, key).status != 200 or pay(client, key).status != 200:
+            if pay(client, key).status != 200 or pay(client, 0).status != 200:
                 return key
     raise AssertionError("the store is never full")
 
@@ -48,17 +48,14 @@ def test_a_reload_that_would_shrink_an_open_store_says_so(limited):
         assert status != 200 and "max_memory would go from 32MiB to 16MiB" in str(page)
 
 
-def test_a_log_that_no_longer_fits_names_the_limit_and_loses_no_key(limited):
+def test_a_log_holds_more_than_the_limit_and_loses_nothing_under_a_lower_one(limited):
     if is_sanitized():
         pytest.skip(not_applicable("a sanitizer's own memory counts against the limit"))
-    with limited(64, "log") as sidecar:
-        stored = fill(sidecar)
-    with pytest.raises(RuntimeError, match="does not fit into the memory limit of 32MiB"):
-        limited(32, "log", max_memory="32MiB").start()
-    for limit in 64, 60:
-        with limited(limit, "log") as sidecar, sidecar.client() as client:
-            responses = [pay(client, key) for key in range(stored)]
-            replayed = [one for one in responses if one.status != 409]
-            assert all(one.one("idempotent-replayed") == b"true" for one in replayed)
-            # The lower limit costs some responses, but no key.
-            assert len(replayed) > 0.9 * stored and (len(replayed) < stored) == (limit == 60)
+    keys = range(80 * MIB // len(BODY))
+    with limited(64, "log") as sidecar, sidecar.client() as client:
+        assert {pay(client, key).status for key in keys} == {200}
+        assert peak_memory(sidecar) < 64 * MIB
+    with pytest.raises(RuntimeError, match="does not fit into the memory limit of 2MiB"):
+        limited(2, "log").start()
+    with limited(48, "log") as sidecar, sidecar.client() as client:
+        assert {pay(client, key).one("idempotent-replayed") for key in keys} == {b"true"}

@@ -433,6 +433,34 @@ void check_gossip(std::vector<Alert>& out, const Gossip& gossip) {
     }
 }
 
+void check_room(std::vector<Alert>& out, const StoreReport& store) {
+    const idempotency::StoreStatus& status = store.status;
+    const std::string advice =
+        status.kind == "log" ? "Raise max_disk, enlarge the disk, or shorten the routes' window."
+                             : "Raise max_memory, shorten the routes' window, or keep the keys on a disk.";
+    if (status.keys_kept_for) {
+        out.push_back({.id = "window " + store.name,
+                       .what = "Store " + store.name + " is full, and keeps keys for only " +
+                               rough_duration(*status.keys_kept_for),
+                       .action = "A later retry is executed again. " + advice});
+    }
+    if (status.responses_kept_for) {
+        out.push_back({.id = "responses " + store.name,
+                       .what = "Store " + store.name + " is full, and keeps responses for only " +
+                               rough_duration(*status.responses_kept_for),
+                       .action = "A later retry gets 409 instead of its response. " + advice});
+    }
+    // A short burst into an empty store is no reason for an alert.
+    constexpr std::uint64_t kForecastFromPercent = 5;
+    const auto& shortage = status.shortage;
+    if (shortage && 100 * shortage->used_bytes >= kForecastFromPercent * shortage->limit_bytes) {
+        const bool of_index = status.kind == "log" && !shortage->of_disk;
+        out.push_back({.id = "forecast " + store.name,
+                       .what = "Store " + store.name + ": " + forecast_text(*shortage),
+                       .action = of_index ? "Raise max_memory, or shorten the routes' window." : advice});
+    }
+}
+
 void check_store(std::vector<Alert>& out, const StoreReport& store) {
     const std::string& name = store.name;
     const idempotency::StoreStatus& status = store.status;
@@ -440,7 +468,7 @@ void check_store(std::vector<Alert>& out, const StoreReport& store) {
         out.push_back(
             {"store " + name,
              true,
-             "Store " + name + " does not work",
+             "Store " + name + (status.full ? " is full, and refuses new keys" : " does not work"),
              "Requests with an idempotency key are refused, or run unprotected, until it works again.",
              {status.problem}});
     }
@@ -449,7 +477,7 @@ void check_store(std::vector<Alert>& out, const StoreReport& store) {
             {"damaged " + name, false, "Store " + name + " may have lost keys: its log is damaged",
              "Each lost record belongs to one key, whose retry may be executed again or get 409. Check "
              "the disk, and look for duplicates in the application. Then delete the *.damaged files, "
-             "which hold responses; that ends this alert.",
+             "which may hold responses; that ends this alert.",
              status.risks});
     } else if (!status.risks.empty()) {
         out.push_back(
@@ -471,6 +499,7 @@ void check_store(std::vector<Alert>& out, const StoreReport& store) {
                        "Enlarge the disk, or delete other files on it, but none of the store's. "
                        "With a full disk the store refuses new keys with 503."});
     }
+    check_room(out, store);
     check_unknown_keys(out, store);
 }
 

@@ -10,6 +10,7 @@
 #include <fmt/ranges.h>
 
 #include "base/log.h"
+#include "base/units.h"
 #include "proxy/admin/key_search.h"
 #include "proxy/server/stores.h"
 
@@ -134,12 +135,36 @@ void StoreMonitor::collect(Samples& samples) const {
                           "Space in use at which the store refuses new keys.",
                           static_cast<double>(status.volume_bytes_max), labels);
         }
+        if (status.disk_bytes_max != 0) {
+            samples.gauge("idempotency_store_disk_bytes", "Space that the store's folder takes.",
+                          static_cast<double>(status.disk_bytes), labels);
+            samples.gauge("idempotency_store_disk_max_bytes", "Space that the store's folder may take.",
+                          static_cast<double>(status.disk_bytes_max), labels);
+        }
         if (status.memory_bytes_max == 0) continue;
         samples.gauge("idempotency_store_bytes", "Memory that the store uses.",
                       static_cast<double>(status.memory_bytes), labels);
         samples.gauge("idempotency_store_max_bytes", "Memory at which the store is full.",
                       static_cast<double>(status.memory_bytes_max), labels);
     }
+}
+
+std::string rough_duration(Duration duration) {
+    const auto seconds = duration / std::chrono::seconds(1);
+    if (duration >= std::chrono::hours(48)) return fmt::format("{} days", seconds / 86'400);
+    if (duration >= std::chrono::hours(2)) return fmt::format("{} hours", seconds / 3600);
+    if (duration >= std::chrono::minutes(2)) return fmt::format("{} minutes", seconds / 60);
+    return seconds == 1 ? "1 second" : fmt::format("{} seconds", seconds);
+}
+
+std::string forecast_text(const idempotency::Shortage& shortage) {
+    const std::uint64_t megabytes = shortage.needed_bytes / 1'000'000 + 1;
+    const std::string needed =
+        megabytes < 2000 ? fmt::format("{} MB", megabytes) : with_commas((megabytes + 999) / 1000) + " GB";
+    if (shortage.full_in == Duration{})
+        return fmt::format("the store is full; at this rate it needs {} for its window", needed);
+    return fmt::format("at this rate the store is full in {}; it needs {} for its window",
+                       rough_duration(shortage.full_in), needed);
 }
 
 Json store_json(const std::string& name, const idempotency::StoreStatus& status, WallTime now) {
@@ -163,8 +188,18 @@ Json store_json(const std::string& name, const idempotency::StoreStatus& status,
     }
     if (status.kind == "log") {
         out["disk_bytes"] = status.disk_bytes;
+        out["disk_bytes_max"] = status.disk_bytes_max;
         out["segments"] = status.segments;
     }
+    constexpr std::chrono::seconds kOneSecond(1);
+    if (status.shortage) {
+        out["forecast"] = forecast_text(*status.shortage);
+        out["full_in_seconds"] = status.shortage->full_in / kOneSecond;
+        out[status.shortage->of_disk ? "disk_bytes_needed" : "memory_bytes_needed"] =
+            status.shortage->needed_bytes;
+    }
+    if (status.responses_kept_for) out["responses_kept_seconds"] = *status.responses_kept_for / kOneSecond;
+    if (status.keys_kept_for) out["keys_kept_seconds"] = *status.keys_kept_for / kOneSecond;
     if (status.volume_bytes_max != 0) {
         out["volume_bytes"] = status.volume_bytes;
         out["volume_bytes_max"] = status.volume_bytes_max;

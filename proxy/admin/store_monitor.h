@@ -44,6 +44,11 @@ class StoreMonitor {
     std::map<std::string, std::shared_ptr<Polled>> stores_;
 };
 
+// Rounds down to one unit, as in "5 hours".
+std::string rough_duration(Duration duration);
+// Returns "at this rate the store is full in 5 hours; it needs 19 GB for its window".
+std::string forecast_text(const idempotency::Shortage& shortage);
+
 // Builds one store's element of /idempotency.
 Json store_json(const std::string& name, const idempotency::StoreStatus& status, WallTime now);
 

@@ -458,7 +458,7 @@ TEST(ConfigStore, EachKindHasItsDefaults) {
     EXPECT_EQ(store_of(storing("kind = \"redis\"\nurl = \"redis://redis\"")), redis);
     EXPECT_EQ(memory.max_memory, Bytes{256 << 20});
     EXPECT_EQ(memory.max_waiting, 10000u);
-    EXPECT_EQ(log.segment_bytes, Bytes{64 << 20});
+    EXPECT_EQ(log.max_disk, Bytes{0});
     EXPECT_EQ(log.sync, SyncMode::kGroup);
     EXPECT_EQ(redis.operation_timeout, Duration(1s));
     EXPECT_EQ(redis.connect_timeout, Duration(1s));
@@ -472,9 +472,9 @@ TEST(ConfigStore, EveryKeyIsRead) {
     log.path = "./keys";
     log.max_memory = Bytes{1ull << 40};
     log.max_waiting = 0;
-    log.segment_bytes = Bytes{1 << 30};
+    log.max_disk = Bytes{1 << 30};
     EXPECT_EQ(store_of(storing("kind = \"log\"\npath = \"./keys\"\nmax_memory = \"1TiB\"\nmax_waiting = 0\n"
-                               "segment_bytes = \"1GiB\"\nsync = \"group\"")),
+                               "max_disk = \"1GiB\"\nsync = \"group\"")),
               log);
     StoreSettings redis;
     redis.name = "s";
@@ -491,56 +491,56 @@ TEST(ConfigStore, EveryKeyIsRead) {
 }
 
 TEST(ConfigStore, Values) {
-    check(storing,
-          {
-              {"",
-               "f.toml:14:1: store.s.kind: missing; it is required (kind = \"log\"; or \"memory\", "
-               "\"redis\", \"postgres\")"},
-              {"kind = \"rediss\"",
-               "f.toml:15:8: store.s.kind: 'rediss' is not one of: memory, log, redis, postgres (did you "
-               "mean 'redis'?)"},
-              // The URL's scheme chooses the kind, whose rules then apply.
-              {"url = \"rediss://h\"\nprefix = \"a:\"", ""},
-              {"url = \"postgresql://h/db\"", ""},
-              {"url = \"host=h\"\nprefix = \"a:\"", "store.s.prefix: only for kind = \"redis\""},
-              // An unknown kind gets one error, and its other keys get none.
-              {"kind = \"lg\"\npath = \"/k\"\nurl = \"redis://h\"", "store.s.kind: 'lg' is not one of"},
-              {"kind = \"memory\"\nmax_memory = \"1MiB\"\nmax_waiting = 1000000", ""},
-              {"kind = \"memory\"\nmax_memory = \"1023KiB\"",
-               "f.toml:16:14: store.s.max_memory: 1023KiB is out of range (1MiB to 1TiB)"},
-              {"kind = \"memory\"\nmax_memory = \"2TiB\"", "out of range (1MiB to 1TiB)"},
-              {"kind = \"memory\"\nmax_waiting = 1000001", "1000001 is out of range (0 to 1000000)"},
-              {"kind = \"memory\"\nmax_waiting = -1", "-1 is out of range"},
-              {"kind = \"memory\"\nmax_memry = \"1MiB\"",
-               "store.s.max_memry: unknown key (did you mean 'max_memory'?)"},
-              {"kind = \"log\"", "f.toml:14:1: store.s.path: missing; it is required (path ="},
-              {"kind = \"log\"\npath = \"keys\"", "'keys' is not the path of a directory"},
-              {"kind = \"log\"\npath = \"\"", "'' is not the path of a directory"},
-              {"kind = \"log\"\npath = \"/a\\u0000b\"", "is not the path of a directory"},
-              {"kind = \"log\"\npath = \"/\"", ""},
-              {"kind = \"log\"\npath = \"/k\"\nsync = \"always\"", "'always' is not one of: group, none"},
-              {"kind = \"log\"\npath = \"/k\"\nsegment_bytes = \"1MiB\"", ""},
-              {"kind = \"log\"\npath = \"/k\"\nsegment_bytes = \"1KiB\"",
-               "1KiB is out of range (1MiB to 1GiB)"},
-              {"kind = \"log\"\npath = \"/k\"\nsegment_bytes = \"1025MiB\"",
-               "1025MiB is out of range (1MiB to 1GiB)"},
-              {"kind = \"redis\"",
-               "f.toml:14:1: store.s.url: missing; it is required (url = \"redis://redis:6379\")"},
-              {"kind = \"redis\"\nurl = \"redis://h\"\noperation_timeout = \"0s\"",
-               "0s is out of range (1ms to 10s)"},
-              {"kind = \"redis\"\nurl = \"redis://h\"\noperation_timeout = \"11s\"",
-               "11s is out of range (1ms to 10s)"},
-              {"kind = \"redis\"\nurl = \"redis://h\"\nconnect_timeout = \"61s\"",
-               "61s is out of range (1ms to 1m)"},
-              {"kind = \"redis\"\nurl = \"redis://h\"\nconnect_timeout = \"0s\"",
-               "0s is out of range (1ms to 1m)"},
-              {"kind = \"redis\"\nurl = \"redis://h\"\nprefix = \"a b\"", "'a b' is not a prefix of keys"},
-              {"kind = \"redis\"\nurl = \"redis://h\"\nprefix = \"\u00e4\"", "is not a prefix of keys"},
-              {"kind = \"redis\"\nurl = \"redis://h\"\nprefix = \"" + std::string(64, 'p') + "\"", ""},
-              {"kind = \"redis\"\nurl = \"redis://h\"\nprefix = \"" + std::string(65, 'p') + "\"",
-               "is not a prefix of keys"},
-              {"kind = \"redis\"\nurl = 6379", "store.s.url: expected a string, found an integer"},
-          });
+    check(
+        storing,
+        {
+            {"",
+             "f.toml:14:1: store.s.kind: missing; it is required (kind = \"log\"; or \"memory\", "
+             "\"redis\", \"postgres\")"},
+            {"kind = \"rediss\"",
+             "f.toml:15:8: store.s.kind: 'rediss' is not one of: memory, log, redis, postgres (did you "
+             "mean 'redis'?)"},
+            // The URL's scheme chooses the kind, whose rules then apply.
+            {"url = \"rediss://h\"\nprefix = \"a:\"", ""},
+            {"url = \"postgresql://h/db\"", ""},
+            {"url = \"host=h\"\nprefix = \"a:\"", "store.s.prefix: only for kind = \"redis\""},
+            // An unknown kind gets one error, and its other keys get none.
+            {"kind = \"lg\"\npath = \"/k\"\nurl = \"redis://h\"", "store.s.kind: 'lg' is not one of"},
+            {"kind = \"memory\"\nmax_memory = \"1MiB\"\nmax_waiting = 1000000", ""},
+            {"kind = \"memory\"\nmax_memory = \"1023KiB\"",
+             "f.toml:16:14: store.s.max_memory: 1023KiB is out of range (1MiB to 1TiB)"},
+            {"kind = \"memory\"\nmax_memory = \"2TiB\"", "out of range (1MiB to 1TiB)"},
+            {"kind = \"memory\"\nmax_waiting = 1000001", "1000001 is out of range (0 to 1000000)"},
+            {"kind = \"memory\"\nmax_waiting = -1", "-1 is out of range"},
+            {"kind = \"memory\"\nmax_memry = \"1MiB\"",
+             "store.s.max_memry: unknown key (did you mean 'max_memory'?)"},
+            {"kind = \"log\"", "f.toml:14:1: store.s.path: missing; it is required (path ="},
+            {"kind = \"log\"\npath = \"keys\"", "'keys' is not the path of a directory"},
+            {"kind = \"log\"\npath = \"\"", "'' is not the path of a directory"},
+            {"kind = \"log\"\npath = \"/a\\u0000b\"", "is not the path of a directory"},
+            {"kind = \"log\"\npath = \"/\"", ""},
+            {"kind = \"log\"\npath = \"/k\"\nsync = \"always\"", "'always' is not one of: group, none"},
+            {"kind = \"log\"\npath = \"/k\"\nmax_disk = \"16MiB\"", ""},
+            {"kind = \"log\"\npath = \"/k\"\nmax_disk = \"15MiB\"", "15MiB is out of range (16MiB to 1TiB)"},
+            {"kind = \"log\"\npath = \"/k\"\nsegment_bytes = \"1MiB\"",
+             "was removed; delete the key. To bound the folder, set max_disk"},
+            {"kind = \"redis\"",
+             "f.toml:14:1: store.s.url: missing; it is required (url = \"redis://redis:6379\")"},
+            {"kind = \"redis\"\nurl = \"redis://h\"\noperation_timeout = \"0s\"",
+             "0s is out of range (1ms to 10s)"},
+            {"kind = \"redis\"\nurl = \"redis://h\"\noperation_timeout = \"11s\"",
+             "11s is out of range (1ms to 10s)"},
+            {"kind = \"redis\"\nurl = \"redis://h\"\nconnect_timeout = \"61s\"",
+             "61s is out of range (1ms to 1m)"},
+            {"kind = \"redis\"\nurl = \"redis://h\"\nconnect_timeout = \"0s\"",
+             "0s is out of range (1ms to 1m)"},
+            {"kind = \"redis\"\nurl = \"redis://h\"\nprefix = \"a b\"", "'a b' is not a prefix of keys"},
+            {"kind = \"redis\"\nurl = \"redis://h\"\nprefix = \"\u00e4\"", "is not a prefix of keys"},
+            {"kind = \"redis\"\nurl = \"redis://h\"\nprefix = \"" + std::string(64, 'p') + "\"", ""},
+            {"kind = \"redis\"\nurl = \"redis://h\"\nprefix = \"" + std::string(65, 'p') + "\"",
+             "is not a prefix of keys"},
+            {"kind = \"redis\"\nurl = 6379", "store.s.url: expected a string, found an integer"},
+        });
 }
 
 TEST(ConfigStore, AKeyOfAnotherKindIsAnError) {
@@ -557,10 +557,10 @@ TEST(ConfigStore, AKeyOfAnotherKindIsAnError) {
 
         {"redis", "path = \"/k\"", log},
         {"redis", "sync = \"group\"", log},
-        {"redis", "segment_bytes = \"1MiB\"", log},
+        {"redis", "max_disk = \"16MiB\"", log},
         {"memory", "path = \"/k\"", log},
         {"memory", "sync = \"group\"", log},
-        {"memory", "segment_bytes = \"1MiB\"", log},
+        {"memory", "max_disk = \"16MiB\"", log},
         {"memory", "url = \"redis://h\"", redis},
         {"memory", "operation_timeout = \"1s\"", redis},
         {"memory", "connect_timeout = \"1s\"", redis},
@@ -639,6 +639,8 @@ TEST(ConfigStore, HoldsAtLeastFourResponses) {
     EXPECT_THAT(lines_of(parse_text(file("257KiB", "kind = \"memory\"\nmax_memory = \"1MiB\"\n"))),
                 ElementsAre("f.toml:9:45: route[1].idempotency.max_response: 257KiB is above a quarter of "
                             "max_memory of store.s (1MiB): a few responses would fill the store"));
+    EXPECT_THAT(lines_of(parse_text(file("257KiB", "kind = \"log\"\npath = \"/k\"\nmax_disk = \"16MiB\"\n"))),
+                ElementsAre(HasSubstr("above a 64th of max_disk")));
     EXPECT_THAT(lines_of(parse_text(file("256KiB", "kind = \"memory\"\nmax_memory = \"1MiB\"\n"))),
                 IsEmpty());
     EXPECT_THAT(lines_of(parse_text(file("16MiB", "kind = \"memory\"\nmax_memory = \"64MiB\"\n"))),
@@ -662,8 +664,8 @@ TEST(ConfigIdempotency, RoundTrips) {
                 "policy_url = \"http://a\""),
           keyed("on_store_error = \"forward\", on_unknown = \"reexecute\", not_executed = [429, \"5xx\"]"),
           keyed("not_executed = []"), route_with("upstream_deduplicates = true"),
-          storing("kind = \"log\"\npath = \"/k ${A:-b}\"\nsync = \"none\"\nsegment_bytes = "
-                  "\"1MiB\"\nmax_memory = \"1MiB\""),
+          storing("kind = \"log\"\npath = \"/k ${A:-b}\"\nsync = \"none\"\nmax_disk = "
+                  "\"16MiB\"\nmax_memory = \"1MiB\""),
           in_redis("redis://me:a%22%5C%24%7Bx%7D%c3%A4@h:1/2"), in_redis("redis-sentinel://:p@a,[::1]:1/m"),
           storing("kind = \"memory\"\nmax_waiting = 0\n[store.\"a.b\"]\nkind = \"memory\"\n[store.Z]\nkind = "
                   "\"memory\"")}) {

@@ -42,17 +42,15 @@ TEST(Resources, TheDefaultsOfAStoreFollowTheMemoryLimit) {
     const struct {
         std::optional<Bytes> limit;
         Bytes max_memory;
-        Bytes segment_bytes;
-    } rows[] = {{{}, mib(256), mib(64)},
-                {mib(4096), mib(256), mib(64)},
-                {mib(256), mib(128), mib(32)},
-                {Bytes{100'000'000}, mib(47), mib(11)},
-                {mib(1), mib(1), mib(1)}};
+    } rows[] = {{{}, mib(256)},
+                {mib(4096), mib(256)},
+                {mib(256), mib(128)},
+                {Bytes{100'000'000}, mib(47)},
+                {mib(1), mib(1)}};
     for (const auto& row : rows) {
         const LoadResult loaded = load("", row.limit);
         ASSERT_THAT(lines_of(loaded), IsEmpty());
         EXPECT_EQ(loaded.settings->stores[0].max_memory, row.max_memory);
-        EXPECT_EQ(loaded.settings->stores[0].segment_bytes, row.segment_bytes);
     }
 }
 
@@ -74,12 +72,11 @@ TEST(Resources, AVersionOfARolloutKeepsTheDefaults) {
 
 TEST(Resources, ValuesOfTheFileAreKeptAndWarnedOfNearTheLimit) {
     EXPECT_THAT(lines_of(load("max_memory = \"192MiB\"\n", mib(256))), IsEmpty());
-    const LoadResult loaded = load("max_memory = \"256MiB\"\nsegment_bytes = \"64MiB\"\n", mib(256));
+    const LoadResult loaded = load("max_memory = \"256MiB\"\n", mib(256));
     EXPECT_THAT(lines_of(loaded),
                 ElementsAre(HasSubstr("warning: store.s.max_memory: the stores may use 256MiB of a memory "
                                       "limit of 256MiB")));
     EXPECT_EQ(loaded.settings->stores[0].max_memory, mib(256));
-    EXPECT_EQ(loaded.settings->stores[0].segment_bytes, mib(64));
 }
 
 TEST(Resources, HeldBodiesAndTheAccessLogFollowTheMemoryLimit) {

@@ -2,10 +2,8 @@
 
 #include <algorithm>
 #include <cerrno>
-#include <ctime>
 #include <utility>
 
-#include <fmt/chrono.h>
 #include <fmt/format.h>
 
 #include "base/log.h"
@@ -21,6 +19,8 @@ constexpr Duration kSegmentAgeMin = std::chrono::seconds(1);
 // A sweep may rewrite every key, so it must be rare even with a short window.
 constexpr Duration kSweepDelay = std::chrono::seconds(19);
 constexpr Duration kLockRetryInterval = std::chrono::milliseconds(20);
+// A full store of kind memory forgets no younger key.
+constexpr Duration kForgetAfter = std::chrono::hours(1);
 
 std::string hint(const wal::IoError& error) {
     switch (error.code) {
@@ -38,11 +38,6 @@ std::string hint(const wal::IoError& error) {
     }
 }
 
-Bytes in_whole_mebibytes(std::uint64_t bytes) {
-    constexpr std::uint64_t kMebibyte = std::uint64_t{1} << 20;
-    return {(bytes + kMebibyte - 1) / kMebibyte * kMebibyte};
-}
-
 // Errors are ignored: opening the log meets and reports the same ones.
 std::uint64_t largest_segment(wal::FileSystem& files, const std::string& directory) {
     std::vector<std::string> names;
@@ -57,9 +52,10 @@ std::uint64_t largest_segment(wal::FileSystem& files, const std::string& directo
     return largest;
 }
 
-// The log is deleted and read by whole segments, so their size must follow max_memory.
-std::uint64_t segment_bytes_of(const config::StoreSettings& settings) {
-    return std::min(settings.segment_bytes.value, settings.max_memory.value / 4);
+// The log may be from a larger max_memory. Its responses need memory only until they are archived.
+Bytes recovery_bytes_max(const config::StoreSettings& settings, std::optional<Bytes> memory_limit) {
+    const Bytes allowed = memory_limit ? Bytes{memory_limit->value / 2} : config::StoreSettings{}.max_memory;
+    return std::max(settings.max_memory, allowed);
 }
 
 RoundLimits limits_of(const config::StoreSettings& settings) {
@@ -69,9 +65,16 @@ RoundLimits limits_of(const config::StoreSettings& settings) {
     // never pauses to grow.
     limits.table.keys_expected =
         std::min<std::size_t>(kBucketsMax, settings.max_memory.value / (2 * IdempotencyTable::key_bytes()));
-    limits.round_bytes = std::min<std::size_t>(limits.round_bytes, settings.max_memory.value / 4);
     limits.waiting_max = settings.max_waiting;
     limits.log = settings.kind == config::StoreKind::kLog;
+    if (limits.log) {
+        // The table holds two packs, which take at most an eighth of max_memory.
+        limits.table.keys_expected /= 4;
+        limits.round_bytes = std::min<std::size_t>(limits.round_bytes, Archiver::file_bytes_max(settings));
+    } else {
+        limits.table.responses_min = {settings.max_memory.value / 4};
+        limits.table.forget_after = kForgetAfter;
+    }
     return limits;
 }
 
@@ -94,8 +97,28 @@ Result<std::unique_ptr<LocalEngine>> LocalEngine::open(const config::StoreSettin
 }
 
 void LocalEngine::make_rounds() {
-    rounds_ =
-        std::make_unique<LocalRounds>(limits_of(settings_), ClockAnchor{started_, env_.wall()}, env_.secret);
+    LocalRounds::AskArchive ask_archive;
+    if (settings_.kind == config::StoreKind::kLog) {
+        ask_archive = [this](const Arrival& arrival, const IdempotencyPolicy& policy) {
+            return archive_->result_for(arrival, policy);
+        };
+    }
+    rounds_ = std::make_unique<LocalRounds>(limits_of(settings_), ClockAnchor{started_, env_.wall()},
+                                            env_.secret, std::move(ask_archive));
+}
+
+void LocalEngine::make_archiver() {
+    archive_ = std::make_unique<Archive>(*env_.files, Archive::Options{.store = settings_.name,
+                                                                       .directory = settings_.path,
+                                                                       .max_memory = settings_.max_memory,
+                                                                       .memory_limit = env_.memory_limit,
+                                                                       .memory_in_use = env_.memory_in_use,
+                                                                       .errors = env_.metrics.errors});
+    archiver_ = std::make_unique<Archiver>(settings_, rounds_->table(), *archive_,
+                                           Archiver::Options{.free_bytes = env_.free_bytes,
+                                                             .in_background = env_.in_background,
+                                                             .pack_bytes_max = env_.pack_bytes_max});
+    segment_bytes_ = std::min(env_.segment_bytes_max, archiver_->file_bytes());
 }
 
 // A killed process holds its locks until the kernel has torn it down.
@@ -129,23 +152,6 @@ Error LocalEngine::too_large_for_memory() const {
         settings_.path, to_string(*env_.memory_limit))};
 }
 
-// Nothing is appended while a key of 0.2 lives, so those keys are at the log's front.
-Result<void> LocalEngine::refuse_obsolete_keys(std::uint64_t last_position) const {
-    if (rounds_->low_water().value_or(last_position + 1) > last_position) return {};
-    Instant end = started_;
-    rounds_->table().visit_oldest([&](const Digest&, const KeyState& state) {
-        end = std::max(end, state.expires);
-        return true;
-    });
-    const auto left = std::chrono::ceil<std::chrono::seconds>(end - started_);
-    const std::time_t until = env_.wall().unix_seconds() + left.count() + 1;
-    return Error{fmt::format(
-        "the log in {0} holds live keys of outrider 0.2, which this version cannot find. Give 0.2 no new "
-        "keys, and wait until they have expired at {1:%FT%TZ}. Or give them up: move all *.wal files out "
-        "of {0}; a retry of one of their requests is then executed again",
-        settings_.path, fmt::gmtime(until))};
-}
-
 Result<void> LocalEngine::open_log() {
     if (const wal::IoError failure = env_.files->make_directory(settings_.path))
         return Error{fmt::format("cannot use {}: {}{}", settings_.path, failure.text(), hint(failure))};
@@ -155,25 +161,24 @@ Result<void> LocalEngine::open_log() {
     // Waits for the log's own lock too: a predecessor may hold it slightly longer than store.lock.
     if (auto free = take_lock("lock"); !free) return free.error();
     make_rounds();
+    make_archiver();
+    rounds_->table().set_room(recovery_bytes_max(settings_, env_.memory_limit), /*accepts_keys=*/false);
     // The log is read one whole segment at a time.
     const std::uint64_t segment_bytes = env_.memory_limit ? largest_segment(*env_.files, settings_.path) : 0;
     if (!has_memory_for(segment_bytes)) return too_large_for_memory();
-    std::uint64_t last_obsolete = 0;
-    const auto on_record = [&](std::string_view bytes, std::uint64_t position,
-                               bool obsolete) -> Result<void> {
-        if (obsolete) last_obsolete = position;
+    const auto on_record = [&](std::string_view bytes, std::uint64_t position) -> Result<void> {
         // Once the keys do not fit, the table stays as it is until the end.
         if (!has_memory_for(segment_bytes)) return {};
         return rounds_->recover(bytes, position, started_);
     };
     const auto on_end = [&]() -> Result<void> {
         if (!has_memory_for(segment_bytes)) return too_large_for_memory();
-        return refuse_obsolete_keys(last_obsolete);
+        return {};
     };
     auto opened = LocalLog::open(*env_.files,
                                  {.store = settings_.name,
                                   .directory = settings_.path,
-                                  .segment_bytes = segment_bytes_of(settings_),
+                                  .segment_bytes = segment_bytes_,
                                   .sync = settings_.sync == config::SyncMode::kGroup,
                                   .clock = env_.clock,
                                   .sync_seconds = env_.metrics.wal_sync,
@@ -184,15 +189,6 @@ Result<void> LocalEngine::open_log() {
     // The last segment's age is unknown, and restarts must not keep that segment young.
     const std::optional<OldestKey> oldest = rounds_->table().oldest();
     log_->rotate_by(oldest ? oldest->claimed + segment_age_max(started_) : started_);
-    if (rounds_->bytes() > settings_.max_memory.value) {
-        log_warning(
-            "store {}: the keys in the log need {}, and max_memory is {}; all are kept without their "
-            "responses, but new keys are refused until older ones expire. {}",
-            settings_.name, to_string(in_whole_mebibytes(rounds_->bytes())), to_string(settings_.max_memory),
-            env_.memory_limit
-                ? "Raise max_memory; its default follows the memory limit of " + to_string(*env_.memory_limit)
-                : "Raise max_memory");
-    }
     if (const auto& torn = log_->recovery().torn)
         log_info(
             "store {}: removed the last {} bytes of {}, an incomplete record, as after a power failure ({})",
@@ -203,6 +199,7 @@ Result<void> LocalEngine::open_log() {
 // ---- Rounds -----------------------------------------------------------------------------------------------
 
 std::size_t LocalEngine::round(std::span<Command> commands, std::vector<Reply>& replies) {
+    if (archive_ && !archive_->loaded()) maintain_archive();
     const Instant now = env_.clock();
     rewrite_if_due(now);
     rounds_->begin(now);
@@ -221,7 +218,7 @@ void LocalEngine::rewrite_if_due(Instant now) {
     // A segment that is too old must not get this round's records.
     if (log_ && !log_->failed() && log_->next_due().value_or(Instant::max()) <= now) maintain();
     if (!log_ || log_->failed()) return;
-    const std::size_t pace = std::min(kMoveBytes, settings_.max_memory.value / 4) + last_round_bytes_;
+    const std::size_t pace = std::min(kMoveBytes, segment_bytes_) + last_round_bytes_;
     if (rounds_->rewrite(now, log_wants_moves() ? pace : 0)) static_cast<void>(commit());
 }
 
@@ -253,7 +250,7 @@ void LocalEngine::sweep(Instant now) {
 bool LocalEngine::log_wants_moves() const {
     return log_ && log_->problem().empty() &&
            (rounds_->must_move() ||
-            log_->disk_bytes() > 4 * segment_bytes_of(settings_) + 2 * rounds_->bytes());
+            log_->disk_bytes() > 4 * segment_bytes_ + 2 * rounds_->table().stored_bytes());
 }
 
 Result<void> LocalEngine::commit() {
@@ -273,25 +270,21 @@ Result<void> LocalEngine::commit() {
     return first.error();
 }
 
-Result<Resolved> LocalEngine::resolve(const Digest& key, Resolution resolution, std::vector<Reply>& replies) {
-    rounds_->begin(env_.clock());
-    const Resolved resolved = rounds_->propose(key, resolution);
-    const Result<void> written = commit();
-    if (resolved == Resolved::kResolved && written) {
-        rounds_->resolve(key, resolution);
-        static_cast<void>(commit());  // the waiters' claims
-    }
-    rounds_->take_replies(replies);
-    if (resolved == Resolved::kResolved && !written)
-        return written.error().with_context("the key is unchanged, because the log cannot be written");
-    return resolved;
+void LocalEngine::maintain_archive() {
+    archiver_->maintain({.instant = env_.clock(), .wall = env_.wall()}, log_->disk_bytes());
 }
 
 void LocalEngine::maintain() {
+    if (archiver_) maintain_archive();
+    const Instant now = env_.clock();
+    log_losses(now);
+    memory_forecast_.observe(now, memory_usage());
     if (!log_) return;
+    disk_forecast_.observe(now, archiver_->disk_usage(rounds_->demand()));
     log_->maintain(rounds_->low_water());
     if (log_->failed()) return;
-    const Instant now = env_.clock();
+    segment_bytes_ = std::min(env_.segment_bytes_max, archiver_->file_bytes());
+    log_->set_segment_bytes(segment_bytes_);
     log_->rotate_by(now + segment_age_max(now));
     sweep(now);
 }
@@ -303,6 +296,7 @@ std::optional<Instant> LocalEngine::next_due() const {
         if (other && (!due || *other < *due)) due = other;
     };
     if (log_) also(log_->next_due());
+    if (archiver_) also(archiver_->next_due());
     if (log_ && !log_->failed()) also(rounds_->rewrite_due());
     if (log_ && !log_->failed() && sweep_) also(sweep_->at);
     return due;
@@ -312,18 +306,147 @@ void LocalEngine::finish() {
     if (log_) log_->finish();
 }
 
+// ---- Operators --------------------------------------------------------------------------------------------
+
+KeyView LocalEngine::view_of(const ArchivedKey& key, Instant now) const {
+    KeyView view = rounds_->view_of(key.id, key.state, now);
+    view.replayable = key.response.has_value();
+    if (key.response) view.response_bytes = key.response->bytes();
+    return view;
+}
+
+Result<KeyView> LocalEngine::inspect(const Digest& key) {
+    const Instant now = env_.clock();
+    const KeyView view = rounds_->inspect(key, now);
+    if (!archive_ || view.phase != KeyPhase::kAbsent) return view;
+    const auto archived = archive_->find(key, now);
+    if (!archived) return archived.error();
+    return archived->empty() ? view : view_of(archived->front(), now);
+}
+
+// Keys move from the table into the archive. A listing goes the same way, and so misses none.
+Result<KeyPage> LocalEngine::list(const KeyQuery& query) {
+    const Instant now = env_.clock();
+    if (!archive_ || query.phase.value_or(KeyPhase::kDone) != KeyPhase::kDone)
+        return rounds_->list(query, now);
+    if (!query.cursor.starts_with(Archive::kCursorPrefix)) {
+        Result<KeyPage> page = rounds_->list(query, now);
+        if (page && page->cursor.empty()) page->cursor = archive_->first_cursor();
+        return page;
+    }
+    const Result<Archive::Page> archived = archive_->list(query, now);
+    if (!archived) return archived.error();
+    KeyPage page{.keys = {}, .cursor = archived->cursor};
+    for (const ArchivedKey& key : archived->keys)
+        page.keys.push_back(view_of(key, now));
+    return page;
+}
+
+Result<Resolved> LocalEngine::resolve(const Digest& key, Resolution resolution, std::vector<Reply>& replies) {
+    // A pack that is being written may have the key.
+    if (archiver_) archiver_->finish_writing();
+    const Instant now = env_.clock();
+    // After a failure the archive may have a copy of a key in the table. The table's key outlasts that copy.
+    if (archive_ && resolution == Resolution::kForceNotExecuted &&
+        rounds_->table().would_resolve(key, resolution, now).resolved == Resolved::kResolved) {
+        if (const Result<void> forgotten = archive_->forget(key, now); !forgotten) return forgotten.error();
+    }
+    rounds_->begin(now);
+    const Resolved resolved = rounds_->propose(key, resolution);
+    const Result<void> written = commit();
+    if (resolved == Resolved::kResolved && written) {
+        rounds_->resolve(key, resolution);
+        static_cast<void>(commit());  // the waiters' claims
+    }
+    rounds_->take_replies(replies);
+    if (resolved == Resolved::kResolved && !written)
+        return written.error().with_context("the key is unchanged, because the log cannot be written");
+    if (resolved == Resolved::kAbsent && archive_) return resolve_archived(key, resolution);
+    return resolved;
+}
+
+Result<Resolved> LocalEngine::resolve_archived(const Digest& key, Resolution resolution) {
+    const Instant now = env_.clock();
+    const auto archived = archive_->find(key, now);
+    if (!archived) return archived.error();
+    if (archived->empty()) return Resolved::kAbsent;
+    if (resolution != Resolution::kForceNotExecuted) return Resolved::kNotUnknown;
+    rounds_->propose_forgetting(key);
+    Result<void> written = commit();
+    if (written) written = archive_->forget(key, now);
+    if (!written) return written.error();
+    return Resolved::kResolved;
+}
+
+Usage LocalEngine::memory_usage() const {
+    if (archiver_) return archiver_->memory_usage(rounds_->demand());
+    return {.bytes = rounds_->table().stored_bytes(),
+            .bytes_max = settings_.max_memory.value,
+            .byte_seconds = rounds_->demand().byte_seconds};
+}
+
+std::string_view LocalEngine::why_full() const {
+    if (archiver_ && !archiver_->why_full().empty()) return archiver_->why_full();
+    if (!rounds_->memory_full()) return {};
+    return "max_memory is full: new keys are refused until older keys expire";
+}
+
+void LocalEngine::log_losses(Instant now) {
+    if (!why_full().empty() && refusal_log_.allows(now))
+        log_error("store {}: {}", settings_.name, why_full());
+    const IdempotencyTable& table = rounds_->table();
+    const bool on_disk = archive_ && archive_->totals().lost_responses.kept_for(now);
+    const bool loses_responses = on_disk || table.lost_responses().kept_for(now);
+    if (loses_responses && !loses_responses_) {
+        log_warning(
+            "store {0}: {1} is full, so the oldest responses are given up, and their retries get 409. Raise "
+            "{1}",
+            settings_.name, on_disk ? "max_disk" : "max_memory");
+    }
+    loses_responses_ = loses_responses;
+    const bool loses_keys = table.lost_keys().kept_for(now).has_value();
+    if (loses_keys && !loses_keys_) {
+        log_warning(
+            "store {}: max_memory is full, so keys older than an hour are forgotten, and their retries are "
+            "executed again. Raise max_memory, or use a store of kind log",
+            settings_.name);
+    }
+    loses_keys_ = loses_keys;
+}
+
 StoreStatus LocalEngine::status() const {
     StoreStatus status;
     status.kind = log_ ? "log" : "memory";
     rounds_->describe(status);
     if (log_) status.problem = log_->problem();
-    if (status.problem.empty() && rounds_->memory_full())
-        status.problem = "max_memory is full: new keys are refused until older keys expire";
+    if (archive_ && status.problem.empty()) status.problem = archive_->problem();
+    status.full = status.problem.empty() && !why_full().empty();
+    if (status.full) status.problem = why_full();
     status.ok = status.problem.empty();
+    const Instant now = env_.clock();
+    status.shortage = memory_forecast_.shortage(now, memory_usage());
     if (!log_) return status;
     status.risks = log_->damage();
-    status.disk_bytes = log_->disk_bytes();
     status.segments = log_->segments();
+
+    const Archive::Totals& archived = archive_->totals();
+    const Usage disk = archiver_->disk_usage(rounds_->demand());
+    status.done += archived.keys;
+    // The index cannot use the table's share, so an alert must count that share.
+    if (archived.keys != 0) status.memory_bytes = std::max(status.memory_bytes, archiver_->table_reserve());
+    status.memory_bytes += archive_->memory_bytes();
+    status.disk_bytes = log_->disk_bytes() + archived.bytes() + archived.garbage_bytes;
+    status.disk_bytes_max = disk.bytes_max;
+    if (!status.responses_kept_for) status.responses_kept_for = archived.lost_responses.kept_for(now);
+    if (archived.keys != 0) {
+        const WallTime oldest = rounds_->wall_of(archived.first_claim);
+        if (!status.oldest || oldest.unix_micros < status.oldest->unix_micros) status.oldest = oldest;
+    }
+    const std::optional<Shortage> of_disk = disk_forecast_.shortage(now, disk);
+    if (of_disk && (!status.shortage || of_disk->full_in <= status.shortage->full_in)) {
+        status.shortage = of_disk;
+        status.shortage->of_disk = true;
+    }
     return status;
 }
 

@@ -11,9 +11,8 @@
 namespace outrider::idempotency {
 namespace {
 
-// Marks the layout of rules/record.h with the digests of rules/key.h. Version 0.2 had other digests.
+// Marks the layout of rules/record.h with the digests of rules/key.h.
 constexpr std::uint8_t kRecordType = 2;
-constexpr std::uint8_t kObsoleteRecordType = 1;
 
 std::string loss_text(const wal::Recovery::Damage& damage) {
     return fmt::format("at most {} of its records are lost, from offset {} on", damage.records_max,
@@ -27,8 +26,8 @@ Result<std::unique_ptr<LocalLog>> LocalLog::open(wal::FileSystem& files, Options
     std::unique_ptr<LocalLog> log(new LocalLog(files, std::move(options)));
     const auto take = [&](const wal::Entry& entry) -> Result<void> {
         const Result<void> taken =
-            entry.type == kRecordType || entry.type == kObsoleteRecordType
-                ? on_record(entry.payload, entry.index.value, entry.type == kObsoleteRecordType)
+            entry.type == kRecordType
+                ? on_record(entry.payload, entry.index.value)
                 : Error{fmt::format("its type {} is unknown to this version", entry.type)};
         if (taken) return {};
         return Error{
@@ -62,16 +61,16 @@ void LocalLog::adopt(std::unique_ptr<wal::Wal> wal) {
 std::vector<std::string> LocalLog::damage() const {
     std::vector<std::string> names;
     static_cast<void>(files_.list(options_.directory, names));
-    std::sort(names.begin(), names.end());
     std::vector<std::string> sentences;
     for (const std::string& name : names) {
-        std::string loss = name.ends_with(wal::kDamagedSuffix) ? "an earlier start has logged the loss" : "";
+        std::string loss = name.ends_with(wal::kDamagedSuffix) ? "outrider has logged the loss" : "";
         for (const wal::Recovery::Damage& damage : recovery_.damaged) {
             if (name.starts_with(wal::segment_name(damage.segment))) loss = loss_text(damage);
         }
         if (!loss.empty())
             sentences.push_back(fmt::format("{}/{} is damaged: {}", options_.directory, name, loss));
     }
+    std::sort(sentences.begin(), sentences.end());
     return sentences;
 }
 

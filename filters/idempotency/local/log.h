@@ -33,6 +33,8 @@ namespace outrider::idempotency {
 
 class LocalLog {
   public:
+    // Outrider 0.3 wrote version 1. It must refuse this log, because it would not see the archived keys.
+    static constexpr std::uint32_t kVersion = 2;
     static constexpr Duration kReopenFirst = std::chrono::seconds(1);
     static constexpr Duration kReopenMax = std::chrono::seconds(60);
     static constexpr Duration kTrimRetryInterval = std::chrono::seconds(1);
@@ -50,9 +52,7 @@ class LocalLog {
         Histogram* sync_seconds = nullptr;
         Counter* errors = nullptr;
     };
-    // `obsolete` marks a record of version 0.2. It has the same layout, but no request has its digests.
-    using OnRecord =
-        std::function<Result<void>(std::string_view bytes, std::uint64_t position, bool obsolete)>;
+    using OnRecord = std::function<Result<void>(std::string_view bytes, std::uint64_t position)>;
 
     // Delivers every record, and then calls `on_end`. An error of either callback leaves the files untouched.
     // `files` must outlive the log.
@@ -72,7 +72,8 @@ class LocalLog {
     // Returns when maintain() has a retry or a rotation due.
     std::optional<Instant> next_due() const;
 
-    // Expects a log that has not failed.
+    // These two expect a log that has not failed.
+    void set_segment_bytes(std::uint64_t bytes) { wal_->set_segment_bytes(bytes); }
     const wal::Wal& write_ahead_log() const { return *wal_; }
     // Returns a sentence for each damaged file in the directory. It reads the directory.
     std::vector<std::string> damage() const;
@@ -95,7 +96,7 @@ class LocalLog {
     void trim(std::optional<std::uint64_t> low_water, Instant now);
     Result<void> release_segments(std::optional<std::uint64_t> low_water, Instant now);
     wal::WalOptions wal_options() const {
-        return {.segment_bytes = options_.segment_bytes, .skip_damage = true};
+        return {.segment_bytes = options_.segment_bytes, .skip_damage = true, .version = kVersion};
     }
 
     wal::FileSystem& files_;

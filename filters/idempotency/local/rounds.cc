@@ -42,8 +42,13 @@ std::optional<ScanPosition> parse_scan_cursor(std::string_view cursor) {
 
 }  // namespace
 
-LocalRounds::LocalRounds(const RoundLimits& limits, ClockAnchor anchor, std::uint64_t secret)
-    : limits_(limits), anchor_(anchor), table_(limits.table, anchor, secret), waiting_(limits.waiting_max) {}
+LocalRounds::LocalRounds(const RoundLimits& limits, ClockAnchor anchor, std::uint64_t secret,
+                         AskArchive ask_archive)
+    : limits_(limits),
+      ask_archive_(std::move(ask_archive)),
+      anchor_(anchor),
+      table_(limits.table, anchor, secret),
+      waiting_(limits.waiting_max) {}
 
 Result<void> LocalRounds::recover(std::string_view bytes, std::uint64_t position, Instant now) {
     const Result<Record> record = decode_record(bytes);
@@ -92,8 +97,10 @@ void LocalRounds::apply_claim(Ticket ticket, ClaimCommand command, std::optional
     // An owner and this store end together, so the owner is alive for its whole attempt.
     command.policy.lease = command.policy.attempt;
     Arrival arrival{std::move(command.request), command.token, command.arrived, now_};
+    std::optional<ClaimResult> archived = archived_result(arrival, command.policy);
+    if (archived) return reply(ticket, parked_since, std::move(*archived));
     ArrivalEffects effects = table_.arrive(arrival, command.policy);
-    if (std::holds_alternative<StoreFull>(effects.result)) memory_full_ = true;
+    if (std::holds_alternative<StoreFull>(effects.result)) memory_full_ = table_.accepts_keys();
     if (const auto* forward = std::get_if<Forward>(&effects.result)) {
         memory_full_ = false;
         claims_.push_back({arrival.request.key, forward->owner, replies_.size()});
@@ -109,6 +116,17 @@ void LocalRounds::apply_claim(Ticket ticket, ClaimCommand command, std::optional
         return;
     }
     reply(ticket, parked_since, std::move(effects.result));
+}
+
+// No request is forwarded before the archive was asked.
+std::optional<ClaimResult> LocalRounds::archived_result(const Arrival& arrival,
+                                                        const IdempotencyPolicy& policy) {
+    if (!ask_archive_) return std::nullopt;
+    const KeyState* const own = table_.find(arrival.request.key);
+    if (own != nullptr && !would_forward(*own, arrival, policy)) return std::nullopt;
+    std::optional<ClaimResult> result = ask_archive_(arrival, policy);
+    if (result) ++archived_results_;
+    return result;
 }
 
 void LocalRounds::cancel_request(Ticket ticket) {
@@ -147,6 +165,8 @@ void LocalRounds::apply_settle(Ticket ticket, SettleCommand command) {
     if (effects.persist) {
         settle_replies_.push_back(replies_.size());
         write(*effects.persist, command.owner.generation);
+        if (const KeyState* const state = table_.find(command.key))
+            demand_.add(limits_.log ? notes_.back().size : table_.bytes_of(*state), state->expires - now_);
     }
     replies_.push_back({ticket, Duration{}, SettledReply{effects.settled, true}});
     if (effects.wake) wake(command.key);
@@ -241,6 +261,7 @@ void LocalRounds::end_round() {
     encoded_.clear();
     notes_.clear();
     claims_.clear();
+    archived_results_ = 0;
     settle_replies_.clear();
 }
 
@@ -358,6 +379,8 @@ void LocalRounds::describe(StoreStatus& status) const {
     status.done = table_.counts().done;
     status.unknown = table_.counts().unknown;
     status.waiting = waiting_.waiting();
+    status.responses_kept_for = table_.lost_responses().kept_for(now_);
+    status.keys_kept_for = table_.lost_keys().kept_for(now_);
     status.memory_bytes = table_.bytes();
     status.memory_bytes_max = limits_.table.bytes_max.value;
     if (const auto oldest = table_.oldest()) status.oldest = wall_of(oldest->claimed);

@@ -20,6 +20,7 @@
 #include <compare>
 #include <cstddef>
 #include <cstdint>
+#include <functional>
 #include <map>
 #include <optional>
 #include <string>
@@ -30,6 +31,7 @@
 
 #include "base/result.h"
 #include "base/time.h"
+#include "filters/idempotency/local/forecast.h"
 #include "filters/idempotency/rules/table.h"
 #include "filters/idempotency/rules/waiting.h"
 #include "filters/idempotency/store.h"
@@ -94,7 +96,14 @@ class LocalRounds {
     static constexpr Duration kRewriteAfter = std::chrono::seconds(1);
     static constexpr Duration kClockStep = std::chrono::seconds(1);  // smaller steps are ignored
 
-    LocalRounds(const RoundLimits& limits, ClockAnchor anchor, std::uint64_t secret);
+    // A round ends after this many results from the archive, because each may have waited for the disk.
+    static constexpr std::size_t kArchivedResultsMax = 16;
+
+    // Returns the result for a request whose key or operation has left the table, or else nullopt.
+    using AskArchive = std::function<std::optional<ClaimResult>(const Arrival&, const IdempotencyPolicy&)>;
+
+    LocalRounds(const RoundLimits& limits, ClockAnchor anchor, std::uint64_t secret,
+                AskArchive ask_archive = {});
 
     // Loads a record from the log. Call it in log order, before the first round.
     Result<void> recover(std::string_view bytes, std::uint64_t position, Instant now);
@@ -112,6 +121,8 @@ class LocalRounds {
     // Adds the record of an operator's resolution, and changes no key. So a failed write leaves the key
     // unknown.
     Resolved propose(const Digest& key, Resolution resolution);
+    // Adds the record that frees an archived key, whose earlier records may still be in the log.
+    void propose_forgetting(const Digest& key) { write(ForgottenRecord{key}, {}); }
     // Applies a proposal that was kResolved, directly after committed(). This begins another round.
     void resolve(const Digest& key, Resolution resolution);
     // Adds records for the unwritten keys that are due, and for up to `move_bytes` of the oldest keys. Moving
@@ -119,7 +130,9 @@ class LocalRounds {
     bool rewrite(Instant now, std::size_t move_bytes);
 
     std::size_t record_bytes() const { return encoded_.size(); }
-    bool full() const { return encoded_.size() >= limits_.round_bytes; }
+    bool full() const {
+        return encoded_.size() >= limits_.round_bytes || archived_results_ >= kArchivedResultsMax;
+    }
     // Returns the records to append, in order. They are valid until the round ends.
     std::vector<std::string_view> records() const;
     // Counts the changes to commit, even without a log.
@@ -138,12 +151,17 @@ class LocalRounds {
     // Records below this position are garbage. Nullopt means that all committed records are garbage.
     std::optional<std::uint64_t> low_water() const;
 
+    KeyView view_of(const Digest& key, const KeyState& state, Instant now) const;
     KeyView inspect(const Digest& key, Instant now) const;
     // Unknown keys come from an index; any other query scans all keys. The only error is an invalid cursor.
     Result<KeyPage> list(const KeyQuery& query, Instant now) const;
     // Fills in what is known from memory.
     void describe(StoreStatus& status) const;
     const IdempotencyTable& table() const { return table_; }
+    // The caller may change the table between two rounds.
+    IdempotencyTable& table() { return table_; }
+    const Demand& demand() const { return demand_; }
+    WallTime wall_of(Instant t) const;
     std::uint64_t bytes() const { return table_.bytes(); }
     std::size_t unwritten() const { return unwritten_.size(); }
     // True if the last new key did not fit.
@@ -173,6 +191,7 @@ class LocalRounds {
     };
 
     void apply_claim(Ticket ticket, ClaimCommand command, std::optional<Instant> parked_since);
+    std::optional<ClaimResult> archived_result(const Arrival& arrival, const IdempotencyPolicy& policy);
     void cancel_request(Ticket ticket);
     void apply_settle(Ticket ticket, SettleCommand command);
     void client_gone(std::uint32_t client);
@@ -184,10 +203,10 @@ class LocalRounds {
     void rewrite_key(const KeyGeneration& of);
     void remember_unwritten(const KeyGeneration& of);
     void end_round();
-    WallTime wall_of(Instant t) const;
-    KeyView view_of(const Digest& key, const KeyState& state, Instant now) const;
 
     const RoundLimits limits_;
+    const AskArchive ask_archive_;
+    Demand demand_;
     ClockAnchor anchor_;
     IdempotencyTable table_;
     WaitingList waiting_;
@@ -205,6 +224,7 @@ class LocalRounds {
     std::vector<Note> notes_;
     std::vector<Claim> claims_;
     std::vector<std::size_t> settle_replies_;  // indexes of replies with records
+    std::size_t archived_results_ = 0;
     bool memory_full_ = false;
     std::vector<Reply> replies_;
 };

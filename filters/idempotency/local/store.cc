@@ -8,6 +8,7 @@
 
 #include "base/log.h"
 #include "base/process_limits.h"
+#include "base/task_thread.h"
 #include "base/uv/acceptor.h"
 #include "filters/idempotency/local/client.h"
 
@@ -26,6 +27,13 @@ void describe_volume(const std::string& directory, StoreStatus& status) {
     status.volume_bytes_max = status.volume_bytes + space.available;
 }
 
+std::optional<std::uint64_t> free_bytes_of(const std::string& directory) {
+    std::error_code error;
+    const std::filesystem::space_info space = std::filesystem::space(directory, error);
+    if (error || space.capacity == 0) return std::nullopt;
+    return space.available;
+}
+
 }  // namespace
 
 // ---- The main thread --------------------------------------------------------------------------------------
@@ -33,6 +41,9 @@ void describe_volume(const std::string& directory, StoreStatus& status) {
 Result<std::unique_ptr<LocalStore>> LocalStore::open(const config::StoreSettings& settings, uv::Loop& main,
                                                      const Options& options) {
     const Instant begin = uv::read_clock();
+    const auto writer = settings.kind == config::StoreKind::kLog ? std::make_shared<TaskThread>() : nullptr;
+    const auto in_background = [writer](std::function<void()> task) { writer->submit(std::move(task)); };
+    const auto free_bytes = [path = settings.path] { return free_bytes_of(path); };
     auto engine = LocalEngine::open(settings, {.files = options.files,
                                                .clock = uv::read_clock,
                                                .wall = uv::read_wall_clock,
@@ -41,7 +52,9 @@ Result<std::unique_ptr<LocalStore>> LocalStore::open(const config::StoreSettings
                                                .delay = [](Duration d) { std::this_thread::sleep_for(d); },
                                                .metrics = options.metrics,
                                                .memory_limit = memory_limit(),
-                                               .memory_in_use = memory_in_use()});
+                                               .memory_in_use = memory_in_use(),
+                                               .free_bytes = free_bytes,
+                                               .in_background = in_background});
     if (!engine) return engine.error();
     if (const LocalLog* log = (*engine)->log()) {
         const StoreStatus status = (*engine)->status();

@@ -39,8 +39,9 @@ class LocalStore final : public Store {
         Duration lock_timeout = std::chrono::seconds(1);
     };
 
-    // Opens a store of kind memory or log. Call it on the main thread, whose loop is `main`. It reads about a
-    // million keys a second, and may wait lock_timeout for the directory. The error is a whole sentence.
+    // Opens a store of kind memory or log. Call it on the main thread, whose loop is `main`. It reads the
+    // log, and may wait lock_timeout for the directory. The store's thread then loads the archive, while
+    // commands wait. The error is a whole sentence.
     static Result<std::unique_ptr<LocalStore>> open(const config::StoreSettings& settings, uv::Loop& main,
                                                     const Options& options);
     // Commits the queued commands. Replies to clients that are still open are lost.

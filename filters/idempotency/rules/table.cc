@@ -13,16 +13,17 @@ constexpr std::uint64_t kUnknownIndexBytes = 6 * sizeof(void*);
 
 }  // namespace
 
-// Counts the entry, the map's link, cached hash and bucket, the heap slot, and the allocator's header.
+// Counts the entry, the map's link, cached hash and bucket, two heap slots, and the allocator's header.
 // The index of operations adds a node of four words, and a bucket.
 std::uint64_t IdempotencyTable::key_bytes() {
-    return sizeof(Entry) + 3 * sizeof(void*) + sizeof(DueHeap::Slot) + 2 * sizeof(void*) + 5 * sizeof(void*);
+    return sizeof(Entry) + 3 * sizeof(void*) + 2 * sizeof(DueHeap::Slot) + 2 * sizeof(void*) +
+           5 * sizeof(void*);
 }
 
-// Counts the bytes, the shared pointer's counts, the heap slot and the headers of three allocations.
+// Counts the bytes, the shared pointer's counts and the headers of three allocations.
 std::uint64_t IdempotencyTable::response_bytes(const StoredResponse& response) {
-    return sizeof(StoredResponse) + sizeof(LargestHeap::Slot) + 8 * sizeof(void*) +
-           response.headers.capacity() + response.body.capacity();
+    return sizeof(StoredResponse) + 8 * sizeof(void*) + response.headers.capacity() +
+           response.body.capacity();
 }
 
 IdempotencyTable::IdempotencyTable(TableLimits limits, ClockAnchor anchor, std::uint64_t secret)
@@ -61,7 +62,7 @@ ArrivalEffects IdempotencyTable::arrive(const Arrival& arrival, const Idempotenc
     const Generation next{last_generation_.value + 1};
     const KeyLabel& label = arrival.request.label;
     const std::uint64_t label_bytes = PackedLabel::bytes_for(label.route, label.key, label.request_id);
-    if (!make_room(entry, label_bytes + limits_.reserve.value, arrival.now)) {
+    if (!accepts_keys_ || !make_room(entry, label_bytes + limits_.reserve.value, arrival.now)) {
         return {std::nullopt, StoreFull{std::max(arrival.now, next_due().value_or(arrival.now))}};
     }
     if (entry == nullptr) {
@@ -82,7 +83,7 @@ OwnerEffects IdempotencyTable::completed(const Digest& key, const Owner& owner, 
     if (entry == nullptr || entry->second.state.expired(now)) return {};
     if (completion.response != nullptr) {
         const std::uint64_t size = response_bytes(*completion.response);
-        if (!make_room(entry, entry->second.state.label.bytes() + size, now, size))
+        if (!make_room(entry, entry->second.state.label.bytes() + size, now, /*for_response=*/true))
             completion.response.reset();
     }
     count(*entry, false);
@@ -176,26 +177,43 @@ bool IdempotencyTable::step_due(Instant now, std::size_t& expired) {
 }
 
 // A step may end the lease of `entry` itself, which then holds less than before.
-bool IdempotencyTable::make_room(const Entry* entry, std::uint64_t held, Instant now, std::uint64_t spared) {
+bool IdempotencyTable::make_room(const Entry* entry, std::uint64_t held, Instant now, bool for_response) {
     for (std::size_t expired = 0;;) {
         const std::uint64_t before = entry != nullptr ? key_bytes() + held_bytes(entry->second.state) : 0;
         const std::uint64_t after = key_bytes() + held;
         if (after <= before || bytes_ - before + after <= limits_.bytes_max.value) return true;
         if (step_due(now, expired)) continue;
         // No response is given up in vain.
-        if (bytes_ - before + after > limits_.bytes_max.value + largest_bytes_) return false;
-        if (!give_up_largest_response(spared)) return false;
+        const bool responses_suffice = bytes_ - before + after <= limits_.bytes_max.value + responses_bytes_;
+        if (responses_suffice && responses_bytes_ > limits_.responses_min.value) {
+            give_up_oldest_response();
+            continue;
+        }
+        if (forget_oldest_key(entry, now)) continue;
+        if (!for_response || !responses_suffice) return false;
+        give_up_oldest_response();
     }
 }
 
 // Nothing is written: recover() keeps the same bound, and a response that a restart brings back does no harm.
-bool IdempotencyTable::give_up_largest_response(std::uint64_t spared) {
-    if (largest_.empty()) return false;
-    Entry& entry = *largest_.top().entry;
-    if (response_bytes(*entry.second.state.response) <= spared) return false;
+void IdempotencyTable::give_up_oldest_response() {
+    Entry& entry = *with_response_.top().entry;
+    KeyState& state = entry.second.state;
+    lost_responses_.add(state.claimed, state.expires);
     count(entry, false);
-    entry.second.state.response.reset();
+    state.response.reset();
     count(entry, true);
+}
+
+bool IdempotencyTable::forget_oldest_key(const Entry* spared, Instant now) {
+    if (!limits_.forget_after) return false;
+    AgeHeap::Slot oldest{.rank = now - *limits_.forget_after, .entry = nullptr};
+    for (const AgeHeap* heap : {&without_response_, &with_response_}) {
+        if (!heap->empty() && heap->top().rank < oldest.rank) oldest = heap->top();
+    }
+    if (oldest.entry == nullptr || oldest.entry == spared) return false;
+    lost_keys_.add(oldest.rank, oldest.entry->second.state.expires);
+    erase(*oldest.entry);
     return true;
 }
 
@@ -205,6 +223,11 @@ void IdempotencyTable::located(const Digest& key, Generation generation, std::ui
     Entry* const entry = lookup(key);
     if (entry == nullptr || entry->second.state.owner.generation != generation) return;
     link_newest(*entry, position);
+}
+
+void IdempotencyTable::archived(const Digest& key, Generation generation) {
+    Entry* const entry = lookup(key);
+    if (entry != nullptr && entry->second.state.owner.generation == generation) erase(*entry);
 }
 
 std::optional<OldestKey> IdempotencyTable::oldest() const {
@@ -242,8 +265,8 @@ void IdempotencyTable::recover(const Record& record, std::uint64_t position, Ins
     entry->second.state = std::move(state);
     reinsert(*entry);
     link_newest(*entry, position);
-    while (bytes_ > limits_.bytes_max.value && give_up_largest_response(0)) {
-    }
+    while (bytes_ > limits_.bytes_max.value && !with_response_.empty())
+        give_up_oldest_response();
 }
 
 // A response that was given up may still be in the log, so every key that is done counts.
@@ -332,7 +355,7 @@ void IdempotencyTable::count(Entry& entry, bool in) {
     }
     if (state.phase == KeyPhase::kUnknown && in) unknown_.insert(&entry);
     if (state.phase == KeyPhase::kUnknown && !in) unknown_.erase(&entry);
-    if (state.response != nullptr) count_response(entry, in);
+    if (state.phase == KeyPhase::kDone) count_done(entry, in);
     const std::uint64_t held = held_bytes(state);
     bytes_ = in ? bytes_ + held : bytes_ - held;
     const auto step = [in](std::size_t& number) { number = in ? number + 1 : number - 1; };
@@ -341,14 +364,19 @@ void IdempotencyTable::count(Entry& entry, bool in) {
     if (state.phase == KeyPhase::kUnknown) step(counts_.unknown);
 }
 
-void IdempotencyTable::count_response(Entry& entry, bool in) {
-    const std::uint64_t size = response_bytes(*entry.second.state.response);
-    if (size < key_bytes()) return;
-    largest_bytes_ = in ? largest_bytes_ + size : largest_bytes_ - size;
+void IdempotencyTable::count_done(Entry& entry, bool in) {
+    const KeyState& state = entry.second.state;
+    AgeHeap& heap = state.response != nullptr ? with_response_ : without_response_;
+    const std::uint64_t of_response = state.response != nullptr ? response_bytes(*state.response) : 0;
+    const std::uint64_t of_final = is_final(state) ? bytes_of(state) : 0;
     if (in) {
-        largest_.add(entry, {-static_cast<std::int64_t>(size), entry.second.state.claimed});
+        heap.add(entry, state.claimed);
+        responses_bytes_ += of_response;
+        final_bytes_ += of_final;
     } else {
-        largest_.remove(entry);
+        heap.remove(entry);
+        responses_bytes_ -= of_response;
+        final_bytes_ -= of_final;
     }
 }
 

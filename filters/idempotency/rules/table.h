@@ -15,16 +15,18 @@
 //
 // Invariants
 //   * bytes() is at most bytes_max, except that recover() accepts every key. Expired keys make room first.
-//     Then stored responses are given up, the largest first, and their duplicates get Conflict. A response
-//     that is smaller than key_bytes() would free too little, and stays.
-//   * A new key that still does not fit gets StoreFull. A new response displaces only a larger one, or is not
-//     stored. Each key in flight sets `reserve` aside for its response.
-//   * A key is dropped only when it has expired, or its owner or an operator says that it was not executed.
+//     Then the oldest responses are given up, down to responses_min, and their duplicates get Conflict. Then
+//     the oldest keys that are done and older than forget_after are forgotten.
+//   * A new key that still does not fit gets StoreFull. A new response displaces older ones even below
+//     responses_min, or is not stored. Each key in flight sets `reserve` aside for its response.
+//   * Apart from forget_after and archived(), a key is dropped only when it has expired, or its owner or an
+//     operator says that it was not executed.
 //   * A key is in the index of operations exactly while it holds one, and in the index of unknown keys
 //     exactly while its state says so.
 //   * A step takes O(log keys), and so does each step of advance().
 #pragma once
 
+#include <algorithm>
 #include <cstddef>
 #include <cstdint>
 #include <functional>
@@ -47,7 +49,30 @@ struct TableLimits {
     Bytes reserve{16 << 10};     // per key in flight; 64 or more
     // The initial bucket count. Without it, growing to a million keys pauses the table for 0.1 to 0.3 s.
     std::size_t keys_expected = 0;
+    Bytes responses_min{};
+    std::optional<Duration> forget_after{};
 };
+
+// Describes the keys or responses that a full store has given up before the end of their window.
+struct EarlyLoss {
+    Instant last_claim = Instant::min();
+    Instant last_expiry = Instant::min();
+
+    void add(Instant claimed, Instant expires) {
+        last_claim = std::max(last_claim, claimed);
+        last_expiry = std::max(last_expiry, expires);
+    }
+    // Returns the age below which nothing is lost, or nullopt if all that was lost has expired by now.
+    std::optional<Duration> kept_for(Instant now) const {
+        if (now >= last_expiry) return std::nullopt;
+        return now - last_claim;
+    }
+};
+
+// True if only time, or an operator's force, can still change the key.
+inline bool is_final(const KeyState& key) {
+    return key.phase == KeyPhase::kDone && key.status != 0;
+}
 
 struct ArrivalEffects {             // carried out in this order
     std::optional<Record> persist;  // durable BEFORE forwarding
@@ -127,6 +152,16 @@ class IdempotencyTable {
     // Visits keys from the oldest position on, until `visit` returns false.
     void visit_oldest(const Visitor& visit) const;
 
+    // Drops a key that is durable elsewhere, unless the key has another generation by now. The caller must
+    // find that key itself from now on.
+    void archived(const Digest& key, Generation generation);
+    // Replaces bytes_max. Without `accepts_keys`, every claim gets StoreFull.
+    void set_room(Bytes bytes_max, bool accepts_keys) {
+        limits_.bytes_max = bytes_max;
+        accepts_keys_ = accepts_keys;
+    }
+    bool accepts_keys() const { return accepts_keys_; }
+
     // Returns the highest position whose response belongs to no key any more, or 0.
     std::uint64_t newest_dead_response() const { return newest_dead_response_; }
     // No key outlives this time.
@@ -152,6 +187,12 @@ class IdempotencyTable {
     const KeyState* find(const Digest& key) const;
     const KeyCounts& counts() const { return counts_; }
     std::uint64_t bytes() const { return bytes_; }
+    // These return the memory of all keys without the reserves, and of the keys for which is_final() holds.
+    std::uint64_t stored_bytes() const { return bytes_ - counts_.in_flight * limits_.reserve.value; }
+    std::uint64_t final_bytes() const { return final_bytes_; }
+    std::uint64_t bytes_of(const KeyState& state) const { return key_bytes() + held_bytes(state); }
+    const EarlyLoss& lost_responses() const { return lost_responses_; }
+    const EarlyLoss& lost_keys() const { return lost_keys_; }
 
     // These return the memory of a key without its label and response, and of a response without its key.
     static std::uint64_t key_bytes();
@@ -164,8 +205,8 @@ class IdempotencyTable {
         Entry* older = nullptr;
         Entry* newer = nullptr;
         std::uint64_t position = 0;
-        std::size_t due_index = 0;      // in due_
-        std::size_t largest_index = 0;  // in largest_
+        std::size_t due_index = 0;  // in due_
+        std::size_t age_index = 0;  // in an AgeHeap
         bool located = false;
     };
 
@@ -231,8 +272,8 @@ class IdempotencyTable {
         std::vector<Slot> slots_;
     };
     using DueHeap = Heap<Instant, &Node::due_index>;
-    // Ranks by the negated size of the response, and then by the claim: an old key is the least likely retry.
-    using LargestHeap = Heap<std::pair<std::int64_t, Instant>, &Node::largest_index>;
+    // Ranks by the claim: an old key is the least likely retry.
+    using AgeHeap = Heap<Instant, &Node::age_index>;
 
     Entry* lookup(const Digest& key);
     Entry* lookup_live(const Digest& key, Instant now);
@@ -240,13 +281,13 @@ class IdempotencyTable {
                                            const IdempotencyPolicy& policy);
     OwnerEffects settle(Entry& entry, const Owner& owner, OwnerStep step);
     // Frees memory until held_bytes() of `entry` may become `held`. The entry is live, or null for a new key.
-    // Responses of at most `spared` bytes stay.
-    bool make_room(const Entry* entry, std::uint64_t held, Instant now, std::uint64_t spared = 0);
-    bool give_up_largest_response(std::uint64_t spared);
+    bool make_room(const Entry* entry, std::uint64_t held, Instant now, bool for_response = false);
+    void give_up_oldest_response();
+    bool forget_oldest_key(const Entry* spared, Instant now);
     bool step_due(Instant now, std::size_t& expired);
     // Takes an entry out of the counts and the indexes before its state changes, or puts it back afterwards.
     void count(Entry& entry, bool in);
-    void count_response(Entry& entry, bool in);
+    void count_done(Entry& entry, bool in);
     void add_holder(const Entry& entry);
     void remove_holder(const Entry& entry);
     std::uint64_t held_bytes(const KeyState& state) const;
@@ -266,9 +307,14 @@ class IdempotencyTable {
     Holders::node_type spare_holder_;
     std::set<const Entry*, ByKey> unknown_;
     DueHeap due_;
-    // Holds the entries whose responses may be given up. Together these responses take largest_bytes_.
-    LargestHeap largest_;
-    std::uint64_t largest_bytes_ = 0;
+    // Each key that is done is in one of these two heaps.
+    AgeHeap with_response_;
+    AgeHeap without_response_;
+    std::uint64_t responses_bytes_ = 0;
+    std::uint64_t final_bytes_ = 0;
+    EarlyLoss lost_responses_;
+    EarlyLoss lost_keys_;
+    bool accepts_keys_ = true;
     std::vector<Digest> lapsed_;  // not yet returned by advance()
     Entry* oldest_ = nullptr;
     Entry* newest_ = nullptr;

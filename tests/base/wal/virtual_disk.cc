@@ -43,6 +43,7 @@ class VirtualDisk::OpenFile final : public File {
     }
 
     Count read_at(std::uint64_t offset, std::span<char> room) override {
+        if (disk_.happens(disk_.faults.read_error)) return {0, {EIO}};
         if (offset >= inode_->seen.size()) return {};
         const std::size_t n = std::min<std::size_t>(room.size(), inode_->seen.size() - offset);
         std::memcpy(room.data(), inode_->seen.data() + offset, n);

@@ -35,6 +35,7 @@ class VirtualDisk final : public FileSystem {
         std::uint64_t sync_error = 0;
         std::uint64_t directory_sync_error = 0;
         std::uint64_t name_error = 0;  // create, rename, remove
+        std::uint64_t read_error = 0;
     };
 
     explicit VirtualDisk(std::uint64_t seed) : random_(seed) {}

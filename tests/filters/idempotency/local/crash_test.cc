@@ -29,7 +29,7 @@ class Model {
   public:
     Model(std::uint64_t seed, std::uint64_t keys, Seen& seen)
         : disk(seed), store(disk), random_(seed * 7 + 1), key_count_(keys), seen_(seen) {
-        store.settings.segment_bytes = {8 << 10};
+        store.segment_bytes = 8 << 10;
         store.settings.max_memory = {1 << 20};
         store.settings.sync = config::SyncMode::kGroup;
         store.policy = {.window = 1000h, .attempt = 100h, .wait_timeout = 1h};
@@ -192,13 +192,14 @@ class Model {
 };
 
 // The same rounds, stopped at each change that they make on the disk.
-TEST(LocalCrash, SurvivesAPowerLossAtEveryPoint) {
+void lose_power_at_every_point(std::uint64_t pack_bytes) {
     Seen seen;
     bool died = true;
     std::uint64_t changes = 1;
     for (; died; ++changes) {
         SCOPED_TRACE("change " + std::to_string(changes));
         Model model(11, 80, seen);
+        model.store.pack_bytes = pack_bytes;
         ASSERT_EQ(model.store.start(), "");
         model.disk.die_after(changes);
         for (int i = 0; i < 150 && !model.disk.dead(); ++i)
@@ -213,11 +214,12 @@ TEST(LocalCrash, SurvivesAPowerLossAtEveryPoint) {
     EXPECT_GT(seen.waited, 0u);
 }
 
-TEST(LocalCrash, AnyDiskKeepsThePromise) {
+void run_on_failing_disks(std::uint64_t pack_bytes) {
     Seen seen;
     for (std::uint64_t seed = 1; seed <= 300; ++seed) {
         SCOPED_TRACE("seed " + std::to_string(seed));
         Model model(seed, 12 + seed % 50, seen);
+        model.store.pack_bytes = pack_bytes;
         Random random(seed);
         ASSERT_EQ(model.store.start(), "");
         for (int life = 0; life < 4; ++life) {
@@ -252,6 +254,22 @@ TEST(LocalCrash, AnyDiskKeepsThePromise) {
     EXPECT_GT(seen.refused, 100u);
     EXPECT_GT(seen.waited, 100u);
     EXPECT_GT(seen.undurable, 100u);
+}
+
+TEST(LocalCrash, SurvivesAPowerLossAtEveryPoint) {
+    lose_power_at_every_point(Archiver::kFileBytesMax);
+}
+
+TEST(LocalCrash, SurvivesAPowerLossAtEveryPointWhileKeysAreArchived) {
+    lose_power_at_every_point(2 << 10);
+}
+
+TEST(LocalCrash, AnyDiskKeepsThePromise) {
+    run_on_failing_disks(Archiver::kFileBytesMax);
+}
+
+TEST(LocalCrash, AnyDiskKeepsThePromiseWhileKeysAreArchived) {
+    run_on_failing_disks(2 << 10);
 }
 
 }  // namespace

@@ -33,7 +33,6 @@ class EngineOnDisk {
         settings.name = "test";
         settings.kind = config::StoreKind::kLog;
         settings.path = "/log";
-        settings.segment_bytes = {16 << 10};
     }
 
     config::StoreSettings settings;
@@ -42,6 +41,9 @@ class EngineOnDisk {
     Duration delayed{};
     Counter errors;
     std::optional<Bytes> memory_limit;
+    std::function<std::optional<std::uint64_t>()> free_bytes;
+    std::uint64_t pack_bytes = Archiver::kFileBytesMax;
+    std::uint64_t segment_bytes = 16 << 10;
 
     std::string start() {
         auto opened =
@@ -55,7 +57,10 @@ class EngineOnDisk {
                                          .secret = 5,
                                          .delay = [this](Duration d) { delayed += d; },
                                          .metrics = {.errors = &errors},
-                                         .memory_limit = memory_limit});
+                                         .memory_limit = memory_limit,
+                                         .free_bytes = free_bytes,
+                                         .pack_bytes_max = pack_bytes,
+                                         .segment_bytes_max = segment_bytes});
         if (!opened) return opened.error().message;
         engine = std::move(*opened);
         return {};

@@ -209,14 +209,14 @@ TEST_F(LocalEngineTest, AFewKeysThatLiveLongDoNotHoldTheWholeLog) {
         disk_max = std::max(disk_max, store_.engine->status().disk_bytes);
         store_.time += 1s;
     }
-    EXPECT_LT(disk_max, 6 * store_.settings.segment_bytes.value + 2 * store_.settings.max_memory.value);
+    EXPECT_LT(disk_max, 6 * store_.segment_bytes + 2 * store_.settings.max_memory.value);
     restart();
     for (std::uint64_t key = 0; key < 5; ++key)
         EXPECT_NE(result_in<Replay>(store_.ask(key)), nullptr);
 }
 
 TEST_F(LocalEngineTest, ALogWithoutALiveKeyIsRotatedAndTrimmed) {
-    store_.settings.segment_bytes = {64 << 20};
+    store_.segment_bytes = 64 << 20;
     store_.policy.window = 1min;
     start();
     for (std::uint64_t key = 0; key < 40; ++key)
@@ -229,32 +229,34 @@ TEST_F(LocalEngineTest, ALogWithoutALiveKeyIsRotatedAndTrimmed) {
 
 TEST_F(LocalEngineTest, AFloodOfResponsesStopsNoKeyAndTheLogAndARestartStayBounded) {
     store_.settings.max_memory = {1 << 20};
-    store_.settings.segment_bytes = {64 << 20};
+    store_.settings.max_disk = {6 << 20};
+    store_.segment_bytes = 64 << 20;
     start();
     complete(0, claim(0), "early");
     std::uint64_t disk_max = 0;
     for (std::uint64_t key = 1; key < 400;) {
-        // Each response is smaller than the earlier ones, so each is written.
         std::vector<Command> reports;
         for (int i = 0; i < 10; ++i, ++key) {
             const Completed report{{200, response(std::string(80'000 - key, 'x'))}};
             reports.push_back({{1, 0}, SettleCommand{digest(key), claim(key), report}});
         }
         store_.round(std::move(reports));
+        store_.time += 1s;
         disk_max = std::max(disk_max, store_.engine->status().disk_bytes);
     }
     EXPECT_LE(disk_max, 6u << 20);
     restart();
+    store_.round({});
     EXPECT_LE(store_.engine->status().memory_bytes, 1u << 20);
     EXPECT_EQ(store_.engine->status().done, 401u);
-    EXPECT_NE(result_in<Replay>(store_.ask(0)), nullptr);
+    EXPECT_NE(result_in<Replay>(store_.ask(400)), nullptr);
     EXPECT_NE(result_in<Conflict>(store_.ask(1)), nullptr);
     claim(1000);
 }
 
 TEST_F(LocalEngineTest, OnAQuietServiceAResponseLeavesTheDiskSoonAfterItsWindow) {
     enum class Event : std::uint8_t { kNone, kRestart, kMove };
-    store_.settings.segment_bytes = {64 << 20};
+    store_.segment_bytes = 64 << 20;
     start();
     std::uint64_t key = 0;
     for (const Event event : {Event::kNone, Event::kRestart, Event::kMove}) {
@@ -305,9 +307,9 @@ TEST_F(LocalEngineTest, TheEndOfAnAttemptHoldsAfterAPowerFailure) {
     store_.time += 29s;
     restart();
     EXPECT_EQ(store_.engine->list({KeyPhase::kUnknown, {}, {}}).value().keys.size(), 2u);
-    EXPECT_EQ(store_.engine->inspect(digest(1)).label, (KeyLabel{"payments", "order-1", "id"}));
-    EXPECT_EQ(store_.engine->inspect(digest(1)).why, UnknownReason::kRestart);
-    EXPECT_EQ(store_.engine->inspect(digest(2)).why, UnknownReason::kAborted);
+    EXPECT_EQ(store_.engine->inspect(digest(1))->label, (KeyLabel{"payments", "order-1", "id"}));
+    EXPECT_EQ(store_.engine->inspect(digest(1))->why, UnknownReason::kRestart);
+    EXPECT_EQ(store_.engine->inspect(digest(2))->why, UnknownReason::kAborted);
     for (const std::uint64_t key : {1, 2}) {
         EXPECT_NE(result_in<Conflict>(store_.ask(key)), nullptr);
         EXPECT_EQ(resolve(key, Resolution::kNotExecuted).value(), Resolved::kTooEarly);
@@ -329,7 +331,7 @@ TEST_F(LocalEngineTest, ResolutionsSurviveAPowerFailure) {
     restart();
     claim(1);
     EXPECT_NE(result_in<Conflict>(store_.ask(2)), nullptr);
-    EXPECT_EQ(store_.engine->inspect(digest(2)).phase, KeyPhase::kDone);
+    EXPECT_EQ(store_.engine->inspect(digest(2))->phase, KeyPhase::kDone);
 }
 
 TEST_F(LocalEngineTest, AResolutionThatCannotBeWrittenIsAnErrorAndLeavesTheKeyUnknown) {
@@ -353,21 +355,18 @@ TEST_F(LocalEngineTest, AResolutionThatCannotBeWrittenIsAnErrorAndLeavesTheKeyUn
 // Opening
 // ---------------------------------------------------------------------------------------------------------
 
-TEST_F(LocalEngineTest, ALogAboveMaxMemoryKeepsAllKeysAndRefusesNewOnes) {
+TEST_F(LocalEngineTest, ALogAboveMaxMemoryKeepsAllKeysAndResponses) {
     start();
     complete(0, claim(0), std::string(100 << 10, 'x'));
     for (std::uint64_t key = 1; key < 2000; ++key)
         complete(key, claim(key), "tiny");
     store_.settings.max_memory = {1 << 20};
     store_.memory_limit = Bytes{4 << 20};
-    const LogText log;
     restart();
-    EXPECT_EQ(log.count("need 2MiB, and max_memory is 1MiB"), 1u) << log.text();
-    EXPECT_EQ(log.count("memory limit of 4MiB"), 1u) << log.text();
-    EXPECT_NE(result_in<Conflict>(store_.ask(0)), nullptr);
-    for (std::uint64_t key = 1; key < 2000; ++key)
+    for (std::uint64_t key = 0; key < 2000; ++key)
         EXPECT_NE(result_in<Replay>(store_.ask(key)), nullptr);
-    EXPECT_NE(result_in<StoreFull>(store_.ask(2000)), nullptr);
+    EXPECT_LE(store_.engine->status().memory_bytes, 1u << 20);
+    claim(2000);
 }
 
 TEST_F(LocalEngineTest, ADamagedLogServesItsOtherKeysAndReportsTheLossUntilItsFileIsDeleted) {
@@ -417,37 +416,55 @@ TEST_F(LocalEngineTest, ADamagedClaimAtTheEndOfTheLogIsNotTakenForATornWrite) {
     EXPECT_EQ(store_.engine->status().risks.size(), 1u);
 }
 
-TEST_F(LocalEngineTest, LiveKeysOfVersion02AreRefusedAndLeftUntouched) {
-    const auto ignore = [](const wal::Entry&) { return Result<void>(); };
-    const auto in = [&](Duration d) { return WallTime{(store_.time + d) / 1us}; };
-    const auto stored = [&](std::uint64_t key, Duration window) {
-        return StoredKey{digest(key), digest(99), {key}, in(0s), in(30s), in(window), in(window)};
-    };
-    {
-        auto log = wal::Wal::open(disk_, "/log", {.preallocate_bytes = 0}, ignore);
-        for (const Record& record :
-             {Record(DoneRecord{stored(1, 2h), 200, response("one")}),
-              Record(InFlightRecord{stored(2, 9h), {}}), Record(ReleasedRecord{digest(2), {2}})}) {
-            std::string bytes;
-            append_record(bytes, record);
-            const wal::Record old{1, bytes};
-            ASSERT_TRUE((*log)->append({&old, 1}).ok());
-        }
-        ASSERT_TRUE((*log)->sync().ok());
+// Version 0.3 opened its log with these options.
+Result<std::unique_ptr<wal::Wal>> open_as_version_0_3(wal::FileSystem& disk) {
+    return wal::Wal::open(disk, "/log", {.skip_damage = true},
+                          [](const wal::Entry&) { return Result<void>(); });
+}
+
+void write_as_version_0_3(wal::FileSystem& disk, std::uint64_t keys, Duration time) {
+    const auto in = [&](Duration d) { return WallTime{(time + d) / 1us}; };
+    auto log = open_as_version_0_3(disk);
+    for (std::uint64_t key = 1; key <= keys; ++key) {
+        const StoredKey stored{.key = digest(key),
+                               .fingerprint = digest(99),
+                               .generation = {key},
+                               .claimed = in(0s),
+                               .attempt_end = in(30s),
+                               .expires = in(1h),
+                               .window_end = in(1h),
+                               .operation = digest(key)};
+        std::string bytes;
+        append_record(bytes, DoneRecord{.stored = stored, .status = 200, .response = response("old")});
+        const wal::Record record{.type = 2, .payload = bytes};
+        ASSERT_TRUE((*log)->append({&record, 1}).ok());
     }
-    const std::string name = file_with("one");
-    const std::string bytes = disk_.read(name) + "torn";
-    disk_.put(name, bytes);
-    // The test's clock begins 1000 hours after 1970.
-    EXPECT_THAT(store_.start(), testing::AllOf(testing::HasSubstr("live keys of outrider 0.2"),
-                                               testing::HasSubstr("at 1970-02-11T18:00:01Z"),
-                                               testing::HasSubstr("move all *.wal files out of /log")));
-    EXPECT_EQ(disk_.read(name), bytes);
-    store_.time += 2h;
-    start();
-    complete(1, claim(1), "new");
-    restart();
-    EXPECT_NE(result_in<Replay>(store_.ask(1)), nullptr);
+    ASSERT_TRUE((*log)->sync().ok());
+}
+
+TEST(LocalConversion, KeepsTheKeysOfVersion03AtEveryPowerLossAndLocksThatVersionOut) {
+    for (const std::uint64_t keys : {0, 30}) {
+        bool died = true;
+        for (std::uint64_t changes = 1; died; ++changes) {
+            wal::VirtualDisk disk(changes);
+            EngineOnDisk store(disk);
+            store.pack_bytes = 4 << 10;
+            write_as_version_0_3(disk, keys, store.time);
+            disk.die_after(changes);
+            const bool started = store.start().empty();
+            if (started) store.pass_time(1s);
+            died = disk.dead();
+            store.stop();
+            disk.power_loss();
+            if (started) {
+                EXPECT_THAT(error_message(open_as_version_0_3(disk)), testing::HasSubstr("format version 2"));
+            }
+            ASSERT_EQ(store.start(), "");
+            for (std::uint64_t key = 1; key <= keys; ++key)
+                ASSERT_NE(result_in<Replay>(store.ask(key)), nullptr) << changes;
+            EXPECT_EQ(store.engine->status().done, keys);
+        }
+    }
 }
 
 TEST_F(LocalEngineTest, ALogAboveTheMemoryLimitIsNotOpenedAndLosesNoKey) {
@@ -465,7 +482,7 @@ TEST_F(LocalEngineTest, ALogAboveTheMemoryLimitIsNotOpenedAndLosesNoKey) {
 }
 
 TEST_F(LocalEngineTest, ASegmentAboveTheMemoryLimitIsNotRead) {
-    store_.settings.segment_bytes = {64 << 20};
+    store_.segment_bytes = 64 << 20;
     start();
     for (std::uint64_t key = 0; key < 30; ++key)
         complete(key, claim(key), std::string(100 << 10, 'x'));

@@ -379,7 +379,8 @@ class Hammer {
 TEST_F(LocalStoreTest, ManyThreadsForwardEachKeyOnce) {
     for (const auto kind : {config::StoreKind::kMemory, config::StoreKind::kLog}) {
         settings_.kind = kind;
-        settings_.segment_bytes = {1 << 20};
+        // With this bound, keys move into the archive meanwhile.
+        settings_.max_disk = {16 << 20};
         ASSERT_EQ(open(), "");
         constexpr int kExchanges = 3000;
         std::vector<std::atomic<int>> running(1500), executed(1500);

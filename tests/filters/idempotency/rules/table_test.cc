@@ -249,9 +249,9 @@ TEST_F(IdempotencyTableCase, AReexecutionNeedsRoomForItsResponseToo) {
     EXPECT_EQ(table.find(digest_of(2))->response, nullptr);
 }
 
-TEST_F(IdempotencyTableCase, ResponsesGoByFallingSizeAndAgeBeforeAKeyIsRefused) {
+TEST_F(IdempotencyTableCase, TheOldestResponsesGoBeforeAKeyIsRefused) {
     IdempotencyTable table({.bytes_max = {100'000}, .reserve = {64}}, kAnchor, 1);
-    const std::vector<std::size_t> sizes{9000, 20'000, 5000, 9000, 30'000, 10};
+    const std::vector<std::size_t> sizes{9000, 20'000, 5000, 9000, 30'000, 1000};
     for (std::uint64_t key = 0; key < sizes.size(); ++key)
         finish(table, key, claim(table, key, t0 + key * 1s), sizes[key], t0 + key * 1s);
     std::vector<std::uint64_t> given_up;
@@ -262,18 +262,18 @@ TEST_F(IdempotencyTableCase, ResponsesGoByFallingSizeAndAgeBeforeAKeyIsRefused) 
                 given_up.push_back(key);
         }
     }
-    EXPECT_THAT(given_up, ElementsAre(4, 1, 0, 3, 2)) << "a tiny response stays";
+    EXPECT_THAT(given_up, ElementsAre(0, 1, 2, 3, 4, 5));
     const Conflict duplicate = std::get<Conflict>(arrive(table, 4, t0 + 9s).result);
     EXPECT_EQ(duplicate.why, ConflictReason::kDoneNotReplayable);
     EXPECT_EQ(duplicate.status, 200);
 }
 
-TEST_F(IdempotencyTableCase, AResponseDisplacesOnlyALargerOne) {
+TEST_F(IdempotencyTableCase, AResponseDisplacesOlderOnesButNoneInVain) {
     IdempotencyTable table({.bytes_max = {100'000}, .reserve = {64}}, kAnchor, 1);
     EXPECT_EQ(finish(table, 1, claim(table, 1, t0), 60'000, t0), Settled::kRecorded);
-    EXPECT_EQ(finish(table, 2, claim(table, 2, t0), 70'000, t0), Settled::kRecordedWithoutResponse);
+    EXPECT_EQ(finish(table, 2, claim(table, 2, t0), 100'000, t0), Settled::kRecordedWithoutResponse);
     EXPECT_NE(table.find(digest_of(1))->response, nullptr);
-    EXPECT_EQ(finish(table, 3, claim(table, 3, t0), 50'000, t0), Settled::kRecorded);
+    EXPECT_EQ(finish(table, 3, claim(table, 3, t0), 70'000, t0), Settled::kRecorded);
     EXPECT_EQ(table.find(digest_of(1))->response, nullptr);
 }
 

@@ -1,0 +1,208 @@
+// Finds and lists the keys of an archive.
+#include <algorithm>
+#include <charconv>
+#include <iterator>
+#include <utility>
+
+#include <fmt/format.h>
+
+#include "base/log.h"
+#include "base/wal/durable_file.h"
+#include "base/wal/format.h"
+#include "filters/idempotency/local/archive.h"
+
+namespace outrider::idempotency {
+namespace {
+
+constexpr std::size_t kCachedSectionsMax = 8;
+constexpr std::size_t kSharedResponsesMax = 256;
+constexpr std::size_t kListedEntriesMax = 250;  // about a millisecond
+
+struct PackCursor {
+    std::uint64_t pack_id = 0;
+    std::uint64_t offset = 0;
+
+    std::string text() const { return fmt::format("{}{}-{}", Archive::kCursorPrefix, pack_id, offset); }
+};
+
+// `text` begins with the prefix.
+std::optional<PackCursor> parse_pack_cursor(std::string_view text) {
+    PackCursor cursor;
+    const char* const end = text.data() + text.size();
+    const char* const dash =
+        std::from_chars(text.data() + Archive::kCursorPrefix.size(), end, cursor.pack_id).ptr;
+    if (dash != end) std::from_chars(dash + 1, end, cursor.offset);
+    if (cursor.text() != text) return std::nullopt;
+    return cursor;
+}
+
+bool is_damage(const Error& error) {
+    return error.code == Error::Code::kDamaged;
+}
+
+}  // namespace
+
+std::optional<ClaimResult> Archive::result_for(const Arrival& arrival, const IdempotencyPolicy& policy) {
+    const auto unreadable = [&](const Error& error) -> ClaimResult {
+        if (is_damage(error))
+            return OutcomeUnknown{.why = UnknownReason::kRestart, .until = arrival.now + policy.window};
+        report(error, arrival.now);
+        if (!loaded_) return StoreFailed{};
+        read_problem_ = error.message;
+        read_failed_at_ = arrival.now;
+        return Conflict{.why = ConflictReason::kInFlight};
+    };
+    auto own = find(arrival.request.key, arrival.now);
+    if (!own) return unreadable(own.error());
+    if (own->empty()) {
+        const auto holders = find(arrival.request.operation, arrival.now, kByOperation);
+        if (!holders) return unreadable(holders.error());
+        if (holders->empty()) return std::nullopt;
+        return result_for_held_operation(holders->front().state, arrival, policy);
+    }
+    ArchivedKey& key = own->front();
+    if (key.response) {
+        const auto response = read_response(key);
+        if (response) {
+            key.state.response = *response;
+        } else if (is_damage(response.error())) {
+            note_damage(key.pack_id, PackFiles::kResponses, response.error());
+        } else {
+            return unreadable(response.error());
+        }
+    }
+    return arrive(key.state, arrival, policy, Generation{}).result;
+}
+
+Result<std::vector<ArchivedKey>> Archive::find(const Digest& digest, Instant now, PackSection section) {
+    if (!loaded_) return Error{problem_};
+    std::vector<ArchivedKey> found;
+    const std::uint64_t hash = index_hash(head_.salt, section, digest.raw());
+    for (const std::uint64_t pack_id : filter_.candidates(hash)) {
+        const auto offsets = offsets_in(pack_id, section, hash);
+        if (!offsets) return offsets.error();
+        for (const std::uint64_t offset : *offsets) {
+            auto read = read_key(pack_id, offset, now);
+            if (!read) return read.error();
+            std::optional<ArchivedKey>& key = *read;
+            if (!key || digest != (section == kByKey ? key->id : key->state.operation)) continue;
+            const auto place = key->response ? found.begin() : found.end();
+            found.insert(place, std::move(*key));
+        }
+    }
+    return found;
+}
+
+std::string Archive::first_cursor() const {
+    return loaded_ && packs_.empty() ? std::string() : PackCursor{}.text();
+}
+
+Result<Archive::Page> Archive::list(const KeyQuery& query, Instant now) {
+    if (!loaded_) return Error{problem_};
+    const std::optional<PackCursor> from = parse_pack_cursor(query.cursor);
+    if (!from) return Error{"the cursor is not from a listing of this store with this query"};
+    Page page;
+    const auto pack = packs_.lower_bound(from->pack_id);
+    if (pack == packs_.end()) return page;
+    const std::uint64_t pack_id = pack->first;
+    std::optional<std::uint64_t> hash;
+    if (query.key) hash = index_hash(head_.salt, kByClientKey, *query.key);
+    const auto offsets = offsets_in(pack_id, kByClientKey, hash);
+    if (!offsets) return offsets.error();
+    auto next = std::ranges::lower_bound(*offsets, pack_id == from->pack_id ? from->offset : 0);
+    for (std::size_t entries = 0; next != offsets->end() && entries < kListedEntriesMax; ++next, ++entries) {
+        auto read = read_key(pack_id, *next, now);
+        if (!read && is_damage(read.error())) continue;
+        if (!read) return read.error();
+        std::optional<ArchivedKey>& key = *read;
+        if (key && (!query.key || key->state.label.has_key(*query.key))) page.keys.push_back(std::move(*key));
+    }
+    if (next != offsets->end()) {
+        page.cursor = PackCursor{.pack_id = pack_id, .offset = *next}.text();
+    } else if (std::next(pack) != packs_.end()) {
+        page.cursor = PackCursor{.pack_id = std::next(pack)->first}.text();
+    }
+    return page;
+}
+
+Result<std::vector<std::uint64_t>> Archive::offsets_in(std::uint64_t pack_id, PackSection section,
+                                                       std::optional<std::uint64_t> hash) {
+    for (const CachedSection& cached : cached_) {
+        if (cached.pack_id == pack_id && cached.section == section) return entry_offsets(cached.words, hash);
+    }
+    Result<IndexWords> words = read_section(pack_id, section);
+    if (!words) return words.error();
+    if (cached_.size() == kCachedSectionsMax) cached_.pop_front();
+    cached_.push_back({.pack_id = pack_id, .section = section, .words = std::move(*words)});
+    return entry_offsets(cached_.back().words, hash);
+}
+
+Result<IndexWords> Archive::read_section(std::uint64_t pack_id, PackSection section) {
+    std::optional<IndexWords> words = files_of(pack_id).read_section(packs_.at(pack_id).summary, section);
+    if (words) return std::move(*words);
+    Result<PackIndex> index = rebuild_index(pack_id);
+    if (!index) return index.error();
+    return std::move(index->sections[section]);
+}
+
+Result<PackIndex> Archive::rebuild_index(std::uint64_t pack_id) {
+    const PackFiles files = files_of(pack_id);
+    Pack& pack = packs_.at(pack_id);
+    bool sound = true;
+    Result<PackIndex> index = files.rebuild_index(pack.summary.keys_bytes, sound);
+    if (!index) {
+        if (is_damage(index.error())) note_damage(pack_id, PackFiles::kKeys, index.error());
+        return index;
+    }
+    if (sound || pack.summary.keys_bytes == 0) pack.summary = index->summary;
+    if (!sound && !pack.loss_reported) {
+        pack.loss_reported = true;
+        pack.damage_reported = false;
+        note_damage(pack_id, PackFiles::kKeys,
+                    Error{files.path(PackFiles::kKeys) +
+                          " and its index are damaged, so a retry may be executed again"});
+    }
+    return index;
+}
+
+// Returns nullopt for a key that has expired or is forgotten.
+Result<std::optional<ArchivedKey>> Archive::read_key(std::uint64_t pack_id, std::uint64_t offset,
+                                                     Instant now) {
+    const Result<PackEntry> entry = files_of(pack_id).read_entry(offset);
+    if (!entry) {
+        if (is_damage(entry.error())) note_damage(pack_id, PackFiles::kKeys, entry.error());
+        return entry.error();
+    }
+    ArchivedKey key{.id = entry->record.stored.key,
+                    .state = state_after_restart(entry->record, anchor_, now),
+                    .response = entry->response,
+                    .pack_id = pack_id,
+                    .offset = offset};
+    if (entry->forgotten || key.state.phase == KeyPhase::kAbsent) return std::optional<ArchivedKey>();
+    if (!packs_.at(pack_id).has_responses) key.response.reset();
+    return std::optional(std::move(key));
+}
+
+Result<std::shared_ptr<const StoredResponse>> Archive::read_response(const ArchivedKey& key) {
+    for (const SharedResponse& shared : shared_) {
+        if (shared.pack_id != key.pack_id || shared.offset != key.offset) continue;
+        if (auto response = shared.response.lock()) return response;
+    }
+    auto response = files_of(key.pack_id).read_response(*key.response);
+    if (!response) return response;
+    if (shared_.size() == kSharedResponsesMax) shared_.pop_front();
+    shared_.push_back({.pack_id = key.pack_id, .offset = key.offset, .response = *response});
+    return response;
+}
+
+void Archive::note_damage(std::uint64_t pack_id, std::string_view suffix, const Error& error) {
+    if (options_.errors != nullptr) options_.errors->add();
+    Pack& pack = packs_.at(pack_id);
+    if (pack.damage_reported) return;
+    pack.damage_reported = true;
+    log_error("store {}: {}. All other keys stay in use; check the disk", options_.store, error);
+    const std::string marker = files_of(pack_id).name(suffix) + std::string(wal::kDamagedSuffix);
+    static_cast<void>(wal::write_file(files_, options_.directory, marker, {}));
+}
+
+}  // namespace outrider::idempotency

@@ -1,0 +1,215 @@
+#include "filters/idempotency/local/archiver.h"
+
+#include <algorithm>
+#include <memory>
+#include <utility>
+
+namespace outrider::idempotency {
+namespace {
+
+constexpr std::uint64_t kFilesInMemory = 16;
+constexpr std::uint64_t kFilesOnDisk = 64;
+// The log takes four segments and three times the table (local/engine.h). The rest is for a pack that is
+// being written, and for the rounds that overshoot these bounds.
+constexpr std::uint64_t kLogReserveFiles = 16;
+constexpr std::uint64_t kLogBytesPerTableByte = 3;
+constexpr std::uint64_t kDiskBytesMin = std::uint64_t{1} << 20;
+constexpr std::uint64_t kDiskBytesMax = std::uint64_t{1} << 40;
+// Besides its record, a key has a header and three words of the index.
+constexpr std::uint64_t kPackBytesPerKey = kPackEntryHeaderBytes + 3 * kPackWordBytes;
+constexpr std::size_t kPacksAtOnce = 64;
+constexpr std::int64_t kPacksPerWindow = 24;
+constexpr std::int64_t kExpirySpreadMinMicros = 10'000'000;
+constexpr Duration kMeasureInterval = std::chrono::seconds(1);
+constexpr Duration kWriterPollInterval = std::chrono::milliseconds(10);
+
+std::uint64_t what_remains(std::uint64_t whole, std::uint64_t part) {
+    return whole - std::min(whole, part);
+}
+
+// True if the archive's entry can stand in for the key that a start has read from the log.
+bool stands_in_for(const ArchivedKey& entry, const KeyState& key) {
+    return entry.state.owner.generation == key.owner.generation && entry.state.operation == key.operation &&
+           entry.state.expires + 2 * Archive::kClockStep >= key.expires &&
+           (entry.response || key.response == nullptr);
+}
+
+}  // namespace
+
+Archiver::Archiver(const config::StoreSettings& settings, IdempotencyTable& table, Archive& archive,
+                   Options options)
+    : settings_(settings), table_(table), archive_(archive), options_(std::move(options)) {
+    measure_disk(0);
+}
+
+Archiver::~Archiver() {
+    if (writing_.valid()) writing_.wait();
+}
+
+void Archiver::maintain(const ClockAnchor& now, std::uint64_t log_bytes) {
+    now_ = now.instant;
+    const bool was_loaded = archive_.loaded();
+    archive_.maintain(now);
+    if (!archive_.loaded()) return;
+    if (!was_loaded) drop_archived_keys();
+    if (now_ >= measure_at_) {
+        measure_disk(log_bytes);
+        measure_at_ = now_ + kMeasureInterval;
+    }
+    write_packs();
+    keep_bounds();
+}
+
+std::optional<Instant> Archiver::next_due() const {
+    const std::optional<Instant> due = archive_.next_due();
+    if (!writing_.valid()) return due;
+    return std::min(now_ + kWriterPollInterval, due.value_or(Instant::max()));
+}
+
+// ---- From the table into the archive ----------------------------------------------------------------------
+
+// The log is deleted by whole segments, so a start reads some keys again that are in the archive already.
+void Archiver::drop_archived_keys() {
+    std::vector<std::pair<Digest, Generation>> archived;
+    table_.visit_oldest([&](const Digest& key, const KeyState& state) {
+        const auto found = archive_.find(key, now_);
+        if (found && !found->empty() && stands_in_for(found->front(), state))
+            archived.emplace_back(key, state.owner.generation);
+        return true;
+    });
+    for (const auto& [key, generation] : archived)
+        table_.archived(key, generation);
+}
+
+void Archiver::write_packs() {
+    if (writing_.valid() && writing_.wait_for(Duration{}) == std::future_status::ready) finish_writing();
+    for (;;) {
+        if (table_.final_bytes() >= 2 * pack_bytes()) finish_writing();
+        if (writing_.valid() || table_.final_bytes() < pack_bytes() || !archive_.begin_writing(now_)) return;
+        gather_packs();
+        const auto task = std::make_shared<std::packaged_task<void()>>([this] {
+            for (NewPack& pack : new_packs_)
+                pack.written = pack.files.write(pack.records);
+        });
+        writing_ = task->get_future();
+        if (options_.in_background) {
+            options_.in_background([task] { (*task)(); });
+        } else {
+            (*task)();
+        }
+    }
+}
+
+// Takes the oldest final keys, and groups them by their expiry.
+void Archiver::gather_packs() {
+    std::vector<DoneRecord> records;
+    records.reserve(table_.counts().done);
+    std::uint64_t room = pack_bytes();
+    table_.visit_oldest([&](const Digest& key, const KeyState& state) {
+        if (!is_final(state)) return true;
+        records.push_back(std::get<DoneRecord>(record_of(key, state, archive_.anchor())));
+        room = what_remains(room, table_.bytes_of(state));
+        return room != 0;
+    });
+    require(!records.empty(), "every final key has a position in the log");
+    const auto expiry_of = [](const DoneRecord& record) { return record.stored.expires.unix_micros; };
+    while (!records.empty() && new_packs_.size() < std::min(kPacksAtOnce, archive_.room_for_packs())) {
+        const DoneRecord& first = *std::ranges::min_element(records, {}, expiry_of);
+        const std::int64_t window = expiry_of(first) - first.stored.claimed.unix_micros;
+        const std::int64_t end =
+            expiry_of(first) + std::max(window / kPacksPerWindow, kExpirySpreadMinMicros);
+        const auto later = std::partition(records.begin(), records.end(),
+                                          [&](const DoneRecord& record) { return expiry_of(record) <= end; });
+        std::vector<DoneRecord> rest(std::make_move_iterator(later), std::make_move_iterator(records.end()));
+        records.erase(later, records.end());
+        if (!rest.empty()) records.shrink_to_fit();
+        new_packs_.push_back({.files = archive_.new_pack(), .records = std::move(records)});
+        records = std::move(rest);
+    }
+}
+
+void Archiver::finish_writing() {
+    if (!writing_.valid()) return;
+    writing_.get();
+    for (const NewPack& pack : new_packs_) {
+        archive_.add(pack.files.id, pack.written, now_);
+        if (!pack.written) continue;
+        for (const DoneRecord& record : pack.records)
+            table_.archived(record.stored.key, record.stored.generation);
+    }
+    new_packs_.clear();
+}
+
+// ---- Bounds -----------------------------------------------------------------------------------------------
+
+std::uint64_t Archiver::file_bytes_max(const config::StoreSettings& settings) {
+    const std::uint64_t disk = settings.max_disk.value != 0 ? settings.max_disk.value : kDiskBytesMax;
+    return std::min({kFileBytesMax, settings.max_memory.value / kFilesInMemory, disk / kFilesOnDisk});
+}
+
+std::uint64_t Archiver::file_bytes() const {
+    return std::min(file_bytes_max(settings_), disk_bytes_max_ / kFilesOnDisk);
+}
+
+std::uint64_t Archiver::pack_bytes() const {
+    return std::min(file_bytes(), options_.pack_bytes_max);
+}
+
+void Archiver::measure_disk(std::uint64_t log_bytes) {
+    const bool configured = settings_.max_disk.value != 0;
+    disk_bytes_max_ = configured ? settings_.max_disk.value : kDiskBytesMax;
+    const std::optional<std::uint64_t> free = options_.free_bytes ? options_.free_bytes() : std::nullopt;
+    if (!free) return;
+    const std::uint64_t room =
+        *free + log_bytes + archive_.totals().bytes() + archive_.totals().garbage_bytes;
+    // A disk that is smaller than max_disk must also cost old responses, and not new keys.
+    disk_bytes_max_ = std::min(disk_bytes_max_, std::max(configured ? room : room / 2, kDiskBytesMin));
+}
+
+// Open keys stay in the log, however many they are.
+std::uint64_t Archiver::log_reserve() const {
+    return kLogReserveFiles * file_bytes() +
+           kLogBytesPerTableByte * (table_.stored_bytes() - table_.final_bytes());
+}
+
+// The table needs room for two packs, and as much for the keys in flight.
+std::uint64_t Archiver::table_reserve() const {
+    return 4 * file_bytes_max(settings_);
+}
+
+void Archiver::keep_bounds() {
+    const std::uint64_t table_room = what_remains(settings_.max_memory.value, archive_.memory_bytes());
+    // Final keys pile up in the log only while no pack can be written.
+    const std::uint64_t backlog = what_remains(table_.final_bytes(), 2 * pack_bytes());
+    archive_.shrink_to(what_remains(disk_bytes_max_, log_reserve() + backlog));
+    if (archive_.totals().bytes() + log_reserve() + backlog > disk_bytes_max_) {
+        why_full_ =
+            "keys alone fill max_disk: new keys are refused until older keys expire. Raise max_disk, or "
+            "enlarge the disk";
+    } else if (table_room < table_reserve() || archive_.room_for_packs() == 0) {
+        why_full_ =
+            "the index of the keys fills max_memory: new keys are refused until older keys expire. Raise "
+            "max_memory";
+    } else {
+        why_full_ = {};
+    }
+    table_.set_room({std::max(table_room, table_reserve())}, why_full_.empty());
+}
+
+Usage Archiver::disk_usage(const Demand& demand) const {
+    return {.bytes = archive_.totals().bytes() + table_.final_bytes(),
+            .reserved = log_reserve(),
+            .bytes_max = disk_bytes_max_,
+            .byte_seconds = demand.byte_seconds + demand.key_seconds * kPackBytesPerKey};
+}
+
+Usage Archiver::memory_usage(const Demand& demand) const {
+    constexpr std::uint64_t kBytesPerKey = 2 * PackFilter::kItemBytes;
+    const std::uint64_t of_keys = archive_.totals().keys * kBytesPerKey;
+    return {.bytes = of_keys + table_.counts().done * kBytesPerKey,
+            .reserved = table_reserve() + what_remains(archive_.memory_bytes(), of_keys),
+            .bytes_max = settings_.max_memory.value,
+            .byte_seconds = demand.key_seconds * kBytesPerKey};
+}
+
+}  // namespace outrider::idempotency
