@@ -3,6 +3,7 @@ import concurrent.futures
 import itertools
 import pathlib
 import re
+import threading
 
 import pytest
 
@@ -10,7 +11,7 @@ from harness.clock import DEADLINE
 from harness.keyed import assert_replay, keys_command, listed, look, problem_of, store_page
 from harness.pki import ROOT
 from harness.redis_servers import Cluster, Payers, bookings, installed, pay, sidecar_for, slot_of, tag_of
-from harness.resilience import closes, endpoints
+from harness.resilience import closes, endpoints, heads, status
 from harness.sidecar import app, wait_until
 
 RECIPE = pathlib.Path(__file__).parents[2] / "docs/recipes/idempotency-redis.md"
@@ -123,13 +124,34 @@ def test_a_slot_on_two_masters_delays_only_its_own_keys(program, shop):
             wait_until(lambda: refused_scripts(source) > before + 6, what="repeated scripts")
             assert {pay(sidecar, key).status for key in "bcdefg"} == {200}
             assert not any(response.done() for response in waiting)
-            target.ask("SCRIPT", "FLUSH")
             nodes.end_migration(target)
             assert_replay(waiting[0].result(), first)
             problem_of(waiting[1].result(), 409, "other-credentials")
             assert waiting[2].result().status == 200
             assert once_available(sidecar, KEYS[0], "hasty").one("idempotent-replayed") == b"true"
             assert {entry["key"] for entry in listed(sidecar)} == {*"abcdefg", neighbour, *KEYS}
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("moved", [False, True])
+def test_a_response_is_stored_during_a_move_by_the_master_that_has_its_key(program, moved):
+    respond = threading.Event()
+    with Cluster(2, tag=tag_of("a"), program=program) as nodes, \
+            endpoints(lambda exchange: respond.wait(DEADLINE) and status(201)(exchange)) as (slow,), \
+            sidecar_for(slow, store_at(nodes.owner), workers=1) as sidecar, \
+            concurrent.futures.ThreadPoolExecutor() as pool:
+        (target,) = nodes.others
+        first = pool.submit(once_available, sidecar, "a")
+        wait_until(lambda: heads(slow))
+        nodes.begin_migration(target)
+        if moved:
+            nodes.migrate(target, nodes.keys())
+        target.ask("SCRIPT", "FLUSH")
+        respond.set()
+        assert first.result().status == 201
+        assert not any(node.ask("KEYS", "*open") for node in nodes.masters)
+        nodes.end_migration(target)
+        assert_replay(pay(sidecar, "a"), first.result())
 
 
 @pytest.mark.slow

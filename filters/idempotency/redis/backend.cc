@@ -61,29 +61,28 @@ bool run_redis_transaction(uv::Loop& loop, RedisRouter& router, RedisTransaction
 
 bool RedisBackend::claim(const Claim& claim, std::function<void(ClaimReply)> done) {
     if (!up_) return false;
-    const bool converted = shared_.converted;
+    // A server that has come back may have lost the marker. In a cluster, one master must not delay the
+    // others.
+    const bool checked = shared_.converted && (!checking_format_ || router_.names().sharded);
     const auto owner = behind_owners_.find(claim.request.operation);
-    if (converted && owner == behind_owners_.end()) return send_claim(claim, std::move(done));
+    if (checked && owner == behind_owners_.end()) {
+        return run_redis_transaction(loop_, router_, {.claim = claim, .intent = RedisTransaction::Claiming{}},
+                                     [done = std::move(done)](RedisTransactionResult result) {
+                                         done(reply_of_transaction<ClaimReply>(std::move(result)));
+                                     });
+    }
     if (held_ == RedisLink::kOutstandingMax) return false;
     ++held_;
-    HeldClaims& queue = converted ? owner->second : behind_format_check_;
+    HeldClaims& queue = checked ? owner->second : behind_format_check_;
     queue.push_back({.claim = claim, .done = std::move(done)});
-    if (!converted) check_format();
+    if (!checked) check_format();
     return true;
 }
 
-bool RedisBackend::send_claim(const Claim& claim, std::function<void(ClaimReply)> done) {
-    return run_redis_transaction(loop_, router_, {.claim = claim, .intent = RedisTransaction::Claiming{}},
-                                 [done = std::move(done)](RedisTransactionResult result) {
-                                     done(reply_of_transaction<ClaimReply>(std::move(result)));
-                                 });
-}
-
-void RedisBackend::send_held(const HeldClaims& claims) {
+void RedisBackend::send_held(const HeldClaims& claims, bool may_claim) {
     held_ -= claims.size();
     for (const HeldClaim& held : claims) {
-        if (!shared_.converted || !send_claim(held.claim, held.done))
-            held.done(CommandFailed{.in_doubt = false});
+        if (!may_claim || !claim(held.claim, held.done)) held.done(CommandFailed{.in_doubt = false});
     }
 }
 
@@ -94,8 +93,9 @@ bool RedisBackend::send_for_owner(RedisTransaction::Input input, std::function<v
     auto finish = [this, queue, done = std::move(done)](RedisTransactionResult result) {
         const HeldClaims held = std::move(queue->second);
         behind_owners_.erase(queue);
+        const bool succeeded = std::holds_alternative<RedisTransaction::Outcome>(result);
         done(reply_of_transaction<Reply>(std::move(result)));
-        send_held(held);
+        send_held(held, succeeded);
     };
     if (run_redis_transaction(loop_, router_, std::move(input), std::move(finish))) return true;
     behind_owners_.erase(queue);
@@ -123,12 +123,14 @@ void RedisBackend::check_format() {
     checking_format_ = true;
     check_redis_format(router_, shared_, [this] {
         checking_format_ = false;
-        send_held(std::exchange(behind_format_check_, {}));
+        send_held(std::exchange(behind_format_check_, {}), shared_.converted);
     });
 }
 
 void RedisBackend::on_links_changed() {
-    const bool was_up = std::exchange(up_, router_.ready());
+    const bool was_up = up_;
+    // Requests wait for the first connection to a new master.
+    up_ = router_.ready() || (was_up && !router_.tried());
     if (up_ && !was_up) listener_.on_backend_up();
     if (!up_ && was_up) listener_.on_backend_down();
     if (tried_ || !router_.tried()) return;

@@ -3,7 +3,8 @@
 // A transaction may take several round trips, and each has an operation_timeout of its own.
 //
 // A claim waits for this worker's renewal or report of the same operation. Otherwise a retry could take a key
-// that Redis has lost, between the read and the swap that restores the key.
+// that Redis has lost, between the read and the swap that restores the key. If that transaction fails, so
+// does the claim.
 #pragma once
 
 #include <cstdint>
@@ -46,8 +47,7 @@ class RedisBackend final : public Backend, private RedisRouter::Listener {
     };
     using HeldClaims = std::vector<HeldClaim>;
 
-    bool send_claim(const Claim& claim, std::function<void(ClaimReply)> done);
-    void send_held(const HeldClaims& claims);
+    void send_held(const HeldClaims& claims, bool may_claim);
     template <typename Reply>
     bool send_for_owner(RedisTransaction::Input input, std::function<void(Reply)> done);
     void check_format();

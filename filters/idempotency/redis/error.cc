@@ -38,6 +38,7 @@ constexpr std::array kKnown{
 };
 
 // "ERR Error running script (call to f_…): @user_script:7: -OOM command not allowed …" (before Redis 7)
+// Redis 6 may send this marker twice.
 constexpr std::string_view kInScript = "@user_script:";
 
 constexpr std::size_t kQuotedMax = 160;
@@ -54,7 +55,7 @@ std::string quoted(std::string_view error) {
 }  // namespace
 
 RedisError classify_redis_error(std::string_view error) {
-    if (const auto script = error.find(kInScript);
+    if (const auto script = error.rfind(kInScript);
         error.starts_with("ERR") && script != std::string_view::npos) {
         error.remove_prefix(script + kInScript.size());
         const auto cause = error.find(": ");

@@ -41,29 +41,29 @@ RedisRequest request(const RedisNames& names, const Conversion& conversion) {
 bool take_reply(RedisRouter& router, RedisShared& shared, const redisReply& reply) {
     const bool converted = text_of(reply) == kCurrent;
     const bool was_converted = shared.converted.exchange(converted);
-    if (!converted || was_converted || !router.names().sharded) return converted;
+    shared.has_read_marker = true;
+    if (converted == was_converted || !router.names().sharded) return converted;
     for (std::size_t tag = 0; tag < kMarkerCopies; ++tag) {
-        RedisRequest copy = key_request({"SET", router.names().converted(tag), kCurrent});
+        const std::string name = router.names().converted(tag);
+        RedisRequest copy = converted ? key_request({"SET", name, kCurrent}) : key_request({"DEL", name});
         copy.may_be_refused = true;
         router.send(std::move(copy), [](const RedisAnswer&) {});
     }
-    return true;
+    return converted;
 }
 
 std::string former_keys_problem(const RedisNames& names) {
     return fmt::format(
         "Redis was used by outrider 0.3, and takes no new key while a key of 0.3 may live: stop all sidecars "
-        "of "
-        "0.3, and then wait until their keys have expired, or give the keys up with the Redis command `DEL "
-        "{}v2:generation`, so that retries are executed again",
+        "of 0.3, and then wait until their keys have expired, or give the keys up with the Redis command "
+        "`DEL {}v2:generation`, so that retries are executed again",
         former_prefix(names));
 }
 
 std::string other_format_problem(const RedisNames& names) {
     return fmt::format(
         "Redis holds keys in a format that this version does not read: start the version of outrider that "
-        "wrote "
-        "them, or stop that version and give its keys up with the Redis command `DEL {}generation`",
+        "wrote them, or stop that version and give its keys up with the Redis command `DEL {}generation`",
         former_prefix(names));
 }
 
@@ -75,12 +75,13 @@ void check_redis_format(RedisRouter& router, RedisShared& shared, const std::fun
         return key_request({"GET", router.names().converted(tag)});
     };
     const auto take_copy = [&shared](std::size_t, const RedisAnswer& copy) {
+        if (shared.has_read_marker) return false;
         if (copy.reply != nullptr && text_of(*copy.reply) == redis_format::kCurrent) shared.converted = true;
         return true;
     };
     router.ask(redis_format::request(router.names(), {}), [=, &router, &shared](const RedisAnswer& answer) {
         if (answer.reply != nullptr) redis_format::take_reply(router, shared, *answer.reply);
-        if (answer.reply != nullptr || shared.converted || !router.names().sharded) return done();
+        if (shared.has_read_marker || shared.converted || !router.names().sharded) return done();
         router.ask_all(
             {.count = redis_format::kMarkerCopies, .make = read_copy, .take = take_copy, .done = done});
     });
@@ -144,7 +145,10 @@ void FormerKeySearch::report_live_keys(const std::vector<std::string>& names) {
                            redis_format::former_keys_problem(router_.names()), fmt::gmtime(until)));
     };
     router_.ask_all({.count = names.size(),
-                     .make = [names](std::size_t i) { return key_request({"PTTL", names[i]}); },
+                     .make =
+                         [names](std::size_t i) {
+                             return key_request({"PTTL", names[i]});
+                         },
                      .take = take_life,
                      .done = report});
 }

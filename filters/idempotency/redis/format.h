@@ -11,7 +11,7 @@
 // marker, so it is checked after each reconnect and with each status.
 //
 // A sidecar must be able to start while the marker's master is down. So a few tags have an entry "converted",
-// which counts only then.
+// which counts only until the process has reached that master.
 #pragma once
 
 #include <atomic>

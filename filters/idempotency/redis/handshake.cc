@@ -71,7 +71,7 @@ std::optional<RedisFailure> RedisHandshake::on_probe_reply(const redisReply& rep
     if (settings_.url.sentinel) return std::nullopt;
     // Independent servers would each have a part of the keys.
     if (settings_.url.hosts.size() > 1) return RedisFailure{RedisError::kNoCluster, {}};
-    if (has_no_slots && server_ != settings_.url.hosts.front())
+    if ((has_no_slots || info_.outside_cluster) && server_ != settings_.url.hosts.front())
         return RedisFailure{RedisError::kUnreachable,
                             "another server has taken the address of a cluster's node"};
     return std::nullopt;

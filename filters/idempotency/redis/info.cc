@@ -20,6 +20,7 @@ RedisInfo read_redis_info(std::string_view text) {
     RedisInfo info;
     const std::string_view version = field("redis_version");
     info.major_version = parse_decimal(version.substr(0, version.find('.')));
+    info.outside_cluster = field("cluster_enabled") == "0";
     info.replica = field("role") == "slave" || field("role") == "replica";
     if (const auto enabled = parse_decimal(field("aof_enabled"))) info.append_only = *enabled != 0;
     info.eviction_policy = field("maxmemory_policy");

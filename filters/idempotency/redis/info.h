@@ -16,6 +16,7 @@ namespace outrider::idempotency {
 struct RedisInfo {
     std::optional<std::uint64_t> major_version;
     bool replica = false;
+    bool outside_cluster = false;
     std::optional<bool> append_only;
     std::string eviction_policy;  // empty if not reported
     std::uint64_t memory_bytes = 0;

@@ -105,6 +105,7 @@ void RedisLink::on_handshake_reply(const redisReply& reply) {
 
 void RedisLink::become_ready() {
     state_ = State::kReady;
+    ready_since_ = loop_.now();
     connection_id_ = random_.next();
     loop_.cancel(connect_deadline_);
     // The entry into a cluster may be a replica, so the status names the risks of its masters.
@@ -132,6 +133,8 @@ void RedisLink::log_in_again() {
 
 void RedisLink::fail(RedisError kind, std::string_view error) {
     if (state_ == State::kBackoff) return;
+    // A server that only refuses writes ends each connection early, so the backoff must go on growing.
+    if (ready() && loop_.now() - ready_since_ >= kBackoffMax) failures_ = 0;
     state_ = State::kBackoff;
     error_log_.on_error(kind, where_, error, loop_.now());
     const Duration backoff_cap = std::min(kBackoffMax, kBackoffFirst * (1 << std::min(failures_, 6u)));
@@ -195,7 +198,7 @@ void RedisLink::on_reply(RedisReply reply) {
 
 void RedisLink::finish(const PendingCall& pending, const redisReply* reply) {
     if (reply != nullptr && reply->type != REDIS_REPLY_ERROR) {
-        failures_ = 0;
+        if (reports_write(*reply)) failures_ = 0;
         if (error_reported_ && !replicas_missing_) error_log_.on_recovered(where_);
         error_reported_ = false;
     }

@@ -156,8 +156,9 @@ class RedisLink final : private RedisConnection::Listener {
     bool error_reported_ = false;  // reported while ready
     bool tried_ = false;
     std::uint64_t connection_id_ = 0;
+    Instant ready_since_{};
     std::size_t attempts_ = 0;
-    unsigned failures_ = 0;  // consecutive; a reply resets it
+    unsigned failures_ = 0;  // consecutive; a write resets it
 };
 
 }  // namespace outrider::idempotency

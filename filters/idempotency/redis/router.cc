@@ -47,6 +47,17 @@ RedisNames RedisRouter::names() const {
     return {.prefix = prefix, .sharded = !owners_.empty() && !has_hash_tag(prefix)};
 }
 
+std::uint64_t RedisRouter::layout() const {
+    std::string addresses;
+    for (const RedisLink* master : masters_)
+        addresses += to_string(master->server());
+    return std::hash<std::string>{}(addresses);
+}
+
+bool RedisRouter::has_slots_without_master() const {
+    return has_table_ && names().sharded && std::ranges::find(owners_, entry_.get()) != owners_.end();
+}
+
 void RedisRouter::report(std::uint16_t slot, const Error& error) {
     owner_of(slot).on_error(RedisError::kOther, error.message);
 }

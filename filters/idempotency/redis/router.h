@@ -60,6 +60,9 @@ class RedisRouter {
     RedisNames names() const;
     // Returns one slot of each master that can hold keys, in ascending order.
     const std::vector<std::uint16_t>& shards() const { return shards_; }
+    // This number changes with the masters of shards(), and with their order.
+    std::uint64_t layout() const;
+    bool has_slots_without_master() const;
 
     // Returns false, and never calls `done`, if the slot's master is down or has too many commands.
     bool send(RedisRequest request, Done done);

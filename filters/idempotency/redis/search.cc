@@ -85,23 +85,29 @@ Result<std::vector<RedisKey>> take_pages(const RedisNames& names, const std::vec
 }  // namespace
 
 std::string RedisCursor::text() const {
-    return fmt::format("{}-{}-{}", part, scan, connection);
+    return fmt::format("{}-{}-{}-{}", part, scan, connection, layout);
 }
 
 std::optional<RedisCursor> RedisCursor::parse(std::string_view text) {
-    const std::size_t first = text.find('-');
-    const std::size_t last = text.rfind('-');
-    if (first == last) return std::nullopt;
-    const auto part = parse_scan_cursor(text.substr(0, first));
-    const auto scan = parse_scan_cursor(text.substr(first + 1, last - first - 1));
-    const auto connection = parse_scan_cursor(text.substr(last + 1));
-    if (!part || !scan || !connection) return std::nullopt;
-    return RedisCursor{.part = *part, .scan = *scan, .connection = *connection};
+    RedisCursor cursor;
+    for (std::uint64_t* member : {&cursor.part, &cursor.scan, &cursor.connection, &cursor.layout}) {
+        const std::string_view digits = text.substr(0, text.find('-'));
+        const auto number = parse_scan_cursor(digits);
+        if (!number) return std::nullopt;
+        *member = *number;
+        text.remove_prefix(std::min(text.size(), digits.size() + 1));
+    }
+    return cursor;
 }
 
-Result<PeekedKey> RedisSearch::peeked(const RedisAnswer& answer, const Digest& id) {
-    auto key = answer.reply != nullptr ? read_peek(*answer.reply, id, loop_.wall()) : std::nullopt;
-    if (!key) return redis_search::failure_of(answer);
+Result<PeekedKey> RedisSearch::peeked(const RedisAnswer& answer, const RedisKey& place) {
+    if (answer.reply == nullptr) return Error{answer.problem};
+    auto key = read_peek(*answer.reply, place.id, loop_.wall());
+    if (!key) {
+        return Error{.message = "the entry " + router_.names().key(place) +
+                                " is damaged or has no expiry; delete it to free its key",
+                     .code = Error::Code::kDamaged};
+    }
     return std::move(*key);
 }
 
@@ -126,11 +132,12 @@ void RedisSearch::find(const Digest& id, const std::function<void(Result<PeekedK
         }
         return !probes->found;
     };
-    const auto read = [this, probes, id, done] {
+    const auto read = [this, probes, done] {
         if (!probes->found) return done(probes->otherwise);
         last_tag_ = probes->found->tag;
-        router_.ask(peek_request(router_.names(), *probes->found),
-                    [this, id, done](const RedisAnswer& answer) { done(peeked(answer, id)); });
+        router_.ask(
+            peek_request(router_.names(), *probes->found),
+            [this, probes, done](const RedisAnswer& answer) { done(peeked(answer, *probes->found)); });
     };
     router_.ask_all({.count = kRedisTags, .make = probe, .take = take, .done = read});
 }
@@ -160,7 +167,9 @@ void RedisSearch::scan(const KeyQuery& query, const RedisCursor& from, const Lis
     const bool sets = redis_search::uses_open_sets(query);
     const std::size_t shards = query.key ? 1 : router_.shards().size();
     const std::size_t parts = sets ? router_.names().open_sets() : shards;
-    if (from.part >= parts) return done(Error{"the cluster has changed; start the listing again"});
+    const std::uint64_t layout = sets || query.key ? 0 : router_.layout();
+    if (from.part >= parts || (!query.cursor.empty() && from.layout != layout))
+        return done(Error{"the cluster has changed; start the listing again"});
     const std::size_t count = sets ? std::min<std::size_t>(redis_search::kSetsPerStep, parts - from.part) : 1;
     const auto pages = std::make_shared<std::vector<redis_search::Scanned>>(count);
     const auto make = [this, query, from](std::size_t i) {
@@ -177,6 +186,7 @@ void RedisSearch::scan(const KeyQuery& query, const RedisCursor& from, const Lis
     };
     const auto read = [=, this] {
         RedisCursor next = from;
+        next.layout = layout;
         const auto keys = redis_search::take_pages(router_.names(), *pages, next);
         if (!keys) return done(keys.error());
         if (sets) open_key_commands_ += count + keys->size();
@@ -189,7 +199,12 @@ void RedisSearch::read_keys(const KeyQuery& query, const std::vector<RedisKey>& 
                             const std::string& cursor, const Listed& done) {
     const auto result = std::make_shared<Result<KeyPage>>(KeyPage{.keys = {}, .cursor = cursor});
     const auto take = [this, query, keys, result](std::size_t i, const RedisAnswer& answer) {
-        Result<PeekedKey> key = peeked(answer, keys[i].id);
+        Result<PeekedKey> key = peeked(answer, keys[i]);
+        // One such entry must not hide all the other keys.
+        if (!key && key.error().code == Error::Code::kDamaged) {
+            router_.report(hash_slot(router_.names().key(keys[i])), key.error());
+            return true;
+        }
         if (!key) *result = key.error();
         if (!result->ok()) return false;
         if (redis_search::matches(query, *key)) result->value().keys.push_back(std::move(key->view));

@@ -2,9 +2,8 @@
 //
 // Requests pay only for the sets of open keys (redis/entries.h), so the rest is found by searching:
 //   * An id is looked for under each tag.
-//   * A client's key takes a SCAN of its master, and any other listing takes a SCAN of each master. A SCAN
-//   can
-//     miss the keys of a slot that moves meanwhile.
+//   * A client's key takes a SCAN of its master, and any other listing takes a SCAN of each master.
+//     A SCAN can miss the keys of a slot that moves meanwhile.
 //   * The count of unknown keys reads all open keys. If that takes many commands, the sidecars share the
 //     result, for a time that grows with their number.
 #pragma once
@@ -24,6 +23,7 @@ struct RedisCursor {
     std::uint64_t scan = 0;
     // Another server would read `scan` differently, so a part starts again on a new connection.
     std::uint64_t connection = 0;
+    std::uint64_t layout = 0;  // see RedisRouter::layout()
 
     std::string text() const;
     static std::optional<RedisCursor> parse(std::string_view text);
@@ -53,7 +53,7 @@ class RedisSearch {
     void scan(const KeyQuery& query, const RedisCursor& from, const Listed& done);
     void read_keys(const KeyQuery& query, const std::vector<RedisKey>& keys, const std::string& cursor,
                    const Listed& done);
-    Result<PeekedKey> peeked(const RedisAnswer& answer, const Digest& id);
+    Result<PeekedKey> peeked(const RedisAnswer& answer, const RedisKey& place);
     void count_from(const std::string& cursor);
     void finish_count(std::optional<std::uint64_t> unknown);
     void report_count();

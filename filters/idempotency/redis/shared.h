@@ -32,6 +32,7 @@ class RedisShared : public SharedCounts {
     RedisMaster master;
     RedisErrorLog error_log;              // of the entry links
     std::atomic<bool> converted = false;  // see redis/format.h
+    std::atomic<bool> has_read_marker = false;
 
   private:
     std::mutex mutex_;

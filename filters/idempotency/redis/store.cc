@@ -21,7 +21,7 @@ namespace {
 // The status shows the fullest master, which is the first to refuse keys.
 void add_redis_master(StoreStatus& status, const RedisInfo& info, const config::StoreSettings& settings) {
     const auto share = [](std::uint64_t bytes, std::uint64_t bytes_max) {
-        return bytes_max == 0 ? 0.0 : static_cast<double>(bytes) / static_cast<double>(bytes_max);
+        return static_cast<double>(bytes) / static_cast<double>(bytes_max == 0 ? UINT64_MAX : bytes_max);
     };
     if (share(info.memory_bytes, info.memory_bytes_max) >=
         share(status.memory_bytes, status.memory_bytes_max)) {
@@ -196,6 +196,8 @@ void RedisStore::finish_status(StoreStatus& status) const {
         if (status.problem.empty()) status.problem = router_.problem(slot);
     }
     if (status.problem.empty()) status.problem = former_keys_.problem();
+    if (status.problem.empty() && router_.has_slots_without_master())
+        status.problem = "some slots of the cluster have no master: run `redis-cli --cluster check`";
     status.kind = "redis";
     status.ok = status.problem.empty();
     status.waiting = shared_->waiting;

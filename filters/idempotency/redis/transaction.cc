@@ -64,7 +64,9 @@ RedisRequest RedisTransaction::begin() {
         request.needs_replicas = true;
         return request;
     }
-    if (!std::holds_alternative<Report>(input_.intent) || key_.lease_passed(kRedisNow)) return read();
+    // The first renewal changes the record after a third of the lease.
+    const bool prompt = age_ < (key_.lease_end - key_.claimed) / 3;
+    if (!std::holds_alternative<Report>(input_.intent) || !prompt) return read();
     claimed.resize(kRedisRecordBytes);
     entries_[kKey].found = std::move(claimed);
     entries_[kOperation].found = id;
@@ -242,7 +244,7 @@ bool RedisTransaction::operation_is_held() const {
 }
 
 // Claims a free key again, unless the claim's time `limit` has passed.
-void RedisTransaction::restore(Instant KeyState::* limit) {
+void RedisTransaction::restore(Instant KeyState::*limit) {
     if (!key_is_absent()) return;
     const KeyState lost = claimed_key();
     if (lost.*limit <= kRedisNow) return;
@@ -268,7 +270,7 @@ RedisRequest RedisTransaction::write_key(Outcome outcome) {
     }
     RedisRequest request = swap(std::move(outcome));
     // If a fail-over loses one of these two, a request may be executed again. The loss of any other write
-    // leaves a key in flight or unknown.
+    // leaves a key in flight or unknown, or as lost as it was before.
     request.needs_replicas = std::holds_alternative<Claiming>(input_.intent) || key_.phase == KeyPhase::kDone;
     return request;
 }

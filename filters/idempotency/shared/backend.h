@@ -17,8 +17,8 @@
 //     constructor.
 //   * A callback may call the backend, but never destroys it.
 //   * A reply other than CommandFailed is as durable as the store's settings make it.
-//   * The server executes the commands of one connection in order, except that a renewal or a report may
-//     overtake the outstanding claim of another token.
+//   * A claim never overtakes an outstanding renewal or report of the same request. Other commands may
+//     overtake each other.
 #pragma once
 
 #include <cstdint>

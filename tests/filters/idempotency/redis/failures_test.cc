@@ -21,8 +21,8 @@ TEST(RedisErrors, AreKnownByTheirFirstWordAlsoFromWithinAScript) {
                   "ERR Error running script (call to f_12): @user_script:7: -OOM command not allowed when "
                   "used memory > 'maxmemory'."),
               RedisError::kMemoryFull);
-    EXPECT_EQ(classify_redis_error(
-                  "ERR Error running script (call to f_12): @user_script: 7: -READONLY You can't write"),
+    EXPECT_EQ(classify_redis_error("ERR Error running script (call to f_12): @user_script:7: @user_script: "
+                                   "7: -READONLY You can't write"),
               RedisError::kReadOnly);
     EXPECT_EQ(classify_redis_error("MISCONF Redis is configured to save RDB snapshots"),
               RedisError::kCannotPersist);
@@ -173,6 +173,33 @@ TEST(RedisFailures, TheOutcomeOfALostClaimIsStoredIfItsKeyIsFree) {
     EXPECT_NE(worker.asked(replayed, "done/alice").as<Replay>(), nullptr);
     EXPECT_NE(worker.asked(other, "done/bob").as<OtherCredentials>(), nullptr);
     EXPECT_NE(worker.asked(unknown, "cut").as<OutcomeUnknown>(), nullptr);
+}
+
+TEST(RedisFailures, ARetryDoesNotOvertakeTheReportThatRestoresItsKey) {
+    const RedisServer server;
+    Worker worker(settings_for(server));
+    TestCall first, retry;
+    worker.asked(first, "k");
+    server.ask({"FLUSHALL"});
+    worker.run.in_event([&] {
+        worker.client->settle(first, digest("k"), first.owner(), completed_with("kept"));
+        worker.client->arrive(retry, request_of("k"), {}, worker.run.loop().now());
+    });
+    ASSERT_TRUE(worker.run.until([&] { return retry.results == 1; }));
+    EXPECT_NE(retry.as<Replay>(), nullptr);
+}
+
+TEST(RedisFailures, AClaimAfterAReconnectWaitsForTheCheckOfTheFormat) {
+    const RedisServer server;
+    Worker worker(settings_for(server));
+    server.ask({"FLUSHALL"});
+    server.ask({"INCR", "outrider:v2:generation"});
+    server.ask({"CLIENT", "KILL", "TYPE", "normal"});
+    // A stalled loop may reconnect before it looks at ready().
+    ASSERT_TRUE(worker.run.until([&] { return !worker.client->ready() || !worker.shared->converted; }));
+    ASSERT_TRUE(worker.run.until([&] { return worker.client->ready(); }));
+    TestCall call;
+    EXPECT_NE(worker.asked(call, "k").as<StoreFailed>(), nullptr);
 }
 
 TEST(RedisFailures, AFullRedisStoresTheResponsesOfItsClaims) {

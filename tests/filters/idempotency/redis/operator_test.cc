@@ -156,6 +156,17 @@ TEST(RedisOperator, AListingTakesStepsAndDropsEvictedKeysFromTheIndex) {
     EXPECT_EQ(admin.status().unknown, 1u);
 }
 
+TEST(RedisOperator, AnUnreadableEntryIsNamedAndHidesNoOtherKey) {
+    const LogText log;
+    const RedisServer server;
+    Operator admin(settings_for(server));
+    admin.report("cut", Aborted{});
+    admin.report("copied", Aborted{});
+    server.ask({"PERSIST", name_in_redis("copied")});
+    EXPECT_EQ(admin.list_unknown(), Ids{digest("cut")});
+    EXPECT_EQ(log.count(name_in_redis("copied")), 1u) << log.text();
+}
+
 TEST(RedisOperator, ThePermissionsOfTheRecipeSuffice) {
     const RedisServer server;
     ASSERT_EQ(server.ask({"ACL",      "SETUSER", "ada",          "on",    ">pw",       "~outrider:*",
