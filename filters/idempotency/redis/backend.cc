@@ -61,8 +61,7 @@ bool run_redis_transaction(uv::Loop& loop, RedisRouter& router, RedisTransaction
 
 bool RedisBackend::claim(const Claim& claim, std::function<void(ClaimReply)> done) {
     if (!up_) return false;
-    // A server that has come back may have lost the marker. In a cluster, one master must not delay the
-    // others.
+    // A server that has come back may have lost the marker. In a cluster, one master delays no other.
     const bool checked = shared_.converted && (!checking_format_ || router_.names().sharded);
     const auto owner = behind_owners_.find(claim.request.operation);
     if (checked && owner == behind_owners_.end()) {

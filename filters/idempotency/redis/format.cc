@@ -145,10 +145,7 @@ void FormerKeySearch::report_live_keys(const std::vector<std::string>& names) {
                            redis_format::former_keys_problem(router_.names()), fmt::gmtime(until)));
     };
     router_.ask_all({.count = names.size(),
-                     .make =
-                         [names](std::size_t i) {
-                             return key_request({"PTTL", names[i]});
-                         },
+                     .make = [names](std::size_t i) { return key_request({"PTTL", names[i]}); },
                      .take = take_life,
                      .done = report});
 }

@@ -194,7 +194,7 @@ bool reports_write(const redisReply& reply) {
 std::optional<RedisScanPage> read_scan_page(const redisReply& reply) {
     const auto parts = elements_of(reply);
     if (parts.size() != 2 || parts[1]->type != REDIS_REPLY_ARRAY) return std::nullopt;
-    const auto cursor = parse_scan_cursor(text_of(*parts[0]));
+    const auto cursor = parse_redis_cursor(text_of(*parts[0]));
     if (!cursor) return std::nullopt;
     RedisScanPage page{.cursor = *cursor};
     for (const redisReply* name : elements_of(*parts[1]))
@@ -202,7 +202,7 @@ std::optional<RedisScanPage> read_scan_page(const redisReply& reply) {
     return page;
 }
 
-std::optional<std::uint64_t> parse_scan_cursor(std::string_view text) {
+std::optional<std::uint64_t> parse_redis_cursor(std::string_view text) {
     std::uint64_t cursor = 0;
     const auto [end, error] = std::from_chars(text.data(), text.data() + text.size(), cursor);
     if (error != std::errc() || end != text.data() + text.size()) return std::nullopt;

@@ -73,7 +73,7 @@ struct RedisScanPage {
 };
 std::optional<RedisScanPage> read_scan_page(const redisReply& reply);
 // Unlike parse_decimal(), this accepts all 64 bits.
-std::optional<std::uint64_t> parse_scan_cursor(std::string_view text);
+std::optional<std::uint64_t> parse_redis_cursor(std::string_view text);
 // Returns the pattern for MATCH that matches only `text`.
 std::string literal_pattern(std::string_view text);
 

@@ -92,7 +92,7 @@ std::optional<RedisCursor> RedisCursor::parse(std::string_view text) {
     RedisCursor cursor;
     for (std::uint64_t* member : {&cursor.part, &cursor.scan, &cursor.connection, &cursor.layout}) {
         const std::string_view digits = text.substr(0, text.find('-'));
-        const auto number = parse_scan_cursor(digits);
+        const auto number = parse_redis_cursor(digits);
         if (!number) return std::nullopt;
         *member = *number;
         text.remove_prefix(std::min(text.size(), digits.size() + 1));

@@ -244,7 +244,7 @@ bool RedisTransaction::operation_is_held() const {
 }
 
 // Claims a free key again, unless the claim's time `limit` has passed.
-void RedisTransaction::restore(Instant KeyState::*limit) {
+void RedisTransaction::restore(Instant KeyState::* limit) {
     if (!key_is_absent()) return;
     const KeyState lost = claimed_key();
     if (lost.*limit <= kRedisNow) return;

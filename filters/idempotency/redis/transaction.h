@@ -79,7 +79,7 @@ class RedisTransaction {
     bool key_is_absent() const { return phase_at(key_, kRedisNow) == KeyPhase::kAbsent; }
     std::optional<Digest> named_holder() const;
     bool operation_is_held() const;
-    void restore(Instant KeyState::*limit);
+    void restore(Instant KeyState::* limit);
     void write(Role role, std::string value, Instant expiry);
     RedisRequest write_key(Outcome outcome);
 

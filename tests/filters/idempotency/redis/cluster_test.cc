@@ -106,9 +106,8 @@ TEST(RedisReplicas, ClaimsShareAWaitAndOnlyClaimsAndResponsesWait) {
     settings.wait_replicas = 1;
     settings.operation_timeout = 60s;
     Worker worker(settings);
-    ASSERT_TRUE(worker.eventually([&] {
-        return master.ask({"INFO", "replication"}).find("state=online") != std::string::npos;
-    }));
+    ASSERT_TRUE(worker.eventually(
+        [&] { return master.ask({"INFO", "replication"}).find("state=online") != std::string::npos; }));
     const auto waits = [&] {
         const std::string label = "cmdstat_wait:calls=";
         const std::string stats = master.ask({"INFO", "commandstats"});
