@@ -67,7 +67,7 @@ def test_each_master_holds_its_keys_and_operators_find_them(program, denied):
         problem_of(pay(sidecar, KEYS[0], fields=OTHER_SENDER), 409, "other-credentials")
         ids = {entry["key"]: entry["id"] for entry in listed(sidecar, "--state", "unknown")}
         assert set(ids) == {entry["key"] for entry in listed(sidecar)} == set(KEYS)
-        assert all(look(sidecar, key)["id"] == ids[key] for key in KEYS)
+        assert all(look(sidecar, key, route="keys")["id"] == ids[key] for key in KEYS)
         assert keys_command(sidecar, "resolve", KEYS[0], ids[KEYS[1]], "--executed").returncode == 0
         problem_of(pay(sidecar, KEYS[1]), 409, "done")
         nodes.first_owner("outrider:v3:unknown").ask("DEL", "outrider:v3:unknown")

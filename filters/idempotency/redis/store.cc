@@ -186,6 +186,8 @@ void RedisStore::read_status(const std::function<void(StoreStatus)>& done) {
     const auto count = [this, status, finish] {
         if (!status->problem.empty()) return finish(std::nullopt);
         shared_->error_log.on_risks(status->risks);
+        // A count may write its result, and a store of another version stays untouched.
+        if (!shared_->converted) return finish(std::nullopt);
         search_.count_unknown(finish);
     };
     router_.ask_all({.count = shards.size(), .make = ask_info, .take = take_info, .done = count});
