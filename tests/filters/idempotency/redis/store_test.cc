@@ -154,9 +154,10 @@ TEST(RedisStore, CopiesWithOtherCredentialsWaitForWhicheverKeyHoldsTheirOperatio
     worker.asked(first, "k/alice");
     const std::array<std::string, 4> keys{"k/bob", "k/alice", "k/bob", "k/carol"};
     std::array<TestCall, 4> waiting;
-    for (std::size_t i = 0; i < keys.size(); ++i)
+    for (std::size_t i = 0; i < keys.size(); ++i) {
         worker.arrive(waiting[i], keys[i]);
-    ASSERT_TRUE(worker.run.until([&] { return worker.shared->waiting == 4; }));
+        ASSERT_TRUE(worker.run.until([&] { return worker.shared->waiting == i + 1; }));
+    }
     worker.settle(first, "k/alice", Released{});
     ASSERT_TRUE(worker.run.until([&] { return waiting[0].results == 1; }));
     EXPECT_EQ(worker.shared->waiting, 3u);
