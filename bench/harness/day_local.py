@@ -36,7 +36,7 @@ store.keys = {{kind = "log", path = "{folder}"}}
 [[route]]
 name = "short"
 listener = "in"
-match.prefix = "/api/short/"
+match.path_prefix = "/api/short/"
 cluster = "app"
 timeout = "10s"
 idempotency = {{store = "keys", window = "10s"}}
@@ -65,7 +65,7 @@ class Sidecar:
         config, log = folder.with_suffix(".toml"), folder.with_suffix(".log")
         config.write_text(CONFIG.format(admin=self.admin, port=self.port, backend=backend, folder=folder))
         self.child = Child([program, "run", "-c", config], None, log=log)
-        if not wait_for_port(self.port, self.child):
+        if not all(wait_for_port(port, self.child) for port in (self.port, self.admin)):
             sys.exit(f"bench/day: outrider does not start:\n{log.read_text()}")
 
     def __enter__(self):
