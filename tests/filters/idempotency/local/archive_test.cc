@@ -248,7 +248,7 @@ TEST_F(LocalArchive, ADamagedKeyOrResponseIsNotExecutedAgain) {
     ASSERT_EQ(store_.start(), "");
     EXPECT_NE(result_in<OutcomeUnknown>(store_.ask(200)), nullptr);
     EXPECT_NE(result_in<OutcomeUnknown>(store_.ask(6)), nullptr);
-    EXPECT_EQ(status().risks.size(), 2u);
+    EXPECT_EQ(status().risks.size(), 3u) << "one for each damaged or missing file";
 }
 
 TEST_F(LocalArchive, AFailedReadAsksForARetryAndAFailedLoadIsRepeated) {
