@@ -18,6 +18,7 @@ import tarfile
 import tempfile
 import threading
 import time
+import urllib.request
 import uuid
 
 from harness.keyed import KeyedPeer, Place, Variant
@@ -115,14 +116,15 @@ class Day:
         self.sql(self.outrider("schema", "postgres"))
         with self.sidecar():
             self.send(SAMPLES)
-        self.sql("""CREATE TABLE sample AS TABLE outrider.keys; DROP SCHEMA outrider CASCADE;
+        self.sql("""SET client_min_messages = warning;
+                    CREATE TABLE sample AS TABLE outrider.keys; DROP SCHEMA outrider CASCADE;
                     CREATE TABLE began AS SELECT now() + '1 day' AS at""")
         yield ("bytes of a stored response",
                self.sql("SELECT avg(length(headers || body))::int FROM sample").strip(), "")
 
     def convert(self):
         with tarfile.open(DATA_OF_0_3) as archive:
-            self.sql(archive.extractfile("./postgres").read().decode())
+            self.sql("CREATE ROLE sidecar;" + archive.extractfile("./postgres").read().decode())
         # The keys that expire during the bench are compressed, as in the steady state. Those of 0.3 are not.
         expiring = self.keys * 2 * HOUR // DAY
         self.sql("TRUNCATE outrider.keys;" + self.add_keys(1, expiring)
@@ -174,9 +176,12 @@ class Day:
                 failures += not self.peer.store()["works"]
                 counts.append(seconds_of(self.peer.store))
                 lists.append(seconds_of(lambda: self.outrider(*listing)))
+            page = f"http://127.0.0.1:{self.peer.admin}/idempotency/bench"
+            page_seconds = seconds_of(lambda: urllib.request.urlopen(page).read())
         yield "an hour's snapshot: failed counts", str(failures), "0"
         yield "an hour's snapshot: ms of the slowest count", f"{max(counts) * 1000:.0f}", "below 1,000"
-        yield "an hour's snapshot: ms of the slowest `keys list`", f"{max(lists) * 1000:.0f}", ""
+        yield "an hour's snapshot: ms of the slowest list of unknown keys", f"{max(lists) * 1000:.0f}", ""
+        yield "an hour's snapshot: ms of one page of all keys", f"{page_seconds * 1000:.0f}", ""
 
 
 def run(options):

@@ -285,7 +285,7 @@ def test_responses_at_and_above_max_response(subject, framing):
         # A length has more digits.
         sizes = {size: look_of(sidecar, size, framing) for size in range(limit - head - 6, limit - head + 4)}
         at = max(size for size, seen in sizes.items() if seen["replayable"])
-        assert head + (len(str(at)) - 1 if framing == "length" else 0) + at == limit
+        assert head + at == limit
         # A shared store holds the compressed response.
         stored = sizes[at]["answer_bytes"]
         assert stored < limit if subject.store.shared else stored == limit
