@@ -33,7 +33,7 @@ REQUEST_BYTES = 100
 SLOTS, MOVED_SLOTS = 16384, 1024
 # Makes a sixteenth of the entries expire within ten seconds.
 EXPIRE_SOME = ("for i, name in ipairs(redis.call('KEYS', '*}[ko]:0*')) do "
-               "redis.call('PEXPIRE', name, 1 + i % 10000) end")
+               "redis.call('PEXPIRE', name, 1 + i % 10000) end return 1")
 
 
 class Shop(asyncio.Protocol):
