@@ -505,7 +505,7 @@ TEST_F(IdempotencyTableCase, RecoveryDropsWhatIsExpiredAndTakesMoreThanTheBound)
     EXPECT_EQ(after.oldest()->position, 10u);
     EXPECT_GT(after.bytes(), small.bytes_max.value);
     EXPECT_TRUE(std::holds_alternative<StoreFull>(arrive(after, 99, now).result));
-    EXPECT_TRUE(std::holds_alternative<Replay>(arrive(after, 15, now).result));
+    EXPECT_EQ(std::get<Conflict>(arrive(after, 15, now).result).why, ConflictReason::kDoneNotReplayable);
     EXPECT_TRUE(std::holds_alternative<Forward>(arrive(after, 99, now + 9min).result));
 }
 
