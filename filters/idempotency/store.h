@@ -104,6 +104,15 @@ struct KeyPage {
     std::string cursor;  // empty after the last step
 };
 
+// At its present rate a local store cannot keep all keys and responses for their window.
+struct Shortage {
+    bool of_disk = false;  // else of memory
+    Duration full_in{};    // 0: full already
+    std::uint64_t used_bytes = 0;
+    std::uint64_t limit_bytes = 0;
+    std::uint64_t needed_bytes = 0;
+};
+
 struct StoreStatus {
     std::string kind;  // memory | log | redis | postgres
     bool ok = true;
@@ -128,6 +137,13 @@ struct StoreStatus {
     // These describe the file system of a log, with all its other files. Both are 0 if it reports no size.
     std::uint64_t volume_bytes = 0;
     std::uint64_t volume_bytes_max = 0;
+    std::uint64_t disk_bytes_max = 0;  // log
+    // A local store that works has no room for new keys. `problem` says why.
+    bool full = false;
+    std::optional<Shortage> shortage;
+    // A full store has given up responses or keys within their window. It still has all that are younger.
+    std::optional<Duration> responses_kept_for;
+    std::optional<Duration> keys_kept_for;  // memory
 };
 
 // The store's own threads write these metrics, and a scrape reads them.
@@ -135,6 +151,13 @@ struct StoreMetrics {
     Histogram* seconds = nullptr;   // idempotency_store_seconds{store}, without parked time
     Histogram* wal_sync = nullptr;  // wal_sync_seconds{log}: log only
     Counter* errors = nullptr;      // idempotency_store_errors_total{store}
+};
+
+// The passwords with which a shared store logs in. An empty one means that there is none.
+struct Passwords {
+    std::string server{};    // from url or password_file
+    std::string sentinel{};  // sentinel_password
+    friend bool operator==(const Passwords&, const Passwords&) = default;
 };
 
 // A store is created and destroyed on the main thread, and outlives its clients.
@@ -150,6 +173,10 @@ class Store {
     // Counts the reports that no request waits for, and that the clients still try to store. A drain waits
     // for them. Any thread may call it.
     virtual std::uint64_t backlog() const { return 0; }
+
+    // Replaces the passwords of the store's settings for all later logins. Open connections stay, so a wrong
+    // password fails no request while they last. The main thread calls this.
+    virtual void set_passwords(const Passwords& /*passwords*/) {}
 
     // The admin endpoint calls these on the main thread. `done` runs later on that thread, exactly once.
     virtual void inspect(const Digest& key, std::function<void(Result<KeyView>)> done) = 0;

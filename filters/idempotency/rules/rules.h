@@ -101,7 +101,7 @@ struct StoredResponse {
 };
 
 enum class KeyPhase : std::uint8_t { kAbsent, kInFlight, kDone, kUnknown };
-// Operators see these names, and the scripts of Redis and PostgreSQL use them.
+// Operators see these names, and the functions in PostgreSQL use them.
 std::string_view state_name(KeyPhase phase);
 // Accepts the states that an entry can have, so not "absent".
 std::optional<KeyPhase> parse_state(std::string_view name);
