@@ -11,6 +11,7 @@
 
 #include "base/check.h"
 #include "base/little_endian.h"
+#include "base/secret.h"
 #include "base/sha256.h"
 
 namespace outrider::idempotency {
@@ -110,7 +111,7 @@ std::string encrypted(std::string_view secret, const std::string& binding, std::
     std::string salt(kSaltBytes, '\0');
     require(RAND_bytes(unsigned_data(salt), kSaltBytes) == 1, "OpenSSL must have random bytes");
     std::string tag(kTagBytes, '\0');
-    require(run_cipher(Direction::kEncrypt, hmac_sha256(secret, binding + salt), text, tag),
+    require(run_cipher(Direction::kEncrypt, hmac_sha256(bare_secret(secret), binding + salt), text, tag),
             "AES-256-GCM must encrypt");
     std::string sealed;
     sealed.reserve(salt.size() + text.size() + tag.size());
@@ -125,7 +126,8 @@ std::optional<std::string> decrypted(const std::vector<std::string>& secrets, co
     std::string tag = sealed.substr(sealed.size() - kTagBytes);
     for (const std::string& secret : secrets) {
         std::string text = sealed.substr(kSaltBytes, sealed.size() - kSaltBytes - kTagBytes);
-        if (run_cipher(Direction::kDecrypt, hmac_sha256(secret, binding + salt), text, tag)) return text;
+        if (run_cipher(Direction::kDecrypt, hmac_sha256(bare_secret(secret), binding + salt), text, tag))
+            return text;
     }
     return std::nullopt;
 }

@@ -4,6 +4,7 @@
 #include <filesystem>
 
 #include "base/log.h"
+#include "base/secret.h"
 #include "config/text/source.h"
 #include "filters/idempotency/factory/open_store.h"
 
@@ -20,8 +21,7 @@ Result<std::string> read_password(const std::string& path) {
     if (std::filesystem::is_other(path, ignored)) return Error{"is not a regular file"};
     Result<std::string> text = config::read_file(path);
     if (!text) return text;
-    while (text->ends_with('\n') || text->ends_with('\r'))
-        text->pop_back();
+    text->resize(bare_secret(*text).size());
     if (text->empty()) return Error{"is empty"};
     if (text->size() > kPasswordBytesMax) return Error{"is larger than 16 KiB"};
     return text;
@@ -31,7 +31,7 @@ Result<idempotency::Passwords> passwords_of(const config::StoreSettings& setting
     const bool postgres = settings.kind == config::StoreKind::kPostgres;
     idempotency::Passwords passwords{
         .server = postgres ? settings.postgres_url.password : settings.url.password,
-        .sentinel = settings.sentinel_password};
+        .sentinel = std::string(bare_secret(settings.sentinel_password))};
     if (settings.password_file.empty()) return passwords;
     const Result<std::string> from_file = read_password(settings.password_file);
     if (!from_file) return from_file.error().with_context("store." + settings.name + ".password_file");

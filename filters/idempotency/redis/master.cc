@@ -2,6 +2,7 @@
 
 #include <algorithm>
 
+#include "base/secret.h"
 #include "base/uv/tcp_stream.h"
 
 namespace outrider::idempotency {
@@ -19,7 +20,8 @@ RedisMaster::Subscription::~Subscription() {
 
 RedisMaster::RedisMaster(const config::StoreSettings& settings)
     : seeds_(settings.url.sentinel ? std::vector<config::HostPort>() : settings.url.hosts),
-      passwords_{.server = settings.url.password, .sentinel = settings.sentinel_password} {
+      passwords_{.server = settings.url.password,
+                 .sentinel = std::string(bare_secret(settings.sentinel_password))} {
     if (!seeds_.empty()) choice_.master = seeds_.front();
 }
 

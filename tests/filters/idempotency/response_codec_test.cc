@@ -88,6 +88,13 @@ TEST(ResponseCodec, RefusesAnotherKeyAnotherStatusAndAnyChange) {
     }
 }
 
+TEST(ResponseCodec, ASecretMeansTheSameWithALastNewline) {
+    const ResponseCodec with{.secrets = {"secret\n"}};
+    const ResponseCodec without{.secrets = {"secret"}};
+    EXPECT_TRUE(without.decode(kKey, 200, with.encode(kKey, 200, receipt())).ok());
+    EXPECT_TRUE(with.decode(kKey, 200, without.encode(kKey, 200, receipt())).ok());
+}
+
 TEST(ResponseCodec, RefusesAFrameAboveItsBound) {
     for (const std::size_t excess : {0U, 1U}) {
         const std::string content(ResponseCodec::kContentBytesMax + excess, '\0');
