@@ -209,6 +209,8 @@ void Coordinator::try_version(bool agreed) {
     };
     const bool overdue = is_over(Judge::kOverdueFactor * plan_.watch);
     if (overdue) canary_result = judge_.conclude();
+    const bool looks_harmless = canary_result == Judge::CanaryResult::kGood ||
+                                (canary_result == Judge::CanaryResult::kTooFew && !judge_.suspects_a_route());
     const std::string summary = some_names(next_.canaries) + ": " + judge_.summary();
     if (canary_result == Judge::CanaryResult::kBad) {
         say("try", summary, true);
@@ -219,7 +221,7 @@ void Coordinator::try_version(bool agreed) {
         write_->success = {put_next(next_)};
     } else if (!is_over(plan_.watch)) {
         return;
-    } else if (canary_result != Judge::CanaryResult::kSuspect && add_leaders()) {
+    } else if (looks_harmless && add_leaders()) {
         // The new leader gets a whole trial.
         enter(Stage::kTry);
         draw();

@@ -278,7 +278,10 @@ Judge::CanaryResult Judge::evaluate_traffic(Instant now) {
     } tried, elsewhere;
     for (const auto& [name, reporter] : reporters_) {
         // A leader loses its requests with the lead, which is no fault of the version.
-        if (reporter.counts.canary && !reporter.counts.served_groups.empty()) continue;
+        const Counts& counts = reporter.counts;
+        const bool had_only_guarded = (counts.all_before - counts.guarded_before).requests < kRequestsMin;
+        const bool may_have_lost_lead = had_only_guarded || !counts.forwarded_groups.empty();
+        if (counts.canary && !counts.served_groups.empty() && may_have_lost_lead) continue;
         Flow& flow = reporter.counts.canary ? tried : elsewhere;
         const Sample window = sample_of(reporter.window, kRedirects);
         flow.requests += reporter.counts.canary ? window.requests : window.requests - window.bad;

@@ -33,6 +33,8 @@ class Judge {
     CanaryResult conclude();
     // True while some reports are not yet part of the result.
     bool round_open() const { return round_began_.has_value(); }
+    // True if a route looks worse at the canaries, also while the result is kTooFew.
+    bool suspects_a_route() const { return worst_route_.evidence != RouteJudge::Evidence::kNone; }
     // Returns "0.1% of 3,604 requests fail; elsewhere 0.1%", and the like for guarded routes.
     std::string summary() const;
     // Says why the result is kBad.

@@ -78,6 +78,14 @@ TEST(GuardedJudge, PassesALeaderThatHandsOverWithABurstOfFailures) {
     EXPECT_TRUE(trial(pattern, {.lead = 60, .old_routes = guarding()}).committed());
 }
 
+TEST(GuardedJudge, UndoesAVersionThatTakesTheLeaderOutOfItsBalancer) {
+    const Pattern pattern = [](Sidecar& one) {
+        if (!one.tried) one.send(kOpen, 100);
+        one.send(one.index == 0 ? kPay : kPayForwarded, 5);
+    };
+    EXPECT_THAT(trial(pattern, {.lead = 60, .old_routes = guarding()}).reason, HasSubstr("below a fifth"));
+}
+
 TEST(GuardedJudge, IsNotHeldUpByAnIdleRouteOrByStrayRequests) {
     const Pattern pattern = [](Sidecar& one) {
         one.send(one.index == 0 ? kPay : kPayForwarded, 20);
