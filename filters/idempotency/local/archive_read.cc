@@ -138,10 +138,13 @@ Result<std::vector<std::uint64_t>> Archive::offsets_in(std::uint64_t pack_id, Pa
 }
 
 Result<IndexWords> Archive::read_section(std::uint64_t pack_id, PackSection section) {
-    std::optional<IndexWords> words = files_of(pack_id).read_section(packs_.at(pack_id).summary, section);
-    if (words) return std::move(*words);
+    const Pack& pack = packs_.at(pack_id);
+    Result<IndexWords> words = files_of(pack_id).read_section(pack.summary, section);
+    if (words) return words;
     Result<PackIndex> index = rebuild_index(pack_id);
     if (!index) return index.error();
+    // A rebuilt index lacks the damaged keys. The old one has them, and may be readable next time.
+    if (!is_damage(words.error()) && pack.loss_reported) return words.error();
     return std::move(index->sections[section]);
 }
 

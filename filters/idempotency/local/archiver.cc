@@ -193,7 +193,10 @@ void Archiver::keep_bounds() {
     } else {
         why_full_ = {};
     }
-    table_.set_room({std::max(table_room, table_reserve())}, why_full_.empty());
+    const std::uint64_t room = std::max(table_room, table_reserve());
+    // A start may recover more than this room. A new key would then displace responses that await their pack.
+    const bool awaits_packs = backlog != 0 && table_.bytes() > room;
+    table_.set_room({room}, why_full_.empty() && !awaits_packs);
 }
 
 Usage Archiver::disk_usage(const Demand& demand) const {

@@ -53,9 +53,11 @@ std::uint64_t largest_segment(wal::FileSystem& files, const std::string& directo
 }
 
 // The log may be from a larger max_memory. Its responses need memory only until they are archived.
-Bytes recovery_bytes_max(const config::StoreSettings& settings, std::optional<Bytes> memory_limit) {
-    const Bytes allowed = memory_limit ? Bytes{memory_limit->value / 2} : config::StoreSettings{}.max_memory;
-    return std::max(settings.max_memory, allowed);
+Bytes recovery_bytes_max(const config::StoreSettings& settings, std::optional<Bytes> memory_limit,
+                         std::uint64_t other_bytes) {
+    if (!memory_limit) return std::max(settings.max_memory, config::StoreSettings{}.max_memory);
+    const std::uint64_t free = memory_limit->value - std::min(memory_limit->value, other_bytes);
+    return std::max(settings.max_memory, Bytes{free / 2});
 }
 
 RoundLimits limits_of(const config::StoreSettings& settings) {
@@ -162,9 +164,11 @@ Result<void> LocalEngine::open_log() {
     if (auto free = take_lock("lock"); !free) return free.error();
     make_rounds();
     make_archiver();
-    rounds_->table().set_room(recovery_bytes_max(settings_, env_.memory_limit), /*accepts_keys=*/false);
     // The log is read one whole segment at a time.
     const std::uint64_t segment_bytes = env_.memory_limit ? largest_segment(*env_.files, settings_.path) : 0;
+    const Bytes room =
+        recovery_bytes_max(settings_, env_.memory_limit, env_.memory_in_use.value + segment_bytes);
+    rounds_->table().set_room(room, /*accepts_keys=*/false);
     if (!has_memory_for(segment_bytes)) return too_large_for_memory();
     const auto on_record = [&](std::string_view bytes, std::uint64_t position) -> Result<void> {
         // Once the keys do not fit, the table stays as it is until the end.

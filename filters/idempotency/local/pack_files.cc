@@ -138,11 +138,13 @@ std::optional<PackSummary> PackFiles::read_summary() const {
     return decode_pack_summary(*bytes, salt, id);
 }
 
-std::optional<IndexWords> PackFiles::read_section(const PackSummary& summary, PackSection section) const {
+Result<IndexWords> PackFiles::read_section(const PackSummary& summary, PackSection section) const {
     const Result<std::string> bytes =
         read_part(files, path(kIndex), summary.offset_of(section), summary.words[section] * kPackWordBytes);
-    if (!bytes) return std::nullopt;
-    return decode_pack_section(*bytes, summary.checks[section]);
+    if (!bytes) return bytes.error();
+    std::optional<IndexWords> words = decode_pack_section(*bytes, summary.checks[section]);
+    if (!words) return damage_at(path(kIndex), summary.offset_of(section));
+    return std::move(*words);
 }
 
 Result<PackEntry> PackFiles::read_entry(std::uint64_t offset) const {

@@ -47,9 +47,9 @@ struct PackFiles {
     // The key is durably forgotten on success.
     Result<void> forget(std::uint64_t offset) const;
 
-    // An index that cannot be read is rebuilt, so these two give no reason.
+    // A summary that cannot be read is rebuilt, so the reason does not matter.
     std::optional<PackSummary> read_summary() const;
-    std::optional<IndexWords> read_section(const PackSummary& summary, PackSection section) const;
+    Result<IndexWords> read_section(const PackSummary& summary, PackSection section) const;
     Result<PackEntry> read_entry(std::uint64_t offset) const;
     Result<std::shared_ptr<const StoredResponse>> read_response(const ResponsePlace& place) const;
 };
