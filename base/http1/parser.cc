@@ -61,8 +61,17 @@ constexpr bool is_method_char(char c) {
     return (c >= 'A' && c <= 'Z') || ascii_digit(c) || c == '-' || c == '_';
 }
 
-constexpr bool is_target_char(char c) {
-    return static_cast<unsigned char>(c) > ' ' && c != 0x7F && c != '#';
+constexpr auto kTargetBytes = [] {
+    std::array<bool, 256> good{};
+    for (std::size_t byte = 0; byte < good.size(); ++byte)
+        good[byte] = byte > ' ' && byte != 0x7F && byte != '#';
+    return good;
+}();
+
+// Returns how many bytes at the start of `text` are in the set.
+std::size_t count_leading(std::string_view text, const std::array<bool, 256>& set) {
+    const auto is_in_set = [&set](char c) { return set[static_cast<unsigned char>(c)]; };
+    return static_cast<std::size_t>(std::find_if_not(text.begin(), text.end(), is_in_set) - text.begin());
 }
 
 Method method_of(std::string_view text) {
@@ -451,8 +460,7 @@ bool Http1Parser::read_request_line(std::string_view bytes) {
         text_begin_ = ++at;
     }
     if (at == text_begin_ + text_size_) {
-        while (at < bytes.size() && is_target_char(bytes[at]))
-            ++at;
+        at += static_cast<std::uint32_t>(count_leading(bytes.substr(at), kTargetBytes));
         text_size_ = at - text_begin_;
         if (text_size_ > limits_->target_bytes_max)
             return reject(ParseError::kTargetTooLong, "request target longer than the limit");
@@ -754,10 +762,9 @@ bool Http1Parser::read_target(RequestHead& head) {
     head.path_size = static_cast<std::uint32_t>(std::min(all.find('?'), all.size()));
     // Routes know such a byte only by its escape. In a query it passes, because curl sends it unescaped
     // there.
-    for (const char c : all.substr(0, head.path_size)) {
-        if (static_cast<unsigned char>(c) > 0x7F)
-            return reject(ParseError::kMalformed, "non-ASCII byte in the path");
-    }
+    const auto is_ascii = [](char c) { return static_cast<unsigned char>(c) <= 0x7F; };
+    if (!std::all_of(all.begin(), all.begin() + head.path_size, is_ascii))
+        return reject(ParseError::kMalformed, "non-ASCII byte in the path");
     return true;
 }
 

@@ -73,7 +73,7 @@ OpenRequest open_request(const Request& request, Instant now) {
 
 }  // namespace
 
-void count_path(WorkerContext& worker, const Request& request) {
+[[gnu::flatten]] void count_path(WorkerContext& worker, const Request& request) {
     const Instant now = worker.loop().now();
     worker.paths().record(path_request(request, *request.body.client(), now), outcome_of(request.ending),
                           now);

@@ -294,8 +294,9 @@ class Line {
     char* p_;
 };
 
+// Most fields are so short that a call would cost as much as the copy.
 template <bool json>
-std::size_t format(const AccessEntry& e, char* out, std::size_t cap) {
+[[gnu::flatten]] std::size_t format(const AccessEntry& e, char* out, std::size_t cap) {
     require(cap >= kAccessLineMax, "the buffer must hold the longest line");
     Line<json> line(out);
     line.key("time=", "{\"time\":");

@@ -106,7 +106,7 @@ void PathTable::record(const PathRequest& request, RequestOutcome outcome, Insta
 }
 
 // Returns a slot without counts for a new path, or null if the paths of its bucket matter more.
-PathTable::Slot* PathTable::admit(std::uint64_t id, std::uint32_t weight) {
+[[gnu::noinline]] PathTable::Slot* PathTable::admit(std::uint64_t id, std::uint32_t weight) {
     Bucket& bucket = buckets_[id % buckets_.size()];
     Slot* slot = std::ranges::find(bucket, nullptr, &Slot::row);
     if (slot != bucket.end()) {
@@ -122,7 +122,7 @@ PathTable::Slot* PathTable::admit(std::uint64_t id, std::uint32_t weight) {
 }
 
 // Forgets what has left the minute or the hour.
-void PathTable::expire(Instant now) {
+[[gnu::noinline]] void PathTable::expire(Instant now) {
     for (Bucket& bucket : buckets_) {
         for (Slot& slot : bucket) {
             if (slot.row == nullptr) continue;
