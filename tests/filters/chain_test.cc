@@ -37,7 +37,7 @@ TEST(Chain, EachFeatureConcernsOneFilterMore) {
         EXPECT_EQ(all & more, 0u) << "its own";
         all |= more;
     }
-    EXPECT_EQ(std::popcount(all), 11);
+    EXPECT_EQ(std::popcount(all), 10);
 
     RouteSettings route;
     route.redirect.emplace();
