@@ -33,7 +33,7 @@ std::vector<std::string> lines_of(const std::string& text) {
 }
 
 bool whole(const std::string& line) {
-    return line.starts_with("time=") && line.ends_with(" client=-");
+    return line.starts_with("time=") && line.ends_with(" client=- host=-");
 }
 
 class AccessLogWriterTest : public ::testing::Test {
