@@ -21,6 +21,7 @@ def running(text, **options):
 def test_the_readme_stops_duplicates_at_one_replica_and_then_at_two(tmp_path):
     readme = (DOCS.parent / "README.md").read_text()
     with app() as shop, Postgres() as database:
+        assert re.search(r"--service (\w+)", readme)[1] == re.search(r'service = "(\w+)"', readme)[1]
         text = re.search(r"```toml\n(.*?)```", readme, re.S)[1].replace(":3000", f":{shop.port}")
         with running(text.replace("./keys", str(tmp_path / "keys"))) as sidecar:
             first = post(sidecar, "order-1")
