@@ -7,6 +7,7 @@ import pytest
 
 from harness import clock, not_applicable
 from harness.browser import MISSING, Browser
+from harness.clock import DEADLINE
 from harness.on_call import EVIL, eject, equipped_sidecar, evil_sidecar, half_healthy
 from harness.sidecar import Sidecar, app, cluster, route, wait_until
 
@@ -151,3 +152,13 @@ def test_names_from_outside_run_no_script(browser):
         assert EVIL in browser.text("#now")
         assert browser.run("return document.querySelectorAll('img').length") == 0
         assert browser.console_errors() == []
+
+
+def test_the_page_shows_a_request_that_hangs(browser):
+    with app(script=lambda exchange: exchange.connection.wait_closed(DEADLINE)) as upstream, \
+            Sidecar(route(cluster="app") + cluster("app", upstream.port)) as sidecar, \
+            sidecar.client() as client:
+        client.send(b"GET /export/7 HTTP/1.1\r\nHost: test\r\n\r\n")
+        browser.open(f"http://127.0.0.1:{sidecar.admin_port}/")
+        wait_until(lambda: "GET /export/{id} · 1 overdue" in browser.text(), interval=0.5)
+        assert "response head" in browser.text("#requests")
