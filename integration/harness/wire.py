@@ -125,6 +125,12 @@ class Wire:
             self.received += data
         return True
 
+    def wait_for(self, data):
+        """Reads until the buffer holds these bytes, and consumes nothing."""
+        while data not in self.buffer:
+            if not self.fill():
+                raise Truncated(f"{self.ended} before {data!r}: {bytes(self.buffer[:300])!r}")
+
     def line(self):
         """One line without its CRLF; a lone CR or LF is an error."""
         while (end := self.buffer.find(b"\n")) < 0:

@@ -67,8 +67,7 @@ class Events:
 def first_event(client):
     """Waits for the head and every byte of the first event, and returns the head."""
     head = client.wire.response_head()
-    while EVENT not in client.wire.buffer:
-        assert client.wire.fill()
+    client.wire.wait_for(EVENT)
     return head
 
 

@@ -251,6 +251,7 @@ def test_reads_and_streams_leave_a_frozen_leader(group, keep):
     old, follower, _ = group.roles()
     stream = keep(begin(follower, "/events", "GET"))
     head = stream.wire.response_head()
+    stream.wire.wait_for(b"data: ")
     assert follower.get().status == 200
     old.signal(signal.SIGSTOP)
     try:

@@ -260,8 +260,7 @@ def test_a_response_is_streamed_without_buffering(bench):
     with bench.proxy.client() as client:
         client.send(b"GET /events HTTP/1.1\r\n" + HOST + b"\r\n")
         for number in range(5):
-            while b"data: %d\n\n" % number not in client.wire.buffer:
-                assert client.wire.fill()
+            client.wire.wait_for(b"data: %d\n\n" % number)
             read[number].set()
         assert client.response().body == b"".join(b"data: %d\n\n" % n for n in range(5))
 

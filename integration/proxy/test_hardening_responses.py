@@ -267,8 +267,7 @@ def test_reset_in_the_middle_after_the_client_has_the_head(bench, head):
     with bench.proxy.client() as client:
         client.send(GET)
         # It is streamed: the first half arrives while the second is awaited.
-        while b"hello" not in client.wire.buffer:
-            assert client.wire.fill()
+        client.wire.wait_for(b"hello")
         go.set()
         assert_cut(client, b"hello")
     bench.fence()
