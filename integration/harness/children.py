@@ -11,6 +11,7 @@ Importing this module replaces subprocess.Popen. `check` then fails for each of 
 conftest.py calls `check` after each test. A script that imports the harness gets the same check when it ends.
 """
 import atexit
+import contextlib
 import os
 import pathlib
 import re
@@ -20,6 +21,9 @@ import subprocess
 import sys
 import tempfile
 import threading
+import time
+
+from harness.clock import DEADLINE
 
 CRASH_SIGNALS = {signal.SIGABRT, signal.SIGBUS, signal.SIGFPE, signal.SIGILL, signal.SIGSEGV, signal.SIGSYS,
                  signal.SIGTRAP}
@@ -51,9 +55,20 @@ class Child(subprocess.Popen):
         self.exit_announced = True
 
     def send_signal(self, number):
+        """After SIGSTOP it returns only when all of the child's threads have stopped."""
         if number in ENDING_SIGNALS and self.poll() is None:
             self.expect_exit()
         super().send_signal(number)
+        if number == signal.SIGSTOP:
+            self._wait_until_stopped()
+
+    def _wait_until_stopped(self):
+        """One thread takes the signal. The others go on serving until that thread gets a core."""
+        deadline = time.monotonic() + DEADLINE  # the test's clock may be stopped
+        with contextlib.suppress(ChildProcessError):  # the child has ended
+            while not os.waitid(os.P_PID, self.pid, os.WSTOPPED | os.WEXITED | os.WNOWAIT | os.WNOHANG):
+                assert time.monotonic() < deadline, f"child {self.pid} did not stop"
+                time.sleep(0.001)
 
     def wait(self, timeout=None):
         code = super().wait(timeout)

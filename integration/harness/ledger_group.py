@@ -3,7 +3,6 @@ write."""
 import concurrent.futures
 import contextlib
 import itertools
-import pathlib
 import signal
 import threading
 import uuid
@@ -119,7 +118,7 @@ class Group:
     def freeze(self, sidecar):
         """Stops the sidecar at any moment."""
         self.freezes += 1
-        freeze(sidecar)
+        sidecar.signal(signal.SIGSTOP)
 
     def check(self, acknowledged=()):
         """Asserts that each acknowledged write ran once, and that tokens never decrease across all ledgers.
@@ -134,13 +133,6 @@ class Group:
         bodies = [body for _, body in self.written]
         assert len(bodies) == len(set(bodies)), "a write was executed twice"
         assert set(acknowledged) <= set(bodies)
-
-
-def freeze(sidecar):
-    """Sends SIGSTOP and waits for its effect."""
-    sidecar.signal(signal.SIGSTOP)
-    threads = list(pathlib.Path(f"/proc/{sidecar.child.pid}/task").iterdir())
-    wait_until(lambda: all(") T " in (thread / "stat").read_text() for thread in threads))
 
 
 def post(sidecar, body, **keys):

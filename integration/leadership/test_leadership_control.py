@@ -7,7 +7,7 @@ import pytest
 
 from harness import clock
 from harness.coordination import KINDS, key
-from harness.ledger_group import Group, freeze, post
+from harness.ledger_group import Group, post
 from harness.sidecar import wait_until
 from harness.tiers import QUORUMS
 from test_leadership import (  # noqa: F401 pytest runs them with the quorum below
@@ -45,7 +45,7 @@ def test_quick_changes_leave_a_former_leader_a_second_for_its_last_responses(quo
         assert first.admin("/leader/ledger/transfer", "POST").status == 200
         second = group.leader(besides=(first,))
         assert post(first, b"finds the second leader").status == 200
-        freeze(second)
+        second.signal(signal.SIGSTOP)
         next(third for third in group.sidecars if third not in (first, second)).kill()
         with first.client() as client:
             client.send(b"POST /append HTTP/1.1\r\nHost: test\r\nContent-Length: 0\r\n\r\n")

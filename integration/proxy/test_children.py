@@ -13,7 +13,7 @@ pytestmark = [pytest.mark.unsanitized, pytest.mark.realtime]
 
 INTEGRATION = pathlib.Path(__file__).parents[1]
 PREAMBLE = """\
-import os, signal, subprocess, pytest
+import os, pathlib, signal, subprocess, pytest
 from harness import not_applicable
 from harness.ledger_group import Group
 from harness.quorum import Quorum
@@ -65,6 +65,18 @@ def test_a_sanitizer_report_of_a_grandchild_without_output_fails_its_test(tmp_pa
 
 def test_an_announced_kill_passes(tmp_path):
     done = outcome(tmp_path, ["Sidecar(route(respond={'body': 'x'})).start().kill()"])
+    assert done.returncode == 0, done.stdout
+
+
+def test_sigstop_returns_only_when_each_thread_has_stopped(tmp_path):
+    done = outcome(tmp_path, [
+        "with Sidecar(route(respond={'body': 'x'}), workers=4) as sidecar:",
+        "    for _ in range(20):",
+        "        sidecar.signal(signal.SIGSTOP)",
+        "        threads = pathlib.Path(f'/proc/{sidecar.child.pid}/task').iterdir()",
+        "        states = {(thread / 'stat').read_text().rpartition(') ')[2][0] for thread in threads}",
+        "        sidecar.signal(signal.SIGCONT)",
+        "        assert states == {'T'}"])
     assert done.returncode == 0, done.stdout
 
 
