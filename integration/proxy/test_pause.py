@@ -205,7 +205,8 @@ def test_event_streams_and_tunnels_end(keep, app, send):
     events, result = send(sidecar, "/events"), send(sidecar, "/events", method="POST", body=b"")
     tunnel = send(sidecar, "/tunnel", fields=[("Connection", "Upgrade"), ("Upgrade", "echo")])
     assert tunnel.wire.response_head().status == 101
-    app.wait_for_request("/events", 2)
+    for client in events, result:
+        client.wire.wait_for(b"data: 1\n\n")
     pause = keep(Pause(sidecar, "--cluster", "app", "--timeout", "8s"))
     assert events.response().body == b"data: 1\n\n", "a complete response makes an EventSource reconnect"
     tunnel.assert_closed()
