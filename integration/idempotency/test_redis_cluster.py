@@ -77,8 +77,8 @@ def test_each_master_holds_its_keys_and_operators_find_them(program, denied):
 
 @pytest.mark.slow
 def test_a_dead_master_fails_only_its_own_keys(program, shop):
-    with Cluster(3, program=program, lines=["cluster-require-full-coverage no", "appendonly yes"]) as nodes, \
-            sidecar_for(shop, store_at(nodes.owner)) as early:
+    lines = ["cluster-require-full-coverage no", "appendonly yes", "appendfsync always"]
+    with Cluster(3, program=program, lines=lines) as nodes, sidecar_for(shop, store_at(nodes.owner)) as early:
         first = {key: once_available(early, key) for key in KEYS}
         # This master is the only one in the url, and has the marker of the format.
         nodes.owner.kill()

@@ -81,7 +81,9 @@ inline config::StoreSettings settings_for(const RedisServer& server) {
     settings.name = "orders";
     settings.kind = config::StoreKind::kRedis;
     settings.url.hosts = {server.address()};
-    settings.operation_timeout = 5s;  // what a test that is not about it must not run into
+    // A stall must not cause a timeout. The tests of timeouts set their own.
+    settings.connect_timeout = 5s;
+    settings.operation_timeout = 5s;
     return settings;
 }
 
