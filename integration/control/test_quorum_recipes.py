@@ -62,8 +62,10 @@ class Machine(Process):
         self.control.update(tomllib.loads(lines))
 
     def shell(self, line):
-        self.path("control.toml").write_text("".join(toml_table(f"[{name}]", table)
-                                                     for name, table in self.file.items()))
+        # A node that is starting may read its file now, so the file is replaced in one step.
+        draft = self.path("control.toml.new")
+        draft.write_text("".join(toml_table(f"[{name}]", table) for name, table in self.file.items()))
+        draft.replace(self.path("control.toml"))
         return [*self.namespace.prefix, "env", "-C", self.directory, "OUTRIDER_CONTROL_SECRET=" + "s" * 32,
                 f"PATH={self.path('bin')}:{os.environ['PATH']}", "sh", "-ec", line]
 
