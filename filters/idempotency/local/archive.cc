@@ -27,6 +27,23 @@ std::uint64_t in_whole_blocks(std::uint64_t bytes) {
     return (bytes + kDiskBlockBytes - 1) / kDiskBlockBytes * kDiskBlockBytes;
 }
 
+Error unreadable_pack(const PackFiles& files, const Error& cause) {
+    return {
+        fmt::format("{}. Check the disk. As a last resort, delete {}: the retries of those keys are then "
+                    "executed again, and all other keys stay",
+                    cause, files.path(".*"))};
+}
+
+// Succeeds if the index can still find the pack's keys and operations.
+Result<void> verify_pack_index(const PackFiles& files, const Result<PackSummary>& summary) {
+    if (!summary) return summary.error();
+    for (const PackSection section : {kByKey, kByOperation}) {
+        if (const Result<IndexWords> words = files.read_section(*summary, section); !words)
+            return words.error();
+    }
+    return {};
+}
+
 }  // namespace
 
 Archive::Archive(wal::FileSystem& files, Options options)
@@ -68,11 +85,11 @@ Result<void> Archive::load(const ClockAnchor& now) {
     packs_.clear();
     garbage_.clear();
     const auto bytes = read_part(files_, options_.directory + "/" + kArchiveHeadName, 0, ArchiveHead::kBytes);
-    if (!bytes && bytes.error().code != Error::Code::kDamaged) return bytes.error();
+    if (!bytes && !is_damage(bytes.error())) return bytes.error();
     const std::optional<ArchiveHead> head = bytes ? decode_archive_head(*bytes) : std::nullopt;
     head_saved_ = head.has_value();
     head_ = head.value_or(ArchiveHead{.salt = files_.random()});
-    if (auto read = load_summaries(); !read) return read;
+    Result<void> summaries = load_summaries();
 
     // The archive's clock is never behind a claim, so a key lives for at most one window after a start.
     std::int64_t micros = head ? now.wall.unix_micros - head->offset_micros : 0;
@@ -81,6 +98,7 @@ Result<void> Archive::load(const ClockAnchor& now) {
         micros = std::max(micros, static_cast<std::int64_t>(pack.summary.last_claim));
     anchor_ = {.instant = now.instant, .wall = {micros}};
     expire(now.instant);
+    if (!summaries) return summaries;
     follow_wall_clock(now);
 
     if (auto read = load_filter(); !read) return read;
@@ -101,27 +119,42 @@ Result<void> Archive::load_summaries() {
     for (const std::string& name : names) {
         if (const auto id = PackFiles::id_in(name)) ids.insert(*id);
     }
+    Result<void> result;
     for (const std::uint64_t id : ids) {
-        const PackFiles files = files_of(id);
-        const auto has = [&](std::string_view suffix) {
-            return std::ranges::binary_search(names, files.name(suffix));
-        };
-        const std::optional<PackSummary> summary = files.read_summary();
-        // A whole index without its keys still protects their requests. Any other rest is from a crash.
-        const auto is_sound = [&](PackSection section) {
-            return summary && files.read_section(*summary, section);
-        };
-        if (!has(PackFiles::kKeys) && !(is_sound(kByKey) && is_sound(kByOperation))) {
+        const Result<void> loaded = load_summary(id, names);
+        if (loaded) continue;
+        // Without its summary the pack would look expired.
+        packs_.erase(id);
+        result = unreadable_pack(files_of(id), loaded.error());
+    }
+    return result;
+}
+
+Result<void> Archive::load_summary(std::uint64_t pack_id, const std::vector<std::string>& sorted_names) {
+    const PackFiles files = files_of(pack_id);
+    const auto has = [&](std::string_view suffix) {
+        return std::ranges::binary_search(sorted_names, files.name(suffix));
+    };
+    const Result<PackSummary> summary = files.read_summary();
+    // A whole index without its keys still protects their requests. Any other rest is from a crash.
+    if (!has(PackFiles::kKeys)) {
+        const Result<void> verified = verify_pack_index(files, summary);
+        if (!verified && !is_damage(verified.error())) return verified.error();
+        if (!verified) {
             log_info("store {}: deleting {}, which has no file of keys, as after a crash", options_.store,
                      files.path(".*"));
-            discard(id, {});
-            continue;
+            discard(pack_id, {});
+            return {};
         }
-        packs_[id] = {.summary = summary.value_or(PackSummary{}),
-                      .has_responses = has(PackFiles::kResponses)};
-        if (summary) continue;
-        if (const Result<PackIndex> index = rebuild_index(id); !index) return index.error();
     }
+    Pack& pack = packs_[pack_id];
+    pack.has_responses = has(PackFiles::kResponses);
+    if (summary) {
+        pack.summary = *summary;
+        return {};
+    }
+    const Result<PackIndex> index = rebuild_index(pack_id, summary.error());
+    if (!index) return index.error();
     return {};
 }
 
@@ -143,9 +176,9 @@ Result<void> Archive::load_filter() {
     filter_ = PackFilter(options_.max_memory, items);
     for (auto& [id, pack] : packs_) {
         const Result<IndexWords> keys = read_section(id, kByKey);
-        if (!keys) return keys.error();
+        if (!keys) return unreadable_pack(files_of(id), keys.error());
         const Result<IndexWords> operations = read_section(id, kByOperation);
-        if (!operations) return operations.error();
+        if (!operations) return unreadable_pack(files_of(id), operations.error());
         pack.slot = filter_.add(id, *keys, *operations);
     }
     return {};

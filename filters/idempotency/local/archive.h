@@ -13,6 +13,7 @@
 //     suffix ".damaged" carries the alert.
 //   * A missing or damaged index is rebuilt. A key is lost only if its entry is damaged too.
 //   * Without the file "archive" all indexes are rebuilt, and the clock goes on from the last claim.
+//   * A load fails while any pack is unreadable, since that pack may have any key. The others still expire.
 //   * A failed load, write or deletion is retried. problem() describes it meanwhile.
 #pragma once
 
@@ -133,6 +134,7 @@ class Archive {
     // archive.cc has these.
     Result<void> load(const ClockAnchor& now);
     Result<void> load_summaries();
+    Result<void> load_summary(std::uint64_t pack_id, const std::vector<std::string>& sorted_names);
     Result<void> load_filter();
     void follow_wall_clock(const ClockAnchor& now);
     Result<void> save_head();
@@ -146,7 +148,7 @@ class Archive {
     PackFiles files_of(std::uint64_t pack_id) const;
 
     // archive_read.cc has these.
-    Result<PackIndex> rebuild_index(std::uint64_t pack_id);
+    Result<PackIndex> rebuild_index(std::uint64_t pack_id, const Error& cause);
     Result<IndexWords> read_section(std::uint64_t pack_id, PackSection section);
     Result<std::vector<std::uint64_t>> offsets_in(std::uint64_t pack_id, PackSection section,
                                                   std::optional<std::uint64_t> hash);

@@ -36,10 +36,6 @@ std::optional<PackCursor> parse_pack_cursor(std::string_view text) {
     return cursor;
 }
 
-bool is_damage(const Error& error) {
-    return error.code == Error::Code::kDamaged;
-}
-
 }  // namespace
 
 std::optional<ClaimResult> Archive::result_for(const Arrival& arrival, const IdempotencyPolicy& policy) {
@@ -141,14 +137,13 @@ Result<IndexWords> Archive::read_section(std::uint64_t pack_id, PackSection sect
     const Pack& pack = packs_.at(pack_id);
     Result<IndexWords> words = files_of(pack_id).read_section(pack.summary, section);
     if (words) return words;
-    Result<PackIndex> index = rebuild_index(pack_id);
+    Result<PackIndex> index = rebuild_index(pack_id, words.error());
     if (!index) return index.error();
-    // A rebuilt index lacks the damaged keys. The old one has them, and may be readable next time.
-    if (!is_damage(words.error()) && pack.loss_reported) return words.error();
     return std::move(index->sections[section]);
 }
 
-Result<PackIndex> Archive::rebuild_index(std::uint64_t pack_id) {
+// `cause` says why the stored index cannot be used.
+Result<PackIndex> Archive::rebuild_index(std::uint64_t pack_id, const Error& cause) {
     const PackFiles files = files_of(pack_id);
     Pack& pack = packs_.at(pack_id);
     bool sound = true;
@@ -157,6 +152,8 @@ Result<PackIndex> Archive::rebuild_index(std::uint64_t pack_id) {
         if (is_damage(index.error())) note_damage(pack_id, PackFiles::kKeys, index.error());
         return index;
     }
+    // A rebuilt index lacks the damaged keys. The stored one has them, and may be readable next time.
+    if (!sound && !is_damage(cause)) return cause;
     if (sound || pack.summary.keys_bytes == 0) pack.summary = index->summary;
     if (!sound && !pack.loss_reported) {
         pack.loss_reported = true;

@@ -132,10 +132,12 @@ Result<void> PackFiles::forget(std::uint64_t offset) const {
     return written;
 }
 
-std::optional<PackSummary> PackFiles::read_summary() const {
+Result<PackSummary> PackFiles::read_summary() const {
     const Result<std::string> bytes = read_part(files, path(kIndex), 0, PackSummary::kBytes);
-    if (!bytes) return std::nullopt;
-    return decode_pack_summary(*bytes, salt, id);
+    if (!bytes) return bytes.error();
+    const std::optional<PackSummary> summary = decode_pack_summary(*bytes, salt, id);
+    if (!summary) return damage_at(path(kIndex), 0);
+    return *summary;
 }
 
 Result<IndexWords> PackFiles::read_section(const PackSummary& summary, PackSection section) const {

@@ -19,6 +19,11 @@
 
 namespace outrider::idempotency {
 
+// Returns false for a failed system call, after which the bytes may still be sound.
+inline bool is_damage(const Error& error) {
+    return error.code == Error::Code::kDamaged;
+}
+
 // Returns fewer bytes if the file ends first.
 Result<std::string> read_part(wal::FileSystem& files, const std::string& path, std::uint64_t offset,
                               std::size_t size);
@@ -47,8 +52,7 @@ struct PackFiles {
     // The key is durably forgotten on success.
     Result<void> forget(std::uint64_t offset) const;
 
-    // A summary that cannot be read is rebuilt, so the reason does not matter.
-    std::optional<PackSummary> read_summary() const;
+    Result<PackSummary> read_summary() const;
     Result<IndexWords> read_section(const PackSummary& summary, PackSection section) const;
     Result<PackEntry> read_entry(std::uint64_t offset) const;
     Result<std::shared_ptr<const StoredResponse>> read_response(const ResponsePlace& place) const;

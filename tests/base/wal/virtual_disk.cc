@@ -209,6 +209,7 @@ IoError VirtualDisk::list(const std::string& directory, std::vector<std::string>
 }
 
 FileSystem::Opened VirtualDisk::open(const std::string& path, OpenMode mode) {
+    if (unreadable_paths.contains(path)) return {nullptr, {EIO}};
     const auto found = names_.find(path);
     if (mode != OpenMode::kCreate) {
         if (found == names_.end()) return {nullptr, {ENOENT}};

@@ -41,7 +41,8 @@ class VirtualDisk final : public FileSystem {
     explicit VirtualDisk(std::uint64_t seed) : random_(seed) {}
 
     Faults faults;
-    std::uint64_t capacity = UINT64_MAX;  // bytes in all files
+    std::set<std::string> unreadable_paths;  // open() gives EIO
+    std::uint64_t capacity = UINT64_MAX;     // bytes in all files
 
     // The machine stops. Nothing may have a file open.
     void power_loss();

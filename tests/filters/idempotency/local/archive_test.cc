@@ -77,6 +77,11 @@ class LocalArchive : public testing::Test {
             if (disk_.read(path).find(text) != std::string::npos) return path;
         return {};
     }
+    // Returns the path of the key's pack, without a suffix.
+    std::string pack_of(std::uint64_t key) {
+        const std::string responses = file_with(receipt(key));
+        return responses.substr(0, responses.rfind('.'));
+    }
     void flip(const std::string& path, std::size_t offset) {
         std::string bytes = disk_.read(path);
         bytes.at(offset) ^= 1;
@@ -267,6 +272,41 @@ TEST_F(LocalArchive, AFailedReadAsksForARetryAndAFailedLoadIsRepeated) {
     store_.pass_time(1min);
     EXPECT_TRUE(replays(0));
     EXPECT_TRUE(status().ok);
+}
+
+TEST_F(LocalArchive, AnUnreadablePackIsNamedAndTheOthersStillExpire) {
+    restart();
+    store_.policy.window = 1h;
+    fill(0, 600);
+    store_.policy.window = 24h;
+    fill(600, 1800);
+    const std::string pack = pack_of(900);
+    disk_.unreadable_paths = {pack + ".index", pack + ".keys"};
+    store_.time += 2h;
+    restart();
+    EXPECT_NE(result_in<StoreFailed>(store_.ask(900)), nullptr);
+    EXPECT_THAT(status().problem, HasSubstr("delete " + pack + ".*"));
+    EXPECT_EQ(file_with(receipt(0)), "");
+
+    disk_.unreadable_paths.clear();
+    store_.pass_time(1min);
+    EXPECT_EQ(replayed(600, 1800), 1200u);
+}
+
+TEST_F(LocalArchive, AnIndexThatIsBrieflyUnreadableStillProtectsItsDamagedKeys) {
+    restart();
+    fill(0, 900);
+    damage(digest(6).raw());
+    disk_.erase(pack_of(300) + ".keys");
+    for (const std::uint64_t key : {6, 300}) {
+        disk_.unreadable_paths = {pack_of(key) + ".index"};
+        store_.stop();
+        ASSERT_EQ(store_.start(), "");
+        EXPECT_FALSE(pay(key)) << key;
+        disk_.unreadable_paths.clear();
+        store_.pass_time(1min);
+        EXPECT_NE(result_in<OutcomeUnknown>(store_.ask(key)), nullptr) << key;
+    }
 }
 
 TEST_F(LocalArchive, NoPowerLossWhileFilesAreDeletedOrAKeyIsFreedLosesAnotherKey) {
