@@ -20,9 +20,11 @@ struct StoreMonitor::Polled {
     static constexpr std::size_t kLoggedMax = 20;
     static constexpr std::size_t kReportedMax = 10;
     // The count stays the same if one key is resolved while another becomes unknown. So the keys are listed
-    // again: a few in every poll, and many less often.
+    // again: a few in every poll, and many less often. A listing reads 4,096 sets of a Redis Cluster, and an
+    // unknown key may stay for a day. So the delay also grows with the time since the count changed.
     static constexpr Duration kListDelayPerKey = std::chrono::milliseconds(300);
     static constexpr std::uint64_t kListDelayKeysMax = 100;
+    static constexpr Duration kListDelayMax = kListDelayPerKey * kListDelayKeysMax;
     // A log whose disk hangs never reports its status.
     static constexpr Duration kSilenceMax = std::chrono::seconds(15);
 
@@ -39,19 +41,24 @@ struct StoreMonitor::Polled {
     bool listing = false;
     bool has_status = false;
     Instant list_at{};
+    Instant count_changed_at{};
     std::set<idempotency::Digest> listed{};
 };
 
 bool StoreMonitor::Polled::on_status(idempotency::StoreStatus status, Instant now) {
     const bool has_count = status.unknown.has_value();
     if (!has_count) status.unknown = report.status.unknown;
-    if (status.unknown != report.status.unknown) list_at = now;
+    if (status.unknown != report.status.unknown) {
+        count_changed_at = now;
+        list_at = now;
+    }
     report.status = std::move(status);
     has_status = true;
     if (report.status.unknown == 0U) on_unknown_keys({});
     if (!has_count || report.status.unknown == 0U || now < list_at || listing) return false;
     listing = true;
-    list_at = now + kListDelayPerKey * std::min(*report.status.unknown, kListDelayKeysMax);
+    const Duration delay_min = kListDelayPerKey * std::min(*report.status.unknown, kListDelayKeysMax);
+    list_at = now + std::clamp<Duration>((now - count_changed_at) / 4, delay_min, kListDelayMax);
     return true;
 }
 
