@@ -109,7 +109,7 @@ def fill(sidecar, options):
 
 def drop_from_page_cache(folder):
     for path in folder.iterdir():
-        with open(path, "rb") as file:
+        with contextlib.suppress(FileNotFoundError), open(path, "rb") as file:
             os.fsync(file.fileno())
             os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
 
@@ -147,8 +147,17 @@ def measure(options, scratch, backend):
         sidecar.pay(sample[0])
         rows.append(["from a start to the first replay",
                      f"{time.monotonic() - start:.2f} s ({run_seconds([sidecar.child.pid]):.2f} s of CPU)"])
+        # Other requests with a key wait while the store reads an old one.
+        drop_from_page_cache(folder)
+        millis = []
+        for key in sample[::SAMPLES]:
+            start = time.monotonic()
+            lost += not sidecar.replays(key)
+            millis.append(1000 * (time.monotonic() - start))
+        rows.append(["a retry from a cold disk",
+                     f"{statistics.median(millis):.1f} ms (at most {max(millis):.1f})"])
         lost += sum(not sidecar.replays(key) for key in sample)
-        rows.append(["retries without their response", f"{lost} of {2 * len(sample):,}"])
+        rows.append(["retries without their response", f"{lost} of {2 * len(sample) + len(millis):,}"])
         rows += compare(sidecar, options, program, scratch / "empty", backend)
         rows.append(["peak RSS after the start", f"{sidecar.peak_mib()} MiB"])
     return rows
