@@ -205,10 +205,6 @@ std::string_view client_scheme(const Context& context);
 // True for a forwarding field that reaches the application because of pass_forwarded.
 bool is_passed(const Context& context, const http::FieldRef& field);
 
-// Returns the passed fields, except those with only the client's address. The application may respond
-// differently to each value, such as a scheme or a prefix.
-std::string passed_fields(const Context& context);
-
 // True when the rules set or remove this field, in any spelling that an application may confuse with it.
 bool rules_control(const config::HeaderRules& rules, std::string_view name);
 

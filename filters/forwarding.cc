@@ -221,16 +221,6 @@ bool is_passed(const Context& c, const http::FieldRef& f) {
     return c.listener->pass_forwarded || config::any_contains(c.listener->passed_networks, c.peer_ip);
 }
 
-std::string passed_fields(const Context& c) {
-    std::string lines;
-    for (const http::FieldRef& f : c.edits.received_fields()) {
-        const std::string_view name = c.request->name(f);
-        if (f.id != http::FieldId::kXForwardedFor && !http::is_client_address_field(name) && is_passed(c, f))
-            lines.append(to_lower(name)).append(": ").append(c.request->value(f)).append("\n");
-    }
-    return lines;
-}
-
 std::unique_ptr<const Filter> make_forwarding() {
     return std::make_unique<Forwarding>();
 }

@@ -11,6 +11,7 @@
 #include "base/bytes.h"
 #include "base/json/body_values.h"
 #include "config/text/syntax.h"
+#include "filters/content.h"
 #include "filters/filter.h"
 #include "filters/idempotency/rules/key.h"
 #include "filters/request_identity.h"
@@ -142,14 +143,10 @@ FilterStatus accept_key(Context& c, const config::IdempotencySettings& settings,
 FilterStatus read_content(Context& c, const config::IdempotencySettings& settings) {
     if (c.request->method_text() != "POST") return Continue{};
     // A gRPC stream or a tunnel may never end. The filter layer sets the outcome if the body does not fit.
-    if (c.grpc || c.request->upgrade || !names_person(c)) c.key_outcome = KeyOutcome::kUnprotected;
+    if (c.grpc || c.request->upgrade || !person_of(c, settings)) c.key_outcome = KeyOutcome::kUnprotected;
     if (c.key_outcome == KeyOutcome::kUnprotected) return Continue{};
     if (c.body == nullptr) return NeedBody{};
-    // These lines stand in for the target, which delivery_key_of() adds.
-    const std::string head = std::string(c.caller).append("\n").append(content_fields(c));
-    const idempotency::Digest content = idempotency::request_fingerprint(
-        "POST", head, c.request->value_of(http::FieldId::kContentType), *c.body);
-    return accept_key(c, settings, content.hex(), true);
+    return accept_key(c, settings, content_digest(c, *c.body).hex(), true);
 }
 
 FilterStatus read_key_field(Context& c, const config::IdempotencySettings& settings) {

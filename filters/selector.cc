@@ -8,7 +8,7 @@
 #include "base/cgi_name.h"
 #include "base/http/field_names.h"
 #include "base/url_path.h"
-#include "config/text/credentials.h"
+#include "filters/field_kinds.h"
 
 namespace outrider::filters {
 namespace {
@@ -49,14 +49,6 @@ Value verified_field(const Context& c, std::string_view name) {
     return std::nullopt;
 }
 
-// Returns the whole list as the client sent it, without the address that a forwarding member appended.
-Value forwarded_for(const Context& c) {
-    const Value list = received_field(c, "X-Forwarded-For", Lines::kJoined);
-    if (!list || !c.from_member) return list;
-    const std::size_t comma = list->rfind(',');
-    return comma == std::string_view::npos ? Value() : list->substr(0, comma);
-}
-
 // A balancer appends its client's address to whatever that client sent. So the last entry outside the trusted
 // networks is the first one that a client cannot choose.
 Value client_of_balancer(const Context& c) {
@@ -87,59 +79,16 @@ Value field_value(const Context& c, std::string_view name, Lines lines) {
     }
 }
 
-// Returns the pairs that the route's `cookies` names, as the client sent them. A logout leaves an empty
-// value, which identifies nobody.
-std::string named_cookies(const Context& c) {
-    std::string pairs;
-    if (!c.keys() || c.keys()->cookies.empty()) return pairs;
-    for (const http::FieldRef& f : c.edits.received_fields()) {
-        if (f.id != http::FieldId::kCookie || f.dropped) continue;
-        for (std::string_view rest = c.request->value(f); !rest.empty();) {
-            const std::string_view pair = trim_ows(take_until(rest, ';'));
-            const std::string_view name = pair.substr(0, pair.find('='));
-            const bool has_value = pair.find_first_not_of('"', name.size() + 1) != std::string_view::npos;
-            if (has_value && std::ranges::count(c.keys()->cookies, trim_ows(name)) != 0)
-                pairs.append(pair).append(";");
-        }
-    }
-    return pairs;
-}
-
-// Sorts "name: value" lines by name, and joins them. The lines of one field keep their order.
-std::string sorted_lines(std::vector<std::string> lines) {
-    const auto name_of = [](const std::string& line) {
-        return std::string_view(line).substr(0, line.find(':'));
-    };
-    std::stable_sort(lines.begin(), lines.end(),
-                     [&](const std::string& a, const std::string& b) { return name_of(a) < name_of(b); });
-    std::string text;
-    for (const std::string& line : lines)
-        text.append(text.empty() ? "" : "\n").append(line);
-    return text;
-}
-
 // Returns every field that identifies the caller, as "name: value" lines. The lines are sorted by name, so
-// that a retry may reorder its fields. The key's own field and fields that change on a retry are excluded;
-// otherwise the retry would execute again. Untrusted fields count too: stored digests contain them, and a
-// further credential can only keep more requests apart.
+// that a retry may reorder its fields.
 std::optional<std::string_view> credentials(const Context& c) {
     std::vector<std::string> lines;
-    const std::string cookies = named_cookies(c);
+    const std::string cookies = named_cookies(c, c.keys()->cookies);
     if (!cookies.empty()) lines.push_back("cookie: " + cookies);
     for (const http::FieldRef& f : c.edits.received_fields()) {
-        const std::string_view name = c.request->name(f);
-        // The search of a name is slow, so the fields that every request has are excluded first.
-        using enum http::FieldId;
-        if (f.id == kHost || f.id == kAccept || f.id == kContentType || f.id == kContentLength) continue;
-        if (iequals(name, "Idempotency-Key") || c.keys()->key_in_field(name)) continue;
-        if (f.dropped || !config::identifies_caller(name) || config::varies_per_request(name)) continue;
         if (f.id == http::FieldId::kCookie && !cookies.empty()) continue;
-        // A retry may carry a newer session.
-        if (iequals(name, http::kSessionField)) continue;
-        // A member that forwards the request drops these fields, and a retry may pass through a member.
-        const bool guarded = !c.route->leader_guard.empty() || !c.key_route().leader_guard.empty();
-        if (guarded && !c.trusted() && http::is_forwarding_field(name) && !is_passed(c, f)) continue;
-        lines.push_back(to_lower(name).append(": ").append(c.request->value(f)));
+        if (is_compared_credential(c, f))
+            lines.push_back(to_lower(c.request->name(f)).append(": ").append(c.request->value(f)));
     }
     if (c.pin_id != 0) lines.push_back("connection: " + std::to_string(c.pin_id));
     if (lines.empty()) return {};
@@ -174,22 +123,6 @@ std::string_view decoded(std::string_view text, Arena& arena) {
     return plain ? arena.copy(*plain) : text;
 }
 
-// True for a request id or a trace field, which clients, balancers and agents write anew for each request.
-// It covers more than policy::is_trace_field(), because content mode compares only one person's requests.
-bool is_tracing_field(std::string_view lower_name) {
-    constexpr std::string_view kParts[] = {
-        "request-id",    "requestid",       "correlation",  "trace-id",       "traceid",
-        "trace-context", "traceparent",     "sentry-trace", "x-b3-",          "x-datadog-",
-        "x-envoy-",      "newrelic",        "cf-ray",       "x-amz-cf-id",    "x-azure-ref",
-        "x-varnish",     "x-request-start", "amz-sdk-",     "traceresponse",  "ot-tracer-",
-        "span-context",  "x-dynatrace",     "x-instana-",   "grpc-trace-bin", "x-queue-start"};
-    const auto has = [lower_name](std::string_view part) {
-        return lower_name.find(part) != std::string_view::npos;
-    };
-    return lower_name == "b3" || lower_name == "sw8" || lower_name == "baggage" ||
-           std::ranges::any_of(kParts, has);
-}
-
 }  // namespace
 
 std::string_view client_address(const Context& context) {
@@ -199,34 +132,52 @@ std::string_view client_address(const Context& context) {
     return trim_ows(list.substr(list.rfind(',') + 1));
 }
 
-bool names_person(const Context& context) {
-    const config::IdempotencySettings& keys = *context.keys();
-    if (!keys.cookies.empty() && named_cookies(context).empty()) return false;
-    return std::ranges::none_of(keys.scope, [&](const config::Selector& entry) {
-        return config::can_name_person(entry) && select_verbatim(entry, context).value_or("").empty();
-    });
+Value forwarded_for(const Context& c) {
+    const Value list = received_field(c, "X-Forwarded-For", Lines::kJoined);
+    if (!list || !c.from_member) return list;
+    const std::size_t comma = list->rfind(',');
+    return comma == std::string_view::npos ? Value() : list->substr(0, comma);
 }
 
-std::string content_fields(const Context& context) {
-    // A redirect to https must not be replayed to the request that follows it.
-    std::vector<std::string> lines{std::string("scheme: ").append(client_scheme(context))};
-    if (!is_untrusted(context, "X-Forwarded-For"))
-        lines.push_back(std::string("for: ").append(
-            field_value(context, "X-Forwarded-For", Lines::kJoined).value_or("")));
-    for (const http::FieldRef& f : context.edits.received_fields()) {
-        // The other fields with an id concern one hop, or count in a normal form.
-        if (f.dropped ||
-            (f.id != http::FieldId::kOther && f.id != http::FieldId::kAccept && f.id != http::FieldId::kDate))
-            continue;
-        std::string name = to_lower(context.request->name(f));
-        if (is_tracing_field(name) || is_untrusted(context, name) ||
-            rules_control(context.route->request_headers, name))
-            continue;
-        lines.push_back(std::move(name.append(": ").append(context.request->value(f))));
+std::string named_cookies(const Context& c, std::span<const std::string> names) {
+    std::string pairs;
+    if (names.empty()) return pairs;
+    for (const http::FieldRef& f : c.edits.received_fields()) {
+        if (f.id != http::FieldId::kCookie || f.dropped) continue;
+        for (std::string_view rest = c.request->value(f); !rest.empty();) {
+            const std::string_view pair = trim_ows(take_until(rest, ';'));
+            const std::string_view name = pair.substr(0, pair.find('='));
+            const bool has_value = pair.find_first_not_of('"', name.size() + 1) != std::string_view::npos;
+            if (has_value && std::ranges::count(names, trim_ows(name)) != 0) pairs.append(pair).append(";");
+        }
     }
-    return sorted_lines(std::move(lines))
-        .append("\n\n" + passed_fields(context))
-        .append(credentials(context).value_or(""));
+    return pairs;
+}
+
+std::string sorted_lines(std::vector<std::string> lines) {
+    const auto name_of = [](const std::string& line) {
+        return std::string_view(line).substr(0, line.find(':'));
+    };
+    std::stable_sort(lines.begin(), lines.end(),
+                     [&](const std::string& a, const std::string& b) { return name_of(a) < name_of(b); });
+    std::string text;
+    for (const std::string& line : lines)
+        text.append(text.empty() ? "" : "\n").append(line);
+    return text;
+}
+
+// The key's own field and fields that change on a retry are excluded; otherwise the retry would execute
+// again. Untrusted fields count too: stored digests contain them, and a further credential can only keep more
+// requests apart.
+bool is_compared_credential(const Context& c, const http::FieldRef& f) {
+    const std::string_view name = c.request->name(f);
+    if (f.dropped || field_kind(name) != FieldKind::kCredential) return false;
+    if (iequals(name, "Idempotency-Key") || (c.keys() && c.keys()->key_in_field(name))) return false;
+    // A retry may carry a newer session.
+    if (iequals(name, http::kSessionField)) return false;
+    // A member that forwards the request drops these fields, and a retry may pass through a member.
+    const bool guarded = !c.route->leader_guard.empty() || !c.key_route().leader_guard.empty();
+    return !guarded || c.trusted() || !http::is_forwarding_field(name) || is_passed(c, f);
 }
 
 Value select_verbatim(const config::Selector& selector, const Context& context) {
@@ -257,9 +208,11 @@ Value select_verbatim(const config::Selector& selector, const Context& context) 
 Value select_scope(const config::Selector& selector, const Context& context) {
     const Value value = select_verbatim(selector, context);
     if (value || selector.kind != Kind::kHeader) return value;
-    const http::FieldRef* const field = context.request->find(selector.name);
-    if (field == nullptr || !is_passed(context, *field)) return std::nullopt;
-    return received_field(context, selector.name, Lines::kJoined);
+    for (const http::FieldRef& f : context.edits.received_fields()) {
+        if (iequals(context.request->name(f), selector.name) && is_passed(context, f))
+            return received_field(context, selector.name, Lines::kJoined);
+    }
+    return std::nullopt;
 }
 
 std::string_view select_key(const config::Selector& selector, const Context& context) {

@@ -12,8 +12,10 @@
 #pragma once
 
 #include <optional>
+#include <span>
 #include <string>
 #include <string_view>
+#include <vector>
 
 #include "filters/filter.h"
 
@@ -36,12 +38,18 @@ std::optional<std::string_view> select_scope(const config::Selector& selector, c
 // X-Forwarded-For outside the trusted networks. Otherwise it is the peer's address.
 std::string_view client_address(const Context& context);
 
-// True if the request has every value by which its route's `cookies` and `scope` identify one person.
-bool names_person(const Context& context);
+// Returns X-Forwarded-For as the client sent it, without the address that a forwarding member appended.
+std::optional<std::string_view> forwarded_for(const Context& context);
 
-// Returns the credentials and the other fields that the upstream gets, as sorted lines. The fields in which
-// two copies of one request differ are left out, and so are Host and Content-Type.
-std::string content_fields(const Context& context);
+// Returns the cookies of these names as the client sent them: "a=1;b=2;". A logout leaves an empty value,
+// which identifies nobody and is left out.
+std::string named_cookies(const Context& context, std::span<const std::string> names);
+
+// True for a received field that the selector `credentials` reads.
+bool is_compared_credential(const Context& context, const http::FieldRef& field);
+
+// Sorts "name: value" lines by name, and joins them. The lines of one field keep their order.
+std::string sorted_lines(std::vector<std::string> lines);
 
 // True if the application could read a different value than select_key(): the key is repeated, or its name
 // has another spelling. Such a request could write an account at a leader that does not own the account.

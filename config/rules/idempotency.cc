@@ -98,6 +98,28 @@ void check_person(TableReader& table, const std::vector<Selector>& scope) {
     }
 }
 
+void check_ignored_headers(TableReader& table, const IdempotencySettings& s) {
+    if (!s.ignore_headers.empty() && !s.content()) {
+        table.error("ignore_headers", "requires mode = \"content\"; no other mode compares these fields");
+        return;
+    }
+    for (const std::string& name : s.ignore_headers) {
+        const bool in_scope = std::ranges::any_of(s.scope, [&](const Selector& entry) {
+            return entry.kind == Selector::Kind::kHeader && iequals(entry.name, name);
+        });
+        if (in_scope || (identifies_caller(name) && !varies_per_request(name))) {
+            table.error("ignore_headers", name + " tells people apart, so it always counts; remove it");
+        } else if (iequals(name, "Host") || iequals(name, "X-Forwarded-Host") ||
+                   iequals(name, "Content-Type")) {
+            table.error("ignore_headers",
+                        name + " says what a request means, so it always counts; remove it");
+        } else if (identifies_caller(name)) {
+            table.warning("ignore_headers",
+                          "a copy with a wrong " + name + " gets the response of the first request");
+        }
+    }
+}
+
 void apply_content_rules(TableReader& table, IdempotencySettings& s) {
     const auto refuse = [&](const char* key, const char* because) {
         table.error(key, std::string("cannot be used with mode = \"content\": ") + because);
@@ -193,6 +215,7 @@ void apply_idempotency_rules(TableReader& table, IdempotencySettings& s) {
     if (s.content()) apply_content_rules(table, s);
     check_methods(table, s.methods);
     check_scope(table, s);
+    check_ignored_headers(table, s);
     if (s.in_flight == InFlightPolicy::kConflict && table.has("wait_timeout")) {
         table.warning("wait_timeout", "has no effect: with in_flight = \"conflict\" no request waits");
     }

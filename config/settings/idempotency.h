@@ -42,6 +42,7 @@ struct IdempotencySettings {
     std::vector<std::string> methods{"POST", "PATCH"};
     std::vector<Selector> scope{{Selector::Kind::kCredentials}};
     std::vector<std::string> cookies;
+    std::vector<std::string> ignore_headers;
     Duration window = kKeyWindow;
     std::string store;
     std::string key_namespace;  // see default_namespaces()
@@ -130,6 +131,12 @@ inline void describe(FieldVisitor& v, IdempotencySettings& s) {
          .values = "names of cookies",
          .doc = "The cookies that are credentials, such as `[\"session\"]`. Other cookies may then change "
                 "between a request and its retry. If a request has none of these, all its cookies count."});
+    v.list("ignore_headers", s.ignore_headers, parse_header_name, {1, 32},
+           {.unset = "none",
+            .values = "names of headers",
+            .doc = "With `content`: further fields in which [two copies may "
+                   "differ](../explanations/equal-requests.md), such as a client's count of its attempts. "
+                   "The application still gets them. Credentials, `Host` and `Content-Type` always count."});
     v.field("window", s.window, {1s, 30 * 24h},
             {.doc = "How long outrider remembers a key, from its first request on. Make it longer than any "
                     "client retries, because a later retry is executed again. Memory and disk use grow with "

@@ -291,10 +291,9 @@ inline void describe(FieldVisitor& v, RouteSettings& s) {
                     "It needs no store. With an upstream that ignores keys, such a request is executed "
                     "twice."});
     v.field("observe_duplicates", s.observe_duplicates,
-            {.shown = !s.clusters.empty(),
-             .doc = "Counts the POST and PATCH requests that [reach the application more than "
+            {.doc = "Counts the POST and PATCH requests that [reach the application more than "
                     "once](../recipes/duplicates.md). It changes, delays and stores no request. Needs a "
-                    "cluster."});
+                    "cluster. A route in content mode is always observed."});
     v.list(
         "callers", s.callers, tls::parse_caller_pattern, kCallersCount,
         {.unset = "everybody",

@@ -2,7 +2,8 @@
 // batch layer inspects their bodies and decides when to send a call (proxy/layers/batch_layer.h).
 //
 // A call is made in one client's name, so requests share a call only when every forwarded field is equal.
-// Per-request fields (id, trace, deadline, key) and fields that the call replaces are not compared.
+// Per-request fields (id, trace, deadline, key) and fields that the call replaces are not compared. Neither
+// is the client's address, unless a trusted proxy states it.
 #include <algorithm>
 #include <iterator>
 #include <string>
@@ -10,6 +11,7 @@
 #include "base/bytes.h"
 #include "base/http/field_names.h"
 #include "filters/batch/batch_request.h"
+#include "filters/field_kinds.h"
 #include "filters/filter.h"
 #include "filters/request_identity.h"
 
@@ -61,7 +63,7 @@ bool is_per_request_field(const Context& c, const http::FieldRef& f) {
         default:
             const std::string_view name = c.request->name(f);
             return iequals(name, "Accept-Encoding") || iequals(name, "Content-Encoding") ||
-                   policy::is_trace_field(name) || is_stored_key(c, name);
+                   field_kind(name) == FieldKind::kTrace || is_stored_key(c, name);
     }
 }
 
@@ -120,6 +122,8 @@ BatchOutcome set_batch_group(Context& c) {
             for_each_list_element(request.value(f), [&](std::string_view member) {
                 if (!member.starts_with("sentry-")) add("baggage", member);
             });
+        } else if (is_passed(c, f) && !c.from_balancer && field_kind(name) == FieldKind::kAddress) {
+            if (iequals(name, "Forwarded")) add("forwarded", split_forwarded(request.value(f)).rest);
         } else {
             add(to_lower(name), request.value(f));
         }

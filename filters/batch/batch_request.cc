@@ -27,24 +27,6 @@ std::multimap<std::string, std::string> decoded_parameters(std::string_view quer
 
 }  // namespace
 
-bool is_trace_field(std::string_view name) {
-    static constexpr std::string_view kNames[] = {
-        // Tracing libraries send these. A last hyphen marks a prefix.
-        "Traceparent", "Tracestate", "Traceresponse", "B3", "X-B3-", "Ot-Tracer-", "Sentry-Trace",
-        "Uber-Trace-Id", "Elastic-Apm-Traceparent", "X-Datadog-Trace-Id", "X-Datadog-Parent-Id",
-        "X-Datadog-Sampling-Priority", "X-Datadog-Tags", "X-Datadog-Origin", "Newrelic",
-        "X-NewRelic-Transaction", "Sw8", "X-Dynatrace", "X-Instana-T", "X-Instana-S", "Grpc-Trace-Bin",
-        "X-Ot-Span-Context", "Request-Id", "X-Correlation-Id", "X-Client-Request-Id",
-        "X-Ms-Client-Request-Id",
-        // Balancers add these.
-        "X-Request-Id", "X-Request-Start", "X-Queue-Start", "X-Amzn-Trace-Id", "X-Amz-Cf-Id",
-        "X-Cloud-Trace-Context", "X-Azure-Ref", "X-AppGw-Trace-Id", "CF-Ray", "Fly-Request-Id",
-        "X-Kong-Request-Id", "X-Client-Trace-Id", "X-Varnish"};
-    return std::ranges::any_of(kNames, [&](std::string_view one) {
-        return iequals(one, one.ends_with('-') ? name.substr(0, one.size()) : name);
-    });
-}
-
 std::string without_parameters(std::string_view target, std::span<const std::string> names) {
     if (names.empty()) return std::string(target);
     std::string out(take_until(target, '?'));

@@ -9,9 +9,6 @@
 
 namespace outrider::policy {
 
-// True for a field in which a common tracing library or balancer names or times one request.
-bool is_trace_field(std::string_view name);
-
 // Returns a path and query without the parameters of these names.
 std::string without_parameters(std::string_view target, std::span<const std::string> names);
 

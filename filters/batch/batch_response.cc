@@ -4,7 +4,7 @@
 #include <iterator>
 
 #include "base/bytes.h"
-#include "filters/batch/batch_request.h"
+#include "filters/field_kinds.h"
 
 namespace outrider::policy {
 namespace {
@@ -51,7 +51,7 @@ bool is_for_every_client(std::string_view field_name) {
         "Baggage", "X-ClickHouse-Query-Id",
         // InfluxDB quotes a refused line in this field.
         "X-Influxdb-Error"};
-    return !is_trace_field(field_name) &&
+    return filters::field_kind(field_name) != filters::FieldKind::kTrace &&
            std::none_of(std::begin(kWithheld), std::end(kWithheld),
                         [&](std::string_view name) { return iequals(name, field_name); });
 }

@@ -145,6 +145,16 @@ std::string by_content(std::string_view keys) {
                        std::string(keys) + " }");
 }
 
+TEST(ConfigIdempotency, IgnoredHeadersCannotMergePeople) {
+    check(by_content,
+          {{R"(cookies = ["s"], ignore_headers = ["X-Try", "Date"])", ""},
+           {R"(cookies = ["s"], ignore_headers = ["authorization"])", "authorization tells people apart"},
+           {R"(cookies = ["s"], scope = ["header:X-A"], ignore_headers = ["x-a"])", "x-a tells people apart"},
+           {R"(cookies = ["s"], ignore_headers = ["Content-Type"])", "so it always counts"},
+           {R"(cookies = ["s"], ignore_headers = ["X-Signature"])", "a copy with a wrong X-Signature"}});
+    check(keyed, {{R"(ignore_headers = ["X-Try"])", "ignore_headers: requires mode"}});
+}
+
 TEST(ConfigIdempotency, ContentModeMustTellPeopleApart) {
     const char* const refused = "mode: \"content\" must tell people apart";
     check(by_content, {{R"(cookies = ["sessionid"])", ""},

@@ -1,6 +1,7 @@
 // Tests how the filter scopes a key by the head and the route. key_test.cc tests the syntax of keys.
 #include <set>
 
+#include "filters/content.h"
 #include "filters/request_identity.h"
 #include "tests/filters/filter_fixture.h"
 
@@ -239,6 +240,42 @@ TEST_F(ContentKey, IdsTracesAndDroppedFieldsDoNotCount) {
     EXPECT_EQ(of("Connection: X-Hop\r\nX-Hop: 1\r\n"), of());
     EXPECT_EQ(of("", "_ga=1; s=alice"), of());
     EXPECT_EQ(of("A: 1\r\nB: 2\r\n"), of("b: 2\r\na: 1\r\n"));
+}
+
+TEST_F(ContentKey, NotesOfOneAttemptAndIgnoredHeadersDoNotCount) {
+    EXPECT_NE(of("X-Try: 1\r\n"), of());
+    one_.route.idempotency->ignore_headers = {"x-try"};
+    for (const std::string name : {"X-Stainless-Retry-Count", "X-ARR-LOG-ID", "Connect-Time", "X-Try"})
+        EXPECT_EQ(of(name + ": 1\r\n"), of()) << name;
+}
+
+TEST_F(ContentKey, OnlyATrustedAddressCountsAndNeverItsPort) {
+    one_.listener.pass_forwarded = true;
+    EXPECT_EQ(of("Forwarded: for=_a\r\nX-Real-IP: a\r\n"), of("Forwarded: for=_b\r\nX-Real-IP: b\r\n"));
+    EXPECT_NE(of("Forwarded: for=_a;proto=http\r\n"), of("Forwarded: for=_a;proto=https\r\n"));
+    one_.listener.trust_forwarded = true;
+    for (const std::string field : {"Forwarded: for=", "X-Forwarded-For: ", "X-Real-IP: "}) {
+        EXPECT_EQ(of(field + "192.0.2.1:1\r\n"), of(field + "192.0.2.1:2\r\n")) << field;
+        EXPECT_NE(of(field + "192.0.2.1\r\n"), of(field + "192.0.2.2\r\n")) << field;
+    }
+}
+
+TEST_F(ContentKey, TheClaimedAddressHasEveryClaimAndThePeer) {
+    of("Forwarded: for=\"[::3]:4\"\r\nX-Forwarded-For: 192.0.2.1:5, ::2\r\n");
+    one_.context.peer_ip = "::4";
+    EXPECT_EQ(claimed_address(one_.context), "192.0.2.1,::2,::3,::4");
+}
+
+TEST_F(ContentKey, APersonIsFoundInAPassedField) {
+    scope() = {{Selector::Kind::kHeader, "X-Forwarded-User"}};
+    EXPECT_EQ(of("X-Forwarded-User: a\r\n"), "unprotected");
+    one_.listener.pass_forwarded = true;
+    EXPECT_NE(of("X-Forwarded-User: a\r\n"), of("X-Forwarded-User: b\r\n"));
+}
+
+TEST_F(ContentKey, AKeyThatOnlyTheApplicationReadsCounts) {
+    one_.route.idempotency->key = {{Selector::Kind::kHeader, "X-Operation"}};
+    EXPECT_NE(of("Idempotency-Key: 1\r\n"), of("Idempotency-Key: 2\r\n"));
 }
 
 TEST_F(ContentKey, ARequestThatNamesNobodyIsUnprotected) {

@@ -144,7 +144,13 @@ TEST_F(BatchFilter, TrustedForwardingFieldsSeparateBatches) {
     check(one_, *filter_, strangers);
     one_.listener.pass_forwarded = true;
     const std::vector<Pair> passed = {
-        {"passed", post("X-Forwarded-For: 1.1.1.1\r\n"), post("X-Forwarded-For: 2.2.2.2\r\n"), false}};
+        {"passed", post("X-Forwarded-For: 1.1.1.1\r\n"), post("X-Forwarded-For: 2.2.2.2\r\n"), true},
+        {"nginx's address", post("X-Real-IP: 1.1.1.1\r\n"), post("X-Real-IP: 2.2.2.2\r\n"), true},
+        {"RFC 7239", post("Forwarded: for=_a;host=a\r\n"), post("Forwarded: for=_b;host=a\r\n"), true},
+        {"its host", post("Forwarded: for=_a;host=a\r\n"), post("Forwarded: for=_a;host=b\r\n"), false},
+        {"a scheme", post("X-Forwarded-Proto: http\r\n"), post("X-Forwarded-Proto: https\r\n"), false},
+        {"a user", post("X-Forwarded-User: a\r\n"), post("X-Forwarded-User: b\r\n"), false},
+        {"a note", post("X-Retry-Count: 0\r\n"), post("X-Retry-Count: 1\r\n"), false}};
     check(one_, *filter_, passed);
     one_.listener.trust_forwarded = true;
     const std::vector<Pair> trusted = {

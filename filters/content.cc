@@ -1,0 +1,108 @@
+#include "filters/content.h"
+
+#include <algorithm>
+#include <utility>
+#include <vector>
+
+#include "base/bytes.h"
+#include "config/text/credentials.h"
+#include "filters/selector.h"
+
+namespace outrider::filters {
+namespace {
+
+// Returns the bare addresses in a field of the kind kAddress. A comma follows each.
+std::string addresses_in(std::string_view name, std::string_view value) {
+    if (iequals(name, "Forwarded")) return split_forwarded(value).addresses;
+    std::string list;
+    for_each_list_element(value, [&](std::string_view one) { list.append(bare_address(one)).append(","); });
+    return list;
+}
+
+// The other fields with an id concern one hop, or count in a normal form.
+bool may_be_content(const Context& c, const http::FieldRef& f) {
+    using enum http::FieldId;
+    if (f.id == kXForwardedHost || f.id == kXForwardedProto) return is_passed(c, f);
+    return f.id == kOther || f.id == kAccept || f.id == kDate || f.id == kOutrider;
+}
+
+bool application_gets(const Context& c, const http::FieldRef& f) {
+    const std::string_view name = c.request->name(f);
+    if (f.id == http::FieldId::kOutrider || rules_control(c.route->request_headers, name)) return false;
+    return !http::is_forwarding_field(name) || c.listener->trust_forwarded || is_passed(c, f);
+}
+
+bool is_ignored_header(const Context& c, std::string_view name) {
+    return c.keys() && std::ranges::any_of(c.keys()->ignore_headers,
+                                           [name](const std::string& one) { return iequals(one, name); });
+}
+
+}  // namespace
+
+std::optional<std::string> person_of(const Context& context, const config::IdempotencySettings& keys) {
+    std::string person = named_cookies(context, keys.cookies);
+    if (person.empty() && !keys.cookies.empty()) return std::nullopt;
+    for (const config::Selector& entry : keys.scope) {
+        if (!config::can_name_person(entry)) continue;
+        const std::string_view value = select_scope(entry, context).value_or("");
+        if (value.empty()) return std::nullopt;
+        person.append("\n").append(value);
+    }
+    if (person.empty()) return std::nullopt;
+    return person;
+}
+
+std::string claimed_address(const Context& context) {
+    std::string list = addresses_in("X-Forwarded-For", forwarded_for(context).value_or(""));
+    for (const http::FieldRef& f : context.edits.received_fields()) {
+        const std::string_view name = context.request->name(f);
+        if (f.id == http::FieldId::kOther && http::is_forwarding_field(name) &&
+            field_kind(name) == FieldKind::kAddress)
+            list += addresses_in(name, context.request->value(f));
+    }
+    return list.append(bare_address(client_address(context)));
+}
+
+void for_each_content_field(const Context& context, FunctionRef<void(const ContentField&)> visit) {
+    const auto visit_address = [&](std::string_view name, std::string_view value) {
+        if (!is_ignored_header(context, name))
+            visit({.name = name, .value = addresses_in(name, value), .kind = FieldKind::kAddress});
+    };
+    if (context.from_balancer) {
+        visit_address("X-Forwarded-For", client_address(context));
+    } else if (context.listener->trust_forwarded) {
+        visit_address("X-Forwarded-For", forwarded_for(context).value_or(""));
+    }
+    for (const http::FieldRef& f : context.edits.received_fields()) {
+        if (f.dropped || !may_be_content(context, f)) continue;
+        const std::string_view name = context.request->name(f);
+        const std::string_view value = context.request->value(f);
+        const FieldKind kind = field_kind(name);
+        if (kind == FieldKind::kNote || kind == FieldKind::kTrace) continue;
+        const bool counts = application_gets(context, f) && !is_ignored_header(context, name);
+        if (!counts && !is_compared_credential(context, f)) continue;
+        if (kind != FieldKind::kAddress) {
+            visit({.name = name, .value = value, .kind = kind});
+            continue;
+        }
+        if (context.listener->trust_forwarded) visit_address(name, value);
+        if (iequals(name, "Forwarded")) visit({.name = name, .value = split_forwarded(value).rest});
+    }
+}
+
+idempotency::Digest content_digest(const Context& context, std::string_view body) {
+    std::vector<std::string> lines;
+    for_each_content_field(context, [&](const ContentField& field) {
+        lines.push_back(to_lower(field.name).append(": ").append(field.value));
+    });
+    std::string head(context.caller);
+    // A redirect to https must not be replayed to the request that follows it.
+    head.append("\n").append(client_scheme(context)).append("\n").append(sorted_lines(std::move(lines)));
+    // The credentials add the cookies, and a connection that NTLM has authenticated.
+    head.append("\n\n").append(select_verbatim({config::Selector::Kind::kCredentials}, context).value_or(""));
+    // The head stands in for the target, which is a part of the key's scope.
+    return idempotency::request_fingerprint("POST", head,
+                                            context.request->value_of(http::FieldId::kContentType), body);
+}
+
+}  // namespace outrider::filters

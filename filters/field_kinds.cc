@@ -1,0 +1,138 @@
+#include "filters/field_kinds.h"
+
+#include <algorithm>
+#include <array>
+
+#include <xxhash.h>
+
+#include "base/bytes.h"
+#include "base/http/message.h"
+#include "config/text/credentials.h"
+
+namespace outrider::filters {
+namespace {
+
+struct FieldRow {
+    FieldKind kind;
+    // Spaces separate the names. "name*" matches a prefix, and "*name*" matches anywhere.
+    std::string_view patterns;
+};
+
+// The first match counts. look_up_field() adds the credentials and addresses, which lower layers know.
+constexpr FieldRow kFieldTable[] = {
+    {.kind = FieldKind::kAddress, .patterns = "x-forwarded-for forwarded"},
+    // These hold the target from before a rewrite.
+    {.kind = FieldKind::kContent, .patterns = "x-envoy-original-*"},
+    // Tracing libraries send these.
+    {.kind = FieldKind::kTrace,
+     .patterns = "traceparent tracestate traceresponse b3 x-b3-* ot-tracer-* sentry-trace uber-trace-id "
+                 "elastic-apm-traceparent x-datadog-trace-id x-datadog-parent-id x-datadog-sampling-priority "
+                 "x-datadog-tags x-datadog-origin newrelic x-newrelic-transaction sw8 x-dynatrace "
+                 "x-instana-t x-instana-s grpc-trace-bin x-ot-span-context request-id x-correlation-id "
+                 "x-client-request-id x-ms-client-request-id"},
+    // Balancers add these.
+    {.kind = FieldKind::kTrace,
+     .patterns = "x-request-id x-request-start x-queue-start x-amzn-trace-id x-amz-cf-id "
+                 "x-cloud-trace-context x-azure-ref x-appgw-trace-id cf-ray fly-request-id "
+                 "x-kong-request-id x-client-trace-id x-varnish"},
+    // These are the relatives of the traces. Some can name a tenant.
+    {.kind = FieldKind::kNote,
+     .patterns = "baggage *request-id* *requestid* *correlation* *trace-id* *traceid* *trace-context* "
+                 "*traceparent* *span-context* *newrelic* x-datadog-* x-dynatrace* x-instana-*"},
+    // Clients count their attempts in these.
+    {.kind = FieldKind::kNote,
+     .patterns = "x-stainless-retry-count x-retry-count retry-count x-retry-attempt retry-attempt amz-sdk-*"},
+    // Envoy, Azure, Varnish, Heroku, Fastly and Vercel add these.
+    {.kind = FieldKind::kNote,
+     .patterns = "x-envoy-* x-arr-log-id x-azure-ref* x-varnish* connect-time total-route-time x-timer "
+                 "x-vercel-id"},
+};
+
+bool fits_field_pattern(std::string_view name, std::string_view pattern) {
+    if (!pattern.ends_with('*')) return name == pattern;
+    pattern.remove_suffix(1);
+    if (!pattern.starts_with('*')) return name.starts_with(pattern);
+    return name.find(pattern.substr(1)) != std::string_view::npos;
+}
+
+FieldKind look_up_field(std::string_view name) {
+    if (config::identifies_caller(name))
+        return config::varies_per_request(name) ? FieldKind::kVaryingCredential : FieldKind::kCredential;
+    if (http::is_client_address_field(name)) return FieldKind::kAddress;
+    const std::string lower_name = to_lower(name);
+    for (const FieldRow& row : kFieldTable) {
+        for (std::string_view rest = row.patterns; !rest.empty();) {
+            if (fits_field_pattern(lower_name, take_until(rest, ' '))) return row.kind;
+        }
+    }
+    return FieldKind::kContent;
+}
+
+// The whole name is kept, so that no collision of hashes can turn a credential into a note.
+struct RememberedField {
+    static constexpr std::size_t kNameMax = 46;
+    std::array<char, kNameMax> name{};
+    std::uint8_t size = 0;
+    FieldKind kind = FieldKind::kContent;
+};
+
+std::string_view without_quotes(std::string_view text) {
+    const bool quoted = text.size() >= 2 && text.front() == '"' && text.back() == '"';
+    return quoted ? text.substr(1, text.size() - 2) : text;
+}
+
+// RFC 7239 section 6 allows an address, "unknown" or an obfuscated name, each with a port.
+bool is_forwarded_node(std::string_view text) {
+    return std::ranges::all_of(without_quotes(text), [](char c) {
+        return ascii_letter(c) || ascii_digit(c) ||
+               std::string_view(".:[]_-").find(c) != std::string_view::npos;
+    });
+}
+
+}  // namespace
+
+FieldKind field_kind(std::string_view name) {
+    if (name.size() > RememberedField::kNameMax) return look_up_field(name);
+    thread_local std::array<std::array<RememberedField, 4>, 64> buckets{};
+    auto& bucket = buckets[XXH3_64bits(name.data(), name.size()) % buckets.size()];
+    for (const RememberedField& known : bucket) {
+        if (name == std::string_view(known.name.data(), known.size)) return known.kind;
+    }
+    std::shift_right(bucket.begin(), bucket.end(), 1);
+    RememberedField& newest = bucket.front();
+    newest = {.size = static_cast<std::uint8_t>(name.size()), .kind = look_up_field(name)};
+    name.copy(newest.name.data(), name.size());
+    return newest.kind;
+}
+
+std::string_view bare_address(std::string_view address) {
+    address = without_quotes(address);
+    if (address.starts_with('[')) return address.substr(1, address.find(']') - 1);
+    // CloudFront appends the port to all eight groups of an IPv6 address, without brackets.
+    const auto colons = std::ranges::count(address, ':');
+    return colons == 1 || colons == 8 ? address.substr(0, address.rfind(':')) : address;
+}
+
+ForwardedParts split_forwarded(std::string_view value) {
+    constexpr std::string_view kFor = "for=";
+    ForwardedParts parts;
+    while (!value.empty()) {
+        const std::size_t end = std::min(value.find_first_of(",;"), value.size());
+        const std::string_view pair = trim_ows(value.substr(0, end));
+        if (iequals(pair.substr(0, kFor.size()), kFor) && is_forwarded_node(pair.substr(kFor.size()))) {
+            parts.addresses.append(bare_address(pair.substr(kFor.size()))).append(",");
+            parts.rest.append(kFor);
+        } else if (std::ranges::count(pair, '"') % 2 == 0 && pair.find('\\') == std::string_view::npos) {
+            parts.rest.append(pair);
+        } else {
+            // The separator may be inside a quoted string.
+            parts.rest.append(value);
+            break;
+        }
+        parts.rest.append(value.substr(end, 1));
+        value.remove_prefix(std::min(end + 1, value.size()));
+    }
+    return parts;
+}
+
+}  // namespace outrider::filters

@@ -1,0 +1,50 @@
+#include "filters/field_kinds.h"
+
+#include <string>
+
+#include <gtest/gtest.h>
+
+namespace outrider::filters::field_kinds_test {
+namespace {
+
+TEST(FieldKinds, AnUnknownFieldIsContent) {
+    for (const char* name : {"X-Cart", "X-Max-Retry-Count", "X-Envoy-Original-Path", "X-Forwarded-Prefix"})
+        EXPECT_EQ(field_kind(name), FieldKind::kContent) << name;
+    EXPECT_EQ(field_kind("X-REAL-IP"), FieldKind::kAddress);
+    EXPECT_EQ(field_kind("X-B3-SpanId"), FieldKind::kTrace);
+    EXPECT_EQ(field_kind("Shop-Request-Id"), FieldKind::kNote);
+    EXPECT_EQ(field_kind("X-CSRF-Token"), FieldKind::kVaryingCredential);
+}
+
+TEST(FieldKinds, ACredentialIsNothingElse) {
+    for (const char* name : {"Cookie", "X-Session-Trace-Id", "X-Envoy-User", "X-AppEngine-User-IP"})
+        EXPECT_EQ(field_kind(name), FieldKind::kCredential) << name;
+}
+
+TEST(FieldKinds, AFloodOfNamesChangesNoAnswer) {
+    for (std::size_t i = 0; i < 2000; ++i) {
+        const std::string name = std::string(i % 60, 'x') + std::to_string(i);
+        ASSERT_EQ(field_kind(name), FieldKind::kContent);
+        ASSERT_EQ(field_kind(name + "-token"), FieldKind::kCredential);
+        ASSERT_EQ(field_kind("b3"), FieldKind::kTrace);
+    }
+}
+
+TEST(FieldKinds, AnAddressLosesOnlyItsPort) {
+    EXPECT_EQ(bare_address("192.0.2.1:80"), "192.0.2.1");
+    EXPECT_EQ(bare_address("\"[2001:db8::1]:80\""), "2001:db8::1");
+    EXPECT_EQ(bare_address("1:2:3:4:5:6:7:8:80"), "1:2:3:4:5:6:7:8");
+    for (const char* address : {"", "192.0.2.1", "2001:db8::1", "1:2:3:4:5:6:7:8"})
+        EXPECT_EQ(bare_address(address), address);
+}
+
+TEST(FieldKinds, ForwardedKeepsAllButItsAddresses) {
+    const ForwardedParts parts = split_forwarded(R"(For="192.0.2.1:5";host="a", for=_b;proto=https)");
+    EXPECT_EQ(parts.addresses, "192.0.2.1,_b,");
+    EXPECT_EQ(parts.rest, R"(for=;host="a",for=;proto=https)");
+    for (const char* odd : {R"(host="a;for=b;c")", R"(host="\";for=b;")", "for=a host=b", R"(for="a,for=b)"})
+        EXPECT_EQ(split_forwarded(odd).rest, odd);
+}
+
+}  // namespace
+}  // namespace outrider::filters::field_kinds_test
