@@ -102,8 +102,14 @@ bool same_selectors(const std::vector<Selector>& a, const std::vector<Selector>&
     return std::equal(a.begin(), a.end(), b.begin(), b.end(), same_selector);
 }
 
+// A route that responds or redirects executes nothing. So keys are compared as if it were absent: they must
+// still be there when a later change removes that route.
+bool is_skipped(const Route& route, std::string_view guardrail) {
+    return guardrail == kKeys && (route.respond || route.redirect);
+}
+
 std::string_view keys_lost(const Route& old, const Route* now, const std::string& method) {
-    if (now == nullptr) return "loses requests that have keys, so a retry gets 404 instead of its response";
+    if (now == nullptr) return "loses requests that have keys, so a retry does not get its response";
     if (!now->idempotency) return "loses its idempotency keys";
     const IdempotencySettings &was = *old.idempotency, &is = *now->idempotency;
     if (was.store != is.store) return "forgets its keys, because its store changes";
@@ -202,27 +208,29 @@ class Comparison {
         if (!wanted) return false;
         for (const std::size_t k : candidates) {
             // An earlier old route got these requests. This makes the routes that stay as they are cheap.
-            if (same_match_[k] < i) continue;
+            if (same_match_[k] < i && !is_skipped(old_.routes[same_match_[k]], guardrail)) continue;
             const Route& now = new_.routes[k];
-            if (now.listener != old.listener) continue;
+            if (now.listener != old.listener || is_skipped(now, guardrail)) continue;
             if (same_match_[k] != i && exhausted()) return add(guardrail, i, {}, kTooMany);
             const std::optional<MatchSettings> both = overlap(*wanted, now.match, work_);
             if (!both) continue;
-            if (const auto why = judge_requests(*both, i, k, judge); !why.empty())
+            if (const auto why = judge_requests(guardrail, *both, i, k, judge); !why.empty())
                 return add(guardrail, i, k, why);
             if (shadows(now.match, *wanted, work_)) return false;
         }
-        const std::string_view why = judge_requests(*wanted, i, new_.routes.size(), judge);
+        const std::string_view why = judge_requests(guardrail, *wanted, i, new_.routes.size(), judge);
         return !why.empty() && add(guardrail, i, {}, why);
     }
 
     // Judges those of `requests` that no route before the old `i` or the new `k` takes. After the split by
     // method and path, several routes together cover a part only if one of them covers it.
-    std::string_view judge_requests(MatchSettings requests, std::size_t i, std::size_t k, Judge judge) {
+    std::string_view judge_requests(std::string_view guardrail, MatchSettings requests, std::size_t i,
+                                    std::size_t k, Judge judge) {
         const std::string& listener = old_.routes[i].listener;
         const auto taken = [&](const Side& side, std::size_t end, const MatchSettings& part) {
             return std::any_of(side.routes.data(), side.routes.data() + end, [&](const Route& earlier) {
-                return earlier.listener == listener && shadows(earlier.match, part, work_);
+                return earlier.listener == listener && !is_skipped(earlier, guardrail) &&
+                       shadows(earlier.match, part, work_);
             });
         };
         std::vector<std::string> methods = std::move(requests.methods);

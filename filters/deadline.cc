@@ -45,9 +45,7 @@ std::optional<Duration> time_allowed(const Context& c) {
             if (parsed) incoming = std::min(*parsed, incoming.value_or(*parsed));
         }
     }
-    // The length of a claim follows from the timeout of the key's route.
-    const Duration timeout = c.key != nullptr ? c.key_route().timeout : c.route->timeout;
-    return timeout_is_total(c) ? policy::exchange_time(timeout, incoming) : incoming;
+    return timeout_is_total(c) ? policy::exchange_time(c.route->timeout, incoming) : incoming;
 }
 
 class Deadline final : public Filter {

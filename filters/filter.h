@@ -44,8 +44,8 @@ struct SharedContext {
     // Fixed before the first filter runs.
     const config::ListenerSettings* listener = nullptr;
     const config::RouteSettings* route = nullptr;
-    // The request uses the keys of this route, which names its path with or without a last slash.
-    const config::RouteSettings* slash_route = nullptr;
+    // If the request took its route in another spelling, this is the path as the route spells it.
+    std::string_view route_spelling;
     const config::NodeSettings* node = nullptr;
     std::string_view peer_ip;
     std::string_view caller;  // base/tls/caller.h; empty: anonymous
@@ -66,8 +66,7 @@ struct SharedContext {
 
 // One request and its response as the filters see them.
 struct Context : SharedContext {
-    const config::RouteSettings& key_route() const { return slash_route != nullptr ? *slash_route : *route; }
-    const std::optional<config::IdempotencySettings>& keys() const { return key_route().idempotency; }
+    const std::optional<config::IdempotencySettings>& keys() const { return route->idempotency; }
 
     // Fixed before the first filter runs.
     const config::TraceSettings* tracing = nullptr;  // null without [trace]

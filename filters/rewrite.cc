@@ -1,6 +1,7 @@
 // Rewrites the path and the Host that the upstream sees.
 #include <algorithm>
 
+#include "base/path_pattern.h"
 #include "filters/filter.h"
 
 namespace outrider::filters {
@@ -15,7 +16,8 @@ class Rewrite final : public Filter {
         if (!rewrite.host.empty()) c.authority = rewrite.host;
         if (rewrite.prefix && c.target != "*") {
             // The new prefix replaces the matched one (whole segments), followed by exactly one slash.
-            std::string_view rest = c.target.substr(c.route->match.path_prefix.size());
+            const std::string_view path = c.target.substr(0, c.target.find('?'));
+            std::string_view rest = c.target.substr(prefix_size(c.route->match.path_prefix, path));
             std::string_view prefix = *rewrite.prefix;
             while (!prefix.empty() && prefix.back() == '/')
                 prefix.remove_suffix(1);

@@ -1,6 +1,7 @@
 // Serves routes without an upstream: direct responses and redirects.
 #include <algorithm>
 
+#include "base/path_pattern.h"
 #include "filters/filter.h"
 
 namespace outrider::filters {
@@ -33,7 +34,7 @@ class RouteAction final : public Filter {
         if (!r.path.empty()) {
             path = r.path;
         } else if (r.prefix) {
-            std::string_view rest = path.substr(c.route->match.path_prefix.size());
+            std::string_view rest = path.substr(prefix_size(c.route->match.path_prefix, path));
             std::string_view prefix = *r.prefix;
             // "/old/" + "x" -> "/new" + "/x"; never "//".
             if (!prefix.empty() && prefix.back() == '/' && !rest.empty() && rest.front() == '/')

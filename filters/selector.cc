@@ -110,7 +110,7 @@ Value cookie_value(const Context& c, std::string_view name) {
 
 // Most paths pass as they came, but all spellings of a path must give one key.
 std::string_view path_for_keys(const Context& c) {
-    const std::string_view path = c.request->path();
+    const std::string_view path = c.route_spelling.empty() ? c.request->path() : c.route_spelling;
     if (!c.listener->normalize_path || is_plain_path(path)) return path;
     const Result<std::string> normal = normal_path(path);
     return normal ? c.arena->copy(*normal) : path;
@@ -176,7 +176,7 @@ bool is_compared_credential(const Context& c, const http::FieldRef& f) {
     // A retry may carry a newer session.
     if (iequals(name, http::kSessionField)) return false;
     // A member that forwards the request drops these fields, and a retry may pass through a member.
-    const bool guarded = !c.route->leader_guard.empty() || !c.key_route().leader_guard.empty();
+    const bool guarded = !c.route->leader_guard.empty();
     return !guarded || c.trusted() || !http::is_forwarding_field(name) || is_passed(c, f);
 }
 

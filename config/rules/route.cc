@@ -7,6 +7,7 @@
 #include <vector>
 
 #include "base/bytes.h"
+#include "base/path_pattern.h"
 #include "config/rules/rules.h"
 
 namespace outrider::config {
@@ -133,6 +134,21 @@ void read_header_rules(TableReader* table, HeaderRules& out) {
     read_header_lines(*table, "add", true, out.add);
 }
 
+void refuse_ids(TableReader* table, std::string_view key, std::string_view path) {
+    if (table == nullptr || count_ids(path) == 0) return;
+    table->error(
+        key,
+        "has a {name}, which would be sent as it is; only match.path and match.path_prefix can have ids");
+}
+
+void check_new_paths(TableReader& route, const RouteSettings& s) {
+    refuse_ids(route.child("rewrite"), "prefix", s.rewrite.prefix.value_or(""));
+    if (s.batch) refuse_ids(route.child("batch"), "path", s.batch->path);
+    if (!s.redirect) return;
+    refuse_ids(route.child("redirect"), "path", s.redirect->path);
+    refuse_ids(route.child("redirect"), "prefix", s.redirect->prefix.value_or(""));
+}
+
 // Reports each table that has no effect in a route without a cluster.
 void require_cluster(TableReader& route) {
     constexpr std::pair<std::string_view, std::string_view> kPurposes[] = {
@@ -190,6 +206,7 @@ void apply_rules(TableReader& table, RouteSettings& s) {
         read_header_rules(headers->child("response"), s.response_headers);
     }
     apply_policy_rules(table, s);
+    check_new_paths(table, s);
     require_cluster(table);
 }
 

@@ -5,6 +5,7 @@
 #include <vector>
 
 #include "base/bytes.h"
+#include "base/path_pattern.h"
 #include "config/rules/rules.h"
 
 namespace outrider::config {
@@ -102,7 +103,7 @@ void check_batch(TableReader& route, TableReader& table, const MatchSettings& ma
     const auto& methods = match.methods;
     if (!methods.empty() && std::find(methods.begin(), methods.end(), "POST") == methods.end()) {
         table.error_here("batches POST requests, and match.methods does not list POST");
-    } else if (match.path.empty() && !s.path.empty()) {
+    } else if ((match.path.empty() || count_ids(match.path) != 0) && !s.path.empty()) {
         route.warning("batch",
                       "all calls go to batch.path, so the upstream does not see the path of each request; "
                       "give the route an exact match.path");

@@ -4,6 +4,7 @@
 #include <string>
 
 #include "base/bytes.h"
+#include "base/path_pattern.h"
 
 namespace outrider::config {
 namespace {
@@ -14,11 +15,37 @@ bool host_covers(std::string_view earlier, std::string_view later) {
     return earlier.starts_with("*.") && later.size() >= earlier.size() && later.ends_with(earlier.substr(1));
 }
 
+const std::string& path_or_prefix(const MatchSettings& match) {
+    return match.path.empty() ? match.path_prefix : match.path;
+}
+
 bool path_covers(const MatchSettings& earlier, const MatchSettings& later) {
-    if (!earlier.path.empty()) return earlier.path == later.path;
-    if (earlier.path_prefix.empty() || earlier.path_prefix == "/") return true;
-    const std::string& path = later.path.empty() ? later.path_prefix : later.path;
-    return prefix_matches(earlier.path_prefix, path);
+    if (!earlier.path.empty() && later.path.empty()) return false;
+    return earlier.path_prefix == "/" ||
+           path_matches(earlier.path, earlier.path_prefix, path_or_prefix(later));
+}
+
+// Returns the path condition of `match`, with the segments that `other` has in place of its ids.
+MatchSettings path_within(const MatchSettings& match, const MatchSettings& other) {
+    MatchSettings out;
+    out.path = with_ids_from(match.path, path_or_prefix(other));
+    out.path_prefix = with_ids_from(match.path_prefix, path_or_prefix(other));
+    return out;
+}
+
+// Returns a match with the path condition for the paths that both match, if there are any.
+std::optional<MatchSettings> path_overlap(const MatchSettings& a, const MatchSettings& b, std::size_t& work) {
+    if (path_covers(a, b)) return b;
+    if (path_covers(b, a)) return a;
+    if (count_ids(path_or_prefix(a)) + count_ids(path_or_prefix(b)) == 0) return std::nullopt;
+    // "/a/{x}" and "/{y}/b" share "/a/b", although neither covers the other.
+    constexpr std::size_t kWorkOfCopies = 10;
+    work += kWorkOfCopies;
+    MatchSettings narrow_a = path_within(a, b);
+    if (path_covers(b, narrow_a)) return narrow_a;
+    MatchSettings narrow_b = path_within(b, a);
+    if (path_covers(a, narrow_b)) return narrow_b;
+    return std::nullopt;
 }
 
 bool methods_cover(const MatchSettings& earlier, const MatchSettings& later, std::size_t& work) {
@@ -42,12 +69,6 @@ bool headers_cover(const MatchSettings& earlier, const MatchSettings& later, std
 
 }  // namespace
 
-bool prefix_matches(std::string_view prefix, std::string_view path) {
-    if (prefix.empty() || prefix == "/") return true;
-    if (!path.starts_with(prefix)) return false;
-    return path.size() == prefix.size() || prefix.back() == '/' || path[prefix.size()] == '/';
-}
-
 bool shadows(const MatchSettings& earlier, const MatchSettings& later, std::size_t& work) {
     ++work;
     return path_covers(earlier, later) && host_covers(earlier.host, later.host) &&
@@ -59,17 +80,17 @@ bool shadows(const MatchSettings& earlier, const MatchSettings& later) {
     return shadows(earlier, later, work);
 }
 
-// Two hosts or paths that share a request are nested, so the narrower one is their overlap.
+// Two hosts that share a request are nested, so the narrower one is their overlap.
 std::optional<MatchSettings> overlap(const MatchSettings& a, const MatchSettings& b, std::size_t& work) {
     work += 1 + a.headers.size() * b.headers.size() + a.methods.size() * b.methods.size();
-    const MatchSettings* const path = path_covers(a, b) ? &b : path_covers(b, a) ? &a : nullptr;
-    if (path == nullptr || (!host_covers(a.host, b.host) && !host_covers(b.host, a.host)))
-        return std::nullopt;
+    if (!host_covers(a.host, b.host) && !host_covers(b.host, a.host)) return std::nullopt;
     for (const HeaderMatch& one : a.headers) {
         for (const HeaderMatch& other : b.headers) {
             if (one.value != other.value && iequals(one.name, other.name)) return std::nullopt;
         }
     }
+    const std::optional<MatchSettings> path = path_overlap(a, b, work);
+    if (!path) return std::nullopt;
     MatchSettings out{host_covers(a.host, b.host) ? b.host : a.host, path->path, path->path_prefix,
                       a.methods.empty() ? b.methods : a.methods, a.headers};
     out.headers.insert(out.headers.end(), b.headers.begin(), b.headers.end());

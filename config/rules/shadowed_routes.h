@@ -3,17 +3,12 @@
 
 #include <cstddef>
 #include <optional>
-#include <string_view>
 
 #include "config/settings/settings.h"
 
 namespace outrider::config {
 
 inline constexpr std::size_t kShadowWorkMax = 100'000'000;  // comparisons; under a second
-
-// Compares whole segments: "/pay" matches /pay and /pay/x, but not /payments. "/pay/" matches the paths below
-// /pay. "" and "/" match everything.
-bool prefix_matches(std::string_view prefix, std::string_view path);
 
 // Says whether `earlier` matches every request that `later` matches. Shadowing by several routes together is
 // not detected.

@@ -10,6 +10,7 @@
 #include <arpa/inet.h>
 
 #include "base/bytes.h"
+#include "base/path_pattern.h"
 #include "base/url_path.h"
 #include "config/rules/shadowed_routes.h"
 #include "config/text/suggest.h"
@@ -199,14 +200,29 @@ class Checks {
         }
     }
 
+    // Other routers write an id as `*`, `:id`, `<int:id>` or `{id:int}`, or allow `{id}.json`.
+    static std::string with_placeholders_as_ids(std::string_view path) {
+        std::string out;
+        for (std::string_view rest = path.substr(1); !rest.empty();) {
+            std::string segment(take_until(rest, '/'));
+            if (segment.starts_with(':')) segment = "{" + segment.substr(1) + "}";
+            const bool foreign =
+                segment.find_first_of("*<{}") != std::string::npos && !is_id_segment(segment);
+            out.append("/").append(foreign ? "{id}" : segment);
+        }
+        if (path.ends_with('/')) out += '/';
+        return out;
+    }
+
     void check_path(const std::string& key, const std::string& path, const ListenerSettings& listener) {
         if (path.empty()) return;
-        if (path.ends_with("/*")) {
-            const std::string prefix = path.size() == 2 ? "/" : path.substr(0, path.size() - 2);
-            warning(key, in_quotes(path) +
-                             " matches only a path with a '*' in it, because there are no wildcards; to "
-                             "match every path below, write " +
-                             "path_prefix = \"" + printable(prefix) + "\"");
+        if (const std::string meant = with_placeholders_as_ids(path); meant != path) {
+            std::string advice = "to match any one segment, write \"" + printable(meant) + "\"";
+            if (path.ends_with("/*") || path.ends_with("/**")) {
+                const std::string prefix = meant.substr(0, std::max<std::size_t>(meant.rfind('/'), 1));
+                advice += "; to match every path below, write path_prefix = \"" + printable(prefix) + "\"";
+            }
+            warning(key, in_quotes(path) + " has a placeholder that matches only its own text; " + advice);
             return;
         }
         if (!listener.normalize_path) return;

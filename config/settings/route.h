@@ -47,13 +47,12 @@ inline void describe(FieldVisitor& v, MatchSettings& s) {
             {.unset = "any",
              .values = "a path",
              .doc = "The whole path, without the query, in its [normal form](../explanations/http.md#paths). "
-                    "There are no "
-                    "wildcards."});
+                    "A segment `{name}` matches [any one segment](../explanations/http.md#paths-with-ids)."});
     v.field("path_prefix", s.path_prefix, parse_path,
             {.unset = "any",
              .values = "a path",
              .doc = "Whole segments: `\"/pay\"` matches `/pay`, `/pay/x` and `/pay?q`, not `/payments`. "
-                    "`\"/pay/\"` matches only what is below. Excludes `path`."});
+                    "`\"/pay/\"` matches only what is below. It may have `{name}` too. Excludes `path`."});
     v.list("methods", s.methods, parse_method, {1, 64},
            {.unset = "any",
             .values = "HTTP methods in upper case",

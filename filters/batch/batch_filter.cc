@@ -98,8 +98,6 @@ BatchOutcome set_batch_group(Context& c) {
     if (c.pin_id != 0 || c.grpc || request.method != http::Method::kPost || request.upgrade ||
         request.framing == http::Framing::kNone || !fits_format(request, batch))
         return BatchOutcome::kRequest;
-    // The slash route's keys may have a fence, which no batch can carry.
-    if (c.slash_route != nullptr) return BatchOutcome::kKey;
     const std::string target = policy::without_parameters(request.path_and_query(), batch.ignore_query);
     if (!fits_query(target, batch)) return BatchOutcome::kQuery;
 

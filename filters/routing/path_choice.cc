@@ -112,7 +112,7 @@ Destination destination_of(std::string_view reading, unsigned decodings, const R
     const PathRoute& route = *out.route;
     std::string prefix = decoded_pattern(route.prefix, decodings);
     if (prefix.ends_with('/')) prefix.pop_back();
-    out.names_host = route.strips_prefix && reading.substr(prefix.size()).starts_with("//");
+    out.names_host = route.strips_prefix && reading.substr(prefix_size(prefix, reading)).starts_with("//");
     if (route.range_segment != 0) {
         const std::string key = key_in(reading, route.range_segment);
         if (!key.empty()) out.range = range_of(route.range_starts, key);
@@ -122,18 +122,15 @@ Destination destination_of(std::string_view reading, unsigned decodings, const R
     return out;
 }
 
-bool is_unambiguous(std::string_view path, const RouteOfReading& route_of, bool matches_escapes,
-                    const RouteOfReading& slash_route_of) {
+bool is_unambiguous(std::string_view path, const RouteOfReading& route_of, bool matches_escapes) {
     const unsigned decodings_max = matches_escapes || has_escape(path) ? kDecodingsMax : 0;
     std::set<std::string> readings{std::string(path)};
     const Destination expected = destination_of(path, 0, route_of);
-    const PathRoute* const slash_route = slash_route_of ? slash_route_of(path, 0) : nullptr;
     for (unsigned decodings = 0;; ++decodings) {
         if (!add_derived_readings(readings, readings_max(path))) return false;
         for (const std::string& reading : readings) {
             if (leads_elsewhere(reading) || destination_of(reading, decodings, route_of) != expected)
                 return false;
-            if (slash_route_of && slash_route_of(reading, decodings) != slash_route) return false;
         }
         if (decodings == decodings_max) return true;
         std::set<std::string> decoded;
@@ -154,20 +151,20 @@ std::string decoded_pattern(std::string_view pattern, unsigned decodings) {
     if (const Result<std::string> normal = normal_path(pattern); !normal || *normal != pattern) return out;
     for (unsigned i = 0; i < decodings; ++i)
         out = with_escapes_decoded(out);
-    return out;
+    // Escaped braces make no id.
+    return count_ids(out) == count_ids(pattern) ? out : std::string(pattern);
 }
 
-bool reading_matches(const PathRoute& route, std::string_view reading, unsigned decodings) {
+bool reading_matches(const PathRoute& route, std::string_view reading, unsigned decodings,
+                     PathTolerance ignored) {
     return path_matches(decoded_pattern(route.path, decodings), decoded_pattern(route.prefix, decodings),
-                        reading);
+                        reading, ignored);
 }
 
-Result<std::string> choose_path(std::string_view path, const RouteOfReading& route_of, bool matches_escapes,
-                                const RouteOfReading& slash_route_of) {
-    if (is_unambiguous(path, route_of, matches_escapes, slash_route_of)) return std::string(path);
+Result<std::string> choose_path(std::string_view path, const RouteOfReading& route_of, bool matches_escapes) {
+    if (is_unambiguous(path, route_of, matches_escapes)) return std::string(path);
     Result<std::string> normal = normal_path(path);
-    if (!normal || (*normal != path && is_unambiguous(*normal, route_of, matches_escapes, slash_route_of)))
-        return normal;
+    if (!normal || (*normal != path && is_unambiguous(*normal, route_of, matches_escapes))) return normal;
     return Error{"The path is ambiguous: an application could read it as a path of another route or shard."};
 }
 

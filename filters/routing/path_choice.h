@@ -23,6 +23,7 @@
 #include <string>
 #include <string_view>
 
+#include "base/path_pattern.h"
 #include "base/result.h"
 
 namespace outrider::policy {
@@ -38,38 +39,21 @@ struct PathRoute {
     std::size_t partitions = 1;
 };
 
-// Returns whether `path` meets a route's `path` and `path_prefix`. A prefix matches whole segments: "/pay"
-// matches "/pay" and "/pay/x", but not "/payments".
-inline bool path_matches(std::string_view exact, std::string_view prefix, std::string_view path) {
-    if (!exact.empty() && path != exact) return false;
-    if (prefix.empty()) return true;
-    return path.starts_with(prefix) &&
-           (prefix.back() == '/' || path.size() == prefix.size() || path[prefix.size()] == '/');
-}
-
-// Returns true if the paths differ only in a last slash, which many applications ignore.
-inline bool differ_in_last_slash(std::string_view a, std::string_view b) {
-    if (a.size() < b.size()) a.swap(b);
-    return !b.empty() && a.size() == b.size() + 1 && a.back() == '/' && a.starts_with(b);
-}
-
 inline constexpr unsigned kDecodingsMax = 2;
 
 // Returns a route's `path` or `path_prefix` as it applies to a reading that was decoded `decodings` times.
 // A route for "/caf%C3%A9" also owns the decoded path.
 std::string decoded_pattern(std::string_view pattern, unsigned decodings);
 // Returns whether a reading that was decoded `decodings` times meets the route's `path` and `path_prefix`.
-bool reading_matches(const PathRoute& route, std::string_view reading, unsigned decodings);
+bool reading_matches(const PathRoute& route, std::string_view reading, unsigned decodings,
+                     PathTolerance ignored = {});
 
-// Returns the first route, in file order, that reading_matches() and whose other conditions the request
-// meets; or null.
+// Returns the route that the request would take if this reading were its path, or null.
 using RouteOfReading = std::function<const PathRoute*(std::string_view reading, unsigned decodings)>;
 
 // Returns `path` if it is unambiguous, or else its normal form (base/url_path.h) if that is unambiguous.
 // `path` begins with '/' and has no query. `matches_escapes` must be true if a route's pattern has a '%'.
-// All readings must also agree on the result of `slash_route_of`, if it is given.
 // An error is a full sentence.
-Result<std::string> choose_path(std::string_view path, const RouteOfReading& route_of, bool matches_escapes,
-                                const RouteOfReading& slash_route_of = {});
+Result<std::string> choose_path(std::string_view path, const RouteOfReading& route_of, bool matches_escapes);
 
 }  // namespace outrider::policy

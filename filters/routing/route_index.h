@@ -3,9 +3,11 @@
 //
 // The index is a tree: first the labels of a host from the right, then the segments of a path. A node is
 // known only by the hash of the way to it. A collision adds candidates, which the caller refuses.
+// All ids (base/path_pattern.h) below one node share a child, so a segment leads to at most two children.
 //
 // Invariants:
-//   * Every route whose host and path match is a candidate. The caller decides whether a candidate matches.
+//   * Every route whose host and path match is a candidate, also if letter case or a last slash differs. The
+//     caller decides whether a candidate matches.
 //   * A search stops where the tree ends, however many labels and segments a request has.
 #pragma once
 
@@ -26,20 +28,14 @@ class RouteIndex {
     void add(std::uint32_t route, std::string_view host, std::string_view path);
 
     // Returns the lowest candidate that `matches` accepts, or kNone. `host` has no port and no final dot.
+    // `matches` sees every candidate below the result.
     template <typename Matches>
     std::uint32_t first(std::string_view host, std::string_view path, const Matches& matches) const {
         std::uint32_t found = kNone;
         for (Key host_key = kRoot;; host_key = take_label(host_key, host)) {
-            auto node = nodes_.find(host_key);
+            const auto node = nodes_.find(host_key);
             if (node == nodes_.end()) break;
-            for (std::string_view rest = path; node != nodes_.end();) {
-                for (const std::uint32_t route : node->second.routes) {
-                    if (route >= found) break;
-                    if (matches(route)) found = route;
-                }
-                if (rest.empty() || !node->second.has_segments) break;
-                node = nodes_.find(take_segment(node->first, rest));
-            }
+            search_path(node, path, matches, found);
             if (host.empty() || !has_hosts_) break;
         }
         return found;
@@ -51,13 +47,36 @@ class RouteIndex {
     struct Node {
         std::vector<std::uint32_t> routes;  // ascending
         bool has_segments = false;
+        bool has_id = false;
     };
+    using Nodes = std::unordered_map<Key, Node>;
+
+    // Lowers `found` to the first match at or below `node`. Only an id deepens the recursion.
+    template <typename Matches>
+    void search_path(Nodes::const_iterator node, std::string_view rest, const Matches& matches,
+                     std::uint32_t& found) const {
+        while (node != nodes_.end()) {
+            for (const std::uint32_t route : node->second.routes) {
+                if (route >= found) break;
+                if (matches(route)) found = route;
+            }
+            if (rest.empty()) return;
+            if (node->second.has_id) {
+                std::string_view below = rest;
+                const Key id = take_id(node->first, below);
+                search_path(nodes_.find(id), below, matches, found);
+            }
+            if (!node->second.has_segments) return;
+            node = nodes_.find(take_segment(node->first, rest));
+        }
+    }
 
     // These remove the host's last label or the path's first segment, and return the key of that child.
     static Key take_label(Key parent, std::string_view& host);
     static Key take_segment(Key parent, std::string_view& path);
+    static Key take_id(Key parent, std::string_view& path);
 
-    std::unordered_map<Key, Node> nodes_;
+    Nodes nodes_;
     bool has_hosts_ = false;
 };
 

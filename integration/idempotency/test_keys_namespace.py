@@ -57,6 +57,19 @@ def test_a_path_keeps_its_keys_when_it_gets_a_route_of_its_own(kind):
 
 
 @pytest.mark.parametrize("kind", ALL_KINDS)
+def test_new_routes_pass_and_the_key_of_another_spelling_is_still_found(kind):
+    with StoreKind(kind) as store, endpoints(echo) as (app,), serving(app, store) as sidecar:
+        first = post(sidecar, key := fresh_key(), "/Pay/7/")
+        routes = (route("docs", match={"path_prefix": "/docs"}, redirect={"host": "docs.example"})
+                  + route("closed", match={"path_prefix": "/debug"}, respond={"status": 403})
+                  + keyed("payments", {"path": "/pay/{id}"}) + keyed("renamed"))
+        assert sidecar.reload(routes + rest(app, store), allow="")[0] == 200
+        assert_replay(post(sidecar, key, "/Pay/7/"), first)
+        problem_of(post(sidecar, key, "/Pay/8/"), 422, "reused")
+        assert heads(app) == 1
+
+
+@pytest.mark.parametrize("kind", ALL_KINDS)
 def test_a_reload_that_would_lose_live_keys_is_refused(kind):
     with StoreKind(kind) as store, endpoints(echo) as (app,), serving(app, store) as sidecar:
         first, same = post(sidecar, key := fresh_key()), rest(app, store)

@@ -1,4 +1,4 @@
-"""No request gets around a route by an upgrade or a last slash, and loopback alone makes no operator."""
+"""No request gets around a route by an upgrade or a spelling, and loopback alone makes no operator."""
 import contextlib
 import re
 
@@ -87,14 +87,14 @@ def test_a_login_keeps_its_connection_after_a_declined_upgrade():
         assert len(upstream.connections) == 2
 
 
-# ---- a last slash ------------------------------------------------------------------------------------------
+# ---- other spellings ---------------------------------------------------------------------------------------
 
 
 @pytest.mark.parametrize("match", [{"path": "/pay"}, {"path": "/pay/"}, {"path_prefix": "/pay/"}])
 def test_no_spelling_of_the_other_form_evades_callers(match):
     routes = route("pay", match=match, cluster="app", callers=[ADMIN.name]) + route(cluster="app")
     with app() as upstream, TlsSidecar(routes + cluster("app", upstream.port)) as sidecar:
-        for path in "/pay", "/pay/", "/pay/?a", "/pay//", "/%70ay", "/%70ay/":
+        for path in "/pay", "/pay/", "/pay/?a", "/pay//", "/%70ay", "/%70ay/", "/Pay", "/%50AY/":
             assert get_as(WEB, sidecar, path).status == 403, path
         for path in "/pay%2f", "/pay;a", "/pay/;a", "/pay;a/":
             assert get_as(WEB, sidecar, path).status in (400, 403), path
@@ -117,8 +117,8 @@ def test_both_forms_share_their_keys(named, other, key, own):
     with apps("a", "b") as (a, b), \
          Sidecar(routes + cluster("a", a.port) + cluster("b", b.port) + STORE) as sidecar:
         assert sidecar.get(other, method="POST", body=b"{}").status == 400
-        for path, http2 in (other, False), (other, True), (named, False):
-            assert pay(sidecar, path + "?q", http2).one("x-app") == b"b"
+        for path, http2 in (other, False), (other, True), (named, False), (other.upper(), False):
+            assert pay(sidecar, path + "?q", http2).one("x-app") == b"a"
         assert [head.target.decode() for head in a.heads + b.heads] == [other + "?q"]
 
 
@@ -137,6 +137,48 @@ def test_a_redirect_between_the_forms_releases_the_key(named, other, matched, st
         seen = [pay(sidecar, path).status for path in (other, named, named)], len(upstream.heads)
         # On the key's own route, a 302 may follow an effect.
         assert seen == (([302] * 3, 1) if (status, matched) == (302, other) else ([status, 201, 201], 2))
+
+
+@pytest.mark.parametrize("matched", ["/api/{id}", "/API/{id}"])
+@pytest.mark.parametrize("status,expected", [(301, [301, 201, 201]), (302, [302, 302, 302])])
+def test_a_redirect_to_another_case_releases_the_key_unless_it_may_follow_an_effect(matched, status,
+                                                                                    expected):
+    def script(exchange):
+        exchange.read_body()
+        moved = exchange.request.target == b"/API/7"
+        exchange.reply(status if moved else 201, fields=[(b"Location", b"/api/7")])
+
+    routes = route("pay", match={"path": matched}, cluster="app", idempotency={"store": "keys"})
+    with app(script=script) as upstream, \
+         Sidecar(routes + route(cluster="app") + cluster("app", upstream.port) + STORE) as sidecar:
+        assert [pay(sidecar, path).status for path in ("/API/7", "/api/7", "/API/7")] == expected
+
+
+def test_a_spelling_that_would_lose_a_guard_is_refused():
+    routes = (route("login", match={"path": "/login"}, cluster="app", rate_limit={"rate": 100})
+              + route(cluster="app", idempotency={"store": "keys"}))
+    with app() as upstream, Sidecar(routes + cluster("app", upstream.port) + STORE) as sidecar:
+        response = pay(sidecar, "/Login")
+        assert response.status == 400 and b"letter case" in response.body and not upstream.heads
+
+
+def test_a_prefix_is_replaced_with_its_ids_in_each_spelling():
+    routes = (route("a", match={"path_prefix": "/a/{tenant}/"}, cluster="app", rewrite={"prefix": "/v2"},
+                    rate_limit={"rate": 1000, "burst": 1000})
+              + route("b", match={"path_prefix": "/b/{tenant}"}, redirect={"prefix": "/new"})
+              + route(cluster="app"))
+    with app() as upstream, Sidecar(routes + cluster("app", upstream.port)) as sidecar:
+        for target, sent in {"/a/7/x": b"/v2/x", "/A/a-longer-name/X": b"/v2/X", "/a/7": b"/v2",
+                             "/a/%37?q=/x": b"/v2?q=/x"}.items():
+            assert sidecar.get(target).body == sent, target
+        assert sidecar.get("/b/7/x?q").one("location") == b"/new/x?q"
+
+
+def test_each_spelling_has_the_shard_of_its_route():
+    routes = route("eu", match={"path_prefix": "/eu"}, rate_limit={"rate": 1000, "burst": 1000},
+                   ranges={"key": "path:1", "from": {"": "a", "e": "b"}}) + route(cluster="a")
+    with apps("a", "b") as (a, b), Sidecar(routes + cluster("a", a.port) + cluster("b", b.port)) as sidecar:
+        assert [sidecar.get(path).one("x-app") for path in ("/eu/7", "/EU/7")] == [b"b", b"b"]
 
 
 def test_a_route_for_both_forms_stores_a_redirect_between_them():

@@ -19,6 +19,7 @@ enum class Failure : std::uint8_t {
     kBadRequest,  // the parser supplies the status
     kClientTooSlow,
     kAmbiguousPath,
+    kOtherSpelling,
     kTlsRequired,  // by the listener
     kBodyTooLarge,
     kFieldsTooLarge,

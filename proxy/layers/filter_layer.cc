@@ -86,7 +86,7 @@ class FilterLayer::BufferingRequest final : public Relay, private WholeBody::Own
         // The exchange arms its own timer only after the filters.
         const Duration spent = layer_.worker_.loop().now() - request_->began;
         layer_.worker_.loop().schedule(*this,
-                                       std::max(request_->context.key_route().timeout - spent, Duration(0)));
+                                       std::max(request_->context.route->timeout - spent, Duration(0)));
         body_.start();
     }
 

@@ -9,6 +9,7 @@
 #include "base/log.h"
 #include "base/log_throttle.h"
 #include "base/overloaded.h"
+#include "base/path_pattern.h"
 #include "filters/idempotency/rules/not_executed.h"
 #include "filters/request_identity.h"
 #include "proxy/layers/relay.h"
@@ -42,17 +43,14 @@ std::size_t whole_body_max(const filters::Context& context) {
                                        context.keys()->max_request.value);
 }
 
-// `body` is the whole body, or the start of an upload.
-idempotency::Digest fingerprint_of(const filters::Context& context, std::string_view range_key,
-                                   std::string_view body) {
+// `body` is the whole body, or the start of an upload. A `spelling` that is not empty replaces the path.
+idempotency::Digest fingerprint_of(const filters::Context& context, std::string_view spelling,
+                                   std::string_view range_key, std::string_view body) {
     if (context.keys()->webhook() || context.key->from_content) return idempotency::delivery_fingerprint();
     const http::RequestHead& head = *context.request;
     const std::optional<std::string_view> content_type = sent_content_type(head);
     std::string_view target = head.path_and_query();
-    // A retry may use either form of the path.
-    if (const config::RouteSettings* const slash_route = context.slash_route)
-        target = context.arena->join(
-            {slash_route->match.path, slash_route->match.path_prefix, target.substr(head.path().size())});
+    if (!spelling.empty()) target = context.arena->join({spelling, target.substr(head.path().size())});
     // No target has a line break.
     if (!range_key.empty()) target = context.arena->join({target, "\n", range_key});
     if (body.size() <= whole_body_max(context))
@@ -101,31 +99,27 @@ bool in_flight_upstream(const Request& request, const http::ResponseHead& head) 
            (head.status == 504 && head.find("Proxy-Status") != nullptr);
 }
 
-// Returns "b" for "/a/b", and "b/" for "/a/b/". A Location may be relative, or have a prefix of a proxy.
-std::string_view last_segment(std::string_view url) {
-    url = url.substr(0, url.find_first_of("?#"));
-    return url.substr(url.rfind('/', url.size() - 2) + 1);
-}
-
-// True if the application asks for the same request at the path's other form, where the key must be free.
-bool redirects_to_other_form(const Request& request, const http::ResponseHead& head) {
-    const bool borrowed = request.slash_route != nullptr;
-    // HTML forms get a 302 after their effect, so on the key's own route that response is stored.
-    if (head.status != 301 && head.status != 307 && head.status != 308 && !(head.status == 302 && borrowed))
-        return false;
+// True if the application asks for the same request in another spelling, which must find the key free.
+bool redirects_to_other_spelling(const Request& request, const http::ResponseHead& head) {
+    if (head.status != 301 && head.status != 302 && head.status != 307 && head.status != 308) return false;
     const std::string_view path = request.head().path();
+    const std::string wanted = spelling_of_redirect(path, head.value_of("Location"));
+    if (wanted == path) return false;
+    const std::string_view of_route = request.context.route_spelling;
+    // HTML forms get a 302 after their effect. So a 302 counts only if it adds or removes the route's last
+    // slash.
+    if (head.status == 302)
+        return wanted == of_route && without_last_slash(wanted) == without_last_slash(path);
+    // If the route matches both spellings as they are, only its `not_executed` decides.
     const config::MatchSettings& match = request.route->settings->match;
-    // If one route matches both forms, only its `not_executed` decides.
-    const bool one_form = !match.path.empty() || (path.ends_with('/') && match.path_prefix == path);
-    return (borrowed || one_form) &&
-           policy::differ_in_last_slash(last_segment(head.value_of("Location")), last_segment(path));
+    return !of_route.empty() || !path_matches(match.path, match.path_prefix, wanted);
 }
 
 bool frees_key(const Request& request, const http::ResponseHead& head, std::optional<grpc::Code> code) {
-    // The key of a content has its exact target, so no redirect to the path's other form meets that key.
+    // The key of a content has its exact target, so no redirect to another spelling meets that key.
     if (request.context.key->from_content) return head.status >= 400;
     return request.not_executed(head.status, head.find("Retry-After") != nullptr, code) ||
-           redirects_to_other_form(request, head);
+           redirects_to_other_spelling(request, head);
 }
 
 // A response that says "not executed" says nothing about another attempt, and a replay would hide that
@@ -136,7 +130,7 @@ idempotency::Report report_of_refusal(const Request& request) {
 }
 
 void count_wrong_mark(const Request& request, WorkerContext& worker, bool early) {
-    const RouteEntry& route = request.key_route();
+    const RouteEntry& route = *request.route;
     const auto& counters = early ? route.idempotency->early_marks : route.idempotency->unmarked;
     counters[worker.index()]->add();
     static std::array<LogThrottle, 2> throttles;
@@ -177,14 +171,8 @@ class IdempotencyLayer::IdempotentRequest final : public Relay,
         kReport,    // the store records the report
         kDone,      // finished with the store
     };
-    const config::IdempotencySettings& settings() const {
-        return *request_->key_route().settings->idempotency;
-    }
-    idempotency::StoreClient& store() const {
-        const RouteEntry* const slash_route = request_->slash_route;
-        return *(slash_route != nullptr ? request_->configuration->routes[slash_route->index].store.get()
-                                        : layer_.store_);
-    }
+    const config::IdempotencySettings& settings() const { return *request_->route->settings->idempotency; }
+    idempotency::StoreClient& store() const { return *layer_.store_; }
     Instant now() const { return loop().now(); }
 
     // The claim.
@@ -195,6 +183,7 @@ class IdempotencyLayer::IdempotentRequest final : public Relay,
     void forward(const idempotency::Forward& allowed);
     void decode_and_replay(const idempotency::Replay& stored);
     void replay_response(const idempotency::Replay& replay);
+    void on_mismatch();
     void on_conflict(const idempotency::Conflict& conflict);
     void on_unknown(const idempotency::OutcomeUnknown& unknown);
     void without_store(Failure failure, std::optional<Duration> retry_after);
@@ -237,6 +226,8 @@ class IdempotencyLayer::IdempotentRequest final : public Relay,
     Stage stage_ = Stage::kBody;
     idempotency::Owner owner_;
     bool claim_abandoned_ = false;
+    // A retry may spell the path in another way, so the fingerprint has the route's spelling.
+    std::string_view spelling_ = request_->context.route_spelling;
 
     // These hold the response until it has ended and the store has the report.
     int status_ = 0;
@@ -271,19 +262,18 @@ void IdempotencyLayer::IdempotentRequest::claim() {
     request_->waits_for = WaitsFor::kKey;
     const filters::IdempotencyKey& key = *request_->context.key;
     const idempotency::Digest fingerprint =
-        fingerprint_of(request_->context, identity.range_key, request_->body.text());
+        fingerprint_of(request_->context, spelling_, identity.range_key, request_->body.text());
     const idempotency::KeyedRequest keyed{
         key.digest,
         fingerprint,
         idempotency::operation_digest(key.shared, fingerprint, identity.partition_key),
         key.shared,
-        {request_->key_route().settings->name, std::string(key.text),
-         std::string(request_->context.request_id)}};
+        {request_->route->settings->name, std::string(key.text), std::string(request_->context.request_id)}};
     if (debug_log_enabled()) {
         log_debug("request {}: idempotency key: waits for the store, and for a duplicate in flight",
                   request_->context.request_id);
     }
-    const RouteIdempotency& route = *request_->key_route().idempotency;
+    const RouteIdempotency& route = *request_->route->idempotency;
     store().arrive(*this, keyed, key.from_content ? route.content_policy : route.policy, now());
 }
 
@@ -307,7 +297,7 @@ void IdempotencyLayer::IdempotentRequest::on_claim_result(const idempotency::Cla
                    [&](const idempotency::Forward& allowed) { forward(allowed); },
                    [&](const idempotency::Replay& replay) { decode_and_replay(replay); },
                    [&](const idempotency::Conflict& conflict) { on_conflict(conflict); },
-                   [&](const idempotency::Mismatch&) { refuse(KeyOutcome::kMismatch, Failure::kKeyReused); },
+                   [&](const idempotency::Mismatch&) { on_mismatch(); },
                    [&](const idempotency::OtherCredentials&) {
                        refuse(KeyOutcome::kOtherCredentials, Failure::kKeyOtherCredentials);
                    },
@@ -337,7 +327,7 @@ void IdempotencyLayer::IdempotentRequest::forward(const idempotency::Forward& al
 }
 
 void IdempotencyLayer::IdempotentRequest::decode_and_replay(const idempotency::Replay& stored) {
-    const RouteEntry& route = request_->key_route();
+    const RouteEntry& route = *request_->route;
     const auto plain =
         route.idempotency->codec.decode(request_->context.key->digest, stored.status, stored.response);
     if (plain) return replay_response({.status = stored.status, .response = *plain});
@@ -367,6 +357,13 @@ void IdempotencyLayer::IdempotentRequest::replay_response(const idempotency::Rep
         f.dropped |= iequals(name, "Idempotent-Replayed") || (futile && iequals(name, "X-Should-Retry"));
     }
     deliver_stored(*this, kept, replay.response->body, has_no_body(*request_, replay.status));
+}
+
+void IdempotencyLayer::IdempotentRequest::on_mismatch() {
+    if (spelling_.empty()) return refuse(KeyOutcome::kMismatch, Failure::kKeyReused);
+    // Before a reload gave the path this route, a wider route may have stored the path as it came.
+    spelling_ = {};
+    claim();
 }
 
 void IdempotencyLayer::IdempotentRequest::on_conflict(const idempotency::Conflict& conflict) {
@@ -549,7 +546,7 @@ idempotency::Report IdempotencyLayer::IdempotentRequest::report_at_end() const {
     if (settings().webhook()) {
         completion.response = status_only(status_);
     } else if (!too_large_) {
-        completion.response = request_->key_route().idempotency->codec.encode(
+        completion.response = request_->route->idempotency->codec.encode(
             request_->context.key->digest, static_cast<std::uint16_t>(status_), record_);
     }
     // A replay needs the status of the head. Otherwise report the HTTP status that the gRPC code maps to.
@@ -559,7 +556,7 @@ idempotency::Report IdempotencyLayer::IdempotentRequest::report_at_end() const {
 }
 
 void IdempotencyLayer::IdempotentRequest::report_response(idempotency::Report result) {
-    if (request_->late) request_->key_route().idempotency->late_responses[layer_.worker_.index()]->add();
+    if (request_->late) request_->route->idempotency->late_responses[layer_.worker_.index()]->add();
     report(std::move(result));
 }
 
@@ -608,11 +605,11 @@ void IdempotencyLayer::IdempotentRequest::finish_if_ready() {
 // attempt_end only where no retry can then take its key.
 bool IdempotencyLayer::IdempotentRequest::outlasts_timeout() const {
     if (request_->route->settings->timeout_given ||
-        request_->context.time_left != request_->key_route().settings->timeout)
+        request_->context.time_left != request_->route->settings->timeout)
         return false;
     if (request_->body.complete()) return streaming_;
     return request_->sent &&
-           request_->key_route().idempotency->policy.on_unknown == idempotency::OnUnknown::kReject;
+           request_->route->idempotency->policy.on_unknown == idempotency::OnUnknown::kReject;
 }
 
 void IdempotencyLayer::IdempotentRequest::expire() {

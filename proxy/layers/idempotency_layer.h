@@ -28,8 +28,7 @@ class WorkerContext;
 
 class IdempotencyLayer final : public Layer {
   public:
-    // `store` is null on a route without keys, whose requests may still use those of a slash route
-    // (routing.h).
+    // `store` is null on a route without keys.
     IdempotencyLayer(WorkerContext& worker, idempotency::StoreClient* store, Ref<Layer> next)
         : worker_(worker), store_(store), next_(std::move(next)) {}
     ResponseHandle handle(const Ref<Request>& request, ResponseSink& sink) override;

@@ -10,6 +10,7 @@
 #include "base/http/service_field.h"
 #include "base/log.h"
 #include "base/log_throttle.h"
+#include "base/path_pattern.h"
 #include "filters/limits/deadline.h"
 #include "proxy/request/members.h"
 #include "proxy/request/traffic.h"
@@ -182,8 +183,10 @@ std::optional<Failed> Exchange::check_path() {
 
 void Exchange::route_request() {
     if (request_->configuration->shared->suspended) return fail({Failure::kNoVersion});
-    const RouteEntry* const route = find_route(*request_->listener, request_->head());
+    const RouteChoice choice = find_route(*request_->listener, request_->head());
+    const RouteEntry* const route = choice.route;
     if (route == nullptr) {
+        if (choice.other_spelling) return fail({Failure::kOtherSpelling});
         if (debug_log_enabled())
             log_debug("request {}: no route of listener {} matches", context().request_id,
                       context().listener->name);
@@ -196,10 +199,12 @@ void Exchange::route_request() {
     http::RequestHead& head = request_->head();
     // Servers that decline an upgrade may read its body as the next request.
     if (head.framing != http::Framing::kNone && !route->settings->upgrade_with_body) head.upgrade = false;
-    const RouteEntry* const slash_route = find_slash_route(*request_->listener, head, *route);
-    if (!allows_caller(route, context().caller) || !allows_caller(slash_route, context().caller))
-        return fail({Failure::kCallerNotAllowed});
-    if (slash_route != nullptr) request_->use_keys_of(*slash_route);
+    if (!allows_caller(*route, context().caller)) return fail({Failure::kCallerNotAllowed});
+    if (choice.other_spelling) {
+        const config::MatchSettings& match = route->settings->match;
+        context().route_spelling =
+            request_->arena.copy(spelling_of_route(match.path, match.path_prefix, head.path()));
+    }
     if (!route->observed.empty()) request_->begin_observation();
     response_ = request_->configuration->routes[route->index].stack->handle(request_, *this);
     response_->start();

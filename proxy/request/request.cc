@@ -80,22 +80,11 @@ uv::Loop& Request::loop() const {
 
 void Request::set_route(const RouteEntry& entry) {
     route = &entry;
-    slash_route = nullptr;
-    context.slash_route = nullptr;
     if (entry.settings->safe) repeatable = true;
     context.route = entry.settings;
     context.filters = entry.filters;
     context.rate_limiter = entry.rate_limiter.get();
     context.policies = &configuration->routes[entry.index].policies;
-}
-
-void Request::use_keys_of(const RouteEntry& entry) {
-    const auto& keys = entry.settings->idempotency;
-    if (!keys || route->clusters.empty() || std::ranges::count(keys->methods, head().method_text()) == 0)
-        return;
-    slash_route = &entry;
-    context.slash_route = entry.settings;
-    context.filters = filters::kAllFilters;
 }
 
 void Request::restart_from(const filters::Context& earlier) {
@@ -139,8 +128,8 @@ void Request::begin_batch(const Request& part) {
 
 bool Request::not_executed(int status, bool retry_after, std::optional<grpc::Code> code) const {
     // A forgery gets such a status, and must not keep the key of the genuine delivery.
-    if (key_route().settings->idempotency->webhook()) return status / 100 != 2;
-    const std::vector<std::string>& listed = key_route().settings->idempotency->not_executed;
+    if (route->settings->idempotency->webhook()) return status / 100 != 2;
+    const std::vector<std::string>& listed = route->settings->idempotency->not_executed;
     if (!context.grpc) return idempotency::lists_status(listed, status, retry_after);
     // A server that does not speak gRPC sends no code, but its client reads one from these statuses.
     if (!code && (status == 401 || status == 403 || status == 404)) code = grpc::code_seen_for(status);
@@ -170,11 +159,10 @@ void Request::count() {
     if (std::exchange(counted_, true) || is_poll) return;
     const unsigned worker = worker_.index();
     if (context.key_outcome != filters::KeyOutcome::kNone)
-        key_route().idempotency->metrics[worker][static_cast<std::size_t>(context.key_outcome)]->add();
+        route->idempotency->metrics[worker][static_cast<std::size_t>(context.key_outcome)]->add();
     // Any stranger can send a request without a key. Only the application's 2xx shows that it was genuine.
     if (!context.why_keyless.empty() && client->head_status / 100 == 2)
-        key_route().idempotency->keyless.record(key_route().settings->name, context.why_keyless,
-                                                context.received);
+        route->idempotency->keyless.record(route->settings->name, context.why_keyless, context.received);
     const bool observed_repeat = observed && end_observation();
     if (branch != Branch::kNone) {
         const GuardMetrics& guard = route->guard[worker];

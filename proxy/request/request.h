@@ -201,9 +201,8 @@ struct ClientOutcome {
 struct RequestRouting {
     Ref<WorkerSnapshot> configuration;  // owns the entries below
     const ListenerEntry* listener = nullptr;
-    const RouteEntry* route = nullptr;        // null: none matched
-    const RouteEntry* slash_route = nullptr;  // see use_keys_of()
-    Instant began{};                          // when its exchange started work
+    const RouteEntry* route = nullptr;  // null: none matched
+    Instant began{};                    // when its exchange started work
 };
 
 // The exchange writes this.
@@ -301,10 +300,6 @@ class Request final : public RefCounted, public Linked, public RequestState {
     http::RequestHead& head() { return *context.request; }
     const http::RequestHead& head() const { return *context.request; }
     void set_route(const RouteEntry& entry);
-    // Prefers the keys of the route's slash route (routing.h), if they cover the request. Call set_route()
-    // first.
-    void use_keys_of(const RouteEntry& entry);
-    const RouteEntry& key_route() const { return slash_route != nullptr ? *slash_route : *route; }
     // Returns to an earlier context, and forgets all calls since. None of them may have had an effect.
     void restart_from(const filters::Context& earlier);
     const config::ClusterSettings& cluster() const;

@@ -6,6 +6,7 @@
 #include <fmt/format.h>
 #include <fmt/ranges.h>
 
+#include "base/path_pattern.h"
 #include "base/random.h"
 #include "config/rules/shadowed_routes.h"
 #include "filters/routing/balancer.h"
@@ -33,7 +34,9 @@ class RedirectWalk {
   public:
     explicit RedirectWalk(const config::Settings& settings) {
         for (const config::RouteSettings& route : settings.routes) {
-            by_path_.emplace(route.match.path.empty() ? route.match.path_prefix : route.match.path, &route);
+            const std::string_view pattern =
+                route.match.path.empty() ? route.match.path_prefix : route.match.path;
+            by_path_.emplace(pattern.substr(0, pattern.find("/{")), &route);
             hosts_.insert(route.match.host);
         }
         for (const config::ListenerSettings& listener : settings.listeners) {
@@ -56,7 +59,8 @@ class RedirectWalk {
             if (!to.path.empty()) {
                 request.path = to.path.substr(0, to.path.find('?'));
             } else if (to.prefix) {
-                request.path = below(*to.prefix, request.path.substr(route->match.path_prefix.size()));
+                request.path = below(
+                    *to.prefix, request.path.substr(prefix_size(route->match.path_prefix, request.path)));
             }
             route = route_for(first.listener, request);
         }
@@ -100,6 +104,7 @@ class RedirectWalk {
         return first;
     }
 
+    // A key is the text before the pattern's first id.
     std::multimap<std::string_view, const config::RouteSettings*> by_path_;  // in file order
     std::set<std::string_view> hosts_;
     std::set<std::string_view> secure_;  // listeners

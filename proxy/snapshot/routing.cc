@@ -7,8 +7,11 @@
 #include <vector>
 
 #include "base/bytes.h"
+#include "base/function_ref.h"
+#include "base/path_pattern.h"
 #include "base/tls/caller.h"
 #include "base/url_path.h"
+#include "config/rules/shadowed_routes.h"
 #include "filters/routing/path_choice.h"
 
 namespace outrider::proxy {
@@ -67,23 +70,111 @@ const std::string& pattern_of(const RouteEntry& route) {
     return match.path.empty() ? match.path_prefix : match.path;
 }
 
-bool protects_other_form(const RouteEntry& route) {
-    return pattern_of(route).size() > 1 && (!route.settings->callers.empty() || route.settings->idempotency);
+bool has_keys_for(const config::RouteSettings& route, std::string_view method) {
+    if (!route.idempotency) return false;
+    const std::vector<std::string>& methods = route.idempotency->methods;
+    return std::ranges::find(methods, method) != methods.end();
 }
 
-// `own` is the route of `path`. The index has both forms of a path in one node.
-template <typename Pattern, typename Reachable>
-const RouteEntry* slash_route_among(const ListenerEntry& listener, std::string_view host,
-                                    std::string_view path, const RouteEntry& own, const Pattern& pattern,
-                                    const Reachable& reachable) {
-    if (pattern(own) == path) return nullptr;
-    // `own` matches both forms, so only an earlier route gets the other one.
-    const std::uint32_t found = listener.index.first(host, path, [&](std::uint32_t candidate) {
+bool denies_all(const config::RouteSettings& route) {
+    return route.respond && route.respond->status >= 400;
+}
+
+bool has_guard(const config::RouteSettings& route, std::string_view method) {
+    return !route.callers.empty() || !route.leader_guard.empty() || route.rate_limit || denies_all(route) ||
+           has_keys_for(route, method);
+}
+
+bool keeps_guards(const config::RouteSettings& from, const config::RouteSettings& to,
+                  std::string_view method) {
+    if (!from.callers.empty() && !std::ranges::is_permutation(from.callers, to.callers)) return false;
+    if (!from.leader_guard.empty() && from.leader_guard != to.leader_guard) return false;
+    if (from.rate_limit && !to.rate_limit) return false;
+    if (denies_all(from) && !denies_all(to)) return false;
+    return !has_keys_for(from, method) || has_keys_for(to, method);
+}
+
+// A route that redirects "/Docs" to "/docs" must not take "/docs", or the client would loop.
+bool corrects_spelling(const config::RouteSettings& route) {
+    if (!route.redirect) return false;
+    const std::string& target = route.redirect->prefix ? *route.redirect->prefix : route.redirect->path;
+    return path_matches(route.match.path, route.match.path_prefix, target, kAnySpelling);
+}
+
+// Chooses the route for one reading of a path, given the reading's own route.
+struct SpellingSearch {
+    const ListenerEntry& listener;
+    const http::RequestHead& head;
+    std::string_view path;
+    unsigned decodings;  // of `path`
+    std::uint32_t own;
+    // Says whether the request meets a route's conditions apart from the path.
+    FunctionRef<bool(std::uint32_t)> reachable;
+
+    RouteChoice choose() const {
+        const std::uint32_t taken = first_guard(kAnySpelling);
+        if (taken == own) return {.route = &listener.routes[own]};
+        // The application may ignore neither difference, or only one.
+        for (const std::uint32_t meant :
+             {own, first_guard({.letter_case = true}), first_guard({.last_slash = true})}) {
+            if (!keeps_guards(settings(meant), settings(taken), head.method_text()))
+                return {.other_spelling = true};
+        }
+        return {.route = &listener.routes[taken], .other_spelling = true};
+    }
+
+  private:
+    const config::RouteSettings& settings(std::uint32_t route) const {
+        return *listener.routes[route].settings;
+    }
+
+    // Returns `own` if no earlier route takes the request.
+    std::uint32_t first_guard(PathTolerance ignored) const {
+        const auto takes = [&](std::uint32_t route) {
+            return route < own && has_guard(settings(route), head.method_text()) && reachable(route) &&
+                   policy::reading_matches(listener.routes[route].path_route, path, decodings, ignored) &&
+                   !own_names_path(route) && !corrects_spelling(settings(route)) && !is_shadowed(route);
+        };
+        return std::min(own, listener.index.first(host_of(head), path, takes));
+    }
+
+    // An id does not name what the guarded route spells out: "/users/{id}" does not name "/users/ADMIN".
+    bool own_names_path(std::uint32_t guarded) const {
+        const std::string& pattern = pattern_of(listener.routes[own]);
+        return !pattern.empty() && policy::reading_matches({.path = pattern}, path, decodings) &&
+               count_ids(with_ids_from(pattern, pattern_of(listener.routes[guarded]))) == count_ids(pattern);
+    }
+
+    // No spelling revives a route that never matches, whose cluster may be out of service.
+    bool is_shadowed(std::uint32_t route) const {
+        const auto hides = [&](std::uint32_t earlier) {
+            return earlier < route && config::shadows(settings(earlier).match, settings(route).match);
+        };
+        return listener.index.first(host_of(head), path, hides) != policy::RouteIndex::kNone;
+    }
+};
+
+// `matches` says whether a route's pattern matches `path` as it is spelt.
+template <typename Matches, typename Reachable>
+RouteChoice route_of_path(const ListenerEntry& listener, const http::RequestHead& head, std::string_view path,
+                          unsigned decodings, const Matches& matches, const Reachable& reachable) {
+    // The index offers the routes of all spellings, so most requests need no second search.
+    bool passed_guard = false;
+    const std::uint32_t own = listener.index.first(host_of(head), path, [&](std::uint32_t candidate) {
         const RouteEntry& route = listener.routes[candidate];
-        return &route < &own && policy::differ_in_last_slash(pattern(route), path) && reachable(candidate);
+        if (matches(route.path_route)) return reachable(candidate);
+        passed_guard = passed_guard || has_guard(*route.settings, head.method_text());
+        return false;
     });
-    if (found == policy::RouteIndex::kNone || !protects_other_form(listener.routes[found])) return nullptr;
-    return &listener.routes[found];
+    if (own == policy::RouteIndex::kNone) return {};
+    if (!passed_guard) return {.route = &listener.routes[own]};
+    const SpellingSearch search{.listener = listener,
+                                .head = head,
+                                .path = path,
+                                .decodings = decodings,
+                                .own = own,
+                                .reachable = reachable};
+    return search.choose();
 }
 
 Result<std::string> unambiguous_path(const ListenerEntry& listener, const http::RequestHead& head) {
@@ -95,30 +186,15 @@ Result<std::string> unambiguous_path(const ListenerEntry& listener, const http::
             known = matches_apart_from_path(listener.routes[candidate].settings->match, head);
         return *known;
     };
-    const std::string_view host = host_of(head);
-    const auto entry_of = [&](std::string_view reading, unsigned decodings) {
-        const std::uint32_t found = listener.index.first(host, reading, [&](std::uint32_t candidate) {
-            return reachable(candidate) &&
-                   policy::reading_matches(listener.routes[candidate].path_route, reading, decodings);
-        });
-        return found == policy::RouteIndex::kNone ? nullptr : &listener.routes[found];
-    };
     const auto route_of = [&](std::string_view reading, unsigned decodings) {
-        const RouteEntry* const route = entry_of(reading, decodings);
+        const auto matches = [&](const policy::PathRoute& route) {
+            return policy::reading_matches(route, reading, decodings);
+        };
+        const RouteEntry* const route =
+            route_of_path(listener, head, reading, decodings, matches, reachable).route;
         return route == nullptr ? nullptr : &route->path_route;
     };
-    const auto slash_route_of = [&](std::string_view reading,
-                                    unsigned decodings) -> const policy::PathRoute* {
-        const RouteEntry* const own = listener.has_slash_routes ? entry_of(reading, decodings) : nullptr;
-        if (own == nullptr) return nullptr;
-        const auto pattern = [&](const RouteEntry& route) {
-            return policy::decoded_pattern(pattern_of(route), decodings);
-        };
-        const RouteEntry* const slash_route =
-            slash_route_among(listener, host, reading, *own, pattern, reachable);
-        return slash_route == nullptr ? nullptr : &slash_route->path_route;
-    };
-    return policy::choose_path(head.path(), route_of, listener.matches_escapes, slash_route_of);
+    return policy::choose_path(head.path(), route_of, listener.matches_escapes);
 }
 
 }  // namespace
@@ -129,7 +205,6 @@ void index_routes(ListenerEntry& listener) {
         route.path_route = path_route(route);
         const config::MatchSettings& match = route.settings->match;
         const std::string& pattern = pattern_of(route);
-        listener.has_slash_routes |= protects_other_form(route);
         listener.matches_escapes |= pattern.find('%') != std::string::npos;
         for (unsigned decodings = 0; decodings <= policy::kDecodingsMax; ++decodings)
             listener.index.add(i, match.host, policy::decoded_pattern(pattern, decodings));
@@ -147,39 +222,31 @@ Result<void> settle_path(const ListenerEntry& listener, http::RequestHead& head,
     return {};
 }
 
-const RouteEntry* find_route(const ListenerEntry& listener, const http::RequestHead& head) {
+RouteChoice find_route(const ListenerEntry& listener, const http::RequestHead& head) {
     const std::string_view path = head.path();
-    const std::uint32_t found = listener.index.first(host_of(head), path, [&](std::uint32_t candidate) {
-        const config::MatchSettings& match = listener.routes[candidate].settings->match;
-        return policy::path_matches(match.path, match.path_prefix, path) &&
-               matches_apart_from_path(match, head);
-    });
-    return found == policy::RouteIndex::kNone ? nullptr : &listener.routes[found];
+    const auto matches = [&](const policy::PathRoute& route) {
+        return path_matches(route.path, route.prefix, path);
+    };
+    const auto reachable = [&](std::uint32_t candidate) {
+        return matches_apart_from_path(listener.routes[candidate].settings->match, head);
+    };
+    return route_of_path(listener, head, path, /*decodings=*/0, matches, reachable);
 }
 
-const RouteEntry* find_slash_route(const ListenerEntry& listener, const http::RequestHead& head,
-                                   const RouteEntry& route) {
-    if (!listener.has_slash_routes) return nullptr;
-    return slash_route_among(
-        listener, host_of(head), head.path(), route, pattern_of, [&](std::uint32_t candidate) {
-            return matches_apart_from_path(listener.routes[candidate].settings->match, head);
-        });
-}
-
-bool allows_caller(const RouteEntry* route, std::string_view caller) {
-    return route == nullptr || route->settings->callers.empty() ||
-           tls::is_listed(route->settings->callers, caller);
+bool allows_caller(const RouteEntry& route, std::string_view caller) {
+    return route.settings->callers.empty() || tls::is_listed(route.settings->callers, caller);
 }
 
 bool refuses_caller(const ListenerEntry& listener, http::RequestHead head, std::string_view caller) {
-    const auto refuses = [&](const RouteEntry& route) { return !allows_caller(&route, caller); };
+    const auto refuses = [&](const RouteEntry& route) { return !allows_caller(route, caller); };
     Arena arena;
+    if (settle_path(listener, head, arena)) {
+        const RouteChoice choice = find_route(listener, head);
+        if (choice.route != nullptr) return refuses(*choice.route);
+        if (!choice.other_spelling) return false;
+    }
     // An application may read an ambiguous path as that of any route.
-    if (!settle_path(listener, head, arena))
-        return std::any_of(listener.routes.begin(), listener.routes.end(), refuses);
-    const RouteEntry* const route = find_route(listener, head);
-    return route != nullptr &&
-           (refuses(*route) || !allows_caller(find_slash_route(listener, head, *route), caller));
+    return std::any_of(listener.routes.begin(), listener.routes.end(), refuses);
 }
 
 }  // namespace outrider::proxy

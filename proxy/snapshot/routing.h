@@ -1,4 +1,14 @@
 // Finds a request's route, and decides which spelling of its path the routes and the upstream get.
+//
+// A request's own route is the first that matches. But many applications serve "/Refund" and "/refund/" as
+// "/refund", and no such spelling may evade a guard: `callers`, keys for the request's method,
+// `leader_guard`, `rate_limit`, or a `respond` from 400. So an earlier route with a guard takes a request
+// that it matches but for letter case or a last slash (docs/explanations/http.md#other-spellings).
+//
+// Invariants:
+//   * A request has one route, and that route has each kind of guard that the request's own route has. So the
+//   rule is also safe before an application that tells the spellings apart.
+//   * A request without a route of its own gets none.
 #pragma once
 
 #include <string_view>
@@ -17,17 +27,18 @@ void index_routes(ListenerEntry& listener);
 // `arena`. An error is a sentence for the client, whose request must be refused.
 Result<void> settle_path(const ListenerEntry& listener, http::RequestHead& head, Arena& arena);
 
-// Returns the first matching route in file order, or null. Call settle_path() first.
-const RouteEntry* find_route(const ListenerEntry& listener, const http::RequestHead& head);
+struct RouteChoice {
+    const RouteEntry* route = nullptr;  // null: refuse the request
+    // True if the path is another spelling of a guarded one. If `route` is null too, no route has all the
+    // guards that the path may need.
+    bool other_spelling = false;
+};
 
-// Many applications serve "/refund/" as "/refund", and the reverse. The slash route is the route that names
-// the other form of the path and would get that form. Returns null if the slash route has neither `callers`
-// nor keys, or if `route`, the result of find_route(), names the request's own form.
-const RouteEntry* find_slash_route(const ListenerEntry& listener, const http::RequestHead& head,
-                                   const RouteEntry& route);
+// Call settle_path() first.
+RouteChoice find_route(const ListenerEntry& listener, const http::RequestHead& head);
 
-// `caller` is empty for a client without a name. A null route allows everybody.
-bool allows_caller(const RouteEntry* route, std::string_view caller);
+// `caller` is empty for a client without a name.
+bool allows_caller(const RouteEntry& route, std::string_view caller);
 // Returns true if the listener would refuse a request that is already open, because of its caller.
 bool refuses_caller(const ListenerEntry& listener, http::RequestHead head, std::string_view caller);
 

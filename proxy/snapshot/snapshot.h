@@ -175,8 +175,7 @@ struct ListenerEntry {
     PathHandling paths = PathHandling::kNormalized;
     // If a route matches "/c%2B%2B", even a plain path such as "/c++" has a second reading.
     bool matches_escapes = false;
-    bool has_slash_routes = false;  // see request/routing.h
-    bool batches = false;           // a route has [route.batch]
+    bool batches = false;  // a route has [route.batch]
     // It is kept over reloads that change neither trust_forwarded nor pass_forwarded.
     std::shared_ptr<RecentWarning> dropped_forwarding;
     std::shared_ptr<const http::ServerLimits> limits;

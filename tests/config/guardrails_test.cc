@@ -148,6 +148,18 @@ TEST(Guardrails, ARouteWithKeysLosesNoRequestThatHasAKey) {
         EXPECT_EQ(lost(old + route(kPay), after), "keys") << after;
 }
 
+TEST(Guardrails, ARouteThatExecutesNothingLosesNoKeysAndHidesNoLoss) {
+    for (const char* const action : {"respond.status = 403", "redirect.host = 'docs'"}) {
+        for (const char* const match : {"match.path = '/pay/old'", "match.path_prefix = '/pay'", ""}) {
+            const std::string closed = route(match, action);
+            EXPECT_EQ(lost(route(kPay), closed + route(kPay)), "") << closed;
+            EXPECT_EQ(lost(closed + route(kPay), route(kPay)), "") << closed;
+            EXPECT_EQ(lost(route(kPay), closed), "keys") << closed;
+            EXPECT_EQ(lost(closed + route(kPay), route(match) + route(kPay)), "keys") << closed;
+        }
+    }
+}
+
 std::string ranges(const std::string& from, const std::string& key = "header:Account") {
     return route("", "ranges = { key = '" + key + "', from = { " + from + " } }");
 }
@@ -225,7 +237,8 @@ TEST(Guardrails, TheBoundOnWorkAdmitsThousandsOfRoutes) {
 std::vector<MatchSettings> all_requests() {
     std::vector<MatchSettings> out;
     for (const char* const host : {"a.x", "b.x", "y"}) {
-        for (const char* const path : {"/z", "/a", "/a/z", "/a/b", "/a/b/z"}) {
+        for (const char* const path :
+             {"/z", "/a", "/a/z", "/a/b", "/a/b/z", "/a/", "/a//z", "/a/z/z", "/z/b", "/z/b/z"}) {
             for (const char* const method : {"GET", "POST", "PATCH", "PUT"}) {
                 for (const char* const value : {"0", "1", "2"})
                     out.push_back({host, path, "", {method}, {{"H", value}}});
@@ -238,7 +251,8 @@ std::vector<MatchSettings> all_requests() {
 RouteSettings random_route(Random& random) {
     const auto one_of = [&](std::vector<std::string> words) { return words[random.below(words.size())]; };
     RouteSettings out = keyed_route(one_of({"p", "q"}), {one_of({"", "", "a.x", "*.x"}), "", "", {}, {}});
-    (random.below(3) == 0 ? out.match.path : out.match.path_prefix) = one_of({"", "/a", "/a/b"});
+    (random.below(3) == 0 ? out.match.path : out.match.path_prefix) =
+        one_of({"", "/a", "/a/b", "/a/{x}", "/{y}/b"});
     if (out.match.path_prefix == "/a" && random.below(2) == 0) out.match.path_prefix = "/a/";
     if (random.below(3) == 0) out.match.methods = {one_of({"GET", "POST"}), one_of({"POST", "PATCH"})};
     if (random.below(3) == 0) out.match.headers = {{"H", one_of({"1", "2"})}};

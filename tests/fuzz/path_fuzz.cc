@@ -10,7 +10,9 @@
 #include <utility>
 #include <vector>
 
+#include "base/bytes.h"
 #include "base/check.h"
+#include "base/path_pattern.h"
 #include "base/url_path.h"
 #include "tests/filters/routing/linear_routes.h"
 
@@ -24,6 +26,7 @@ const std::string kStarts[] = {"", "m"};
 const outrider::policy::PathRoute kRoutes[] = {{.path = "/admin/open"},
                                                {.prefix = "/admin"},
                                                {.prefix = "/a%20b"},
+                                               {.path = "/m/{id}/open"},
                                                {.prefix = "/old/", .strips_prefix = true},
                                                {.prefix = "/k", .range_segment = 2, .range_starts = kStarts},
                                                {}};
@@ -84,6 +87,7 @@ std::string owner_of(int decodings, const Segments& path) {
     if (path[0] == "admin") return "admin";
     if (path[0] == (decodings == 0 ? "a%20b" : "a b")) return "spaced";
     if (path[0] == "old" && path.size() > 1) return path.size() > 2 && path[1].empty() ? "unsafe" : "old";
+    if (path.size() == 3 && path[0] == "m" && !path[1].empty() && path[2] == "open") return "id";
     if (path[0] != "k") return "rest";
     if (path.size() == 1 || path[1].empty()) return "no key";
     return unescaped(path[1], true) < "m" ? "low" : "high";
@@ -123,10 +127,22 @@ bool may_be_refused(const Readings& readings) {
     return readings.size() > 128;
 }
 
+// The text after the first ',' serves as a pattern, and as a Location.
+void check_spellings(std::string_view text) {
+    const std::string_view path = outrider::take_until(text, ',');
+    const std::string wanted = outrider::spelling_of_redirect(path, text);
+    require(outrider::iequals(outrider::without_last_slash(wanted), outrider::without_last_slash(path)),
+            "a redirect changes only the spelling");
+    if (!text.starts_with('/') || !outrider::path_matches("", text, path, outrider::kAnySpelling)) return;
+    require(outrider::path_matches("", text, outrider::spelling_of_route("", text, path)),
+            "a route matches its own spelling");
+}
+
 }  // namespace
 
 extern "C" int LLVMFuzzerTestOneInput(const std::uint8_t* data, std::size_t size) {
     const std::string path = path_from(data, size);
+    check_spellings(path);
     const auto chosen = outrider::policy::choose_path_among(path, kRoutes);
     const Readings readings = readings_of(path);
     const bool harmless = has_one_safe_owner(readings);

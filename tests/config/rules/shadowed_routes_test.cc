@@ -36,6 +36,21 @@ MatchSettings headers(std::vector<HeaderMatch> h) {
     return with(&MatchSettings::headers, std::move(h));
 }
 
+TEST(PathsWithIds, AnIdCoversEachSegmentAndOnlyAnIdCoversAnId) {
+    EXPECT_TRUE(shadows(path("/a/{id}"), path("/a/me")));
+    EXPECT_TRUE(shadows(prefix("/a/{id}"), prefix("/a/{name}/b")));
+    EXPECT_FALSE(shadows(path("/a/me"), path("/a/{id}")));
+    EXPECT_FALSE(shadows(path("/a/{id}"), prefix("/a/{id}")));
+    EXPECT_FALSE(shadows(prefix("/a/{id}"), prefix("/a/")));
+}
+
+TEST(PathsWithIds, TwoPatternsCanOverlapInPart) {
+    std::size_t work = 0;
+    EXPECT_EQ(overlap(path("/a/{x}"), path("/{y}/b"), work), path("/a/b"));
+    EXPECT_EQ(overlap(prefix("/a/"), prefix("/{y}/b/{z}"), work), prefix("/a/b/{z}"));
+    EXPECT_EQ(overlap(path("/a/{x}"), prefix("/{y}/b/"), work), std::nullopt);
+}
+
 TEST(PrefixHolds, MatchesWholeSegmentsOnly) {
     struct Row {
         const char* prefix;
@@ -49,7 +64,7 @@ TEST(PrefixHolds, MatchesWholeSegmentsOnly) {
         {"/pay", "/PAY", false},
     };
     for (const Row& row : rows) {
-        EXPECT_EQ(prefix_matches(row.prefix, row.path), row.holds) << row.prefix << " " << row.path;
+        EXPECT_EQ(shadows(prefix(row.prefix), path(row.path)), row.holds) << row.prefix << " " << row.path;
     }
 }
 

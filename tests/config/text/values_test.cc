@@ -123,8 +123,17 @@ TEST(ConfigValues, OfARoutesMatch) {
            {"cluster = \"app\"\nmatch = { host = \"http://a.example\" }",
             "; write 'a.example', without 'http://'"},
            {"cluster = \"app\"\nmatch = { path = \"/orders/*\" }",
-            "warning: route[1].match.path: '/orders/*' matches only a path with a '*' in it, because there "
-            "are no wildcards; to match every path below, write path_prefix = \"/orders\""},
+            "warning: route[1].match.path: '/orders/*' has a placeholder that matches only its own text; to "
+            "match any one segment, write \"/orders/{id}\"; to match every path below, write path_prefix = "
+            "\"/orders\""},
+           {"cluster = 'app'\nmatch.path = '/carts/{cart_id}/items:add'", ""},
+           {"cluster = 'app'\nmatch.path = '/carts/*/pay'", "write \"/carts/{id}/pay\""},
+           {"cluster = 'app'\nmatch.path_prefix = '/carts/:cart/'", "write \"/carts/{cart}/\""},
+           {"cluster = 'app'\nmatch.path = '/<int:n>/{n}.json'", "write \"/{id}/{id}\""},
+           {"cluster = 'app'\nrewrite.prefix = '/{id}'", "would be sent as it is"},
+           {"redirect.path = '/new/{id}'", "would be sent as it is"},
+           {"cluster = 'app'\nmatch.path = '/{id}'\nbatch = { format = 'lines', path = '/all' }",
+            "does not see the path of each request"},
            {"cluster = \"app\"\nmatch = { path_prefix = \"/*\" }", "write path_prefix = \"/\""},
            {"cluster = \"app\"\nmatch = { path_prefix = \"/a//b/../c\" }",
             "warning: route[1].match.path_prefix: '/a//b/../c' matches no request: paths are normalised "

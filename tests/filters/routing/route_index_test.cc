@@ -38,6 +38,14 @@ TEST(RouteIndex, OffersOneOfAThousandPathsOrHosts) {
     EXPECT_EQ(candidates(paths, "any", "/api/v1/other"), Numbers{});
 }
 
+TEST(RouteIndex, OffersOneOfAThousandPathsWithIdsInEachSpelling) {
+    RouteIndex index;
+    for (std::uint32_t i = 0; i < 1000; ++i)
+        index.add(i, "", "/carts/{id}/step" + std::to_string(i));
+    EXPECT_EQ(candidates(index, "h", "/carts/7/step500"), Numbers{500});
+    EXPECT_EQ(candidates(index, "h", "/Carts/7/STEP500/"), Numbers{500});
+}
+
 TEST(RouteIndex, TheFirstRouteWinsOverTheLongest) {
     RouteIndex index;
     index.add(0, "", "/a/b");

@@ -62,15 +62,15 @@ TEST_F(PooledRequest, AReusedRequestEqualsAFreshOne) {
 }
 
 TEST_F(PooledRequest, ABatchInheritsTheRoutingOfItsPartAndNothingThatThePartHasSent) {
-    const RouteEntry slash_route{};
+    const RouteEntry route{};
     const Ref<Request> part = worker_.new_request();
     use(*part);
-    part->slash_route = &slash_route;
+    part->route = &route;
     const Ref<Request> batch = worker_.new_request();
     batch->begin_batch(*part);
     EXPECT_TRUE(batch->is_batch);
     EXPECT_EQ(batch->began, part->began);
-    EXPECT_EQ(&batch->key_route(), &slash_route);
+    EXPECT_EQ(batch->route, &route);
     EXPECT_EQ(batch->context.caller, "alice");
     EXPECT_FALSE(batch->sent || batch->owns_key());
     EXPECT_EQ(batch->claim, "");

@@ -52,6 +52,7 @@ TEST(RouteLayout, ARedirectThatEndsIsMeant) {
 }
 
 TEST(RouteLayout, ARedirectThatComesBackIsNotMeant) {
+    EXPECT_FALSE(first_is_meant({"match.path_prefix = '/a/{a_long_name}'\nredirect.prefix = '/a/1'"}));
     EXPECT_FALSE(first_is_meant({"match.path = '/a'\nredirect.scheme = 'http'"}));
     EXPECT_FALSE(first_is_meant({"match.path = '/a'\nredirect.scheme = 'https'"}));
     EXPECT_FALSE(first_is_meant({"match.path_prefix = '/a'\nredirect.prefix = '/a/v2'"}));

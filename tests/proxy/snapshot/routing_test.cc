@@ -25,7 +25,7 @@ std::string random_path(Random& random, std::uint64_t segments_max) {
     for (std::uint64_t left = 1 + random.below(segments_max); left > 0; --left) {
         path += "/" + (random.below(4) != 0
                            ? one_of(random, {"a", "a", "b", "ab", "A", ""})
-                           : one_of(random, {"c+", "c%2B", "c%252B", "%61", "a%2Fb", "a;v", ".a"}));
+                           : one_of(random, {"c+", "c%2B", "c%252B", "%61", "a%2Fb", "a;v", ".a", "{id}"}));
     }
     return path;
 }
@@ -77,10 +77,9 @@ bool compare_one_request(const ListenerEntry& listener, Random& random) {
         const config::MatchSettings& match = route.settings->match;
         if (!meets(asked, match)) continue;
         reachable.push_back({.path = match.path, .prefix = match.path_prefix});
-        if (expected == nullptr && policy::path_matches(match.path, match.path_prefix, path))
-            expected = &route;
+        if (expected == nullptr && path_matches(match.path, match.path_prefix, path)) expected = &route;
     }
-    EXPECT_EQ(find_route(listener, head), expected) << text;
+    EXPECT_EQ(find_route(listener, head).route, expected) << text;
 
     Arena arena;
     const bool settled = settle_path(listener, head, arena).ok();
@@ -110,67 +109,131 @@ TEST(Routing, TheIndexAgreesWithASearchOfAllRoutes) {
     EXPECT_LT(matched, 13500);
 }
 
-// Returns the slash route's pattern for a GET of `path`. Each route has `callers`, and a last route matches
-// everything.
-std::string slash_route_of(const std::string& path, std::initializer_list<config::MatchSettings> matches) {
-    std::vector<config::RouteSettings> routes;
-    for (const config::MatchSettings& match : matches)
-        routes.emplace_back().match = match;
-    routes.emplace_back();
+using Route = config::RouteSettings;
+enum class Guard { kNone, kOps, kWeb, kKeys, kLeader, kOtherLeader, kRate, kDeny };
+using enum Guard;
+constexpr Guard kGuards[] = {kOps, kWeb, kKeys, kLeader, kOtherLeader, kRate, kDeny};
+
+Route rest(Guard guard = kNone) {
+    Route out;
+    out.name = "rest";
+    if (guard == kOps) out.callers = {"ops"};
+    if (guard == kWeb) out.callers = {"web"};
+    if (guard == kKeys) out.idempotency.emplace();
+    if (guard == kLeader) out.leader_guard = "one";
+    if (guard == kOtherLeader) out.leader_guard = "other";
+    if (guard == kRate) out.rate_limit.emplace();
+    if (guard == kDeny) out.respond.emplace().status = 400;
+    return out;
+}
+
+Route exact(const char* path, Guard guard = kNone, std::vector<std::string> methods = {}) {
+    Route out = rest(guard);
+    out.name = path;
+    out.match.path = path;
+    out.match.methods = std::move(methods);
+    return out;
+}
+
+Route prefix(const char* path, Guard guard = kNone) {
+    Route out = rest(guard);
+    out.name = std::string(path) + "...";
+    out.match.path_prefix = path;
+    return out;
+}
+
+// Returns the name of the request's route, or the status of its refusal.
+std::string taken(const std::string& path, const std::vector<Route>& routes,
+                  const std::string& method = "POST") {
     ListenerEntry listener;
     listener.paths = PathHandling::kUnambiguous;
-    for (config::RouteSettings& route : routes) {
-        route.callers = {&route == &routes.back() ? "web" : "ops"};
+    for (const Route& route : routes)
         listener.routes.emplace_back().settings = &route;
-    }
     index_routes(listener);
-    const std::string text = "GET " + path + " HTTP/1.1\r\nHost: x\r\n\r\n";
+    const std::string text = method + " " + path + " HTTP/1.1\r\nHost: x\r\n\r\n";
     const http::ParserLimits limits;
     http::ParserScratch scratch;
     http::Http1Parser parser(http::Http1Parser::Side::kRequest, limits, scratch);
     EXPECT_EQ(parser.step(text).kind, http::Step::Kind::kHead);
     http::RequestHead head = parser.request();
     Arena arena;
-    if (!settle_path(listener, head, arena)) return "refused";
-    const RouteEntry* const slash_route = find_slash_route(listener, head, *find_route(listener, head));
-    if (slash_route == nullptr) return "none";
-    EXPECT_TRUE(refuses_caller(listener, head, "web")) << path;
-    return slash_route->settings->match.path + slash_route->settings->match.path_prefix;
+    if (!settle_path(listener, head, arena)) return "400";
+    const RouteChoice choice = find_route(listener, head);
+    if (choice.route == nullptr) return choice.other_spelling ? "400" : "404";
+    EXPECT_EQ(refuses_caller(listener, head, "stranger"), !choice.route->settings->callers.empty()) << path;
+    return choice.route->settings->name;
 }
 
-config::MatchSettings exact(const char* path, std::vector<std::string> methods = {}) {
-    return {"", path, "", std::move(methods), {}};
+TEST(Routing, EachGuardTakesTheOtherSpellingsOfItsPath) {
+    for (const Guard guard : kGuards) {
+        for (const Route& route : {exact("/a/b", guard), exact("/A/b/", guard), prefix("/a/b/", guard),
+                                   exact("/{id}/b", guard), prefix("/a/{id}/", guard)}) {
+            for (const char* path : {"/a/b", "/a/b/?q", "/A/B", "/a/B/"})
+                EXPECT_EQ(taken(path, {route, rest()}), route.name) << path;
+            EXPECT_EQ(taken("/a/", {route, rest()}), "rest");
+        }
+    }
 }
 
-config::MatchSettings prefix(const char* path) {
-    return {"", "", path, {}, {}};
+TEST(Routing, ARouteWithoutAGuardMatchesOnlyItsOwnSpelling) {
+    EXPECT_EQ(taken("/PUBLIC", {prefix("/public"), rest(kOps)}), "rest");
+    EXPECT_EQ(taken("/A", {exact("/a", kKeys), rest()}, "GET"), "rest");
+    Route greeting = exact("/a");
+    greeting.respond.emplace().status = 399;
+    EXPECT_EQ(taken("/A", {greeting, rest()}), "rest");
 }
 
-TEST(Routing, TheSlashRouteNamesTheOtherFormOfThePath) {
-    EXPECT_EQ(slash_route_of("/a/?q", {exact("/a")}), "/a");
-    EXPECT_EQ(slash_route_of("/a", {exact("/a/")}), "/a/");
-    EXPECT_EQ(slash_route_of("/a", {prefix("/a/")}), "/a/");
-    EXPECT_EQ(slash_route_of("/a/", {exact("/a"), prefix("/a")}), "/a");
-    EXPECT_EQ(slash_route_of("/a/b", {exact("/a")}), "none");
+TEST(Routing, NoSpellingLosesAGuardOrGetsOtherCallers) {
+    for (const Guard first : kGuards) {
+        for (const Guard own : kGuards)
+            EXPECT_EQ(taken("/A", {exact("/a", first), rest(own)}), first == own ? "/a" : "400");
+    }
+    EXPECT_EQ(taken("/A", {exact("/a", kRate), rest(kKeys)}, "GET"), "/a");
+    EXPECT_EQ(taken("/A", {exact("/a", kRate)}), "404");
 }
 
-TEST(Routing, ARouteThatWouldNotGetTheOtherFormIsNoSlashRoute) {
-    EXPECT_EQ(slash_route_of("/a/", {exact("/a", {"POST"})}), "none");
-    EXPECT_EQ(slash_route_of("/a/", {prefix("/"), exact("/a")}), "none");
+TEST(Routing, AnApplicationThatIgnoresOnlyOneDifferenceKeepsItsGuardsToo) {
+    const std::vector<Route> routes{exact("/a/b", kRate), prefix("/a", kOps), rest()};
+    EXPECT_EQ(taken("/A/b", routes), "/a/b");
+    EXPECT_EQ(taken("/A/b/", routes), "400");
+    EXPECT_EQ(taken("/A/", {exact("/a", kRate), exact("/A", kOps), rest()}), "400");
+    EXPECT_EQ(taken("/a/", {exact("/a", kKeys, {"POST"}), exact("/a", kDeny), rest()}), "/a");
 }
 
-TEST(Routing, APathThatARouteNamesHasNoSlashRoute) {
-    EXPECT_EQ(slash_route_of("/a/", {exact("/a"), exact("/a/")}), "none");
-    EXPECT_EQ(slash_route_of("/a/", {exact("/a"), prefix("/a/")}), "none");
-    EXPECT_EQ(slash_route_of("/a/", {exact("/a"), exact("/a/", {"POST"})}), "/a");
+TEST(Routing, ARouteThatWouldNotGetItsOwnSpellingTakesNoOther) {
+    EXPECT_EQ(taken("/a/", {exact("/a", kOps, {"PUT"}), rest()}), "rest");
+    EXPECT_EQ(taken("/a/", {prefix("/"), exact("/a", kOps)}), "/...");
+    EXPECT_EQ(taken("/A", {prefix("/a"), exact("/a", kOps), rest()}), "rest");
 }
 
-TEST(Routing, NoReadingOfAPathHidesItsSlashRoute) {
-    for (const char* path : {"/a//", "/%61/", "/a/.", "/a/b/../"})
-        EXPECT_EQ(slash_route_of(path, {exact("/a")}), "/a") << path;
-    for (const char* path : {"/a%2F", "/a%252f", "/a/;v", "/a;v/", "/a\\"})
-        EXPECT_EQ(slash_route_of(path, {exact("/a")}), "refused") << path;
-    EXPECT_EQ(slash_route_of("/c+/", {exact("/c%2B")}), "refused");
+TEST(Routing, ARouteKeepsThePathThatItNames) {
+    EXPECT_EQ(taken("/A", {exact("/a", kOps), exact("/A")}), "/A");
+    EXPECT_EQ(taken("/a/", {exact("/a", kOps), prefix("/a/")}), "/a/...");
+    EXPECT_EQ(taken("/a/7/", {exact("/a/{id}", kOps), exact("/a/{n}/")}), "/a/{n}/");
+    EXPECT_EQ(taken("/a/", {exact("/a", kOps), prefix("/a")}), "/a");
+    EXPECT_EQ(taken("/a/", {exact("/a", kOps), exact("/a/", kNone, {"PUT"}), rest()}), "/a");
+    EXPECT_EQ(taken("/a/ADMIN", {exact("/a/admin", kOps), exact("/a/{id}")}), "/a/admin");
+}
+
+TEST(Routing, AGuardedRedirectDoesNotTakeItsOwnTarget) {
+    Route moved = exact("/docs", kRate);
+    moved.redirect.emplace().path = "/docs/";
+    EXPECT_EQ(taken("/docs/", {moved, rest()}), "rest");
+    moved.redirect->path = "/manual";
+    EXPECT_EQ(taken("/docs/", {moved, rest()}), "/docs");
+}
+
+TEST(Routing, NoReadingOfAPathHidesAGuard) {
+    for (const char* path : {"/a//", "/%61/", "/%41", "/a/.", "/A/b/../"})
+        EXPECT_EQ(taken(path, {exact("/a", kOps), rest()}), "/a") << path;
+    for (const char* path : {"/a%2F", "/a%252f", "/a/;v", "/a;v/", "/a\\", "/A;v", "/%2541"}) {
+        EXPECT_EQ(taken(path, {exact("/a", kOps), rest()}), "400") << path;
+        EXPECT_EQ(taken(path, {exact("/a", kOps), rest(kWeb)}), "400") << path;
+    }
+    EXPECT_EQ(taken("/C+/", {exact("/c%2B", kOps), rest()}), "400");
+    EXPECT_EQ(taken("/a/x%2Fy/b", {exact("/a/{id}/b", kOps), rest()}), "400");
+    EXPECT_EQ(taken("/a/x%20y/b", {exact("/a/{id}/b", kOps), rest()}), "/a/{id}/b");
+    EXPECT_EQ(taken("/a", {exact("/%7Bid%7D"), rest()}), "rest");
 }
 
 }  // namespace

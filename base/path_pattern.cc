@@ -1,0 +1,119 @@
+#include "base/path_pattern.h"
+
+#include <algorithm>
+#include <optional>
+
+#include "base/bytes.h"
+
+namespace outrider {
+namespace {
+
+std::string_view segment_from(std::string_view path, std::size_t start) {
+    path.remove_prefix(start);
+    return path.substr(0, path.find('/'));
+}
+
+std::string_view take_last_segment(std::string_view& path) {
+    const std::string_view segment = path.substr(path.rfind('/') + 1);
+    path.remove_suffix(std::min(segment.size() + 1, path.size()));
+    return segment;
+}
+
+// Returns the size of the start of `path` that matches the whole pattern. That start may end inside a
+// segment.
+std::optional<std::size_t> matched_size(std::string_view pattern, std::string_view path, bool any_case) {
+    std::size_t size = 0;
+    for (std::size_t at = 0; at < pattern.size();) {
+        if (size == path.size()) return std::nullopt;
+        const char wanted = pattern[at];
+        if (wanted == '{' && at > 0 && pattern[at - 1] == '/' && is_id_segment(segment_from(pattern, at))) {
+            if (path[size] == '/') return std::nullopt;
+            at += segment_from(pattern, at).size();
+            size += segment_from(path, size).size();
+        } else if (wanted == path[size] || (any_case && ascii_lower(wanted) == ascii_lower(path[size]))) {
+            ++at;
+            ++size;
+        } else {
+            return std::nullopt;
+        }
+    }
+    return size;
+}
+
+}  // namespace
+
+bool is_id_segment(std::string_view segment) {
+    if (segment.size() < 3 || segment.front() != '{' || segment.back() != '}') return false;
+    return std::all_of(segment.begin() + 1, segment.end() - 1,
+                       [](char c) { return ascii_letter(c) || ascii_digit(c) || c == '_' || c == '-'; });
+}
+
+std::size_t count_ids(std::string_view pattern) {
+    if (pattern.find('{') == std::string_view::npos) return 0;
+    std::size_t count = 0;
+    while (!pattern.empty()) {
+        if (is_id_segment(take_until(pattern, '/'))) ++count;
+    }
+    return count;
+}
+
+bool path_matches(std::string_view exact, std::string_view prefix, std::string_view path,
+                  PathTolerance ignored) {
+    std::string_view pattern = exact.empty() ? prefix : exact;
+    if (pattern.empty()) return true;
+    // The prefix "//" must not become "/", which matches everything.
+    if (ignored.last_slash && !pattern.ends_with("//")) {
+        pattern = without_last_slash(pattern);
+        path = without_last_slash(path);
+    }
+    const auto may_end_at = [&](std::size_t size) {
+        return size == path.size() || (exact.empty() && (pattern.back() == '/' || path[size] == '/'));
+    };
+    // Most patterns have no id, and need no loop over their bytes.
+    if (path.starts_with(pattern) && may_end_at(pattern.size())) return true;
+    if (!ignored.letter_case && pattern.find('{') == std::string_view::npos) return false;
+    const std::optional<std::size_t> size = matched_size(pattern, path, ignored.letter_case);
+    return size && may_end_at(*size);
+}
+
+std::size_t prefix_size(std::string_view prefix, std::string_view path) {
+    // The prefix "/pay/" stands for all of "/pay".
+    return matched_size(prefix, path, /*any_case=*/true).value_or(path.size());
+}
+
+std::string with_ids_from(std::string_view pattern, std::string_view path) {
+    std::string out;
+    while (!pattern.empty()) {
+        const bool is_last = pattern.find('/') == std::string_view::npos;
+        const std::string_view own = take_until(pattern, '/');
+        const std::string_view other = take_until(path, '/');
+        out += is_id_segment(own) && !other.empty() ? other : own;
+        if (!is_last) out += '/';
+    }
+    return out;
+}
+
+std::string spelling_of_route(std::string_view exact, std::string_view prefix, std::string_view path) {
+    if (!exact.empty()) return with_ids_from(exact, path);
+    return with_ids_from(prefix, path).append(path.substr(prefix_size(prefix, path)));
+}
+
+std::string spelling_of_redirect(std::string_view path, std::string_view location) {
+    location = location.substr(0, location.find_first_of("?#"));
+    std::string_view from = without_last_slash(path);
+    std::string_view to = without_last_slash(location);
+    std::string out(from);
+    bool same_end = false;
+    while (!from.empty()) {
+        const std::size_t end = from.size();
+        const std::string_view segment = take_last_segment(to);
+        if (segment.empty() || !iequals(take_last_segment(from), segment)) break;
+        segment.copy(&out[end - segment.size()], segment.size());
+        same_end = true;
+    }
+    if (!same_end) return std::string(path);
+    if (location.ends_with('/')) out += '/';
+    return out;
+}
+
+}  // namespace outrider
