@@ -236,6 +236,7 @@ std::string BatchSplitter::Part::joined() const {
 
 Result<BatchSplitter::Parts> BatchSplitter::split(std::span<const BatchItem* const> items,
                                                   std::string_view response) {
+    surplus_ = 0;
     if (response.size() > limits_.response_bytes_max.value) return Error{"the batch response is too large"};
     switch (shape_.format) {
         case BatchFormat::kJsonArray:

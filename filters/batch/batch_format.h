@@ -158,6 +158,8 @@ class BatchSplitter {
     // Splits the body of a 2xx response to batch_body(format, items). The error is a sentence about the whole
     // call.
     Result<Parts> split(std::span<const BatchItem* const> items, std::string_view response);
+    // Returns the results minus the items of the last split() in json-field, or 0 if it found no results.
+    std::ptrdiff_t surplus() const { return surplus_; }
 
   private:
     Result<Parts> split_array(std::string_view held, std::size_t items);
@@ -168,6 +170,7 @@ class BatchSplitter {
     BatchShape shape_;
     FormatLimits limits_;
     std::unique_ptr<JsonReader> json_;
+    std::ptrdiff_t surplus_ = 0;
 };
 
 }  // namespace outrider::policy

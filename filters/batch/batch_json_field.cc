@@ -200,6 +200,7 @@ Result<BatchSplitter::Parts> BatchSplitter::split_field(std::string_view held,
         count += item->count;
         bytes.total += item->size;
     }
+    surplus_ = static_cast<std::ptrdiff_t>(array.size()) - static_cast<std::ptrdiff_t>(count);
     const auto results = read_results(array, found.text, count, shape_.renumber);
     if (!results) return results.error();
 

@@ -202,6 +202,24 @@ def test_a_safe_route_sends_each_request_alone_after_a_shared_2xx_that_cannot_be
     assert sorted(one.body for one in calls[1:]) == [b"a", b"b", b"c"]
 
 
+@pytest.mark.parametrize("safe, counts, comes_back", [
+    (True, [0], True), (True, [2, 2], True), (True, [0, 2], False), (False, [0], False)])
+def test_batching_comes_back_on_a_safe_route_unless_miscounts_could_cancel_out(serve, safe, counts,
+                                                                               comes_back):
+    odd = [says(200, json.dumps({"predictions": [0] * count}).encode()) for count in counts]
+    gate = Gate(doubles)
+    with proven(serve, FIELD, Turns(*odd, doubles, gate), instances(0), safe=safe) as (sidecar, app):
+        for _ in odd:
+            assert ask(sidecar, instances(0)).status == 200
+            clock.advance(2.1)
+        assert ask(sidecar, instances(0)).status == 200
+        app.requests.clear()
+        with behind(sidecar, app, [instances(1), instances(2)], instances(0), comes_back) as (_, clients):
+            gate.open()
+            assert [json.loads(client.response().body)["predictions"] for client in clients] == [[2], [4]]
+        assert len(app.requests) == (2 if comes_back else 3)
+
+
 def test_a_safe_call_is_repeated_after_a_reset_as_its_requests_would_be(serve):
     responses, calls = share(serve, LINES, Turns(resets, accepts), [post(b"a"), post(b"b")], safe=True)
     assert ([one.status for one in responses], calls[-1].body) == ([204, 204], b"a\nb\n")

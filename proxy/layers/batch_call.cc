@@ -373,9 +373,19 @@ bool BatchLayer::Batch::inflate_response() {
     return true;
 }
 
+// This must directly follow the split, whose surplus it reads.
+void BatchLayer::Batch::record_proof(bool split) {
+    const policy::SplitProofs::Response response{.split = split,
+                                                 .shared = slots_.size() > 1,
+                                                 .safe = request_->route->settings->safe,
+                                                 .surplus = layer_->splitter_.surplus()};
+    for (const Slot& slot : slots_)
+        layer_->proofs_.record(slot.target, response, layer_->worker_.loop().now());
+}
+
 void BatchLayer::Batch::check_lone_response() {
     if (status_ / 100 != 2 || body_truncated_ || !inflate_response()) return;
-    layer_->record_proof(slots_.front().target, layer_->splitter_.split(items(), response_body_).ok());
+    record_proof(layer_->splitter_.split(items(), response_body_).ok());
 }
 
 void BatchLayer::Batch::split_response() {
@@ -386,11 +396,10 @@ void BatchLayer::Batch::split_response() {
     if (status_ == 204 && positional && !settings.envelope) return deliver_to_all({}, {});
     inflate_response();
     const auto split = layer_->splitter_.split(items(), response_body_);
-    if (!split && settings.keeps_format()) {
-        for (const Slot& slot : slots_)
-            layer_->record_proof(slot.target, false);
+    if (settings.keeps_format()) {
+        record_proof(split.ok());
         // The queue then sends each part alone.
-        if (request_->route->settings->safe) return send_halves();
+        if (!split && request_->route->settings->safe) return send_halves();
     }
     if (!split) return fail_all({Failure::kBatchResponse, split.error().message, {}, true});
     for (std::size_t i = 0; i < slots_.size(); ++i) {

@@ -59,19 +59,7 @@ ResponseHandle BatchLayer::handle(const Ref<Request>& request, ResponseSink& sin
 
 BatchOutcome BatchLayer::proof_of(std::uint64_t target) const {
     if (!settings_.keeps_format()) return BatchOutcome::kShared;
-    const auto found = splittable_.find(target);
-    if (found == splittable_.end()) return BatchOutcome::kUnproven;
-    return found->second ? BatchOutcome::kShared : BatchOutcome::kUnsplittable;
-}
-
-void BatchLayer::record_proof(std::uint64_t target, bool splittable) {
-    if (splittable_.size() >= kTargetsMax && !splittable_.contains(target)) {
-        // A proof is soon repeated, but a forgotten refusal could fail a shared call.
-        if (std::erase_if(splittable_, [](const auto& one) { return one.second; }) < kTargetsMax / 2)
-            splittable_.clear();
-    }
-    splittable_.try_emplace(target, true).first->second &= splittable;
-    any_unsplittable_ |= !splittable;
+    return proofs_.outcome(target, worker_.loop().now());
 }
 
 // ---- queues -----------------------------------------------------------------------------------------------
@@ -142,7 +130,7 @@ void BatchLayer::on_timeout(Instant) {
 }
 
 void BatchLayer::send_from(const Ref<Group>& group) {
-    if (any_unsplittable_) {
+    if (proofs_.any_unsplittable(worker_.loop().now())) {
         // A call that fails at once may cancel other parts.
         for (const auto copy = group->waiting; const auto& [id, part] : copy) {
             if (group->waiting.contains(id) && proof_of(part->target) == BatchOutcome::kUnsplittable)

@@ -9,8 +9,8 @@
 // such parts no longer holds up its queue.
 //
 // Where a call has the format of a request, a target (host, path and query) must first prove that its 2xx can
-// be split. Until then each request is a batch of one, outside the queue. After a 2xx that cannot be split,
-// the target's requests go alone until the next reload.
+// be split. Until then each request is a batch of one, outside the queue. filters/batch/split_proofs.h says
+// what follows a 2xx that cannot be split.
 //
 // Calls are sent at the end of the turn, so that requests which arrive in one turn share one call.
 #pragma once
@@ -26,6 +26,7 @@
 #include "base/uv/loop.h"
 #include "filters/batch/batch_format.h"
 #include "filters/batch/batch_policy.h"
+#include "filters/batch/split_proofs.h"
 #include "proxy/request/response.h"
 #include "proxy/snapshot/snapshot.h"
 
@@ -36,7 +37,6 @@ class WorkerContext;
 class BatchLayer final : public Layer, private uv::TurnEnd, private Timer {
   public:
     static constexpr std::size_t kGroupsMax = 1024;                    // further groups are not batched
-    static constexpr std::size_t kTargetsMax = 4096;                   // then proofs are forgotten
     static constexpr std::size_t kWaitingMax = 1024;                   // in one queue
     static constexpr std::size_t kResponseMax = std::size_t{8} << 20;  // bytes of a split response
 
@@ -61,7 +61,6 @@ class BatchLayer final : public Layer, private uv::TurnEnd, private Timer {
     }
     // Returns kShared, kUnproven or kUnsplittable.
     policy::BatchOutcome proof_of(std::uint64_t target) const;
-    void record_proof(std::uint64_t target, bool splittable);
 
     WorkerContext& worker_;
     const config::BatchSettings settings_;
@@ -71,8 +70,7 @@ class BatchLayer final : public Layer, private uv::TurnEnd, private Timer {
     policy::BatchSplitter splitter_;
     // Holds every group with a waiting part, a call in flight or a crowd. A key points into its group.
     std::unordered_map<std::string_view, Ref<Group>> groups_;
-    std::unordered_map<std::uint64_t, bool> splittable_;  // by the target's hash
-    bool any_unsplittable_ = false;
+    policy::SplitProofs proofs_;
     std::uint64_t next_id_ = 1;
     // The end of the turn looks at these groups, and fails these parts.
     std::vector<Ref<Group>> changed_;

@@ -140,6 +140,7 @@ class BatchLayer::Batch final : private uv::DeferredDeletable, private ResponseS
     void on_refused();
     void send_halves();
     bool inflate_response();
+    void record_proof(bool split);
     void check_lone_response();
     void split_response();
 

@@ -1,0 +1,40 @@
+#include "filters/batch/split_proofs.h"
+
+#include <algorithm>
+
+namespace outrider::policy {
+
+BatchOutcome SplitProofs::outcome(std::uint64_t target, Instant now) const {
+    const auto found = proofs_.find(target);
+    if (found == proofs_.end()) return BatchOutcome::kUnproven;
+    if (now < found->second.pause_ends) return BatchOutcome::kUnsplittable;
+    return found->second.proven ? BatchOutcome::kShared : BatchOutcome::kUnproven;
+}
+
+void SplitProofs::record(std::uint64_t target, const Response& response, Instant now) {
+    if (proofs_.size() >= kTargetsMax && !proofs_.contains(target)) make_room(now);
+    Proof& proof = proofs_[target];
+    // Calls that were in flight when the pause began neither end it nor double it.
+    const bool paused = now < proof.pause_ends;
+    proof.proven = response.split && !paused;
+    if (proof.proven && response.shared) proof.next_pause = kPauseMin;
+    if (response.split) return;
+
+    proof.sent_too_many |= response.surplus > 0;
+    proof.sent_too_few |= response.surplus < 0;
+    if (!response.safe || (proof.sent_too_many && proof.sent_too_few)) {
+        proof.pause_ends = Instant::max();
+    } else if (!paused) {
+        proof.pause_ends = now + proof.next_pause;
+        proof.next_pause = std::min(2 * proof.next_pause, kPauseMax);
+    }
+    last_pause_ends_ = std::max(last_pause_ends_, proof.pause_ends);
+}
+
+// A proof is soon repeated, but a forgotten pause could fail a shared call.
+void SplitProofs::make_room(Instant now) {
+    std::erase_if(proofs_, [now](const auto& one) { return now >= one.second.pause_ends; });
+    if (proofs_.size() > kTargetsMax / 2) proofs_.clear();
+}
+
+}  // namespace outrider::policy
