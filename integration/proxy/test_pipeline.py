@@ -12,9 +12,10 @@ import threading
 
 import pytest
 
+from harness import clock
 from harness.clock import DEADLINE
 from harness.pki import LEDGER, WEB, TlsSidecar, server_context
-from harness.resilience import Waiting
+from harness.resilience import Waiting, endpoint_of
 from harness.sidecar import Sidecar, ask, cluster, request_bytes, route, wait_until
 from harness.wire import ProtocolError, RawClient
 
@@ -23,9 +24,11 @@ CLIENTS = 16
 
 class PipeliningUpstream:
     """Responds to GET /x with the body /x, in order, `latency` after each request came. `hook(connection,
-    target)` may return bytes to send instead, "reset", or an event to wait for."""
+    target)` may return bytes to send instead, "reset", or an event to wait for. With `in_turn`, the latency
+    begins after the previous response, as in Go."""
 
-    def __init__(self, hook=None, tls=None, latency=0.005):
+    def __init__(self, hook=None, tls=None, latency=0.005, in_turn=False):
+        self.in_turn = in_turn
         self.tls = tls
         self.latency = latency
         self.hook = hook or (lambda connection, target: None)
@@ -91,7 +94,7 @@ class PipeliningUpstream:
             action = self.hook(number, target)
             if isinstance(action, threading.Event):
                 await self.loop.run_in_executor(None, action.wait, 60)
-            await asyncio.sleep(max(0.0, due - self.loop.time()))
+            await asyncio.sleep(self.latency if self.in_turn else max(0.0, due - self.loop.time()))
             if action == "reset":
                 sock = writer.get_extra_info("socket")
                 sock.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
@@ -182,8 +185,48 @@ def pipelining(upstream, at_least=200, count=CLIENTS, **keys):
 def test_32_clients_share_as_many_sockets_as_the_file_says(connections):
     upstream = PipeliningUpstream(latency=0.002)
     with pipelining(upstream, 1000, count=32, connections=connections):
-        wait_until(lambda: len(upstream.connections) >= connections and upstream.shared, 60, "pipelining")
-    assert len(upstream.connections) == connections
+        wait_until(lambda: len(upstream.shared) >= connections, 60, "pipelining")
+    assert len(upstream.shared) == connections
+    assert connections > 1 or len(upstream.connections) == 1, "a pooled sample would break the order"
+
+
+def test_an_endpoint_that_pipelining_slows_gets_pooled_connections_and_no_request_twice():
+    upstream = PipeliningUpstream(latency=0.02, in_turn=True)
+    with pipelining(upstream, 1) as (sidecar, clients):
+        wait_until(lambda: counted(sidecar, "pipeline_fallbacks_total") >= 1, DEADLINE, "the fall-back")
+        sidecar.wait_for_log("takes pooled connections: it responds slower to pipelined requests")
+        wait_until(lambda: "slower" in endpoint_of(sidecar, upstream.port).get("pooled_because", ""))
+        wait_until(lambda: counted(sidecar, "pipeline_depth") == 0)
+    assert set(clients.statuses) == {200} and set(upstream.times_seen().values()) == {1}
+
+
+@pytest.mark.slow
+def test_pipelining_comes_back_when_the_endpoint_has_changed():
+    upstream = PipeliningUpstream(latency=0.02, in_turn=True)
+    with pipelining(upstream, 1) as (sidecar, clients):
+        wait_until(lambda: counted(sidecar, "pipeline_fallbacks_total") >= 1, DEADLINE, "the fall-back")
+        upstream.in_turn = False
+
+        def came_back():
+            clock.advance(2)
+            clock.sleep(0.5)
+            return "takes pipelined connections again" in sidecar.log(limit=None)
+
+        wait_until(came_back, 600, "pipelining")
+    assert set(clients.statuses) == {200}
+
+
+@pytest.mark.slow
+def test_near_max_connections_a_slowed_endpoint_still_gets_pipelined_requests():
+    with PipeliningUpstream(latency=0.02, in_turn=True) as upstream:
+        text = route(cluster="app") + cluster("app", upstream.port, limits={"max_connections": 8},
+                                              channel={"mode": "pipelined", "stall_timeout": "1h"})
+        with Sidecar(text, workers=1) as sidecar, Clients(sidecar.port) as clients:
+            wait_until(lambda: counted(sidecar, "pipeline_fallbacks_total") >= 1, DEADLINE, "the fall-back")
+            before = pipelined_count(sidecar)
+            wait_until(lambda: pipelined_count(sidecar) > before + 20)
+    assert set(clients.statuses) == {200}
+    assert len(upstream.connections) == 7, "the last connection stays free"
 
 
 def test_requests_beyond_depth_take_pooled_connections():
@@ -214,7 +257,7 @@ def test_an_endpoint_that_refuses_a_pipelined_connection_is_left_out():
 
 def test_many_requests_share_a_socket_and_each_gets_its_own_response():
     upstream = PipeliningUpstream()
-    with pipelining(upstream, 200) as (sidecar, clients):
+    with pipelining(upstream, 200, connections=1) as (sidecar, clients):
         wait_until(lambda: upstream.most >= 3, 20, "requests that wait behind others")
         endpoint = sidecar.json("/clusters")["clusters"][0]["endpoints"][0]
         assert endpoint["channels"] >= 1 and "channel_depth" in endpoint and "stalls" in endpoint

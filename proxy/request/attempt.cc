@@ -82,7 +82,7 @@ void Attempt::start(const Ref<WorkerCluster>& cluster, const Ref<Endpoint>& endp
     if (call_.request().context.trace != nullptr) span_ = filters::new_span_id(call_.worker().random());
     per_try_timeout_ = per_try_timeout;
     if (per_try_timeout_ != Duration(0)) loop.schedule(*this, per_try_timeout_);
-    stream_ = &cluster_->begin(endpoint_, *this, call_.request().head(), options);
+    stream_ = &cluster_->begin(endpoint_, *this, call_.request().head(), options, pipeline_group_);
     if (stream_->connected()) call_.attempt_ready();
 }
 
@@ -104,6 +104,12 @@ void Attempt::end(AttemptOutcome outcome, bool failed) {
     loop.cancel(go_ahead_timer_);
     metric_for(cluster_->metrics(), outcome).counter->add();
     if (call_.request().context.trace != nullptr) trace(outcome, failed);
+    if (pipeline_group_ != policy::PipelineGroup::kNone) {
+        cluster_->record_speed(*endpoint_, {.group = pipeline_group_,
+                                            .latency = latency_.value_or(loop.now() - began_),
+                                            .returned = outcome == AttemptOutcome::kReturned});
+        pipeline_group_ = policy::PipelineGroup::kNone;
+    }
     // A late response must not clear the timeouts of an endpoint that is always too slow.
     failed |= late();
     LateAttempt::leave_list();

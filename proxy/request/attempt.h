@@ -96,6 +96,7 @@ class Attempt final : private http::ClientHandler, private LateAttempt, private 
     Instant began_{};
     Duration per_try_timeout_{};
     std::optional<Duration> latency_;  // until the response's head
+    policy::PipelineGroup pipeline_group_ = policy::PipelineGroup::kNone;
     bool head_sent_ = false;
     bool go_ahead_due_ = false;  // the next 102 is ours
     bool all_written_ = false;

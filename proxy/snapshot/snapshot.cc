@@ -63,7 +63,7 @@ PipelineMetrics pipeline_metrics(Registry& registry, unsigned worker, const std:
         "Responses in front of a pipelined connection that took longer than stall_timeout.", {"cluster"});
     auto& fallbacks = registry.counter(
         "pipeline_fallbacks_total",
-        "Times that an endpoint was found unable to pipeline and got pooled connections instead.",
+        "Times that an endpoint got pooled connections, because pipelining failed or was slower.",
         {"cluster"});
     auto& replays = registry.counter(
         "pipeline_replays_total",

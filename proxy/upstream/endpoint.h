@@ -12,6 +12,7 @@
 #include "proxy/snapshot/snapshot.h"
 #include "proxy/upstream/downstream.h"
 #include "proxy/upstream/pipeline.h"
+#include "proxy/upstream/pipeline_speed.h"
 
 namespace outrider::proxy {
 
@@ -41,6 +42,7 @@ class Endpoint final : public RefCounted {
     struct Pipelines {
         std::vector<UpstreamPipeline*> connections;
         policy::PipelineSupport support;
+        policy::PipelineSpeed speed;
         Instant open_after{};      // none is opened before
         bool after_break = false;  // the next one starts alone
         std::uint64_t stalls = 0;

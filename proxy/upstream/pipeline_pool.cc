@@ -1,5 +1,6 @@
 #include "proxy/upstream/pipeline_pool.h"
 
+#include <algorithm>
 #include <utility>
 #include <vector>
 
@@ -40,6 +41,7 @@ namespace {
 
 // Delays the next connection after one that failed to open, or that ended before its first response.
 constexpr Duration kOpenPause = std::chrono::seconds(1);
+constexpr std::string_view kSlowerWhenPipelined = "it responds slower to pipelined requests";
 
 // HEAD and requests with a body are left out for a further reason. An upstream that misjudges where these
 // messages end would send its next responses to the wrong clients.
@@ -51,7 +53,8 @@ bool is_pipelinable(const http::RequestHead& head) {
 }  // namespace
 
 http::ClientStream* PipelinePool::begin(const Ref<Endpoint>& endpoint, http::ClientHandler& handler,
-                                        const http::RequestHead& head, policy::PipelineUser user) {
+                                        const http::RequestHead& head, policy::PipelineUser user,
+                                        policy::PipelineGroup& group) {
     if (context_.settings.channel.mode != config::ChannelMode::kPipelined || context_.retired ||
         endpoint->removed() || !is_pipelinable(head) ||
         !endpoint->pipelines.support.can_pipeline(context_.loop.now()))
@@ -60,14 +63,48 @@ http::ClientStream* PipelinePool::begin(const Ref<Endpoint>& endpoint, http::Cli
         ++endpoint->pipelines.kept_apart;
         return nullptr;
     }
+    policy::PipelineSpeed& speed = endpoint->pipelines.speed;
+    const bool may_pool = compares_speed() && has_room_in_pool(*endpoint);
+    if (compares_speed() && speed.prefers_pooled()) {
+        group = policy::PipelineGroup::kPooled;
+        if (may_pool) return nullptr;
+    }
     UpstreamPipeline* const connection = choose(endpoint, user);
     if (connection == nullptr) return nullptr;
+    if (may_pool && connection->depth() != 0) {
+        group = speed.assign(context_.loop.now());
+        if (group == policy::PipelineGroup::kSample) return nullptr;
+    }
     connection->user = user;
     ++endpoint->pipelines.requests;
     http::ClientStream& stream = connection->join(handler, false);
     connection->metrics.requests->add();
     connection->count_depth();
     return &stream;
+}
+
+// A wait for one of a few connections can be longer than a wait in a pipeline. So slots stay free for the
+// pipelines, and so does the last slot, without which the cluster admits no request.
+bool PipelinePool::has_room_in_pool(const Endpoint& endpoint) const {
+    const std::size_t wanted = context_.settings.channel.connections;
+    const std::size_t unopened = wanted - std::min(wanted, endpoint.pipelines.connections.size());
+    return context_.slots_used + unopened + 1 < std::size_t{context_.slots_max} + endpoint.http1.idle_count;
+}
+
+void PipelinePool::record(Endpoint& endpoint, const policy::PipelineSpeed::Measurement& measurement) {
+    // A reload to pooled connections removes the counter.
+    if (context_.settings.channel.mode != config::ChannelMode::kPipelined) return;
+    const auto verdict = endpoint.pipelines.speed.record(measurement, context_.loop.now());
+    if (!verdict) return;
+    if (!verdict->slower) {
+        log_info("cluster '{}': endpoint {} takes pipelined connections again", context_.name,
+                 endpoint.address.id);
+        return;
+    }
+    context_.metrics.pipeline.fallbacks->add();
+    log_warning("cluster '{}': endpoint {} takes pooled connections: {} ({:.1f} ms instead of {:.1f} ms)",
+                context_.name, endpoint.address.id, kSlowerWhenPipelined,
+                1000 * seconds_of(verdict->pipelined), 1000 * seconds_of(verdict->pooled));
 }
 
 UpstreamPipeline* PipelinePool::choose(const Ref<Endpoint>& endpoint, policy::PipelineUser user) {
@@ -140,6 +177,7 @@ std::size_t PipelinePool::in_flight(const Endpoint& endpoint) {
 std::string_view PipelinePool::why_pooled(const Endpoint& endpoint) const {
     const policy::PipelineSupport& support = endpoint.pipelines.support;
     if (!support.can_pipeline(context_.loop.now())) return policy::to_text(*support.unfit());
+    if (compares_speed() && endpoint.pipelines.speed.found_slower()) return kSlowerWhenPipelined;
     return may_share({}) ? "" : "it sets cookies for requests without credentials";
 }
 

@@ -23,9 +23,13 @@ class PipelinePool final : private PipelineOwner {
     explicit PipelinePool(PoolContext& context) : context_(context) {}
 
     // Begins a request, or returns null if it needs a connection of its own. That depends on the request, on
-    // the endpoint's support for pipelining (policy::PipelineSupport), and on room within `depth`.
+    // the endpoint's support for pipelining (policy::PipelineSupport), on its speed (policy::PipelineSpeed),
+    // and on room within `depth`. If this function sets `group`, the caller must record() the request's
+    // latency, also after null.
     http::ClientStream* begin(const Ref<Endpoint>& endpoint, http::ClientHandler& handler,
-                              const http::RequestHead& head, policy::PipelineUser user);
+                              const http::RequestHead& head, policy::PipelineUser user,
+                              policy::PipelineGroup& group);
+    void record(Endpoint& endpoint, const policy::PipelineSpeed::Measurement& measurement);
     // The endpoint's connections take no more requests, and close after their last response.
     static void retire(Endpoint& endpoint);
     static std::size_t in_flight(const Endpoint& endpoint);
@@ -37,6 +41,9 @@ class PipelinePool final : private PipelineOwner {
         const CookieUsers* const known = context_.cookie_users.get();
         return known == nullptr || !(user.anonymous ? known->anonymous.load() : known->contains(user.digest));
     }
+    // A single connection promises one order of all requests, and a pooled request could overtake.
+    bool compares_speed() const { return context_.settings.channel.connections > 1; }
+    bool has_room_in_pool(const Endpoint& endpoint) const;
     UpstreamPipeline* choose(const Ref<Endpoint>& endpoint, policy::PipelineUser user);
     bool may_open(const Endpoint& endpoint, std::size_t active) const;
     UpstreamPipeline& open(const Ref<Endpoint>& endpoint);

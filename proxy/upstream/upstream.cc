@@ -202,7 +202,8 @@ bool WorkerCluster::has_other(const Endpoint& endpoint) {
 }
 
 http::ClientStream& WorkerCluster::begin(const Ref<Endpoint>& endpoint, http::ClientHandler& handler,
-                                         const http::RequestHead& head, const StreamOptions& options) {
+                                         const http::RequestHead& head, const StreamOptions& options,
+                                         policy::PipelineGroup& group) {
     ++endpoint->requests;
     requests_.increment();
     metrics().in_flight->add(1);
@@ -210,7 +211,7 @@ http::ClientStream& WorkerCluster::begin(const Ref<Endpoint>& endpoint, http::Cl
     if (options.protocol == config::Protocol::kHttp2) return http2_.begin(endpoint, handler, options);
     if (options.pipeline_user) {
         if (http::ClientStream* const stream =
-                pipelines_.begin(endpoint, handler, head, *options.pipeline_user))
+                pipelines_.begin(endpoint, handler, head, *options.pipeline_user, group))
             return *stream;
     }
     return http1_.begin(endpoint, handler, head, options);

@@ -116,9 +116,13 @@ class WorkerCluster final : public ClusterCapacity {
         return endpoint ? check_limits(endpoint, protocol, client, false) : Admission::kNoEndpoint;
     }
     // Begins a request with this head: on an idle connection, a new one that is connecting, or one that is
-    // shared.
+    // shared. If this function sets `group`, the caller must call record_speed() when the request ends.
     http::ClientStream& begin(const Ref<Endpoint>& endpoint, http::ClientHandler& handler,
-                              const http::RequestHead& head, const StreamOptions& options);
+                              const http::RequestHead& head, const StreamOptions& options,
+                              policy::PipelineGroup& group);
+    void record_speed(Endpoint& endpoint, const policy::PipelineSpeed::Measurement& measurement) {
+        pipelines_.record(endpoint, measurement);
+    }
     // `latency`: until the response's head, if one came.
     void end(Endpoint& endpoint, std::optional<Duration> latency, Instant now, bool failed);
     // The attempt must leave the list when it ends.

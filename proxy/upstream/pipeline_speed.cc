@@ -1,0 +1,150 @@
+#include "proxy/upstream/pipeline_speed.h"
+
+#include <algorithm>
+#include <cmath>
+
+namespace outrider::policy {
+namespace {
+
+// A ratio adds this offset to both latencies, because scheduling alone can double a short latency.
+constexpr Duration kLatencyOffset = std::chrono::milliseconds(5);
+// With the offset, "slower" means by more than 20 % plus 1 ms.
+constexpr double kSlowerRatio = 1.2;
+constexpr double kChangedRatio = 3;
+
+// A window must outlast a garbage collection or a time slice.
+constexpr Duration kSpeedWindowMin = std::chrono::milliseconds(150);
+constexpr std::uint64_t kSpeedWindowResponsesMin = 32;
+constexpr std::uint64_t kSampleSize = 8;
+// The very next request would often come from the client of the last sample.
+constexpr std::uint32_t kSampleStride = 4;
+constexpr Duration kSampleWaitMax = std::chrono::seconds(1);
+// A trial's window begins after this many pipelined latencies: pipelines must drain, and connections open.
+constexpr int kTrialLeadIn = 2;
+
+// The verdict "pipelined" stands for this many times its last step, so that few requests are pooled.
+constexpr int kVerdictPerSample = 5;
+constexpr int kVerdictPerTrial = 40;
+// The verdict "pooled" stands for this many times the delay that pipelining added. So a narrow verdict, which
+// may be wrong, ends soon. Each confirmation stands longer, because a comparison slows its requests.
+constexpr int kVerdictPerDelay = 200;
+constexpr int kVerdictGrowth = 4;
+constexpr Duration kVerdictMin = std::chrono::seconds(1);
+constexpr Duration kPipelinedVerdictMax = std::chrono::minutes(1);
+constexpr Duration kPooledVerdictMax = std::chrono::hours(1);
+
+double latency_ratio(Duration latency, Duration to) {
+    return nanos_of(latency + kLatencyOffset) / nanos_of(to + kLatencyOffset);
+}
+
+}  // namespace
+
+void PipelineSpeed::Latencies::add(Duration latency) {
+    log_sum_ += std::log(nanos_of(latency + kLatencyOffset));
+    ++count_;
+}
+
+Duration PipelineSpeed::Latencies::typical() const {
+    if (count_ == 0) return Duration(0);
+    return Duration(std::llround(std::exp(log_sum_ / static_cast<double>(count_)))) - kLatencyOffset;
+}
+
+PipelineGroup PipelineSpeed::assign(Instant now) {
+    if (sample_.count() >= kSampleSize || now < next_sample_at_) return PipelineGroup::kPipelined;
+    ++sample_candidates_;
+    if (sample_candidates_ % kSampleStride != 0) return PipelineGroup::kPipelined;
+    next_sample_at_ = now + kSampleWaitMax;
+    return PipelineGroup::kSample;
+}
+
+std::optional<PipelineSpeed::Verdict> PipelineSpeed::record(const Measurement& measurement, Instant now) {
+    if (measurement.group == PipelineGroup::kSample) {
+        sample_.add(measurement.latency);
+        next_sample_at_ = now;
+        return std::nullopt;
+    }
+    if (!window_began_) window_began_ = now;
+    if (measurement.group == PipelineGroup::kPipelined) last_pipelined_at_ = now;
+    const PipelineGroup preferred = prefers_pooled() ? PipelineGroup::kPooled : PipelineGroup::kPipelined;
+    if (measurement.group != preferred || now < *window_began_) return std::nullopt;
+    // A returned request has waited in vain, and still needs as long as a pooled one.
+    window_.add(measurement.returned ? measurement.latency + sample_.typical() : measurement.latency);
+    if (window_.count() < kSpeedWindowResponsesMin || now - *window_began_ < kSpeedWindowMin)
+        return std::nullopt;
+    if (phase_ == Phase::kSample) return end_sample(now);
+    if (phase_ == Phase::kTrial) return end_trial(now);
+    review_verdict(now);
+    return std::nullopt;
+}
+
+void PipelineSpeed::begin_window(Phase phase, Instant at) {
+    phase_ = phase;
+    window_ = {};
+    window_began_ = at;
+}
+
+double PipelineSpeed::window_rate(Instant now) const {
+    return static_cast<double>(window_.count()) / seconds_of(now - *window_began_);
+}
+
+// Handlers may have begun to wait, or may have stopped waiting.
+void PipelineSpeed::review_verdict(Instant now) {
+    const Duration latency = window_.typical();
+    const double change = slower_ ? latency_ratio(reference_, latency) : latency_ratio(latency, reference_);
+    if (now < verdict_ends_ && change < kChangedRatio) {
+        begin_window(phase_, now);
+        return;
+    }
+    sample_ = {};
+    first_window_.reset();
+    begin_window(Phase::kSample, now);
+}
+
+std::optional<PipelineSpeed::Verdict> PipelineSpeed::end_sample(Instant now) {
+    // One freeze of the server can fill a window with slow responses, so the quicker of two windows counts.
+    if (!first_window_) {
+        first_window_ = window_.typical();
+        begin_window(Phase::kSample, now);
+        return std::nullopt;
+    }
+    if (sample_.count() < kSampleSize) return std::nullopt;
+    const Duration pipelined = std::min(*first_window_, window_.typical());
+    if (latency_ratio(pipelined, sample_.typical()) <= kSlowerRatio) {
+        return decide({.slower = false, .pipelined = pipelined, .pooled = sample_.typical()},
+                      kVerdictPerSample * (now - *window_began_), now);
+    }
+    reference_ = pipelined;
+    pipelined_rate_ = window_rate(now);
+    begin_window(Phase::kTrial, now + kTrialLeadIn * pipelined);
+    return std::nullopt;
+}
+
+std::optional<PipelineSpeed::Verdict> PipelineSpeed::end_trial(Instant now) {
+    const Duration pooled = window_.typical();
+    const Duration window = now - *window_began_;
+    // At a busy server, pooled requests can be quick only because they starve those left in the pipelines.
+    // The server then completes no more requests than before.
+    const bool drained = now - last_pipelined_at_ > window / 2;
+    const bool starves = !drained && window_rate(now) <= kSlowerRatio * pipelined_rate_;
+    const Verdict verdict{.slower = !starves && latency_ratio(reference_, pooled) > kSlowerRatio,
+                          .pipelined = reference_,
+                          .pooled = pooled};
+    if (!verdict.slower) return decide(verdict, kVerdictPerTrial * (kTrialLeadIn * reference_ + window), now);
+    return decide(verdict, std::max(kVerdictPerDelay * (reference_ - pooled), kVerdictGrowth * pooled_for_),
+                  now);
+}
+
+std::optional<PipelineSpeed::Verdict> PipelineSpeed::decide(const Verdict& verdict, Duration stands_for,
+                                                            Instant now) {
+    stands_for =
+        std::clamp(stands_for, kVerdictMin, verdict.slower ? kPooledVerdictMax : kPipelinedVerdictMax);
+    verdict_ends_ = now + stands_for;
+    pooled_for_ = verdict.slower ? stands_for : Duration(0);
+    reference_ = verdict.slower ? verdict.pooled : verdict.pipelined;
+    begin_window(verdict.slower ? Phase::kPooled : Phase::kPipelined, now);
+    if (verdict.slower == slower_) return std::nullopt;
+    slower_ = verdict.slower;
+    return verdict;
+}
+
+}  // namespace outrider::policy

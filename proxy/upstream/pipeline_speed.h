@@ -1,0 +1,92 @@
+// Learns whether pipelining makes an endpoint slower than pooled connections do. Most servers handle the
+// requests of one connection in turn, so their handlers' waits add up.
+// The class is pure, and each worker has one for each endpoint.
+//
+// No fixed threshold works, because a long round trip looks like a queue. So this class compares requests
+// that clients send anyway, and no request is sent twice. A comparison has two steps:
+//   1. The sample. Eight requests that would wait behind others take a pooled connection, one at a time.
+//      If these are not clearly quicker than the rest, the verdict is "pipelined".
+//   2. The trial. All requests take pooled connections for a moment. A sample also overtakes the queue of a
+//      server that is short of CPU, but all requests together cannot. Only a quicker trial means "pooled".
+// A verdict stands for a time that grows with the comparison's cost, or until the latency changes threefold.
+//
+// Invariants:
+//   * an endpoint whose requests never wait behind others gets no pooled request from this class
+//   * a request that never ends holds up no comparison
+// The constants are tuned in the model of tests/proxy/upstream/pipeline_speed_model.h. Each call is O(1).
+#pragma once
+
+#include <cstdint>
+#include <optional>
+
+#include "base/time.h"
+
+namespace outrider::policy {
+
+// Says in which group of a comparison a request's latency counts.
+enum class PipelineGroup : std::uint8_t { kNone, kPipelined, kSample, kPooled };
+
+class PipelineSpeed {
+  public:
+    // While this is true, each request belongs to kPooled, and takes a pooled connection if there is room.
+    bool prefers_pooled() const { return phase_ == Phase::kTrial || phase_ == Phase::kPooled; }
+    // Otherwise, call this for each request that would wait behind another. It returns kPipelined or kSample.
+    PipelineGroup assign(Instant now);
+
+    struct Measurement {
+        PipelineGroup group = PipelineGroup::kNone;
+        // This is the time until the response's head, or until the attempt ended without one.
+        Duration latency{};
+        bool returned = false;  // must be sent again
+    };
+    struct Verdict {
+        bool slower = false;
+        // These are the typical latencies.
+        Duration pipelined{};
+        Duration pooled{};
+    };
+    // Returns a verdict only if it differs from the last one: log it.
+    std::optional<Verdict> record(const Measurement& measurement, Instant now);
+    // True if requests take pooled connections because of a verdict.
+    bool found_slower() const { return slower_ && prefers_pooled(); }
+
+  private:
+    enum class Phase : std::uint8_t { kSample, kTrial, kPipelined, kPooled };
+
+    // Keeps a geometric mean, which a few very slow responses hardly move.
+    class Latencies {
+      public:
+        void add(Duration latency);
+        std::uint64_t count() const { return count_; }
+        Duration typical() const;  // 0 if empty
+
+      private:
+        double log_sum_ = 0;
+        std::uint64_t count_ = 0;
+    };
+
+    void begin_window(Phase phase, Instant at);
+    double window_rate(Instant now) const;
+    void review_verdict(Instant now);
+    std::optional<Verdict> end_sample(Instant now);
+    std::optional<Verdict> end_trial(Instant now);
+    std::optional<Verdict> decide(const Verdict& verdict, Duration stands_for, Instant now);
+
+    Phase phase_ = Phase::kSample;
+    bool slower_ = false;  // the last verdict
+    // The window holds the group that the phase prefers.
+    Latencies window_;
+    std::optional<Instant> window_began_;
+    std::optional<Duration> first_window_;  // beside the sample
+    Latencies sample_;                      // full outside Phase::kSample
+    Instant next_sample_at_{};
+    std::uint32_t sample_candidates_ = 0;
+    // A window is compared with this latency: the pipelined one in a trial, and later the verdict's winner.
+    Duration reference_{};
+    double pipelined_rate_ = 0;  // responses a second
+    Instant last_pipelined_at_{};
+    Instant verdict_ends_{};
+    Duration pooled_for_{};  // 0 after the verdict "pipelined"
+};
+
+}  // namespace outrider::policy

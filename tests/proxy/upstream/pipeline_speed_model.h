@@ -1,0 +1,141 @@
+// Models clients, two pipelined connections, a pool, and a server with one CPU, around a real PipelineSpeed.
+#pragma once
+
+#include <algorithm>
+#include <array>
+#include <cmath>
+#include <deque>
+#include <functional>
+#include <map>
+#include <memory>
+#include <vector>
+
+#include "base/random.h"
+#include "proxy/upstream/pipeline_speed.h"
+
+namespace outrider::policy {
+
+struct SpeedScene {
+    int clients = 16;
+    Duration think{};         // mean pause between requests
+    bool concurrent = false;  // within a connection, like Node
+    Duration wait{};          // a handler's median
+    double spread = 1.05;     // factor around that median
+    Duration cpu = std::chrono::microseconds(100);
+    Duration round_trip = std::chrono::microseconds(100);
+    Duration freeze{};  // about once a second
+    bool only_pooled = false;
+};
+
+class SpeedModel {
+  public:
+    struct Figures {
+        double median_ms = 0;
+        double pipelined_share = 0;
+    };
+
+    SpeedModel(const SpeedScene& first, std::uint64_t seed) : scene(first), random_(seed) {
+        for (int i = 0; i < scene.clients; ++i)
+            think();
+        freeze();
+    }
+
+    // Returns the figures of the requests that end in this time.
+    Figures run(Duration time) {
+        latencies_.clear();
+        pipelined_ = 0;
+        for (const Instant end = now_ + time; now_ < end;) {
+            const auto event = events_.extract(events_.begin());
+            now_ = event.key();
+            event.mapped()();
+        }
+        std::ranges::sort(latencies_);
+        return {.median_ms = 1000 * seconds_of(latencies_.at(latencies_.size() / 2)),
+                .pipelined_share = pipelined_ / static_cast<double>(latencies_.size())};
+    }
+
+    SpeedScene scene;
+    std::vector<PipelineSpeed::Verdict> verdicts;
+
+  private:
+    struct Job;
+    using JobRef = std::shared_ptr<Job>;
+    struct Connection {
+        int depth = 0;
+        std::deque<JobRef> at_server;
+    };
+    struct Job {
+        Instant began{};
+        PipelineGroup group = PipelineGroup::kNone;
+        Connection* connection = nullptr;  // null: pooled
+        bool handled = false;
+    };
+
+    void after(Duration delay, std::function<void()> event) {
+        events_.emplace(now_ + delay, std::move(event));
+    }
+    void think() {
+        after(uniform({}, 2 * scene.think, random_), [this] { send(); });
+    }
+    void freeze() {
+        cpu_free_at_ = std::max(cpu_free_at_, now_) + scene.freeze;
+        after(uniform({}, std::chrono::seconds(2), random_), [this] { freeze(); });
+    }
+
+    void send() {
+        const JobRef job = std::make_shared<Job>();
+        job->began = now_;
+        Connection& shortest = *std::ranges::min_element(connections_, {}, &Connection::depth);
+        if (scene.only_pooled || speed_.prefers_pooled()) {
+            job->group = PipelineGroup::kPooled;
+        } else if (shortest.depth != 0) {
+            job->group = speed_.assign(now_);
+        }
+        if (job->group == PipelineGroup::kNone || job->group == PipelineGroup::kPipelined) {
+            job->connection = &shortest;
+            ++shortest.depth;
+        }
+        after(scene.round_trip / 2, [this, job] {
+            if (job->connection != nullptr) job->connection->at_server.push_back(job);
+            if (job->connection == nullptr || scene.concurrent || job->connection->at_server.size() == 1)
+                handle(job);
+        });
+    }
+
+    void handle(const JobRef& job) {
+        cpu_free_at_ = std::max(cpu_free_at_, now_) + uniform(scene.cpu / 2, scene.cpu * 3 / 2, random_);
+        const double wait = nanos_of(scene.wait) * std::pow(scene.spread, 2 * random_.unit() - 1);
+        after(cpu_free_at_ - now_ + duration_of_nanos(wait), [this, job] {
+            job->handled = true;
+            if (job->connection == nullptr) return respond(job);
+            std::deque<JobRef>& queue = job->connection->at_server;
+            for (; !queue.empty() && queue.front()->handled; queue.pop_front())
+                respond(queue.front());
+            if (!queue.empty() && !scene.concurrent) handle(queue.front());
+        });
+    }
+
+    void respond(const JobRef& job) {
+        after(scene.round_trip / 2, [this, job] {
+            if (job->connection != nullptr) {
+                --job->connection->depth;
+                ++pipelined_;
+            }
+            latencies_.push_back(now_ - job->began);
+            const auto verdict = speed_.record({.group = job->group, .latency = latencies_.back()}, now_);
+            if (verdict) verdicts.push_back(*verdict);
+            think();
+        });
+    }
+
+    Random random_;
+    PipelineSpeed speed_;
+    Instant now_{};
+    Instant cpu_free_at_{};
+    std::multimap<Instant, std::function<void()>> events_;
+    std::array<Connection, 2> connections_;
+    std::vector<Duration> latencies_;
+    double pipelined_ = 0;
+};
+
+}  // namespace outrider::policy

@@ -1,0 +1,93 @@
+#include "proxy/upstream/pipeline_speed.h"
+
+#include <gtest/gtest.h>
+
+#include "tests/proxy/upstream/pipeline_speed_model.h"
+
+namespace outrider::policy {
+namespace {
+
+using namespace std::chrono_literals;
+
+TEST(PipelineSpeed, WaitingHandlersAreAsQuickAsPooledAfterTwoSeconds) {
+    const SpeedScene scenes[] = {{.wait = 20ms},
+                                 {.clients = 3, .wait = 20ms},
+                                 {.clients = 128, .wait = 20ms},
+                                 {.clients = 500, .think = 1s, .wait = 20ms},
+                                 {.wait = 20ms, .round_trip = 20ms},
+                                 {.wait = 20ms, .freeze = 100ms}};
+    for (std::size_t i = 0; i < std::size(scenes); ++i) {
+        SpeedScene pooled = scenes[i];
+        pooled.only_pooled = true;
+        SpeedModel model(scenes[i], i);
+        model.run(2s);
+        EXPECT_LE(model.run(1s).median_ms, 1.1 * SpeedModel(pooled, i).run(1s).median_ms) << "scene " << i;
+        EXPECT_EQ(model.verdicts.size(), 1U) << "scene " << i;
+    }
+}
+
+TEST(PipelineSpeed, QuickDistantConcurrentAndBusyServersStayPipelined) {
+    const SpeedScene scenes[] = {{.freeze = 50ms},
+                                 {.round_trip = 20ms},
+                                 {.clients = 3, .round_trip = 20ms},
+                                 {.clients = 200, .think = 100ms, .round_trip = 20ms, .freeze = 50ms},
+                                 {.concurrent = true, .wait = 20ms},
+                                 {.cpu = 2ms},
+                                 {.clients = 128, .cpu = 300us}};
+    for (std::size_t i = 0; i < std::size(scenes); ++i) {
+        SpeedModel model(scenes[i], i);
+        EXPECT_GE(model.run(5s).pipelined_share, 0.9) << "scene " << i;
+        EXPECT_TRUE(model.verdicts.empty()) << "scene " << i;
+    }
+}
+
+TEST(PipelineSpeed, AConcurrentServerWithUnevenHandlersGetsPooledConnections) {
+    SpeedModel model({.concurrent = true, .wait = 20ms, .spread = 10}, 1);
+    model.run(5s);
+    EXPECT_LE(model.run(30s).pipelined_share, 0.05);
+}
+
+TEST(PipelineSpeed, FollowsHandlersThatBeginAndStopToWait) {
+    SpeedModel model({.cpu = 300us}, 1);
+    model.run(2s);
+    model.scene.wait = 20ms;
+    model.run(2s);
+    EXPECT_EQ(model.run(1s).pipelined_share, 0);
+    model.scene.wait = 0ms;
+    model.scene.cpu = 100us;
+    model.run(2s);
+    EXPECT_GE(model.run(1s).pipelined_share, 0.9);
+    ASSERT_EQ(model.verdicts.size(), 2U);
+    EXPECT_FALSE(model.verdicts.back().slower);
+}
+
+TEST(PipelineSpeed, ComparesRarelyButAtLeastOnceAnHour) {
+    SpeedModel model({.clients = 8, .wait = 900ms}, 1);
+    model.run(1h);
+    EXPECT_LE(model.run(2h).pipelined_share, 0.005);
+    EXPECT_EQ(model.verdicts.size(), 1U);
+    model.scene.concurrent = true;
+    model.run(1h);
+    EXPECT_GE(model.run(5min).pipelined_share, 0.9);
+}
+
+TEST(PipelineSpeed, ASampleThatNeverEndsDelaysTheNextOneByASecond) {
+    PipelineSpeed speed;
+    int samples = 0;
+    for (Instant now{}; now < Instant{2500ms}; now += 1ms)
+        samples += speed.assign(now) == PipelineGroup::kSample ? 1 : 0;
+    EXPECT_EQ(samples, 3);
+}
+
+TEST(PipelineSpeed, ARequestThatAStallReturnsDoesNotCountAsQuick) {
+    PipelineSpeed speed;
+    for (Instant now{}; now < Instant{20s} && !speed.prefers_pooled(); now += 100ms) {
+        const PipelineGroup group = speed.assign(now);
+        const bool stalls = group == PipelineGroup::kPipelined;
+        speed.record({.group = group, .latency = stalls ? 1s : 2s, .returned = stalls}, now);
+    }
+    EXPECT_TRUE(speed.prefers_pooled());
+}
+
+}  // namespace
+}  // namespace outrider::policy
