@@ -130,7 +130,8 @@ class Member(Node):
                 "callers": pick([[WEB.name], [ADMIN.name, WEB.name], ["*"]])}
         host, reuse = pick(["127.0.0.1", "localhost"]), pick(["auto", "always"])
         return (route("calls", match={"headers": {"x-by": "grpc"}}, cluster="http2", **keys)
-                + route("early", match={"path_prefix": "/early"}, cluster=pick(["http1", "early"]), **keys)
+                + route("early", match={"path_prefix": "/early/{status}"}, cluster=pick(["http1", "early"]),
+                        **keys)
                 + route("events", match={"path_prefix": "/events"}, cluster="events",
                         callers=pick([[WEB.name], ["*"], [ADMIN.name]]))
                 + route(cluster=pick(["http1", "http2"]), **keys)
