@@ -174,7 +174,6 @@ class RouteWarnings {
                     "does not apply to batches, which carry no keys; remove it unless you need it for "
                     "requests that go alone");
         }
-        if (!retries) return;
         if (route_.upstream_deduplicates && !route_.batch) {
             warning(
                 "upstream_deduplicates",
@@ -184,7 +183,7 @@ class RouteWarnings {
         const bool idempotent =
             std::any_of(s.methods.begin(), s.methods.end(),
                         [](const std::string& method) { return method == "PUT" || method == "DELETE"; });
-        if (idempotent && !route_.upstream_deduplicates) {
+        if (retries && idempotent && !route_.upstream_deduplicates) {
             warning(
                 "retry",
                 "may send a PUT or DELETE twice although it has a key, because these methods are idempotent");

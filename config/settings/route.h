@@ -285,8 +285,9 @@ inline void describe(FieldVisitor& v, RouteSettings& s) {
             {.doc = "The route's requests only read, whatever their method. So they may be retried "
                     "like a GET. Set it for gRPC methods and POST queries without an effect."});
     v.field("upstream_deduplicates", s.upstream_deduplicates,
-            {.doc = "The upstream executes each idempotency key once, so `retry` may [repeat a "
-                    "POST that has a key](../explanations/idempotency.md#retries-by-the-sidecar). "
+            {.doc = "The upstream executes each idempotency key once, so outrider may [repeat a "
+                    "POST that has a key](../explanations/idempotency.md#retries-by-the-sidecar): "
+                    "once after a broken connection, and as `retry` says. "
                     "It needs no store. With an upstream that ignores keys, such a request is executed "
                     "twice."});
     v.field("observe_duplicates", s.observe_duplicates,

@@ -78,7 +78,8 @@ inline void describe(FieldVisitor& v, RetrySettings& s) {
     v.field(
         "max_body", s.max_body, {Bytes{0}, Bytes{kMiB}},
         {.doc = "The size of a body that is kept in memory for a retry. A request with a longer body is not "
-                "retried after its body has begun to leave. Memory: up to this for each request in flight."});
+                "retried after its body has begun to leave. Memory: up to this for each request in flight. "
+                "With `upstream_deduplicates`, the limit for a request with a key is always 1 MiB."});
 }
 
 struct RateLimitSettings {

@@ -109,7 +109,7 @@ Step after_reset(const CallHistory& history, const AttemptResult& result, const 
     if (!call.body_replayable) return fail(ResendReason::kBodyNotReplayable);
     // Only a first attempt is pipelined, so a request is returned at most once.
     if (result.returned) return resend_on_new_connection(ResendReason::kReturned);
-    if (sent && call.no_implicit_retry && !bug(Bug::kImplicitRetryIgnoresKey))
+    if (sent && call.no_implicit_retry && !call.deduplicated && !bug(Bug::kImplicitRetryIgnoresKey))
         return fail(ResendReason::kNoImplicitRetry);
     if (history.counted_attempts() != 1) return fail(ResendReason::kAlreadyResent);
     return resend_on_new_connection(ResendReason::kImplicitRetry, kResetBackoff);
@@ -134,11 +134,12 @@ Step after_failure(const CallHistory& history, const AttemptResult& result, cons
     if (result.end == AttemptEnd::kMisdirected) return after_misdirection(history, result, call);
 
     // The resends that cost no budget come first. [route.retry] alone decides about the reset of a new
-    // connection, which no idle timeout explains.
+    // connection, which no idle timeout explains, unless the upstream deduplicates the request.
+    const bool may_retry_implicitly = result.reused || result.returned || call.deduplicated || !route;
     Step step = fail(ResendReason::kNotListed);
     if (result.delivery == Delivery::kUnprocessed) {
         step = after_unprocessed(history, result, call);
-    } else if (result.end == AttemptEnd::kReset && (result.reused || result.returned || !route)) {
+    } else if (result.end == AttemptEnd::kReset && may_retry_implicitly) {
         step = after_reset(history, result, call);
     }
     if (step.action == Step::Action::kResend || !route) return step;

@@ -10,6 +10,10 @@
 //   was closed by a refusing endpoint     twice at most, if read-only (see Probe)    no
 //   ended as [route.retry] lists          as retry.h says                            yes
 //
+// The implicit retry leaves two cases to [route.retry]: a request with `no_implicit_retry`, and the reset of
+// a new connection. Neither exception applies to a deduplicated request. One broken connection can carry more
+// such requests than the budget allows, and their resends add no work for the application.
+//
 // Invariants:
 //   * a request that is not retryable is never resent after Delivery::kMaybeExecuted
 //   * a request is never resent without its whole body, or after its response began
@@ -69,6 +73,7 @@ struct CallSituation {
     bool retryable = false;               // a second copy is harmless
     bool read_only = false;               // has no effect at all
     bool no_implicit_retry = false;       // has a key, or batches
+    bool deduplicated = false;            // the upstream guards its key
     bool body_replayable = true;          // also true without a body
     bool pinned = false;                  // needs its connection's login
     bool response_begun = false;          // a head was accepted

@@ -573,7 +573,7 @@ def test_a_reset_is_retried_only_with_a_key(subject, keyed):
             assert_replay(post(sidecar, key), first)
         else:
             assert (first.status, heads(app)) == (502, 1)
-        assert subject.counted("outrider_retries_total") == (1 if keyed else 0)
+        assert subject.counted("outrider_retries_total") == 0, "the first resend is not one of [route.retry]"
 
 
 @pytest.mark.parametrize("fields", [[], [("Content-Length", "0")]], ids=["no length", "length 0"])

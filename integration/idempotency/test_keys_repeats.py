@@ -1,13 +1,15 @@
 """When a sidecar repeats a request with a key, and what it says if an attempt may have been executed."""
 import json
+import random
 import socket
 
 import pytest
 
-from harness.keyed import fresh_key, post, posted, problem_of, waiting
+from harness.keyed import fresh_key, post, post_bytes, posted, problem_of, waiting
 from harness.ledger_group import Group, Ledger
 from harness.resilience import GENEROUS_RETRY, Gate, Subject, Turns, endpoints, heads, ports, resets, status
 from harness.sidecar import Sidecar, cluster, request_bytes, route, wait_until
+from harness.uploads import MIB
 from harness.wire import RawClient
 
 STORE = '[store.keys]\nkind = "memory"\n'
@@ -50,6 +52,35 @@ def test_upstream_deduplicates_needs_no_store_but_a_key_that_is_passed_on(subjec
         sidecar = subject.serve(app.port, upstream_deduplicates=True, retry=GENEROUS_RETRY, more=STORE,
                                 **more)
         assert (post(sidecar, key).status, heads(app)) == (201 if attempts == 2 else 502, attempts)
+
+
+@pytest.mark.parametrize("store", [{}, {"idempotency": KEYS}], ids=["no store", "own store"])
+@pytest.mark.parametrize("size, breaks, code, attempts", [
+    (MIB, 1, 201, 2), (2 * MIB, 1, 502, 1), (10, 2, 502, 2)])
+def test_a_mebibyte_is_resent_once_without_retry_budget(subject, store, size, breaks, code, attempts):
+    body = random.Random(1).randbytes(size)
+    with endpoints(Turns(*[resets] * breaks, BOOKS)) as (app,):
+        sidecar = subject.serve(app.port, upstream_deduplicates=True, more=STORE, **store,
+                                retry={"budget": {"ratio": 0.0, "min_per_second": 0}})
+        assert post(sidecar, fresh_key(), body=body).status == code
+        assert [request.body == body for request in app.requests] == [True] * attempts
+
+
+def test_a_body_that_is_cut_on_its_way_is_resent_whole(subject):
+    body = random.Random(1).randbytes(300_000)
+    request = post_bytes(fresh_key(), body=body)
+
+    def resets_midway(exchange):
+        exchange.connection.wire.wait_for(body[100_000:100_020])
+        exchange.connection.reset()
+
+    with endpoints(Turns(resets_midway, BOOKS)) as (app,):
+        sidecar = subject.serve(app.port, upstream_deduplicates=True, more=STORE)
+        with RawClient(sidecar.port) as client:
+            client.send(request[:200_000])
+            wait_until(lambda: heads(app) == 2)
+            assert client.request(request[200_000:], b"POST").status == 201
+        assert app.requests[-1].body == body
 
 
 def test_a_callers_sidecar_repeats_a_post_against_the_services_sidecar(subject):

@@ -140,8 +140,10 @@ ResponseHandle FilterLayer::handle(const Ref<Request>& request, ResponseSink& si
     }
     // The call of a batch carries no key, so the upstream could not recognise its retry.
     const filters::Context& context = request->context;
-    if (context.route->upstream_deduplicates && context.batch_group.empty() && passes_key_on(context))
+    if (context.route->upstream_deduplicates && context.batch_group.empty() && passes_key_on(context)) {
         request->repeatable = true;
+        request->deduplicated = true;
+    }
     sink.on_filters_passed();
     return next_->handle(request, sink);
 }

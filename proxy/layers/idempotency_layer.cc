@@ -93,8 +93,7 @@ std::string done_detail(std::uint16_t status) {
 // True if the next sidecar has responded in place of an attempt that may still go on. That sidecar guards the
 // key, and only a retry can fetch the response from there.
 bool in_flight_upstream(const Request& request, const http::ResponseHead& head) {
-    // The request is not repeatable if the route has removed its key.
-    if (!request.route->settings->upstream_deduplicates || !request.repeatable.value_or(false)) return false;
+    if (!request.deduplicated) return false;
     return (head.status == 409 && proxy_asks_for_retry(head)) ||
            (head.status == 504 && head.find("Proxy-Status") != nullptr);
 }

@@ -18,6 +18,10 @@ constexpr Duration kIdleMaxWithoutRetry = std::chrono::seconds(1);
 // A late attempt charges this to the budget, for the request state that no client connection accounts for.
 constexpr std::size_t kLateAttemptBytes = 16 * 1024;
 
+// This is the default of `max_request`. The next sidecar claims the key of a larger body before that body has
+// arrived, so a connection that breaks in between makes the key unknown.
+constexpr std::size_t kDeduplicatedBodyMax = 1024 * 1024;
+
 WaitsFor queued_for(Admission why, const RouteEntry& route) {
     if (why != Admission::kNoEndpoint) return WaitsFor::kCapacity;
     return route.forwards ? WaitsFor::kLeader : WaitsFor::kEndpoint;
@@ -81,6 +85,7 @@ void Call::start() {
 std::size_t Call::kept_body_max() const {
     static const std::size_t usual = config::RetrySettings{}.max_body.value;
     if (keeps_body_) return std::numeric_limits<std::size_t>::max();
+    if (request_->deduplicated) return kDeduplicatedBodyMax;
     return route().retry ? route().retry->max_body.value : usual;
 }
 
@@ -386,6 +391,7 @@ policy::Step Call::decide(const policy::AttemptResult& result, std::string_view 
         .retryable = request_->retryable(),
         .read_only = request_->is_read_only(),
         .no_implicit_retry = request_->no_implicit_retry,
+        .deduplicated = request_->deduplicated,
         .body_replayable = !request_->body.lost(),
         .pinned = request_->context.pin_id != 0,
         .response_begun = responded(),

@@ -247,13 +247,15 @@ struct RequestSending {
     std::optional<Instant> attempt_end;
     // Overrides retryable(). If it is unset, the method decides.
     std::optional<bool> repeatable;
+    // True if the upstream gets the request's key, and executes each key once (`upstream_deduplicates`).
+    bool deduplicated = false;
     // A batch avoids the endpoints of the other calls from its queue.
     const CallEndpoints* batch_calls = nullptr;
     bool is_batch = false;  // the BatchLayer made the request
     // True once the store was asked for the request's key. An upload is still incomplete then.
     bool claims_key = false;
     // True for a request with an idempotency key, and for a batch that is not safe. Only [route.retry]
-    // resends such a request, and it uses only a connection that is known to be open.
+    // resends such a request, unless it is deduplicated. It uses only a connection that is known to be open.
     bool no_implicit_retry = false;
     // True if a store or a shared call goes on with the request after its source was cancelled.
     bool outlives_client = false;

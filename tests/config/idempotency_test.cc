@@ -367,7 +367,7 @@ TEST(ConfigIdempotency, RetriesArePointedOutOnlyWhereTheyCanExecuteAKeyTwice) {
     check(route_with,
           {{"retry = { on = [\"connect\"] }", "warning: route[1].retry.on: 'connect' has no effect"},
            {"retry = {}", ""},
-           {"retry = {}\nupstream_deduplicates = true",
+           {"upstream_deduplicates = true",
             "warning: route[1].upstream_deduplicates: sends a key several times"},
            {"upstream_deduplicates = true\nmatch = { path = \"/one\" }\n"
             "batch = { format = \"ndjson\", path = \"/all\" }",

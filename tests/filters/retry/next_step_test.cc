@@ -254,6 +254,23 @@ TEST_F(NextStep, AResponseIsDeliveredUnlessTheRouteRetriesIt) {
           });
 }
 
+TEST_F(NextStep, OnlyTheFirstResendOfADeduplicatedRequestAfterAResetIsFree) {
+    budget.configure(0, 0);
+    for (const bool owns_key : {false, true}) {
+        const CallSituation call{.retryable = true, .no_implicit_retry = owns_key, .deduplicated = true};
+        const Step resent = reconnects(Why::kImplicitRetry, 10ms);
+        check(route(), {
+                           {kReset, call, resent},
+                           {kReusedReset, call, resent},
+                           {kReset, call, resent, {.attempts = 2, .delivered = 1, .unconnected = 1}},
+                           {kReset, call, fails(Why::kBudget), {.attempts = 2, .delivered = 2}},
+                           {{.end = End::kTimeout}, call, fails(Why::kBudget)},
+                           {status(503), call, accepts(Why::kBudget)},
+                       });
+        EXPECT_EQ(attempts_until_end(kReset, call), 2u);
+    }
+}
+
 TEST_F(NextStep, ALateRequestIsNeverResent) {
     const CallSituation late{.retryable = true, .late = true};
     check(route(), {
@@ -317,11 +334,12 @@ std::vector<AttemptResult> all_results() {
 
 std::vector<CallSituation> all_situations() {
     std::vector<CallSituation> situations;
-    for (unsigned bits = 0; bits < 1u << 9; ++bits) {
+    for (unsigned bits = 0; bits < 1u << 10; ++bits) {
         const auto bit = [bits](int n) { return (bits >> n & 1) != 0; };
         situations.push_back({.retryable = bit(0),
                               .read_only = bit(1),
                               .no_implicit_retry = bit(2),
+                              .deduplicated = bit(9),
                               .body_replayable = bit(3),
                               .pinned = bit(4),
                               .response_begun = bit(5),
