@@ -220,3 +220,18 @@ def test_a_batch_carries_no_claim(serve):
         fields = [("Content-Type", "application/json"), *FORGED]
         assert post(sidecar, body=PAYMENT, fields=fields).status == 200
         assert [(request.target, claims_of(request)) for request in upstream.requests] == [(b"/bulk", [])]
+
+
+def test_a_stream_that_is_closed_before_its_mark_is_executed_again(serve):
+    def streams(exchange):
+        exchange.read_body()
+        exchange.send(b"HTTP/1.1 200 OK\r\n\r\n" + b"x" * 2000)
+        exchange.connection.wait_closed(DEADLINE)
+
+    with ScriptedUpstream(Turns(streams, status(400))) as app:
+        sidecar, key = serve(app.port, idempotency={**FENCE, "max_response": "1KiB"}), fresh_key()
+        with posted(sidecar, key) as client:
+            client.wire.response_head()
+            client.reset()
+        assert app.connections[0].closed_by_proxy.wait(DEADLINE)
+        assert post(sidecar, key).status == 400

@@ -7,6 +7,8 @@ import pytest
 
 from harness import clock, free_port
 from harness.clock import DEADLINE
+from harness.grpc_calls import Hangs
+from harness.grpc_peers import GrpcServer, begin, channel
 from harness.keyed import (ALL_KINDS, KeyedSubject, StoreKind, fresh_key, keyed_body, post, post_bytes,
                            posted, problem_of, sidecar_with, state_of, waiting)
 from harness.resilience import Turns, endpoints, heads, status, wait_until_idle
@@ -124,6 +126,37 @@ def test_a_stream_is_stored_although_its_client_does_not_read(subject, leaves):
             events.open()
             wait_until(lambda: state_of(sidecar, key) == "done")
         assert replayed(post(sidecar, key)) == (200, EVENT + rest)
+
+
+@pytest.mark.parametrize("leaves_first", [False, True])
+def test_a_stream_without_client_is_closed_once_it_is_too_large_to_store(subject, leaves_first):
+    with endpoints(events := Events(200 * EVENT_CHUNK + b"4\r\nlast\r\n")) as (app,):
+        sidecar = subject.serve(app.port, idempotency={"max_response": "1KiB", "on_unknown": "reexecute"})
+        with posted(sidecar, key := fresh_key()) as client:
+            first_event(client)
+            if not leaves_first:
+                events.open()
+                client.wire.wait_for(b"last")
+            client.reset()
+        if leaves_first:
+            clock.advance(2)
+            assert state_of(sidecar, key) == "in_flight"
+            events.open()
+        wait_until(lambda: state_of(sidecar, key) == "done")
+        assert app.connections[0].closed_by_proxy.wait(DEADLINE)
+        problem_of(post(sidecar, key), 409, "done")
+        assert heads(app) == 1
+
+
+def test_a_grpc_stream_without_client_is_cancelled_once_it_is_too_large_to_store(subject):
+    with GrpcServer(endless := Hangs(b"x" * 2000)) as server:
+        sidecar, key = subject.serve(server.port, idempotency={"max_response": "1KiB"}), fresh_key()
+        with channel(sidecar.port) as through:
+            stream = begin(through, timeout=None, idempotency_key=key)
+            next(stream)
+            stream.cancel()
+        wait_until(endless.ended.is_set, DEADLINE / 2)
+        wait_until(lambda: state_of(sidecar, key) == "done")
 
 
 @pytest.mark.parametrize("timeout", [{}, {"timeout": "5m"}], ids=["default", "given"])

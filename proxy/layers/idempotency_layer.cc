@@ -30,6 +30,10 @@ constexpr Duration kFullRetryAfterMax = std::chrono::minutes(1);
 // A response of unknown length that ends within this time is sent whole, after its record.
 constexpr Duration kStreamAfter = std::chrono::milliseconds(100);
 
+// A stream that nobody can use gets this long to end by itself. Many ordinary responses have no length
+// either, and the result of a gRPC call comes only with its end.
+constexpr Duration kUnusedStreamGrace = std::chrono::seconds(1);
+
 // A field that a filter has removed counts too: the fingerprint covers what the client sent.
 std::optional<std::string_view> sent_content_type(const http::RequestHead& head) {
     for (const http::FieldRef& f : head.all()) {
@@ -170,6 +174,12 @@ class IdempotencyLayer::IdempotentRequest final : public Relay,
         kReport,    // the store records the report
         kDone,      // finished with the store
     };
+    struct UnusedStreamTimer final : Timer {
+        explicit UnusedStreamTimer(IdempotentRequest& of) : request(of) {}
+        void on_timeout(Instant) override { request.close_unused_stream(); }
+        IdempotentRequest& request;
+    };
+
     const config::IdempotencySettings& settings() const { return *request_->route->settings->idempotency; }
     idempotency::StoreClient& store() const { return *layer_.store_; }
     Instant now() const { return loop().now(); }
@@ -217,6 +227,8 @@ class IdempotencyLayer::IdempotentRequest final : public Relay,
     void stop_waiting() override { body_in_.stop(); }
     void abandon_claim();
     void continue_without_client();
+    void limit_unused_stream();
+    void close_unused_stream();
     void on_timeout(Instant now) override;
     void end_without_client();
 
@@ -227,6 +239,7 @@ class IdempotencyLayer::IdempotentRequest final : public Relay,
     bool claim_abandoned_ = false;
     // A retry may spell the path in another way, so the fingerprint has the route's spelling.
     std::string_view spelling_ = request_->context.route_spelling;
+    UnusedStreamTimer unused_stream_timer_{*this};  // runs only in kOwner
 
     // These hold the response until it has ended and the store has the report.
     int status_ = 0;
@@ -454,7 +467,9 @@ void IdempotencyLayer::IdempotentRequest::on_body(std::span<const std::string_vi
 
 // Passes on the head and the buffered bytes, unless that has happened.
 void IdempotencyLayer::IdempotentRequest::stream() {
-    if (std::exchange(streaming_, true) || !has_sink()) return;
+    const bool head_passed = std::exchange(streaming_, true);
+    if (!has_sink()) return limit_unused_stream();
+    if (head_passed) return;
     http::StoredHead kept;
     if (!kept.parse(head_, status_)) return fail_sink(unstorable_head());
     kept.head().framing = length_ ? http::Framing::kLength : http::Framing::kUntilClose;
@@ -561,6 +576,7 @@ void IdempotencyLayer::IdempotentRequest::report_response(idempotency::Report re
 
 void IdempotencyLayer::IdempotentRequest::report(idempotency::Report result) {
     stage_ = Stage::kReport;
+    loop().cancel(unused_stream_timer_);
     request_->waits_for = WaitsFor::kStore;
     // Only a 2xx or 3xx keeps the key of a content, even if its body breaks off. No operator resolves such
     // keys.
@@ -649,6 +665,7 @@ void IdempotencyLayer::IdempotentRequest::abandon_claim() {
 // Sets the timer for the request's timeout, or for attempt_end if the request is late.
 void IdempotencyLayer::IdempotentRequest::continue_without_client() {
     loop().cancel(*this);
+    limit_unused_stream();
     inner_->read_enable();
     if (!request_->late) {
         if (const auto left = request_->time_left(now())) loop().schedule(*this, *left);
@@ -658,6 +675,21 @@ void IdempotencyLayer::IdempotentRequest::continue_without_client() {
     // The client's connection and the operator's metrics must not wait for a hung application.
     request_->stream_slot.reset();
     if (request_->client) request_->count();
+}
+
+// The client has gone. A response with a length ends by itself, and a webhook's record needs no body.
+void IdempotencyLayer::IdempotentRequest::limit_unused_stream() {
+    if (stage_ != Stage::kOwner || !too_large_ || length_ || settings().webhook()) return;
+    if (!unused_stream_timer_.scheduled()) loop().schedule(unused_stream_timer_, kUnusedStreamGrace);
+}
+
+// The key is done, as it would be at the stream's end. An unknown key would call the operator for each client
+// that leaves, and `reexecute` would run the request again.
+void IdempotencyLayer::IdempotentRequest::close_unused_stream() {
+    inner_.reset();
+    // The close may roll a transaction back, so with a fence the application's mark decides.
+    if (!request_->claim.empty()) return report(idempotency::Aborted{});
+    report_response(report_at_end());
 }
 
 void IdempotencyLayer::IdempotentRequest::on_timeout(Instant) {

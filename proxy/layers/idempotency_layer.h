@@ -7,6 +7,7 @@
 // The end of a response is sent when its record is durable. Until then the layer buffers the response. It
 // passes on the rest of one that exceeds max_response, or that has no length and lasts 100 ms. If the first
 // request's client disconnects, the request continues, and the layer still reports its outcome to the store.
+// Only a stream that is too large to store is then closed, because nobody can use its rest.
 //
 // A body above max_request is an upload: its start claims the key, and its rest streams. If it breaks off,
 // the key is unknown. A success that ends before its upload is sent at once, and recorded when the upload
