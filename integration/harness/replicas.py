@@ -12,6 +12,8 @@ class Replica(Ledger):
         self.log, self.cut, self.peers = [], False, []
         # The response for this target waits after it has read the position.
         self.slow_target, self.arrived, self.may_respond = None, threading.Event(), threading.Event()
+        # So many of the next health checks report the position before the last write.
+        self.stale_checks = 0
         super().__init__()
 
     def append(self, token, body):
@@ -20,8 +22,8 @@ class Replica(Ledger):
             if not peer.cut:
                 peer.log = self.log
 
-    def position(self):
-        log = self.log
+    def position(self, rows=None):
+        log = self.log[:rows]
         return f"{log[-1][0]}.{len(log)}" if log else None
 
     def serve(self, exchange):
@@ -29,6 +31,9 @@ class Replica(Ledger):
         if exchange.request.method == b"POST":
             self.append(int(exchange.request.one("outrider-fencing-token")), body)
         position = self.position()
+        if exchange.request.target == b"/healthz" and self.stale_checks:
+            self.stale_checks -= 1
+            position = self.position(rows=-1)
         if exchange.request.target == self.slow_target:
             self.arrived.set()
             self.may_respond.wait(DEADLINE)

@@ -146,6 +146,29 @@ def test_a_check_finds_old_data_and_without_a_good_replica_only_force_helps(grou
     assert post(others[0], b"").status == 200 and len(leader.ledger.log) == rows + 1
 
 
+def test_a_check_with_an_older_position_costs_a_member_only_one_term(group):
+    leader = settle(group)[0]
+    check_often(leader)
+    write_without(leader)
+    # The first of these checks may have been sent before the write.
+    leader.ledger.stale_checks = 2
+    alert(leader, "lost writes")
+    group.leader(besides=(leader,))
+    wait_until(lambda: ctl(leader, "transfer", "ledger", "--to", leader.member).returncode == 0)
+    write_without(leader)
+    token = leader.ledger.log[-1][0]
+
+    leader.ledger.stale_checks = 3
+    wait_until(lambda: leader.ledger.stale_checks == 0)
+    write_without(leader)
+    assert leader.ledger.log[-1][0] == token
+    alert(leader, "lost writes")
+
+    fall_back(leader, 1)
+    assert post(leader, b"on old data").status == 502
+    group.leader(besides=(leader,))
+
+
 def test_a_response_that_later_writes_overtake_is_no_loss(group):
     leader = settle(group)[0]
     ledger, token = leader.ledger, leader.json("/leader/ledger")["token"]

@@ -39,7 +39,8 @@ void check_positions(std::vector<Alert>& out, const Leadership::View& group) {
     if (!group.loss.empty()) {
         out.push_back(
             {"old data " + group.group, false, "Group " + group.group + ": " + group.loss,
-             "Check the application's storage, and copy its data from a replica that has those writes."});
+             "Check the application's storage, and copy its data from a replica that has those writes. "
+             "If no write is missing, make its health check and its reads report the current position."});
     }
     if (group.gap) {
         out.push_back({"gap " + group.group, false, "Group " + group.group + ": " + describe(*group.gap),

@@ -29,7 +29,10 @@ constexpr Duration kFollowerCheckInterval = std::chrono::milliseconds(250);
 class LocalHooks final : public CallHooks {
   public:
     LocalHooks(const Request& request, LeaderState& state, const LeaseGuard& guard)
-        : state_(state), guard_(guard), began_(request.began) {
+        : state_(state),
+          guard_(guard),
+          began_(request.began),
+          response_to_(request.is_read_only() ? Reads::ResponseTo::kRead : Reads::ResponseTo::kWrite) {
         if (request.route->partition_by != nullptr) partition_ = request.partition;
         if (guard) floor_ = state.reads.floor();
     }
@@ -66,7 +69,7 @@ class LocalHooks final : public CallHooks {
     // above the current one makes the sidecar acquire the leadership again.
     std::optional<Failure> on_head(http::ResponseHead& head, const Endpoint&) override {
         if (const std::string_view applied = head.value_of(http::kAppliedField); !applied.empty()) {
-            state_.reads.on_applied(applied, state_.group(), floor_);
+            state_.reads.on_applied(applied, state_.group(), floor_, response_to_);
             if (guard_ && !guard_.reported() && leadership::parse_position(applied)) guard_.on_reported();
         }
         if (http::FieldRef* const field = head.find(http::kFencingTokenField)) {
@@ -89,6 +92,7 @@ class LocalHooks final : public CallHooks {
     LeaderState& state_;
     const LeaseGuard guard_;
     const Instant began_;
+    const Reads::ResponseTo response_to_;
     leadership::Position floor_;
     std::optional<std::uint32_t> partition_;
 };

@@ -17,7 +17,6 @@ namespace {
 // A hand-over checks its progress this often.
 constexpr Duration kDrainPoll = std::chrono::milliseconds(5);
 constexpr Duration kLastResponsesGrace = std::chrono::seconds(1);
-constexpr Duration kLossAlertTime = std::chrono::hours(1);
 
 // Returns one password for each secret, separated by commas. No secret can be computed from them.
 std::string password_of(const std::string& group, const std::vector<std::string>& secrets) {
@@ -311,7 +310,6 @@ void Leadership::Group::step_down_after_loss(Instant now) {
     const leadership::ReportedPositions reported = leader_state_->reads.reported();
     loss_ = fmt::format("the application lost writes while this member led: it reported {} after {}",
                         describe(*reported.fell_to), describe(reported.highest));
-    loss_alert_until_ = now + kLossAlertTime;
     log_error("{}: {}", name_, loss_);
 }
 
@@ -462,7 +460,7 @@ Leadership::View Leadership::Group::view() const {
     if (drain_by_) out.detail = "draining; waiting for a member that can take over";
     if (only_votes()) out.detail = "other members have a route for this group, and this member has none";
     out.granted = std::max(reserved_until_ - now, Duration(0));
-    if (now < loss_alert_until_) out.loss = loss_;
+    if (leader_state_->reads.alerts_loss(now)) out.loss = loss_;
     out.gap = succession_.decision().gap;
     out.deadlock = succession_.decision().deadlock;
     if (const std::optional<leadership::Leader> leader = candidacy().leader(now)) {

@@ -121,7 +121,6 @@ class Leadership::Group final : public Partitions::Candidate, private Timer {
     std::string standby_mismatch_;
     // Describes the latest loss of writes by the application, for an alert.
     std::string loss_;
-    Instant loss_alert_until_{};
     leadership::Token loss_term_ = 0;
     leadership::Token logged_token_ = 0;
     std::map<std::string, std::uint64_t> changes_;

@@ -8,13 +8,23 @@
 
 namespace outrider::proxy {
 
+namespace {
+constexpr Duration kLossAlertTime = std::chrono::hours(1);
+}  // namespace
+
 void Reads::configure(Duration max_staleness) {
     const std::lock_guard lock(mutex_);
     freshness_.configure(max_staleness);
     on_ = max_staleness != Duration(0);
 }
 
-void Reads::on_applied(std::string_view text, const std::string& group, leadership::Position floor) {
+bool Reads::alerts_loss(Instant now) const {
+    const std::lock_guard lock(mutex_);
+    return now < loss_alert_until_;
+}
+
+void Reads::on_applied(std::string_view text, const std::string& group, leadership::Position floor,
+                       ResponseTo request) {
     const std::optional<leadership::Position> applied =
         text.empty() ? leadership::Position{} : leadership::parse_position(text);
     if (!applied) {
@@ -24,20 +34,24 @@ void Reads::on_applied(std::string_view text, const std::string& group, leadersh
         return;
     }
     const std::lock_guard lock(mutex_);
+    const Instant now = uv::read_boot_clock();
     // The second comparison excludes the floor of an earlier term.
     if (!lost_writes_ && is_behind(*applied, floor) && is_behind(*applied, reported_.highest)) {
-        reported_.fell_to = applied;
-        lost_writes_ = true;
+        if (request == ResponseTo::kWrite || now >= loss_alert_until_) {
+            reported_.fell_to = applied;
+            lost_writes_ = true;
+        }
+        loss_alert_until_ = now + kLossAlertTime;
     }
     if (text.empty()) return;
     has_floor_ = has_led_;
-    freshness_.on_applied(*applied, uv::read_boot_clock());
+    freshness_.on_applied(*applied, now);
     reported_.latest = *applied;
     if (!lost_writes_) reported_.highest = std::max(reported_.highest, *applied);
 }
 
 void Reads::on_checked(std::string_view text, const std::string& group, leadership::Position floor) {
-    on_applied(text, group, floor);
+    on_applied(text, group, floor, ResponseTo::kRead);
     if (!leadership::parse_position(text)) return;
     const std::lock_guard lock(mutex_);
     reported_.in_checks = true;

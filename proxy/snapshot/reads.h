@@ -5,6 +5,7 @@
 #pragma once
 
 #include <atomic>
+#include <cstdint>
 #include <mutex>
 #include <optional>
 #include <string_view>
@@ -30,10 +31,17 @@ class Reads {
     // True from a response below its floor() until the next term. No request is admitted or acknowledged
     // then.
     bool lost_writes() const { return lost_writes_; }
+    // True for an hour after a response below its floor(). In that time a further fall in a health check or
+    // a read only renews the alert: an application that caches its position would otherwise lose each term.
+    // A fall in a write always ends the term, because a write on top of old data must not be acknowledged.
+    bool alerts_loss(Instant now) const;
+
+    enum class ResponseTo : std::uint8_t { kRead, kWrite };
 
     // Takes the Outrider-Applied field of each application response, with floor() from before the request. An
     // empty text means no write at all. The first malformed value is logged with `group`.
-    void on_applied(std::string_view text, const std::string& group, leadership::Position floor);
+    void on_applied(std::string_view text, const std::string& group, leadership::Position floor,
+                    ResponseTo request);
     // Does the same for the response to a health check.
     void on_checked(std::string_view text, const std::string& group, leadership::Position floor = {});
     void on_leader(leadership::Position last, Instant sent_at);
@@ -60,6 +68,7 @@ class Reads {
     std::atomic<bool> lost_writes_{false};
     mutable std::mutex mutex_;
     bool has_led_ = false;
+    Instant loss_alert_until_{};
     leadership::Freshness freshness_;
     leadership::ReportedPositions reported_;
     std::optional<Polled> polled_;
