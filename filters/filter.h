@@ -33,10 +33,13 @@ using FilterSet = std::uint32_t;
 constexpr FilterSet kAllFilters = ~FilterSet{0};
 
 struct IdempotencyKey {
-    idempotency::Digest digest;  // see idempotency::sender_key_digest()
-    idempotency::Digest shared;  // see idempotency::operation_digest()
-    std::string_view text;       // see KeyLabel::key
-    bool from_content = false;   // the request is its key
+    idempotency::Digest digest;    // see idempotency::sender_key_digest()
+    idempotency::Digest shared;    // see idempotency::operation_digest()
+    std::string_view text;         // see KeyLabel::key
+    bool from_content = false;     // the request is its key
+    idempotency::Digest person{};  // with from_content
+    // An equal request's response has changed a named cookie, and this request must not get that response.
+    bool cookie_changed = false;
 };
 
 // The part of a context that the call of a batch takes over from one of its requests.

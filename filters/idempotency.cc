@@ -12,6 +12,7 @@
 #include "base/json/body_values.h"
 #include "config/text/syntax.h"
 #include "filters/content.h"
+#include "filters/content_copies.h"
 #include "filters/filter.h"
 #include "filters/idempotency/rules/key.h"
 #include "filters/request_identity.h"
@@ -122,7 +123,7 @@ FilterStatus refuse_missing_key(Context& c, std::string_view reason) {
 }
 
 FilterStatus accept_key(Context& c, const config::IdempotencySettings& settings, std::string_view key,
-                        bool from_content = false) {
+                        const std::optional<idempotency::Digest>& person = {}) {
     if (c.request->upgrade)
         return refuse_malformed_key(c,
                                     "An upgrade of the connection cannot be made under an idempotency key.");
@@ -134,19 +135,21 @@ FilterStatus accept_key(Context& c, const config::IdempotencySettings& settings,
     std::size_t room = sizeof(IdempotencyKey) + alignof(IdempotencyKey);
     void* place = c.arena->take(room);
     c.key = new (std::align(alignof(IdempotencyKey), sizeof(IdempotencyKey), place, room)) IdempotencyKey(
-        settings.webhook() || from_content ? delivery_key_of(c, settings, key) : key_of(c, settings, key));
-    c.key->from_content = from_content;
+        settings.webhook() || person ? delivery_key_of(c, settings, key) : key_of(c, settings, key));
+    c.key->from_content = person.has_value();
+    if (person) c.key->person = *person;
     return Continue{};
 }
 
 // Makes the request its own key. Like a delivery's key, that key shares no operation with any other key.
 FilterStatus read_content(Context& c, const config::IdempotencySettings& settings) {
     if (c.request->method_text() != "POST") return Continue{};
+    const std::optional<idempotency::Digest> person = person_digest(c, settings);
     // A gRPC stream or a tunnel may never end. The filter layer sets the outcome if the body does not fit.
-    if (c.grpc || c.request->upgrade || !person_of(c, settings)) c.key_outcome = KeyOutcome::kUnprotected;
+    if (c.grpc || c.request->upgrade || !person) c.key_outcome = KeyOutcome::kUnprotected;
     if (c.key_outcome == KeyOutcome::kUnprotected) return Continue{};
     if (c.body == nullptr) return NeedBody{};
-    return accept_key(c, settings, content_digest(c, *c.body).hex(), true);
+    return accept_key(c, settings, person->hex() + content_digest(c, *c.body).hex(), person);
 }
 
 FilterStatus read_key_field(Context& c, const config::IdempotencySettings& settings) {

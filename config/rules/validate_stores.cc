@@ -233,7 +233,12 @@ void check_stores(const Settings& settings, Diagnostics& diagnostics) {
         if (route.idempotency->content() && route.match.path.empty() && route.match.path_prefix.size() <= 1) {
             diagnostics.error(path + ".idempotency.mode",
                               "\"content\" is only right where two equal requests mean one; give the route a "
-                              "match.path, or a match.path_prefix other than \"/\"");
+                              "match.path, such as \"/orders/{id}/pay\"");
+        } else if (route.idempotency->content() && route.match.path.empty()) {
+            diagnostics.warning(
+                path + ".idempotency.mode",
+                "\"content\" with match.path_prefix also merges intended repeats at each path below that "
+                "prefix; name the whole path in match.path, such as \"/orders/{id}/pay\"");
         }
         if (const StoreSettings* store = find_store(settings, route.idempotency->store)) {
             check_response_fits(*route.idempotency, *store, path + ".idempotency.max_response", diagnostics);

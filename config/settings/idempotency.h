@@ -174,7 +174,8 @@ inline void describe(FieldVisitor& v, IdempotencySettings& s) {
     v.field(
         "on_store_error", s.on_store_error, kOnStoreErrors,
         {.doc = "When the store fails or is full: with `reject` requests get 503. With `forward` they are "
-                "executed **without protection**, so a retry may be executed again (a warning says so)."});
+                "executed **without protection**, so a retry may be executed again (a warning says so). "
+                "With `content`, a request without a key is always forwarded."});
     v.field("on_unknown", s.on_unknown, kOnUnknowns,
             {.shown = !s.webhook(),
              .doc = "When the outcome of the first request is unknown (a broken connection, a crash): with "

@@ -26,6 +26,7 @@
 #include "base/result.h"
 #include "base/time.h"
 #include "base/uv/loop.h"
+#include "filters/idempotency/missed_writes.h"
 #include "filters/idempotency/rules/key.h"
 #include "filters/idempotency/rules/rules.h"
 
@@ -70,6 +71,9 @@ class StoreClient {
     virtual void cancel_request(Claimant& claimant) = 0;
     // Reports the outcome of a Forward. The owner calls this once.
     virtual void settle(Claimant& claimant, const Digest& key, const Owner& owner, Report report) = 0;
+    // Reports a write of a person that claims none of that person's keys (rules/rules.h). The store writes
+    // only if the person has a live key. Returns false if the store is down; otherwise `done` runs later.
+    virtual bool overtake(const Digest& person, std::function<void(bool recorded)> done) = 0;
     // Cancels all outstanding callbacks. Call it before the loop ends; the client does nothing afterwards.
     virtual void close() = 0;
 };
@@ -186,6 +190,8 @@ class Store {
                          std::function<void(Result<Resolved>)> done) = 0;
     // Does a bounded amount of work, so that a timer may call it.
     virtual void status(std::function<void(StoreStatus)> done) = 0;
+
+    MissedWrites missed_writes;
 };
 
 }  // namespace outrider::idempotency

@@ -1,19 +1,25 @@
 """`mode = "content"`: a POST without a key is its own key. What depends on the store runs with each kind."""
 import contextlib
+import signal
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from harness.keyed import (ALL_KINDS, KeyedSubject, StoreKind, assert_replay, fresh_key, keyed_body, post,
-                           posted, problem_of, sidecar_with, waiting)
+from harness import clock
+from harness.exposition import scrape
+from harness.keyed import (ALL_KINDS, SHARED, KeyedSubject, StoreKind, assert_replay, fresh_key, keyed_body,
+                           post, posted, problem_of, sidecar_with, store_page, wait_for_store, waiting)
 from harness.ledger_group import Group
 from harness.resilience import GENEROUS_RETRY, Gate, Turns, closes, echo, endpoints, heads, status
-from harness.sidecar import wait_until
+from harness.sidecar import route, wait_until
 from harness.wire import RawClient
 
 WINDOW = 100
 CONTENT = {"mode": "content", "cookies": ["session"], "window": f"{WINDOW}s"}
 PAY = {"path": "/pay"}
 ORDERS = status(303, b"", [(b"Location", b"/orders/1"), (b"Set-Cookie", b"a=1"), (b"Set-Cookie", b"b=2")])
+NEW_SESSION = status(303, b"", [(b"Set-Cookie", b"session=mine; HttpOnly")])
+REST = route("rest", cluster="app")
 
 every_store = pytest.mark.parametrize("subject", ALL_KINDS, indirect=True)
 any_store = pytest.mark.parametrize("subject", ["memory"], indirect=True)
@@ -21,7 +27,8 @@ any_store = pytest.mark.parametrize("subject", ["memory"], indirect=True)
 
 class Subject(KeyedSubject):
     def serve(self, port, idempotency=None, **keys):
-        return super().serve(port, idempotency={**CONTENT, **(idempotency or {})}, match=PAY, **keys)
+        return super().serve(port, idempotency={**CONTENT, **(idempotency or {})}, match=PAY, more=REST,
+                             **keys)
 
 
 @pytest.fixture(scope="module")
@@ -44,6 +51,170 @@ def subject(request, subjects):
 
 def person():
     return [("Cookie", f"consent=yes; session={fresh_key()}")]
+
+
+def executed(response):
+    assert response.status == 303, response
+    assert not response.all("outrider-recipient")
+    return response.one("idempotent-replayed") is None
+
+
+def at(address):
+    return [("X-Forwarded-For", f"192.0.2.{address}")]
+
+
+@every_store
+def test_an_equal_request_after_another_write_is_executed(subject):
+    with endpoints(ORDERS) as (app,):
+        sidecar, alice = subject.serve(app.port, {"max_request": "1KiB"}), person()
+        assert executed(post(sidecar, fields=alice))
+        for other in [{"body": b"amount=2"}, {"target": "/other"}, {"method": "DELETE"}, {"key": fresh_key()},
+                      {"body": b"x" * 2000}]:
+            assert executed(post(sidecar, fields=alice, **other))
+            assert executed(post(sidecar, fields=alice)), other
+
+
+@every_store
+def test_reads_and_the_writes_of_other_people_overtake_nothing(subject):
+    with endpoints(ORDERS) as (app,):
+        sidecar, alice = subject.serve(app.port), person()
+        for body in b"a", b"b", b"a":
+            assert executed(post(sidecar, body=body, fields=alice))
+        sidecar.get("/other", fields=alice)
+        post(sidecar, fields=person())
+        post(sidecar, target="/other", fields=person())
+        assert not executed(post(sidecar, body=b"a", fields=alice))
+
+
+@every_store
+@pytest.mark.parametrize("other", [{"target": "/other"}, {"body": b"amount=2"}], ids=["other", "same"])
+def test_an_overtaken_write_has_copies_only_while_it_is_in_flight(subject, other):
+    gate = Gate(ORDERS)
+    with endpoints(Turns(gate, ORDERS)) as (app,):
+        sidecar, alice = subject.serve(app.port), person()
+        with posted(sidecar, fields=alice) as first:
+            wait_until(lambda: gate.waiting == 1)
+            assert executed(post(sidecar, fields=alice, **other))
+            with posted(sidecar, fields=alice) as copy:
+                wait_until(lambda: waiting(sidecar) == 1)
+                gate.open()
+                assert_replay(copy.response(), first.response())
+        assert executed(post(sidecar, fields=alice))
+
+
+@every_store
+def test_concurrent_writes_of_one_person_are_all_executed_and_protected(subject):
+    def alternate(thread):
+        return all(executed(post(sidecar, body=b"%d %d" % (thread, i % 2), fields=alice)) for i in range(6))
+
+    with endpoints(ORDERS) as (app,), ThreadPoolExecutor(4) as threads:
+        sidecar, alice = subject.serve(app.port), person()
+        assert all(threads.map(alternate, range(4)))
+        subject.wait_for_outcomes(first=24)
+
+
+@pytest.mark.parametrize("subject", SHARED, indirect=True)
+def test_a_write_at_one_replica_overtakes_at_the_other(subject):
+    with endpoints(ORDERS) as (app,):
+        one, alice = subject.serve(app.port), person()
+        with sidecar_with(subject.store, keyed_body(app.port, CONTENT, match=PAY) + REST) as two:
+            assert [executed(post(replica, fields=alice)) for replica in (one, two)] == [True, False]
+            # The write must not leave early because the machine is busy.
+            with clock.stopped():
+                post(two, target="/other", fields=alice)
+            assert [executed(post(replica, fields=alice)) for replica in (one, two)] == [True, False]
+
+
+@pytest.mark.parametrize("subject", ["postgres"], indirect=True)
+def test_postgres_writes_only_for_a_person_with_a_live_record(subject):
+    def writes():
+        (row,) = sql("SELECT outrider.overtake(%s), pg_current_xact_id_if_assigned() IS NOT NULL", newest)
+        return row[1]
+
+    sql = subject.store.postgres.sql
+    with endpoints(ORDERS) as (app,):
+        sidecar, alice = subject.serve(app.port), person()
+        post(sidecar, fields=alice)
+        ((newest,),) = sql("SELECT person FROM outrider.last_writes ORDER BY generation DESC LIMIT 1")
+        assert [writes(), writes()] == [True, False]
+        post(sidecar, fields=alice)
+        subject.store.pass_time(WINDOW + 1)
+        assert not writes()
+        subject.store.pass_time(3600)
+        sql("SELECT outrider.delete_expired(200)")
+        wait_until(lambda: not sql("SELECT FROM outrider.last_writes WHERE person = %s", newest))
+
+
+def test_a_failing_store_fails_no_request_without_a_key_and_loses_no_write():
+    with StoreKind("redis", operation_timeout="10s") as store, endpoints(ORDERS) as (app,):
+        with sidecar_with(store, keyed_body(app.port, CONTENT, match=PAY) + REST) as sidecar:
+            alice = person()
+            post(sidecar, fields=alice)
+            store.redis.signal(signal.SIGSTOP)
+            assert executed(post(sidecar, target="/other", fields=alice))
+            store.redis.kill()
+            assert executed(post(sidecar, fields=person()))
+            problem_of(post(sidecar, fresh_key(), fields=person()), 503, "store")
+            wait_until(lambda: scrape(sidecar).sum("outrider_idempotency_requests_total",
+                                                   outcome="unprotected") == 1)
+            store.redis.start()
+            wait_for_store(sidecar)
+            wait_until(lambda: store.redis.ask("KEYS", "*}p:*") == b"*0")
+            assert executed(post(sidecar, fields=alice))
+
+
+@every_store
+def test_a_new_session_goes_only_to_a_waiting_copy_from_the_same_address(subject):
+    gate, second_gate = Gate(NEW_SESSION), Gate(NEW_SESSION)
+    with endpoints(Turns(gate, second_gate)) as (app,):
+        sidecar, guest = subject.serve(app.port), person()
+        with posted(sidecar, fields=guest + at(1)) as first:
+            wait_until(lambda: gate.waiting == 1)
+            with posted(sidecar, fields=guest + at(2)) as stranger:
+                wait_until(lambda: waiting(sidecar) == 1)
+                gate.open()
+                wait_until(lambda: second_gate.waiting == 1)
+                with posted(sidecar, fields=guest + at(2)) as copy:
+                    wait_until(lambda: waiting(sidecar) == 1)
+                    second_gate.open()
+                    responses = [one.response() for one in (first, stranger, copy)]
+        assert list(map(executed, responses)) == [True, True, False]
+        assert all(executed(post(sidecar, fields=guest + at(2))) for _ in range(2))
+
+
+@any_store
+@pytest.mark.parametrize("address", [1, 2])
+def test_a_new_session_whose_client_has_left_is_kept_for_that_address(subject, address):
+    gate = Gate(NEW_SESSION)
+    with endpoints(gate) as (app,):
+        sidecar, guest = subject.serve(app.port), person()
+        with posted(sidecar, fields=guest + at(1)) as first:
+            wait_until(lambda: gate.waiting == 1)
+            first.reset()
+        wait_until(lambda: scrape(sidecar).sum("outrider_http_downstream_connections") == 0)
+        gate.open()
+        wait_until(lambda: store_page(sidecar)["in_flight"] == 0)
+        assert executed(post(sidecar, fields=guest + at(address))) == (address == 2)
+        wait_until(lambda: executed(post(sidecar, fields=guest + at(address))))
+
+
+@any_store
+def test_a_cookie_that_is_only_renewed_is_replayed(subject):
+    with endpoints(NEW_SESSION) as (app,):
+        sidecar = subject.serve(app.port)
+        responses = [post(sidecar, fields=[("Cookie", "session=mine"), *at(address)]) for address in (1, 2)]
+        assert list(map(executed, responses)) == [True, False]
+
+
+@any_store
+def test_a_response_that_is_not_stored_gives_a_browser_a_page_unless_it_began_a_session(subject):
+    with endpoints(Turns(NEW_SESSION, ORDERS)) as (app,):
+        sidecar = subject.serve(app.port, {"max_response": "1B"})
+        browser = person() + [("Accept", "text/html,*/*;q=0.8")]
+        assert all(executed(post(sidecar, fields=browser)) for _ in range(2))
+        page = post(sidecar, fields=browser)
+        assert (page.status, page.one("content-type")) == (409, b"text/html; charset=utf-8")
+        assert b"Already sent" in page.body and b"key" not in page.body
 
 
 @every_store

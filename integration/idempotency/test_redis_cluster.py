@@ -8,11 +8,11 @@ import threading
 import pytest
 
 from harness.clock import DEADLINE
-from harness.keyed import assert_replay, keys_command, listed, look, problem_of, store_page
+from harness.keyed import assert_replay, keyed_body, keys_command, listed, look, post, problem_of, store_page
 from harness.pki import ROOT
 from harness.redis_servers import Cluster, Payers, bookings, installed, pay, sidecar_for, slot_of, tag_of
 from harness.resilience import closes, endpoints, heads, status
-from harness.sidecar import app, wait_until
+from harness.sidecar import Sidecar, app, route, wait_until
 
 RECIPE = pathlib.Path(__file__).parents[2] / "docs/recipes/idempotency-redis.md"
 KEYS = [f"order-{number}" for number in range(30)]
@@ -188,3 +188,20 @@ def test_a_cluster_with_a_live_key_of_0_3_is_refused_until_that_key_is_gone(prog
             wait_until(lambda: store_page(sidecar)["ok"], what="the conversion")
             assert pay(sidecar, "new").status == 200
             assert nodes.owner.ask("TYPE", "outrider:{keys}:generation") == "hash"
+
+
+@pytest.mark.slow
+def test_content_mode_keeps_a_person_in_one_slot(program):
+    permissions = re.search(">PASSWORD (.*)", RECIPE.read_text())[1]
+    with Cluster(3, program=program, lines=[f"user ada on >pw {permissions}"]) as nodes, \
+            endpoints(status(201)) as (orders,):
+        content = {"mode": "content", "cookies": ["s"], "window": "1h"}
+        body = (keyed_body(orders.port, content, match={"path": "/pay"}) + route("rest", cluster="app")
+                + f'[store.keys]\nurl = "redis://ada:pw@{nodes.owner.address}"\naccept_loss = true\n')
+        with Sidecar(body, workers=1) as sidecar:
+            wait_until(lambda: all(post(sidecar, key).status == 201 for key in KEYS), DEADLINE, "all masters")
+            for name in KEYS:
+                responses = [post(sidecar, target=target, fields=[("Cookie", f"s={name}")])
+                             for target in ("/pay", "/pay", "/other", "/pay")]
+                assert [one.one("idempotent-replayed") for one in responses] == [None, b"true", None, None]
+            assert all(node.ask("KEYS", "*}p:*") for node in nodes.masters)

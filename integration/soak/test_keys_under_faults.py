@@ -291,8 +291,10 @@ class World(contextlib.ExitStack):
         for one in self.operations:
             for earlier, later in itertools.pairwise(self.booked.get(one.key, [])):
                 # Only a delivery whose success was not stored is executed again, after its attempt_end.
-                # Content mode frees its key at once after a failure.
-                assert one.mode == "content" or (one.mode == "webhook" and later - earlier > GRACE / 2), one
+                # Content mode frees its key after a failure, and after its person's next write.
+                if one.mode == "content":
+                    continue
+                assert one.mode == "webhook" and later - earlier > GRACE / 2, one
                 assert later < self.replayed.get(one.key, float("inf")), one
 
 

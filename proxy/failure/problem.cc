@@ -331,6 +331,12 @@ std::string problem_json(const ProblemDocument& document) {
     return out;
 }
 
+std::string refused_copy_html(std::string_view detail) {
+    return "<!doctype html>\n<html lang=en>\n<meta name=viewport content=\"width=device-width\">\n"
+           "<title>Already sent</title>\n<h1>Already sent</h1>\n<p>" +
+           std::string(detail) + "</p>\n";
+}
+
 namespace {
 
 // sf-string (RFC 8941 section 3.3.3): printable ASCII, quotes and backslashes escaped.

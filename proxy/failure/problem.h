@@ -138,6 +138,9 @@ struct ProblemDocument {
 };
 std::string problem_json(const ProblemDocument& document);
 
+// Returns the page that a browser gets for a refused copy. `detail` must have no markup.
+std::string refused_copy_html(std::string_view detail);
+
 // "node; error=token; details=\"…\"" with the node as a token or a quoted string (RFC 9209 section 2).
 std::string proxy_status(std::string_view node, std::string_view error, std::string_view details);
 

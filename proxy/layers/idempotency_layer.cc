@@ -10,6 +10,7 @@
 #include "base/log_throttle.h"
 #include "base/overloaded.h"
 #include "base/path_pattern.h"
+#include "filters/content_copies.h"
 #include "filters/idempotency/rules/not_executed.h"
 #include "filters/request_identity.h"
 #include "proxy/layers/relay.h"
@@ -92,6 +93,14 @@ std::string done_detail(std::uint16_t status) {
                     : "completed with status " + std::to_string(status) +
                           "; its response was not stored: it was too large, or the store had no room for it";
     return "The first request with this key " + what + ". Look the operation up; do not use a new key.";
+}
+
+// The sender of a copy knows nothing of keys.
+const char* refused_copy_detail(Failure failure) {
+    if (failure == Failure::kKeyDone)
+        return "This request was already sent and carried out, but its result cannot be shown again.";
+    return "This request was already sent, and may still be carried out. Wait a moment, and check the result "
+           "before you send the request again.";
 }
 
 // True if the next sidecar has responded in place of an attempt that may still go on. That sidecar guards the
@@ -199,6 +208,19 @@ class IdempotencyLayer::IdempotentRequest final : public Relay,
     void refuse(KeyOutcome outcome, Failure failure, std::string detail = {},
                 std::optional<Duration> retry_after = {});
     void fail_sink(const Failed& failed) { take_sink().on_failed(failed); }
+    void forward_unprotected();
+
+    // Requests that are their own key.
+    bool changes_cookie(const http::ResponseHead& head) const {
+        return request_->context.key->from_content &&
+               filters::changes_cookie(request_->context, settings().cookies, head);
+    }
+    bool client_left() const { return !has_sink() || request_->client || request_->client_ended; }
+    void overtake_own_person() {
+        store().overtake(request_->context.key->person, [](bool) {});
+    }
+    void execute_copy();
+    std::shared_ptr<const idempotency::StoredResponse> response_to_store() const;
 
     // The owner's response.
     void on_progress(Progress) override {}
@@ -250,6 +272,7 @@ class IdempotencyLayer::IdempotentRequest final : public Relay,
     std::shared_ptr<const idempotency::StoredResponse> record_;  // head and body, once complete
     // True if the response exceeds max_response or the budget, so that it is not recorded.
     bool too_large_ = false;
+    bool changes_cookie_ = false;
     // True once the head is passed on. The body follows as it comes, except for the last byte of a known
     // length.
     bool streaming_ = false;
@@ -275,7 +298,7 @@ void IdempotencyLayer::IdempotentRequest::claim() {
     const filters::IdempotencyKey& key = *request_->context.key;
     const idempotency::Digest fingerprint =
         fingerprint_of(request_->context, spelling_, identity.range_key, request_->body.text());
-    const idempotency::KeyedRequest keyed{
+    idempotency::KeyedRequest keyed{
         key.digest,
         fingerprint,
         idempotency::operation_digest(key.shared, fingerprint, identity.partition_key),
@@ -286,7 +309,21 @@ void IdempotencyLayer::IdempotentRequest::claim() {
                   request_->context.request_id);
     }
     const RouteIdempotency& route = *request_->route->idempotency;
-    store().arrive(*this, keyed, key.from_content ? route.content_policy : route.policy, now());
+    if (!key.from_content) return store().arrive(*this, keyed, route.policy, now());
+    keyed.person = key.person;
+    keyed.label.key = key.person.hex();
+    idempotency::IdempotencyPolicy policy = route.content_policy;
+    policy.stale_after =
+        key.cookie_changed ? Duration(0) : route.store->missed_writes.time_since(key.person, now());
+    store().arrive(*this, keyed, policy, now());
+}
+
+// The stored response may be another guest's. This request replaces it, and so can have copies of its own. It
+// tries that only once, because many guests would otherwise be served one after the other.
+void IdempotencyLayer::IdempotentRequest::execute_copy() {
+    if (request_->context.key->cookie_changed) return forward_unprotected();
+    request_->context.key->cookie_changed = true;
+    claim();
 }
 
 void IdempotencyLayer::IdempotentRequest::on_body_refused(bool too_large) {
@@ -358,6 +395,11 @@ void IdempotencyLayer::IdempotentRequest::replay_response(const idempotency::Rep
         on_conflict({idempotency::ConflictReason::kDoneNotReplayable, replay.status});
         return;
     }
+    if (changes_cookie(kept.head())) {
+        if (!filters::take_recipient(request_->context, kept.head(), waited)) return execute_copy();
+        // This guest now has the new cookie, so a later request with the old cookie is no copy.
+        if (!client_left()) overtake_own_person();
+    }
     request_->context.key_outcome = waited ? KeyOutcome::kWaited : KeyOutcome::kReplayed;
     request_->context.flags.set(filters::Flag::kIR);
     request_->context.response_fields.add("Idempotent-Replayed", "true");
@@ -403,15 +445,23 @@ void IdempotencyLayer::IdempotentRequest::on_unknown(const idempotency::OutcomeU
     refuse(KeyOutcome::kUnknown, aborted ? Failure::kKeyUnknownAborted : Failure::kKeyUnknownLost);
 }
 
-// on_store_error decides whether the request is refused, or is forwarded without protection.
+// on_store_error decides whether a client's key is refused, or is forwarded without protection.
 void IdempotencyLayer::IdempotentRequest::without_store(Failure failure,
                                                         std::optional<Duration> retry_after) {
-    if (settings().on_store_error == config::OnStoreError::kReject) {
+    if (request_->context.key->from_content) {
+        // The failed claim has overtaken nothing.
+        request_->route->idempotency->store->missed_writes.add(request_->context.key->person, now());
+        overtake_own_person();
+    } else if (settings().on_store_error == config::OnStoreError::kReject) {
         refuse(KeyOutcome::kStoreError, failure, {}, retry_after);
         return;
     }
-    request_->context.key_outcome = KeyOutcome::kUnprotected;
     request_->context.flags.set(filters::Flag::kIS);
+    forward_unprotected();
+}
+
+void IdempotencyLayer::IdempotentRequest::forward_unprotected() {
+    request_->context.key_outcome = KeyOutcome::kUnprotected;
     inner_ = layer_.next_->handle(request_, sink());
     inner_->start();
 }
@@ -420,6 +470,8 @@ void IdempotencyLayer::IdempotentRequest::refuse(KeyOutcome outcome, Failure fai
                                                  std::optional<Duration> retry_after) {
     stage_ = Stage::kDone;
     request_->context.key_outcome = outcome;
+    if (request_->context.key->from_content && filters::is_stopped_repeat(outcome))
+        detail = refused_copy_detail(failure);
     fail_sink({failure, std::move(detail), retry_after, false});
 }
 
@@ -427,6 +479,7 @@ void IdempotencyLayer::IdempotentRequest::refuse(KeyOutcome outcome, Failure fai
 
 void IdempotencyLayer::IdempotentRequest::on_head(http::ResponseHead& head) {
     status_ = head.status;
+    changes_cookie_ = changes_cookie(head);
     if (request_->context.grpc) code_ = grpc::code_of(head);
     // A body that stalls, breaks off or is not read must not hold a key that will not store it.
     if (in_flight_upstream(*request_, head)) {
@@ -544,6 +597,14 @@ void IdempotencyLayer::IdempotentRequest::on_failed(const Failed& failed) {
 
 // ---- the report -------------------------------------------------------------------------------------------
 
+std::shared_ptr<const idempotency::StoredResponse> IdempotencyLayer::IdempotentRequest::response_to_store()
+    const {
+    if (!changes_cookie_) return record_;
+    auto addressed = std::make_shared<idempotency::StoredResponse>(*record_);
+    addressed->headers += filters::recipient_line(request_->context, client_left());
+    return addressed;
+}
+
 // Returns the report for a complete response whose head has not decided it.
 idempotency::Report IdempotencyLayer::IdempotentRequest::report_at_end() const {
     // The code of a gRPC call may have come in the trailers.
@@ -556,12 +617,14 @@ idempotency::Report IdempotencyLayer::IdempotentRequest::report_at_end() const {
     // With a fence, the store would take a failed gRPC call's 200 for a success. After a release the
     // application's mark decides.
     if (!request_->claim.empty() && counted != status_ && !rejected) return idempotency::Released{};
+    // A key without its response names no recipient, and would refuse other guests.
+    if (changes_cookie_ && too_large_) return idempotency::Released{};
     idempotency::Completion completion;
     if (settings().webhook()) {
         completion.response = status_only(status_);
     } else if (!too_large_) {
         completion.response = request_->route->idempotency->codec.encode(
-            request_->context.key->digest, static_cast<std::uint16_t>(status_), record_);
+            request_->context.key->digest, static_cast<std::uint16_t>(status_), response_to_store());
     }
     // A replay needs the status of the head. Otherwise report the HTTP status that the gRPC code maps to.
     completion.status = static_cast<std::uint16_t>(completion.response ? status_ : counted);
@@ -582,7 +645,7 @@ void IdempotencyLayer::IdempotentRequest::report(idempotency::Report result) {
     // keys.
     if (request_->context.key->from_content && std::holds_alternative<idempotency::Aborted>(result)) {
         result = idempotency::Released{};
-        if (status_ >= 200 && status_ < 400)
+        if (status_ >= 200 && status_ < 400 && !changes_cookie_)
             result = idempotency::Completed{{static_cast<std::uint16_t>(status_), nullptr}};
     }
     store().settle(*this, request_->context.key->digest, owner_, std::move(result));

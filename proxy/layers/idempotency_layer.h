@@ -18,6 +18,9 @@
 //
 // If the first request times out after it was sent, its client gets the error, and the request is late: the
 // key stays in flight, and the attempt goes on until attempt_end. Its response is recorded for the retry.
+//
+// A request that is its own key is executed when in doubt: if the store fails, or if the stored response may
+// be another guest's (filters/content_copies.h).
 #pragma once
 
 #include "filters/idempotency/store.h"

@@ -341,16 +341,19 @@ void Exchange::respond_with_problem(const Problem& problem, const Failed& failed
     std::string digest;
     std::string link;
     filters::Additions& fields = context().response_fields;
-    if (!problem.type.empty()) {  // link the idempotency policy
+    const bool as_page =
+        context().key != nullptr && context().key->from_content && problem.status == 409 &&
+        request_->head().value_of(http::FieldId::kAccept).find("text/html") != std::string_view::npos;
+    if (!problem.type.empty() && !as_page) {  // link the idempotency policy
         const std::string& url = context().keys()->policy_url;
         document.policy = url.empty() ? std::string_view("urn:outrider:docs:idempotency") : url;
         link = "<" + std::string(document.policy) + ">; rel=\"describedby\"; type=\"text/html\"";
         fields.add("Link", link);
         if (context().key) document.key = digest = context().key->digest.hex();
     }
-    const std::string body = problem_json(document);
+    const std::string body = as_page ? refused_copy_html(detail) : problem_json(document);
     const std::string via = proxy_status(context().node->name, problem.proxy_status, detail);
-    fields.add("Content-Type", "application/problem+json");
+    fields.add("Content-Type", as_page ? "text/html; charset=utf-8" : "application/problem+json");
     fields.add("Proxy-Status", via);
     const auto seconds =
         static_cast<std::int64_t>(std::ceil(seconds_of(failed.retry_after.value_or(Duration(0)))));

@@ -117,7 +117,6 @@ class Exchange final : public http::RequestHandler,
         Progress progress = Progress::kSending;
         Instant sent_at{};
         bool filters_passed = false;
-        bool client_ended = false;  // it sent a FIN
         bool client_gone = false;
         bool response_discarded = false;  // while detached
         bool keeps_receiving = false;     // after the response's head

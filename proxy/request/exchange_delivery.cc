@@ -17,7 +17,7 @@ constexpr Duration kUpstreamGrace = std::chrono::seconds(1);
 
 void Exchange::on_client_ended() {
     if (request_->listener->settings->half_close) return;
-    delivery_.client_ended = true;
+    request_->client_ended = true;
     schedule_drop();
 }
 
@@ -27,7 +27,7 @@ void Exchange::on_progress(Progress progress) {
     if (progress == std::exchange(delivery_.progress, progress)) return;
     if (progress == Progress::kSent) delivery_.sent_at = worker_.loop().now();
     if (progress == Progress::kWaiting && !delivery_.response_discarded) arm_timeout();
-    if (delivery_.client_ended || detached()) schedule_drop();
+    if (request_->client_ended || detached()) schedule_drop();
 }
 
 // Returns Instant::max() if the request continues for now.

@@ -213,6 +213,7 @@ struct RequestClient {
     bool is_poll = false;
     bool from_sidecar = false;  // it named this service
     bool observed = false;      // see Request::begin_observation()
+    bool client_ended = false;  // it sent a FIN
     bool got_continue = false;  // the status 100
     Instant last_received{};    // the client's latest bytes
     // Runs from `last_received` until the client gets the head of its response.

@@ -218,7 +218,8 @@ std::shared_ptr<const RouteIdempotency> route_idempotency(const config::RouteSet
     out->store = parts.store(route.idempotency->store);
     const auto store = std::ranges::find(stores, route.idempotency->store, &config::StoreSettings::name);
     require(store != stores.end(), "a route's store is in the settings");
-    out->codec = {.compress = config::is_shared(store->kind), .secrets = store->encryption_keys};
+    out->store_is_shared = config::is_shared(store->kind);
+    out->codec = {.compress = out->store_is_shared, .secrets = store->encryption_keys};
     auto& requests = parts.registry.counter(
         "idempotency_requests_total", "Requests with an idempotency key, or without one that was expected.",
         {"route", "outcome"});
@@ -473,6 +474,22 @@ PathHandling path_handling(const Snapshot& snapshot, const ListenerEntry& listen
     return depends ? PathHandling::kUnambiguous : PathHandling::kUnchanged;
 }
 
+void list_content_routes(ListenerEntry& listener) {
+    for (std::size_t i = 0; i < listener.routes.size(); ++i) {
+        const auto& keys = listener.routes[i].settings->idempotency;
+        if (!keys || !keys->content()) continue;
+        const auto keeps_same_people = [&](std::size_t listed) {
+            const config::IdempotencySettings& other = *listener.routes[listed].settings->idempotency;
+            return other.store == keys->store && other.key_namespace == keys->key_namespace &&
+                   other.cookies == keys->cookies && other.scope == keys->scope;
+        };
+        if (std::ranges::none_of(listener.content_routes, keeps_same_people))
+            listener.content_routes.push_back(i);
+    }
+    for (RouteEntry& route : listener.routes)
+        route.overtakes = !listener.content_routes.empty();
+}
+
 std::shared_ptr<RecentWarning> dropped_forwarding(const config::ListenerSettings& listener,
                                                   const Snapshot* previous) {
     const ListenerEntry* const had = previous != nullptr ? previous->listener(listener.name) : nullptr;
@@ -546,6 +563,7 @@ std::shared_ptr<const Snapshot> build_snapshot(config::Settings settings, std::u
         index_routes(entry);
         entry.dropped_forwarding = dropped_forwarding(listener, parts.previous);
         add_forwarding_routes(*snapshot, entry, parts);
+        list_content_routes(entry);
         entry.unrouted_outcomes =
             snapshot->outcomes->at({listener.name, std::string(OutcomeTable::kNoRoute)}, workers);
         for (RouteEntry& route : entry.routes)

@@ -102,6 +102,7 @@ struct RouteIdempotency {
     idempotency::IdempotencyPolicy policy;
     idempotency::IdempotencyPolicy content_policy;  // see IdempotencyKey::from_content
     std::shared_ptr<idempotency::Store> store;
+    bool store_is_shared = false;
     idempotency::ResponseCodec codec;
     std::vector<std::array<Counter*, filters::kKeyOutcomes.size()>> metrics;  // per worker, by outcome
     std::vector<Counter*> late_responses;                                     // per worker
@@ -155,6 +156,7 @@ struct RouteEntry {
     std::vector<std::shared_ptr<LeaderState>> leader_states;
     // A forwarding route, ROUTE@leader, counts and logs the forwarded requests of ROUTE. It matches nothing.
     bool forwards = false;
+    bool overtakes = false;                          // its listener has content_routes
     const RouteEntry* to_leader = nullptr;           // a guarded route's forwarding route
     const config::Selector* partition_by = nullptr;  // null without partitions
     std::vector<GuardMetrics> guard;                 // per worker, with a guard
@@ -176,6 +178,8 @@ struct ListenerEntry {
     // If a route matches "/c%2B%2B", even a plain path such as "/c++" has a second reading.
     bool matches_escapes = false;
     bool batches = false;  // a route has [route.batch]
+    // These index the `routes` in content mode. Of those that keep the same people, only the first is listed.
+    std::vector<std::size_t> content_routes;
     // It is kept over reloads that change neither trust_forwarded nor pass_forwarded.
     std::shared_ptr<RecentWarning> dropped_forwarding;
     std::shared_ptr<const http::ServerLimits> limits;

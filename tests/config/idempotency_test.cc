@@ -183,10 +183,11 @@ std::string content_route_with(std::string_view lines) {
 
 TEST(ConfigIdempotency, ContentModeNeedsAPath) {
     const char* const refused = "is only right where two equal requests mean one";
-    check(content_route_with, {{R"(match = { path = "/" })", ""},
-                               {R"(match = { path_prefix = "/orders" })", ""},
-                               {R"(match = { path_prefix = "/" })", refused},
-                               {R"(match = { host = "shop.example" })", refused}});
+    check(content_route_with,
+          {{R"(match = { path = "/" })", ""},
+           {R"(match = { path_prefix = "/orders" })", "name the whole path in match.path"},
+           {R"(match = { path_prefix = "/" })", refused},
+           {R"(match = { host = "shop.example" })", refused}});
 }
 
 TEST(ConfigIdempotency, TheShortWindowOfContentModeSparesTheKeysOfClients) {

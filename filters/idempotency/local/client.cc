@@ -41,6 +41,14 @@ void LocalClient::settle(Claimant& claimant, const Digest& key, const Owner& own
     commands_.push_back({ticket, SettleCommand{key, owner, std::move(report)}});
 }
 
+bool LocalClient::overtake(const Digest& person, std::function<void(bool recorded)> done) {
+    if (end_->client == nullptr || overtakes_.size() >= store_.commands_max_) return false;
+    overtakes_.push_back(std::move(done));
+    loop_.add_turn_end(*this);
+    commands_.push_back({.ticket = {.client = end_->id}, .what = OvertakeCommand{.person = person}});
+    return true;
+}
+
 void LocalClient::close() {
     if (end_->client == nullptr) return;
     end_->client = nullptr;
@@ -92,6 +100,12 @@ void LocalClient::deliver(const std::vector<Reply>& replies) {
     const Instant now = loop_.now();
     for (const Reply& reply : replies) {
         if (end->client == nullptr) return;
+        if (std::holds_alternative<OvertakenReply>(reply.what)) {
+            const std::function<void(bool)> done = std::move(overtakes_.front());
+            overtakes_.pop_front();
+            done(true);
+            continue;
+        }
         Slot& slot = slots_[reply.ticket.slot];
         if (metrics_.seconds != nullptr) metrics_.seconds->observe(now - slot.sent_at - reply.parked);
         Claimant& claimant = free_slot(slot);

@@ -4,6 +4,7 @@
 #include <cstddef>
 #include <cstdint>
 #include <deque>
+#include <functional>
 #include <memory>
 #include <vector>
 
@@ -25,6 +26,7 @@ class LocalClient final : public StoreClient, private uv::TurnEnd {
                 Instant arrived) override;
     void cancel_request(Claimant& claimant) override;
     void settle(Claimant& claimant, const Digest& key, const Owner& owner, Report report) override;
+    bool overtake(const Digest& person, std::function<void(bool recorded)> done) override;
     void close() override;
 
   private:
@@ -51,8 +53,9 @@ class LocalClient final : public StoreClient, private uv::TurnEnd {
     std::deque<Slot> slots_;
     std::vector<std::uint32_t> free_;
     std::size_t outstanding_ = 0;
-    std::vector<Command> commands_;  // of this turn
-    std::vector<Reply> refused_;     // posted to our own loop
+    std::deque<std::function<void(bool)>> overtakes_;  // awaiting replies
+    std::vector<Command> commands_;                    // of this turn
+    std::vector<Reply> refused_;                       // posted to our own loop
 };
 
 }  // namespace outrider::idempotency

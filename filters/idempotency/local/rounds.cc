@@ -87,6 +87,10 @@ void LocalRounds::apply(Command command) {
     std::visit(Overloaded{[&](ClaimCommand& q) { apply_claim(ticket, std::move(q), std::nullopt); },
                           [&](CancelCommand&) { cancel_request(ticket); },
                           [&](SettleCommand& q) { apply_settle(ticket, std::move(q)); },
+                          [&](OvertakeCommand& q) {
+                              overtake(q.person, std::nullopt);
+                              replies_.push_back({.ticket = ticket, .what = OvertakenReply{}});
+                          },
                           [&](ClientGone&) { client_gone(ticket.client); }},
                command.what);
 }
@@ -96,6 +100,7 @@ void LocalRounds::apply(Command command) {
 void LocalRounds::apply_claim(Ticket ticket, ClaimCommand command, std::optional<Instant> parked_since) {
     // An owner and this store end together, so the owner is alive for its whole attempt.
     command.policy.lease = command.policy.attempt;
+    command.request.saw_in_flight = parked_since.has_value();
     Arrival arrival{std::move(command.request), command.token, command.arrived, now_};
     std::optional<ClaimResult> archived = archived_result(arrival, command.policy);
     if (archived) return reply(ticket, parked_since, std::move(*archived));
@@ -103,6 +108,7 @@ void LocalRounds::apply_claim(Ticket ticket, ClaimCommand command, std::optional
     if (std::holds_alternative<StoreFull>(effects.result)) memory_full_ = table_.accepts_keys();
     if (const auto* forward = std::get_if<Forward>(&effects.result)) {
         memory_full_ = false;
+        if (arrival.request.person) overtake(*arrival.request.person, arrival.request.key);
         claims_.push_back({arrival.request.key, forward->owner, replies_.size()});
         write(*effects.persist, forward->owner.generation);
         notes_.back().claim = true;
@@ -118,10 +124,10 @@ void LocalRounds::apply_claim(Ticket ticket, ClaimCommand command, std::optional
     reply(ticket, parked_since, std::move(effects.result));
 }
 
-// No request is forwarded before the archive was asked.
+// No request is forwarded before the archive was asked. The archive has no person's key.
 std::optional<ClaimResult> LocalRounds::archived_result(const Arrival& arrival,
                                                         const IdempotencyPolicy& policy) {
-    if (!ask_archive_) return std::nullopt;
+    if (!ask_archive_ || arrival.request.person) return std::nullopt;
     const KeyState* const own = table_.find(arrival.request.key);
     if (own != nullptr && !would_forward(*own, arrival, policy)) return std::nullopt;
     std::optional<ClaimResult> result = ask_archive_(arrival, policy);
@@ -135,6 +141,11 @@ void LocalRounds::cancel_request(Ticket ticket) {
     waiting_.cancel_request(found->second);
     const Parked parked = take_parked(found->second);
     reply(ticket, parked.since, Conflict{ConflictReason::kInFlight, 0});
+}
+
+void LocalRounds::overtake(const Digest& person, const std::optional<Digest>& spared) {
+    for (const ReleasedRecord& record : table_.overtake(person, spared))
+        write(record, record.generation);
 }
 
 void LocalRounds::client_gone(std::uint32_t client) {

@@ -7,8 +7,8 @@
 // never sees a response before it is durable, and the effects within a round need no order.
 //
 // Invariants
-//   * Each ClaimCommand and SettleCommand gets exactly one reply, unless its client has gone. The reply is
-//     never Wait.
+//   * Each ClaimCommand, SettleCommand and OvertakeCommand gets exactly one reply, unless its client has
+//     gone. The reply is never Wait.
 //   * No claim of a failed round gets Forward.
 //   * Requests that wait for a failed claim get StoreFailed too; immediate retries would fail one by one.
 //   * Records that could not be written (a response, a release) are remembered for up to kUnwrittenMax keys,
@@ -58,21 +58,26 @@ struct SettleCommand {
     Owner owner;
     Report report;
 };
+// The replies to these commands keep their order, so the ticket needs no slot.
+struct OvertakeCommand {
+    Digest person;
+};
 // Drops all parked requests of this client. There is no reply.
 struct ClientGone {};
 struct Command {
     Ticket ticket;
-    std::variant<ClaimCommand, CancelCommand, SettleCommand, ClientGone> what;
+    std::variant<ClaimCommand, CancelCommand, SettleCommand, OvertakeCommand, ClientGone> what;
 };
 
 struct SettledReply {
     Settled settled{};
     bool durable = true;
 };
+struct OvertakenReply {};
 struct Reply {
     Ticket ticket;
     Duration parked{};  // time spent parked
-    std::variant<ClaimResult, SettledReply> what;
+    std::variant<ClaimResult, SettledReply, OvertakenReply> what;
     bool waited = false;  // it was parked
 };
 
@@ -194,6 +199,7 @@ class LocalRounds {
     std::optional<ClaimResult> archived_result(const Arrival& arrival, const IdempotencyPolicy& policy);
     void cancel_request(Ticket ticket);
     void apply_settle(Ticket ticket, SettleCommand command);
+    void overtake(const Digest& person, const std::optional<Digest>& spared);
     void client_gone(std::uint32_t client);
     OwnerEffects settle(SettleCommand& command);
     void wake(const Digest& key);

@@ -13,6 +13,11 @@ namespace {
 // One step of a listing examines this many rows.
 constexpr std::uint32_t kListRows = 2000;
 
+constexpr const char* kClaimSql =
+    "SELECT * FROM outrider.claim($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12)";
+constexpr const char* kClaimContentSql =
+    "SELECT * FROM outrider.claim_content($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14)";
+
 std::string_view word_of(OnUnknown policy) {
     switch (policy) {
         case OnUnknown::kReject:
@@ -62,7 +67,7 @@ KeyView view_of(const Row& row) {
 Statement call_claim(const Claim& claim) {
     const KeyedRequest& request = claim.request;
     // If a crash loses a fenced claim, its mark fails. The commit of a mark flushes the claim too.
-    Statement statement("SELECT * FROM outrider.claim($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12)",
+    Statement statement(request.person ? kClaimContentSql : kClaimSql,
                         claim.policy.on_unknown == OnUnknown::kFence ? Flush::kNo : Flush::kYes);
     statement.bytes(request.key.raw()).bytes(request.fingerprint.raw()).bytes(request.operation.raw());
     statement.bigint(claim.token.value);
@@ -70,6 +75,7 @@ Statement call_claim(const Claim& claim) {
     statement.bytes(word_of(claim.policy.on_unknown));
     statement.micros(claim.policy.lease).micros(claim.policy.attempt).micros(claim.policy.window);
     statement.boolean(claim.policy.window_from_response).go_last();
+    if (request.person) statement.boolean(request.saw_in_flight).micros(claim.policy.stale_after);
     return statement;
 }
 
@@ -80,6 +86,7 @@ std::optional<ClaimReply> read_claim(const Rows& rows, const Digest& key) {
     if (result == "claimed")
         return Claimed{Generation{row.number(1)}, row.boolean(2), std::string(row.bytes(3))};
     if (result == "in_flight") return InFlight{.key = key};
+    if (result == "busy") return InFlight{.key = key, .only_locked = true};
     if (result == "unknown")
         return Unknown{reason_of(row.bytes(4)), std::chrono::microseconds(row.number(5))};
     if (result == "replay") {
@@ -130,7 +137,9 @@ Statement call_settle(const Settlement& settlement) {
     const Duration window_left = policy.window_from_response
                                      ? policy.window
                                      : std::max(policy.window, policy.attempt) - settlement.age;
-    statement.bytes(word_of(policy.on_unknown)).micros(window_left);
+    // Without on_unknown, a lost claim is not restored.
+    statement.optional_bytes(request.person ? std::nullopt : std::optional(word_of(policy.on_unknown)));
+    statement.micros(window_left);
     return statement;
 }
 
@@ -145,6 +154,15 @@ std::optional<SettleReply> read_settle(const Rows& rows, bool released_before) {
     if (result == "lost") return released_before ? Settled::kReleased : Settled::kTooLate;
     if (result == "busy") return Busy{};
     return std::nullopt;
+}
+
+// A crash may lose this commit, but it also disconnects the sidecars (shared/client.h).
+Statement call_overtake(const Digest& person) {
+    return Statement("SELECT outrider.overtake($1)", Flush::kNo).bytes(person.hex());
+}
+
+bool read_overtake(const Rows& rows) {
+    return rows[0].boolean(0);
 }
 
 Statement call_inspect(const Digest& key) {

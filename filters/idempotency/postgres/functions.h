@@ -23,6 +23,9 @@ Statement call_settle(const Settlement& settlement);
 // With `released_before`, an earlier command may have deleted the claim already.
 std::optional<SettleReply> read_settle(const Rows& rows, bool released_before);
 
+Statement call_overtake(const Digest& person);
+bool read_overtake(const Rows& rows);
+
 // For the main thread.
 
 Statement call_inspect(const Digest& key);

@@ -57,6 +57,15 @@ class PostgresBackend final : public Backend {
         return run(call_settle(settlement), std::move(done),
                    [released_before](const Rows& rows) { return read_settle(rows, released_before); });
     }
+    bool overtake(const Digest& person, std::function<void(bool recorded)> done) override {
+        if (!up_) return false;
+        const auto on_reply = [done = std::move(done)](const Reply& reply) {
+            const auto* const rows = std::get_if<Rows>(&reply);
+            done(rows != nullptr && read_overtake(*rows));
+        };
+        pool_.submit(connection_, call_overtake(person), mailbox_.wrap<Reply>(on_reply));
+        return true;
+    }
 
   private:
     template <typename CommandReply, typename Read>

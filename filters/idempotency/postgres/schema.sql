@@ -130,6 +130,17 @@ BEGIN
         RAISE WARNING 'claims will be slow until the transactions from before this conversion have ended';
     END IF;
 
+    -- In content mode, a person's newest row names the claim that no other write has overtaken. Rows are only
+    -- inserted and deleted, so concurrent writes of one person need no common lock.
+    CREATE TABLE outrider.last_writes (
+        generation bigint NOT NULL,
+        expires    timestamptz NOT NULL,
+        person     bytea NOT NULL,  -- the key's client_key
+        id         bytea NOT NULL,
+        PRIMARY KEY (person, generation)
+    ) WITH (vacuum_truncate = false);
+    CREATE INDEX last_writes_by_expiry ON outrider.last_writes (expires);
+
     -- These two tables are explained under "Upkeep".
     CREATE TABLE outrider.stragglers (generation bigint PRIMARY KEY) WITH (vacuum_truncate = false);
     CREATE TABLE outrider.upkeep (
@@ -318,6 +329,63 @@ BEGIN
     result := 'claimed';
     generation := currval('outrider.generations');
     IF secret IS NOT NULL THEN fence := encode(id, 'hex') || '.' || secret; END IF;
+END $$;
+
+-- Like claim(), for a request that is its own key. A key that is done is replaced if it was overtaken, or is
+-- older than `stale_after`. That does not apply to a request that saw the key in flight. So a mere lock has a
+-- result of its own, which is busy.
+CREATE OR REPLACE FUNCTION outrider.claim_content(
+    id bytea, fingerprint bytea, operation bytea, token bigint, route bytea, person bytea,
+    request_id bytea, on_unknown text, lease bigint, attempt bigint, key_window bigint, from_response boolean,
+    saw_in_flight boolean, stale_after bigint,
+    OUT result text, OUT generation bigint, OUT reexecution boolean, OUT fence text, OUT cause text,
+    OUT expires_in bigint, OUT status integer, OUT headers bytea, OUT body bytea)
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET enable_seqscan = off
+SET enable_bitmapscan = off AS $$
+#variable_conflict use_variable
+DECLARE
+    old outrider.keys;
+BEGIN
+    SELECT * INTO old FROM outrider.keys k WHERE k.id = id;
+    IF old.state = 'done' AND NOT saw_in_flight
+       AND (greatest(outrider.micros(outrider.clock() - old.claimed), 0) >= stale_after
+            OR old.generation IS DISTINCT FROM
+               (SELECT max(w.generation) FROM outrider.last_writes w WHERE w.person = person)) THEN
+        result := 'busy';
+        IF NOT outrider.try_lock(operation) THEN RETURN; END IF;
+        IF NOT outrider.try_lock(id) THEN RETURN; END IF;
+        DELETE FROM outrider.keys k WHERE k.id = id AND k.token = old.token;
+    END IF;
+
+    SELECT * INTO result, generation, reexecution, fence, cause, expires_in, status, headers, body
+        FROM outrider.claim(id, fingerprint, operation, token, route, person,
+                            request_id, on_unknown, lease, attempt, key_window, from_response);
+    IF result = 'claimed' THEN
+        DELETE FROM outrider.last_writes WHERE ctid = ANY (ARRAY(
+            SELECT w.ctid FROM outrider.last_writes w WHERE w.person = person FOR UPDATE SKIP LOCKED));
+        INSERT INTO outrider.last_writes
+            VALUES (generation, outrider.clock() + outrider.duration(attempt + key_window), person, id);
+    ELSIF result = 'in_flight' AND outrider.state_of(old) <> 'in_flight' THEN
+        result := 'busy';
+    END IF;
+END $$;
+
+-- Records a write of a person that claims none of that person's keys. Without a live key, it writes nothing.
+-- Returns false, to ask again, while another transaction has locked the person's row.
+CREATE OR REPLACE FUNCTION outrider.overtake(person bytea) RETURNS boolean
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET enable_seqscan = off
+SET enable_bitmapscan = off AS $$
+#variable_conflict use_variable
+DECLARE
+    live constant bigint[] := ARRAY(
+        SELECT w.generation FROM outrider.last_writes w WHERE w.person = person
+            AND (SELECT k.expires FROM outrider.keys k WHERE k.id = w.id) > outrider.clock());
+BEGIN
+    IF live = '{}' THEN RETURN true; END IF;
+    DELETE FROM outrider.last_writes WHERE ctid = ANY (ARRAY(
+        SELECT w.ctid FROM outrider.last_writes w WHERE w.person = person FOR UPDATE SKIP LOCKED));
+    RETURN NOT EXISTS (
+        SELECT FROM outrider.last_writes w WHERE w.person = person AND w.generation = ANY (live));
 END $$;
 
 -- Extends a claim's lease, at most to attempt_end. Returns renewed or lost.
@@ -511,8 +579,8 @@ LANGUAGE sql STABLE AS $$
         ORDER BY k.generation LIMIT rows_max)
 $$;
 
--- Deletes up to `rows_max` expired keys and as many expired renewals, and takes a step of the sweep. Returns
--- the greater number deleted, or `rows_max` if the sweep has more to do. Each key takes a slot of the
+-- Deletes up to `rows_max` expired rows from each of three tables, and takes a step of the sweep. Returns
+-- the greatest number deleted, or `rows_max` if the sweep has more to do. Each key takes a slot of the
 -- server's lock table until the transaction ends, so `rows_max` should be a few hundred.
 CREATE OR REPLACE FUNCTION outrider.delete_expired(rows_max integer) RETURNS integer
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET enable_seqscan = off
@@ -528,6 +596,7 @@ DECLARE
     locked bytea[];
     deleted integer;
     renewals integer;
+    writes integer;
 BEGIN
     SELECT array_agg(oldest.id) FILTER (WHERE outrider.try_lock(oldest.id)),
            min(oldest.expires) FILTER (WHERE oldest.expires >= resume_at) INTO locked, first_expiry
@@ -545,6 +614,10 @@ BEGIN
         SELECT r.ctid FROM outrider.renewals r WHERE r.lease_end <= outrider.clock()
             ORDER BY r.lease_end LIMIT rows_max FOR UPDATE SKIP LOCKED));
     GET DIAGNOSTICS renewals = ROW_COUNT;
+    DELETE FROM outrider.last_writes WHERE ctid = ANY (ARRAY(
+        SELECT w.ctid FROM outrider.last_writes w WHERE w.expires <= outrider.clock()
+            ORDER BY w.expires LIMIT rows_max FOR UPDATE SKIP LOCKED));
+    GET DIAGNOSTICS writes = ROW_COUNT;
     BEGIN
         IF first_expiry NOT BETWEEN known AND known + overlap THEN
             UPDATE outrider.upkeep SET deleted_until = first_expiry
@@ -555,7 +628,7 @@ BEGIN
         -- The deletions must commit, because they make room.
         NULL;
     END;
-    RETURN greatest(deleted, renewals);
+    RETURN greatest(deleted, renewals, writes);
 END $$;
 
 -- For operators, through a sidecar
@@ -697,5 +770,17 @@ REVOKE ALL ON ALL FUNCTIONS IN SCHEMA outrider FROM PUBLIC;
 GRANT USAGE ON SCHEMA outrider TO PUBLIC;
 -- A mark needs the secret of a claim, which only the application receives.
 GRANT EXECUTE ON FUNCTION outrider.mark(text) TO PUBLIC;
+
+-- A role that was granted the functions of 0.3 also needs those of content mode.
+DO $$ DECLARE
+    sidecar regrole;
+BEGIN
+    FOR sidecar IN
+        SELECT acl.grantee FROM pg_proc p, aclexplode(p.proacl) acl
+            WHERE p.pronamespace = 'outrider'::regnamespace AND p.proname = 'claim'
+    LOOP
+        EXECUTE format('GRANT EXECUTE ON FUNCTION outrider.claim_content, outrider.overtake TO %s', sidecar);
+    END LOOP;
+END $$;
 
 COMMIT;

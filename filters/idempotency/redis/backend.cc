@@ -117,6 +117,15 @@ bool RedisBackend::settle(const Settlement& settlement, std::function<void(Settl
                           std::move(done));
 }
 
+bool RedisBackend::overtake(const Digest& person, std::function<void(bool recorded)> done) {
+    if (!up_) return false;
+    RedisRequest request = key_request({"DEL", router_.names().person(person)});
+    request.needs_replicas = true;
+    return router_.send(std::move(request), [done = std::move(done)](const RedisAnswer& answer) {
+        done(answer.reply != nullptr);
+    });
+}
+
 void RedisBackend::check_format() {
     if (checking_format_) return;
     checking_format_ = true;

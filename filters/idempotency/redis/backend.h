@@ -36,6 +36,7 @@ class RedisBackend final : public Backend, private RedisRouter::Listener {
     bool renew(const Claim& claim, Generation generation, Duration age,
                std::function<void(RenewReply)> done) override;
     bool settle(const Settlement& settlement, std::function<void(SettleReply)> done) override;
+    bool overtake(const Digest& person, std::function<void(bool recorded)> done) override;
 
     // For tests and figures.
     std::uint64_t writes() const { return router_.writes(); }

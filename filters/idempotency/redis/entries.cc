@@ -125,6 +125,11 @@ std::string RedisNames::operation(std::size_t tag, const Digest& operation) cons
     return redis_entry::name(prefix, tag, "o:", operation.hex());
 }
 
+std::string RedisNames::person(const Digest& person) const {
+    const std::string client_key = person.hex();
+    return redis_entry::name(prefix, redis_tag(client_key), "p:", client_key);
+}
+
 std::string RedisNames::void_claim(std::size_t tag, OwnerToken token) const {
     return redis_entry::name(prefix, tag, "v:", fmt::format("{:016x}", token.value));
 }

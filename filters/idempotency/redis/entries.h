@@ -4,6 +4,7 @@
 // client's key. So all requests that can affect each other have their entries in one slot of a cluster.
 //   {TAG}k:ID         a key's record, label and response. Redis deletes the entry at window_end
 //   {TAG}o:OPERATION  the id of the key that holds the operation. It counts only while that key says so too
+//   {TAG}p:PERSON     replaces that entry in content mode: the token of the claim that holds the person
 //   {TAG}v:TOKEN      says that this claim is void: it was removed, and not lost. The entry is written only
 //                     if a command of the owner may still arrive
 //   {TAG}open         a set with the names of the keys in flight or unknown. It serves only operators. A
@@ -48,6 +49,7 @@ struct RedisNames {
 
     std::string key(const RedisKey& key) const;
     std::string operation(std::size_t tag, const Digest& operation) const;
+    std::string person(const Digest& person) const;
     std::string void_claim(std::size_t tag, OwnerToken token) const;
     std::string open_set(std::size_t tag) const;
     std::size_t open_sets() const { return sharded ? kRedisTags : 1; }

@@ -26,6 +26,20 @@ redis.call('SET', operation, id, 'PX', life)
 return 1
 )lua";
 
+// Like kClaim, for a person's key that still begins as expected. The person's entry is not compared, so
+// concurrent writes of one person never make each other start again.
+constexpr std::string_view kClaimContent = R"lua(
+local open, key, person = KEYS[1], KEYS[2], KEYS[3]
+local record, token, life, expected, last_compared = ARGV[1], ARGV[2], ARGV[3], ARGV[4], ARGV[5]
+if redis.call('GETRANGE', key, '0', last_compared) ~= expected then
+  return {redis.call('GET', key), redis.call('PTTL', key), redis.call('GET', person), 0}
+end
+redis.call('SADD', open, key)
+redis.call('SET', key, record, 'PX', life)
+redis.call('SET', person, token, 'PX', life)
+return 1
+)lua";
+
 // Returns the value and the remaining life of each entry.
 constexpr std::string_view kRead = R"lua(
 local found = {}
@@ -85,7 +99,8 @@ redis.call('HSET', marker, 'format', format)
 return format
 )lua";
 
-constexpr std::array<std::string_view, kRedisScripts> kAll{kClaim, kRead, kSwap, kPeek, kConvert};
+constexpr std::array<std::string_view, kRedisScripts> kAll{kClaim, kClaimContent, kRead,
+                                                           kSwap,  kPeek,         kConvert};
 
 }  // namespace lua
 

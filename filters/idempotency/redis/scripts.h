@@ -20,8 +20,8 @@
 namespace outrider::idempotency {
 
 // scripts.cc describes the keys, the arguments and the reply of each script.
-enum class RedisScript : std::uint8_t { kClaim, kRead, kSwap, kPeek, kConvert };
-inline constexpr std::size_t kRedisScripts = 5;
+enum class RedisScript : std::uint8_t { kClaim, kClaimContent, kRead, kSwap, kPeek, kConvert };
+inline constexpr std::size_t kRedisScripts = 6;
 
 std::string_view script_text(RedisScript script);
 
@@ -63,7 +63,7 @@ std::string_view text_of(const redisReply& reply);
 std::optional<std::int64_t> integer_of(const redisReply& reply);
 std::span<const redisReply* const> elements_of(const redisReply& reply);
 
-// True if kClaim or kSwap has written its entries.
+// True if a claim, kSwap or DEL has written its entries.
 bool reports_write(const redisReply& reply);
 
 // A reply to SCAN or SSCAN.

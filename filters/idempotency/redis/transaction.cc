@@ -53,7 +53,8 @@ RedisTransaction::RedisTransaction(const RedisNames& names, Input input)
 // ---- Requests and replies ---------------------------------------------------------------------------------
 
 RedisRequest RedisTransaction::begin() {
-    const std::string_view id = input_.claim.request.key.raw();
+    if (person() && std::holds_alternative<Claiming>(input_.intent)) return claim_content();
+    const std::string id = own_name();
     key_ = claimed_key();
     std::string claimed = encode_redis_key(key_);
     if (std::holds_alternative<Claiming>(input_.intent)) {
@@ -90,9 +91,23 @@ RedisTransaction::Step RedisTransaction::on_reply(const redisReply& reply, Durat
 }
 
 std::string RedisTransaction::name_of(Role role) const {
+    if (role == kOperation && person()) return names_.person(*person());
     if (role == kOperation) return names_.operation(tag_, operation());
     if (role == kVoid) return names_.void_claim(tag_, input_.claim.token);
     return names_.key({.tag = tag_, .id = role == kKey ? input_.claim.request.key : *holder_id_});
+}
+
+// Replaces the key that was last read, or expects none.
+RedisRequest RedisTransaction::claim_content() {
+    age_ = {};
+    key_ = claimed_key();
+    outcome_.emplace(ClaimReply(Claimed{.generation = kFirstExecution}));
+    RedisRequest request = script_request(
+        RedisScript::kClaimContent, {names_.open_set(tag_), name_of(kKey), name_of(kOperation)},
+        {encode_redis_key(key_), own_name(), redis_life_until(key_.window_end), entries_[kKey].found,
+         std::to_string(kRedisRecordBytes - 1)});
+    request.needs_replicas = true;
+    return request;
 }
 
 RedisRequest RedisTransaction::read() {
@@ -131,6 +146,7 @@ RedisRequest RedisTransaction::swap(Outcome outcome) {
     // The response to an existing claim depends on no other entry.
     Role last = holder_id_ ? kHolder : kVoid;
     if (key_.phase == KeyPhase::kDone && expiry_ && entries_[kVoid].value.empty()) last = kKey;
+    if (person()) last = entries_[kOperation].found == own_name() ? kOperation : kKey;
 
     const std::string open_set = names_.open_set(tag_);
     std::array<std::string, kRoles> names;
@@ -161,6 +177,10 @@ RedisTransaction::Step RedisTransaction::decide() {
 RedisTransaction::Step RedisTransaction::claim() {
     const auto& [request, policy, token] = input_.claim;
     const Arrival arrival{.request = request, .token = token, .arrived = kRedisNow, .now = kRedisNow};
+    if (person()) {
+        key_.rejected = entries_[kOperation].found != std::to_string(key_.owner.token.value);
+        if (key_is_absent() || is_stale(key_, arrival, policy)) return claim_content();
+    }
     if (would_forward(key_, arrival, policy) && operation_is_held())
         return reply_to_duplicate(result_for_held_operation(holder_, arrival, policy), *holder_id_, holder_);
     if (key_is_absent()) key_ = KeyState{};
@@ -231,6 +251,12 @@ Owner RedisTransaction::owner() const {
     return {.token = input_.claim.token, .generation = key_.owner.generation};
 }
 
+// A token's digits are fewer than an id's bytes, so a person's entry has no named_holder().
+std::string RedisTransaction::own_name() const {
+    if (person()) return std::to_string(input_.claim.token.value);
+    return std::string(input_.claim.request.key.raw());
+}
+
 std::optional<Digest> RedisTransaction::named_holder() const {
     const std::string& named = entries_[kOperation].found;
     if (named.size() != Digest::kSize || named == input_.claim.request.key.raw()) return std::nullopt;
@@ -245,7 +271,7 @@ bool RedisTransaction::operation_is_held() const {
 
 // Claims a free key again, unless the claim's time `limit` has passed.
 void RedisTransaction::restore(Instant KeyState::* limit) {
-    if (!key_is_absent()) return;
+    if (!key_is_absent() || person()) return;
     const KeyState lost = claimed_key();
     if (lost.*limit <= kRedisNow) return;
     key_ = lost;
@@ -259,14 +285,15 @@ void RedisTransaction::write(Role role, std::string value, Instant expiry) {
 }
 
 RedisRequest RedisTransaction::write_key(Outcome outcome) {
-    const std::string_view id = input_.claim.request.key.raw();
+    const std::string id = own_name();
     if (key_.phase == KeyPhase::kAbsent) {
         entries_[kKey].action = "delete";
         if (entries_[kOperation].found == id) entries_[kOperation].action = "delete";
     } else {
         write(kKey, encode_redis_key(key_), key_.window_end);
         if (expiry_ == key_.window_end) entries_[kKey].action = "update";
-        if (!expiry_ && !operation_is_held()) write(kOperation, std::string(id), key_.window_end);
+        // A person's entry expires with its key. swap() leaves the entry out if this claim is overtaken.
+        if (person() || (!expiry_ && !operation_is_held())) write(kOperation, id, key_.window_end);
     }
     RedisRequest request = swap(std::move(outcome));
     // If a fail-over loses one of these two, a request may be executed again. The loss of any other write

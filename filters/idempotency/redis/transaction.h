@@ -12,6 +12,7 @@
 //
 // Unlike a local store, Redis can lose a claim whose owner lives. If the key is still free, the owner's next
 // renewal, completion or abort restores the claim. A renewal or an abort restores no void claim.
+// A person's claim is never restored, because another write may have overtaken it meanwhile.
 #pragma once
 
 #include <array>
@@ -52,6 +53,7 @@ class RedisTransaction {
 
   private:
     // kHolder is the other key that the operation's entry names.
+    // For a person's key, kOperation is the entry of that person.
     enum Role : std::uint8_t { kKey, kOperation, kVoid, kHolder, kRoles };
     // These are the arguments of RedisScript::kSwap.
     struct Entry {
@@ -61,6 +63,7 @@ class RedisTransaction {
     };
 
     std::string name_of(Role role) const;
+    RedisRequest claim_content();
     RedisRequest read();
     bool take_entries(const redisReply& reply);
     RedisRequest swap(Outcome outcome);
@@ -76,6 +79,9 @@ class RedisTransaction {
     KeyState claimed_key() const;
     Owner owner() const;
     const Digest& operation() const { return input_.claim.request.operation; }
+    const std::optional<Digest>& person() const { return input_.claim.request.person; }
+    // Returns the value by which the entry kOperation names this claim.
+    std::string own_name() const;
     bool key_is_absent() const { return phase_at(key_, kRedisNow) == KeyPhase::kAbsent; }
     std::optional<Digest> named_holder() const;
     bool operation_is_held() const;

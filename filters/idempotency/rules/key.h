@@ -125,10 +125,15 @@ struct KeyedRequest {
     // The `shared_key` of operation_digest(). Requests that can affect each other have the same value.
     Digest shared_key{};
     KeyLabel label{};
+    // Only a request that is its own key has a person (rules.h). Its label.key is then person->hex().
+    std::optional<Digest> person{};
+    // The store sets this for such a request once the request has found its key in flight.
+    bool saw_in_flight = false;
 
     // True if a store gives both requests the same result.
     bool duplicates(const KeyedRequest& other) const {
-        return key == other.key && fingerprint == other.fingerprint && operation == other.operation;
+        return key == other.key && fingerprint == other.fingerprint && operation == other.operation &&
+               saw_in_flight == other.saw_in_flight;
     }
 };
 

@@ -5,7 +5,7 @@
 //
 // Layout: 1 byte type, then, integers little-endian (times: 8 bytes, microseconds since 1970):
 //   stored    key 32, fingerprint 32, generation 8, claimed 8, expires 8, flags 1 (1: rejected, 2: always
-//             set), operation 32, attempt_end 8, window_end 8, and the label's route, key
+//             set, 4: of a person), operation 32, attempt_end 8, window_end 8, and the label's route, key
 //             and request id, each as size 2 and bytes
 //   33  in flight          stored, token 8
 //   34  done               stored, status 2, size of headers 4, headers, size of body 4, body
@@ -47,6 +47,7 @@ struct StoredKey {
     Digest operation{};
     bool rejected = false;
     PackedLabel label{};
+    bool of_person = false;
 };
 
 struct InFlightRecord {

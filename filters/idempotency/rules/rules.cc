@@ -9,7 +9,8 @@ namespace outrider::idempotency {
 namespace {
 
 bool same_request(const KeyState& key, const KeyedRequest& request) {
-    return key.fingerprint == request.fingerprint && key.operation == request.operation;
+    return key.fingerprint == request.fingerprint &&
+           key.operation == request.person.value_or(request.operation);
 }
 
 // Nothing wakes a request at `wake_at`, so the request must ask again by then.
@@ -45,7 +46,7 @@ bool may_settle(const KeyState& key, const Owner& owner, Instant now) {
 void make_done(KeyState& key, Completion completion) {
     key.phase = KeyPhase::kDone;
     key.status = completion.status;
-    key.rejected = completion.rejected;
+    key.rejected = key.rejected || completion.rejected;
     key.response = std::move(completion.response);
     key.expires = key.window_end;
 }
@@ -82,6 +83,12 @@ UnknownReason why_unknown(const KeyState& key) {
     return key.phase == KeyPhase::kInFlight ? UnknownReason::kLeasePassed : key.why;
 }
 
+bool is_stale(const KeyState& key, const Arrival& arrival, const IdempotencyPolicy& policy) {
+    if (!arrival.request.person || arrival.request.saw_in_flight || key.phase != KeyPhase::kDone)
+        return false;
+    return !key.holds_operation() || std::max(arrival.now - key.claimed, Duration(0)) >= policy.stale_after;
+}
+
 bool would_forward(const KeyState& key, const Arrival& arrival, const IdempotencyPolicy& policy) {
     const KeyPhase phase = phase_at(key, arrival.now);
     if (phase == KeyPhase::kAbsent) return true;
@@ -105,10 +112,11 @@ ArrivalStep arrive(KeyState& key, const Arrival& arrival, const IdempotencyPolic
                    .reexecution = reexecution,
                    .reported = false,
                    .rejected = false,
+                   .of_person = arrival.request.person.has_value(),
                    .window_from_response = policy.window_from_response,
                    .status = 0,
                    .fingerprint = arrival.request.fingerprint,
-                   .operation = arrival.request.operation,
+                   .operation = arrival.request.person.value_or(arrival.request.operation),
                    .owner = {arrival.token, next},
                    .claimed = arrival.now,
                    .lease_end = std::min(arrival.now + policy.lease, attempt_end),

@@ -27,6 +27,9 @@
 // holds its operation (operation_digest()), and no other key is claimed for an operation that is held. The
 // key releases the operation when it becomes absent, or when its stored response is a rejection.
 //
+// In content mode a key holds its person instead of an operation. That person's next write takes the person
+// away, and so overtakes the key. An overtaken key still has copies while it is in flight; see is_stale().
+//
 // Invariants
 //   * At most one owner can record: the one whose token and generation the key holds.
 //   * Only an absent or expired key yields Forward, or an unknown key with OnUnknown::kReexecute. A caller
@@ -74,6 +77,8 @@ struct IdempotencyPolicy {
     OnUnknown on_unknown = OnUnknown::kReject;
     // If true, the window counts from the recorded response. A key that is not done expires at attempt_end.
     bool window_from_response = false;
+    // A person's key is stale if it is done, and was claimed at least this long ago.
+    Duration stale_after = Duration::max();
 };
 
 // ---- The key ----------------------------------------------------------------------------------------------
@@ -120,7 +125,8 @@ struct KeyState {
     UnknownReason why{};                 // if unknown, or a reexecution
     bool reexecution = false;            // in flight, previously unknown
     bool reported = false;               // its owner released or aborted
-    bool rejected = false;               // done: see Completion
+    bool rejected = false;               // see Completion; or overtaken
+    bool of_person = false;              // `operation` is a person
     bool window_from_response = false;   // not done: see window_end
     std::uint16_t status = 0;            // done; 0: an operator's resolution
     Digest fingerprint;
@@ -214,6 +220,10 @@ struct ArrivalStep {
     Write write = Write::kNothing;  // kState with Forward, else kNothing
     ClaimResult result;
 };
+
+// True if the request is a new write of its person, although an equal one is done. The caller removes such a
+// key before arrive().
+bool is_stale(const KeyState& key, const Arrival& arrival, const IdempotencyPolicy& policy);
 
 // True if arrive() would return Forward.
 bool would_forward(const KeyState& key, const Arrival& arrival, const IdempotencyPolicy& policy);

@@ -58,6 +58,10 @@ std::optional<ArrivalEffects> IdempotencyTable::evaluate(Entry* own, const Arriv
 ArrivalEffects IdempotencyTable::arrive(const Arrival& arrival, const IdempotencyPolicy& policy) {
     const Digest& key = arrival.request.key;
     Entry* entry = lookup_live(key, arrival.now);
+    if (entry != nullptr && is_stale(entry->second.state, arrival, policy)) {
+        erase(*entry);
+        entry = nullptr;
+    }
     if (std::optional<ArrivalEffects> decided = evaluate(entry, arrival, policy)) return std::move(*decided);
     const Generation next{last_generation_.value + 1};
     const KeyLabel& label = arrival.request.label;
@@ -111,6 +115,28 @@ OwnerEffects IdempotencyTable::settle(Entry& entry, const Owner& owner, OwnerSte
     if (step.write == Write::kReleased) effects.persist = ReleasedRecord{entry.first, owner.generation};
     reinsert(entry);
     return effects;
+}
+
+std::vector<ReleasedRecord> IdempotencyTable::overtake(const Digest& person,
+                                                       const std::optional<Digest>& spared) {
+    std::vector<ReleasedRecord> dropped;
+    const auto [first, last] = holders_.equal_range(person);
+    const std::vector<const Entry*> holders(first, last);
+    for (const Entry* const holder : holders) {
+        if (holder->first == spared) continue;
+        Entry& entry = *lookup(holder->first);
+        KeyState& state = entry.second.state;
+        if (state.phase == KeyPhase::kDone) {
+            dropped.push_back({.key = entry.first, .generation = state.owner.generation});
+            erase(entry);
+            continue;
+        }
+        // The record of the response will have this flag. Without that record, a restart replays nothing.
+        count(entry, false);
+        state.rejected = true;
+        count(entry, true);
+    }
+    return dropped;
 }
 
 bool IdempotencyTable::renewed(const Digest& key, const Owner& owner, Duration lease, Instant now) {

@@ -19,8 +19,8 @@
 //     the oldest keys that are done and older than forget_after are forgotten.
 //   * A new key that still does not fit gets StoreFull. A new response displaces older ones even below
 //     responses_min, or is not stored. Each key in flight sets `reserve` aside for its response.
-//   * Apart from forget_after and archived(), a key is dropped only when it has expired, or its owner or an
-//     operator says that it was not executed.
+//   * Apart from forget_after, archived() and a person's next write, a key is dropped only when it has
+//     expired, or its owner or an operator says that it was not executed.
 //   * A key is in the index of operations exactly while it holds one, and in the index of unknown keys
 //     exactly while its state says so.
 //   * A step takes O(log keys), and so does each step of advance().
@@ -71,7 +71,7 @@ struct EarlyLoss {
 
 // True if only time, or an operator's force, can still change the key.
 inline bool is_final(const KeyState& key) {
-    return key.phase == KeyPhase::kDone && key.status != 0;
+    return key.phase == KeyPhase::kDone && key.status != 0 && !key.of_person;
 }
 
 struct ArrivalEffects {             // carried out in this order
@@ -132,6 +132,9 @@ class IdempotencyTable {
     OwnerEffects completed(const Digest& key, const Owner& owner, Completion completion, Instant now);
     OwnerEffects released(const Digest& key, const Owner& owner, Instant now);
     OwnerEffects aborted(const Digest& key, const Owner& owner, Instant now);
+    // Overtakes the keys of a person, except `spared`. A key that is done has no waiters, and so is dropped.
+    // Returns the records to write.
+    std::vector<ReleasedRecord> overtake(const Digest& person, const std::optional<Digest>& spared);
     // Nothing is written, since an in-flight record is read as unknown anyway.
     bool renewed(const Digest& key, const Owner& owner, Duration lease, Instant now);
     // Returns what resolve() would return, so that the caller can write the record first.

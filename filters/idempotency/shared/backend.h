@@ -59,7 +59,8 @@ struct Claimed {
 struct InFlight {
     // The key may change without a report after this time. Zero means that the time is not known.
     Duration lease_left{};
-    Digest key;  // the request's own, or another
+    Digest key;                // the request's own, or another
+    bool only_locked = false;  // set for a person's key
 };
 struct Unknown {
     UnknownReason why{};
@@ -124,8 +125,12 @@ class Backend {
     virtual bool renew(const Claim& claim, Generation generation, Duration age,
                        std::function<void(RenewReply)> done) = 0;
     // Records a report. Settled::kTooLate means that the key does not hold this claim, and nothing changed.
-    // A completion for a claim that the server has lost is stored if the key is free, except under kFence.
+    // A completion for a claim that the server has lost is stored if the key is free, except under kFence
+    // and for a person's key.
     virtual bool settle(const Settlement& settlement, std::function<void(SettleReply)> done) = 0;
+
+    // See StoreClient::overtake().
+    virtual bool overtake(const Digest& person, std::function<void(bool recorded)> done) = 0;
 };
 
 // Creates the backend of one client. The listener outlives the backend.

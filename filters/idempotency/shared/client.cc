@@ -1,5 +1,6 @@
 #include "filters/idempotency/shared/client.h"
 
+#include <algorithm>
 #include <utility>
 
 #include "base/uv/acceptor.h"
@@ -11,6 +12,7 @@ using namespace std::chrono_literals;
 namespace {
 // A full server does not say when it will have room.
 constexpr Duration kFullRetryAfter = 1s;
+constexpr Duration kOvertakeResendDelay = 100ms;
 }  // namespace
 
 SharedClient::SharedClient(uv::Loop& loop, const config::StoreSettings& settings,
@@ -49,6 +51,7 @@ void SharedClient::on_backend_up() {
 
 void SharedClient::on_backend_down() {
     connected_ = false;
+    disconnected_at_ = loop_.now();
     --counts_->connected;
 }
 
@@ -59,6 +62,8 @@ void SharedClient::arrive(Claimant& claimant, const KeyedRequest& request, const
     if (backend_ == nullptr) return;
     const auto pending = std::make_shared<PendingClaim>(
         PendingClaim{&claimant, request, policy, arrived, false, false, {}, {}});
+    if (disconnected_at_)
+        pending->policy.stale_after = std::min(policy.stale_after, loop_.now() - *disconnected_at_);
     claimant.store_slot = pending.get();
     pending_.emplace(pending.get(), pending);
     if (!send(pending, false)) later([this, pending] { deliver(*pending, StoreFailed{}); });
@@ -81,11 +86,14 @@ void SharedClient::on_reply(Command& command, const ClaimReply& reply) {
         return;
     }
     if (metrics_.seconds != nullptr) metrics_.seconds->observe(loop_.now() - command.sent);
+    const auto* const found = std::get_if<InFlight>(&reply);
+    if (found != nullptr && !found->only_locked && pending->request.person)
+        pending->request.saw_in_flight = true;
     if (std::holds_alternative<Claimed>(reply)) {
         claimed(command, reply);
     } else if (command.polls) {
         duplicates_->handle_reply(pending, reply);
-    } else if (const auto* found = std::get_if<InFlight>(&reply)) {
+    } else if (found != nullptr) {
         in_flight(pending, *found);
     } else {
         deliver(*pending, shared_result(reply, loop_.now()).value_or(Mismatch{}));
@@ -158,6 +166,42 @@ void SharedClient::cancel_request(Claimant& claimant) {
 void SharedClient::settle(Claimant& claimant, const Digest&, const Owner& owner, Report report) {
     if (backend_ == nullptr || claims_->settle(claimant, owner.token, std::move(report))) return;
     later([&claimant] { claimant.on_settled(Settled::kTooLate, true); });
+}
+
+// ---- Other writes of a person -----------------------------------------------------------------------------
+
+bool SharedClient::overtake(const Digest& person, std::function<void(bool recorded)> done) {
+    if (backend_ == nullptr) return false;
+    const bool sent = backend_->overtake(person, [this, person, done = std::move(done)](bool recorded) {
+        if (!recorded) keep_failed_overtake(person);
+        done(recorded);
+    });
+    if (!sent) keep_failed_overtake(person);
+    return sent;
+}
+
+void SharedClient::keep_failed_overtake(const Digest& person) {
+    if (failed_overtakes_.size() >= kFailedOvertakesMax) failed_overtakes_.pop_front();
+    failed_overtakes_.push_back(person);
+    if (!resends_overtakes_) resend_overtakes_later();
+}
+
+void SharedClient::resend_overtakes_later() {
+    resends_overtakes_ = true;
+    loop_.after(kOvertakeResendDelay, posted_.wrap([this] { resend_overtakes(); }));
+}
+
+// Sends one command at a time. The newest write goes first, because its person most likely has a live key.
+void SharedClient::resend_overtakes() {
+    resends_overtakes_ = !failed_overtakes_.empty();
+    if (!resends_overtakes_) return;
+    const Digest person = failed_overtakes_.back();
+    failed_overtakes_.pop_back();
+    const auto go_on = [this](bool recorded) {
+        if (recorded) return resend_overtakes();
+        resend_overtakes_later();
+    };
+    if (!overtake(person, go_on)) resend_overtakes_later();
 }
 
 }  // namespace outrider::idempotency

@@ -9,9 +9,14 @@
 // A route with on_store_error = "forward" has by then sent its request unprotected. A duplicate may then
 // execute again, exactly as if the store had been down.
 //
+// An overtake() that fails is sent again, for the sake of the other sidecars. Those may have missed writes in
+// the same outage, so this client replays no person's key from before its own last disconnection.
+//
 // A Claimant's callback may call any function but close().
 #pragma once
 
+#include <cstddef>
+#include <deque>
 #include <functional>
 #include <memory>
 #include <optional>
@@ -32,6 +37,9 @@ class SharedClient final : public StoreClient,
                            private Backend::Listener,
                            private WaitingDuplicates::Listener {
   public:
+    // Above this number, the oldest failed overtake() is dropped.
+    static constexpr std::size_t kFailedOvertakesMax = 16'384;
+
     // The client reads name, max_waiting and operation_timeout from `settings`, and keeps no reference. It
     // calls `make_backend` once, and holds `counts` until the backend is gone.
     SharedClient(uv::Loop& loop, const config::StoreSettings& settings, std::shared_ptr<SharedCounts> counts,
@@ -42,6 +50,7 @@ class SharedClient final : public StoreClient,
                 Instant arrived) override;
     void cancel_request(Claimant& claimant) override;
     void settle(Claimant& claimant, const Digest& key, const Owner& owner, Report report) override;
+    bool overtake(const Digest& person, std::function<void(bool recorded)> done) override;
     void close() override;
 
     bool ready() const { return backend_ != nullptr && backend_->ready(); }
@@ -60,6 +69,9 @@ class SharedClient final : public StoreClient,
     void claimed(Command& command, const ClaimReply& reply);
     void in_flight(const PendingClaimRef& pending, const InFlight& found);
     void failed(const Command& command, const ClaimResult& result);
+    void keep_failed_overtake(const Digest& person);
+    void resend_overtakes();
+    void resend_overtakes_later();
     void later(std::function<void()> task) { loop_.post(posted_.wrap(std::move(task))); }
 
     void on_backend_up() override;
@@ -74,6 +86,9 @@ class SharedClient final : public StoreClient,
     StoreMetrics metrics_;
     Random random_;
     bool connected_ = false;
+    std::optional<Instant> disconnected_at_;
+    std::deque<Digest> failed_overtakes_;  // the newest is last
+    bool resends_overtakes_ = false;
     CallbackScope posted_;
     std::unordered_map<const PendingClaim*, PendingClaimRef> pending_;  // awaiting a result
     // These three are empty after close().

@@ -209,6 +209,8 @@ void OpenClaims::retry_report(Entry& entry, Duration delay_min, bool owner_may_w
     Claimant* const claimant = std::exchange(entry.claimant, nullptr);
     if (claimant == nullptr) return;
     const Instant reported = entry.reported;
+    // The person now gets the response. An equal request that waits for a late record may be a new write.
+    if (entry.claim.request.person) entry.report = Released{};
     const bool kept = enter_backlog(entry, kBacklogMax);
     const Settled intended = intended_result(*entry.report);
     if (!kept) erase(entry);

@@ -19,6 +19,7 @@ struct ScriptedBackend final : Backend {
     bool ready() const override { return up; }
     bool claim(const Claim& of, std::function<void(ClaimReply)> done) override {
         last_token = of.token;
+        last_claim = of;
         if (up) claims.push_back(std::move(done));
         return up;
     }
@@ -30,8 +31,14 @@ struct ScriptedBackend final : Backend {
         if (up) reports.push_back({of.claim.token, of.generation, of.report, of.again, std::move(done)});
         return up;
     }
+    bool overtake(const Digest&, std::function<void(bool)> done) override {
+        if (up) overtakes.push_back(std::move(done));
+        return up;
+    }
 
     bool up = true;
+    Claim last_claim;
+    std::deque<std::function<void(bool)>> overtakes;
     OwnerToken last_token;
     std::deque<std::function<void(ClaimReply)>> claims;
     std::deque<std::function<void(RenewReply)>> renewals;
@@ -88,6 +95,52 @@ class SharedClientTest : public ::testing::Test {
 };
 
 using SharedClientRealTime = SharedClientTest;
+
+KeyedRequest request_of_person() {
+    KeyedRequest request = request_of("k");
+    request.person = digest("alice");
+    return request;
+}
+
+TEST_F(SharedClientRealTime, SendsTheNewestFailedOvertakesAgain) {
+    open();
+    backend->up = false;
+    run.in_event([&] {
+        for (std::size_t i = 0; i <= SharedClient::kFailedOvertakesMax; ++i)
+            EXPECT_FALSE(client->overtake(digest("alice"), [](bool) {}));
+    });
+    reconnect();
+    reply(next(backend->overtakes), false);
+    ASSERT_TRUE(run.until([&] { return !backend->overtakes.empty(); }));
+    std::size_t sent = 0;
+    run.in_event([&] {
+        for (; sent < backend->overtakes.size(); ++sent)
+            backend->overtakes[sent](true);
+    });
+    EXPECT_EQ(sent, SharedClient::kFailedOvertakesMax);
+}
+
+TEST_F(SharedClientRealTime, ALockDoesNotMakeARequestACopy) {
+    open();
+    TestCall call;
+    run.in_event([&] { client->arrive(call, request_of_person(), {.wait_timeout = 1h}, run.loop().now()); });
+    reply(next(backend->claims), InFlight{.key = digest("k"), .only_locked = true});
+    const auto poll = next(backend->claims);
+    EXPECT_FALSE(backend->last_claim.request.saw_in_flight);
+    reply(poll, InFlight{.key = digest("k")});
+    next(backend->claims);
+    EXPECT_TRUE(backend->last_claim.request.saw_in_flight);
+}
+
+TEST_F(SharedClientRealTime, APersonsResponseIsNotRecordedAfterItsDelivery) {
+    open();
+    TestCall call;
+    run.in_event([&] { client->arrive(call, request_of_person(), {.lease = 1h}, run.loop().now()); });
+    reply(next(backend->claims), Claimed{.generation = {1}});
+    settle(call, Completed{{.status = 200, .response = nullptr}});
+    reply(next(backend->reports).done, CommandFailed{.in_doubt = false});
+    EXPECT_TRUE(std::holds_alternative<Released>(next(backend->reports).report));
+}
 
 TEST_F(SharedClientRealTime, RenewsALeaseThroughFailuresUntilTheReport) {
     open();

@@ -80,6 +80,7 @@ class Store final : public idempotency::StoreClient {
                 idempotency::Report report) override {
         open_.push_back({&claimant, key.hex(), true, std::move(report)});
     }
+    bool overtake(const idempotency::Digest&, std::function<void(bool)>) override { return false; }
     void close() override {}
 
     void clear() { done_.clear(); }

@@ -31,6 +31,8 @@ class KeyStore::Connection final : public idempotency::StoreClient {
                 const idempotency::Owner& owner, idempotency::Report report) override {
         store_.submit({new_ticket(claimant), idempotency::SettleCommand{key, owner, std::move(report)}});
     }
+    // The simulator has no route in content mode.
+    bool overtake(const idempotency::Digest&, std::function<void(bool)>) override { return false; }
     void close() override { closed_ = true; }
 
     void post(idempotency::Reply reply) {

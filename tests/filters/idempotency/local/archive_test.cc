@@ -91,6 +91,33 @@ class LocalArchive : public testing::Test {
     StoreStatus status() const { return store_.engine->status(); }
 };
 
+TEST_F(LocalArchive, APersonsKeyCanBeOvertakenAfterPacksAndRestarts) {
+    const KeyedRequest order{.key = digest(9000), .fingerprint = {}, .operation = {}, .person = digest(9001)};
+    const Command other_write{.ticket = {}, .what = OvertakeCommand{.person = *order.person}};
+    const auto executes = [&](bool overtaken_in_flight) {
+        const Reply reply = ask(order);
+        const auto* const forward = result_in<Forward>(reply);
+        if (forward == nullptr) return false;
+        if (overtaken_in_flight) store_.one(other_write);
+        store_.tell(9000, forward->owner, Completed{{.status = 200, .response = response("ordered")}});
+        return true;
+    };
+    restart();
+    ASSERT_TRUE(executes(false));
+    restart();
+    fill(0, 300, 1000);
+    EXPECT_FALSE(executes(false));
+    store_.one(other_write);
+    EXPECT_TRUE(store_.engine->waited_for_disk());
+    store_.one(other_write);
+    EXPECT_FALSE(store_.engine->waited_for_disk());
+    restart();
+    EXPECT_TRUE(executes(true));
+    restart();
+    EXPECT_TRUE(executes(false));
+    EXPECT_FALSE(executes(false));
+}
+
 TEST_F(LocalArchive, ReplaysMoreThanTheMemoryHoldsAndCountsEachKeyOnce) {
     restart();
     fill(0, 3000, 1000);

@@ -1,0 +1,56 @@
+#include "filters/content_copies.h"
+
+#include <algorithm>
+
+#include "base/bytes.h"
+#include "filters/content.h"
+#include "filters/selector.h"
+
+namespace outrider::filters {
+namespace {
+
+constexpr std::string_view kRecipientField = "Outrider-Recipient";
+
+std::string recipient_value(const Context& context, bool client_left) {
+    const idempotency::Digest address =
+        idempotency::key_digest({}, context.key->digest.raw(), claimed_address(context));
+    return address.hex().append(client_left ? " left" : "");
+}
+
+}  // namespace
+
+std::optional<idempotency::Digest> person_digest(const Context& context,
+                                                 const config::IdempotencySettings& keys) {
+    const std::optional<std::string> person = person_of(context, keys);
+    if (!person) return std::nullopt;
+    const idempotency::ScopeValue scope{.name = "person", .value = *person};
+    return idempotency::key_digest({&scope, 1}, keys.key_namespace, {});
+}
+
+// RFC 6265 section 5.2: the pair ends at the first semicolon, and white space around its parts is ignored.
+bool changes_cookie(const Context& context, std::span<const std::string> names,
+                    const http::ResponseHead& head) {
+    return std::ranges::any_of(head.all(), [&](const http::FieldRef& f) {
+        if (f.dropped || !iequals(head.name(f), "Set-Cookie")) return false;
+        std::string_view pair = head.value(f).substr(0, head.value(f).find(';'));
+        const std::string name(trim_ows(take_until(pair, '=')));
+        if (std::ranges::find(names, name) == names.end()) return false;
+        return named_cookies(context, {&name, 1}) != name + "=" + std::string(trim_ows(pair)) + ";";
+    });
+}
+
+std::string recipient_line(const Context& context, bool client_left) {
+    return std::string(kRecipientField) + ": " + recipient_value(context, client_left) + "\r\n";
+}
+
+bool take_recipient(const Context& context, http::ResponseHead& stored, bool waited) {
+    if (stored.all().empty()) return false;
+    http::FieldRef& last = stored.all().back();
+    if (stored.name(last) != kRecipientField) return false;
+    last.dropped = true;
+    const std::string_view value = stored.value(last);
+    return value == recipient_value(context, /*client_left=*/true) ||
+           (waited && value == recipient_value(context, /*client_left=*/false));
+}
+
+}  // namespace outrider::filters

@@ -1,0 +1,84 @@
+#include "proxy/layers/overtake_layer.h"
+
+#include <algorithm>
+#include <vector>
+
+#include "base/callback_scope.h"
+#include "filters/content_copies.h"
+#include "proxy/layers/relay.h"
+#include "proxy/request/worker_context.h"
+
+namespace outrider::proxy {
+namespace {
+
+struct PersonInStore {
+    idempotency::Digest person;
+    const RouteEntry* route = nullptr;  // has the store
+    bool recorded = false;
+};
+
+// True if the claim of this request, or the leader that gets the request, tells the route's store.
+bool store_learns_anyway(const Request& request, const RouteEntry& route, const idempotency::Digest& person) {
+    if (request.route->forwards) return route.idempotency->store_is_shared;
+    const filters::IdempotencyKey* const key = request.context.key;
+    return key != nullptr && key->from_content && key->person == person &&
+           request.route->idempotency->store == route.idempotency->store;
+}
+
+class OvertakingRequest final : public Relay {
+  public:
+    OvertakingRequest(Layer& next, const Ref<Request>& request, ResponseSink& sink,
+                      std::vector<PersonInStore> people)
+        : Relay(request, sink), next_(next), people_(std::move(people)) {}
+
+    void start() override {
+        for (PersonInStore& one : people_) {
+            const auto on_reply = replies_.wrap([this, &one](bool recorded) {
+                one.recorded = recorded;
+                --outstanding_;
+                if (outstanding_ == 0) send();
+            });
+            if (request_->configuration->routes[one.route->index].store->overtake(one.person, on_reply))
+                ++outstanding_;
+        }
+        if (outstanding_ == 0) return send();
+        request_->waits_for = WaitsFor::kStore;
+        const Duration time_left = request_->time_left(loop().now()).value_or(Duration::max());
+        loop().schedule(*this, std::clamp(time_left / 10, Duration(0), OvertakeLayer::kWaitMax));
+    }
+
+  private:
+    void on_timeout(Instant) override { send(); }
+    void stop_waiting() override { replies_.cancel(); }
+
+    void send() {
+        loop().cancel(*this);
+        stop_waiting();
+        for (const PersonInStore& one : people_) {
+            if (!one.recorded) one.route->idempotency->store->missed_writes.add(one.person, loop().now());
+        }
+        start_inner(next_);
+    }
+
+    Layer& next_;
+    std::vector<PersonInStore> people_;
+    std::size_t outstanding_ = 0;
+    CallbackScope replies_;
+};
+
+}  // namespace
+
+ResponseHandle OvertakeLayer::handle(const Ref<Request>& request, ResponseSink& sink) {
+    if (http::is_safe(request->head().method)) return next_->handle(request, sink);
+    std::vector<PersonInStore> people;
+    for (const std::size_t index : request->listener->content_routes) {
+        const RouteEntry& route = request->listener->routes[index];
+        const auto person = filters::person_digest(request->context, *route.settings->idempotency);
+        if (person && !store_learns_anyway(*request, route, *person))
+            people.push_back({.person = *person, .route = &route});
+    }
+    if (people.empty()) return next_->handle(request, sink);
+    return ResponseHandle(new OvertakingRequest(*next_, request, sink, std::move(people)));
+}
+
+}  // namespace outrider::proxy
