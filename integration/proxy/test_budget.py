@@ -30,7 +30,7 @@ def start(stack):
     """Returns a function that starts a sidecar. /silent never responds, and /wait never leaves."""
     silent = stack.enter_context(socket.create_server(("127.0.0.1", 0), backlog=4096))
     upstream = stack.enter_context(app(script=echo))
-    body = (route("silent", match={"path": "/silent"}, cluster="silent")
+    body = (route("silent", match={"path": "/silent"}, cluster="silent", upstream_deduplicates=True)
             + route("wait", match={"path": "/wait"}, cluster="app", timeout="5m", fault={"delay": "1m"})
             + route("keyed", match={"path": "/keyed"}, cluster="app", idempotency={"store": "keys"})
             + route(cluster="app") + cluster("app", upstream.port)
@@ -64,12 +64,13 @@ def test_without_a_limit_each_worker_adds_128_mib(start, workers):
 
 
 @pytest.mark.needs("namespaces")
-def test_retry_copies_of_unfinished_uploads_stay_within_the_budget(start, stack, tmp_path):
+@pytest.mark.parametrize("head, size", [(["PUT"], 60_000), (["POST", [("idempotency-key", "k")]], 100_000)])
+def test_retry_copies_of_unfinished_uploads_stay_within_the_budget(start, stack, tmp_path, head, size):
     sidecar = start(prefix=memory_limit(tmp_path, 32))
     before, clients = peak_memory(sidecar), [stack.enter_context(FrameClient(sidecar.port)) for _ in range(4)]
     for client in clients:
-        for _ in range(100):
-            client.upload(client.request("/silent", "PUT", end=False), bytes(60000), end=False)
+        for _ in range(6_000_000 // size):
+            client.upload(client.request("/silent", *head, end=False), bytes(size), end=False)
         client.fence()
     assert metric(sidecar, "budget_max_bytes") == 8 * MIB
     assert 4 * MIB < metric(sidecar, "budget_bytes") <= 8 * MIB

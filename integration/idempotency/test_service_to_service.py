@@ -1,0 +1,130 @@
+"""Runs the files and commands of docs/recipes/service-to-service.md. The caller never retries."""
+import concurrent.futures
+import contextlib
+import shlex
+import subprocess
+import threading
+
+import pytest
+
+from harness.clock import DEADLINE
+from harness.grpc_peers import GrpcServer, call
+from harness.keyed import Redis, fresh_key, post, problem_of, waiting
+from harness.resilience import resets
+from harness.sidecar import run, wait_until
+from harness.two_services import CALLED, CALLER, Link, called_sidecar, calling_sidecar
+from harness.upstream import ScriptedUpstream
+
+pytestmark = pytest.mark.slow
+
+# The retry budget allows only three resends for so many calls.
+CALLS = 8
+
+
+class Service:
+    """Books each payment at once, and echoes it when `may_respond` is set."""
+
+    def __init__(self):
+        self.booked, self.may_respond = [], threading.Event()
+
+    def book(self, body):
+        self.booked.append(body)
+        assert self.may_respond.wait(DEADLINE)
+        return body
+
+
+class HttpService(Service):
+    def application(self):
+        return ScriptedUpstream(lambda exchange: exchange.reply(body=self.book(exchange.read_body())))
+
+    def pay(self, sidecar, body):
+        return post(sidecar, fresh_key(), body=body).body
+
+
+class GrpcService(Service):
+    def application(self):
+        return GrpcServer(lambda requests, _: map(self.book, requests))
+
+    def pay(self, sidecar, body):
+        result = call(sidecar, body, timeout=DEADLINE, idempotency_key=fresh_key())
+        return result.messages[0] if result.code == 0 else result.details
+
+
+@contextlib.contextmanager
+def deployed(application):
+    """Yields the caller's sidecar, the link that leads to each replica, and the replicas' sidecars."""
+    with contextlib.ExitStack() as stack:
+        enter = stack.enter_context
+        redis = enter(Redis())
+        replicas = [called_sidecar(enter(application()).port, redis) for _ in range(2)]
+        for replica in replicas:
+            stack.callback(replica.start().kill)
+        links = [enter(Link(replica.port)) for replica in replicas]
+        yield enter(calling_sidecar(link.port for link in links)), links, replicas
+
+
+@pytest.fixture
+def pool():
+    with concurrent.futures.ThreadPoolExecutor(CALLS) as one:
+        yield one
+
+
+@pytest.mark.parametrize("kind", [HttpService, GrpcService])
+def test_payments_outlast_a_cut_and_a_replica_that_is_away(kind, pool):
+    service = kind()
+    bodies = [(b"%d" % number).ljust(100_000 if number % 2 else 10) for number in range(CALLS)]
+    with deployed(service.application) as (caller, links, replicas):
+        links[1].refuse()
+        responses = pool.map(lambda body: service.pay(caller, body), bodies)
+        wait_until(lambda: len(service.booked) == CALLS)
+        links[1].listen()
+        links[0].refuse()
+        links[0].cut()
+        wait_until(lambda: waiting(replicas[1]) == CALLS, what="the resends at the other replica")
+        service.may_respond.set()
+        assert list(responses) == bodies
+        assert sorted(service.booked) == bodies
+
+
+def test_a_payment_without_a_key_is_not_resent(pool):
+    service = HttpService()
+    with deployed(service.application) as (caller, links, _):
+        response = pool.submit(post, caller)
+        wait_until(lambda: service.booked)
+        for link in links:
+            link.cut()
+        assert (response.result().status, len(service.booked)) == (502, 1)
+        service.may_respond.set()
+
+
+@pytest.mark.needs("curl")
+def test_the_commands():
+    (pause,), (curl,) = CALLED.commands, CALLER.commands
+    service = HttpService()
+    service.may_respond.set()
+    with deployed(service.application) as (caller, _, replicas):
+        for replica in replicas:
+            words = pause.replace("-- systemctl", f"--admin 127.0.0.1:{replica.admin_port} -- true").split()
+            assert run(*words[1:]).returncode == 0
+            words = shlex.split(curl.replace(":7001", f":{caller.port}"))
+            assert subprocess.check_output(words, timeout=DEADLINE) == b"amount=5"
+    assert service.booked == [b"amount=5"]
+
+
+def test_a_payment_whose_application_dies_is_unknown():
+    with deployed(lambda: ScriptedUpstream(resets)) as (caller, _, _):
+        problem_of(post(caller, fresh_key()), 409, "unknown")
+
+
+def test_a_payment_whose_sidecar_is_killed_is_not_executed_again(pool):
+    service = HttpService()
+    with deployed(service.application) as (caller, links, replicas):
+        links[1].refuse()
+        response = pool.submit(post, caller, fresh_key())
+        wait_until(lambda: service.booked)
+        links[1].listen()
+        links[0].refuse()
+        replicas[0].kill()
+        problem_of(response.result(), 409, "in-flight")
+        service.may_respond.set()
+        assert len(service.booked) == 1
