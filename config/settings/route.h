@@ -225,6 +225,7 @@ struct RouteSettings {
     std::optional<BatchSettings> batch;
     std::vector<std::string> callers{};
     std::string leader_guard;
+    bool is_observed() const { return observe_duplicates || (idempotency && idempotency->content()); }
     friend bool operator==(const RouteSettings&, const RouteSettings&) = default;
 };
 

@@ -80,7 +80,7 @@ def test_only_the_same_key_or_the_same_credentials_method_target_and_body_are_a_
         for options in others:
             post(sidecar, **options)
         found = duplicates(sidecar, len(others))
-        assert (found["repeats"], found["with_key"], found["paths"]) == (0, 2, [])
+        assert (found["repeats"], found["with_key"], found["paths"][0]["under_new_key"]) == (0, 2, 1)
         clock.advance(9.9)
         post(sidecar, fields=token + [("X-Request-Id", "other"), ("X-CSRF-Token", "new")] + ADA)
         assert duplicates(sidecar, len(others) + 1)["repeats"] == 1
@@ -146,8 +146,8 @@ def test_the_list_is_bounded_and_sorted_and_survives_a_reload():
     ("/orders/7/pay", None, {"timeout": "0s"}),
     ("/7", "one", {}),
     ("/orders/", None, {"idempotency": {"store": "keys", "namespace": "shop", "max_request": "2MiB"}}),
-    ("/shop/orders/", None, {"match": {"path_prefix": "/shop/"}, "rewrite": {"prefix": "/v2/"}}),
-    ("/shop/7", None, {"match": {"path_prefix": "/shop"}, "rewrite": {"prefix": "/"}})])
+    ("/7/items/8", None, {}),
+    ("/v10/7/pay", None, {"match": {"path_prefix": "/v10/{shop}"}})])
 def test_the_pasted_lines_stop_the_repeats(target, key, keys):
     with observing(STORE if "idempotency" in keys else "", **keys) as sidecar:
         # A live key must neither be lost nor make the reload fail.
@@ -158,7 +158,8 @@ def test_the_pasted_lines_stop_the_repeats(target, key, keys):
         assert twice(sidecar, key, target=target, fields=ADA) == [200, 200]
         targets = [seen.target for seen in sidecar.upstream.requests]
         assert targets == targets[:1] * 4
-        (path,) = duplicates(sidecar, 5)["paths"]
+        path, protected = duplicates(sidecar, 5)["paths"]
+        assert protected["summary"].endswith("1 of 2 requests were copies; 1 stopped, 0 passed")
         assert (path["repeats"], path["lines"]) == (1, "") and "now gets these requests" in path["advice"]
         if "idempotency" in keys:
             assert post(sidecar, "earlier", target=target).one("idempotent-replayed") == b"true"
@@ -169,7 +170,7 @@ def test_the_lines_keep_all_settings_and_hide_secrets():
     with observing(match={"host": "test"}, timeout="7s", buffer_body="1KiB", headers=headers,
                    rewrite={"host": "inner"}, retry={"attempts": 2}, concurrency={"max": 9},
                    rate_limit={"rate": 500}) as sidecar:
-        twice(sidecar)
+        twice(sidecar, fields=ADA)
         (path,) = duplicates(sidecar, 2)["paths"]
         assert b"sesame" not in sidecar.admin("/overview").body and "***" in path["advice"]
         paste(sidecar, path["lines"].replace('cookies = ["SESSION_COOKIE"]', 'scope = ["header:X-User"]'))
@@ -182,9 +183,9 @@ def test_the_lines_keep_all_settings_and_hide_secrets():
 
 def test_a_second_path_uses_the_store_of_the_first():
     with observing() as sidecar:
-        twice(sidecar, target="/a")
+        twice(sidecar, target="/a", fields=ADA)
         paste(sidecar, duplicates(sidecar, 2)["paths"][0]["lines"])
-        twice(sidecar, target="/b")
+        twice(sidecar, target="/b", fields=ADA)
         (lines,) = [path["lines"] for path in duplicates(sidecar, 4)["paths"] if path["path"] == "/b"]
         assert "[store" not in lines
         paste(sidecar, lines)
@@ -195,14 +196,14 @@ def test_the_lines_name_an_empty_namespace_in_a_store_of_two_services():
                   idempotency={"store": "keys", "namespace": "other"}) + cluster("other", 1)
     with observing(other + STORE, match={"path_prefix": "/pay"},
                    idempotency={"store": "keys", "namespace": ""}) as sidecar:
-        twice(sidecar)
+        twice(sidecar, fields=ADA)
         paste(sidecar, duplicates(sidecar, 2)["paths"][0]["lines"])
 
 
 @pytest.mark.parametrize("entry, asks", [("header:X-Tenant", True), ("header:Authorization", False)])
 def test_the_lines_ask_for_a_cookie_unless_the_scope_has_a_credential(entry, asks):
     with observing(STORE, idempotency={"store": "keys", "scope": ["credentials", entry]}) as sidecar:
-        twice(sidecar)
+        twice(sidecar, fields=ADA + [("Authorization", "Bearer a")])
         lines = duplicates(sidecar, 2)["paths"][0]["lines"]
         assert entry in lines and ("SESSION_COOKIE" in lines) == asks
         paste(sidecar, lines)
@@ -210,17 +211,82 @@ def test_the_lines_ask_for_a_cookie_unless_the_scope_has_a_credential(entry, ask
 
 def test_no_lines_are_offered_that_would_shorten_the_window_of_keys():
     with observing(STORE, idempotency={"store": "keys", "window": "7d"}) as sidecar:
-        twice(sidecar)
+        twice(sidecar, fields=ADA)
         (path,) = duplicates(sidecar, 2)["paths"]
         assert path["lines"] == "" and "24 hours" in path["advice"]
 
 
 def test_no_lines_are_offered_where_content_mode_cannot_help():
     with observing() as sidecar:
-        twice(sidecar, method="PATCH")
-        twice(sidecar, target="/7/pay")
+        twice(sidecar, method="PATCH", fields=ADA)
+        twice(sidecar, fields=[("Sec-Fetch-User", "?1")])
         paths = duplicates(sidecar, 4)["paths"]
         assert [(path["lines"], "Idempotency-Key" in path["advice"]) for path in paths] == [("", True)] * 2
+
+
+def by_path(sidecar, requests):
+    return {path["path"]: path for path in duplicates(sidecar, requests)["paths"]}
+
+
+def test_guests_are_kept_apart_and_forms_are_compared_without_their_boundary():
+    with observing() as sidecar:
+        for n in range(2):
+            address = [("X-Forwarded-For", f"192.0.2.{n}")]
+            for guest in address, address + [("Cookie", "consent=yes")], [("User-Agent", f"browser {n}")]:
+                post(sidecar, target="/basket", fields=guest)
+            post(sidecar, target="/posts/7/comments", body=b"--b%d\r\n\r\nhello\r\n--b%d--\r\n" % (n, n),
+                 fields=[("Cookie", "sid=sesame; _ga=1"), ("X-Stainless-Retry-Count", str(n)),
+                         ("Content-Type", f"multipart/form-data; boundary=b{n}")])
+        (path,) = duplicates(sidecar, 8)["paths"]
+        assert tomllib.loads(path["lines"])["route"][0]["match"]["path"] == "/posts/{id}/comments"
+        assert '# The repeats had these cookies: _ga, sid\ncookies = ["SESSION_COOKIE"]' in path["lines"]
+        assert "sesame" not in json.dumps(path)
+
+
+def test_no_lines_are_offered_that_could_swallow_an_intended_request():
+    rpc = json.dumps({"params": ["x" * 2000], "jsonrpc": "2.0"}).encode()
+    with observing() as sidecar:
+        for n in range(2):
+            post(sidecar, f"key-{n}", target="/keyed", fields=ADA)
+        for n in range(2):
+            post(sidecar, target="/cart", fields=ADA + [("X-Cart", str(n))])
+        for target, body in [("/poll", b""), ("/poll", b""), ("/api", b'{"query": "{unread}"}'), ("/v1", rpc),
+                             ("/7", b""), ("/orders/7", b""), ("/long" * 40, b"")]:
+            twice(sidecar, target=target, body=body, fields=ADA)
+        post(sidecar, target="/orders/search")
+        paths = by_path(sidecar, 19)
+        assert [path["lines"] for path in paths.values()] == [""] * 8
+        for path, words in {"/keyed": "same key", "/cart": "ignore_headers", "/poll": "polling",
+                            "/api": "GraphQL", "/v1": "JSON-RPC", "/orders/{id}": "other requests"}.items():
+            assert words in paths[path]["advice"]
+        assert paths["/cart"]["details"] == "Content mode would miss these: 1 differed in x-cart."
+
+
+def test_no_lines_are_offered_for_a_prefix():
+    with observing(match={"path_prefix": "/shop/"}, rewrite={"prefix": "/v2/"}) as sidecar:
+        twice(sidecar, target="/shop/orders", fields=ADA)
+        (path,) = duplicates(sidecar, 2)["paths"]
+        assert path["lines"] == "" and "rewrite.prefix" in path["advice"]
+
+
+def test_a_protected_route_is_always_observed_and_says_why_copies_passed():
+    keys = {"store": "keys", "mode": "content", "cookies": ["session"], "max_request": "1KiB",
+            "ignore_headers": ["X-Try"], "window": "1h"}
+    protected = route(cluster="app", match={"path": "/pay"}, idempotency=keys)
+    with app(script=respond) as upstream, \
+            Sidecar(protected + cluster("app", upstream.port) + STORE, workers=1) as sidecar:
+        for name in "X-Try", "X-Sent-At":
+            for value in "12":
+                post(sidecar, body=name.encode(), fields=ADA + [(name, value)])
+        twice(sidecar, fields=[("Cookie", "sid=bob")])
+        for body in b"x" * 2000, b"fail":
+            twice(sidecar, body=body, fields=ADA)
+        (path,) = duplicates(sidecar, 10)["paths"]
+        assert path["summary"] == "POST /pay: 5 of 10 requests were copies; 1 stopped, 4 passed"
+        assert path["details"] == (
+            "Why copies passed: 1 had no cookie session; 1 differed in x-sent-at; "
+            "1 had a body above max_request; 1 followed a failure, or another write of that person.")
+        assert (path["lines"], len(upstream.requests)) == ("", 9)
 
 
 @pytest.mark.slow
@@ -231,7 +297,7 @@ def test_only_the_leader_counts_and_its_lines_name_a_shared_store(tmp_path, monk
     with group:
         leader = group.leader()
         for sidecar in group.sidecars:
-            assert ledger_group.post(sidecar, b"one").status == 200
+            assert post(sidecar, fields=ADA).status == 200
         (path,) = duplicates(leader, 3)["paths"]
         assert path["repeats"] == 2
         assert sum(sidecar.json("/overview")["duplicates"]["requests"] for sidecar in group.sidecars) == 3

@@ -97,7 +97,7 @@ def test_the_page_shows_repeats_with_their_lines(browser):
             Sidecar(route(cluster="app", observe_duplicates=True) + cluster("app", upstream.port)) as sidecar:
         browser.open(f"http://127.0.0.1:{sidecar.admin_port}/")
         for _ in range(2):
-            sidecar.get("/orders", method="POST", body=b"one")
+            sidecar.get("/orders", method="POST", body=b"one", fields=[("Cookie", "session=ada")])
         wait_until(lambda: "POST /orders: 1 of 2 requests were repeats" in browser.text(), what="the repeat")
         assert 'mode = "content"' in browser.text("#duplicates pre")
         assert "only this replica" in browser.text("#duplicates") and browser.text("h1") == "All is well"

@@ -26,7 +26,7 @@ Json routes_json(const Snapshot& snapshot);
 Json requests_json(const TrafficReport& traffic, std::size_t listed_max);
 // Lists the last minute's overdue, failing, slowest and busiest paths.
 Json paths_json(const TrafficReport& traffic);
-// Returns null unless a route has `observe_duplicates`.
+// Returns null unless a route is observed.
 Json repeats_json(const Snapshot& snapshot);
 Json server_json(Server& server);
 // Builds the contents of /rollout, or null without rollouts.

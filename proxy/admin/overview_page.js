@@ -196,7 +196,8 @@ function duplicates() {
   return [h('h2', {}, 'Duplicates'), h('div', {class: 'card plain'},
     h('p', {}, `POST and PATCH requests: ${count(d.requests)}. With a key: ${count(d.with_key)}. Repeats: ${count(d.repeats)}.`),
     d.paths.map(p => h('div', {class: 'repeats', id: `repeats ${p.route} ${p.method} ${p.path}`},
-      h('b', {}, p.summary), h('p', {class: 'soft'}, p.advice), p.lines ? h('pre', {}, p.lines) : null))),
+      h('b', {}, p.summary), p.details ? h('p', {}, p.details) : null,
+      p.advice ? h('p', {class: 'soft'}, p.advice) : null, p.lines ? h('pre', {}, p.lines) : null))),
     h('p', {class: 'note'}, d.note)];
 }
 

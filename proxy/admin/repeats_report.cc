@@ -2,6 +2,7 @@
 //
 // The lines are a copy of the path's route with a narrower match and with [route.idempotency]. They hide what
 // /config hides. They never guess what identifies a person, because a wrong guess could make two people one.
+// They cover one whole path, and are withheld where they could swallow a request that was intended.
 #include <algorithm>
 #include <cstdint>
 #include <string>
@@ -9,8 +10,11 @@
 #include <vector>
 
 #include <fmt/format.h>
+#include <fmt/ranges.h>
 
+#include "base/bytes.h"
 #include "base/cgi_name.h"
+#include "base/path_pattern.h"
 #include "base/units.h"
 #include "config/load.h"
 #include "config/rules/shadowed_routes.h"
@@ -29,6 +33,13 @@ constexpr std::size_t kRepeatedPathsMax = 10;
 // A browser abandons the first copy of a double click, whose response then stays unknown. So the sentence
 // never claims that a copy has failed.
 std::string repeats_sentence(const PathRepeats& p) {
+    if (p.under_new_key == p.copies())
+        return fmt::format("{} {}: {} of {} requests had the same content under a new key", p.method, p.path,
+                           with_commas(p.under_new_key), with_commas(p.requests));
+    if (p.content_mode || p.stopped != 0)
+        return fmt::format("{} {}: {} of {} requests were copies; {} stopped, {} passed", p.method, p.path,
+                           with_commas(p.stopped + p.repeats), with_commas(p.requests),
+                           with_commas(p.stopped), with_commas(p.repeats));
     std::string result = fmt::format("of {} succeeded", with_commas(p.both_succeeded));
     if (p.both_succeeded == p.repeats) result = "succeeded";
     if (p.both_succeeded == 0) result = "reached the application";
@@ -39,6 +50,48 @@ std::string repeats_sentence(const PathRepeats& p) {
                        p.path, with_commas(p.repeats), with_commas(p.requests), result, keyed);
 }
 
+// Content mode covers no other requests.
+bool is_plain_post(const PathRepeats& p) {
+    return p.method == "POST" && !p.grpc;
+}
+
+// Says why copies passed content mode, or would pass it.
+std::string repeats_details(const config::RouteSettings& route, const PathRepeats& p) {
+    std::vector<std::string> reasons;
+    const auto add = [&](PassReason reason, std::string_view text) {
+        if (p.passed(reason) != 0)
+            reasons.push_back(fmt::format("{} {}", with_commas(p.passed(reason)), text));
+    };
+    std::vector<std::string> fields;
+    for (const auto& [name, count] : p.differing_fields)
+        fields.push_back(p.differing_fields.size() == 1 ? name
+                                                        : fmt::format("{} ({})", name, with_commas(count)));
+    std::string lacks = "had no cookie or credential";
+    if (route.idempotency && !route.idempotency->cookies.empty()) {
+        lacks = fmt::format("had no cookie {}", fmt::join(route.idempotency->cookies, " or "));
+        if (std::ranges::any_of(route.idempotency->scope, config::can_name_person))
+            lacks += ", or lacked a value of scope";
+    } else if (p.content_mode) {
+        lacks = "lacked a value of scope";
+    }
+    add(PassReason::kNoPerson, lacks);
+    add(PassReason::kFieldDiffers, fields.empty() ? "lacked a field of the first request"
+                                                  : fmt::format("differed in {}", fmt::join(fields, ", ")));
+    add(PassReason::kTooLarge, "had a body above max_request");
+    add(PassReason::kStoreFailed, "came while the store failed");
+    add(PassReason::kCookieChanged, "followed a response that changed the person's cookie");
+    if (p.content_mode) add(PassReason::kNone, "followed a failure, or another write of that person");
+    std::vector<std::string> sentences;
+    if (!reasons.empty() && is_plain_post(p))
+        sentences.push_back(
+            fmt::format("{}: {}.", p.content_mode ? "Why copies passed" : "Content mode would miss these",
+                        fmt::join(reasons, "; ")));
+    if (p.under_new_key != 0 && p.under_new_key != p.copies())
+        sentences.push_back(
+            fmt::format("Another {} had the same content under a new key.", with_commas(p.under_new_key)));
+    return fmt::format("{}", fmt::join(sentences, " "));
+}
+
 template <typename Named>
 std::string unused_name(std::string name, const std::vector<Named>& taken) {
     while (std::ranges::count(taken, name, &Named::name) != 0)
@@ -46,27 +99,30 @@ std::string unused_name(std::string name, const std::vector<Named>& taken) {
     return name;
 }
 
-std::string_view without_last_slashes(std::string_view path) {
-    return path.substr(0, path.find_last_not_of('/') + 1);
+// Returns the pattern for the requests of `folded` that the route matches, or an empty string. The route's
+// own segments stay as they are, because /v10 looks like an id.
+std::string whole_path(const config::MatchSettings& match, std::string_view folded) {
+    if (std::ssize(folded) > kFoldedBytesMax) return {};
+    std::string_view own = match.path.empty() ? match.path_prefix : match.path;
+    std::string path;
+    take_until(own, '/');
+    while (!folded.empty()) {
+        const std::string_view segment = folded.substr(1, folded.find('/', 1) - 1);
+        const std::string_view own_segment = take_until(own, '/');
+        folded.remove_prefix(1 + segment.size());
+        path.append("/").append(segment == kFoldedId && !own_segment.empty() ? own_segment : segment);
+    }
+    return path_matches(match.path, match.path_prefix, path) ? path : std::string();
 }
 
-// A match has no wildcards, so a path with an id gives the prefix before that id. A rewrite replaces the
-// matched prefix, so both grow by the same segments.
-void narrow_to_path(config::RouteSettings& route, std::string_view path) {
-    config::MatchSettings& match = route.match;
-    const std::size_t id = path.find(kFoldedId);
-    const std::string_view known = path.substr(0, id);
-    if (!match.path.empty() || !known.starts_with(match.path_prefix)) return;
-    if (route.rewrite.prefix) {
-        const std::string_view prefix = without_last_slashes(known);
-        if (prefix.size() <= match.path_prefix.size()) return;
-        route.rewrite.prefix = std::string(without_last_slashes(*route.rewrite.prefix))
-                                   .append(prefix.substr(without_last_slashes(match.path_prefix).size()));
-        match.path_prefix = prefix;
-    } else {
-        match.path_prefix.clear();
-        (id == std::string_view::npos ? match.path : match.path_prefix) = known;
-    }
+// An id also matches a word, so /orders/{id} would take the requests for /orders/search.
+bool covers_other_paths(std::string_view pattern, const PathRepeats& p, const std::vector<PathRepeats>& all) {
+    const auto segments = static_cast<std::size_t>(std::count(pattern.begin(), pattern.end() - 1, '/'));
+    if (segments != 0 && count_ids(pattern) == segments) return true;
+    return std::ranges::any_of(all, [&](const PathRepeats& other) {
+        return other.route == p.route && other.method == p.method && other.path != p.path &&
+               path_matches(pattern, "", other.path);
+    });
 }
 
 // Gives the route a store, and returns that store's table if it is new. Only a route to the same service
@@ -91,14 +147,12 @@ std::string choose_store(config::RouteSettings& route, const config::Settings& s
                            : "url = \"${KEYS_URL}\"  # a Redis or PostgreSQL, for all members");
 }
 
-// `route` must be narrowed to the path.
 bool content_mode_helps(const config::RouteSettings& route, const PathRepeats& p) {
     const auto& keys = route.idempotency;
     if (keys &&
         (keys->content() || !keys->key_has_syntax() || std::ranges::count(keys->methods, "POST") == 0))
         return false;
-    return p.repeats > p.repeats_with_key && p.method == "POST" && !p.grpc && !(keys && keys->require) &&
-           (!route.match.path.empty() || route.match.path_prefix.size() > 1);
+    return p.passed(PassReason::kNone) != 0 && is_plain_post(p) && !(keys && keys->require);
 }
 
 // Returns the advice that goes with content mode.
@@ -108,9 +162,7 @@ std::string use_content_mode(config::RouteSettings& route) {
     // The lines leave this value out, so that the mode's own short window applies.
     keys.window = config::kKeyWindow;
     std::string advice =
-        fmt::format(" Do that only if two equal POST requests {} always mean one.",
-                    route.match.path.empty() ? fmt::format("below {}", route.match.path_prefix)
-                                             : fmt::format("to {}", route.match.path));
+        fmt::format(" Do that only if two equal POST requests to {} always mean one.", route.match.path);
     if (!keys.cookies.empty() || std::ranges::any_of(keys.scope, config::is_personal)) return advice;
     keys.cookies = {"SESSION_COOKIE"};
     return advice.append(
@@ -123,30 +175,30 @@ struct Remedy {
     std::string lines{};  // empty if no setting helps
 };
 
-Remedy remedy_for(const config::Settings& settings, const config::RouteSettings& present,
-                  const PathRepeats& p) {
-    config::RouteSettings route = present;
-    route.match.methods = {p.method};
-    narrow_to_path(route, p.path);
-    const bool by_content = content_mode_helps(route, p);
-    if (!by_content && present.idempotency)
-        return {
-            "Either the first copy failed, or this route's `key`, `cookies` or `scope` miss these requests."};
-    if (present.idempotency && present.idempotency->window > config::kKeyWindow)
-        return {
-            "mode = \"content\" would stop these, but would cut the window of this route's keys to 24 "
-            "hours."};
-    if (!by_content && p.repeats_with_key == 0)
-        return {"Only an Idempotency-Key from the client can stop these."};
-    for (const config::RouteSettings* above = settings.routes.data(); above != &present; ++above) {
-        if (above->listener == route.listener && above->idempotency &&
-            config::shadows(above->match, route.match))
-            return {fmt::format("Route {} now gets these requests.", above->name)};
-    }
+// Returns the advice for a path whose copies no new route would stop. It is empty if nothing is left to do.
+std::string advice_without_lines(const config::RouteSettings& route, const PathRepeats& p) {
+    if (p.under_new_key > p.repeats)
+        return "If these are retries, the client must send the same key again. No setting can stop them.";
+    if (p.passed(PassReason::kFieldDiffers) != 0 && is_plain_post(p))
+        return "If such a field only counts or times an attempt, content mode can skip it: see "
+               "ignore_headers. "
+               "Otherwise these are different requests.";
+    if (p.content_mode && p.passed(PassReason::kNoPerson) != 0 && !p.cookies.empty())
+        return fmt::format("The copies had these cookies: {}.", fmt::join(p.cookies, ", "));
+    if (route.idempotency && p.repeats_with_key != 0)
+        return "Either the first copy failed, or this route's `key`, `cookies` or `scope` miss these "
+               "requests.";
+    if (p.repeats == 0 || (p.content_mode && is_plain_post(p))) return {};
+    return "Only an Idempotency-Key from the client can stop these.";
+}
+
+// Turns `route`, a copy of `present` with a narrower match, into the lines.
+Remedy lines_for(const config::Settings& settings, const config::RouteSettings& present,
+                 config::RouteSettings route, const PathRepeats& p) {
     const std::string store = choose_store(route, settings);
     std::string advice = fmt::format("To stop them, put these lines directly above route {}.", present.name);
-    if (by_content) advice += use_content_mode(route);
-    const std::string suffix = cgi_name(p.method + route.match.path + route.match.path_prefix);
+    if (content_mode_helps(present, p)) advice += use_content_mode(route);
+    const std::string suffix = cgi_name(p.method + route.match.path);
     route.name = unused_name(fmt::format("{:.20}-{:.40}", present.name, suffix), settings.routes);
 
     config::RouteSettings defaults;
@@ -165,25 +217,77 @@ Remedy remedy_for(const config::Settings& settings, const config::RouteSettings&
     if (route.idempotency->key_namespace.empty() && std::ranges::any_of(settings.routes, is_foreign))
         lines.insert(lines.find("\nstore = "), "\nnamespace = \"\"");
     if (lines.find("***") != std::string::npos) advice += " Replace each *** with the present route's value.";
-    return {advice, lines};
+    if (const std::size_t at = lines.find("\ncookies = [\"SESSION_COOKIE\"]"); at != std::string::npos) {
+        lines.insert(at, p.cookies.empty() ? "\n# The repeats had no cookies."
+                                           : fmt::format("\n# The repeats had these cookies: {}",
+                                                         fmt::join(p.cookies, ", ")));
+    }
+    return {.advice = advice, .lines = lines};
+}
+
+Remedy remedy_for(const config::Settings& settings, const config::RouteSettings& present,
+                  const PathRepeats& p, const std::vector<PathRepeats>& all) {
+    if (p.many_operations && !p.content_mode)
+        return {
+            "This looks like GraphQL or JSON-RPC, where reads and writes share one path. Only keys from the "
+            "client can stop these safely."};
+    if (p.is_polled() && !p.content_mode)
+        return {"Equal requests are the rule at this path, as in polling. They are probably intended."};
+    const bool by_content = content_mode_helps(present, p);
+    if (!by_content && (present.idempotency || p.repeats_with_key == 0))
+        return {advice_without_lines(present, p)};
+    if (present.idempotency && present.idempotency->window > config::kKeyWindow)
+        return {
+            "mode = \"content\" would stop these, but would cut the window of this route's keys to 24 "
+            "hours."};
+    if (present.rewrite.prefix && present.match.path.empty())
+        return {
+            "A route for this path alone cannot have this route's rewrite.prefix. Give this route keys, and "
+            "let the client send them."};
+    config::RouteSettings route = present;
+    route.match.methods = {p.method};
+    route.match.path = whole_path(present.match, p.path);
+    route.match.path_prefix.clear();
+    if (route.match.path.empty() || (by_content && covers_other_paths(route.match.path, p, all)))
+        return {
+            "A route for this path would also take other requests. Write a route for the exact path by "
+            "hand."};
+    for (const config::RouteSettings* above = settings.routes.data(); above != &present; ++above) {
+        if (above->listener == route.listener && above->idempotency &&
+            config::shadows(above->match, route.match))
+            return {fmt::format("Route {} now gets these requests.", above->name)};
+    }
+    return lines_for(settings, present, std::move(route), p);
 }
 
 Json repeated_paths_json(const Snapshot& snapshot) {
     const std::vector<config::RouteSettings>& routes = snapshot.settings.routes;
     Json out = Json::array();
-    for (const PathRepeats& p : snapshot.repeats->repeated_paths()) {
+    std::size_t protected_paths = 0;
+    std::size_t other_paths = 0;
+    std::vector<PathRepeats> all = snapshot.repeats->paths();
+    // Polls have the most repeats, and must not push the other paths off the list.
+    std::ranges::stable_partition(all, [](const PathRepeats& p) { return p.content_mode || !p.is_polled(); });
+    for (const PathRepeats& p : all) {
+        if (p.copies() == 0) continue;
         const auto route = std::ranges::find(routes, p.route, &config::RouteSettings::name);
-        if (route == routes.end() || !route->observe_duplicates) continue;
-        const Remedy remedy = remedy_for(snapshot.settings, *route, p);
+        if (route == routes.end() || !route->is_observed()) continue;
+        if (p.content_mode != (route->idempotency && route->idempotency->content())) continue;
+        std::size_t& listed = p.content_mode ? protected_paths : other_paths;
+        ++listed;
+        if (listed > kRepeatedPathsMax) continue;
+        const Remedy remedy = remedy_for(snapshot.settings, *route, p, all);
         out.push_back({{"summary", repeats_sentence(p)},
                        {"route", p.route},
                        {"method", p.method},
                        {"path", p.path},
                        {"requests", p.requests},
                        {"repeats", p.repeats},
+                       {"stopped", p.stopped},
+                       {"under_new_key", p.under_new_key},
+                       {"details", repeats_details(*route, p)},
                        {"advice", remedy.advice},
                        {"lines", remedy.lines}});
-        if (out.size() == kRepeatedPathsMax) break;
     }
     return out;
 }

@@ -4,6 +4,7 @@
 
 #include "base/grpc_code_names.h"
 #include "base/http/field_names.h"
+#include "filters/field_kinds.h"
 #include "filters/idempotency/rules/not_executed.h"
 #include "filters/selector.h"
 #include "proxy/request/worker_context.h"
@@ -187,37 +188,16 @@ void Request::count() {
     if (worker_.access_log() != nullptr || context.trace != nullptr) log_line(observed_repeat);
 }
 
-void Request::begin_observation() {
-    const http::Method method = head().method;
-    observed = (method == http::Method::kPost || method == http::Method::kPatch) && !head().upgrade;
-    if (observed) body_hash.start(route->seed);
-}
-
-// The selector allocates, and judges each name anew. So only a route that names its cookies pays for it.
-std::uint64_t Request::content_digest() const {
-    std::uint64_t digest = chained_hash(body_hash.value() ^ context.pin_id, head().method_text());
-    digest = chained_hash(chained_hash(digest, head().path_and_query()), context.caller);
-    if (context.keys() && !context.keys()->cookies.empty()) {
-        const auto credentials = filters::select_verbatim({config::Selector::Kind::kCredentials}, context);
-        return chained_hash(digest, credentials.value_or(""));
-    }
-    // A sum lets a copy have its fields in another order.
-    std::uint64_t sum = digest;
-    for (const http::FieldRef& f : context.edits.received_fields()) {
-        if (f.id != http::FieldId::kOutrider &&
-            credential_in(head().name(f), configuration->shared->seed) == Credential::kStable)
-            sum += chained_hash(digest, head().value(f));
-    }
-    return sum;
-}
-
 // Many people can be behind one certificate, or use the key that a route adds. So these separate users, but
 // leave a request anonymous. A listener counts because it may be closed to the clients of another one.
 policy::PipelineUser Request::pipeline_user() const {
     const std::uint64_t seed = configuration->shared->seed;
     policy::PipelineUser user{chained_hash(chained_hash(seed, context.listener->name), context.caller)};
     const auto add = [&](std::string_view name, std::string_view value, bool personal) {
-        if (credential_in(name, seed) == Credential::kNone && !iequals(name, http::kCallerField)) return;
+        const filters::FieldKind kind = filters::field_kind(name);
+        const bool is_credential =
+            kind == filters::FieldKind::kCredential || kind == filters::FieldKind::kVaryingCredential;
+        if (!is_credential && !iequals(name, http::kCallerField)) return;
         user.digest = chained_hash(chained_hash(user.digest, name), value);
         if (personal && !value.empty()) user.anonymous = false;
     };
@@ -231,35 +211,6 @@ policy::PipelineUser Request::pipeline_user() const {
                                  return true;
                              });
     return user;
-}
-
-bool Request::end_observation() const {
-    // The leader observes a forwarded request, because only its application gets that request.
-    if (branch == Branch::kForward) return false;
-    RepeatObserver& observer = *configuration->shared->repeats;
-    const std::string_view field = head().value_of("Idempotency-Key");
-    const bool known_key = context.key != nullptr && !context.key->from_content;
-    const int status = grpc_result ? grpc_result->status : client->head_status;
-    ObservedRequest seen{.route = route->settings->name,
-                         .method = head().method_text(),
-                         .path = head().path(),
-                         .grpc = context.grpc,
-                         .has_key = known_key || !field.empty(),
-                         .succeeded = status >= 200 && status < 400,
-                         .began = began,
-                         .ended = loop().now()};
-    // A part of a batch has only the attempts of the batch's call.
-    const bool forwarded = sent || (!context.batch_group.empty() && upstream_time);
-    if (forwarded && context.key != nullptr) {
-        seen.digest = chained_hash(route->seed, context.key->shared.raw());
-    } else if (forwarded && seen.has_key) {
-        seen.digest = chained_hash(route->seed, field);
-    } else if (forwarded && body.complete()) {
-        seen.digest = content_digest();
-    }
-    const bool repeat = observer.record(seen);
-    route->observed[worker_.index()][seen.has_key ? 1 : 0][repeat ? 1 : 0]->add();
-    return repeat;
 }
 
 FailedRequest Request::as_failure() const {

@@ -23,6 +23,7 @@
 #include "filters/filter.h"
 #include "proxy/request/call_hooks.h"
 #include "proxy/snapshot/snapshot.h"
+#include "proxy/telemetry/body_hash.h"
 #include "proxy/telemetry/traffic_report.h"
 #include "proxy/upstream/downstream.h"
 #include "proxy/upstream/pipeline.h"
@@ -357,7 +358,7 @@ class Request final : public RefCounted, public Linked, public RequestState {
     // copied, so `part` must outlive this request.
     void begin_batch(const Request& part);
 
-    // Marks a POST or PATCH as `observed`. The route must have `observe_duplicates`.
+    // Marks a POST or PATCH as `observed`. The route must be an observed one.
     void begin_observation();
     // Counts and logs the request, once. The exchange must have ended.
     void count();
@@ -370,8 +371,7 @@ class Request final : public RefCounted, public Linked, public RequestState {
     void on_unused() override;
     void log_line(bool observed_repeat) const;
     // Returns true if the application has got this request before.
-    bool end_observation() const;
-    std::uint64_t content_digest() const;
+    bool end_observation();
     FailedRequest as_failure() const;
 
     WorkerContext& worker_;

@@ -399,7 +399,7 @@ RouteEntry build_route(const Snapshot& snapshot, const config::RouteSettings& ro
     if (route.retry) entry.retry_floor = retry_floor(route, parts.previous);
     if (route.idempotency) entry.idempotency = route_idempotency(route, snapshot.settings.stores, parts);
     if (route.batch) entry.batch = batch_metrics(registry, workers, listener.name, route.name);
-    if (route.observe_duplicates) add_observed_metrics(entry, parts);
+    if (route.is_observed()) add_observed_metrics(entry, parts);
     if (const std::string& group = route.leader_guard; !group.empty()) {
         entry.leader_states = parts.leader_states(group);
         for (const config::LeadershipSettings& settings : snapshot.settings.leadership) {
@@ -536,7 +536,7 @@ std::shared_ptr<const Snapshot> build_snapshot(config::Settings settings, std::u
     snapshot->outcomes =
         parts.previous != nullptr ? parts.previous->outcomes : std::make_shared<OutcomeTable>();
     snapshot->outcomes->trim();
-    if (std::ranges::any_of(snapshot->settings.routes, &config::RouteSettings::observe_duplicates)) {
+    if (std::ranges::any_of(snapshot->settings.routes, &config::RouteSettings::is_observed)) {
         if (parts.previous != nullptr) snapshot->repeats = parts.previous->repeats;
         if (!snapshot->repeats) snapshot->repeats = std::make_shared<RepeatObserver>(parts.seed);
     }

@@ -150,7 +150,7 @@ struct RouteEntry {
     std::shared_ptr<filters::RetryFloor> retry_floor;     // kept over reloads
     std::shared_ptr<const RouteIdempotency> idempotency;  // null without
     std::vector<BatchMetrics> batch;                      // per worker; empty without [route.batch]
-    // Indexed by [worker][has a key][is a repeat]. It is empty without `observe_duplicates`.
+    // Indexed by [worker][has a key][is a repeat]. It is empty unless the route is observed.
     std::vector<std::array<std::array<Counter*, 2>, 2>> observed;
     // A guarded or forwarding route has its group's leader state, or one for each partition.
     std::vector<std::shared_ptr<LeaderState>> leader_states;
@@ -223,7 +223,7 @@ struct Snapshot {
     std::vector<ClusterEntry> clusters;
     std::vector<Http2Metrics> http2;         // per worker
     std::shared_ptr<OutcomeTable> outcomes;  // shared by all snapshots
-    // It is null unless a route has `observe_duplicates`, and is kept over reloads.
+    // It is null unless a route is observed, and is kept over reloads.
     std::shared_ptr<RepeatObserver> repeats;
     std::uint64_t seed = 0;  // the process's
     // The sidecar cannot serve its service's version, so it uses no route and responds 503.

@@ -10,6 +10,8 @@
 namespace outrider::proxy {
 
 inline constexpr std::string_view kFoldedId = "{id}";
+// A longer folded path may have lost its end.
+inline constexpr std::ptrdiff_t kFoldedBytesMax = 160;
 
 using FoldedPathBuffer = std::array<char, 200>;
 

@@ -7,87 +7,194 @@
 
 #include <xxhash.h>
 
-#include "base/check.h"
-#include "config/text/credentials.h"
+#include "base/bytes.h"
+#include "base/http_syntax.h"
 #include "proxy/telemetry/folded_path.h"
 
 namespace outrider::proxy {
+namespace {
+
+// A person may send a form twice or three times. The fourth equal request in a row suggests a program.
+constexpr unsigned kSeriesMin = 3;
+// Two tabs that poll slowly make repeats only by chance, so a series outlasts the window.
+constexpr Duration kSeriesGapMax = std::chrono::minutes(2);
+constexpr std::size_t kShownNameBytesMax = 64;
+
+// Any client chooses these names, and an operator pastes them into a file.
+bool is_showable_name(std::string_view name) {
+    return !name.empty() && name.size() <= kShownNameBytesMax &&
+           std::ranges::all_of(name, [](char c) { return http::is_token_char(c) && c != '$' && c != '*'; });
+}
+
+void add_cookie_names(std::set<std::string>& names, std::string_view cookies) {
+    while (!cookies.empty() && names.size() < PathRepeats::kNamesMax) {
+        std::string_view value = trim_ows(take_until(cookies, ';'));
+        const std::string_view name = take_until(value, '=');
+        // A cookie without a name is only a value, which may end with the padding of base64.
+        if (is_showable_name(name) && !value.empty() && value != "=") names.emplace(name);
+    }
+}
+
+void count_field_name(std::map<std::string, std::uint64_t>& counts, std::string_view name) {
+    if (!is_showable_name(name)) return;
+    const std::string lower_name = to_lower(name);
+    if (counts.size() < PathRepeats::kNamesMax || counts.contains(lower_name)) ++counts[lower_name];
+}
+
+// A wrong yes only withholds the page's lines, so a hint is enough.
+bool is_graphql_or_json_rpc(std::string_view path, std::string_view body_ends) {
+    const auto has_any = [](std::string_view text, std::initializer_list<std::string_view> hints) {
+        return std::ranges::any_of(
+            hints, [text](std::string_view hint) { return text.find(hint) != std::string_view::npos; });
+    };
+    return has_any(path, {"graphql", "/gql", "jsonrpc", "json-rpc"}) ||
+           has_any(body_ends, {R"("jsonrpc")", R"("query")", R"("operationName")", R"("persistedQuery")"}) ||
+           (has_any(body_ends, {R"("method")"}) && has_any(body_ends, {R"("params")"})) ||
+           body_ends.starts_with("query") || body_ends.starts_with("mutation");
+}
+
+std::uint64_t whole_digest(const ObservedRequest& request) {
+    if (request.key) return *request.key;
+    // A sum lets a copy have its fields in another order.
+    std::uint64_t sum = *request.content;
+    for (const ObservedField& field : request.fields)
+        sum += field.digest;
+    return sum;
+}
+
+}  // namespace
 
 std::uint64_t chained_hash(std::uint64_t earlier, std::string_view text) {
     return XXH3_64bits_withSeed(text.data(), text.size(), earlier);
 }
 
-void BodyHash::start(std::uint64_t seed) {
-    if (!state_) state_.reset(XXH3_createState(), XXH3_freeState);
-    require(state_ != nullptr, "there is memory for the state of a hash");
-    XXH3_64bits_reset_withSeed(state_.get(), seed);
+// A path may serve polls beside many writes, so a series is weighed against the repeats alone.
+bool PathRepeats::is_polled() const {
+    return (in_series != 0 && 4 * in_series >= repeats) ||
+           (after_success >= kSeriesMin && 2 * after_success > requests);
 }
 
-void BodyHash::add(std::span<const std::string_view> slices) {
-    for (const std::string_view slice : slices)
-        XXH3_64bits_update(state_.get(), slice.data(), slice.size());
+void RepeatObserver::FieldSet::add(const ObservedField& field) {
+    for (int shift = 0; shift < 32; shift += 8)
+        bits_.set((field.digest >> shift) % bits_.size());
 }
 
-std::uint64_t BodyHash::value() const {
-    return XXH3_64bits_digest(state_.get());
+bool RepeatObserver::FieldSet::has(const ObservedField& field) const {
+    FieldSet with_field = *this;
+    with_field.add(field);
+    return with_field == *this;
 }
 
-Credential credential_in(std::string_view field_name, std::uint64_t seed) {
-    thread_local std::array<std::pair<std::uint64_t, Credential>, 512> names{};
-    const std::uint64_t hash = chained_hash(seed, field_name);
-    auto& [known, answer] = names[hash % names.size()];
-    if (std::exchange(known, hash) != hash) {
-        answer = config::varies_per_request(field_name) ? Credential::kVarying : Credential::kStable;
-        if (!config::identifies_caller(field_name)) answer = Credential::kNone;
-    }
-    return answer;
-}
-
-std::optional<bool> RepeatObserver::find_copy(const ObservedRequest& request) {
-    const std::uint64_t digest = *request.digest >> 1;
+RepeatObserver::EqualRequests RepeatObserver::find_equal(const ObservedRequest& request) {
+    if (!request.key && !request.content) return {};
+    const std::uint64_t digest = whole_digest(request) >> 3;
     const std::size_t index = digest % (kDigestsMax / 4);
     const std::lock_guard lock(locks_[index % locks_.size()].mutex);
     auto& bucket = buckets_[index].seen;
-    auto* seen = std::ranges::find_if(bucket, [&](const Seen& one) { return one.digest == digest; });
-    std::optional<bool> earlier;
+    auto* const seen = std::ranges::find_if(bucket, [&](const Seen& one) { return one.digest == digest; });
     if (seen == bucket.end()) {
-        seen = std::ranges::min_element(bucket, {}, &Seen::ended);
-    } else if (request.has_key || request.began <= seen->ended + kWindow) {
-        earlier = seen->succeeded != 0;
+        Seen& oldest = *std::ranges::min_element(bucket, {}, &Seen::ended);
+        oldest = {.digest = digest, .succeeded = request.succeeded, .ended = request.ended};
+        return {};
     }
-    *seen = {digest, request.succeeded || earlier.value_or(false), request.ended};
+    EqualRequests earlier{.in_window = request.key || request.began <= seen->ended + request.window};
+    earlier.succeeded = earlier.in_window && seen->succeeded != 0;
+    if (request.began > seen->ended + kSeriesGapMax) {
+        seen->series = 0;
+    } else if (seen->succeeded != 0 && request.began >= seen->ended) {
+        if (seen->series < kSeriesMin) ++seen->series;
+        earlier.series = seen->series;
+    }
+    seen->succeeded = request.succeeded || earlier.succeeded;
+    seen->ended = request.ended;
     return earlier;
 }
 
-bool RepeatObserver::record(const ObservedRequest& request) {
-    const std::optional<bool> earlier = request.digest ? find_copy(request) : std::nullopt;
-    FoldedPathBuffer buffer;
-    const std::string_view folded = fold_ids(request.path, buffer);
-    const std::uint64_t id =
-        chained_hash(chained_hash(chained_hash(seed_, request.route), request.method), folded);
-    const std::lock_guard lock(locks_[id % paths_.size()].mutex);
+std::optional<RepeatObserver::Similar> RepeatObserver::find_similar(const ObservedRequest& request) {
+    // Only their fields tell the guests at one address apart.
+    const bool is_guest = request.reason == PassReason::kNoPerson;
+    if (!request.content || (is_guest && !request.key)) return std::nullopt;
+    Similar latest{.content = *request.content,
+                   .whole = whole_digest(request),
+                   .ended = request.ended,
+                   .has_key = request.key.has_value(),
+                   .succeeded = request.succeeded};
+    for (const ObservedField& field : request.fields)
+        latest.fields.add(field);
+    const std::size_t index = latest.content % kSimilarMax;
+    const std::lock_guard lock(locks_[index % locks_.size()].mutex);
+    const Similar earlier = std::exchange(similar_[index], latest);
+    if (earlier.content != latest.content || earlier.has_key != latest.has_key) return std::nullopt;
+    // Two workers may pass the two tables in opposite orders, so only find_equal() reports an equal request.
+    if (earlier.whole == latest.whole) return std::nullopt;
+    if (request.began > earlier.ended + request.window) return std::nullopt;
+    if (is_guest && earlier.fields != latest.fields) return std::nullopt;
+    return earlier;
+}
+
+PathRepeats& RepeatObserver::row_of(std::uint64_t id, const ObservedRequest& request,
+                                    std::string_view folded_path) {
     auto& rows = paths_[id % paths_.size()];
     auto* row = std::ranges::find(rows, id, &PathRepeats::id);
-    if (row == rows.end()) {
-        row = std::ranges::min_element(rows, {}, [](auto& r) { return std::pair(r.repeats, r.requests); });
-        *row = {std::string(request.route), std::string(request.method), std::string(folded), request.grpc,
-                id};
+    if (row != rows.end()) return *row;
+    row = std::ranges::min_element(rows, {}, [](auto& one) { return std::pair(one.copies(), one.requests); });
+    *row = {.route = std::string(request.route),
+            .method = std::string(request.method),
+            .path = std::string(folded_path),
+            .grpc = request.grpc,
+            .content_mode = request.content_mode,
+            .id = id};
+    return *row;
+}
+
+bool RepeatObserver::record(const ObservedRequest& request) {
+    const EqualRequests equal = find_equal(request);
+    const std::optional<Similar> similar = find_similar(request);
+    FoldedPathBuffer buffer;
+    const std::string_view folded = fold_ids(request.path, buffer);
+    // The counts begin anew when a reload turns content mode on.
+    const std::uint64_t route = chained_hash(request.content_mode ? ~seed_ : seed_, request.route);
+    const std::uint64_t id = chained_hash(chained_hash(route, request.method), folded);
+    const std::lock_guard lock(locks_[id % paths_.size()].mutex);
+    PathRepeats& row = row_of(id, request, folded);
+    ++row.requests;
+    if (request.stopped) ++row.stopped;
+    if (equal.series != 0) ++row.after_success;
+    if (equal.series == kSeriesMin) ++row.in_series;
+    if (!equal.in_window && !similar) return false;
+    if (!equal.in_window && request.key) {
+        ++row.under_new_key;
+        return false;
     }
-    ++row->requests;
-    if (!earlier) return false;
-    ++row->repeats;
-    if (request.has_key) ++row->repeats_with_key;
-    if (request.succeeded && *earlier) ++row->both_succeeded;
+
+    ++row.repeats;
+    if (request.succeeded && (equal.in_window ? equal.succeeded : similar->succeeded)) ++row.both_succeeded;
+    // A poll is frequent, and its first copies have shown all this.
+    if (equal.series < kSeriesMin || row.repeats == 1) {
+        row.many_operations = row.many_operations || is_graphql_or_json_rpc(folded, request.body_ends);
+        add_cookie_names(row.cookies, request.cookies);
+    }
+    if (request.key) {
+        ++row.repeats_with_key;
+    } else if (equal.in_window) {
+        ++row.keyless_repeats[static_cast<std::size_t>(request.reason)];
+    } else {
+        ++row.keyless_repeats[static_cast<std::size_t>(PassReason::kFieldDiffers)];
+        for (const ObservedField& field : request.fields) {
+            if (!similar->fields.has(field)) count_field_name(row.differing_fields, field.name);
+        }
+    }
     return true;
 }
 
-std::vector<PathRepeats> RepeatObserver::repeated_paths() const {
+std::vector<PathRepeats> RepeatObserver::paths() const {
     std::vector<PathRepeats> out;
     for (std::size_t i = 0; i < paths_.size(); ++i) {
         const std::lock_guard lock(locks_[i].mutex);
-        std::ranges::copy_if(paths_[i], std::back_inserter(out), [](auto& row) { return row.repeats != 0; });
+        std::ranges::copy_if(paths_[i], std::back_inserter(out), [](auto& row) { return row.requests != 0; });
     }
-    std::ranges::stable_sort(out, std::greater{}, &PathRepeats::repeats);
+    std::ranges::stable_sort(out, std::greater{},
+                             [](auto& row) { return std::pair(row.repeats, row.copies()); });
     return out;
 }
 

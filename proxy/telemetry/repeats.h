@@ -1,17 +1,20 @@
-// Finds the requests that reach the application more than once, for `observe_duplicates`. It keeps digests
-// and counts, but no request. The digests are XXH3 with a secret seed; they only feed statistics.
+// Finds the requests that reach the application more than once, and says why. It keeps digests, counts and
+// names, but no request. The digests are XXH3 with a secret seed; they only feed statistics.
 //
-// A repeat may land on any worker, so all workers share two tables, with a lock for each few buckets:
-//   * kDigestsMax digests (1 MiB). A new digest evicts the oldest of its bucket.
-//   * kPathsMax paths. A new path evicts the one of its bucket that has the fewest repeats.
+// A repeat may land on any worker, so all workers share three tables, with a lock for each few buckets:
+//   * kDigestsMax digests of keys and of whole requests (1 MiB). A new one evicts the oldest of its bucket.
+//   * kSimilarMax requests by their content alone (512 KiB). A new one evicts the request in its slot.
+//   * kPathsMax paths. A new path evicts the one of its bucket that has the fewest copies.
 #pragma once
 
 #include <array>
+#include <bitset>
 #include <cstddef>
 #include <cstdint>
-#include <memory>
+#include <map>
 #include <mutex>
 #include <optional>
+#include <set>
 #include <span>
 #include <string>
 #include <string_view>
@@ -19,27 +22,25 @@
 
 #include "base/time.h"
 
-struct XXH3_state_s;
-
 namespace outrider::proxy {
 
 // Returns a digest of `text` and of all that `earlier` stands for.
 std::uint64_t chained_hash(std::uint64_t earlier, std::string_view text);
 
-// Says whether a field identifies the caller, and whether it also varies between one caller's requests.
-enum class Credential : std::uint8_t { kNone, kStable, kVarying };
-// Each thread remembers the answers, which are costly. `seed` is the process's secret seed.
-Credential credential_in(std::string_view field_name, std::uint64_t seed);
+// Says why content mode lets a copy pass, or would let it pass.
+enum class PassReason : std::uint8_t {
+    kNone,
+    kNoPerson,
+    kTooLarge,
+    kFieldDiffers,
+    kStoreFailed,
+    kCookieChanged,
+    kCount
+};
 
-// Hashes a body as it passes, however it is cut. Only the first start() allocates.
-class BodyHash {
-  public:
-    void start(std::uint64_t seed);
-    void add(std::span<const std::string_view> slices);
-    std::uint64_t value() const;
-
-  private:
-    std::shared_ptr<XXH3_state_s> state_;
+struct ObservedField {
+    std::string_view name;
+    std::uint64_t digest = 0;  // of name and value
 };
 
 // Describes a POST or PATCH that has ended.
@@ -48,58 +49,116 @@ struct ObservedRequest {
     std::string_view method;
     std::string_view path;
     bool grpc = false;
-    bool has_key = false;
-    // Covers the key, or else the content. It is unset if the request cannot be a copy of another.
-    std::optional<std::uint64_t> digest{};
+    bool content_mode = false;
+    bool stopped = false;  // see filters::is_stopped_repeat()
+    // Both digests are unset unless the application got the request. `content` covers the sender, the target
+    // and the body, but not `fields`.
+    std::optional<std::uint64_t> key{};
+    std::optional<std::uint64_t> content{};
+    std::span<const ObservedField> fields{};
+    PassReason reason = PassReason::kNone;  // if this is a copy
+    std::string_view cookies{};             // the Cookie field
+    std::string_view body_ends{};           // see BodyHash::ends()
     bool succeeded = false;
     Instant began{};
     Instant ended{};
+    // A request without a key is a repeat if it begins at most this long after its copy has ended.
+    Duration window = std::chrono::seconds(10);
 };
 
 struct PathRepeats {
+    // Further names of fields or cookies are left out.
+    static constexpr std::size_t kNamesMax = 16;
+
     std::string route;
     std::string method;
     std::string path;  // folded
     bool grpc = false;
-    std::uint64_t id = 0;  // hashes the three texts
+    bool content_mode = false;
+    bool many_operations = false;  // GraphQL or JSON-RPC
+    std::uint64_t id = 0;
     std::uint64_t requests = 0;
+    std::uint64_t stopped = 0;
+    // A new key declares a new request, so these are no repeats.
+    std::uint64_t under_new_key = 0;
     std::uint64_t repeats = 0;
     std::uint64_t repeats_with_key = 0;
     std::uint64_t both_succeeded = 0;
+    // Counts the requests that followed the success of an equal one, and those that followed three in a row.
+    std::uint64_t after_success = 0;
+    std::uint64_t in_series = 0;
+    std::array<std::uint64_t, static_cast<std::size_t>(PassReason::kCount)> keyless_repeats{};
+    std::map<std::string, std::uint64_t> differing_fields{};  // in lower case
+    std::set<std::string> cookies{};                          // the repeats had these
+
+    std::uint64_t passed(PassReason reason) const {
+        return keyless_repeats[static_cast<std::size_t>(reason)];
+    }
+    std::uint64_t copies() const { return repeats + stopped + under_new_key; }
+    // True if equal requests are the rule, as in polling.
+    bool is_polled() const;
 };
 
 class RepeatObserver {
   public:
-    // A request without a key is a repeat if it begins at most this long after its copy has ended.
-    static constexpr Duration kWindow = std::chrono::seconds(10);
     static constexpr std::size_t kDigestsMax = 65536;
+    static constexpr std::size_t kSimilarMax = 8192;
     static constexpr std::size_t kPathsMax = 256;
 
     explicit RepeatObserver(std::uint64_t seed) : seed_(seed) {}
 
     // Counts the request, and returns whether it is a repeat.
     bool record(const ObservedRequest& request);
-    // Returns the paths that have repeats, the one with the most first.
-    std::vector<PathRepeats> repeated_paths() const;
+    // Returns all paths, the one with the most repeats first.
+    std::vector<PathRepeats> paths() const;
 
   private:
     struct Seen {
-        std::uint64_t digest : 63 = 0;
+        std::uint64_t digest : 61 = 0;
         std::uint64_t succeeded : 1 = 0;
+        std::uint64_t series : 2 = 0;  // earlier successes in a row
         Instant ended = Instant::min();
     };
     struct alignas(64) Bucket {
         std::array<Seen, 4> seen;
     };
+    // A Bloom filter of a request's fields. With 20 fields it hides about one differing field in 200.
+    class FieldSet {
+      public:
+        void add(const ObservedField& field);
+        bool has(const ObservedField& field) const;
+        friend bool operator==(const FieldSet&, const FieldSet&) = default;
+
+      private:
+        std::bitset<256> bits_;
+    };
+    struct alignas(64) Similar {
+        std::uint64_t content = 0;
+        std::uint64_t whole = 0;  // covers the key or fields
+        Instant ended = Instant::min();
+        FieldSet fields{};
+        bool has_key = false;
+        bool succeeded = false;
+    };
     struct alignas(64) Lock {
         std::mutex mutex;
     };
+    struct EqualRequests {
+        bool in_window = false;
+        bool succeeded = false;
+        // Counts the successes in a row that ended before the new request began.
+        unsigned series = 0;
+    };
 
-    // Remembers the request. If it is a repeat, the result says whether an earlier copy has succeeded.
-    std::optional<bool> find_copy(const ObservedRequest& request);
+    // Both remember the request, and describe the earlier ones.
+    EqualRequests find_equal(const ObservedRequest& request);
+    std::optional<Similar> find_similar(const ObservedRequest& request);
+    // The caller holds the lock of `id`.
+    PathRepeats& row_of(std::uint64_t id, const ObservedRequest& request, std::string_view folded_path);
 
     const std::uint64_t seed_;
     std::vector<Bucket> buckets_ = std::vector<Bucket>(kDigestsMax / 4);
+    std::vector<Similar> similar_ = std::vector<Similar>(kSimilarMax);
     std::array<std::array<PathRepeats, 8>, kPathsMax / 8> paths_;
     mutable std::array<Lock, kPathsMax / 8> locks_;
 };

@@ -24,3 +24,4 @@ target_sources(backup_fuzz PRIVATE ${CMAKE_SOURCE_DIR}/tests/base/wal/virtual_di
 target_link_libraries(redis_fuzz PRIVATE outrider_idempotency)
 target_sources(endpoint_slices_fuzz PRIVATE ${CMAKE_SOURCE_DIR}/proxy/kubernetes/endpoint_slices.cc)
 target_link_libraries(stored_response_fuzz PRIVATE outrider_idempotency)
+target_sources(key_fuzz PRIVATE ${CMAKE_SOURCE_DIR}/proxy/telemetry/body_hash.cc)

@@ -1,5 +1,7 @@
 // Reads an input as the body of a request with a key. As JSON, each value that is found must be the one that
-// another parser reads. As multipart, the sections must keep every byte that is no delimiter.
+// another parser reads. As multipart, the sections must keep every byte that is no delimiter. The
+// observer's hash must not depend on how the body is cut. The input is also read as a Forwarded field.
+#include <array>
 #include <cstddef>
 #include <cstdint>
 #include <string>
@@ -10,7 +12,9 @@
 
 #include "base/check.h"
 #include "base/json/body_values.h"
+#include "filters/field_kinds.h"
 #include "filters/idempotency/rules/multipart.h"
+#include "proxy/telemetry/body_hash.h"
 
 namespace {
 
@@ -56,11 +60,29 @@ void check_multipart(std::string_view input) {
     }
 }
 
+void check_body_hash(std::string_view input) {
+    const auto digest = [input](std::size_t cut) {
+        outrider::proxy::BodyHash hash;
+        hash.start(1, input.substr(0, input.find('\n')));
+        hash.add(std::array{input.substr(0, cut), input.substr(cut)});
+        return hash.finish();
+    };
+    require(digest(0) == digest(input.size() / 2), "a cut does not change the hash");
+}
+
+void check_forwarded(std::string_view input) {
+    const std::string rest = outrider::filters::split_forwarded(input).rest;
+    require(outrider::filters::split_forwarded(rest).rest == rest, "one pass removes all addresses");
+    require(outrider::filters::bare_address(input).size() <= input.size(), "an address does not grow");
+}
+
 }  // namespace
 
 extern "C" int LLVMFuzzerTestOneInput(const std::uint8_t* data, std::size_t size) {
     const std::string_view input(reinterpret_cast<const char*>(data), size);
     check_json(input);
     check_multipart(input);
+    check_body_hash(input);
+    check_forwarded(input);
     return 0;
 }

@@ -9,6 +9,7 @@
 
 #include <gtest/gtest.h>
 
+#include "proxy/telemetry/body_hash.h"
 #include "proxy/telemetry/folded_path.h"
 
 namespace outrider::proxy::repeats_test {
@@ -21,7 +22,7 @@ ObservedRequest post(std::uint64_t content, Duration at = 0s, std::string_view p
     return {.route = "app",
             .method = "POST",
             .path = path,
-            .digest = chained_hash(content, "body"),
+            .content = chained_hash(content, "body"),
             .succeeded = true,
             .began = kStart + at,
             .ended = kStart + at};
@@ -56,14 +57,87 @@ TEST(Repeats, HashesABodyAlikeHoweverItIsCut) {
     const std::string body(3000, 'x');
     BodyHash hash;
     const auto value = [&](std::uint64_t seed, const std::vector<std::string_view>& slices) {
-        hash.start(seed);
+        hash.start(seed, "");
         hash.add(slices);
-        return hash.value();
+        return hash.finish();
     };
     const std::string_view all = body;
     EXPECT_EQ(value(1, {all}), value(1, {all.substr(0, 1), {}, all.substr(1, 700), all.substr(701)}));
     EXPECT_NE(value(1, {all}), value(1, {all.substr(1), "y"}));
     EXPECT_NE(value(1, {all}), value(2, {all}));
+}
+
+TEST(Repeats, HashesAFormAlikeWhateverItsBoundary) {
+    const auto value = [](const std::string& boundary, char letter, std::size_t step) {
+        const std::string body =
+            "--" + boundary + "\r\n\r\n" + std::string(5000, '\r') + letter + "\r\n--" + boundary + "--\r\n";
+        BodyHash hash;
+        hash.start(1, "multipart/form-data; boundary=" + boundary);
+        for (std::size_t at = 0; at < body.size(); at += step)
+            hash.add(std::array{std::string_view(body).substr(at, step)});
+        EXPECT_EQ(hash.ends(),
+                  body.substr(0, BodyHash::kEndBytes) + body.substr(body.size() - BodyHash::kEndBytes));
+        return hash.finish();
+    };
+    for (const std::size_t step : {1U, 7U, 300U, 9000U}) {
+        EXPECT_EQ(value("longer", 'x', step), value("a", 'x', 9000));
+        EXPECT_NE(value("longer", 'y', step), value("a", 'x', 9000));
+    }
+}
+
+TEST(Repeats, NamesTheFieldsThatDifferUpToABound) {
+    RepeatObserver observer(1);
+    for (std::uint64_t i = 0; i < 100; ++i) {
+        const std::string name = std::string("X-").append(std::to_string(i));
+        const ObservedField fields[] = {{.name = "Accept", .digest = chained_hash(0, "same")},
+                                        {.name = "X-Try", .digest = chained_hash(i, "try")},
+                                        {.name = name, .digest = chained_hash(i, name)}};
+        ObservedRequest request = post(1);
+        request.fields = fields;
+        EXPECT_EQ(observer.record(request), i != 0);
+    }
+    const PathRepeats path = observer.paths().at(0);
+    EXPECT_EQ(path.passed(PassReason::kFieldDiffers), 99u);
+    EXPECT_EQ(path.differing_fields.at("x-try"), 99u);
+    EXPECT_FALSE(path.differing_fields.contains("accept"));
+    EXPECT_EQ(path.differing_fields.size(), PathRepeats::kNamesMax);
+}
+
+TEST(Repeats, KeepsOnlyHarmlessNamesOfCookiesUpToABound) {
+    RepeatObserver observer(1);
+    ObservedRequest request = post(1);
+    request.cookies = "b=secret; secret; c2VjcmV0==; ${HOME}=1; \xff=1; a=1";
+    observer.record(request);
+    observer.record(request);
+    EXPECT_EQ(observer.paths().at(0).cookies, (std::set<std::string>{"a", "b"}));
+    std::string many;
+    for (int i = 0; i < 100; ++i)
+        many += std::to_string(i) + "=1;";
+    request.cookies = many;
+    observer.record(request);
+    EXPECT_EQ(observer.paths().at(0).cookies.size(), PathRepeats::kNamesMax);
+}
+
+TEST(Repeats, TellsPollsFromClicksAndRetries) {
+    const auto is_polled = [](int copies, Duration gap, Duration took, bool succeeded) {
+        RepeatObserver observer(1);
+        for (std::uint64_t other = 2; other < 100; ++other)
+            observer.record(post(other));
+        for (int i = 0; i < copies; ++i) {
+            ObservedRequest request = post(1, i * gap);
+            request.ended += took;
+            request.succeeded = succeeded;
+            observer.record(request);
+        }
+        return observer.paths().at(0).is_polled();
+    };
+    EXPECT_TRUE(is_polled(4, 1s, 0s, true));
+    EXPECT_TRUE(is_polled(4, 60s, 0s, true)) << "a slow poll";
+    EXPECT_TRUE(is_polled(4, 300s, 300s, true)) << "a long poll";
+    EXPECT_FALSE(is_polled(3, 1s, 0s, true));
+    EXPECT_FALSE(is_polled(9, 1h, 0s, true)) << "a regular customer";
+    EXPECT_FALSE(is_polled(9, 1s, 20s, true)) << "impatient clicks";
+    EXPECT_FALSE(is_polled(9, 1s, 0s, false)) << "retries";
 }
 
 TEST(Repeats, CountsTheWindowFromTheEndOfTheEarlierCopy) {
@@ -80,10 +154,10 @@ TEST(Repeats, FindsAKeyAfterAnyTime) {
     RepeatObserver observer(1);
     for (const auto& [at, repeat] : {std::pair(0h, false), std::pair(5h, true)}) {
         ObservedRequest request = post(1, at);
-        request.has_key = true;
+        request.key = 8;
         EXPECT_EQ(observer.record(request), repeat);
     }
-    EXPECT_EQ(observer.repeated_paths().at(0).repeats_with_key, 1u);
+    EXPECT_EQ(observer.paths().at(0).repeats_with_key, 1u);
 }
 
 TEST(Repeats, SaysWhetherBothCopiesSucceeded) {
@@ -93,8 +167,8 @@ TEST(Repeats, SaysWhetherBothCopiesSucceeded) {
         request.succeeded = succeeded;
         observer.record(request);
     }
-    EXPECT_EQ(observer.repeated_paths().at(0).repeats, 3u);
-    EXPECT_EQ(observer.repeated_paths().at(0).both_succeeded, 1u);
+    EXPECT_EQ(observer.paths().at(0).repeats, 3u);
+    EXPECT_EQ(observer.paths().at(0).both_succeeded, 1u);
 }
 
 TEST(Repeats, AFullTableForgetsItsOldestDigests) {
@@ -117,7 +191,7 @@ TEST(Repeats, AFloodOfPathsLeavesThePathWithTheMostRepeats) {
         observer.record(post(i, 0s, path));
         observer.record(post(i, 0s, path));
     }
-    const std::vector<PathRepeats> paths = observer.repeated_paths();
+    const std::vector<PathRepeats> paths = observer.paths();
     EXPECT_EQ(paths.size(), RepeatObserver::kPathsMax);
     EXPECT_EQ(paths.at(0).path, "/orders");
     EXPECT_EQ(paths.at(0).requests, 3u);
@@ -131,10 +205,10 @@ TEST(Repeats, WorkersThatRaceFindEachRepeatOnce) {
     };
     std::thread other(work);
     work();
-    EXPECT_LE(observer.repeated_paths().size(), 1u);
+    EXPECT_LE(observer.paths().size(), 1u);
     other.join();
-    EXPECT_EQ(observer.repeated_paths().at(0).requests, 2000u);
-    EXPECT_EQ(observer.repeated_paths().at(0).repeats, 1000u);
+    EXPECT_EQ(observer.paths().at(0).requests, 2000u);
+    EXPECT_EQ(observer.paths().at(0).repeats, 1000u);
 }
 
 }  // namespace

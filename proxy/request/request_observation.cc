@@ -1,0 +1,125 @@
+// Describes a request to the observer of repeats (proxy/telemetry/repeats.h), in the terms of content mode.
+#include <algorithm>
+#include <vector>
+
+#include "base/bytes.h"
+#include "config/text/credentials.h"
+#include "filters/content.h"
+#include "proxy/request/request.h"
+#include "proxy/request/worker_context.h"
+
+namespace outrider::proxy {
+namespace {
+
+// Sums the name's bytes by position, so that case does not matter and nothing is copied.
+std::uint64_t observed_field_digest(std::uint64_t seed, const filters::ContentField& field) {
+    for (const char c : field.name)
+        seed = seed * 33 + static_cast<unsigned char>(c | 0x20);
+    return chained_hash(seed, field.value);
+}
+
+struct ObservedSender {
+    std::uint64_t digest = 0;
+    bool is_person = false;
+    std::string_view cookies{};
+};
+
+// Unless the route names the person, all cookies and credentials stand for the person. The remaining fields
+// go to `fields`.
+ObservedSender observe_sender(const filters::Context& c, std::uint64_t seed,
+                              std::vector<ObservedField>& fields) {
+    const auto& keys = c.keys();
+    const bool route_names_people = keys && (keys->content() || !keys->cookies.empty() ||
+                                             std::ranges::any_of(keys->scope, config::is_personal));
+    const std::optional<std::string> person =
+        route_names_people ? filters::person_of(c, *keys) : std::nullopt;
+    ObservedSender sender{.digest = person ? chained_hash(seed, *person) : seed};
+    bool has_credential = false;
+    const auto add = [&](const filters::ContentField& field) {
+        if (iequals(field.name, "Idempotency-Key") || (keys && keys->key_in_field(field.name))) return;
+        const std::uint64_t digest = observed_field_digest(seed, field);
+        // Each guest's browser sends Sec-Fetch-User, which only looks like a credential.
+        if (person || field.kind != filters::FieldKind::kCredential ||
+            iequals(field.name, "Sec-Fetch-User")) {
+            fields.push_back({.name = field.name, .digest = digest});
+            return;
+        }
+        sender.digest += digest;
+        if (!iequals(field.name, "Cookie")) has_credential = true;
+    };
+    filters::for_each_content_field(c, add);
+    for (const http::FieldRef& f : c.edits.received_fields()) {
+        if (f.id != http::FieldId::kCookie || f.dropped) continue;
+        sender.cookies = c.request->value(f);
+        if (!person || keys->cookies.empty())
+            add({.name = "Cookie", .value = sender.cookies, .kind = filters::FieldKind::kCredential});
+    }
+    sender.is_person = route_names_people ? person.has_value() : has_credential || !sender.cookies.empty();
+    // Many guests have equal cookies, such as consent=yes. The addresses after the first are those of
+    // proxies.
+    if (!sender.is_person || (!person && !has_credential)) {
+        const std::string addresses = filters::claimed_address(c);
+        sender.digest =
+            chained_hash(sender.digest, std::string_view(addresses).substr(0, addresses.find(',')));
+    }
+    return sender;
+}
+
+PassReason pass_reason(const Request& request) {
+    static const config::IdempotencySettings defaults;
+    const filters::Context& c = request.context;
+    if (c.key != nullptr && c.key->cookie_changed) return PassReason::kCookieChanged;
+    if (c.key != nullptr)
+        return c.flags.has(filters::Flag::kIS) ? PassReason::kStoreFailed : PassReason::kNone;
+    const Bytes body_max = c.keys() ? c.keys()->max_request : defaults.max_request;
+    return request.client->bytes_in > body_max.value ? PassReason::kTooLarge : PassReason::kNone;
+}
+
+}  // namespace
+
+void Request::begin_observation() {
+    const http::Method method = head().method;
+    observed = (method == http::Method::kPost || method == http::Method::kPatch) && !head().upgrade;
+    if (observed) body_hash.start(route->seed, head().value_of(http::FieldId::kContentType));
+}
+
+bool Request::end_observation() {
+    // The leader observes a forwarded request, because only its application gets that request.
+    if (branch == Branch::kForward) return false;
+    const int status = grpc_result ? grpc_result->status : client->head_status;
+    ObservedRequest seen{.route = route->settings->name,
+                         .method = head().method_text(),
+                         .path = head().path(),
+                         .grpc = context.grpc,
+                         .content_mode = context.keys() && context.keys()->content(),
+                         .stopped = filters::is_stopped_repeat(context.key_outcome),
+                         .body_ends = body_hash.ends(),
+                         .succeeded = status >= 200 && status < 400,
+                         .began = began,
+                         .ended = loop().now()};
+    if (seen.content_mode) seen.window = context.keys()->window;
+    const bool known_key = context.key != nullptr && !context.key->from_content;
+    const std::string_view key = known_key ? context.key->shared.raw() : head().value_of("Idempotency-Key");
+    // A part of a batch has only the attempts of the batch's call.
+    const bool forwarded = sent || (!context.batch_group.empty() && upstream_time);
+    if (forwarded && !key.empty()) seen.key = chained_hash(route->seed, key);
+    if (forwarded && body.complete()) {
+        // The list keeps its memory for the worker's next request.
+        thread_local std::vector<ObservedField> fields;
+        fields.clear();
+        const ObservedSender sender = observe_sender(context, route->seed, fields);
+        std::uint64_t content = body_hash.finish() + sender.digest + context.pin_id;
+        for (const std::string_view part : {head().method_text(), filters::client_scheme(context),
+                                            head().authority(), head().path_and_query(), context.caller})
+            content = chained_hash(content, part);
+        seen.content = content;
+        seen.fields = fields;
+        seen.cookies = sender.cookies;
+        seen.reason = sender.is_person ? pass_reason(*this) : PassReason::kNoPerson;
+    }
+    const bool repeat = configuration->shared->repeats->record(seen);
+    route->observed[worker_.index()][key.empty() ? 0 : 1][repeat ? 1 : 0]->add();
+    return repeat;
+}
+
+}  // namespace outrider::proxy
