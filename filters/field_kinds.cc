@@ -105,6 +105,24 @@ FieldKind field_kind(std::string_view name) {
     return newest.kind;
 }
 
+bool is_for_every_client(std::string_view field_name) {
+    constexpr std::string_view kWithheld[] = {
+        "Set-Cookie", "Set-Cookie2",
+        // These describe the body.
+        "Content-Digest", "Content-Disposition", "Content-Encoding", "Content-Length", "Content-Location",
+        "Content-MD5", "Content-Range", "Digest", "ETag", "Last-Modified", "Repr-Digest", "Signature",
+        "Signature-Input", "Trailer",
+        // These count the rows of all clients.
+        "X-ClickHouse-Progress", "X-ClickHouse-Summary",
+        // These echo the request whose head the call had, as the trace fields do.
+        "Baggage", "X-ClickHouse-Query-Id",
+        // InfluxDB quotes a refused line in this field.
+        "X-Influxdb-Error"};
+    return field_kind(field_name) != FieldKind::kTrace &&
+           std::none_of(std::begin(kWithheld), std::end(kWithheld),
+                        [&](std::string_view name) { return iequals(name, field_name); });
+}
+
 std::string_view bare_address(std::string_view address) {
     address = without_quotes(address);
     if (address.starts_with('[')) return address.substr(1, address.find(']') - 1);

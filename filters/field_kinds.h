@@ -28,6 +28,10 @@ enum class FieldKind : std::uint8_t {
 // Case does not matter. Each thread remembers its latest answers, so a known name allocates nothing.
 FieldKind field_kind(std::string_view name);
 
+// Judges a field of the response to a batch. It is false for a cookie, and for a field that describes the
+// call's whole body or only one of its requests.
+bool is_for_every_client(std::string_view field_name);
+
 // Returns one address without its quotes, brackets and port. Each connection of a client has another port.
 std::string_view bare_address(std::string_view address);
 

@@ -4,7 +4,6 @@
 #include <iterator>
 
 #include "base/bytes.h"
-#include "filters/field_kinds.h"
 
 namespace outrider::policy {
 namespace {
@@ -36,24 +35,6 @@ AfterRefusal after_refusal(int status, std::string_view body, SecondTry second_t
     const bool bad_item = bad_content || status == 403 || status == 404 || status == 409 ||
                           (status == 500 && second_try == SecondTry::kSafe);
     return bad_item ? AfterRefusal::kSendHalves : AfterRefusal::kShareStatus;
-}
-
-bool is_for_every_client(std::string_view field_name) {
-    constexpr std::string_view kWithheld[] = {
-        "Set-Cookie", "Set-Cookie2",
-        // These describe the body.
-        "Content-Digest", "Content-Disposition", "Content-Encoding", "Content-Length", "Content-Location",
-        "Content-MD5", "Content-Range", "Digest", "ETag", "Last-Modified", "Repr-Digest", "Signature",
-        "Signature-Input", "Trailer",
-        // These count the rows of all clients.
-        "X-ClickHouse-Progress", "X-ClickHouse-Summary",
-        // These echo the request whose head the call had, as the trace fields do.
-        "Baggage", "X-ClickHouse-Query-Id",
-        // InfluxDB quotes a refused line in this field.
-        "X-Influxdb-Error"};
-    return filters::field_kind(field_name) != filters::FieldKind::kTrace &&
-           std::none_of(std::begin(kWithheld), std::end(kWithheld),
-                        [&](std::string_view name) { return iequals(name, field_name); });
 }
 
 }  // namespace outrider::policy

@@ -25,7 +25,4 @@ enum class AfterRefusal : std::uint8_t {
 // status that blames credentials or load: more calls would only add to that load.
 AfterRefusal after_refusal(int status, std::string_view body, SecondTry second_try);
 
-// False for a cookie, and for a field that describes the call's whole body or only one of its requests.
-bool is_for_every_client(std::string_view field_name);
-
 }  // namespace outrider::policy

@@ -4,6 +4,7 @@
 #include "base/bytes.h"
 #include "filters/batch/batch_request.h"
 #include "filters/batch/batch_response.h"
+#include "filters/field_kinds.h"
 #include "proxy/layers/batch_parts.h"
 #include "proxy/request/worker_context.h"
 
@@ -246,7 +247,7 @@ void BatchLayer::Batch::on_head(http::ResponseHead& head) {
     }
     for (const http::FieldRef& f : head.all()) {
         if (!f.dropped && f.id != http::FieldId::kTransferEncoding &&
-            policy::is_for_every_client(head.name(f)))
+            filters::is_for_every_client(head.name(f)))
             fields_.emplace_back(head.name(f), head.value(f));
     }
 }

@@ -46,5 +46,13 @@ TEST(FieldKinds, ForwardedKeepsAllButItsAddresses) {
         EXPECT_EQ(split_forwarded(odd).rest, odd);
 }
 
+TEST(BatchFields, ClientsShareNoCookieAndNothingAboutTheWholeBody) {
+    for (const char* name :
+         {"set-cookie", "ETag", "Content-Length", "Content-Digest", "X-Request-Id", "X-ClickHouse-Summary"})
+        EXPECT_FALSE(is_for_every_client(name)) << name;
+    for (const char* name : {"Access-Control-Allow-Origin", "Retry-After", "WWW-Authenticate", "X-Model"})
+        EXPECT_TRUE(is_for_every_client(name)) << name;
+}
+
 }  // namespace
 }  // namespace outrider::filters::field_kinds_test

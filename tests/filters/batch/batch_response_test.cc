@@ -38,13 +38,5 @@ TEST(AfterRefusal, A500OfClickHouseCountsAsA400OnlyIfARowCouldNotBeParsed) {
         EXPECT_EQ(after_refusal(500, body, SecondTry::kAtomic), kShareStatus) << body;
 }
 
-TEST(BatchFields, ClientsShareNoCookieAndNothingAboutTheWholeBody) {
-    for (const char* name :
-         {"set-cookie", "ETag", "Content-Length", "Content-Digest", "X-Request-Id", "X-ClickHouse-Summary"})
-        EXPECT_FALSE(is_for_every_client(name)) << name;
-    for (const char* name : {"Access-Control-Allow-Origin", "Retry-After", "WWW-Authenticate", "X-Model"})
-        EXPECT_TRUE(is_for_every_client(name)) << name;
-}
-
 }  // namespace
 }  // namespace outrider::policy::batch_response_test
