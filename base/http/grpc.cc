@@ -151,11 +151,4 @@ Message take_message(std::string_view& input, std::size_t size_max) {
     return {Message::Kind::kWhole, bytes};
 }
 
-void FirstMessage::read(std::string_view bytes) {
-    for (; seen_ < kPrefixSize && !bytes.empty(); bytes.remove_prefix(1)) {
-        if (seen_++ != 0) size_ = size_ << 8 | static_cast<unsigned char>(bytes.front());
-    }
-    seen_ += bytes.size();
-}
-
 }  // namespace outrider::grpc

@@ -90,15 +90,4 @@ struct Message {
 // and kCompressed.
 Message take_message(std::string_view& input, std::size_t size_max);
 
-// Watches a body that arrives in pieces, until its first message is whole.
-class FirstMessage {
-  public:
-    void read(std::string_view bytes);
-    bool whole() const { return seen_ >= kPrefixSize + size_; }
-
-  private:
-    std::uint64_t seen_ = 0;
-    std::uint32_t size_ = 0;
-};
-
 }  // namespace outrider::grpc

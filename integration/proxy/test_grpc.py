@@ -206,7 +206,7 @@ def test_bad_metadata_of_one_client_does_not_end_the_stream_of_another(subject):
 def test_calls_to_a_page_eject_no_endpoint(subject):
     with Http2Upstream() as one, Http2Upstream() as other:
         sidecar = subject.serve(one.port, other.port, cluster_keys=STRICT)
-        assert all((b"grpc-status", b"13") in raw_call(sidecar).trailers for _ in range(6))
+        assert all((b"grpc-status", b"14") in raw_call(sidecar).trailers for _ in range(6))
         assert {endpoint_of(sidecar, upstream.port)["state"] for upstream in (one, other)} == {"healthy"}
 
 
@@ -226,13 +226,13 @@ def begun(stream):
     return stream
 
 
-@pytest.mark.parametrize("safe, code", [(False, 13), (True, 14)])
+@pytest.mark.parametrize("safe", [False, True])
 @pytest.mark.parametrize("script", [
     lambda s: s.connection.close(), lambda s: begun(s).reset(INTERNAL_ERROR), lambda s: s.head(200, end=True),
     lambda s: (begun(s).data(b"\0\0\0\0\7half"), s.connection.close())])
-def test_a_lost_call_is_unavailable_only_if_a_client_may_repeat_it(subject, script, safe, code):
+def test_a_lost_call_is_unavailable(subject, script, safe):
     with Http2Upstream(script) as upstream:
-        assert call(subject.serve(upstream.port, safe=safe)).code == code
+        assert call(subject.serve(upstream.port, safe=safe)).code == 14
         assert upstream.streams[0].fields["te"] == "trailers"
 
 

@@ -21,7 +21,7 @@ pytestmark = [pytest.mark.nightly, pytest.mark.realtime]
 GOPATH = pathlib.Path("/usr/share/gocode")
 HEALTH = {"kind": "grpc", "interval": "1s", "timeout": "1s", "unhealthy_after": 1, "healthy_after": 1}
 LINK = {"round_trip": 0.03, "rate": 80e6}
-UNAVAILABLE, INTERNAL = 14, 13
+UNAVAILABLE = 14
 
 
 @pytest.fixture(scope="module")
@@ -140,7 +140,7 @@ def test_streams_end_when_an_unhealthy_or_removed_server_is_frozen(server):
         assert clock.now() - began >= 20
         wait_until(lambda: all(call.done() for call in running), 30)
         ends = [result(call) for call in running]
-    assert [end.code for end in ends] == [UNAVAILABLE, UNAVAILABLE, INTERNAL]
+    assert [end.code for end in ends] == [UNAVAILABLE] * 3
     assert all("PING" in end.details for end in ends)
 
 

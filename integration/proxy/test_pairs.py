@@ -55,7 +55,7 @@ def test_a_follower_lets_a_client_repeat_a_call_with_a_key_after_the_leaders_dea
                 codes = [result(one).code for one in running]
             assert call(follower, idempotency_key="done").head["idempotent-replayed"] == "true"
             assert call(follower, idempotency_key="lost").code in (9, 10)  # unknown, or still in flight
-            assert (codes, sum(len(ledger.calls) for ledger in group.ledgers)) == ([14, 13], 3)
+            assert (codes, sum(len(ledger.calls) for ledger in group.ledgers)) == ([14, 14], 3)
 
 
 @pytest.mark.slow

@@ -58,7 +58,6 @@ void Exchange::begin(http::ServerStream& client, Ref<Downstream> downstream,
                      const Ref<WorkerSnapshot>& configuration, const ListenerEntry& listener) {
     client_ = &client;
     delivery_ = {};
-    first_message_ = {};
     request_ = worker_.new_request();
     request_->downstream = std::move(downstream);
     request_->configuration = configuration;
@@ -267,7 +266,6 @@ void Exchange::on_head(http::ResponseHead& head) {
 
 void Exchange::on_body(std::span<const std::string_view> slices, SliceLifetime valid) {
     if (detached()) return;
-    if (context().grpc) record_grpc_body(slices);
     client_->write_body(slices, valid == SliceLifetime::kEventEnd);
     // The connection's first response learns of backpressure later (on_response_blocked). A response queued
     // behind others knows now.

@@ -101,7 +101,6 @@ class Exchange final : public http::RequestHandler,
 
     // gRPC calls (exchange_grpc.cc).
     void begin_grpc_response(http::ResponseHead& head);
-    void record_grpc_body(std::span<const std::string_view> slices);
     void record_grpc_code(std::optional<grpc::Code> code);
     void fail_grpc(const Problem& problem, int status, std::string_view detail,
                    std::optional<Duration> retry_after);
@@ -139,7 +138,6 @@ class Exchange final : public http::RequestHandler,
     } upload_;
     Delivery delivery_;
     DropTimer drop_timer_{*this};
-    grpc::FirstMessage first_message_;  // of the response
     Ref<Request> request_;
     ResponseHandle response_;
 };

@@ -11,22 +11,13 @@ void Exchange::begin_grpc_response(http::ResponseHead& head) {
     if (head.framing == http::Framing::kLength) head.framing = http::Framing::kChunked;
 }
 
-void Exchange::record_grpc_body(std::span<const std::string_view> slices) {
-    for (const std::string_view slice : slices)
-        first_message_.read(slice);
-}
-
 void Exchange::record_grpc_code(std::optional<grpc::Code> code) {
     if (code) request_->grpc_result = Request::GrpcResult{*code, grpc::status_for(*code)};
 }
 
 void Exchange::fail_grpc(const Problem& problem, int status, std::string_view detail,
                          std::optional<Duration> retry_after) {
-    grpc::Code code = problem.code.value_or(grpc::code_for(status));
-    // Clients repeat a call that was UNAVAILABLE. A watch depends on that, but a write must not run twice.
-    const bool repeatable = !request_->sent || first_message_.whole() || request_->retryable() ||
-                            request_->owns_key() || request_->forwards_key;
-    if (code == grpc::Code::kUnavailable && !repeatable) code = grpc::Code::kInternal;
+    const grpc::Code code = problem.code.value_or(grpc::code_for(status));
     if (client_->response_finished()) return client_->abort();
     request_->grpc_result = Request::GrpcResult{code, status};
     Arena& arena = request_->arena;

@@ -60,21 +60,5 @@ TEST(Grpc, TakesOnlyWholeMessagesWithinTheBound) {
     EXPECT_EQ(take_message(compressed, 300).kind, Message::Kind::kCompressed);
 }
 
-TEST(Grpc, KnowsWhenTheFirstMessageIsWholeHoweverItIsCut) {
-    for (const std::size_t size : {0U, 1U, 300U}) {
-        std::string body;
-        append_message(body, std::string(size, 'x'));
-        for (std::size_t cut = 0; cut < body.size(); ++cut) {
-            FirstMessage first;
-            first.read(std::string_view(body).substr(0, cut));
-            EXPECT_FALSE(first.whole()) << size << " " << cut;
-            first.read(std::string_view(body).substr(cut));
-            EXPECT_TRUE(first.whole());
-            first.read("\0\xff\xff"sv);
-            EXPECT_TRUE(first.whole());
-        }
-    }
-}
-
 }  // namespace
 }  // namespace outrider::grpc
