@@ -8,8 +8,9 @@ import threading
 
 import pytest
 
-from harness import free_port, grpc_peers, toml_table
+from harness import clock, free_port, grpc_peers, toml_table
 from harness.clock import DEADLINE
+from harness.grpc_calls import Hangs
 from harness.keyed import keyed_route, post, posted, state_of
 from harness.pause import Pause, wait_for_log, wait_until_held
 from harness.resilience import endpoint_of, wait_until_idle
@@ -217,6 +218,23 @@ def test_event_streams_and_tunnels_end(keep, app, send):
     pause.finish()
 
 
+@pytest.mark.parametrize("safe", [False, True])
+def test_a_grpc_stream_gets_time_to_finish(keep, safe):
+    script = Hangs(b"first")
+    server = keep(grpc_peers.GrpcServer(script))
+    sidecar = keep(Sidecar(route(cluster="app", safe=safe) + cluster("app", server.port)))
+    stream = grpc_peers.begin(keep(grpc_peers.channel(sidecar.port)))
+    assert next(stream) == b"first"
+    with clock.stopped():
+        assert sidecar.json("/pause", "POST")["clusters"] == ["app"]
+        for _ in range(4):
+            clock.advance(1)
+            assert endpoint_of(sidecar, server.port)["in_flight"] == 1
+        script.go.set()
+        assert grpc_peers.result(stream)[:2] == (0, [b"late"])
+
+
+@pytest.mark.slow
 def test_a_grpc_stream_ends_and_a_new_call_waits(keep):
     def watch(requests, context):
         ended = threading.Event()

@@ -17,8 +17,9 @@ bool Call::obeys_pause() const {
 }
 
 bool Call::is_download() const {
-    return attempt_.active() && is_safe() &&
-           (response_ == Response::kPlain || stream_kind() == policy::StreamKind::kStreamedResult);
+    const bool event_result =
+        response_ == Response::kEventStream && stream_kind() == policy::StreamKind::kStreamedResult;
+    return attempt_.active() && is_safe() && (response_ == Response::kPlain || event_result);
 }
 
 bool Call::on_pause_stage(const policy::PauseStage& stage) {
@@ -26,9 +27,12 @@ bool Call::on_pause_stage(const policy::PauseStage& stage) {
     if (is_download()) return stage.awaits_downloads;
     const policy::StreamKind kind = stream_kind();
     const bool safe = is_safe();
+    // A safe gRPC stream gets a download's time. It must end then, since a watch would keep its server alive.
+    const bool safe_stream = safe && kind == policy::StreamKind::kStreamedResult;
+    if (safe_stream && stage.awaits_downloads) return true;
     if (safe && !stage.holds_all) return false;
     if (safe && !stage.recalls && kind != policy::StreamKind::kSubscription) return true;
-    if (kind <= stage.streams_to_end) {
+    if (safe_stream || kind <= stage.streams_to_end) {
         end_stream();
     } else if (safe && !responded() && !request_->body.lost() && !request_->head().upgrade) {
         recall();

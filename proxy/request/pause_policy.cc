@@ -5,8 +5,6 @@
 namespace outrider::policy {
 
 namespace {
-// A unary gRPC call looks like a stream between its response head and its trailers.
-constexpr Duration kGrpcStreamGrace = std::chrono::seconds(1);
 constexpr Duration kSafeRequestGrace = std::chrono::seconds(1);
 constexpr Duration kDownloadGrace = std::chrono::seconds(5);
 constexpr Duration kTimeAfterPause = std::chrono::seconds(5);
@@ -80,8 +78,7 @@ void Pause::end_by(Instant deadline) {
 
 // Every stream ends early enough for the pause to succeed.
 StreamKind Pause::streams_to_end(Instant now) const {
-    if (now - began_ >= timeout_ / 4) return StreamKind::kStreamedResult;
-    return now - began_ >= kGrpcStreamGrace ? StreamKind::kGrpc : StreamKind::kSubscription;
+    return now - began_ >= timeout_ / 4 ? StreamKind::kStreamedResult : StreamKind::kSubscription;
 }
 
 // With a short timeout, both graces shrink to fit into its first half.

@@ -10,8 +10,7 @@ namespace outrider::policy {
 // The kinds are ordered by the harm that an early end does.
 enum class StreamKind : std::uint8_t {
     kSubscription,    // its client reconnects
-    kGrpc,            // may be a slow unary call
-    kStreamedResult,  // an event stream for a POST
+    kStreamedResult,  // gRPC, or a POST's events
     kNone,
 };
 
@@ -31,7 +30,7 @@ constexpr StreamKind stream_kind(const StreamSituation& call) {
     if (call.owns_key) return StreamKind::kNone;
     if (call.event_stream) return call.get ? StreamKind::kSubscription : StreamKind::kStreamedResult;
     // Only the schema says whether a method streams. A unary call is in these two states only briefly.
-    return call.grpc && (call.response_begun || !call.request_complete) ? StreamKind::kGrpc
+    return call.grpc && (call.response_begun || !call.request_complete) ? StreamKind::kStreamedResult
                                                                         : StreamKind::kNone;
 }
 

@@ -88,8 +88,7 @@ TEST(Pause, ADrainOnlyShortensIt) {
 
 TEST(Pause, EndsEveryStreamBeforeHalfOfTheTimeout) {
     const Pause usual(kPauseBegan, 60s);
-    EXPECT_EQ(usual.streams_to_end(kPauseBegan + 999ms), StreamKind::kSubscription);
-    EXPECT_EQ(usual.streams_to_end(kPauseBegan + 1s), StreamKind::kGrpc);
+    EXPECT_EQ(usual.streams_to_end(kPauseBegan + 14999ms), StreamKind::kSubscription);
     EXPECT_EQ(usual.streams_to_end(kPauseBegan + 15s), StreamKind::kStreamedResult);
     EXPECT_EQ(Pause(kPauseBegan, 1s).streams_to_end(kPauseBegan + 250ms), StreamKind::kStreamedResult);
 }
@@ -127,8 +126,8 @@ TEST(StreamKind, TellsStreamsFromRequestsThatEnd) {
         {{.event_stream = true}, kStreamedResult},
         {{.event_stream = true, .owns_key = true}, kNone},
         {{.grpc = true, .request_complete = true}, kNone},
-        {{.grpc = true, .request_complete = false}, kGrpc},
-        {{.grpc = true, .request_complete = true, .response_begun = true}, kGrpc},
+        {{.grpc = true, .request_complete = false}, kStreamedResult},
+        {{.grpc = true, .request_complete = true, .response_begun = true}, kStreamedResult},
         {{.grpc = true, .request_complete = true, .response_begun = true, .owns_key = true}, kNone},
     };
     for (const auto& one : cases)
@@ -137,7 +136,7 @@ TEST(StreamKind, TellsStreamsFromRequestsThatEnd) {
 
 TEST(StreamKind, AHandOverEndsASubscriptionAtOnceAndOtherStreamsAfterASecond) {
     EXPECT_TRUE(is_lasting(StreamKind::kSubscription, 0s));
-    EXPECT_FALSE(is_lasting(StreamKind::kGrpc, 999ms));
+    EXPECT_FALSE(is_lasting(StreamKind::kStreamedResult, 999ms));
     EXPECT_TRUE(is_lasting(StreamKind::kStreamedResult, 1s));
     EXPECT_FALSE(is_lasting(StreamKind::kNone, 1h));
 }
