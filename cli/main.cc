@@ -173,6 +173,11 @@ void CommandLine::add_run() {
                     "The service's name, the same for all replicas; required if --keys is a URL")
         ->needs(to)
         ->check(not_empty);
+    run->add_option(
+           "--hold", shorthand_.hold,
+           "How long requests wait for an application that is down (default 5s); 0 closes the port meanwhile")
+        ->needs(to)
+        ->check(not_empty);
     run->add_option("--admin", shorthand_.admin, "Admin endpoint (default 127.0.0.1:9901, or any free port)")
         ->needs(to);
     run->add_flag("--print-config", print_config_, "Print these options as a configuration file, and exit")

@@ -5,6 +5,7 @@
 #include <string_view>
 
 #include "base/bytes.h"
+#include "base/units.h"
 #include "config/text/environment.h"
 #include "config/text/field_printer.h"
 #include "config/text/postgres_url.h"
@@ -159,6 +160,11 @@ Result<std::string> file_for(const Shorthand& options, const std::string& direct
     text += "\n[[cluster]]\nname      = \"app\"\n";
     text += "endpoints = [" + string_literal(to_string(to->address)) + "]\n";
     if (to->https) text += "tls       = \"public\"\n";
+    if (!options.hold.empty()) {
+        const Result<Duration> hold = parse_duration(options.hold == "0" ? "0s" : options.hold);
+        if (!hold) return hold.error().with_context("--hold");
+        text += "limits    = { hold = " + string_literal(outrider::to_string(*hold)) + " }\n";
+    }
     if (!options.keys.empty()) {
         const Result<StoreTable> store = store_for(options.keys, directory, env);
         if (!store) return store.error().with_context("--keys");

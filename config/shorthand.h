@@ -20,6 +20,7 @@ struct Shorthand {
     std::string keys{};     // a directory or a URL
     std::string admin{};    // like `listen`
     std::string service{};  // node.service
+    std::string hold{};     // a duration, or 0
 };
 
 // Relative paths are resolved against the absolute `directory`, so the text means the same in any directory.

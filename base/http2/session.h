@@ -112,6 +112,9 @@ class Session : public uv::TcpStream, private uv::TurnEnd {
     // All possible output has been sent. No stream gets on_stream_closed() during this call.
     virtual void on_flushed() {}
     virtual void on_ended() = 0;
+    // The peer has sent GOAWAY without an error, which it may do twice. This runs inside nghttp2, so it must
+    // not use this session.
+    virtual void on_graceful_goaway() {}
     // The next two are for servers. They run inside nghttp2, so they may only record state.
     // Returns the object for a client's new stream. Null refuses the stream.
     virtual Stream* accept_stream() { return nullptr; }

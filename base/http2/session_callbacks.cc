@@ -185,6 +185,9 @@ struct Session::Callbacks {
                 if ((frame->hd.flags & NGHTTP2_FLAG_ACK) != 0)
                     session.round_trip_ = session.loop().now() - session.begun_at_;
                 break;
+            case NGHTTP2_GOAWAY:
+                if (frame->goaway.error_code == NGHTTP2_NO_ERROR) session.on_graceful_goaway();
+                break;
             case NGHTTP2_PING:
                 if ((frame->hd.flags & NGHTTP2_FLAG_ACK) != 0) session.ping_acked_ = true;
                 break;

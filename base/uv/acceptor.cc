@@ -173,6 +173,24 @@ Result<int> open_listening_socket(const SocketAddress& wanted, bool reuse_port, 
     return fd;
 }
 
+Result<int> reserve_port(const SocketAddress& address) {
+    const int fd = ::socket(address.storage.ss_family, SOCK_STREAM | SOCK_CLOEXEC, 0);
+    if (fd < 0) return os_error("cannot open a socket", -errno);
+    const int on = 1;
+    const int off = 0;
+    ::setsockopt(fd, SOL_SOCKET, SO_REUSEADDR, &on, sizeof on);
+    ::setsockopt(fd, SOL_SOCKET, SO_REUSEPORT, &on, sizeof on);
+    accept_both_families(fd, address);
+    if (::bind(fd, address.raw(), address.size()) != 0) {
+        const int error = errno;
+        ::close(fd);
+        return os_error("cannot reserve " + address.text(), -error);
+    }
+    // With SO_REUSEADDR, any other server could bind beside a socket that does not listen.
+    ::setsockopt(fd, SOL_SOCKET, SO_REUSEADDR, &off, sizeof off);
+    return fd;
+}
+
 Result<int> share_socket(int fd) {
 #ifdef __SANITIZE_THREAD__
     // ThreadSanitizer does not see fcntl, and would confuse the copy with a closed socket of the same number.

@@ -16,6 +16,9 @@ namespace outrider::uv {
 // share the address. With `check_in_use`, an existing listener on the address is an error.
 // A socket on [::] also accepts IPv4. The kernel prefers an IPv4 socket that shares its port.
 Result<int> open_listening_socket(const SocketAddress& address, bool reuse_port, bool check_in_use = true);
+// Binds a socket that does not listen, beside those of open_listening_socket() with `reuse_port`. When these
+// have closed, clients are refused, but neither another server nor an outgoing connection gets the TCP port.
+Result<int> reserve_port(const SocketAddress& address);
 // Replaces [::] by 0.0.0.0 where IPv6 is missing or disabled. Without `reuse_port`, open_listening_socket()
 // does so itself.
 SocketAddress fit_to_machine(const SocketAddress& address);

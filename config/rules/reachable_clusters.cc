@@ -29,4 +29,13 @@ std::vector<ReachableCluster> reachable_clusters(const Settings& settings) {
     return out;
 }
 
+bool is_local(const ClusterSettings& cluster) {
+    const auto is_on_this_machine = [](const HostPort& endpoint) {
+        // The kernel connects the wildcard addresses to loopback.
+        return is_unix_socket(endpoint.host) || is_loopback(endpoint.host) || is_wildcard(endpoint.host);
+    };
+    return !cluster.discover && !cluster.endpoints.empty() &&
+           std::ranges::all_of(cluster.endpoints, is_on_this_machine);
+}
+
 }  // namespace outrider::config

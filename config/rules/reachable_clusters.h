@@ -18,4 +18,8 @@ struct ReachableCluster {
 // route that an earlier route shadows. Beyond kShadowWorkMax, no route counts as shadowed.
 std::vector<ReachableCluster> reachable_clusters(const Settings& settings);
 
+// True if all endpoints are on loopback or Unix sockets. The application is each such cluster that a route
+// can reach.
+bool is_local(const ClusterSettings& cluster);
+
 }  // namespace outrider::config

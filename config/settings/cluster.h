@@ -144,12 +144,15 @@ inline void describe(FieldVisitor& v, LimitSettings& s) {
     v.field("max_requests", s.max_requests, {0, 1'000'000},
             {.doc = "Attempts in flight, retries included. This is the last protection of an "
                     "upstream; set it above the normal peak."});
-    v.field("hold", s.hold, {0s, 5min},
-            {.doc = "How long a request **waits for an endpoint** when none is usable, whatever its method. "
-                    "The wait is part of the route's `timeout`. With `\"0s\"` the request gets 503 at once. "
-                    "Make it longer than the start of your application takes, if your clients are that "
-                    "patient. `max_pending` limits how many requests wait. With `panic_percent` it has no "
-                    "effect, unless there is no endpoint at all."});
+    v.field(
+        "hold", s.hold, {0s, 5min},
+        {.doc =
+             "How long a request **waits for an endpoint** when none is usable, whatever its method. "
+             "The wait is part of the route's `timeout`. With `\"0s\"` the request gets 503 at once, and a "
+             "port that serves only the application [closes with the application's](../recipes/replicas.md). "
+             "Make it longer than the start of your application takes, if your clients are that "
+             "patient. `max_pending` limits how many requests wait. With `panic_percent` it has no "
+             "effect, unless there is no endpoint at all."});
 }
 
 enum class ChannelMode : std::uint8_t { kPooled, kPipelined };

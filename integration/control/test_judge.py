@@ -92,7 +92,7 @@ def test_a_redirect_that_ends_is_committed(service):
 
 def test_a_fix_reaches_a_service_without_a_ready_sidecar(service):
     def to(port):
-        return route(cluster="app") + cluster("app", port, limits={"hold": "0s"})
+        return route(cluster="app") + cluster("app", port, limits={"hold": "1ms"})
     port = application(service, route("rare", match=RARE, respond={"status": 404}) + says("app"))
     service.sidecars = [service.new(f"ledger-{number}", to(free_port())).start() for number in range(2)]
     wait_until(lambda: len(service.keys("registry")) == 2, DEADLINE, "the registrations", POLL_INTERVAL)

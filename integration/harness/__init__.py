@@ -254,6 +254,7 @@ class Nginx(Process):
     name = "nginx"
     upstream_host = "127.0.0.1"
     directives = ""
+    more_servers = ""
     keepalive_requests = 1000
 
     def __init__(self, upstream_port, timeout="3s", **_):
@@ -282,6 +283,7 @@ http {{
   client_max_body_size 0;
   upstream app {{
     server {self.upstream_host}:{self.upstream_port};
+    {self.more_servers}
     keepalive 8;
     keepalive_requests {self.keepalive_requests};
   }}

@@ -32,11 +32,11 @@ class GrpcServer(grpc.GenericRpcHandler):
     """Script n serves the n-th call, and the last one all further calls. `health`: the serving status of each
     service."""
 
-    def __init__(self, *scripts, credentials=None, options=()):
+    def __init__(self, *scripts, credentials=None, options=(), port=0):
         self.scripts, self.calls, self.health = scripts or (echo,), [], {"": 1}
         self.server = grpc.server(concurrent.futures.ThreadPoolExecutor(32), handlers=[self],
                                   options=[("grpc.so_reuseport", 0), *options])
-        address = "127.0.0.1:0"
+        address = f"127.0.0.1:{port}"
         self.port = (self.server.add_secure_port(address, credentials)
                      if credentials else self.server.add_insecure_port(address))
         self.server.start()
@@ -66,11 +66,12 @@ class GrpcServer(grpc.GenericRpcHandler):
         self.stop()
 
 
-def channel(port):
-    return grpc.insecure_channel(f"127.0.0.1:{port}",
+def channel(*ports, options=()):
+    addresses = ",".join(f"127.0.0.1:{port}" for port in ports)
+    return grpc.insecure_channel(addresses if len(ports) == 1 else "ipv4:" + addresses,
                                  [("grpc.enable_http_proxy", 0), ("grpc.use_local_subchannel_pool", 1),
                                   ("grpc.initial_reconnect_backoff_ms", 100),
-                                  ("grpc.max_reconnect_backoff_ms", 100)])
+                                  ("grpc.max_reconnect_backoff_ms", 100), *options])
 
 
 def begin(through, message=b"x", method="/t.T/M", timeout=20, wait_for_ready=False, **keys):

@@ -56,9 +56,9 @@ class Connection:
         with self.lock, contextlib.suppress(OSError):
             self.sock.sendall(frame if isinstance(frame, bytes) else frame.serialize())
 
-    def goaway(self, last_id):
+    def goaway(self, last_id, code=NO_ERROR):
         self.last_id = last_id
-        self.send(frames.GoAwayFrame(0, last_id))
+        self.send(frames.GoAwayFrame(0, last_id, code))
 
     def close(self):
         with contextlib.suppress(OSError):
@@ -130,7 +130,11 @@ class Http2Upstream:
         return self
 
     def __exit__(self, *_):
-        self.listener.shutdown(socket.SHUT_RDWR)
+        self.stop()
+
+    def stop(self):
+        with contextlib.suppress(OSError):
+            self.listener.shutdown(socket.SHUT_RDWR)
         self.listener.close()
         self.settings_allowed.set()
         for connection in self.connections:

@@ -40,7 +40,8 @@ def eject(sidecar):
 @contextlib.contextmanager
 def evil_sidecar():
     """Yields a sidecar with markup in each untrusted input: a path, a request id, a rejected key."""
-    with Sidecar(route("all", cluster="app") + cluster("app", free_port(), limits={"hold": "0s"})) as sidecar:
+    body = route("all", cluster="app") + cluster("app", free_port(), limits={"hold": "1ms"})
+    with Sidecar(body) as sidecar:
         sidecar.get("/" + EVIL.replace(" ", "+"), fields=[("X-Request-Id", EVIL)])
         sidecar.reload(f'"{EVIL}" = 1\n' + sidecar.body)
         yield sidecar

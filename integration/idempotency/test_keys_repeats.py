@@ -122,7 +122,7 @@ def test_a_retry_that_finds_no_endpoint_does_not_hide_the_first_attempt(subject)
         resets(exchange)
 
     with endpoints(dies) as (app,):
-        sidecar = subject.serve(app.port, retry=GENEROUS_RETRY, cluster_keys={"limits": {"hold": "0s"}},
+        sidecar = subject.serve(app.port, retry=GENEROUS_RETRY, cluster_keys={"limits": {"hold": "1ms"}},
                                 more=STORE)
         assert_may_have_executed(sidecar.get(method="DELETE"))
 

@@ -68,6 +68,13 @@ def to(upstream):
     return route(cluster="app") + cluster("app", upstream.port)
 
 
+def test_an_inherited_port_stays_open_without_hold():
+    body = route(cluster="app") + cluster("app", free_port(), limits={"hold": "0s"})
+    with held_port() as held, Activated(body, held) as sidecar:
+        assert sidecar.admin("/ready").status == 503
+        assert sidecar.get().status == 502
+
+
 def test_restarts_under_load_refuse_no_connection_and_fail_no_request():
     def echo_slowly(exchange):
         body = exchange.read_body()

@@ -532,7 +532,7 @@ def test_counters_add_up_with_the_requests_made(own):
             assert ask(client, f"/ok/{number}").status == 200
         for _ in range(3):
             assert ask(client, "/direct").status == 418
-        dead = [ask(client, "/dead").status for _ in range(4)]
+        dead = [own.get("/dead").status for _ in range(4)]
         assert dead[0] == 502 and set(dead) <= {502, 503}, \
                "one finds out that nobody listens, the next ones are told"
         for _ in range(5):

@@ -6,7 +6,7 @@ import socket
 
 import pytest
 
-from harness import free_port
+from harness import accepts, free_port
 from harness.built import PROGRAM
 from harness.pki import ROOT, TlsUpstream
 from harness.redis_servers import Server, installed
@@ -41,6 +41,13 @@ class WithoutFile(Sidecar):
 
 def pay(sidecar):
     return sidecar.get("/pay", method="POST", body=b"100", fields=[("Idempotency-Key", "order-1")])
+
+
+def test_hold_0_closes_the_port_with_the_applications():
+    with app() as upstream, WithoutFile("--to", upstream.port, "--hold", 0) as sidecar:
+        assert sidecar.get().status == 200
+        upstream.stop()
+        wait_until(lambda: not accepts(sidecar.port))
 
 
 def test_the_printed_file_is_the_same_configuration_and_finds_the_same_keys(tmp_path):

@@ -178,7 +178,7 @@ def test_failures_in_trailers_eject_an_endpoint_and_short_deadlines_do_not(subje
     ({"match": {"path": "/other"}}, 12), ({"fault": {"abort": 403}}, 7), ({"rate_limit": {"rate": 0.01}}, 8),
     ({"idempotency": {"store": "keys", "require": True}, "more": STORE}, 3)])
 def test_own_failures_are_trailers_only(subject, keys, code):
-    sidecar = subject.serve(free_port(), cluster_keys={"limits": {"hold": "0s"}}, **keys)
+    sidecar = subject.serve(free_port(), cluster_keys={"limits": {"hold": "1ms"}}, **keys)
     call(sidecar)
     got = call(sidecar)
     assert (got.code, got.head, "grpc-retry-pushback-ms" in got.trailers) == (code, {}, code == 8)

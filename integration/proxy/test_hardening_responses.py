@@ -541,11 +541,11 @@ def test_connection_refused_is_502(bench):
     """Its own proxy, in front of a closed port."""
     from harness.under_test import plain_sidecar
     with plain_sidecar(free_port(),
-                       cluster={"limits": {"hold": "0s"}}) as proxy, RawClient(proxy.port) as client:
+                       cluster={"limits": {"hold": "1ms"}}) as proxy, RawClient(proxy.port) as client:
         response = client.request(POST)
         assert_bad_gateway(response)
         assert b"connection_refused" in response.one("proxy-status")
-        assert client.request(GET).status in (502, 503)  # the client's connection is kept
+        assert proxy.get().status in (502, 503)
 
 
 def test_a_silent_upstream_gives_504():

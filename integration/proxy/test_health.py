@@ -348,13 +348,12 @@ def test_no_endpoint_left(serve):
         sidecar = serve(*ports([a, b]), cluster_keys={"limits": {"hold": "0s"}})
         wait_for_state(sidecar, a.port, "unhealthy")
         wait_for_state(sidecar, b.port, "unhealthy")
-        with sidecar.client() as client:
-            began = clock.now()
-            for number in range(20):
-                response = ask(client, f"/none/{number}")
-                assert response.status == 503 and int(response.one("retry-after")) >= 1
-                assert b"error=destination_unavailable" in response.one("proxy-status")
-            assert clock.now() - began < 5
+        began = clock.now()
+        for number in range(20):
+            response = sidecar.get(f"/none/{number}")
+            assert response.status == 503 and int(response.one("retry-after")) >= 1
+            assert b"error=destination_unavailable" in response.one("proxy-status")
+        assert clock.now() - began < 5
         assert flags_of(sidecar, "/none/0") == {"UH"}
         assert not [r for r in a.heads + b.heads if r.target != b"/healthz"]
 

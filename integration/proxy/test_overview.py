@@ -70,7 +70,8 @@ def test_the_newest_failures_say_who_failed_and_keep_no_query(pair):
 
 
 def test_only_the_newest_failures_are_kept_and_a_reload_keeps_them():
-    with Sidecar(route("all", cluster="app") + cluster("app", free_port(), limits={"hold": "0s"})) as sidecar:
+    body = route("all", cluster="app") + cluster("app", free_port(), limits={"hold": "1ms"})
+    with Sidecar(body) as sidecar:
         for i in range(15):
             assert sidecar.get(f"/{i}").status >= 500
         kept = [f["path"] for f in overview(sidecar)["routes"][0]["newest_failures"]]

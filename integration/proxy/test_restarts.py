@@ -149,7 +149,9 @@ def test_a_request_is_held_for_five_seconds_by_default():
 
 
 def test_without_hold_the_refusal_is_sent_at_once():
-    with Sidecar(route(cluster="app") + cluster("app", free_port(), limits={"hold": "0s"})) as sidecar:
+    keeps_port_open = route("own", match={"path": "/own"}, respond={"status": 200})
+    body = keeps_port_open + route(cluster="app") + cluster("app", free_port(), limits={"hold": "0s"})
+    with Sidecar(body) as sidecar:
         response = sidecar.get()
         assert response.status == 502 and b"connection_refused" in response.one("proxy-status")
         assert sidecar.get().status == 503  # the next one still finds an endpoint

@@ -278,7 +278,7 @@ def test_the_only_endpoint_is_tried_again(serve):
 
 
 def test_all_refused(serve, subject):
-    sidecar = serve(free_port(), free_port(), cluster_keys={"limits": {"hold": "0s"}})
+    sidecar = serve(free_port(), free_port(), cluster_keys={"limits": {"hold": "1ms"}})
     response = sidecar.get("/all-refused")
     assert response.status == 502 and b"error=connection_refused" in response.one("proxy-status")
     line = line_of(sidecar, "/all-refused")

@@ -114,7 +114,7 @@ def test_an_idempotent_replay(serve, collector):
 
 def test_an_endpoint_that_refuses(serve, collector):
     dead = free_port()
-    sidecar = serve(dead, cluster_keys={"limits": {"hold": "0s"}})
+    sidecar = serve(dead, cluster_keys={"limits": {"hold": "1ms"}})
     assert sidecar.get("/refused").status == 502
     request, attempts = collector.of("/refused")
     assert (request.failed, request["error.type"], request["outrider.flags"]) == (True, "502", "UF")

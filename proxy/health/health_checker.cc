@@ -149,18 +149,21 @@ class HealthChecker::Cluster final : private Timer {
             check->on_prober_results(results);
     }
 
-    void probe_ports() {
-        if (checked_ || !members_) return;
+    std::optional<bool> ports_closed() const {
+        if (!members_) return std::nullopt;
         bool all_refuse = true;
         for (const EndpointAddress& endpoint : *members_) {
             const std::optional<bool> result = is_listening(endpoint.address);
-            if (result == true) {
-                listens = true;
-                return;
-            }
+            if (result == true) return false;
             all_refuse &= result.has_value();
         }
-        if (all_refuse) listens = false;
+        return all_refuse ? std::optional(true) : std::nullopt;
+    }
+
+    void probe_ports() {
+        if (checked_) return;
+        const std::optional<bool> closed = ports_closed();
+        if (closed.has_value()) listens = !*closed;
     }
 
     // Each call begins a probe of one endpoint, in turn.
@@ -495,6 +498,11 @@ void HealthChecker::probe(const std::string& cluster, const ProbeDone& done,
 void HealthChecker::probe_ports(const std::string& cluster) {
     const auto it = clusters_.find(cluster);
     if (it != clusters_.end() && !paused_.contains(cluster)) it->second->probe_ports();
+}
+
+std::optional<bool> HealthChecker::ports_closed(const std::string& cluster) const {
+    const auto it = clusters_.find(cluster);
+    return it == clusters_.end() ? std::nullopt : it->second->ports_closed();
 }
 
 policy::Readiness::Dependency HealthChecker::dependency(const config::ClusterSettings& settings,

@@ -24,6 +24,7 @@
 #include <functional>
 #include <map>
 #include <memory>
+#include <optional>
 #include <set>
 #include <string>
 #include <unordered_map>
@@ -66,6 +67,9 @@ class HealthChecker {
     // Finds out whether a local cluster without [cluster.health] listens, unless it is paused. The result
     // counts only for dependency().
     void probe_ports(const std::string& cluster);
+    // Probes the ports of a local cluster now. Returns true if all refuse, and nothing if that stays unknown.
+    std::optional<bool> ports_closed(const std::string& cluster) const;
+    bool paused(const std::string& cluster) const { return paused_.contains(cluster); }
     // Describes a cluster of the application for readiness. `watched` says that probe_ports() runs regularly.
     policy::Readiness::Dependency dependency(const config::ClusterSettings& cluster, bool watched) const;
     // Returns true when an endpoint of a paused cluster responds. Call it every few milliseconds after the

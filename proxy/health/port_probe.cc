@@ -10,6 +10,7 @@
 #include <sys/socket.h>
 #include <unistd.h>
 
+#include "base/uv/acceptor.h"
 #include "base/uv/loop.h"
 #include "filters/retry/attempt_result.h"
 
@@ -44,6 +45,8 @@ int half_open(int fd, const uv::SocketAddress& address) {
     if (!connect_has_ended(fd, kHandshakeMillisMax)) return ETIMEDOUT;
     socklen_t size = sizeof error;
     ::getsockopt(fd, SOL_SOCKET, SO_ERROR, &error, &size);
+    // A closed port in the ephemeral range, such as gRPC's 50051, may become the probe's own.
+    if (error == 0 && uv::local_address(fd).port() == address.port()) return ECONNREFUSED;
     return error;
 }
 

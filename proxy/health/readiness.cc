@@ -1,5 +1,6 @@
 #include "proxy/health/readiness.h"
 
+#include <algorithm>
 #include <utility>
 
 namespace outrider::policy {
@@ -33,10 +34,16 @@ void Readiness::observe(const Facts& facts, Instant now) {
     add(facts.alone);
     add(facts.wrong_protocol);
     bool all_watched = true;
+    application_fails_at_ = Instant::max();
     std::map<std::string, History> before = std::exchange(histories_, {});
     for (const Dependency& dependency : facts.dependencies) {
         History& history = histories_[dependency.id] = before[dependency.id];
-        if (follow(dependency, history, now)) add(dependency.problem);
+        const bool fails = follow(dependency, history, now);
+        if (fails) add(dependency.problem);
+        if (dependency.is_application && (fails || (history.responded && history.down_since))) {
+            const Instant fails_at = fails ? now : *history.down_since + dependency.hold;
+            application_fails_at_ = std::min(application_fails_at_, fails_at);
+        }
         all_watched &= dependency.state != Dependency::State::kUnwatched;
     }
     was_ready_ |= all_.empty() && all_watched;

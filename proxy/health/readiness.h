@@ -36,6 +36,7 @@ class Readiness {
         State state = State::kDown;
         Duration hold{};        // requests wait this long for it
         std::string problem{};  // the reason while it is down
+        bool is_application = false;
     };
     // Each text is a reason, and is empty if it does not apply.
     struct Facts {
@@ -54,6 +55,9 @@ class Readiness {
     const std::string& reason(Scope scope) const { return scope == Scope::kAll ? all_ : sidecar_; }
     // True once Facts::starting no longer counts.
     bool started() const { return started_; }
+    // Returns from when the application makes the sidecar unready, if nothing changes. That time may have
+    // passed. Instant::max() means never.
+    Instant application_fails_at() const { return application_fails_at_; }
 
   private:
     struct History {
@@ -65,6 +69,7 @@ class Readiness {
     bool follow(const Dependency& dependency, History& history, Instant now) const;
 
     std::map<std::string, History> histories_;  // by Dependency::id
+    Instant application_fails_at_ = Instant::max();
     bool started_ = false;
     bool was_ready_ = false;
     std::string sidecar_;

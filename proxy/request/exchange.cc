@@ -20,6 +20,9 @@
 namespace outrider::proxy {
 namespace {
 
+// The request that finds the application down ends its `hold` just before readiness does.
+constexpr Duration kReadinessLag = std::chrono::milliseconds(250);
+
 // True if the field carries a key, and a page of another origin can send the field only after a preflight.
 bool is_preflighted_key(const filters::Context& context, std::string_view name) {
     if (iequals(name, "Idempotency-Key")) return true;
@@ -241,6 +244,7 @@ void Exchange::on_head(http::ResponseHead& head) {
     http::drop_service_field(head);
     request_->head_wait = worker_.loop().now() - request_->last_received;
     if (context().grpc) begin_grpc_response(head);
+    if (http::is_server_error(head.status)) drain_if_application_is_down();
     const bool tunnel = head.status == 101;
     if (tunnel) worker_.loop().cancel(*this);
     if (!client_->request_complete() && accepts_upload(head) && !context().grpc)
@@ -310,6 +314,13 @@ void Exchange::on_failed(const Failed& failed) {
     fail(failed);
 }
 
+// A balancer that takes an unready replica out leaves its connections alone. Without a sidecar they would
+// have ended with the application. Call this for a failed or canceled request, if possible before its
+// response head.
+void Exchange::drain_if_application_is_down() {
+    if (worker_.loop().now() + kReadinessLag >= worker_.application_fails_at()) request_->downstream->drain();
+}
+
 void Exchange::fail(const Failed& failed) {
     const Problem& problem = problem_for(failed.failure);
     context().flags |= problem.flags;
@@ -319,6 +330,7 @@ void Exchange::fail(const Failed& failed) {
         request_->ending.error = failed.failure;
         request_->ending.cut = client_->response_started();
     }
+    if (http::is_server_error(failed.status.value_or(problem.status))) drain_if_application_is_down();
     respond_with_problem(problem, failed);
 }
 
@@ -468,6 +480,9 @@ void Exchange::on_closed() {
     client.bytes_out = client_->response_bytes();
     client.took = worker_.loop().now() - client_->began();
     record_ending(client);
+    // Only an HTTP/2 connection survives a canceled request. A gRPC call may fail as late as in its trailers.
+    if (request_->downstream->speaks_http2() && (client.status == 0 || http::is_server_error(client.status)))
+        drain_if_application_is_down();
     if (request_->route != nullptr) count_path(worker_, *request_);
     request_->body.close();
     if (!must_deliver()) response_.reset();

@@ -94,6 +94,7 @@ class Exchange final : public http::RequestHandler,
     bool waits_to_be_sent() const;
     void arm_timeout();
     void fail(const Failed& failed);
+    void drain_if_application_is_down();
     void record_ending(const ClientOutcome& client);
     void respond_with_problem(const Problem& problem, const Failed& failed);
     void send_local_response(int status, std::string_view body,

@@ -84,6 +84,12 @@ class WorkerContext {
         if (bytes != 0) budget().release(bytes);
     }
 
+    // The main thread keeps this equal to policy::Readiness::application_fails_at().
+    Instant application_fails_at() const { return application_fails_at_.load(std::memory_order_relaxed); }
+    void set_application_fails_at(Instant time) {
+        application_fails_at_.store(time, std::memory_order_relaxed);
+    }
+
     // Any thread may read these counts.
     std::int64_t in_flight() const { return in_flight_.load(std::memory_order_relaxed); }
     Budget& budget() { return loop_.budget(); }
@@ -114,6 +120,7 @@ class WorkerContext {
     List<LeaderObserver> leader_observers_;
     Uploads uploads_{loop_};
     std::atomic<std::int64_t> in_flight_{0};
+    std::atomic<Instant> application_fails_at_{Instant::max()};
     PathTable paths_;
 };
 

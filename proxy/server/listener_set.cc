@@ -6,6 +6,7 @@
 
 #include <unistd.h>
 
+#include "base/log.h"
 #include "base/uv/acceptor.h"
 #include "proxy/server/worker.h"
 
@@ -168,6 +169,49 @@ void ListenerSet::accept() {
 void ListenerSet::close_unaccepted() {
     for (Listener& listener : listeners_)
         listener.sockets.clear();
+}
+
+void ListenerSet::update_ports(FunctionRef<bool(const std::string&, bool)> must_be_closed) {
+    reopen_problem_.clear();
+    for (Listener& listener : listeners_) {
+        const bool accepted = listener.sockets.empty();
+        if (!accepted || listener.origin == uv::SocketOrigin::kInherited || listener.address.is_unix())
+            continue;
+        const bool is_closed = listener.reservation.has_value();
+        if (must_be_closed(listener.name, is_closed) == is_closed) continue;
+        if (!is_closed) {
+            close_port(listener);
+            continue;
+        }
+        const Result<void> reopened = reopen_port(listener);
+        if (!reopened) reopen_problem_ = "listener " + listener.name + ": " + reopened.error().message;
+    }
+}
+
+void ListenerSet::close_port(Listener& listener) {
+    const Result<int> reservation = uv::reserve_port(listener.address);
+    // A port that might be lost for good stays open, and its clients get 503.
+    if (!reservation) return log_debug("listener {} stays open: {}", listener.name, reservation.error());
+    listener.reservation.emplace(*reservation);
+    for (const auto& worker : workers_)
+        worker->close_port(listener.name);
+    log_warning("listener {}: closed {} until the application is back, because limits.hold is 0",
+                listener.name, listener.address.text());
+}
+
+Result<void> ListenerSet::reopen_port(Listener& listener) {
+    std::vector<OpenSocket> sockets;
+    while (sockets.size() < workers_.size()) {
+        const Result<int> fd =
+            uv::open_listening_socket(listener.address, /*reuse_port=*/true, /*check_in_use=*/false);
+        if (!fd) return fd.error();
+        sockets.emplace_back(*fd);
+    }
+    for (std::size_t i = 0; i < sockets.size(); ++i)
+        workers_[i]->listen(listener.name, sockets[i].release());
+    listener.reservation.reset();
+    log_info("listener {}: opened {} again", listener.name, listener.address.text());
+    return {};
 }
 
 std::vector<std::pair<std::string, uv::SocketAddress>> ListenerSet::bound() const {

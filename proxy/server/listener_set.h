@@ -7,10 +7,12 @@
 #pragma once
 
 #include <memory>
+#include <optional>
 #include <string>
 #include <utility>
 #include <vector>
 
+#include "base/function_ref.h"
 #include "base/result.h"
 #include "base/uv/acceptor.h"
 #include "base/uv/service_manager.h"
@@ -44,6 +46,7 @@ class ListenerSet {
         uv::SocketAddress address;        // with port 0 resolved
         std::vector<OpenSocket> sockets;  // one per worker, until accept()
         uv::SocketOrigin origin = uv::SocketOrigin::kOwn;
+        std::optional<OpenSocket> reservation{};  // while its port is closed
     };
 
     // All arguments must outlive this object.
@@ -61,12 +64,20 @@ class ListenerSet {
     void accept();
     // Closes the sockets that accept() has not given away.
     void close_unaccepted();
+    // Closes and reopens ports as `must_be_closed` says. A closed port stays reserved, and its connections
+    // end in order. What fails is tried again by the next call. An inherited socket is not ours to close, and
+    // a Unix socket would lose its file's permissions. Both stay open.
+    void update_ports(FunctionRef<bool(const std::string& listener, bool is_closed)> must_be_closed);
+    // Says why the last update_ports() could not reopen a port. Empty if it could.
+    const std::string& reopen_problem() const { return reopen_problem_; }
 
     // Returns each listener's name and the address that it is bound to.
     std::vector<std::pair<std::string, uv::SocketAddress>> bound() const;
     bool uses_inherited_socket() const;
 
   private:
+    void close_port(Listener& listener);
+    Result<void> reopen_port(Listener& listener);
     bool has(const config::ListenerSettings& settings) const;
     bool owns(const uv::SocketAddress& address) const;
     Result<void> check_inherited(const Wanted& wanted) const;
@@ -86,6 +97,7 @@ class ListenerSet {
         Instant owned_until;
     };
     std::vector<Removed> removed_;
+    std::string reopen_problem_;
 };
 
 }  // namespace outrider::proxy

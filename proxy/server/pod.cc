@@ -1,6 +1,7 @@
 #include "proxy/server/pod.h"
 
 #include <algorithm>
+#include <set>
 
 #include <fmt/format.h>
 #include <fmt/ranges.h>
@@ -11,12 +12,6 @@
 namespace outrider::proxy {
 
 namespace {
-bool is_inside_pod(const config::HostPort& endpoint) {
-    // The kernel connects the wildcard addresses to loopback.
-    return config::is_unix_socket(endpoint.host) || config::is_loopback(endpoint.host) ||
-           config::is_wildcard(endpoint.host);
-}
-
 std::string port_problem(const Pod& pod, const config::Settings& settings) {
     if (pod.port == 0) return {};
     const config::ListenerSettings* first = nullptr;
@@ -76,11 +71,6 @@ Result<Pod> read_pod(const config::EnvLookup& env) {
     return pod;
 }
 
-bool is_local(const config::ClusterSettings& cluster) {
-    return !cluster.discover && !cluster.endpoints.empty() &&
-           std::ranges::all_of(cluster.endpoints, is_inside_pod);
-}
-
 bool is_inbound(const config::ListenerSettings& listener) {
     return !config::is_unix_socket(listener.listen.host) && !config::is_loopback(listener.listen.host);
 }
@@ -90,6 +80,21 @@ bool has_outgoing_route(const std::vector<config::ReachableCluster>& reachable,
     return std::ranges::any_of(reachable, [&](const config::ReachableCluster& one) {
         return one.route->listener == listener.name && !is_local(*one.cluster);
     });
+}
+
+std::vector<const config::ClusterSettings*> clusters_that_close(
+    const config::Settings& settings, const std::vector<config::ReachableCluster>& reachable,
+    const std::string& listener) {
+    for (const config::RouteSettings& route : settings.routes) {
+        if (route.listener == listener && (route.clusters.empty() || !route.leader_guard.empty())) return {};
+    }
+    std::set<const config::ClusterSettings*> clusters;
+    for (const config::ReachableCluster& one : reachable) {
+        if (one.route->listener != listener) continue;
+        if (one.cluster->limits.hold != Duration(0) || !is_local(*one.cluster)) return {};
+        clusters.insert(one.cluster);
+    }
+    return {clusters.begin(), clusters.end()};
 }
 
 std::string pod_problem(const Pod& pod, const config::Settings& settings) {

@@ -31,15 +31,16 @@ Result<Pod> read_pod(const config::EnvLookup& env);
 // Returns the admin socket that OUTRIDER_SOCKET names, with or without "unix:". Empty counts as unset.
 Result<std::optional<config::HostPort>> admin_socket(const config::EnvLookup& env);
 
-// True if all endpoints are on loopback or Unix sockets. The application is each such cluster that a route
-// can reach.
-bool is_local(const config::ClusterSettings& cluster);
-
 // True if clients outside the pod can reach the listener.
 bool is_inbound(const config::ListenerSettings& listener);
 // True if a route of the listener leads elsewhere than to the application, which may then be its client.
 bool has_outgoing_route(const std::vector<config::ReachableCluster>& reachable,
                         const config::ListenerSettings& listener);
+// Lists the clusters behind a listener whose port closes with the application's. The list is empty unless
+// each route leads only to local clusters with hold = "0s", and has no leader_guard.
+std::vector<const config::ClusterSettings*> clusters_that_close(
+    const config::Settings& settings, const std::vector<config::ReachableCluster>& reachable,
+    const std::string& listener);
 
 // Explains what the pod expects and the file lacks: the port of its Services, its guard or its shared store.
 // Empty if nothing is missing. A file without inbound listeners needs no port and no guarded route.

@@ -184,10 +184,13 @@ void Server::announce_start() const {
 // The clients in the queue of an inherited socket never asked /ready. Their keyed requests would get 503
 // while the workers still connect to the store.
 void Server::begin_accepting() {
-    if (!listeners_.uses_inherited_socket()) return listeners_.accept();
-    if (draining()) return;
-    if (stores_settled()) return listeners_.accept();
-    loop_.after(kStorePollInterval, [this] { begin_accepting(); });
+    if (!listeners_.uses_inherited_socket() || (!draining() && stores_settled())) {
+        listeners_.accept();
+        update_ports();
+        schedule_application_poll();
+    } else if (!draining()) {
+        loop_.after(kStorePollInterval, [this] { begin_accepting(); });
+    }
 }
 
 void Server::warn_of_unused_sockets() const {
@@ -275,6 +278,11 @@ std::shared_ptr<const Snapshot> Server::make_snapshot(config::LoadResult& loaded
 void Server::activate(std::shared_ptr<const Snapshot> snapshot) {
     snapshot_ = std::move(snapshot);
     application_ = application_of(*snapshot_);
+    closing_listeners_.clear();
+    for (const config::ListenerSettings& listener : snapshot_->settings.listeners) {
+        auto clusters = clusters_that_close(snapshot_->settings, snapshot_->reachable, listener.name);
+        if (!clusters.empty()) closing_listeners_[listener.name] = std::move(clusters);
+    }
     if (const std::string problem = pod_problem(pod_, snapshot_->settings); !problem.empty())
         log_error("{}", problem);
     for (const std::string& warning : store_warnings(pod_, snapshot_->settings))
@@ -301,7 +309,7 @@ void Server::activate(std::shared_ptr<const Snapshot> snapshot) {
         worker->publish(snapshot_, endpoints);
     check_leaders_health();
     // What is known of a cluster that got no requests until now is stale.
-    if (watches_application_) look_for_application();
+    if (polls_application_) probe_application_ports();
 }
 
 Result<void> Server::open_gossip(const config::Settings& settings) {

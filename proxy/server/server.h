@@ -129,6 +129,12 @@ class Server {
     const uv::OpenFiles& open_files() const { return descriptors_.open_files(); }
 
   private:
+    struct ApplicationPollTimer final : Timer {
+        explicit ApplicationPollTimer(Server& of) : server(of) {}
+        void on_timeout(Instant) override { server.poll_application(); }
+        Server& server;
+    };
+
     void make_workers(unsigned workers);
     void make_upstream_parts();
     void announce_start() const;
@@ -162,6 +168,10 @@ class Server {
     policy::Readiness::Facts readiness_facts() const;
     std::vector<policy::Readiness::Dependency> application_state() const;
     void poll_application();
+    void probe_application_ports();
+    void schedule_application_poll();
+    bool port_must_be_closed(const std::string& listener, bool is_closed) const;
+    void update_ports();
     void probe_protocols();
     bool ready_for_callers();
     void observe_readiness();
@@ -221,6 +231,12 @@ class Server {
     mutable policy::Readiness readiness_;
     std::vector<const config::ClusterSettings*> application_;  // in snapshot_
     bool watches_application_ = false;
+    // Holds each result of clusters_that_close() that is not empty, by the listener's name.
+    std::map<std::string, std::vector<const config::ClusterSettings*>> closing_listeners_;
+    // The polls also run without watch_application(): during an outage, and for closing_listeners_.
+    bool polls_application_ = false;
+    Instant application_polled_at_{};
+    ApplicationPollTimer application_poll_timer_{*this};
     std::map<std::string, ProtocolProbe> protocol_probes_;  // by endpoint
     std::string logged_reason_;
     // Remembers the last result of would_change_settings(), which parses the whole file.

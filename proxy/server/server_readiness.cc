@@ -1,4 +1,5 @@
 // Gathers the facts from which policy::Readiness decides whether the sidecar should receive traffic.
+// Also lets callers notice that the application is down (docs/recipes/replicas.md).
 #include <algorithm>
 #include <utility>
 
@@ -14,7 +15,7 @@ using policy::Readiness;
 namespace {
 constexpr Duration kWatchInterval = std::chrono::seconds(1);
 // A refused connection costs little, and a quick probe keeps a short restart short.
-constexpr Duration kWatchIntervalWhileDown = std::chrono::milliseconds(100);
+constexpr Duration kQuickWatchInterval = std::chrono::milliseconds(100);
 }  // namespace
 
 // The first keyed requests must not be refused only because the connections to their store are still being
@@ -33,6 +34,7 @@ std::string Server::refusal_reason() const {
     if (health_failing_) return "failed by an operator (POST /health/ok reverts this)";
     if (certificates_.missing()) return "waiting for usable certificates: " + certificates_.problem();
     if (std::string why = rollouts_ ? rollouts_->participant().not_ready() : ""; !why.empty()) return why;
+    if (!listeners_.reopen_problem().empty()) return listeners_.reopen_problem();
     return pod_problem(pod_, snapshot_->settings);
 }
 
@@ -97,7 +99,8 @@ std::string Server::not_ready_reason(Readiness::Scope scope) const {
 std::vector<Readiness::Dependency> Server::application_state() const {
     std::vector<Readiness::Dependency> out;
     for (const config::ClusterSettings* const cluster : application_) {
-        Readiness::Dependency& one = out.emplace_back(health_->dependency(*cluster, watches_application_));
+        Readiness::Dependency& one = out.emplace_back(health_->dependency(*cluster, polls_application_));
+        one.is_application = true;
         const auto probe = protocol_probes_.find(config::to_string(cluster->endpoints.front()));
         if (one.state == Readiness::Dependency::State::kUp && probe != protocol_probes_.end() &&
             !probe->second.passed()) {
@@ -126,23 +129,63 @@ void Server::probe_protocols() {
     }
 }
 
-void Server::look_for_application() {
+void Server::probe_application_ports() {
     for (const config::ClusterSettings* const cluster : application_)
         health_->probe_ports(cluster->name);
 }
 
+void Server::look_for_application() {
+    probe_application_ports();
+    observe_readiness();
+}
+
 void Server::watch_application() {
-    if (!std::exchange(watches_application_, true)) poll_application();
+    if (watches_application_) return;
+    watches_application_ = true;
+    polls_application_ = true;
+    poll_application();
 }
 
 void Server::poll_application() {
     if (finishing_) return;
-    look_for_application();
+    application_polled_at_ = loop_.now();
     probe_protocols();
-    observe_readiness();
-    const bool down = std::ranges::count(application_state(), Readiness::Dependency::State::kDown,
-                                         &Readiness::Dependency::state) != 0;
-    loop_.after(down ? kWatchIntervalWhileDown : kWatchInterval, [this] { poll_application(); });
+    look_for_application();
+}
+
+void Server::schedule_application_poll() {
+    const auto is_down = [](const Readiness::Dependency& one) {
+        return one.state == Readiness::Dependency::State::kDown;
+    };
+    const bool quick = !closing_listeners_.empty() || !listeners_.reopen_problem().empty() ||
+                       readiness_.application_fails_at() != Instant::max() ||
+                       (watches_application_ && std::ranges::any_of(application_state(), is_down));
+    polls_application_ = quick || watches_application_;
+    if (!polls_application_) return loop_.cancel(application_poll_timer_);
+    const Instant due = application_polled_at_ + (quick ? kQuickWatchInterval : kWatchInterval);
+    loop_.timers().schedule(application_poll_timer_, std::max(due, loop_.now()));
+}
+
+bool Server::port_must_be_closed(const std::string& listener, bool is_closed) const {
+    if (is_closed && draining()) return true;
+    // The judge of a trial must see the requests that a version with a wrong endpoint fails.
+    if (rollouts_ && rollouts_->participant().canary()) return false;
+    const auto found = closing_listeners_.find(listener);
+    if (found == closing_listeners_.end()) return false;
+    return std::ranges::all_of(found->second, [&](const config::ClusterSettings* cluster) {
+        if (health_->paused(cluster->name)) return false;
+        if (health_->ports_closed(cluster->name).value_or(is_closed)) return true;
+        // Callers that came back before the health checker has seen the application would get 503.
+        return is_closed && cluster->panic_percent == 0 &&
+               std::ranges::none_of(health_->health(cluster->name)->statuses(), &EndpointStatus::usable);
+    });
+}
+
+void Server::update_ports() {
+    if (finishing_) return;
+    listeners_.update_ports([this](const std::string& listener, bool is_closed) {
+        return port_must_be_closed(listener, is_closed);
+    });
 }
 
 bool Server::ready_for_callers() {
@@ -152,7 +195,11 @@ bool Server::ready_for_callers() {
 
 void Server::observe_readiness() {
     if (!snapshot_ || finishing_) return;
+    update_ports();
     const std::string reason = not_ready_reason();
+    for (const auto& worker : workers_)
+        worker->set_application_fails_at(readiness_.application_fails_at());
+    schedule_application_poll();
     // A drain has its own message.
     if (!watches_application_ || draining() || reason == logged_reason_) return;
     logged_reason_ = reason;

@@ -122,6 +122,18 @@ class Worker::Listener final : public http2::ServerHandler {
         }
         drain_connections();
     }
+    void close_port() {
+        close();
+        drain_connections();
+        // HTTP/1.1 has no GOAWAY, so each connection in a caller's pool would fail one request.
+        for (http::AcceptedConnection& connection : connections_) {
+            const Downstream* const client = downstream_of(connection);
+            if (client == nullptr || client->speaks_http2()) continue;
+            const std::optional<Instant> idle_since = connection.idle_since();
+            if (idle_since && worker_.loop().now() - *idle_since >= kIdleMin)
+                connection.kill(http::AbortReason::kShutdown);
+        }
+    }
     void drain_connections() {
         retired_ = true;
         for (http::AcceptedConnection& c : connections_)
@@ -152,7 +164,8 @@ class Worker::Listener final : public http2::ServerHandler {
         return static_cast<Downstream*>(connection.attachment.get());
     }
     Ref<Downstream> downstream_for(http::AcceptedConnection& connection, const http::RequestHead& head) {
-        Ref<Downstream> downstream(connection.attachment ? downstream_of(connection) : new Downstream);
+        Ref<Downstream> downstream(connection.attachment ? downstream_of(connection)
+                                                         : new Downstream(connection, head.http2));
         if (downstream->pin_id() == 0 && http::authenticates_connection(head))
             downstream = downstream->pin_as(worker_.random().next() | 1);
         connection.attachment = Ref<RefCounted>(downstream.get());
@@ -421,6 +434,10 @@ void Worker::unlisten(const std::string& name) {
     loop_.post([this, name] {
         if (const auto it = listeners_.find(name); it != listeners_.end()) it->second->retire();
     });
+}
+
+void Worker::close_port(const std::string& name) {
+    loop_.post([this, name] { listeners_.at(name)->close_port(); });
 }
 
 void Worker::drain_connections(const std::string& name) {

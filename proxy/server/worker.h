@@ -61,6 +61,9 @@ class Worker final : public WorkerContext, private Timer {
     // gets a socket.
     void listen(const std::string& listener, int fd, uv::SocketOrigin origin = uv::SocketOrigin::kOwn);
     void unlisten(const std::string& listener);
+    // Works like unlisten(), but gives handshakes and idle connections no time: their requests would only
+    // fail.
+    void close_port(const std::string& listener);
     // The listener keeps accepting, but each of its connections closes after its response.
     void drain_connections(const std::string& listener);
     // Stops accepting. Connections close after their response.

@@ -5,7 +5,7 @@
 namespace outrider::proxy {
 
 Ref<Downstream> Downstream::pin_as(std::uint64_t id) {
-    Ref<Downstream> pinned(new Downstream(id));
+    Ref<Downstream> pinned(new Downstream(*connection_, speaks_http2_, id));
     while (PoolLink<PooledConnection>* const link = idle.front()) {
         link->connection.client = pinned;
         pinned->idle.push_back(*link);
@@ -14,8 +14,25 @@ Ref<Downstream> Downstream::pin_as(std::uint64_t id) {
     return pinned;
 }
 
+void Downstream::drain() {
+    if (!closed()) connection_->drain();
+}
+
+void Downstream::follow_goaway(List<GoawayLink>& clients) {
+    goaway_links_.remove_if([](const GoawayLink& link) { return !link.in_list(); });
+    std::size_t count = 0;
+    for (const GoawayLink& link : goaway_links_) {
+        if (link.list == &clients) return;
+        ++count;
+    }
+    if (count == kGoawayLinksMax) return;
+    GoawayLink& link = goaway_links_.emplace_front(*this);
+    link.list = &clients;
+    clients.push_back(link);
+}
+
 void Downstream::close() {
-    closed_ = true;
+    connection_ = nullptr;
     while (PoolLink<PooledConnection>* const link = idle.front())
         link->connection.abandon();
     release_http2();

@@ -12,7 +12,9 @@
 #include <atomic>
 #include <cstddef>
 #include <cstdint>
+#include <forward_list>
 
+#include "base/http/accepted_connection.h"
 #include "base/list.h"
 #include "base/ref.h"
 
@@ -30,14 +32,33 @@ struct PoolLink final : Linked {
 
 class Downstream final : public RefCounted {
   public:
-    explicit Downstream(std::uint64_t pin_id = 0) : pin_id_(pin_id) {}
+    // Puts a client into the list of an upstream connection whose GOAWAY the client must get.
+    struct GoawayLink final : Linked {
+        explicit GoawayLink(Downstream& of) : client(of) {}
+        Downstream& client;
+        const List<GoawayLink>* list = nullptr;  // stale unless in_list()
+    };
+    // One GOAWAY is enough to move a client, so it need not follow every connection of a large pool.
+    static constexpr std::size_t kGoawayLinksMax = 16;
+
+    // `connection` must live until close().
+    Downstream(http::AcceptedConnection& connection, bool speaks_http2, std::uint64_t pin_id = 0)
+        : connection_(&connection), pin_id_(pin_id), speaks_http2_(speaks_http2) {}
+
+    bool speaks_http2() const { return speaks_http2_; }
+    // Ends the client connection in order: its requests go on, and later ones take a new connection. This
+    // never calls back.
+    void drain();
+    // Joins the list, unless this client is in that list already, or in kGoawayLinksMax others. The list's
+    // owner must empty it before its end.
+    void follow_goaway(List<GoawayLink>& clients);
 
     // Not 0 when the client has sent NTLM or Negotiate. It then shares no upstream connection in any mode.
     std::uint64_t pin_id() const { return pin_id_; }
     // Returns the pinned successor, which takes over the idle connections. This object is closed.
     Ref<Downstream> pin_as(std::uint64_t id);
 
-    bool closed() const { return closed_; }
+    bool closed() const { return connection_ == nullptr; }
     void close();
 
     List<PoolLink<PooledConnection>> idle;  // HTTP/1.1, all clusters, newest first
@@ -46,8 +67,10 @@ class Downstream final : public RefCounted {
   private:
     void release_http2();
 
+    http::AcceptedConnection* connection_;
+    std::forward_list<GoawayLink> goaway_links_;
     const std::uint64_t pin_id_;
-    bool closed_ = false;
+    const bool speaks_http2_;
 };
 
 // A worker's idle connections that belong to single clients. Without a bound, each idle client would hold a

@@ -48,6 +48,7 @@ class Http2Upstream final : public http2::ClientConnection {
         const bool taken = requests() != 0 && peers != list_;
         move_to(taken ? &endpoint_->http2.shared : peers);
     }
+    void pass_goaway_to(Downstream& client) { client.follow_goaway(clients_); }
     void on_client_closed() {
         move_to(nullptr);
         if (owner_) return retire();
@@ -103,7 +104,13 @@ class Http2Upstream final : public http2::ClientConnection {
         move_to(nullptr);
         pool_.context_.release_slot();
     }
+    void on_graceful_goaway() override {
+        for (const Downstream::GoawayLink& link : clients_)
+            link.client.drain();
+    }
     void on_gone() override {
+        while (!clients_.empty())
+            clients_.front()->leave_list();
         if (owner_) --pool_.pinned_slots_used_;
         if (displaced_) --pool_.displaced_;
         pool_.context_.pending.release_soon();
@@ -117,7 +124,8 @@ class Http2Upstream final : public http2::ClientConnection {
     const Ref<Endpoint> endpoint_;
     const Ref<Downstream> owner_;
     PoolLink<Http2Upstream> link_{*this};
-    Peers* list_ = nullptr;  // holds link_, unless pinned
+    List<Downstream::GoawayLink> clients_;  // get the server's GOAWAY
+    Peers* list_ = nullptr;                 // holds link_, unless pinned
     bool displaced_ = false;
     bool spare_ = false;  // left out of the budget
 };
@@ -157,6 +165,10 @@ http::ClientStream& Http2Pool::begin(const Ref<Endpoint>& endpoint, http::Client
     }
     if (connection == nullptr) connection = &open(endpoint, owner, options.connect_timeout);
     connection->lend(peers_of(*endpoint, options));
+    // A member that forwards to its leader has no other replica to go to, and sets last_of_client.
+    if (context_.local && options.client != nullptr && options.client->speaks_http2() &&
+        !options.last_of_client)
+        connection->pass_goaway_to(*options.client);
     http::ClientStream& stream = connection->begin_request(handler, options.read_timeout);
     connection->set_suspect(is_suspect(*endpoint));
     if (context_.retired || (owner != nullptr && owner->closed())) connection->retire();

@@ -7,6 +7,10 @@
 //
 // A pinned client keeps its connections for good. Those connections have their own max_connections slots. Any
 // client can pin itself, so with common slots one hanging request could keep all other clients waiting.
+//
+// A server sends GOAWAY so that its clients choose a replica again (gRFC A9). So the application's GOAWAY
+// drains the HTTP/2 clients that have used its connection. In other clusters this sidecar chooses the
+// replica. A GOAWAY with an error is not passed on, because one client can provoke it.
 #pragma once
 
 #include <cstdint>

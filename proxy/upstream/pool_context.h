@@ -46,6 +46,7 @@ struct PoolContext {
     config::ClusterSettings settings{};
     ClusterMetrics metrics{};
     std::shared_ptr<CookieUsers> cookie_users{};  // see ClusterEntry
+    bool local = false;                           // see config::is_local()
     bool retired = false;                         // no longer configured
     std::uint32_t slots_max = 0;
     std::uint32_t slots_used = 0;

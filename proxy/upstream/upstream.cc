@@ -51,6 +51,7 @@ void WorkerCluster::configure(const ClusterEntry& entry, unsigned worker, std::u
     context_.slots_max = max == 0 ? clients_max : std::max(1U, max / workers);
     context_.cookie_users = entry.cookie_users;
     context_.retired = false;
+    context_.local = config::is_local(next);
     requests_.attach(entry.requests, worker);
     picker_.configure(next, entry.health);
     pending_.configure(entry, worker);

@@ -20,6 +20,13 @@ Settings settings_for(const Shorthand& options) {
     return loaded.settings.value();
 }
 
+TEST(ConfigShorthand, HoldIsADurationOrZero) {
+    EXPECT_EQ(settings_for({.to = "3000", .hold = "0"}).clusters.at(0).limits.hold, 0s);
+    EXPECT_EQ(settings_for({.to = "3000", .hold = "1.5s"}).clusters.at(0).limits.hold, 1500ms);
+    const Result<std::string> bare = file_for({.to = "3000", .hold = "5"}, "/srv", shorthand_environment);
+    EXPECT_TRUE(bare.error().message.starts_with("--hold: "));
+}
+
 TEST(ConfigShorthand, TakesTheApplicationsAddressAsUsersTypeIt) {
     const std::pair<const char*, const char*> plain[] = {{"3000", "localhost:3000"},
                                                          {":3000", "localhost:3000"},

@@ -41,6 +41,22 @@ TEST_F(ReadinessTest, WaitsForEachDependency) {
     EXPECT_EQ(at(1s, {.dependencies = {part("a", State::kUp), part("b", State::kDown)}}), "b is down");
 }
 
+TEST_F(ReadinessTest, ForetellsWhenTheApplicationFails) {
+    const auto fails_at = [this](Duration time, State state) {
+        Readiness::Dependency application = part("app", state);
+        application.is_application = true;
+        at(time, {.dependencies = {application, part("registry", State::kDown)}});
+        return readiness_.application_fails_at();
+    };
+    EXPECT_EQ(fails_at(0s, State::kDown), Instant{});
+    EXPECT_EQ(fails_at(1s, State::kUp), Instant::max());
+    EXPECT_EQ(fails_at(2s, State::kPaused), Instant::max());
+    EXPECT_EQ(fails_at(3s, State::kDown), Instant{} + 8s);
+    EXPECT_EQ(fails_at(7s, State::kDown), Instant{} + 8s);
+    EXPECT_LE(fails_at(9s, State::kDown), Instant{} + 9s);
+    EXPECT_EQ(fails_at(10s, State::kUp), Instant::max());
+}
+
 TEST_F(ReadinessTest, ShortRestartsDoNotAddUp) {
     for (Duration time = 0s; time < 60s; time += 6s) {
         EXPECT_EQ(app_at(time, State::kUp), "");
