@@ -2,6 +2,7 @@
 balancers, DNS."""
 import collections
 import socket
+import subprocess
 import threading
 
 import pytest
@@ -530,6 +531,27 @@ def test_a_name_is_resolved_again_when_all_its_endpoints_refuse(namespace, sourc
 
 
 @pytest.mark.needs("namespaces")
+def test_requests_follow_a_name_within_five_seconds_whatever_its_ttl(namespace):
+    """The old address still serves, as when Docker has given it to another container."""
+    body = route(cluster="app") + cluster("app", "a.ledger:18080", reuse="always")
+    with DnsServer({("a.ledger", "A"): (600, ["127.0.0.1"])}) as dns, \
+            Somewhere("127.0.0.1", 18080, "one") as one, Somewhere("127.0.0.2", 18080, "two"), \
+            Sidecar(body, prefix=namespace.prefix) as sidecar, clock.stopped():
+        assert spread(sidecar, 2) == {"one": 2}
+        dns.zone["a.ledger", "A"] = (600, ["127.0.0.2"])
+        directly = subprocess.check_output([*namespace.prefix, "getent", "hosts", "a.ledger"])
+        assert directly.startswith(b"127.0.0.2")
+        clock.advance(5.1)
+        assert one.connections[-1].closed_by_proxy.wait(DEADLINE), "the pooled connection is closed"
+        assert spread(sidecar, 2) == {"two": 2}
+
+        dns.silent, asked = True, dns.count("a.ledger")
+        clock.advance(5.1)
+        wait_until(lambda: dns.count("a.ledger") > asked)
+        assert spread(sidecar, 2) == {"two": 2}, "no request waits for the lookup"
+
+
+@pytest.mark.needs("namespaces")
 def test_early_lookups_are_bounded_and_go_on_while_the_name_is_gone(namespace):
     body = route(cluster="app") + cluster("app", discover="dns:a.ledger:18080", limits={"hold": "0s"})
     with DnsServer({("a.ledger", "A"): (300, ["127.0.0.1"])}) as dns, \
@@ -538,7 +560,8 @@ def test_early_lookups_are_bounded_and_go_on_while_the_name_is_gone(namespace):
         began = clock.now()
         # Each lookup asks for A and for AAAA.
         wait_until(lambda: sidecar.get().status >= 500 and dns.count("a.ledger") >= 2 * 5, 20, "five lookups")
-        assert clock.now() - began > 0.7
+        assert clock.now() - began > 2
+        assert endpoints_of(sidecar) == [], "another service may get the address that has refused"
         dns.zone["a.ledger", "A"] = (300, ["127.0.0.2"])
         wait_until(lambda: endpoints_of(sidecar) == ["127.0.0.2:18080"], 20, "the new address")
 

@@ -205,8 +205,9 @@ class Discovery::Cluster final : private Timer {
     void add_source(const std::string& name, std::uint16_t port) {
         sources_.emplace_back(owner_->loop_, *owner_->resolver_, settings_.name, name, port,
                               [this](bool changed) {
-                                  if (changed) rebuild();
-                                  if (changed || settled()) owner_->on_change_(settings_.name, set_);
+                                  if (!changed) return;
+                                  rebuild();
+                                  owner_->on_change_(settings_.name, set_);
                                   tell_sources_of_health();
                               });
     }

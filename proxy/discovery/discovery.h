@@ -86,7 +86,8 @@ class Discovery {
     // Reports that the source failed. The endpoints stay, and settled() waits no longer. set_instances()
     // clears the failure.
     void set_failure(config::DiscoverKind kind, const std::string& service, std::string why);
-    // A lost instance that was spared may have failed now, or all endpoints of a name.
+    // Call this after a change of health. It drops deregistered endpoints that now fail, and resolves the
+    // names of failing endpoints again.
     void health_changed(const std::string& cluster);
 
     // --- for rollouts

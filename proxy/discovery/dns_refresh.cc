@@ -1,54 +1,53 @@
 #include "proxy/discovery/dns_refresh.h"
 
 #include <algorithm>
-#include <limits>
 #include <utility>
-
-#include "base/backoff.h"
 
 namespace outrider::policy {
 namespace {
 
-constexpr Duration kTtlMin = std::chrono::seconds(1);
-constexpr Duration kTtlMax = std::chrono::minutes(5);
-constexpr Duration kBackoffMin = std::chrono::seconds(1);
-constexpr Duration kBackoffMax = std::chrono::seconds(30);
-constexpr Duration kEarlyMin = std::chrono::milliseconds(250);
-constexpr Duration kEarlyMax = std::chrono::seconds(2);
+constexpr Duration kLookupPauseMin = std::chrono::seconds(1);
+constexpr Duration kLookupPauseMax = std::chrono::seconds(5);
 
 }  // namespace
 
-DnsRefresh::Step DnsRefresh::on_resolved(Instant now, std::vector<std::string> endpoints, Duration ttl,
-                                         Random& random) {
-    if (endpoints.empty()) return on_failure(now, random);
-    failures_ = 0;
+bool DnsRefresh::on_resolved(Instant now, std::vector<std::string> endpoints, Duration ttl) {
+    if (endpoints.empty()) return on_missing(now);
+    last_lookup_ = now;
+    pause_ = std::clamp(ttl, kLookupPauseMin, kLookupPauseMax);
     std::sort(endpoints.begin(), endpoints.end());
     endpoints.erase(std::unique(endpoints.begin(), endpoints.end()), endpoints.end());
     const bool changed = endpoints != endpoints_;
-    if (changed) endpoints_ = std::move(endpoints);
-    return {.next = plan(now, std::clamp(ttl, kTtlMin, kTtlMax), random), .changed = changed};
+    endpoints_ = std::move(endpoints);
+    return changed;
 }
 
-DnsRefresh::Step DnsRefresh::on_failure(Instant now, Random& random) {
-    if (failures_ < std::numeric_limits<std::uint32_t>::max()) ++failures_;
-    const Duration wait = backoff(failures_, kBackoffMin, kBackoffMax, random);
-    return {.next = plan(now, std::max(wait, kBackoffMin), random), .changed = false};
+bool DnsRefresh::on_missing(Instant now) {
+    last_lookup_ = now;
+    pause_ = kLookupPauseMin;
+    return std::erase_if(endpoints_, [this](const std::string& id) { return unhealthy_.contains(id); }) != 0;
 }
 
-Instant DnsRefresh::plan(Instant now, Duration wait, Random& random) {
-    // Only a quiet time shortens the pause again. Endpoints that flap, or that change with each result, do
-    // not.
-    const bool was_quiet = now >= std::min(due_, early_ + 5 * kEarlyMax);
-    early_lookups_ = was_quiet ? 0 : early_lookups_ + 1;
-    early_ = now + backoff(early_lookups_, kEarlyMin, kEarlyMax, random);
-    due_ = now + wait;
-    return due_;
+// A fleet whose endpoints work must not send more queries to a server in trouble.
+void DnsRefresh::on_failure(Instant now) {
+    last_lookup_ = now;
+    pause_ = kLookupPauseMax;
 }
 
-Instant DnsRefresh::next(const std::set<std::string>& unhealthy) const {
-    const auto is_unhealthy = [&](const std::string& id) { return unhealthy.contains(id); };
-    const bool moved = !endpoints_.empty() && std::all_of(endpoints_.begin(), endpoints_.end(), is_unhealthy);
-    return moved ? std::min(due_, early_) : due_;
+void DnsRefresh::set_unhealthy(const std::set<std::string>& of_cluster) {
+    std::set<std::string> of_name;
+    for (const std::string& id : endpoints_) {
+        if (!of_cluster.contains(id)) continue;
+        if (!unhealthy_.contains(id)) pause_ = kLookupPauseMin;
+        of_name.insert(id);
+    }
+    unhealthy_ = std::move(of_name);
+}
+
+Instant DnsRefresh::next() const {
+    const bool none_healthy =
+        std::ranges::all_of(endpoints_, [this](const std::string& id) { return unhealthy_.contains(id); });
+    return last_lookup_ + (none_healthy ? kLookupPauseMin : pause_);
 }
 
 }  // namespace outrider::policy

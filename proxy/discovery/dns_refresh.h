@@ -1,54 +1,46 @@
 // Decides when a name is resolved again, and which endpoints apply meanwhile. Pure: DNS results and `now`
 // come in, the next refresh time comes out. The shell arms the timer and calls the resolver.
 //
+// A long TTL is not trusted: Docker announces 600 s, and gives a container's address to another one at once.
+//
 // Invariants
-//   * A failure never removes endpoints: the last good ones stay until a result replaces them. "Not found" is
-//     a failure too. When a name vanishes (a deployment scaled to zero, a broken zone), health checks decide.
-//   * An empty result is treated as a failure.
+//   * A name is resolved every 5 s, or after its TTL if that is shorter, but at most once a second.
+//   * The pause is one second while the name is missing or has no healthy endpoint, and once after an
+//     endpoint has become unhealthy. So an address that never works causes no further lookups.
+//   * A failure of DNS removes no endpoint. A missing name loses only its unhealthy endpoints, because the
+//     next server at such an address may belong to another service.
 //   * endpoints() holds "ip:port", sorted and without duplicates. So a server that rotates its records
 //     changes nothing.
-//   * After a result, next - now = ttl, clamped to [kTtlMin, kTtlMax].
-//   * After n consecutive failures, next - now is uniform in [max(kBackoffMin, cap / 2), cap] with cap =
-//     min(kBackoffMax, 2^n * kBackoffMin). That gives 1-2 s, 2-4, 4-8, 8-16, then 15-30. The jitter
-//     keeps a fleet from querying a recovering server in lockstep.
-//   * While all endpoints are unhealthy, the name has probably moved, so it is resolved early. The pause
-//     after a lookup is then 125-250 ms, and doubles up to 1-2 s. So a request that is held for 5 s sees at
-//     least two lookups.
 #pragma once
 
 #include <set>
 #include <string>
 #include <vector>
 
-#include "base/random.h"
 #include "base/time.h"
 
 namespace outrider::policy {
 
 class DnsRefresh {
   public:
-    struct Step {
-        Instant next;          // when to resolve again
-        bool changed = false;  // endpoints() changed: rebuild the balancer
-    };
+    // These two return true if endpoints() has changed. An empty result counts as a missing name.
+    bool on_resolved(Instant now, std::vector<std::string> endpoints, Duration ttl);
+    bool on_missing(Instant now);
+    // No server has said whether the name exists.
+    void on_failure(Instant now);
+    // Takes the cluster's endpoints that refuse connections or fail their checks.
+    void set_unhealthy(const std::set<std::string>& of_cluster);
 
-    Step on_resolved(Instant now, std::vector<std::string> endpoints, Duration ttl, Random& random);
-    Step on_failure(Instant now, Random& random);
-
-    // Returns when to resolve again, if these endpoints refuse connections or fail their checks.
-    Instant next(const std::set<std::string>& unhealthy) const;
-
+    // Returns when to resolve again.
+    Instant next() const;
     // Returns the last good endpoints, or none before the first result.
     const std::vector<std::string>& endpoints() const { return endpoints_; }
 
   private:
-    Instant plan(Instant now, Duration wait, Random& random);
-
-    Instant due_{};
-    Instant early_{};
-    unsigned early_lookups_ = 0;  // in a row
+    Instant last_lookup_{};
+    Duration pause_{};
     std::vector<std::string> endpoints_;
-    std::uint32_t failures_ = 0;  // in a row
+    std::set<std::string> unhealthy_;
 };
 
 }  // namespace outrider::policy

@@ -11,7 +11,6 @@
 #include <vector>
 
 #include "base/callback_scope.h"
-#include "base/random.h"
 #include "base/uv/loop.h"
 #include "base/uv/resolver.h"
 #include "proxy/discovery/dns_refresh.h"
@@ -45,7 +44,6 @@ class DnsSource final : private Timer {
     const std::string name_;
     const std::uint16_t port_;
     const std::function<void(bool)> on_result_;
-    Random random_;
     policy::DnsRefresh refresh_;
     CallbackScope lookups_;
     bool in_flight_ = false;
