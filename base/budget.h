@@ -25,11 +25,12 @@ class Budget {
   public:
     // Each value is a mark, in sixteenths of the limit. Above its mark a use is declined.
     enum class Level : std::uint8_t {
-        kOptional = 8,    // retry copies, enlarged windows
-        kStalled = 12,    // requests without progress
-        kNewStream = 13,  // further HTTP/2 streams
-        kStream = 14,     // bytes of open streams
-        kBody = 16,       // bodies that are buffered whole
+        kFullWindows = 4,  // read-ahead for waiting streams
+        kOptional = 8,     // retry copies, enlarged windows
+        kStalled = 12,     // requests without progress
+        kNewStream = 13,   // further HTTP/2 streams
+        kStream = 14,      // bytes of open streams
+        kBody = 16,        // bodies that are buffered whole
     };
 
     struct Shared {
@@ -66,6 +67,7 @@ class Budget {
         if (sockets_.add(change)) sockets_.publish(shared_->sockets, step_for(load(shared_->sockets_max)));
     }
 
+    bool memory_above(Level level) const { return !bytes_fit(0, level); }
     // Returns true if the sockets, or the memory with `more_bytes`, are above `level`.
     bool above(Level level, std::size_t more_bytes = 0) const {
         const std::int64_t sockets_left = load(shared_->sockets_max) - load(shared_->client_connections);

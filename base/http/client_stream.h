@@ -43,7 +43,7 @@ struct ClientFailure {
     bool unprocessed = false;
     // The upstream accepted a new connection, and closed it before any byte of a response.
     bool closed_new_connection = false;
-    // We closed the connection, because the upstream did not acknowledge a PING.
+    // We closed the connection, because the upstream did not acknowledge a PING or our packets.
     bool frozen = false;
 
     // There was no connection, so nothing was sent.
@@ -56,6 +56,9 @@ struct ClientFailure {
                error == ClientError::kTlsAlert;
     }
 };
+
+inline constexpr const char* kVanishedReason =
+    "the upstream's machine has not acknowledged any packet for 20 s";
 
 // Interprets an on_error() that comes before on_connected(), or with tls_refused().
 inline ClientFailure connect_failure(const uv::TcpStream& stream) {
@@ -73,6 +76,9 @@ inline ClientFailure connect_failure(const uv::TcpStream& stream) {
 class ClientHandler {
   public:
     virtual void on_connected() = 0;
+    // An HTTP/2 server has accepted the connection, but has sent no SETTINGS for another connect timeout. If
+    // this returns false, the stream fails as unprocessed. This call must not end any stream.
+    virtual bool waits_for_busy_server() { return false; }
     // 1xx responses arrive too, and are never final. A 101 starts a tunnel if the request asked for an
     // upgrade.
     virtual void on_response_head(ResponseHead& head) = 0;

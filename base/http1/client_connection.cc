@@ -22,6 +22,7 @@ void ClientConnection::open(const uv::SocketAddress& to, Duration connect_timeou
         loop().schedule(*this, Duration(0));
         return;
     }
+    watch_peer(to);
     loop().schedule(*this, connect_timeout);
 }
 
@@ -220,7 +221,6 @@ bool ClientConnection::on_head() {
         tunnel_ = true;
         chunked_ = false;
         begin_response();
-        keep_alive();
         loop().cancel(*this);
     } else if (head.status < 200) {
         if (++informational_ > kInformationalMax) {
@@ -295,8 +295,15 @@ void ClientConnection::on_eof() {
     fail(disconnect_error(), "the upstream closed the connection");
 }
 
-void ClientConnection::on_error(int) {
+void ClientConnection::on_error(int os_error) {
     if (!connected_ || tls_refused()) return fail(connect_failure(*this));
+    if (os_error == kPeerVanished) {
+        return fail({.error = disconnect_error(),
+                     .request_sent = request_begun_,
+                     .reused = reused(),
+                     .reason = kVanishedReason,
+                     .frozen = true});
+    }
     fail(disconnect_error(), tls_failure() ? tls_failure().reason : "the upstream reset the connection");
 }
 

@@ -20,6 +20,7 @@ void PipelinedConnection::open(const uv::SocketAddress& to, const Timeouts& time
         return;
     }
     secure(tls);
+    watch_peer(to);
     loop().schedule(*this, timeouts_.connect);
 }
 

@@ -2,9 +2,7 @@
 
 #include <algorithm>
 #include <utility>
-
-#include <netinet/in.h>
-#include <netinet/tcp.h>
+#include <vector>
 
 #include "base/http/grpc.h"
 #include "base/http/stored_head.h"
@@ -13,8 +11,9 @@
 namespace outrider::http2 {
 
 namespace {
-// The kernel closes a connection whose bytes stay unacknowledged this long. Its default is 15 minutes.
-constexpr unsigned kUnacknowledgedMillisMax = 20'000;
+constexpr http::ClientFailure kNoSettings{.error = http::ClientError::kReadTimeout,
+                                          .reason = "the upstream sent no SETTINGS of HTTP/2 in time",
+                                          .unprocessed = true};
 // The names of the pseudo-fields, and Content-Length.
 constexpr std::size_t kOwnLinesMax = 96;
 }  // namespace
@@ -24,12 +23,24 @@ class ClientConnection::Request final : public Stream, public http::ClientStream
     void bind(ClientConnection& connection, http::ClientHandler& handler, Duration read_timeout) {
         connection_ = &connection;
         handler_ = &handler;
-        state_ = {.read_timeout = read_timeout, .connected = connection.ready_};
+        state_ = {
+            .began = connection.loop().now(), .read_timeout = read_timeout, .connected = connection.ready_};
     }
     // The connection is ready. Without `room` the request fails as unprocessed.
     void on_ready(bool room) {
         state_.connected = true;
         if (room) return handler_->on_connected();
+        reset(ErrorCode::kCancel);
+    }
+    // A busy server gets as long for its SETTINGS as for a response, and a suspect one as long as for a PING.
+    bool waits_for_settings(Instant now) {
+        const Duration waited = now - state_.began;
+        if (state_.read_timeout != Duration(0) && waited >= state_.read_timeout) return false;
+        if (connection_->pings_.suspect() && waited >= PingMonitor::kAckWait) return false;
+        return handler_->waits_for_busy_server();
+    }
+    void give_up_on_settings() {
+        state_.settings_overdue = true;
         reset(ErrorCode::kCancel);
     }
 
@@ -67,10 +78,12 @@ class ClientConnection::Request final : public Stream, public http::ClientStream
 
   private:
     struct State {
+        Instant began{};
         Duration read_timeout{};
         bool connected = false;
         bool to_head = false;
         bool too_large = false;
+        bool settings_overdue = false;
         bool finished = false;
         bool response_begun = false;
         bool response_ended = false;  // the request is still leaving
@@ -126,6 +139,7 @@ class ClientConnection::Request final : public Stream, public http::ClientStream
     }
     void on_stream_closed(ErrorCode code) override {
         if (handler_ != nullptr && state_.response_ended) detach_handler().on_response_end({});
+        if (handler_ != nullptr && state_.settings_overdue) detach_handler().on_failed(kNoSettings);
         if (handler_ != nullptr && state_.too_large)
             detach_handler().on_failed({.error = http::ClientError::kHeadTooLarge, .unprocessed = true});
         if (handler_ != nullptr)
@@ -237,6 +251,7 @@ void ClientConnection::open(const uv::SocketAddress& to, tls::Options tls, Durat
     secure_ = tls.mode != tls::Mode::kOff;
     tls.offer = tls::Offer::kHttp2;
     secure(tls);
+    watch_peer(to);
     loop().schedule(*this, connect_timeout);
 }
 
@@ -265,9 +280,6 @@ void ClientConnection::close_when_idle_for(Duration time) {
 
 void ClientConnection::on_connected() {
     connected_ = true;
-    keep_alive();
-    ::setsockopt(fd(), IPPROTO_TCP, TCP_USER_TIMEOUT, &kUnacknowledgedMillisMax,
-                 sizeof kUnacknowledgedMillisMax);
     loop().schedule(*this, connect_timeout_);
     begin();
 }
@@ -301,6 +313,19 @@ void ClientConnection::start_waiting_requests() {
         request->on_ready(takes_requests() && ++started <= peer_streams_max());
 }
 
+// The requests that will not wait fail at the turn's end. The connection stays for the others.
+void ClientConnection::on_settings_overdue(Instant now) {
+    std::vector<Request*> leaving;
+    for (Stream& stream : streams()) {
+        auto& request = static_cast<Request&>(stream);
+        if (!request.waits_for_settings(now)) leaving.push_back(&request);
+    }
+    for (Request* const request : leaving)
+        request->give_up_on_settings();
+    if (open_streams() == 0) return end_with(ErrorCode::kNoError);
+    loop().schedule(*this, connect_timeout_);
+}
+
 // ---- frozen peers -----------------------------------------------------------------------------------------
 
 void ClientConnection::set_suspect(bool suspect) {
@@ -317,8 +342,10 @@ void ClientConnection::check_peer(Instant now) {
     if (!ready_ || requests_ == 0 || ended()) return;
     const uv::Loop::Event event(loop());
     const PingMonitor::Step step = pings_.check(now, last_read_, ping_acked());
-    frozen_ = step.frozen;
-    if (frozen_) return end_with(ErrorCode::kNoError);
+    if (step.frozen) {
+        frozen_reason_ = "the upstream is frozen or gone: it did not acknowledge a PING in time";
+        return end_with(ErrorCode::kNoError);
+    }
     if (step.ping) send_ping();
     loop().timers().schedule(ping_timer_, step.next);
 }
@@ -335,9 +362,9 @@ http::ClientFailure ClientConnection::failure_of(ErrorCode code, bool head_sent,
         .reason = ended() ? "the upstream closed the connection" : "the upstream reset the stream",
         .unprocessed = !head_sent || (code == ErrorCode::kRefusedStream && !response_begun)};
     failure.closed_new_connection = ended() && last_read_ == Instant{};
-    failure.frozen = frozen_;
-    if (frozen_) {
-        failure.reason = "the upstream is frozen or gone: it did not acknowledge a PING in time";
+    failure.frozen = frozen_reason_ != nullptr;
+    if (failure.frozen) {
+        failure.reason = frozen_reason_;
     } else if (!settings_received() && last_read_ != Instant{}) {
         failure.error = http::ClientError::kProtocol;
         failure.reason = "the upstream does not speak HTTP/2";
@@ -352,7 +379,8 @@ http::ClientFailure ClientConnection::failure_of(ErrorCode code, bool head_sent,
     return failure;
 }
 
-void ClientConnection::on_error(int) {
+void ClientConnection::on_error(int os_error) {
+    if (os_error == kPeerVanished) frozen_reason_ = http::kVanishedReason;
     if (!connected_ || (!ready_ && tls_refused())) connect_failure_ = http::connect_failure(*this);
     end();
 }
@@ -364,14 +392,12 @@ void ClientConnection::on_write_error(int os_error) {
     loop().schedule(*this, http::kWriteErrorGrace);
 }
 
-void ClientConnection::on_timeout(Instant) {
+void ClientConnection::on_timeout(Instant now) {
     if (!ready_ && !connect_failure_) {
+        if (connected_) return on_settings_overdue(now);
         connect_failure_ =
-            connected_ ? http::ClientFailure{.error = http::ClientError::kReadTimeout,
-                                             .reason = "the upstream sent no SETTINGS of HTTP/2 in time",
-                                             .unprocessed = true}
-                       : http::ClientFailure{.error = http::ClientError::kConnectTimeout,
-                                             .reason = "the upstream did not accept the connection in time"};
+            http::ClientFailure{.error = http::ClientError::kConnectTimeout,
+                                .reason = "the upstream did not accept the connection in time"};
     }
     end_with(ErrorCode::kNoError);
 }

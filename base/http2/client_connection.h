@@ -6,7 +6,7 @@
 // Invariants:
 //   * a failure is `unprocessed` only if the head was not sent, or the peer says so (RFC 9113 section 8.7)
 //   * a response that has ended is a success, whatever follows on its stream (RFC 9113 section 8.1)
-//   * only a suspect peer gets a PING (ping_monitor.h). TCP finds a peer that has vanished
+//   * only a suspect peer gets a PING (ping_monitor.h). watch_peer() finds a machine that has vanished
 //   * the connection is made with new, and deletes itself after on_gone()
 #pragma once
 
@@ -28,6 +28,7 @@ class ClientConnection : public Session, private Timer {
     class Request;
 
     // `connect_timeout` applies to connecting with the TLS handshake, and again to the peer's SETTINGS.
+    // A request may wait longer for those (http::ClientHandler::waits_for_busy_server).
     void open(const uv::SocketAddress& to, tls::Options tls, Duration connect_timeout, Duration idle_timeout);
     // Requires accepting(). `read_timeout` is the longest stall in the awaited direction; 0 = none.
     http::ClientStream& begin_request(http::ClientHandler& handler, Duration read_timeout);
@@ -82,6 +83,7 @@ class ClientConnection : public Session, private Timer {
 
     void stop_accepting();
     void start_waiting_requests();
+    void on_settings_overdue(Instant now);
     void check_peer_soon();
     void check_peer(Instant now);
     http::ClientFailure failure_of(ErrorCode code, bool head_sent, bool response_begun) const;
@@ -91,6 +93,7 @@ class ClientConnection : public Session, private Timer {
     Duration connect_timeout_{};
     Duration idle_timeout_{};
     Instant last_read_{};
+    const char* frozen_reason_ = nullptr;  // see ClientFailure::frozen
     PingMonitor pings_;
     PingTimer ping_timer_{*this};
     std::int32_t last_reset_id_ = 0;
@@ -103,7 +106,6 @@ class ClientConnection : public Session, private Timer {
     bool got_response_ = false;
     bool retired_ = false;
     bool gone_ = false;
-    bool frozen_ = false;
 };
 
 // Memory that connections of one thread may share, so that a request allocates none.

@@ -106,7 +106,6 @@ class Fetch::Call final : public std::enable_shared_from_this<Call>, private Cli
             connection.open(address, timeout, target_.tls);
             connection.bind(*this,
                             {.head = request_.method == "HEAD", .read_timeout = request_.read_timeout});
-            if (!request_.timeout) connection.keep_alive();
             stream_ = &connection;
         }
     }

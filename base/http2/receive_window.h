@@ -1,8 +1,9 @@
-// Sizes the receive window of one stream. Pure: time is an argument.
+// Sizes the receive windows of streams. Pure: time is an argument.
 //
 // A stream carries at most one window in each round trip. So the window grows when most of it was forwarded
 // within two round trips, as in QUIC's auto-tuning. A stream with a slow sender or a slow consumer keeps its
-// window. A window never shrinks, because HTTP/2 cannot take back what it granted to one stream.
+// window. HTTP/2 cannot take back what it granted to one stream, but only from all streams of a connection
+// (InitialWindow).
 #pragma once
 
 #include <algorithm>
@@ -53,6 +54,46 @@ class ReceiveWindow {
     std::uint64_t total_ = 0;
     std::size_t forwarded_ = 0;  // since began_
     std::uint32_t size_ = kStreamWindow;
+};
+
+// Chooses a connection's SETTINGS_INITIAL_WINDOW_SIZE, which also moves the windows of its open streams (RFC
+// 9113 section 6.9.2). In a burst, narrow windows leave the waiting bytes with their sender.
+//
+// No window ever becomes 0, and the connection's window stays open. So a stream whose consumer reads always
+// advances, in whatever order a server takes its streams.
+class InitialWindow {
+  public:
+    static constexpr std::uint32_t kNarrow = 4096;
+
+    struct Load {
+        std::uint32_t held_streams = 0;  // under back-pressure
+        bool memory_is_short = false;
+        bool settings_acked = true;
+    };
+
+    bool narrow() const { return narrow_; }
+    std::uint32_t size() const { return narrow_ ? kNarrow : kStreamWindow; }
+
+    // Returns true if size() has changed.
+    bool update(Instant now, Load load) {
+        const bool was_narrow = narrow_;
+        if (load.memory_is_short && load.held_streams >= kHeldStreamsMin) {
+            narrow_ = true;
+            needed_at_ = now;
+        } else if (load.settings_acked && now - needed_at_ >= kCalm) {
+            narrow_ = false;
+        }
+        return narrow_ != was_narrow;
+    }
+
+  private:
+    // A connection with fewer waiting streams holds little, and does not pay for the burst of another.
+    static constexpr std::uint32_t kHeldStreamsMin = 8;
+    // Peers take frequent SETTINGS for an attack.
+    static constexpr Duration kCalm = std::chrono::seconds(1);
+
+    Instant needed_at_{};
+    bool narrow_ = false;
 };
 
 }  // namespace outrider::http2

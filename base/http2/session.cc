@@ -2,6 +2,7 @@
 
 #include <algorithm>
 #include <array>
+#include <utility>
 
 #include <nghttp2/nghttp2.h>
 
@@ -29,6 +30,22 @@ std::string goaway_frame(std::int32_t last_id, ErrorCode code, std::string_view 
     append_big_endian(frame, static_cast<std::uint32_t>(last_id));
     append_big_endian(frame, static_cast<std::uint32_t>(code));
     return frame.append(text);
+}
+
+// nghttp2 would enforce a smaller window from its acknowledgement on. But a peer with several threads may
+// still send the DATA that it has prepared before. So nghttp2 gets empty SETTINGS to send, and
+// Session::send() replaces that frame.
+constexpr std::string_view kEmptySettings{"\0\0\0\4\0\0\0\0\0", 9};
+
+// RFC 9113 section 6.5.1 has the format.
+std::string initial_window_frame(std::uint32_t bytes) {
+    constexpr std::uint32_t kSettingSize = 6;
+    std::string frame;
+    append_big_endian(frame, kSettingSize << 8 | NGHTTP2_SETTINGS);
+    frame.append(5, '\0');  // no flags, stream 0
+    frame += {'\0', NGHTTP2_SETTINGS_INITIAL_WINDOW_SIZE};
+    append_big_endian(frame, bytes);
+    return frame;
 }
 }  // namespace
 
@@ -58,6 +75,7 @@ void Session::begin() {
         Setting{NGHTTP2_SETTINGS_MAX_HEADER_LIST_SIZE,
                 static_cast<std::uint32_t>(head_limits().head_bytes_max)}};
     nghttp2_submit_settings(session_.get(), NGHTTP2_FLAG_NONE, settings.data(), settings.size());
+    ++settings_sent_;
     nghttp2_session_set_local_window_size(session_.get(), NGHTTP2_FLAG_NONE, 0, kConnectionWindow);
     begun_ = true;
     begun_at_ = loop().now();
@@ -69,6 +87,7 @@ void Session::announce_streams_max(std::uint32_t count) {
     if (std::exchange(streams_max_, count) == count || !begun_) return;
     const nghttp2_settings_entry setting{NGHTTP2_SETTINGS_MAX_CONCURRENT_STREAMS, count};
     nghttp2_submit_settings(session_.get(), NGHTTP2_FLAG_NONE, &setting, 1);
+    ++settings_sent_;
     send_later();
 }
 
@@ -114,6 +133,7 @@ void Session::mark_closed(Stream& stream, ErrorCode code) {
     if (side_ == Side::kServer && !completed) is.muted = true;
     stream.leave_list();
     --open_streams_;
+    if (is.window_held) on_window_released();
     mark_pending(stream);
 }
 
@@ -125,10 +145,12 @@ void Session::submit_reset(Stream& stream, ErrorCode code) {
 
 void Session::open_window(Stream& stream, std::size_t bytes) {
     nghttp2_session_consume_stream(session_.get(), stream.wire().is.id, bytes);
+    if (initial_window_.narrow()) refill_narrow_window(stream);
     ReceiveWindow& window = stream.wire().is.window;
     const std::uint32_t wanted = window.on_forwarded(bytes, loop().now(), round_trip_);
     // A series of large messages saves a round trip for each message after the first.
-    if (wanted != window.size()) grow_window(stream, std::max(wanted, std::exchange(last_window_needed_, 0)));
+    if (wanted != window.size() && !initial_window_.narrow())
+        grow_window(stream, std::max(wanted, std::exchange(last_window_needed_, 0)));
     count_window(stream);
     send_later();
 }
@@ -146,6 +168,30 @@ void Session::grow_window(Stream& stream, std::uint32_t wanted) {
         nghttp2_session_set_local_window_size(session_.get(), NGHTTP2_FLAG_NONE, 0, kGrownConnectionWindow);
         return;
     }
+}
+
+void Session::adjust_initial_window() {
+    if (!begun_ || ended_ || (held_streams_ == 0 && !initial_window_.narrow())) return;
+    const bool changed =
+        initial_window_.update(loop().now(), {.held_streams = held_streams_,
+                                              .memory_is_short = memory_is_short(),
+                                              .settings_acked = settings_acked_ == settings_sent_});
+    if (!changed) return;
+    nghttp2_submit_settings(session_.get(), NGHTTP2_FLAG_NONE, nullptr, 0);  // see kEmptySettings
+    ++settings_sent_;
+    for (Stream& stream : streams_) {
+        const Stream::Wire::State& is = stream.wire().is;
+        if (is.withheld == 0 && !is.end_received) refill_narrow_window(stream);
+    }
+}
+
+// Requires that the stream withholds nothing. nghttp2 would wait for half of a full window, which never
+// comes.
+void Session::refill_narrow_window(Stream& stream) {
+    const std::int32_t id = stream.wire().is.id;
+    const std::int32_t used = nghttp2_session_get_stream_effective_recv_data_length(session_.get(), id);
+    if (std::cmp_greater_equal(used, InitialWindow::kNarrow / 2))
+        nghttp2_submit_window_update(session_.get(), NGHTTP2_FLAG_NONE, id, used);
 }
 
 // A response's withheld bytes wait at the connection to its client, which counts them.
@@ -220,6 +266,7 @@ void Session::on_read(std::string_view data) {
 void Session::flush() {
     if (settling_) return;
     settle();
+    adjust_initial_window();
     send();
     // Frames that this submits are sent in another round of this turn's end.
     settle();
@@ -238,7 +285,12 @@ void Session::send() {
         const auto size = nghttp2_session_mem_send(session_.get(), &bytes);
         if (size < 0) return end_with(ErrorCode::kInternal);
         if (size == 0) break;
-        write_copy({reinterpret_cast<const char*>(bytes), static_cast<std::size_t>(size)});
+        const std::string_view frame(reinterpret_cast<const char*>(bytes), static_cast<std::size_t>(size));
+        if (frame == kEmptySettings) {
+            write_copy(initial_window_frame(initial_window_.size()));
+        } else {
+            write_copy(frame);
+        }
     }
     loop().flush();  // writes point into stream buffers
     unflushed_ = 0;

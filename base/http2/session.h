@@ -8,6 +8,7 @@
 //     acks works
 //   * the connection's window opens when bytes arrive, a stream's when they are forwarded. So no stream
 //     blocks another
+//   * narrow windows (InitialWindow) are only announced. The budget stops a peer that ignores them
 //   * after end(), each stream gets on_stream_closed(), then on_ended() comes once. Only then may the
 //     subclass call close()
 #pragma once
@@ -53,6 +54,9 @@ class Session : public uv::TcpStream, private uv::TurnEnd {
     void open_window(Stream& stream, std::size_t bytes);
     // Updates the budget after the stream's withheld bytes have changed.
     void count_window(Stream& stream);
+    void on_window_held() { ++held_streams_; }
+    void on_window_released() { --held_streams_; }
+    bool memory_is_short() { return loop().budget().memory_above(Budget::Level::kFullWindows); }
     // The peer's windows allow the stream to send.
     bool window_is_open(Stream& stream) const;
 
@@ -136,6 +140,8 @@ class Session : public uv::TcpStream, private uv::TurnEnd {
     void settle();
     void submit(Stream& stream);
     void grow_window(Stream& stream, std::uint32_t wanted);
+    void adjust_initial_window();
+    void refill_narrow_window(Stream& stream);
     void send();
     void mark_closed(Stream& stream, ErrorCode code);
     // session_callbacks.cc has these two.
@@ -152,10 +158,14 @@ class Session : public uv::TcpStream, private uv::TurnEnd {
     std::size_t decoded_bytes_ = 0;
     std::uint32_t streams_max_ = 0;
     std::uint32_t open_streams_ = 0;
+    std::uint32_t held_streams_ = 0;  // open, under back-pressure
+    std::uint32_t settings_sent_ = 0;
+    std::uint32_t settings_acked_ = 0;
+    InitialWindow initial_window_;
     std::uint32_t useful_frames_ = 0;
     std::uint32_t suspect_frames_ = 0;  // invalid or unfinished, this read
     Instant begun_at_{};
-    // The acknowledgement of our SETTINGS measures this without a PING, also through TCP relays.
+    // The acknowledgement of our first SETTINGS measures this without a PING, also through TCP relays.
     Duration round_trip_{};
     std::uint32_t last_window_needed_ = 0;  // by a grown stream
     std::optional<Violation> violation_;

@@ -182,7 +182,9 @@ struct Session::Callbacks {
                 break;
             case NGHTTP2_SETTINGS:
                 session.settings_received_ = true;
-                if ((frame->hd.flags & NGHTTP2_FLAG_ACK) != 0)
+                if ((frame->hd.flags & NGHTTP2_FLAG_ACK) == 0) break;
+                ++session.settings_acked_;
+                if (session.settings_acked_ == 1)
                     session.round_trip_ = session.loop().now() - session.begun_at_;
                 break;
             case NGHTTP2_GOAWAY:

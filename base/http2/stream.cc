@@ -8,6 +8,8 @@ namespace outrider::http2 {
 
 namespace {
 constexpr std::size_t kBlockedAt = 32 * 1024;  // unsent bytes
+// While memory is short, a stream must not collect many narrow windows.
+constexpr std::size_t kBlockedEarlyAt = InitialWindow::kNarrow / 4;
 constexpr std::size_t kSlack = 4096;
 constexpr std::size_t kSlicesKept = 64;
 }  // namespace
@@ -97,7 +99,9 @@ std::size_t Stream::send_body(std::span<const std::string_view> slices) {
     if (wire_.is.body_begin > before) wire_.body_out.erase(0, std::exchange(wire_.is.body_begin, 0));
     for (const std::string_view slice : slices)
         wire_.body_out += slice;
-    if (wire_.unsent() >= kBlockedAt) wire_.is.blocked = true;
+    if (wire_.unsent() >= kBlockedAt ||
+        (wire_.unsent() >= kBlockedEarlyAt && wire_.is.session->memory_is_short()))
+        wire_.is.blocked = true;
     wire_.is.session->mark_pending(*this);
     return wire_.unsent() - before;
 }
@@ -131,7 +135,13 @@ void Stream::reset(ErrorCode code) {
     if (!wire_.is.closed) wire_.is.session->submit_reset(*this, code);
 }
 
+void Stream::hold_window() {
+    if (!wire_.is.window_held && !wire_.is.closed) wire_.is.session->on_window_held();
+    wire_.is.window_held = true;
+}
+
 void Stream::release_window() {
+    if (wire_.is.window_held && !wire_.is.closed) wire_.is.session->on_window_released();
     wire_.is.window_held = false;
     const std::size_t bytes = std::exchange(wire_.is.withheld, 0);
     if (bytes != 0 && !wire_.is.closed && !wire_.is.end_received) wire_.is.session->open_window(*this, bytes);

@@ -127,7 +127,7 @@ class Stream : public Linked {
     bool stream_closed() const { return wire_.is.closed; }
 
     // Applies back-pressure: the current and later body bytes do not reopen the window.
-    void hold_window() { wire_.is.window_held = true; }
+    void hold_window();
     void release_window();
     bool window_held() const { return wire_.is.window_held; }
     std::size_t withheld_bytes() const { return wire_.is.withheld; }

@@ -143,6 +143,11 @@ class TcpStream {
     // Enables TCP keepalive after a minute of silence, to detect a vanished peer. Use it for connections that
     // may be idle for long.
     void keep_alive();
+    // Call this after connect(), instead of keep_alive(). If the peer's machine vanishes while the stream
+    // reads, on_error(kPeerVanished) follows (peer_silence.h). Loopback and Unix sockets need no watch, and
+    // get none.
+    void watch_peer(const SocketAddress& peer);
+    static constexpr int kPeerVanished = UV_EHOSTDOWN;
 
     // Sends what is batched and queued, then FIN. Reading goes on.
     void shutdown_write();
@@ -177,6 +182,7 @@ class TcpStream {
     friend class Loop;
     struct QueuedWrite;
     struct Fallback;
+    class PeerWatch;
 
     void init_handle();
     int dial(const SocketAddress& to);
@@ -204,6 +210,7 @@ class TcpStream {
     uv_tcp_t tcp_{};
     std::unique_ptr<Secure> tls_;         // null without secure()
     std::unique_ptr<Fallback> fallback_;  // while connecting to localhost
+    std::unique_ptr<Timer> peer_watch_;   // see watch_peer()
     std::size_t queued_ = 0;
     std::uint64_t bytes_written_ = 0;
     Instant deadline_ = Instant::max();  // see send_before()

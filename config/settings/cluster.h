@@ -42,11 +42,11 @@ struct HealthSettings {
 };
 
 inline void describe(FieldVisitor& v, HealthSettings& s) {
-    v.field(
-        "kind", s.kind, kHealthKinds,
-        {.doc =
-             "`http` sends a GET and expects `expect_status`. `tcp` only connects, so it does not "
-             "notice a process that hangs. `grpc` asks `grpc.health.v1.Health/Check` and expects SERVING."});
+    v.field("kind", s.kind, kHealthKinds,
+            {.doc = "`http` sends a GET and expects `expect_status`. `tcp` only connects, so it does not "
+                    "notice a process that hangs. A server with one thread and slow requests [needs "
+                    "`tcp`](../explanations/resilience.md#health-checks-and-ejection). `grpc` asks "
+                    "`grpc.health.v1.Health/Check` and expects SERVING."});
     v.field("path", s.path, parse_path_and_query,
             {.values = "a path, with or without a query",
              .shown = s.kind == HealthKind::kHttp,
@@ -242,7 +242,7 @@ inline void describe(FieldVisitor& v, ClusterSettings& s) {
          .doc =
              "The ready pods of a [Kubernetes Service](../recipes/kubernetes.md#calling-another-service). Or "
              "the ready sidecars of a service, which needs `[control]` or `[gossip]`. Or endpoints "
-             "from DNS, looked up again when their time to live ends or all of them refuse: every A "
+             "from DNS, [looked up every 5 s](../explanations/resilience.md#names): every A "
              "and AAAA address."});
     v.field("protocol", s.protocol, kProtocols,
             {.doc = "The protocol of the endpoints. With `http2` the requests of a client [share a "
@@ -268,7 +268,8 @@ inline void describe(FieldVisitor& v, ClusterSettings& s) {
     v.field("connect_timeout", s.connect_timeout, {1ms, 24h},
             {.doc = "The time limit for opening a connection. After that the request goes to another "
                     "endpoint, or waits for one (`limits.hold`). Linux resends a lost SYN after 1 s: with a "
-                    "shorter timeout, one lost packet looks like a dead endpoint."});
+                    "shorter timeout, one lost packet looks like a dead endpoint. A request [waits "
+                    "longer](../explanations/http2.md#to-upstreams) for a busy HTTP/2 server."});
     v.field(
         "read_timeout", s.read_timeout, {0s, 24h},
         {.given = &s.read_timeout_given,

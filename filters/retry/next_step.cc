@@ -15,10 +15,6 @@ constexpr Duration kConnectBackoff = std::chrono::milliseconds(50);
 // immediate retry could connect and be reset again.
 constexpr Duration kResetBackoff = std::chrono::milliseconds(10);
 
-// A new HTTP/2 connection may have no stream for the request that waited for it. This bounds the further
-// connections tried.
-constexpr std::uint8_t kUnprocessedMax = 4;
-
 // A request can make its application exit, which a port forwarder shows as a refusal. This bounds the harm.
 constexpr std::uint8_t kFreeRepeatsMax = 2;
 

@@ -34,6 +34,10 @@
 
 namespace outrider::policy {
 
+// A new HTTP/2 connection may have no stream for the request that waited for it. This bounds the further
+// connections tried.
+inline constexpr std::uint8_t kUnprocessedMax = 4;
+
 struct Step {
     enum class Action : std::uint8_t {
         kAccept,      // deliver the response

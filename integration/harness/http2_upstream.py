@@ -50,6 +50,7 @@ class Connection:
         self.server, self.sock = server, sock
         self.encoder, self.decoder, self.lock = hpack.Encoder(), hpack.Decoder(), threading.RLock()
         self.streams, self.pings, self.closed = {}, 0, False
+        self.peer_settings = {}
         self.last_id = 1 << 31  # of our GOAWAY
 
     def send(self, frame):
@@ -80,6 +81,7 @@ class Connection:
     def take(self, frame):
         stream, begins = self.streams.get(frame.stream_id), False
         if isinstance(frame, frames.SettingsFrame) and "ACK" not in frame.flags:
+            self.peer_settings.update(frame.settings)
             self.send(frames.SettingsFrame(0, flags=["ACK"]))
         elif isinstance(frame, frames.PingFrame):
             self.pings += 1

@@ -204,6 +204,9 @@ void Attempt::record_result(int status) {
 void Attempt::on_connected() {
     call_.attempt_ready();
 }
+bool Attempt::waits_for_busy_server() {
+    return !call_.can_change_endpoint();
+}
 void Attempt::on_response_head(http::ResponseHead& head) {
     if (!endpoint_->address.service.empty() && http::is_service_refusal(head)) {
         const std::string_view reason = http::service_refusal_reason(head);

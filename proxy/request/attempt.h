@@ -70,6 +70,7 @@ class Attempt final : private http::ClientHandler, private LateAttempt, private 
     void go_ahead();
 
     void on_connected() override;
+    bool waits_for_busy_server() override;
     void on_response_head(http::ResponseHead& head) override;
     void on_response_body(std::span<const std::string_view> slices) override;
     bool on_early_response_end(std::span<const http::Field> trailers) override;

@@ -326,6 +326,11 @@ void Call::attempt_failed(const http::ClientFailure& failure) {
     resend_or_fail(failure, classify_failure(failure));
 }
 
+bool Call::can_change_endpoint() {
+    return history_.unprocessed < policy::kUnprocessedMax && !pinned_endpoint() &&
+           cluster_->has_other(*attempt_.endpoint());
+}
+
 void Call::on_probe_end(bool refusing) {
     stop_waiting();
     const http::ClientFailure failure = probed_failure_;

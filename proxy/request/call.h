@@ -70,6 +70,8 @@ class Call final : public ResponseSource, private RequestBody::Reader, private W
     void fail(Failure failure, std::string_view detail = {}, std::optional<Duration> retry_after = {});
 
     // The call's attempt calls these.
+    // Returns true if another endpoint would get the request, should this attempt fail as unprocessed.
+    bool can_change_endpoint();
     void attempt_ready();
     void attempt_drained();
     void attempt_head(http::ResponseHead& head);

@@ -21,6 +21,25 @@ std::uint32_t after_a_window(ReceiveWindow& window, Duration took, Duration roun
     return window.size();
 }
 
+TEST(InitialWindow, NarrowsOnlyWhenManyStreamsWaitAndMemoryIsShort) {
+    InitialWindow window;
+    EXPECT_FALSE(window.update(kStart, {.held_streams = 1000, .memory_is_short = false}));
+    EXPECT_FALSE(window.update(kStart, {.held_streams = 7, .memory_is_short = true}));
+    EXPECT_TRUE(window.update(kStart, {.held_streams = 8, .memory_is_short = true, .settings_acked = false}));
+    EXPECT_EQ(window.size(), InitialWindow::kNarrow);
+}
+
+// nghttp2 remembers each SETTINGS until its acknowledgement, so a silent peer must not get more of them.
+TEST(InitialWindow, WidensAfterACalmSecondAndAnAcknowledgement) {
+    InitialWindow window;
+    window.update(kStart, {.held_streams = 8, .memory_is_short = true});
+    EXPECT_FALSE(window.update(kStart + 5s, {.held_streams = 8, .memory_is_short = true}));
+    EXPECT_FALSE(window.update(kStart + 5999ms, {}));
+    EXPECT_FALSE(window.update(kStart + 6s, {.settings_acked = false}));
+    EXPECT_TRUE(window.update(kStart + 6s, {}));
+    EXPECT_EQ(window.size(), kStreamWindow);
+}
+
 TEST(ReceiveWindow, ReachesItsMaximumInTwoSteps) {
     ReceiveWindow window;
     EXPECT_EQ(after_a_window(window, 1ms, 30ms), 16 * kStreamWindow);
