@@ -86,12 +86,25 @@ class InitialWindow {
         return narrow_ != was_narrow;
     }
 
+    // Takes the result of stream.on_forwarded(), and returns the size that the stream may have. A large
+    // message whose consumer keeps up leaves its narrow window behind. That is rationed, or a whole burst
+    // would do so.
+    std::uint32_t allow(Instant now, const ReceiveWindow& stream, std::uint32_t wanted) {
+        if (!narrow_) return wanted;
+        if (stream.needed() >= kStreamWindow) wanted = std::max(wanted, 2 * kStreamWindow);
+        if (wanted / 2 < stream.size() || now - grown_at_ < kGrowthPause) return stream.size();
+        grown_at_ = now;
+        return wanted;
+    }
+
   private:
     // A connection with fewer waiting streams holds little, and does not pay for the burst of another.
     static constexpr std::uint32_t kHeldStreamsMin = 8;
     // Peers take frequent SETTINGS for an attack.
     static constexpr Duration kCalm = std::chrono::seconds(1);
+    static constexpr Duration kGrowthPause = std::chrono::milliseconds(100);
 
+    Instant grown_at_{};
     Instant needed_at_{};
     bool narrow_ = false;
 };

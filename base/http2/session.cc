@@ -147,10 +147,10 @@ void Session::open_window(Stream& stream, std::size_t bytes) {
     nghttp2_session_consume_stream(session_.get(), stream.wire().is.id, bytes);
     if (initial_window_.narrow()) refill_narrow_window(stream);
     ReceiveWindow& window = stream.wire().is.window;
-    const std::uint32_t wanted = window.on_forwarded(bytes, loop().now(), round_trip_);
+    const std::uint32_t useful = window.on_forwarded(bytes, loop().now(), round_trip_);
+    const std::uint32_t wanted = initial_window_.allow(loop().now(), window, useful);
     // A series of large messages saves a round trip for each message after the first.
-    if (wanted != window.size() && !initial_window_.narrow())
-        grow_window(stream, std::max(wanted, std::exchange(last_window_needed_, 0)));
+    if (wanted != window.size()) grow_window(stream, std::max(wanted, std::exchange(last_window_needed_, 0)));
     count_window(stream);
     send_later();
 }

@@ -39,7 +39,7 @@ class TcpStream::PeerWatch final : public Timer {
     static constexpr int kKeepaliveIdleSeconds = 5;
     static constexpr int kKeepaliveIntervalSeconds = 3;
     // The kernel gives up later than PeerSilence does.
-    static constexpr int kKeepaliveProbes = 10;
+    static constexpr int kKeepaliveProbes = 30;
 
     void on_timeout(Instant) override {
         TcpCounters counters{};

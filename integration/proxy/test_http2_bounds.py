@@ -313,6 +313,7 @@ def test_waiting_bytes_are_bounded_and_then_slow_windows_are_reset(scene):
             client.upload(stream, bytes(f.WINDOW - 1), end=False)
         client.fence()
     assert {one.status for client in clients for one in client.streams.values() if one.heads} == {503}
+    assert clients[-1].settings[f.INITIAL_WINDOW_SIZE] == 4096, "these clients ignore their narrow windows"
     assert scene.saw("no_memory") and scrape(scene.sidecar).value("outrider_budget_bytes") <= 112 << 20
     slow = scene.client(stream_window=1)
     slow.request()

@@ -50,7 +50,7 @@ class Scene:
         self.listener.settimeout(DEADLINE)
         stack.enter_context(near.entered())
         body = ""
-        for host, connect_timeout in (GONE, "5s"), (SLOW, "1m"):
+        for host, connect_timeout in (GONE, "15s"), (SLOW, "1m"):
             for kind, keys in KINDS.items():
                 name = f"{kind}-{host}".replace(".", "-")
                 body += route(name, match={"path": f"/{host}/{kind}"}, cluster=name)
@@ -103,11 +103,11 @@ def test_requests_to_a_vanished_machine_end_and_those_to_a_slow_server_do_not(sc
     server.sendall(OK[:-1])
     download.wire.fill()
     direct, _ = scene.begin_directly(GONE, b"payment")
-    waiting.append(scene.begin(GONE, "pooled", LARGE)[0])
     reusing, server = scene.begin(GONE, "pooled")
     read_until(server, b"payment")
     server.sendall(OK)
     assert reusing.response().status == 200
+    waiting.append(scene.begin(GONE, "pooled", LARGE)[0])
 
     ip(scene.far, f"address del {GONE}/24 dev far")
     reusing.send(request_bytes(f"/{GONE}/pooled", method="POST", body=b"payment"))

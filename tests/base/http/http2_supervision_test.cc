@@ -40,6 +40,16 @@ TEST(InitialWindow, WidensAfterACalmSecondAndAnAcknowledgement) {
     EXPECT_EQ(window.size(), kStreamWindow);
 }
 
+TEST(InitialWindow, TenAdvancingStreamsASecondLeaveTheirNarrowWindows) {
+    InitialWindow window;
+    window.update(kStart, {.held_streams = 8, .memory_is_short = true});
+    ReceiveWindow stream;
+    EXPECT_EQ(window.allow(kStart, stream, stream.on_forwarded(30'000, kStart, 0ms)), kStreamWindow);
+    EXPECT_EQ(window.allow(kStart, stream, stream.on_forwarded(4000, kStart, 0ms)), 2 * kStreamWindow);
+    EXPECT_EQ(window.allow(kStart + 99ms, stream, kStreamWindowMax), kStreamWindow);
+    EXPECT_EQ(window.allow(kStart + 100ms, stream, kStreamWindowMax), kStreamWindowMax);
+}
+
 TEST(ReceiveWindow, ReachesItsMaximumInTwoSteps) {
     ReceiveWindow window;
     EXPECT_EQ(after_a_window(window, 1ms, 30ms), 16 * kStreamWindow);
