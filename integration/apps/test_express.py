@@ -14,6 +14,7 @@ pytestmark = pytest.mark.needs("node")
 PROGRAM = """
 const app = require('express')();
 let count = 0;
+app.get('/healthz', (request, response) => response.end());
 app.post(['/refund', '/admin', '/login', '/write', '/carts/:id/checkout', '/carts/:id/items'],
          (request, response) => response.json(
              {count: ++count, url: request.url, token: request.get('Outrider-Fencing-Token')}));
@@ -70,7 +71,7 @@ def test_each_spelling_of_a_write_goes_through_the_leader():
         group = Group()
         guarded = route("ledger", cluster="app", leader_guard="ledger")
         routes = (route("write", match={"path": "/write"}, cluster="express", leader_guard="ledger")
-                  + route(cluster="express") + cluster("express", express.port))
+                  + route(cluster="express") + cluster("express", express.port, health={"path": "/healthz"}))
         for sidecar in group.sidecars:
             sidecar.body = sidecar.body.replace(guarded, routes)
         with group:
