@@ -107,7 +107,9 @@ std::string spelling_of_redirect(std::string_view path, std::string_view locatio
     while (!from.empty()) {
         const std::size_t end = from.size();
         const std::string_view segment = take_last_segment(to);
-        if (segment.empty() || !iequals(take_last_segment(from), segment)) break;
+        const bool relative_start = to.empty() && segment.empty() && !location.starts_with('/');
+        if (relative_start || segment == "." || segment == "..") break;
+        if (segment.empty() || !iequals(take_last_segment(from), segment)) return std::string(path);
         segment.copy(&out[end - segment.size()], segment.size());
         same_end = true;
     }

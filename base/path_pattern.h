@@ -45,7 +45,7 @@ std::string with_ids_from(std::string_view pattern, std::string_view path);
 std::string spelling_of_route(std::string_view exact, std::string_view prefix, std::string_view path);
 
 // Returns the spelling of `path` that a redirect to `location` asks for, or `path` if the redirect leads
-// elsewhere. Only the last segments are compared, since a Location may be relative or have a proxy's prefix.
+// elsewhere. A Location may be relative, or have an origin and a proxy's prefix before the whole path.
 std::string spelling_of_redirect(std::string_view path, std::string_view location);
 
 }  // namespace outrider

@@ -104,8 +104,18 @@ bool same_selectors(const std::vector<Selector>& a, const std::vector<Selector>&
 
 // A route that responds or redirects executes nothing. So keys are compared as if it were absent: they must
 // still be there when a later change removes that route.
-bool is_skipped(const Route& route, std::string_view guardrail) {
-    return guardrail == kKeys && (route.respond || route.redirect);
+// The exception is a 307 or 308 for all requests of `keyed`: each retry would be sent again, to another
+// place.
+bool is_skipped(const Route& route, std::string_view guardrail, const Route& keyed) {
+    if (guardrail != kKeys) return false;
+    if (!route.redirect) return route.respond.has_value();
+    return route.redirect->status < 307 || !shadows(route.match, keyed.match);
+}
+
+MatchSettings in_lower_case(MatchSettings match) {
+    match.path = to_lower(match.path);
+    match.path_prefix = to_lower(match.path_prefix);
+    return match;
 }
 
 std::string_view keys_lost(const Route& old, const Route* now, const std::string& method) {
@@ -208,11 +218,14 @@ class Comparison {
         if (!wanted) return false;
         for (const std::size_t k : candidates) {
             // An earlier old route got these requests. This makes the routes that stay as they are cheap.
-            if (same_match_[k] < i && !is_skipped(old_.routes[same_match_[k]], guardrail)) continue;
+            if (same_match_[k] < i && !is_skipped(old_.routes[same_match_[k]], guardrail, old)) continue;
             const Route& now = new_.routes[k];
-            if (now.listener != old.listener || is_skipped(now, guardrail)) continue;
+            if (now.listener != old.listener || is_skipped(now, guardrail, old)) continue;
             if (same_match_[k] != i && exhausted()) return add(guardrail, i, {}, kTooMany);
-            const std::optional<MatchSettings> both = overlap(*wanted, now.match, work_);
+            std::optional<MatchSettings> both = overlap(*wanted, now.match, work_);
+            // A route with keys also takes a prefix's requests that differ from its own in letter case.
+            if (!both && guardrail == kKeys && now.idempotency && old.match.path.empty())
+                both = overlap(in_lower_case(*wanted), in_lower_case(now.match), work_);
             if (!both) continue;
             if (const auto why = judge_requests(guardrail, *both, i, k, judge); !why.empty())
                 return add(guardrail, i, k, why);
@@ -229,7 +242,7 @@ class Comparison {
         const std::string& listener = old_.routes[i].listener;
         const auto taken = [&](const Side& side, std::size_t end, const MatchSettings& part) {
             return std::any_of(side.routes.data(), side.routes.data() + end, [&](const Route& earlier) {
-                return earlier.listener == listener && !is_skipped(earlier, guardrail) &&
+                return earlier.listener == listener && !is_skipped(earlier, guardrail, old_.routes[i]) &&
                        shadows(earlier.match, part, work_);
             });
         };

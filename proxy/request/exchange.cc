@@ -188,7 +188,7 @@ void Exchange::route_request() {
     const RouteChoice choice = find_route(*request_->listener, request_->head());
     const RouteEntry* const route = choice.route;
     if (route == nullptr) {
-        if (choice.other_spelling) return fail({Failure::kOtherSpelling});
+        if (choice.loses_guard) return fail({Failure::kOtherSpelling});
         if (debug_log_enabled())
             log_debug("request {}: no route of listener {} matches", context().request_id,
                       context().listener->name);

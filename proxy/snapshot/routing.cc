@@ -114,11 +114,11 @@ struct SpellingSearch {
     RouteChoice choose() const {
         const std::uint32_t taken = first_guard(kAnySpelling);
         if (taken == own) return {.route = &listener.routes[own]};
-        // The application may ignore neither difference, or only one.
+        // A stricter application reads the path as that of one of these routes.
         for (const std::uint32_t meant :
              {own, first_guard({.letter_case = true}), first_guard({.last_slash = true})}) {
             if (!keeps_guards(settings(meant), settings(taken), head.method_text()))
-                return {.other_spelling = true};
+                return {.loses_guard = true};
         }
         return {.route = &listener.routes[taken], .other_spelling = true};
     }
@@ -140,7 +140,7 @@ struct SpellingSearch {
 
     // An id does not name what the guarded route spells out: "/users/{id}" does not name "/users/ADMIN".
     bool own_names_path(std::uint32_t guarded) const {
-        const std::string& pattern = pattern_of(listener.routes[own]);
+        const std::string& pattern = settings(own).match.path;
         return !pattern.empty() && policy::reading_matches({.path = pattern}, path, decodings) &&
                count_ids(with_ids_from(pattern, pattern_of(listener.routes[guarded]))) == count_ids(pattern);
     }
@@ -243,7 +243,7 @@ bool refuses_caller(const ListenerEntry& listener, http::RequestHead head, std::
     if (settle_path(listener, head, arena)) {
         const RouteChoice choice = find_route(listener, head);
         if (choice.route != nullptr) return refuses(*choice.route);
-        if (!choice.other_spelling) return false;
+        if (!choice.loses_guard) return false;
     }
     // An application may read an ambiguous path as that of any route.
     return std::any_of(listener.routes.begin(), listener.routes.end(), refuses);

@@ -29,9 +29,10 @@ Result<void> settle_path(const ListenerEntry& listener, http::RequestHead& head,
 
 struct RouteChoice {
     const RouteEntry* route = nullptr;  // null: refuse the request
-    // True if the path is another spelling of a guarded one. If `route` is null too, no route has all the
-    // guards that the path may need.
+    // The route matches only if letter case or a last slash is ignored.
     bool other_spelling = false;
+    // There is no route, because the route of another spelling lacks a guard that the request needs.
+    bool loses_guard = false;
 };
 
 // Call settle_path() first.

@@ -149,7 +149,7 @@ TEST(Guardrails, ARouteWithKeysLosesNoRequestThatHasAKey) {
 }
 
 TEST(Guardrails, ARouteThatExecutesNothingLosesNoKeysAndHidesNoLoss) {
-    for (const char* const action : {"respond.status = 403", "redirect.host = 'docs'"}) {
+    for (const char* const action : {"respond.status = 403", "redirect = { host = 'docs', status = 301 }"}) {
         for (const char* const match : {"match.path = '/pay/old'", "match.path_prefix = '/pay'", ""}) {
             const std::string closed = route(match, action);
             EXPECT_EQ(lost(route(kPay), closed + route(kPay)), "") << closed;
@@ -158,6 +158,23 @@ TEST(Guardrails, ARouteThatExecutesNothingLosesNoKeysAndHidesNoLoss) {
             EXPECT_EQ(lost(closed + route(kPay), route(match) + route(kPay)), "keys") << closed;
         }
     }
+}
+
+TEST(Guardrails, NoRedirectMayResendAllRequestsOfARouteWithKeys) {
+    const std::string all = route("match.path_prefix = '/pay'", "redirect.prefix = '/v2'") + route(kPay);
+    EXPECT_EQ(lost(route(kPay), all), "keys");
+    EXPECT_EQ(lost(all, all + route()), "");
+    EXPECT_EQ(lost(route(kPay), route("match.path = '/pay/docs'", "redirect.host = 'docs'") + route(kPay)),
+              "");
+}
+
+TEST(Guardrails, ARouteInAnotherLetterCaseMustKeepTheKeysThatItTakes) {
+    const std::string upper = "match.path_prefix = '/Pay'\n";
+    const std::string other_store = route(upper + "idempotency.store = 'b'") + route(kPay);
+    EXPECT_EQ(lost(route(kPay), other_store), "keys");
+    EXPECT_EQ(lost(other_store, other_store + route()), "");
+    EXPECT_EQ(lost(route(kPay), route(upper + "idempotency.store = 'a'") + route(kPay)), "");
+    EXPECT_EQ(lost(route(kPay), route(upper) + route(kPay)), "");
 }
 
 std::string ranges(const std::string& from, const std::string& key = "header:Account") {

@@ -159,7 +159,7 @@ std::string taken(const std::string& path, const std::vector<Route>& routes,
     Arena arena;
     if (!settle_path(listener, head, arena)) return "400";
     const RouteChoice choice = find_route(listener, head);
-    if (choice.route == nullptr) return choice.other_spelling ? "400" : "404";
+    if (choice.route == nullptr) return choice.loses_guard ? "400" : "404";
     EXPECT_EQ(refuses_caller(listener, head, "stranger"), !choice.route->settings->callers.empty()) << path;
     return choice.route->settings->name;
 }
@@ -208,7 +208,7 @@ TEST(Routing, ARouteThatWouldNotGetItsOwnSpellingTakesNoOther) {
 
 TEST(Routing, ARouteKeepsThePathThatItNames) {
     EXPECT_EQ(taken("/A", {exact("/a", kOps), exact("/A")}), "/A");
-    EXPECT_EQ(taken("/a/", {exact("/a", kOps), prefix("/a/")}), "/a/...");
+    EXPECT_EQ(taken("/a/", {exact("/a", kOps), prefix("/a/")}), "/a");
     EXPECT_EQ(taken("/a/7/", {exact("/a/{id}", kOps), exact("/a/{n}/")}), "/a/{n}/");
     EXPECT_EQ(taken("/a/", {exact("/a", kOps), prefix("/a")}), "/a");
     EXPECT_EQ(taken("/a/", {exact("/a", kOps), exact("/a/", kNone, {"PUT"}), rest()}), "/a");
