@@ -173,8 +173,10 @@ class StoreKind:
 
 def warm_up_body():
     """Returns a route whose requests claim a key and reach no upstream, so they leave no record."""
+    # With `endpoints` the cluster would count as a dead application, which closes ports and connections.
     return (route("warm-up", match={"path_prefix": "/warm-up"}, cluster="nowhere",
-                  idempotency={"store": "keys"}) + cluster("nowhere", 1, limits={"hold": "0s"}))
+                  idempotency={"store": "keys"})
+            + cluster("nowhere", discover="dns:localhost:1", limits={"hold": "0s"}))
 
 
 def wait_for_store(sidecar):
