@@ -76,7 +76,7 @@ def test_only_the_same_key_or_the_same_credentials_method_target_and_body_are_a_
         token = [("Authorization", "Bearer a")]
         others = [{}, {"method": "PATCH"}, {"target": "/pay?x"}, {"body": b"amount=2"}, {"body": b""},
                   {"fields": ADA}, {"fields": [("Cookie", "session=bob")]}, {"fields": token},
-                  {"fields": ADA + token}, {"key": "one"}, {"key": "two"}]
+                  {"key": "one"}, {"key": "two"}, {"fields": ADA + token}]
         for options in others:
             post(sidecar, **options)
         found = duplicates(sidecar, len(others))
@@ -134,7 +134,7 @@ def test_the_parts_of_a_batch_count():
 def test_the_list_is_bounded_and_sorted_and_survives_a_reload():
     with observing() as sidecar:
         for letter in "abcdefghijklk":
-            twice(sidecar, target=f"/{letter}?token=sesame")
+            twice(sidecar, letter, target=f"/{letter}?token=sesame")
         assert sidecar.reload()[0] == 200
         found = duplicates(sidecar, 26)
         assert (len(found["paths"]), found["paths"][0]["path"], found["repeats"]) == (10, "/k", 14)
@@ -251,15 +251,17 @@ def test_no_lines_are_offered_that_could_swallow_an_intended_request():
         for n in range(2):
             post(sidecar, target="/cart", fields=ADA + [("X-Cart", str(n))])
         for target, body in [("/poll", b""), ("/poll", b""), ("/api", b'{"query": "{unread}"}'), ("/v1", rpc),
-                             ("/7", b""), ("/orders/7", b""), ("/long" * 40, b"")]:
+                             ("/7", b""), ("/orders/7", b""), ("/me/2fa", b""), ("/long" * 40, b"")]:
             twice(sidecar, target=target, body=body, fields=ADA)
         post(sidecar, target="/orders/search")
-        paths = by_path(sidecar, 19)
-        assert [path["lines"] for path in paths.values()] == [""] * 8
+        for body in b"hide", b"show", b"hide":
+            post(sidecar, target="/switch", body=body, fields=ADA)
+        paths = by_path(sidecar, 24)
+        assert [path["lines"] for path in paths.values()] == [""] * 10
         for path, words in {"/keyed": "same key", "/cart": "ignore_headers", "/poll": "polling",
                             "/api": "GraphQL", "/v1": "JSON-RPC", "/orders/{id}": "other requests"}.items():
             assert words in paths[path]["advice"]
-        assert paths["/cart"]["details"] == "Content mode would miss these: 1 differed in x-cart."
+        assert paths["/cart"]["details"] == "Content mode would let these pass: 1 differed in x-cart."
 
 
 def test_no_lines_are_offered_for_a_prefix():
@@ -285,7 +287,7 @@ def test_a_protected_route_is_always_observed_and_says_why_copies_passed():
         assert path["summary"] == "POST /pay: 5 of 10 requests were copies; 1 stopped, 4 passed"
         assert path["details"] == (
             "Why copies passed: 1 had no cookie session; 1 differed in x-sent-at; "
-            "1 had a body above max_request; 1 followed a failure, or another write of that person.")
+            "1 had a body above max_request; 1 followed an error response.")
         assert (path["lines"], len(upstream.requests)) == ("", 9)
 
 
@@ -298,9 +300,10 @@ def test_only_the_leader_counts_and_its_lines_name_a_shared_store(tmp_path, monk
         leader = group.leader()
         for sidecar in group.sidecars:
             assert post(sidecar, fields=ADA).status == 200
-        (path,) = duplicates(leader, 3)["paths"]
+        post(leader, body=b"another", fields=ADA)
+        (path,) = duplicates(leader, 4)["paths"]
         assert path["repeats"] == 2
-        assert sum(sidecar.json("/overview")["duplicates"]["requests"] for sidecar in group.sidecars) == 3
+        assert sum(sidecar.json("/overview")["duplicates"]["requests"] for sidecar in group.sidecars) == 4
         edited = tmp_path / "edited.toml"
         edited.write_text(leader.text().replace(leader.body, with_lines(leader, path["lines"])))
     monkeypatch.setenv("KEYS_URL", "redis://127.0.0.1:1")

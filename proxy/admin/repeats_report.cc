@@ -50,6 +50,11 @@ std::string repeats_sentence(const PathRepeats& p) {
                        p.path, with_commas(p.repeats), with_commas(p.requests), result, keyed);
 }
 
+std::string cookie_names(const PathRepeats& p) {
+    return fmt::format("{}{}", fmt::join(p.cookies, ", "),
+                       p.cookies.size() == PathRepeats::kNamesMax ? ", and perhaps others" : "");
+}
+
 // Content mode covers no other requests.
 bool is_plain_post(const PathRepeats& p) {
     return p.method == "POST" && !p.grpc;
@@ -80,11 +85,13 @@ std::string repeats_details(const config::RouteSettings& route, const PathRepeat
     add(PassReason::kTooLarge, "had a body above max_request");
     add(PassReason::kStoreFailed, "came while the store failed");
     add(PassReason::kCookieChanged, "followed a response that changed the person's cookie");
-    if (p.content_mode) add(PassReason::kNone, "followed a failure, or another write of that person");
+    add(PassReason::kFirstFailed, "followed an error response");
+    add(PassReason::kOtherWrite, "followed another write of that person");
+    if (p.content_mode) add(PassReason::kNone, "followed a write elsewhere, or an attempt that broke off");
     std::vector<std::string> sentences;
     if (!reasons.empty() && is_plain_post(p))
         sentences.push_back(
-            fmt::format("{}: {}.", p.content_mode ? "Why copies passed" : "Content mode would miss these",
+            fmt::format("{}: {}.", p.content_mode ? "Why copies passed" : "Content mode would let these pass",
                         fmt::join(reasons, "; ")));
     if (p.under_new_key != 0 && p.under_new_key != p.copies())
         sentences.push_back(
@@ -118,6 +125,7 @@ std::string whole_path(const config::MatchSettings& match, std::string_view fold
 // An id also matches a word, so /orders/{id} would take the requests for /orders/search.
 bool covers_other_paths(std::string_view pattern, const PathRepeats& p, const std::vector<PathRepeats>& all) {
     const auto segments = static_cast<std::size_t>(std::count(pattern.begin(), pattern.end() - 1, '/'));
+    if (p.id_may_be_word && without_last_slash(pattern).ends_with(kFoldedId)) return true;
     if (segments != 0 && count_ids(pattern) == segments) return true;
     return std::ranges::any_of(all, [&](const PathRepeats& other) {
         return other.route == p.route && other.method == p.method && other.path != p.path &&
@@ -184,11 +192,12 @@ std::string advice_without_lines(const config::RouteSettings& route, const PathR
                "ignore_headers. "
                "Otherwise these are different requests.";
     if (p.content_mode && p.passed(PassReason::kNoPerson) != 0 && !p.cookies.empty())
-        return fmt::format("The copies had these cookies: {}.", fmt::join(p.cookies, ", "));
+        return fmt::format("The copies had these cookies: {}.", cookie_names(p));
     if (route.idempotency && p.repeats_with_key != 0)
         return "Either the first copy failed, or this route's `key`, `cookies` or `scope` miss these "
                "requests.";
-    if (p.repeats == 0 || (p.content_mode && is_plain_post(p))) return {};
+    const std::uint64_t intended = p.passed(PassReason::kFirstFailed) + p.passed(PassReason::kOtherWrite);
+    if (p.repeats == intended || (p.content_mode && is_plain_post(p))) return {};
     return "Only an Idempotency-Key from the client can stop these.";
 }
 
@@ -218,9 +227,9 @@ Remedy lines_for(const config::Settings& settings, const config::RouteSettings& 
         lines.insert(lines.find("\nstore = "), "\nnamespace = \"\"");
     if (lines.find("***") != std::string::npos) advice += " Replace each *** with the present route's value.";
     if (const std::size_t at = lines.find("\ncookies = [\"SESSION_COOKIE\"]"); at != std::string::npos) {
-        lines.insert(at, p.cookies.empty() ? "\n# The repeats had no cookies."
-                                           : fmt::format("\n# The repeats had these cookies: {}",
-                                                         fmt::join(p.cookies, ", ")));
+        lines.insert(at, p.cookies.empty()
+                             ? "\n# The repeats had no cookies."
+                             : fmt::format("\n# The repeats had these cookies: {}", cookie_names(p)));
     }
     return {.advice = advice, .lines = lines};
 }

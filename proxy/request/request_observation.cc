@@ -11,7 +11,7 @@
 namespace outrider::proxy {
 namespace {
 
-// Sums the name's bytes by position, so that case does not matter and nothing is copied.
+// Mixes the name into the seed byte by byte, which ignores its case without a copy.
 std::uint64_t observed_field_digest(std::uint64_t seed, const filters::ContentField& field) {
     for (const char c : field.name)
         seed = seed * 33 + static_cast<unsigned char>(c | 0x20);
@@ -95,6 +95,7 @@ bool Request::end_observation() {
                          .stopped = filters::is_stopped_repeat(context.key_outcome),
                          .body_ends = body_hash.ends(),
                          .succeeded = status >= 200 && status < 400,
+                         .failed = status >= 400 && !ending.error,
                          .began = began,
                          .ended = loop().now()};
     if (seen.content_mode) seen.window = context.keys()->window;
@@ -113,6 +114,7 @@ bool Request::end_observation() {
                                             head().authority(), head().path_and_query(), context.caller})
             content = chained_hash(content, part);
         seen.content = content;
+        seen.sender = sender.digest;
         seen.fields = fields;
         seen.cookies = sender.cookies;
         seen.reason = sender.is_person ? pass_reason(*this) : PassReason::kNoPerson;

@@ -9,6 +9,7 @@
 
 #include "base/bytes.h"
 #include "base/http_syntax.h"
+#include "base/path_pattern.h"
 #include "proxy/telemetry/folded_path.h"
 
 namespace outrider::proxy {
@@ -18,6 +19,9 @@ namespace {
 constexpr unsigned kSeriesMin = 3;
 // Two tabs that poll slowly make repeats only by chance, so a series outlasts the window.
 constexpr Duration kSeriesGapMax = std::chrono::minutes(2);
+// The long polls of two tabs overlap, as impatient clicks do. But their responses are further apart.
+constexpr Duration kClickGapMax = std::chrono::seconds(5);
+constexpr std::uint64_t kManyRepeats = 20;
 constexpr std::size_t kShownNameBytesMax = 64;
 
 // Any client chooses these names, and an operator pastes them into a file.
@@ -53,6 +57,15 @@ bool is_graphql_or_json_rpc(std::string_view path, std::string_view body_ends) {
            body_ends.starts_with("query") || body_ends.starts_with("mutation");
 }
 
+// Words such as "2fa" and "add2cart" are folded too. A real id has only digits, or many.
+bool last_id_may_be_word(std::string_view path, std::string_view folded) {
+    constexpr std::ptrdiff_t kIdDigitsMin = 4;
+    path = without_last_slash(path);
+    const std::string_view segment = path.substr(path.rfind('/') + 1);
+    return without_last_slash(folded).ends_with(kFoldedId) &&
+           std::ranges::count_if(segment, ascii_digit) < std::min(kIdDigitsMin, std::ssize(segment));
+}
+
 std::uint64_t whole_digest(const ObservedRequest& request) {
     if (request.key) return *request.key;
     // A sum lets a copy have its fields in another order.
@@ -68,10 +81,12 @@ std::uint64_t chained_hash(std::uint64_t earlier, std::string_view text) {
     return XXH3_64bits_withSeed(text.data(), text.size(), earlier);
 }
 
-// A path may serve polls beside many writes, so a series is weighed against the repeats alone.
 bool PathRepeats::is_polled() const {
-    return (in_series != 0 && 4 * in_series >= repeats) ||
-           (after_success >= kSeriesMin && 2 * after_success > requests);
+    // A path may serve polls beside many writes. The shortest series has one such request to three repeats.
+    if (in_series != 0 && kSeriesMin * in_series >= repeats) return true;
+    // Even if everybody clicks twice, only half of the requests are copies. A few copies with a key are
+    // retries.
+    return 2 * both_succeeded > requests && (repeats_with_key == 0 || repeats >= kManyRepeats);
 }
 
 void RepeatObserver::FieldSet::add(const ObservedField& field) {
@@ -87,25 +102,32 @@ bool RepeatObserver::FieldSet::has(const ObservedField& field) const {
 
 RepeatObserver::EqualRequests RepeatObserver::find_equal(const ObservedRequest& request) {
     if (!request.key && !request.content) return {};
-    const std::uint64_t digest = whole_digest(request) >> 3;
+    const std::uint64_t digest = whole_digest(request) >> 4;
     const std::size_t index = digest % (kDigestsMax / 4);
     const std::lock_guard lock(locks_[index % locks_.size()].mutex);
     auto& bucket = buckets_[index].seen;
     auto* const seen = std::ranges::find_if(bucket, [&](const Seen& one) { return one.digest == digest; });
     if (seen == bucket.end()) {
         Seen& oldest = *std::ranges::min_element(bucket, {}, &Seen::ended);
-        oldest = {.digest = digest, .succeeded = request.succeeded, .ended = request.ended};
+        oldest = {.digest = digest,
+                  .succeeded = request.succeeded,
+                  .failed = request.failed,
+                  .ended = request.ended};
         return {};
     }
     EqualRequests earlier{.in_window = request.key || request.began <= seen->ended + request.window};
     earlier.succeeded = earlier.in_window && seen->succeeded != 0;
-    if (request.began > seen->ended + kSeriesGapMax) {
+    earlier.ended = request.began >= seen->ended;
+    earlier.failed = seen->failed != 0 && !earlier.succeeded;
+    // A client that repeats its key retries, and does not poll.
+    if (request.key || request.began > seen->ended + kSeriesGapMax) {
         seen->series = 0;
-    } else if (seen->succeeded != 0 && request.began >= seen->ended) {
+    } else if (seen->succeeded != 0 && (earlier.ended || request.ended > seen->ended + kClickGapMax)) {
         if (seen->series < kSeriesMin) ++seen->series;
         earlier.series = seen->series;
     }
     seen->succeeded = request.succeeded || earlier.succeeded;
+    seen->failed = request.failed;
     seen->ended = request.ended;
     return earlier;
 }
@@ -132,6 +154,14 @@ std::optional<RepeatObserver::Similar> RepeatObserver::find_similar(const Observ
     return earlier;
 }
 
+bool RepeatObserver::follows_other_write(const ObservedRequest& request) {
+    if (!request.content || request.reason == PassReason::kNoPerson) return false;
+    constexpr std::uint64_t kLowerHalf = 0xffff'ffff;
+    const std::uint64_t entry = (request.sender & ~kLowerHalf) | (whole_digest(request) & kLowerHalf);
+    const std::uint64_t last = last_writes_[request.sender % last_writes_.size()].exchange(entry);
+    return last != entry && (last & ~kLowerHalf) == (entry & ~kLowerHalf);
+}
+
 PathRepeats& RepeatObserver::row_of(std::uint64_t id, const ObservedRequest& request,
                                     std::string_view folded_path) {
     auto& rows = paths_[id % paths_.size()];
@@ -150,6 +180,10 @@ PathRepeats& RepeatObserver::row_of(std::uint64_t id, const ObservedRequest& req
 bool RepeatObserver::record(const ObservedRequest& request) {
     const EqualRequests equal = find_equal(request);
     const std::optional<Similar> similar = find_similar(request);
+    const bool other_write = follows_other_write(request);
+    PassReason reason = request.reason;
+    if (reason == PassReason::kNone && equal.failed) reason = PassReason::kFirstFailed;
+    if (reason == PassReason::kNone && equal.ended && other_write) reason = PassReason::kOtherWrite;
     FoldedPathBuffer buffer;
     const std::string_view folded = fold_ids(request.path, buffer);
     // The counts begin anew when a reload turns content mode on.
@@ -159,7 +193,6 @@ bool RepeatObserver::record(const ObservedRequest& request) {
     PathRepeats& row = row_of(id, request, folded);
     ++row.requests;
     if (request.stopped) ++row.stopped;
-    if (equal.series != 0) ++row.after_success;
     if (equal.series == kSeriesMin) ++row.in_series;
     if (!equal.in_window && !similar) return false;
     if (!equal.in_window && request.key) {
@@ -169,15 +202,16 @@ bool RepeatObserver::record(const ObservedRequest& request) {
 
     ++row.repeats;
     if (request.succeeded && (equal.in_window ? equal.succeeded : similar->succeeded)) ++row.both_succeeded;
-    // A poll is frequent, and its first copies have shown all this.
-    if (equal.series < kSeriesMin || row.repeats == 1) {
+    // These searches are costly, and a path that is polled gets no lines anyway.
+    if (row.repeats <= kManyRepeats || !row.is_polled()) {
+        row.id_may_be_word = row.id_may_be_word || last_id_may_be_word(request.path, folded);
         row.many_operations = row.many_operations || is_graphql_or_json_rpc(folded, request.body_ends);
         add_cookie_names(row.cookies, request.cookies);
     }
     if (request.key) {
         ++row.repeats_with_key;
     } else if (equal.in_window) {
-        ++row.keyless_repeats[static_cast<std::size_t>(request.reason)];
+        ++row.keyless_repeats[static_cast<std::size_t>(reason)];
     } else {
         ++row.keyless_repeats[static_cast<std::size_t>(PassReason::kFieldDiffers)];
         for (const ObservedField& field : request.fields) {

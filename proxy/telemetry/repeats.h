@@ -5,9 +5,11 @@
 //   * kDigestsMax digests of keys and of whole requests (1 MiB). A new one evicts the oldest of its bucket.
 //   * kSimilarMax requests by their content alone (512 KiB). A new one evicts the request in its slot.
 //   * kPathsMax paths. A new path evicts the one of its bucket that has the fewest copies.
+// A fourth table needs no lock. It has the last write of a few thousand senders.
 #pragma once
 
 #include <array>
+#include <atomic>
 #include <bitset>
 #include <cstddef>
 #include <cstdint>
@@ -35,6 +37,8 @@ enum class PassReason : std::uint8_t {
     kFieldDiffers,
     kStoreFailed,
     kCookieChanged,
+    kFirstFailed,
+    kOtherWrite,
     kCount
 };
 
@@ -55,11 +59,13 @@ struct ObservedRequest {
     // and the body, but not `fields`.
     std::optional<std::uint64_t> key{};
     std::optional<std::uint64_t> content{};
+    std::uint64_t sender = 0;  // a digest, with `content`
     std::span<const ObservedField> fields{};
     PassReason reason = PassReason::kNone;  // if this is a copy
     std::string_view cookies{};             // the Cookie field
     std::string_view body_ends{};           // see BodyHash::ends()
     bool succeeded = false;
+    bool failed = false;  // the application said so
     Instant began{};
     Instant ended{};
     // A request without a key is a repeat if it begins at most this long after its copy has ended.
@@ -68,7 +74,7 @@ struct ObservedRequest {
 
 struct PathRepeats {
     // Further names of fields or cookies are left out.
-    static constexpr std::size_t kNamesMax = 16;
+    static constexpr std::size_t kNamesMax = 64;
 
     std::string route;
     std::string method;
@@ -76,6 +82,8 @@ struct PathRepeats {
     bool grpc = false;
     bool content_mode = false;
     bool many_operations = false;  // GraphQL or JSON-RPC
+    // True if the last id of a repeat may have been a word, as in /account/2fa.
+    bool id_may_be_word = false;
     std::uint64_t id = 0;
     std::uint64_t requests = 0;
     std::uint64_t stopped = 0;
@@ -84,8 +92,7 @@ struct PathRepeats {
     std::uint64_t repeats = 0;
     std::uint64_t repeats_with_key = 0;
     std::uint64_t both_succeeded = 0;
-    // Counts the requests that followed the success of an equal one, and those that followed three in a row.
-    std::uint64_t after_success = 0;
+    // Counts the requests that followed three equal and successful ones in a row.
     std::uint64_t in_series = 0;
     std::array<std::uint64_t, static_cast<std::size_t>(PassReason::kCount)> keyless_repeats{};
     std::map<std::string, std::uint64_t> differing_fields{};  // in lower case
@@ -114,8 +121,9 @@ class RepeatObserver {
 
   private:
     struct Seen {
-        std::uint64_t digest : 61 = 0;
+        std::uint64_t digest : 60 = 0;
         std::uint64_t succeeded : 1 = 0;
+        std::uint64_t failed : 1 = 0;
         std::uint64_t series : 2 = 0;  // earlier successes in a row
         Instant ended = Instant::min();
     };
@@ -146,19 +154,26 @@ class RepeatObserver {
     struct EqualRequests {
         bool in_window = false;
         bool succeeded = false;
-        // Counts the successes in a row that ended before the new request began.
+        // The last one had ended before the new request began.
+        bool ended = false;
+        bool failed = false;
+        // Counts the successes in a row that the new request follows.
         unsigned series = 0;
     };
 
     // Both remember the request, and describe the earlier ones.
     EqualRequests find_equal(const ObservedRequest& request);
     std::optional<Similar> find_similar(const ObservedRequest& request);
+    // Remembers the request, and returns true if its sender's last write is known and was another one.
+    bool follows_other_write(const ObservedRequest& request);
     // The caller holds the lock of `id`.
     PathRepeats& row_of(std::uint64_t id, const ObservedRequest& request, std::string_view folded_path);
 
     const std::uint64_t seed_;
     std::vector<Bucket> buckets_ = std::vector<Bucket>(kDigestsMax / 4);
     std::vector<Similar> similar_ = std::vector<Similar>(kSimilarMax);
+    // Each entry has the upper half of a sender's digest, and the lower half of a request's.
+    std::array<std::atomic<std::uint64_t>, 4096> last_writes_{};
     std::array<std::array<PathRepeats, 8>, kPathsMax / 8> paths_;
     mutable std::array<Lock, kPathsMax / 8> locks_;
 };

@@ -134,6 +134,8 @@ TEST(Repeats, TellsPollsFromClicksAndRetries) {
     EXPECT_TRUE(is_polled(4, 1s, 0s, true));
     EXPECT_TRUE(is_polled(4, 60s, 0s, true)) << "a slow poll";
     EXPECT_TRUE(is_polled(4, 300s, 300s, true)) << "a long poll";
+    EXPECT_TRUE(is_polled(4, 15s, 30s, true)) << "the long polls of two tabs";
+    EXPECT_TRUE(is_polled(200, 1s, 30s, true)) << "those of many workers";
     EXPECT_FALSE(is_polled(3, 1s, 0s, true));
     EXPECT_FALSE(is_polled(9, 1h, 0s, true)) << "a regular customer";
     EXPECT_FALSE(is_polled(9, 1s, 20s, true)) << "impatient clicks";
