@@ -7,6 +7,7 @@ import pytest
 
 from harness import free_port
 from harness.clock import DEADLINE
+from harness.sidecar import Sidecar, cluster, route
 from harness.under_test import Bench
 from harness.upstream import respond_ok
 from harness.wire import RawClient, Truncated
@@ -539,13 +540,12 @@ def test_connection_close_of_the_upstream_is_kept_from_the_client(bench):
 
 def test_connection_refused_is_502(bench):
     """Its own proxy, in front of a closed port."""
-    from harness.under_test import plain_sidecar
-    with plain_sidecar(free_port(),
-                       cluster={"limits": {"hold": "1ms"}}) as proxy, RawClient(proxy.port) as client:
+    remote = cluster("app", discover=f"dns:localhost:{free_port()}", limits={"hold": "0s"})
+    with Sidecar(route(cluster="app") + remote) as proxy, RawClient(proxy.port) as client:
         response = client.request(POST)
         assert_bad_gateway(response)
         assert b"connection_refused" in response.one("proxy-status")
-        assert proxy.get().status in (502, 503)
+        assert client.request(GET).status in (502, 503)  # the client's connection is kept
 
 
 def test_a_silent_upstream_gives_504():

@@ -298,10 +298,38 @@ def test_connections_end_in_order_and_the_port_stays_reserved(keep):
     assert sidecar.get().status == 200
 
 
+@pytest.mark.parametrize("make, protocol", [(app, "http1"), (Http2Upstream, "http2")])
+def test_an_exit_closes_the_port_and_a_callers_pool_before_any_request_fails(keep, make, protocol):
+    upstream = keep(make())
+    sidecar = keep(Sidecar(to(upstream.port, protocol=protocol, limits=NO_HOLD)))
+    with clock.stopped():
+        unused, *pool = (keep(RawClient(sidecar.port)) for _ in range(9))
+        assert {ask(client).status for client in pool} == {200}
+        upstream.stop()
+        wait_until_closed(sidecar.port)
+        clock.advance(0.02)
+        assert {client.sock.recv(1) for client in [unused, *pool]} == {b""}
+
+
+def test_a_drain_keeps_a_closed_port_closed(keep):
+    port = free_port()
+    sidecar = keep(Sidecar(to(port, limits=NO_HOLD), drain={"delay": "2s"}))
+    wait_until_closed(sidecar.port)
+    with clock.stopped():
+        assert sidecar.admin("/drain", "POST").status < 300
+        keep(ScriptedUpstream(port=port))
+        clock.advance(1)
+        assert not is_ready(sidecar) and not accepts(sidecar.port)
+        clock.advance(1)
+    assert sidecar.wait() == 0
+
+
 def test_a_closed_port_opens_only_when_the_check_passes(keep):
-    port, status = free_port(), [503]
-    sidecar = keep(Sidecar(to(port, limits=NO_HOLD, health={"healthy_after": 1})))
-    wait_until(lambda: "is unhealthy" in sidecar.log())
+    old = keep(app())
+    port, status = old.port, [503]
+    sidecar = keep(Sidecar(to(port, limits=NO_HOLD, health={"interval": "1m", "healthy_after": 1})))
+    wait_until(lambda: is_ready(sidecar))
+    old.stop()
     wait_until_closed(sidecar.port)
     keep(ScriptedUpstream(lambda exchange: exchange.reply(status[0], body=b""), port=port))
     assert not is_ready(sidecar) and not accepts(sidecar.port)

@@ -166,6 +166,8 @@ class ClusterHealth {
     void on_misdirected(EndpointHealth& endpoint, std::string_view reason, Instant now, WallTime wall) {
         mark_refused(endpoint, Refusal::kMisdirected, reason, now, wall);
     }
+    // Calls on_changed without a change, which makes the server probe a port that its own port follows.
+    void request_port_probe() const { on_changed_(name_); }
     // Asks the health checker to probe an endpoint that has closed a new connection, unless it does so
     // already. Returns probes_ended() as it is until that probe ends. on_changed announces the end.
     std::uint32_t request_probe(const EndpointAddress& endpoint);

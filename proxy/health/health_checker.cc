@@ -149,21 +149,24 @@ class HealthChecker::Cluster final : private Timer {
             check->on_prober_results(results);
     }
 
-    std::optional<bool> ports_closed() const {
-        if (!members_) return std::nullopt;
+    void probe_ports(bool followed) {
+        if ((checked_ && !followed) || !members_) return;
         bool all_refuse = true;
         for (const EndpointAddress& endpoint : *members_) {
             const std::optional<bool> result = is_listening(endpoint.address);
-            if (result == true) return false;
+            if (result == true) {
+                listens = true;
+                return;
+            }
             all_refuse &= result.has_value();
         }
-        return all_refuse ? std::optional(true) : std::nullopt;
-    }
-
-    void probe_ports() {
-        if (checked_) return;
-        const std::optional<bool> closed = ports_closed();
-        if (closed.has_value()) listens = !*closed;
+        if (!all_refuse) return;
+        listens = false;
+        if (!checked_) return;
+        // A process that starts between two checks must not inherit the health of the last one.
+        for (const EndpointAddress& endpoint : *members_)
+            health_->on_refused(*endpoint.health, "connection refused", checker_.loop_.now(),
+                                checker_.loop_.wall());
     }
 
     // Each call begins a probe of one endpoint, in turn.
@@ -495,14 +498,14 @@ void HealthChecker::probe(const std::string& cluster, const ProbeDone& done,
         out.push_back(start_probe(loop_, it->second->settings(), endpoint, it->second->protocol, done));
 }
 
-void HealthChecker::probe_ports(const std::string& cluster) {
+void HealthChecker::probe_ports(const std::string& cluster, bool followed) {
     const auto it = clusters_.find(cluster);
-    if (it != clusters_.end() && !paused_.contains(cluster)) it->second->probe_ports();
+    if (it != clusters_.end() && !paused_.contains(cluster)) it->second->probe_ports(followed);
 }
 
-std::optional<bool> HealthChecker::ports_closed(const std::string& cluster) const {
+bool HealthChecker::ports_closed(const std::string& cluster) const {
     const auto it = clusters_.find(cluster);
-    return it == clusters_.end() ? std::nullopt : it->second->ports_closed();
+    return it != clusters_.end() && it->second->listens == false;
 }
 
 policy::Readiness::Dependency HealthChecker::dependency(const config::ClusterSettings& settings,

@@ -24,7 +24,6 @@
 #include <functional>
 #include <map>
 #include <memory>
-#include <optional>
 #include <set>
 #include <string>
 #include <unordered_map>
@@ -64,11 +63,11 @@ class HealthChecker {
     // Sends the cluster's check to each endpoint now, and adds the checks to `out`. Their results do not
     // affect health. Does nothing without [cluster.health].
     void probe(const std::string& cluster, const ProbeDone& done, std::vector<http::Fetch>& out) const;
-    // Finds out whether a local cluster without [cluster.health] listens, unless it is paused. The result
-    // counts only for dependency().
-    void probe_ports(const std::string& cluster);
-    // Probes the ports of a local cluster now. Returns true if all refuse, and nothing if that stays unknown.
-    std::optional<bool> ports_closed(const std::string& cluster) const;
+    // Finds out whether a local cluster listens, unless it is paused. A cluster with [cluster.health] is
+    // probed only if it is `followed` by a listener's port. If all endpoints refuse, they become unhealthy.
+    void probe_ports(const std::string& cluster, bool followed);
+    // True if all endpoints refused the last conclusive probe_ports().
+    bool ports_closed(const std::string& cluster) const;
     bool paused(const std::string& cluster) const { return paused_.contains(cluster); }
     // Describes a cluster of the application for readiness. `watched` says that probe_ports() runs regularly.
     policy::Readiness::Dependency dependency(const config::ClusterSettings& cluster, bool watched) const;

@@ -20,7 +20,7 @@
 namespace outrider::proxy {
 namespace {
 
-// The request that finds the application down ends its `hold` just before readiness does.
+// The main thread learns of an outage from a request, so that request fails a moment before /ready does.
 constexpr Duration kReadinessLag = std::chrono::milliseconds(250);
 
 // True if the field carries a key, and a page of another origin can send the field only after a preflight.

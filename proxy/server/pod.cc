@@ -1,7 +1,6 @@
 #include "proxy/server/pod.h"
 
 #include <algorithm>
-#include <set>
 
 #include <fmt/format.h>
 #include <fmt/ranges.h>
@@ -82,7 +81,7 @@ bool has_outgoing_route(const std::vector<config::ReachableCluster>& reachable,
     });
 }
 
-std::vector<const config::ClusterSettings*> clusters_that_close(
+std::set<const config::ClusterSettings*> clusters_that_close(
     const config::Settings& settings, const std::vector<config::ReachableCluster>& reachable,
     const std::string& listener) {
     for (const config::RouteSettings& route : settings.routes) {
@@ -94,7 +93,7 @@ std::vector<const config::ClusterSettings*> clusters_that_close(
         if (one.cluster->limits.hold != Duration(0) || !is_local(*one.cluster)) return {};
         clusters.insert(one.cluster);
     }
-    return {clusters.begin(), clusters.end()};
+    return clusters;
 }
 
 std::string pod_problem(const Pod& pod, const config::Settings& settings) {

@@ -5,6 +5,7 @@
 
 #include <cstdint>
 #include <optional>
+#include <set>
 #include <string>
 #include <vector>
 
@@ -36,9 +37,9 @@ bool is_inbound(const config::ListenerSettings& listener);
 // True if a route of the listener leads elsewhere than to the application, which may then be its client.
 bool has_outgoing_route(const std::vector<config::ReachableCluster>& reachable,
                         const config::ListenerSettings& listener);
-// Lists the clusters behind a listener whose port closes with the application's. The list is empty unless
+// Lists the clusters behind a listener whose port follows the application's port. The list is empty unless
 // each route leads only to local clusters with hold = "0s", and has no leader_guard.
-std::vector<const config::ClusterSettings*> clusters_that_close(
+std::set<const config::ClusterSettings*> clusters_that_close(
     const config::Settings& settings, const std::vector<config::ReachableCluster>& reachable,
     const std::string& listener);
 

@@ -151,8 +151,9 @@ void Server::make_upstream_parts() {
                 worker->health_changed(cluster);
             discovery_->health_changed(cluster);
             check_leaders_health();
-            if (std::ranges::count(application_, cluster, &config::ClusterSettings::name) != 0)
-                observe_readiness();
+            if (std::ranges::count(application_, cluster, &config::ClusterSettings::name) == 0) return;
+            if (!closing_listeners_.empty()) probe_application_ports();
+            observe_readiness();
         },
         [this](const std::string& cluster) { return leader_poll_.on_check(cluster); });
     discovery_ = std::make_unique<Discovery>(loop_, *health_, certificates_.identity(),
@@ -309,7 +310,7 @@ void Server::activate(std::shared_ptr<const Snapshot> snapshot) {
         worker->publish(snapshot_, endpoints);
     check_leaders_health();
     // What is known of a cluster that got no requests until now is stale.
-    if (polls_application_) probe_application_ports();
+    if (polls_application_ || !closing_listeners_.empty()) probe_application_ports();
 }
 
 Result<void> Server::open_gossip(const config::Settings& settings) {

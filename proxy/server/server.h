@@ -7,6 +7,7 @@
 #include <map>
 #include <memory>
 #include <optional>
+#include <set>
 #include <string>
 #include <vector>
 
@@ -232,7 +233,7 @@ class Server {
     std::vector<const config::ClusterSettings*> application_;  // in snapshot_
     bool watches_application_ = false;
     // Holds each result of clusters_that_close() that is not empty, by the listener's name.
-    std::map<std::string, std::vector<const config::ClusterSettings*>> closing_listeners_;
+    std::map<std::string, std::set<const config::ClusterSettings*>> closing_listeners_;
     // The polls also run without watch_application(): during an outage, and for closing_listeners_.
     bool polls_application_ = false;
     Instant application_polled_at_{};

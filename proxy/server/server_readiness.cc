@@ -130,8 +130,10 @@ void Server::probe_protocols() {
 }
 
 void Server::probe_application_ports() {
-    for (const config::ClusterSettings* const cluster : application_)
-        health_->probe_ports(cluster->name);
+    for (const config::ClusterSettings* const cluster : application_) {
+        const auto follows = [cluster](const auto& listener) { return listener.second.contains(cluster); };
+        health_->probe_ports(cluster->name, std::ranges::any_of(closing_listeners_, follows));
+    }
 }
 
 void Server::look_for_application() {
@@ -174,7 +176,7 @@ bool Server::port_must_be_closed(const std::string& listener, bool is_closed) co
     if (found == closing_listeners_.end()) return false;
     return std::ranges::all_of(found->second, [&](const config::ClusterSettings* cluster) {
         if (health_->paused(cluster->name)) return false;
-        if (health_->ports_closed(cluster->name).value_or(is_closed)) return true;
+        if (health_->ports_closed(cluster->name)) return true;
         // Callers that came back before the health checker has seen the application would get 503.
         return is_closed && cluster->panic_percent == 0 &&
                std::ranges::none_of(health_->health(cluster->name)->statuses(), &EndpointStatus::usable);

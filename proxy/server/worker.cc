@@ -31,6 +31,8 @@ constexpr unsigned kCandidates = 256;  // scanned to evict one connection
 constexpr Duration kIdleMin = std::chrono::milliseconds(100);
 // Handshakes in progress get this long to finish when a listener closes.
 constexpr Duration kAcceptGrace = std::chrono::milliseconds(40);
+// When a port closes, a client that sends without a break has this long to get a response instead of a reset.
+constexpr Duration kClosedPortIdle = std::chrono::milliseconds(10);
 constexpr Duration kLogTick = std::chrono::milliseconds(250);
 
 // Names a connection that could be closed to make room, and since when it has been idle or stalled.
@@ -125,12 +127,18 @@ class Worker::Listener final : public http2::ServerHandler {
     void close_port() {
         close();
         drain_connections();
-        // HTTP/1.1 has no GOAWAY, so each connection in a caller's pool would fail one request.
+        close_idle_connections();
+        worker_.loop().after(kClosedPortIdle, [this] {
+            if (acceptor_ == nullptr) close_idle_connections();
+        });
+    }
+    // HTTP/1.1 has no GOAWAY, so each connection in a caller's pool would fail one request.
+    void close_idle_connections() {
         for (http::AcceptedConnection& connection : connections_) {
             const Downstream* const client = downstream_of(connection);
-            if (client == nullptr || client->speaks_http2()) continue;
+            if (client != nullptr && client->speaks_http2()) continue;
             const std::optional<Instant> idle_since = connection.idle_since();
-            if (idle_since && worker_.loop().now() - *idle_since >= kIdleMin)
+            if (idle_since && worker_.loop().now() - *idle_since >= kClosedPortIdle)
                 connection.kill(http::AbortReason::kShutdown);
         }
     }

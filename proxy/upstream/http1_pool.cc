@@ -172,6 +172,7 @@ void Http1Pool::on_connection_idle(http::ClientConnection& idle) {
 }
 
 void Http1Pool::on_connection_gone(http::ClientConnection& gone) {
+    if (context_.follows_port() && gone.in_list() && gone.end_arrived()) context_.suspect_exit();
     auto& connection = static_cast<PooledConnection&>(gone);
     canceled_.erase(&connection);
     unlink(connection);

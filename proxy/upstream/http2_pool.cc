@@ -104,7 +104,12 @@ class Http2Upstream final : public http2::ClientConnection {
         move_to(nullptr);
         pool_.context_.release_slot();
     }
+    void on_eof() override {
+        pool_.context_.suspect_exit();
+        ClientConnection::on_eof();
+    }
     void on_graceful_goaway() override {
+        pool_.context_.suspect_exit();
         for (const Downstream::GoawayLink& link : clients_)
             link.client.drain();
     }

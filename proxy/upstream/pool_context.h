@@ -17,6 +17,8 @@ namespace outrider::proxy {
 // Idle connections to an endpoint above this number are left over from a burst, and close sooner.
 inline constexpr std::uint32_t kIdleKept = 64;
 inline constexpr Duration kSurplusIdle = std::chrono::seconds(5);
+// This spares the main thread when a server ends connections all the time.
+inline constexpr Duration kPortProbeGapMin = std::chrono::milliseconds(5);
 
 // States what a request needs from its connection.
 struct StreamOptions {
@@ -50,6 +52,16 @@ struct PoolContext {
     bool retired = false;                         // no longer configured
     std::uint32_t slots_max = 0;
     std::uint32_t slots_used = 0;
+    Instant next_port_probe{};
+
+    // True if the sidecar's port may have to close with this cluster's ports (docs/recipes/replicas.md).
+    bool follows_port() const { return local && settings.limits.hold == Duration(0); }
+    // A server that ends a connection may be exiting. Each request until the next regular probe would fail.
+    void suspect_exit() {
+        if (!follows_port() || loop.now() < next_port_probe) return;
+        next_port_probe = loop.now() + kPortProbeGapMin;
+        picker.health().request_port_probe();
+    }
 
     bool has_slot() const { return slots_used < slots_max; }
     void take_slot() { ++slots_used; }
