@@ -3,6 +3,7 @@
 #include <algorithm>
 
 #include "base/bytes.h"
+#include "config/text/credentials.h"
 #include "filters/content.h"
 #include "filters/selector.h"
 
@@ -17,11 +18,26 @@ std::string recipient_value(const Context& context, bool client_left) {
     return address.hex().append(client_left ? " left" : "");
 }
 
+std::optional<std::string> person_on_any_path(const Context& context,
+                                              const config::IdempotencySettings& keys) {
+    for (const std::string& name : keys.cookies) {
+        std::string pair = named_cookies(context, {&name, 1});
+        if (!pair.empty()) return pair;
+    }
+    if (!keys.cookies.empty()) return std::nullopt;
+    std::string values;
+    for (const config::Selector& entry : keys.scope) {
+        if (config::is_personal(entry)) values += select_scope(entry, context).value_or("");
+    }
+    if (values.empty()) return person_of(context, keys);
+    return values;
+}
+
 }  // namespace
 
 std::optional<idempotency::Digest> person_digest(const Context& context,
                                                  const config::IdempotencySettings& keys) {
-    const std::optional<std::string> person = person_of(context, keys);
+    const std::optional<std::string> person = person_on_any_path(context, keys);
     if (!person) return std::nullopt;
     const idempotency::ScopeValue scope{.name = "person", .value = *person};
     return idempotency::key_digest({&scope, 1}, keys.key_namespace, {});

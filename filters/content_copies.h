@@ -17,6 +17,8 @@
 namespace outrider::filters {
 
 // Identifies the request's person in the store of `keys`, which may belong to another route.
+// Other paths may lack a further cookie or a tenant, so only the first named cookie or the credentials count.
+// If two people thereby share a digest, a duplicate may pass. Their keys still differ.
 std::optional<idempotency::Digest> person_digest(const Context& context,
                                                  const config::IdempotencySettings& keys);
 

@@ -144,11 +144,11 @@ FilterStatus accept_key(Context& c, const config::IdempotencySettings& settings,
 // Makes the request its own key. Like a delivery's key, that key shares no operation with any other key.
 FilterStatus read_content(Context& c, const config::IdempotencySettings& settings) {
     if (c.request->method_text() != "POST") return Continue{};
-    const std::optional<idempotency::Digest> person = person_digest(c, settings);
     // A gRPC stream or a tunnel may never end. The filter layer sets the outcome if the body does not fit.
-    if (c.grpc || c.request->upgrade || !person) c.key_outcome = KeyOutcome::kUnprotected;
+    if (c.grpc || c.request->upgrade || !person_of(c, settings)) c.key_outcome = KeyOutcome::kUnprotected;
     if (c.key_outcome == KeyOutcome::kUnprotected) return Continue{};
     if (c.body == nullptr) return NeedBody{};
+    const std::optional<idempotency::Digest> person = person_digest(c, settings);
     return accept_key(c, settings, person->hex() + content_digest(c, *c.body).hex(), person);
 }
 

@@ -87,8 +87,9 @@ def test_reads_and_the_writes_of_other_people_overtake_nothing(subject):
 
 
 @every_store
-@pytest.mark.parametrize("other", [{"target": "/other"}, {"body": b"amount=2"}], ids=["other", "same"])
-def test_an_overtaken_write_has_copies_only_while_it_is_in_flight(subject, other):
+@pytest.mark.parametrize("other, last", [({"target": "/other"}, {}), ({"body": b"b"}, {}),
+                                         ({"body": b"b"}, {"body": b"b"})], ids=["axaa", "abaa", "abab"])
+def test_an_overtaken_write_has_copies_only_while_it_is_in_flight(subject, other, last):
     gate = Gate(ORDERS)
     with endpoints(Turns(gate, ORDERS)) as (app,):
         sidecar, alice = subject.serve(app.port), person()
@@ -99,7 +100,7 @@ def test_an_overtaken_write_has_copies_only_while_it_is_in_flight(subject, other
                 wait_until(lambda: waiting(sidecar) == 1)
                 gate.open()
                 assert_replay(copy.response(), first.response())
-        assert executed(post(sidecar, fields=alice))
+        assert executed(post(sidecar, fields=alice, **last))
 
 
 @every_store
@@ -199,6 +200,36 @@ def test_a_new_session_whose_client_has_left_is_kept_for_that_address(subject, a
 
 
 @any_store
+def test_a_client_that_leaves_with_its_new_session_keeps_it_to_itself(subject):
+    gate = Gate(lambda exchange: exchange.send(b"0\r\n\r\n"))
+
+    def streams(exchange):
+        exchange.send(b"HTTP/1.1 303 See\r\nSet-Cookie: session=mine\r\nTransfer-Encoding: chunked\r\n\r\n")
+        gate(exchange)
+
+    with endpoints(Turns(streams, NEW_SESSION)) as (app,):
+        sidecar, guest = subject.serve(app.port), person()
+        with posted(sidecar, fields=guest) as first:
+            assert b"303" in first.wire.line()
+            first.reset()
+        wait_until(lambda: scrape(sidecar).sum("outrider_http_downstream_connections") == 0)
+        gate.open()
+        wait_until(lambda: store_page(sidecar)["in_flight"] == 0)
+        assert executed(post(sidecar, fields=guest))
+
+
+@any_store
+def test_a_write_overtakes_although_it_lacks_a_further_cookie_and_the_tenant(subject):
+    with endpoints(ORDERS) as (app,):
+        sidecar = subject.serve(app.port, {"cookies": ["session", "admin"], "scope": ["query:shop"]})
+        alice = person()
+        for _ in range(2):
+            assert executed(post(sidecar, target="/pay?shop=1", fields=alice + [("Cookie", "admin=1")]))
+            post(sidecar, target="/other", fields=alice)
+        subject.wait_for_outcomes(first=2)
+
+
+@any_store
 def test_a_cookie_that_is_only_renewed_is_replayed(subject):
     with endpoints(NEW_SESSION) as (app,):
         sidecar = subject.serve(app.port)
@@ -238,7 +269,7 @@ def test_a_copy_gets_the_response_of_a_first_request_whose_client_has_gone(subje
 def test_the_window_ends_before_the_attempt_would(subject):
     with endpoints(ORDERS) as (app,):
         sidecar, alice, key = subject.serve(app.port), person(), fresh_key()
-        first, keyed = post(sidecar, fields=alice), post(sidecar, key, fields=alice)
+        keyed, first = post(sidecar, key, fields=alice), post(sidecar, fields=alice)
         subject.store.pass_time(WINDOW // 2)
         assert_replay(post(sidecar, fields=alice), first)
         subject.store.pass_time(WINDOW // 2 + 1)

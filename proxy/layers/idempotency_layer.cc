@@ -276,7 +276,8 @@ class IdempotencyLayer::IdempotentRequest final : public Relay,
     // True once the head is passed on. The body follows as it comes, except for the last byte of a known
     // length.
     bool streaming_ = false;
-    std::optional<char> last_;  // the withheld byte
+    bool client_has_head_ = false;  // before the report
+    std::optional<char> last_;      // the withheld byte
     // The trailers of a streamed response live in the request's arena.
     std::vector<http::Field> trailers_;
     bool ended_ = false;            // completely, or with failed_
@@ -384,6 +385,7 @@ void IdempotencyLayer::IdempotentRequest::decode_and_replay(const idempotency::R
     route.idempotency->unreadable.record(
         route.settings->name,
         fmt::format("{} (request {})", plain.error().message, request_->context.request_id), loop().wall());
+    if (request_->context.key->from_content) return forward_unprotected();
     refuse(KeyOutcome::kConflict, Failure::kKeyDone,
            "The first request with this key completed, but its stored response cannot be read. Look the "
            "operation up; do not use a new key.");
@@ -527,6 +529,7 @@ void IdempotencyLayer::IdempotentRequest::stream() {
     if (!kept.parse(head_, status_)) return fail_sink(unstorable_head());
     kept.head().framing = length_ ? http::Framing::kLength : http::Framing::kUntilClose;
     kept.head().content_length = length_.value_or(0);
+    client_has_head_ = !client_left();
     sink().on_head(kept.head());
     const std::string_view piece = body_;
     stream_body({&piece, 1});
@@ -601,7 +604,7 @@ std::shared_ptr<const idempotency::StoredResponse> IdempotencyLayer::IdempotentR
     const {
     if (!changes_cookie_) return record_;
     auto addressed = std::make_shared<idempotency::StoredResponse>(*record_);
-    addressed->headers += filters::recipient_line(request_->context, client_left());
+    addressed->headers += filters::recipient_line(request_->context, client_left() && !client_has_head_);
     return addressed;
 }
 

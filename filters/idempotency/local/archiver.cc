@@ -197,6 +197,8 @@ void Archiver::keep_bounds() {
     // A start may recover more than this room. A new key would then displace responses that await their pack.
     const bool awaits_packs = backlog != 0 && table_.bytes() > room;
     table_.set_room({room}, why_full_.empty() && !awaits_packs);
+    // The keys of people are never archived, and anybody can invent people. So those keys get a fixed share.
+    table_.set_room_for_people(2 * file_bytes());
 }
 
 Usage Archiver::disk_usage(const Demand& demand) const {

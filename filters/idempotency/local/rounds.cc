@@ -105,10 +105,11 @@ void LocalRounds::apply_claim(Ticket ticket, ClaimCommand command, std::optional
     std::optional<ClaimResult> archived = archived_result(arrival, command.policy);
     if (archived) return reply(ticket, parked_since, std::move(*archived));
     ArrivalEffects effects = table_.arrive(arrival, command.policy);
-    if (std::holds_alternative<StoreFull>(effects.result)) memory_full_ = table_.accepts_keys();
+    if (arrival.request.person && (!parked_since || effects.persist))
+        overtake(*arrival.request.person, arrival.request.key);
+    if (std::holds_alternative<StoreFull>(effects.result)) memory_full_ = table_.accepts(arrival.request);
     if (const auto* forward = std::get_if<Forward>(&effects.result)) {
         memory_full_ = false;
-        if (arrival.request.person) overtake(*arrival.request.person, arrival.request.key);
         claims_.push_back({arrival.request.key, forward->owner, replies_.size()});
         write(*effects.persist, forward->owner.generation);
         notes_.back().claim = true;

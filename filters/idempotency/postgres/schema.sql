@@ -130,17 +130,6 @@ BEGIN
         RAISE WARNING 'claims will be slow until the transactions from before this conversion have ended';
     END IF;
 
-    -- In content mode, a person's newest row names the claim that no other write has overtaken. Rows are only
-    -- inserted and deleted, so concurrent writes of one person need no common lock.
-    CREATE TABLE outrider.last_writes (
-        generation bigint NOT NULL,
-        expires    timestamptz NOT NULL,
-        person     bytea NOT NULL,  -- the key's client_key
-        id         bytea NOT NULL,
-        PRIMARY KEY (person, generation)
-    ) WITH (vacuum_truncate = false);
-    CREATE INDEX last_writes_by_expiry ON outrider.last_writes (expires);
-
     -- These two tables are explained under "Upkeep".
     CREATE TABLE outrider.stragglers (generation bigint PRIMARY KEY) WITH (vacuum_truncate = false);
     CREATE TABLE outrider.upkeep (
@@ -154,6 +143,20 @@ BEGIN
     INSERT INTO outrider.stragglers SELECT DISTINCT generation FROM outrider.keys WHERE state <> 'done';
     INSERT INTO outrider.upkeep (swept, horizon)
         SELECT last_value - 1, last_value - 1 FROM outrider.generations;
+END $$;
+
+-- In content mode, a person's newest row names the claim that no other write has overtaken. Rows are only
+-- inserted and deleted, so concurrent writes of one person need no common lock.
+DO $$ BEGIN
+    IF to_regclass('outrider.last_writes') IS NOT NULL THEN RETURN; END IF;
+    CREATE TABLE outrider.last_writes (
+        generation bigint NOT NULL,
+        expires    timestamptz NOT NULL,
+        person     bytea NOT NULL,  -- the key's client_key
+        id         bytea NOT NULL,
+        PRIMARY KEY (person, generation)
+    ) WITH (vacuum_truncate = false);
+    CREATE INDEX last_writes_by_expiry ON outrider.last_writes (expires);
 END $$;
 
 CREATE OR REPLACE FUNCTION outrider.version() RETURNS integer LANGUAGE plpgsql AS 'BEGIN RETURN 3; END';
@@ -331,9 +334,9 @@ BEGIN
     IF secret IS NOT NULL THEN fence := encode(id, 'hex') || '.' || secret; END IF;
 END $$;
 
--- Like claim(), for a request that is its own key. A key that is done is replaced if it was overtaken, or is
--- older than `stale_after`. That does not apply to a request that saw the key in flight. So a mere lock has a
--- result of its own, which is busy.
+-- Like claim(), for a request that is its own key. A key that has ended is replaced if it was overtaken, or
+-- is older than `stale_after`. That does not apply to a request that saw the key in flight. So a mere lock
+-- has a result of its own, which is busy.
 CREATE OR REPLACE FUNCTION outrider.claim_content(
     id bytea, fingerprint bytea, operation bytea, token bigint, route bytea, person bytea,
     request_id bytea, on_unknown text, lease bigint, attempt bigint, key_window bigint, from_response boolean,
@@ -347,7 +350,7 @@ DECLARE
     old outrider.keys;
 BEGIN
     SELECT * INTO old FROM outrider.keys k WHERE k.id = id;
-    IF old.state = 'done' AND NOT saw_in_flight
+    IF outrider.state_of(old) IN ('done', 'unknown') AND NOT saw_in_flight
        AND (greatest(outrider.micros(outrider.clock() - old.claimed), 0) >= stale_after
             OR old.generation IS DISTINCT FROM
                (SELECT max(w.generation) FROM outrider.last_writes w WHERE w.person = person)) THEN
@@ -360,9 +363,13 @@ BEGIN
     SELECT * INTO result, generation, reexecution, fence, cause, expires_in, status, headers, body
         FROM outrider.claim(id, fingerprint, operation, token, route, person,
                             request_id, on_unknown, lease, attempt, key_window, from_response);
-    IF result = 'claimed' THEN
+    -- A copy overtakes the other writes too.
+    IF result = 'claimed' OR (result = 'in_flight' AND NOT saw_in_flight) THEN
         DELETE FROM outrider.last_writes WHERE ctid = ANY (ARRAY(
-            SELECT w.ctid FROM outrider.last_writes w WHERE w.person = person FOR UPDATE SKIP LOCKED));
+            SELECT w.ctid FROM outrider.last_writes w
+                WHERE w.person = person AND (w.id <> id OR result = 'claimed') FOR UPDATE SKIP LOCKED));
+    END IF;
+    IF result = 'claimed' THEN
         INSERT INTO outrider.last_writes
             VALUES (generation, outrider.clock() + outrider.duration(attempt + key_window), person, id);
     ELSIF result = 'in_flight' AND outrider.state_of(old) <> 'in_flight' THEN
@@ -777,7 +784,7 @@ DO $$ DECLARE
 BEGIN
     FOR sidecar IN
         SELECT acl.grantee FROM pg_proc p, aclexplode(p.proacl) acl
-            WHERE p.pronamespace = 'outrider'::regnamespace AND p.proname = 'claim'
+            WHERE p.pronamespace = 'outrider'::regnamespace AND p.proname = 'claim' AND acl.grantee <> 0
     LOOP
         EXECUTE format('GRANT EXECUTE ON FUNCTION outrider.claim_content, outrider.overtake TO %s', sidecar);
     END LOOP;

@@ -146,7 +146,7 @@ RedisRequest RedisTransaction::swap(Outcome outcome) {
     // The response to an existing claim depends on no other entry.
     Role last = holder_id_ ? kHolder : kVoid;
     if (key_.phase == KeyPhase::kDone && expiry_ && entries_[kVoid].value.empty()) last = kKey;
-    if (person()) last = entries_[kOperation].found == own_name() ? kOperation : kKey;
+    if (person()) last = entries_[kOperation].action == "compare" ? kKey : kOperation;
 
     const std::string open_set = names_.open_set(tag_);
     std::array<std::string, kRoles> names;
@@ -178,8 +178,13 @@ RedisTransaction::Step RedisTransaction::claim() {
     const auto& [request, policy, token] = input_.claim;
     const Arrival arrival{.request = request, .token = token, .arrived = kRedisNow, .now = kRedisNow};
     if (person()) {
-        key_.rejected = entries_[kOperation].found != std::to_string(key_.owner.token.value);
+        key_.overtaken = entries_[kOperation].found != std::to_string(key_.owner.token.value);
         if (key_is_absent() || is_stale(key_, arrival, policy)) return claim_content();
+        // This copy of a write in flight overtakes the write that came between.
+        if (key_.overtaken && !request.saw_in_flight && !entries_[kOperation].found.empty()) {
+            entries_[kOperation].action = "delete";
+            return swap(ClaimReply(InFlight{.lease_left = key_.lease_end - kRedisNow, .key = request.key}));
+        }
     }
     if (would_forward(key_, arrival, policy) && operation_is_held())
         return reply_to_duplicate(result_for_held_operation(holder_, arrival, policy), *holder_id_, holder_);
@@ -292,8 +297,9 @@ RedisRequest RedisTransaction::write_key(Outcome outcome) {
     } else {
         write(kKey, encode_redis_key(key_), key_.window_end);
         if (expiry_ == key_.window_end) entries_[kKey].action = "update";
-        // A person's entry expires with its key. swap() leaves the entry out if this claim is overtaken.
-        if (person() || (!expiry_ && !operation_is_held())) write(kOperation, id, key_.window_end);
+        // A person's entry expires with its key.
+        const bool holds = person() ? entries_[kOperation].found == id : !expiry_ && !operation_is_held();
+        if (holds) write(kOperation, id, key_.window_end);
     }
     RedisRequest request = swap(std::move(outcome));
     // If a fail-over loses one of these two, a request may be executed again. The loss of any other write

@@ -24,6 +24,7 @@ enum class Type : std::uint8_t {
 constexpr std::uint8_t kRejected = 1;
 constexpr std::uint8_t kHasOperation = 2;  // always set
 constexpr std::uint8_t kOfPerson = 4;
+constexpr std::uint8_t kOvertaken = 8;
 
 // This limit is above all that parse_duration() reads, and far below where nanoseconds overflow.
 constexpr std::int64_t kWindowMaxMicros = std::int64_t{20} * 366 * 24 * 3600 * 1'000'000;
@@ -54,7 +55,8 @@ struct Writer {
         number(stored.claimed.unix_micros);
         number(stored.expires.unix_micros);
         number(static_cast<std::uint8_t>((stored.rejected ? kRejected : 0) |
-                                         (stored.of_person ? kOfPerson : 0) | kHasOperation));
+                                         (stored.of_person ? kOfPerson : 0) |
+                                         (stored.overtaken ? kOvertaken : 0) | kHasOperation));
         digest(stored.operation);
         number(stored.attempt_end.unix_micros);
         number(stored.window_end.unix_micros);
@@ -112,9 +114,10 @@ struct Reader {
         stored.claimed = {number<std::int64_t>()};
         stored.expires = {number<std::int64_t>()};
         const auto flags = number<std::uint8_t>();
-        if ((flags & ~(kRejected | kOfPerson)) != kHasOperation) refuse("has an invalid flag");
+        if ((flags & ~(kRejected | kOfPerson | kOvertaken)) != kHasOperation) refuse("has an invalid flag");
         stored.rejected = (flags & kRejected) != 0;
         stored.of_person = (flags & kOfPerson) != 0;
+        stored.overtaken = (flags & kOvertaken) != 0;
         stored.operation = digest();
         stored.attempt_end = {number<std::int64_t>()};
         stored.window_end = {number<std::int64_t>()};
@@ -243,7 +246,8 @@ Record record_of(const Digest& key, const KeyState& state, const ClockAnchor& an
                            state.operation,
                            state.rejected,
                            state.label,
-                           state.of_person};
+                           state.of_person,
+                           state.overtaken};
     switch (state.phase) {
         case KeyPhase::kInFlight:
             return InFlightRecord{stored, state.owner.token};
@@ -281,6 +285,7 @@ KeyState state_after_restart(const Record& record, const ClockAnchor& anchor, In
         state.window_end = after_claim(stored.window_end);
         state.label = stored.label;
         state.of_person = stored.of_person;
+        state.overtaken = stored.overtaken;
         return state;
     };
     return std::visit(Overloaded{

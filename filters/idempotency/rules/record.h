@@ -5,8 +5,8 @@
 //
 // Layout: 1 byte type, then, integers little-endian (times: 8 bytes, microseconds since 1970):
 //   stored    key 32, fingerprint 32, generation 8, claimed 8, expires 8, flags 1 (1: rejected, 2: always
-//             set, 4: of a person), operation 32, attempt_end 8, window_end 8, and the label's route, key
-//             and request id, each as size 2 and bytes
+//             set, 4: of a person, 8: overtaken), operation 32, attempt_end 8, window_end 8, and the
+//             label's route, key and request id, each as size 2 and bytes
 //   33  in flight          stored, token 8
 //   34  done               stored, status 2, size of headers 4, headers, size of body 4, body
 //   35  done, no response  stored, status 2 (0: resolved by an operator)
@@ -48,6 +48,7 @@ struct StoredKey {
     bool rejected = false;
     PackedLabel label{};
     bool of_person = false;
+    bool overtaken = false;
 };
 
 struct InFlightRecord {

@@ -46,7 +46,7 @@ bool may_settle(const KeyState& key, const Owner& owner, Instant now) {
 void make_done(KeyState& key, Completion completion) {
     key.phase = KeyPhase::kDone;
     key.status = completion.status;
-    key.rejected = key.rejected || completion.rejected;
+    key.rejected = completion.rejected;
     key.response = std::move(completion.response);
     key.expires = key.window_end;
 }
@@ -84,9 +84,11 @@ UnknownReason why_unknown(const KeyState& key) {
 }
 
 bool is_stale(const KeyState& key, const Arrival& arrival, const IdempotencyPolicy& policy) {
-    if (!arrival.request.person || arrival.request.saw_in_flight || key.phase != KeyPhase::kDone)
-        return false;
-    return !key.holds_operation() || std::max(arrival.now - key.claimed, Duration(0)) >= policy.stale_after;
+    if (!arrival.request.person || arrival.request.saw_in_flight) return false;
+    if (phase_at(key, arrival.now) == KeyPhase::kInFlight) return false;
+    // A response that was given up may have been another guest's.
+    return key.overtaken || key.response_given_up ||
+           std::max(arrival.now - key.claimed, Duration(0)) >= policy.stale_after;
 }
 
 bool would_forward(const KeyState& key, const Arrival& arrival, const IdempotencyPolicy& policy) {

@@ -27,8 +27,8 @@
 // holds its operation (operation_digest()), and no other key is claimed for an operation that is held. The
 // key releases the operation when it becomes absent, or when its stored response is a rejection.
 //
-// In content mode a key holds its person instead of an operation. That person's next write takes the person
-// away, and so overtakes the key. An overtaken key still has copies while it is in flight; see is_stale().
+// In content mode a key's operation is its person, so that a store finds the key when that person sends
+// another write. That write overtakes the key, which then has copies only while it is in flight.
 //
 // Invariants
 //   * At most one owner can record: the one whose token and generation the key holds.
@@ -77,7 +77,7 @@ struct IdempotencyPolicy {
     OnUnknown on_unknown = OnUnknown::kReject;
     // If true, the window counts from the recorded response. A key that is not done expires at attempt_end.
     bool window_from_response = false;
-    // A person's key is stale if it is done, and was claimed at least this long ago.
+    // A person's key is stale if it is not in flight, and was claimed at least this long ago.
     Duration stale_after = Duration::max();
 };
 
@@ -125,8 +125,10 @@ struct KeyState {
     UnknownReason why{};                 // if unknown, or a reexecution
     bool reexecution = false;            // in flight, previously unknown
     bool reported = false;               // its owner released or aborted
-    bool rejected = false;               // see Completion; or overtaken
+    bool rejected = false;               // done: see Completion
     bool of_person = false;              // `operation` is a person
+    bool overtaken = false;              // by its person's next write
+    bool response_given_up = false;      // by a full table
     bool window_from_response = false;   // not done: see window_end
     std::uint16_t status = 0;            // done; 0: an operator's resolution
     Digest fingerprint;
@@ -143,7 +145,7 @@ struct KeyState {
     // Only a done key has a response. Null means that the response cannot be replayed.
     std::shared_ptr<const StoredResponse> response;
 
-    bool holds_operation() const { return phase != KeyPhase::kAbsent && !rejected; }
+    bool holds_operation() const { return phase != KeyPhase::kAbsent && !rejected && !overtaken; }
     bool expired(Instant now) const { return now >= expires; }
     bool lease_passed(Instant now) const { return phase == KeyPhase::kInFlight && now >= lease_end; }
     // Returns when lapse() or the end of the window is due. The key must not be absent.
@@ -221,8 +223,8 @@ struct ArrivalStep {
     ClaimResult result;
 };
 
-// True if the request is a new write of its person, although an equal one is done. The caller removes such a
-// key before arrive().
+// True if the request is a new write of its person, although an equal one has ended. The caller removes such
+// a key before arrive().
 bool is_stale(const KeyState& key, const Arrival& arrival, const IdempotencyPolicy& policy);
 
 // True if arrive() would return Forward.

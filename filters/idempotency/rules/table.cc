@@ -66,7 +66,7 @@ ArrivalEffects IdempotencyTable::arrive(const Arrival& arrival, const Idempotenc
     const Generation next{last_generation_.value + 1};
     const KeyLabel& label = arrival.request.label;
     const std::uint64_t label_bytes = PackedLabel::bytes_for(label.route, label.key, label.request_id);
-    if (!accepts_keys_ || !make_room(entry, label_bytes + limits_.reserve.value, arrival.now)) {
+    if (!accepts(arrival.request) || !make_room(entry, label_bytes + limits_.reserve.value, arrival.now)) {
         return {std::nullopt, StoreFull{std::max(arrival.now, next_due().value_or(arrival.now))}};
     }
     if (entry == nullptr) {
@@ -126,14 +126,14 @@ std::vector<ReleasedRecord> IdempotencyTable::overtake(const Digest& person,
         if (holder->first == spared) continue;
         Entry& entry = *lookup(holder->first);
         KeyState& state = entry.second.state;
-        if (state.phase == KeyPhase::kDone) {
+        if (state.phase != KeyPhase::kInFlight) {
             dropped.push_back({.key = entry.first, .generation = state.owner.generation});
             erase(entry);
             continue;
         }
         // The record of the response will have this flag. Without that record, a restart replays nothing.
         count(entry, false);
-        state.rejected = true;
+        state.overtaken = true;
         count(entry, true);
     }
     return dropped;
@@ -228,6 +228,7 @@ void IdempotencyTable::give_up_oldest_response() {
     lost_responses_.add(state.claimed, state.expires);
     count(entry, false);
     state.response.reset();
+    state.response_given_up = true;
     count(entry, true);
 }
 
@@ -395,14 +396,17 @@ void IdempotencyTable::count_done(Entry& entry, bool in) {
     AgeHeap& heap = state.response != nullptr ? with_response_ : without_response_;
     const std::uint64_t of_response = state.response != nullptr ? response_bytes(*state.response) : 0;
     const std::uint64_t of_final = is_final(state) ? bytes_of(state) : 0;
+    const std::uint64_t of_person = state.of_person ? bytes_of(state) : 0;
     if (in) {
         heap.add(entry, state.claimed);
         responses_bytes_ += of_response;
         final_bytes_ += of_final;
+        people_bytes_ += of_person;
     } else {
         heap.remove(entry);
         responses_bytes_ -= of_response;
         final_bytes_ -= of_final;
+        people_bytes_ -= of_person;
     }
 }
 

@@ -132,7 +132,7 @@ class IdempotencyTable {
     OwnerEffects completed(const Digest& key, const Owner& owner, Completion completion, Instant now);
     OwnerEffects released(const Digest& key, const Owner& owner, Instant now);
     OwnerEffects aborted(const Digest& key, const Owner& owner, Instant now);
-    // Overtakes the keys of a person, except `spared`. A key that is done has no waiters, and so is dropped.
+    // Overtakes the keys of a person, except `spared`. Only a key in flight has waiters, and so is kept.
     // Returns the records to write.
     std::vector<ReleasedRecord> overtake(const Digest& person, const std::optional<Digest>& spared);
     // Nothing is written, since an in-flight record is read as unknown anyway.
@@ -163,7 +163,11 @@ class IdempotencyTable {
         limits_.bytes_max = bytes_max;
         accepts_keys_ = accepts_keys;
     }
-    bool accepts_keys() const { return accepts_keys_; }
+    // A person's claim gets StoreFull while the keys of people that are done take this much.
+    void set_room_for_people(std::uint64_t bytes) { people_bytes_max_ = bytes; }
+    bool accepts(const KeyedRequest& request) const {
+        return accepts_keys_ && (!request.person || people_bytes_ < people_bytes_max_);
+    }
 
     // Returns the highest position whose response belongs to no key any more, or 0.
     std::uint64_t newest_dead_response() const { return newest_dead_response_; }
@@ -315,6 +319,8 @@ class IdempotencyTable {
     AgeHeap without_response_;
     std::uint64_t responses_bytes_ = 0;
     std::uint64_t final_bytes_ = 0;
+    std::uint64_t people_bytes_ = 0;
+    std::uint64_t people_bytes_max_ = UINT64_MAX;
     EarlyLoss lost_responses_;
     EarlyLoss lost_keys_;
     bool accepts_keys_ = true;

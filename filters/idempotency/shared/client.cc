@@ -195,13 +195,16 @@ void SharedClient::resend_overtakes_later() {
 void SharedClient::resend_overtakes() {
     resends_overtakes_ = !failed_overtakes_.empty();
     if (!resends_overtakes_) return;
+    if (!backend_->ready()) return resend_overtakes_later();
     const Digest person = failed_overtakes_.back();
     failed_overtakes_.pop_back();
-    const auto go_on = [this](bool recorded) {
+    const auto go_on = [this, person](bool recorded) {
         if (recorded) return resend_overtakes();
+        // A shard that is down must not hold up the others.
+        if (failed_overtakes_.size() < kFailedOvertakesMax) failed_overtakes_.push_front(person);
         resend_overtakes_later();
     };
-    if (!overtake(person, go_on)) resend_overtakes_later();
+    if (!backend_->overtake(person, go_on)) go_on(false);
 }
 
 }  // namespace outrider::idempotency

@@ -45,7 +45,7 @@ class WaitingDuplicates::WaitQueue final : public Timer {
     static constexpr Duration kIntervalFirst = 20ms;
     static constexpr Duration kIntervalMax = 250ms;
 
-    void on_timeout(Instant) override { owner_.poll_key(*this); }
+    void on_timeout(Instant) override { owner_.on_poll_due(*this); }
     WaitingDuplicates& owner_;
     Duration interval_ = kIntervalFirst;
 };
@@ -107,6 +107,16 @@ void WaitingDuplicates::remove(PendingClaim& pending) {
     waiters_.erase(id);  // `pending` may be gone
     if (queue == nullptr || !queue->waiters.empty()) return;
     queues_.erase(key);
+}
+
+void WaitingDuplicates::on_poll_due(WaitQueue& queue) {
+    if (!queue.failed || !queue.waiters.front()->request.person) return poll_key(queue);
+    // The last removal destroys the queue.
+    const std::deque<PendingClaimRef> all = queue.waiters;
+    for (const PendingClaimRef& each : all)
+        remove(*each);
+    for (const PendingClaimRef& each : all)
+        listener_.deliver(*each, StoreFailed{});
 }
 
 void WaitingDuplicates::poll_key(WaitQueue& queue) {

@@ -8,6 +8,7 @@
 //   * periodically, with jitter: after 20 ms, later every 250 ms.
 //
 // While the server is unreachable, waiters keep waiting. A waiter that times out meanwhile gets StoreFailed.
+// The waiters for a person's key get that result after one failed poll, because they may then pass.
 #pragma once
 
 #include <atomic>
@@ -69,6 +70,7 @@ class WaitingDuplicates final : private Timer {
     using WaitQueues = std::map<Digest, std::unique_ptr<WaitQueue>>;
 
     WaitQueue* queue_of(const Digest& key);
+    void on_poll_due(WaitQueue& queue);
     void poll_key(WaitQueue& queue);
     void move(const PendingClaimRef& pending, const InFlight& found);
     void on_timeout(Instant now) override;

@@ -120,6 +120,15 @@ TEST_F(SharedClientRealTime, SendsTheNewestFailedOvertakesAgain) {
     EXPECT_EQ(sent, SharedClient::kFailedOvertakesMax);
 }
 
+TEST_F(SharedClientRealTime, ACopyStopsWaitingWhenTheStoreFails) {
+    open();
+    TestCall call;
+    run.in_event([&] { client->arrive(call, request_of_person(), {.wait_timeout = 1h}, run.loop().now()); });
+    reply(next(backend->claims), InFlight{.key = digest("k")});
+    backend->up = false;
+    EXPECT_TRUE(run.until([&] { return call.as<StoreFailed>() != nullptr; }));
+}
+
 TEST_F(SharedClientRealTime, ALockDoesNotMakeARequestACopy) {
     open();
     TestCall call;

@@ -91,6 +91,25 @@ class LocalArchive : public testing::Test {
     StoreStatus status() const { return store_.engine->status(); }
 };
 
+TEST_F(LocalArchive, AFloodOfPeopleDisplacesNoKeyOfAClient) {
+    restart();
+    fill(0, 5);
+    std::size_t passed = 0;
+    for (std::uint64_t key = 1000; key < 1300; ++key) {
+        const Reply reply =
+            ask({.key = digest(key), .fingerprint = {}, .operation = {}, .person = digest(key)});
+        const auto* const forward = result_in<Forward>(reply);
+        passed += result_in<StoreFull>(reply) != nullptr;
+        if (forward == nullptr) continue;
+        store_.tell(key, forward->owner,
+                    Completed{{.status = 200, .response = response(std::string(10'000, 'x'))}});
+    }
+    EXPECT_GT(passed, 0U);
+    EXPECT_TRUE(store_.engine->status().ok);
+    fill(5, 10);
+    EXPECT_EQ(replayed(0, 10), 10U);
+}
+
 TEST_F(LocalArchive, APersonsKeyCanBeOvertakenAfterPacksAndRestarts) {
     const KeyedRequest order{.key = digest(9000), .fingerprint = {}, .operation = {}, .person = digest(9001)};
     const Command other_write{.ticket = {}, .what = OvertakeCommand{.person = *order.person}};
