@@ -292,7 +292,8 @@ inline void describe(FieldVisitor& v, RouteSettings& s) {
                     "It needs no store. With an upstream that ignores keys, such a request is executed "
                     "twice."});
     v.field("observe_duplicates", s.observe_duplicates,
-            {.doc = "Counts the POST and PATCH requests that [reach the application more than "
+            {.shown = !s.clusters.empty(),
+             .doc = "Counts the POST and PATCH requests that [reach the application more than "
                     "once](../recipes/duplicates.md). It changes, delays and stores no request. Needs a "
                     "cluster. A route in content mode is always observed."});
     v.list(
