@@ -18,6 +18,8 @@ std::string_view to_string(ResendReason reason) {
             return "[route.retry] lists this outcome";
         case ResendReason::kEndpointRefusing:
             return "the request is safe, and the endpoint has closed a probe connection too";
+        case ResendReason::kReplicaDown:
+            return "the upstream deduplicates the request, and another replica may be up";
         case ResendReason::kMisdirected:
             return "a sidecar of another service executes nothing";
         case ResendReason::kProbePending:

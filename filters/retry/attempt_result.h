@@ -50,6 +50,8 @@ struct AttemptResult {
     std::optional<Duration> retry_after{};
     bool forbids_retry = false;  // by gRPC's pushback
     bool proxy_refusal = false;  // the next proxy refused it
+    // True if the next proxy lacks its application or its store. An overload does not count.
+    bool replica_down = false;
 
     Probe probe = Probe::kNone;  // only after a failure
 };
@@ -63,6 +65,7 @@ enum class ResendReason : std::uint8_t {
     kImplicitRetry,
     kRouteRetry,
     kEndpointRefusing,
+    kReplicaDown,
     kMisdirected,
     // The decision is postponed.
     kProbePending,

@@ -172,11 +172,19 @@ Step after_probed_failure(const CallHistory& history, AttemptResult result, cons
     return same_endpoint && !call.hold_over ? await_probe() : step;
 }
 
-// Discards a response that the route retries.
+// The calls that were in flight when the replica died may have spent the whole budget.
+bool goes_to_other_replica(const CallHistory& history, const AttemptResult& result,
+                           const CallSituation& call) {
+    if (!result.replica_down || !call.deduplicated || !call.other_endpoint) return false;
+    return call.retryable && call.body_replayable && !call.late && history.counted_attempts() == 1;
+}
+
+// Discards a response that is retried.
 Step after_response(const CallHistory& history, const AttemptResult& result, const CallSituation& call,
                     const std::optional<RouteRetry>& route) {
     // A retry would close the connection with the login, and get 401 on a new one.
     if (call.pinned) return accept(ResendReason::kPinned);
+    if (goes_to_other_replica(history, result, call)) return resend(ResendReason::kReplicaDown, Duration(0));
     const bool retried_status = route && status_listed(route->limits, result.status);
     if (!retried_status) return accept(ResendReason::kNotListed);
     if (call.late) return accept(ResendReason::kLate);
@@ -209,9 +217,9 @@ void CallHistory::record(const AttemptResult& result, const Step& step) {
     if (step.action == Step::Action::kAwaitProbe) return;
     if (is_connect_failure(result.end) || was_refused_unsent(result)) ++unconnected;
     if (result.end == AttemptEnd::kMisdirected) ++misdirected;
-    const bool is_free = step.reason == ResendReason::kImplicitRetry ||
-                         step.reason == ResendReason::kReturned ||
-                         step.reason == ResendReason::kEndpointRefusing;
+    const bool is_free =
+        step.reason == ResendReason::kImplicitRetry || step.reason == ResendReason::kReturned ||
+        step.reason == ResendReason::kReplicaDown || step.reason == ResendReason::kEndpointRefusing;
     if (is_free && result.delivery == Delivery::kMaybeExecuted) ++free_repeats;
     if (step.reason == ResendReason::kHandshakeBrokeOff) handshake_retried = true;
     if (step.reason == ResendReason::kUnprocessed) {

@@ -8,6 +8,7 @@
 //   was pipelined and returned            if retryable                               no
 //   was reset before any response         once, if retryable (the implicit retry)    no
 //   was closed by a refusing endpoint     twice at most, if read-only (see Probe)    no
+//   met the sidecar of a dead replica     once and elsewhere, if deduplicated        no
 //   ended as [route.retry] lists          as retry.h says                            yes
 //
 // The implicit retry leaves two cases to [route.retry]: a request with `no_implicit_retry`, and the reset of

@@ -66,9 +66,21 @@ def test_a_mebibyte_is_resent_once_without_retry_budget(subject, store, size, br
         assert [request.body == body for request in app.requests] == [True] * attempts
 
 
-def test_a_body_that_is_cut_on_its_way_is_resent_whole(subject):
+@pytest.mark.parametrize("code, error, attempts", [
+    (502, b"connection_refused", 2), (503, b"destination_unavailable", 2),
+    (503, b"connection_limit_reached", 1)])
+def test_a_request_leaves_a_dead_replica_but_no_overloaded_one_without_retry(subject, code, error, attempts):
+    turns = Turns(status(code, fields=[(b"Proxy-Status", b"next; error=" + error)]), BOOKS)
+    with endpoints(turns, turns) as group:
+        sidecar = subject.serve(*ports(group), upstream_deduplicates=True, more=STORE)
+        assert post(sidecar, fresh_key()).status == (201 if attempts == 2 else code)
+        assert sorted(map(heads, group)) == [attempts - 1, 1]
+
+
+@pytest.mark.parametrize("method", ["POST", "PUT"])
+def test_a_body_that_is_cut_on_its_way_is_resent_whole(subject, method):
     body = random.Random(1).randbytes(300_000)
-    request = post_bytes(fresh_key(), body=body)
+    request = post_bytes(fresh_key(), body=body, method=method)
 
     def resets_midway(exchange):
         exchange.connection.wire.wait_for(body[100_000:100_020])

@@ -9,9 +9,9 @@ import pytest
 
 from harness.clock import DEADLINE
 from harness.grpc_peers import GrpcServer, call
-from harness.keyed import Redis, fresh_key, post, problem_of, waiting
+from harness.keyed import Redis, fresh_key, post, problem_of, store_page
 from harness.resilience import resets
-from harness.sidecar import run, wait_until
+from harness.sidecar import PROGRAM, wait_until
 from harness.two_services import CALLED, CALLER, Link, called_sidecar, calling_sidecar
 from harness.upstream import ScriptedUpstream
 
@@ -80,7 +80,7 @@ def test_payments_outlast_a_cut_and_a_replica_that_is_away(kind, pool):
         links[1].listen()
         links[0].refuse()
         links[0].cut()
-        wait_until(lambda: waiting(replicas[1]) == CALLS, what="the resends at the other replica")
+        wait_until(lambda: store_page(replicas[1], "shared")["waiting"] == CALLS, what="the resends")
         service.may_respond.set()
         assert list(responses) == bodies
         assert sorted(service.booked) == bodies
@@ -98,16 +98,26 @@ def test_a_payment_without_a_key_is_not_resent(pool):
 
 
 @pytest.mark.needs("curl")
-def test_the_commands():
+def test_the_commands_pay_during_a_restart(pool):
     (pause,), (curl,) = CALLED.commands, CALLER.commands
     service = HttpService()
     service.may_respond.set()
-    with deployed(service.application) as (caller, _, replicas):
-        for replica in replicas:
-            words = pause.replace("-- systemctl", f"--admin 127.0.0.1:{replica.admin_port} -- true").split()
-            assert run(*words[1:]).returncode == 0
-            words = shlex.split(curl.replace(":7001", f":{caller.port}"))
-            assert subprocess.check_output(words, timeout=DEADLINE) == b"amount=5"
+    old, other = service.application(), service.application()
+    with deployed([other, old].pop) as (caller, links, (replica, _)):
+        links[1].refuse()
+        # This command lasts until its input is closed.
+        pause = pause.replace("-- systemctl restart payments",
+                              f"--admin 127.0.0.1:{replica.admin_port} -- sh -c 'echo running; cat'")
+        curl = shlex.split(curl.replace(":7001", f":{caller.port}"))
+        with subprocess.Popen([PROGRAM, *shlex.split(pause)[1:]], stdin=subprocess.PIPE,
+                              stdout=subprocess.PIPE) as pausing:
+            assert b"running\n" in pausing.stdout
+            old.stop()
+            response = pool.submit(subprocess.check_output, curl)
+            wait_until(lambda: replica.json("/clusters")["clusters"][0]["pending"] == 1)
+            with ScriptedUpstream(old.script, port=old.port):
+                pausing.communicate()
+                assert (pausing.returncode, response.result()) == (0, b"amount=5")
     assert service.booked == [b"amount=5"]
 
 

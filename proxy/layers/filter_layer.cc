@@ -48,7 +48,8 @@ bool passes_key_on(const filters::Context& context) {
             return part.kind != config::Selector::Kind::kHeader || passes(part.name);
         });
     }
-    if (head.method_text() != "POST" && head.method_text() != "PATCH") return false;
+    const std::string_view method = head.method_text();
+    if (method != "POST" && method != "PATCH" && method != "PUT" && method != "DELETE") return false;
     return keys ? keys->key_has_syntax() && passes(keys->key[0].name) : passes("Idempotency-Key");
 }
 

@@ -72,6 +72,10 @@ policy::AttemptResult classify_response(const Request& request, const http::Resp
     policy::AttemptResult result{.end = policy::AttemptEnd::kStatus,
                                  .status = effective_status(request, head)};
     result.proxy_refusal = (head.status == 503 || head.status == 429) && proxy_asks_for_retry(head);
+    // RFC 9209 section 2.3 defines these errors.
+    const std::string_view proxy_error = head.value_of("Proxy-Status");
+    result.replica_down = proxy_error.find("; error=connection_refused") != std::string_view::npos ||
+                          proxy_error.find("; error=destination_unavailable") != std::string_view::npos;
 
     const http::FieldRef* const retry_after = head.find("Retry-After");
     const bool not_executed =

@@ -271,6 +271,22 @@ TEST_F(NextStep, OnlyTheFirstResendOfADeduplicatedRequestAfterAResetIsFree) {
     }
 }
 
+TEST_F(NextStep, ADeduplicatedRequestLeavesADeadReplicaOnceWithoutBudget) {
+    budget.configure(0, 0);
+    const AttemptResult down{.end = End::kStatus, .status = 503, .replica_down = true};
+    const CallSituation call{.retryable = true, .deduplicated = true, .other_endpoint = true};
+    CallSituation late = call;
+    late.late = true;
+    check(route(), {
+                       {down, call, resends(Why::kReplicaDown, 0s)},
+                       {down, call, accepts(Why::kBudget), {.attempts = 2, .delivered = 1}},
+                       {down, late, accepts(Why::kLate)},
+                       {down, {.retryable = true, .deduplicated = true}, accepts(Why::kBudget)},
+                       {down, {.retryable = true, .other_endpoint = true}, accepts(Why::kBudget)},
+                       {status(503), call, accepts(Why::kBudget)},
+                   });
+}
+
 TEST_F(NextStep, ALateRequestIsNeverResent) {
     const CallSituation late{.retryable = true, .late = true};
     check(route(), {
@@ -310,7 +326,7 @@ std::vector<AttemptResult> all_results() {
         const bool response = static_cast<End>(end) == End::kStatus;
         for (const Delivery delivery :
              {Delivery::kNotSent, Delivery::kUnprocessed, Delivery::kMaybeExecuted}) {
-            for (unsigned bits = 0; bits < (response ? 16u : 32u); ++bits) {
+            for (unsigned bits = 0; bits < 32u; ++bits) {
                 const auto bit = [bits](int n) { return (bits >> n & 1) != 0; };
                 AttemptResult& result = results.emplace_back();
                 result.end = static_cast<End>(end);
@@ -320,6 +336,7 @@ std::vector<AttemptResult> all_results() {
                     if (bit(1)) result.retry_after = 1s;
                     result.forbids_retry = bit(2);
                     result.proxy_refusal = bit(3);
+                    result.replica_down = bit(4);
                 } else {
                     result.reused = bit(0);
                     result.returned = bit(1);
@@ -379,7 +396,7 @@ TEST_F(NextStep, NoInputResendsAnUnsafeRequestThatMayHaveBeenExecuted) {
             }
         }
     }
-    EXPECT_EQ(reasons.size(), 8u) << "every kind of resend was reached";
+    EXPECT_EQ(reasons.size(), 9u) << "every kind of resend was reached";
     EXPECT_EQ(retries_in_window(budget, t0), route_retries);
 }
 
