@@ -91,7 +91,8 @@ std::string done_detail(std::uint16_t status) {
     const std::string what =
         status == 0 ? "took effect, but its response was lost"
                     : "completed with status " + std::to_string(status) +
-                          "; its response was not stored: it was too large, or the store had no room for it";
+                          ", or began a stream that was closed after its client had left. Its response was "
+                          "not stored: it was too large, or the store had no room for it";
     return "The first request with this key " + what + ". Look the operation up; do not use a new key.";
 }
 
@@ -231,6 +232,7 @@ class IdempotencyLayer::IdempotentRequest final : public Relay,
     void on_failed(const Failed& failed) override;
     bool blocked() const override { return too_large_ && sink().blocked(); }
     std::size_t response_limit() const override { return uv::TcpStream::kRead; }
+    bool exceeds_max_response() const { return head_.size() + body_bytes_ > settings().max_response.value; }
     void stream();
     void stream_body(std::span<const std::string_view> slices);
     void send_last_byte();
@@ -272,6 +274,7 @@ class IdempotencyLayer::IdempotentRequest final : public Relay,
     std::shared_ptr<const idempotency::StoredResponse> record_;  // head and body, once complete
     // True if the response exceeds max_response or the budget, so that it is not recorded.
     bool too_large_ = false;
+    std::uint64_t body_bytes_ = 0;  // received so far
     bool changes_cookie_ = false;
     // True once the head is passed on. The body follows as it comes, except for the last byte of a known
     // length.
@@ -497,7 +500,7 @@ void IdempotencyLayer::IdempotentRequest::on_head(http::ResponseHead& head) {
         if (head.content_length <= settings().max_response.value) body_.reserve(head.content_length);
     }
     head_ = http::serialize_head(head);
-    too_large_ = head_.size() > settings().max_response.value;
+    too_large_ = exceeds_max_response();
     // A response without a body is only its head, so the head waits for the record as a last byte would.
     if (code_ || has_no_body(*request_, head.status) || length_ == 0U) return;
     if (too_large_) return stream();
@@ -508,8 +511,8 @@ void IdempotencyLayer::IdempotentRequest::on_body(std::span<const std::string_vi
     std::size_t more = 0;
     for (const std::string_view s : slices)
         more += s.size();
-    too_large_ = too_large_ || head_.size() + body_.size() + more > settings().max_response.value ||
-                 !request_->reserve_bytes(more);
+    body_bytes_ += more;
+    too_large_ = too_large_ || exceeds_max_response() || !request_->reserve_bytes(more);
     if (too_large_) {
         stream();
         request_->release_bytes(std::exchange(body_, {}).size());
@@ -570,7 +573,7 @@ void IdempotencyLayer::IdempotentRequest::on_end(std::span<const http::Field> tr
     if (request_->context.grpc && !code_) {
         code_ = grpc::code_of(trailers);
         http::append_trailers(head_, trailers);
-        too_large_ |= head_.size() + body_.size() > settings().max_response.value;
+        too_large_ |= exceeds_max_response();
     }
     if (streaming_) {
         for (const http::Field& f : trailers)
@@ -743,9 +746,10 @@ void IdempotencyLayer::IdempotentRequest::continue_without_client() {
     if (request_->client) request_->count();
 }
 
-// The client has gone. A response with a length ends by itself, and a webhook's record needs no body.
+// The client has gone. A response with a length ends by itself, and a webhook's record needs no body. A full
+// budget is no reason to interrupt the application.
 void IdempotencyLayer::IdempotentRequest::limit_unused_stream() {
-    if (stage_ != Stage::kOwner || !too_large_ || length_ || settings().webhook()) return;
+    if (stage_ != Stage::kOwner || !exceeds_max_response() || length_ || settings().webhook()) return;
     if (!unused_stream_timer_.scheduled()) loop().schedule(unused_stream_timer_, kUnusedStreamGrace);
 }
 
