@@ -40,7 +40,8 @@ void check_positions(std::vector<Alert>& out, const Leadership::View& group) {
         out.push_back(
             {"old data " + group.group, false, "Group " + group.group + ": " + group.loss,
              "Check the application's storage, and copy its data from a replica that has those writes. "
-             "If no write is missing, make its health check and its reads report the current position."});
+             "If no write is missing, make its health check and its reads report the current position. "
+             "Later falls renew this alert; its positions are those that last ended a term."});
     }
     if (group.gap) {
         out.push_back({"gap " + group.group, false, "Group " + group.group + ": " + describe(*group.gap),
