@@ -135,18 +135,17 @@ def test_narrow_windows_stop_no_stream_and_widen_after_the_burst(stack, tmp_path
     assert scrape(sidecar).sum("outrider_http2_trouble_total") == 0
 
 
-@pytest.mark.needs("namespaces")
-def test_a_server_gets_narrow_windows_while_its_responses_wait(stack, tmp_path):
+def test_a_server_gets_narrow_windows_while_its_responses_wait(stack):
     def script(stream):
         stream.head()
         stream.connection.send(f.data(stream.id, bytes(60_000)))
 
     server = stack.enter_context(Http2Upstream(script))
-    sidecar = start(stack, server, prefix=memory_limit(tmp_path, 32))
+    sidecar = start(stack, server)
     client = stack.enter_context(f.FrameClient(sidecar.port, stream_window=0))
-    for _ in range(40):
+    for _ in range(550):  # a quarter of the budget
         stream = client.streams[client.request()]
         client.until(lambda: stream.heads)
-    wait_until(lambda: server.connections[0].peer_settings.get(f.INITIAL_WINDOW_SIZE) == NARROW)
+    wait_until(lambda: server.connections[-1].peer_settings.get(f.INITIAL_WINDOW_SIZE) == NARROW)
     client.send(f.window(1, 60_000))
     wait_until(lambda: server.streams[0].granted > 60_000 - NARROW)
