@@ -221,6 +221,8 @@ bool ClientConnection::on_head() {
         tunnel_ = true;
         chunked_ = false;
         begin_response();
+        // This replaces watch_peer(), so that an idle tunnel may outlast a short outage.
+        keep_alive();
         loop().cancel(*this);
     } else if (head.status < 200) {
         if (++informational_ > kInformationalMax) {

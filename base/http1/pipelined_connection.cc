@@ -291,8 +291,10 @@ void PipelinedConnection::on_eof() {
     deliver_failures();
 }
 
-void PipelinedConnection::on_error(int) {
-    if (connected_) {
+void PipelinedConnection::on_error(int os_error) {
+    if (connected_ && os_error == kPeerVanished) {
+        on_connection_lost(kVanishedReason);
+    } else if (connected_) {
         on_connection_lost(tls_failure() ? tls_failure().reason : "the upstream reset the connection");
     } else {
         fail_to_connect(connect_failure(*this));

@@ -506,6 +506,7 @@ void TcpStream::deliver_notices() {
 }
 
 void TcpStream::keep_alive() {
+    peer_watch_.reset();
     if (open_ && !closing_) uv_tcp_keepalive(&tcp_, 1, 60);
 }
 

@@ -15,6 +15,10 @@ constexpr Duration kConnectBackoff = std::chrono::milliseconds(50);
 // immediate retry could connect and be reset again.
 constexpr Duration kResetBackoff = std::chrono::milliseconds(10);
 
+// A new HTTP/2 connection may have no stream for the request that waited for it. This bounds the further
+// connections tried.
+constexpr std::uint8_t kUnprocessedMax = 4;
+
 // A request can make its application exit, which a port forwarder shows as a refusal. This bounds the harm.
 constexpr std::uint8_t kFreeRepeatsMax = 2;
 
@@ -90,8 +94,9 @@ Step after_unprocessed(const CallHistory& history, const AttemptResult& result, 
     if (result.end == AttemptEnd::kHeadTooLarge) return fail(ResendReason::kWouldFailAgain);
     // An endpoint that does not speak HTTP/2, or not in time, does no better at once.
     if (result.end != AttemptEnd::kReset && !call.other_endpoint) return fail(ResendReason::kWouldFailAgain);
-    if (history.unprocessed == kUnprocessedMax || (result.stream_refused && history.stream_refused))
-        return fail(ResendReason::kAlreadyResent);
+    const bool spent = result.end == AttemptEnd::kTimeout ? history.busy_servers == kBusyServersMax
+                                                          : history.unprocessed == kUnprocessedMax;
+    if (spent || (result.stream_refused && history.stream_refused)) return fail(ResendReason::kAlreadyResent);
     if (result.stream_refused) return resend_on_new_connection(ResendReason::kUnprocessed, Duration(0));
     return resend(ResendReason::kUnprocessed, result.reused ? Duration(0) : kResetBackoff);
 }
@@ -223,7 +228,11 @@ void CallHistory::record(const AttemptResult& result, const Step& step) {
     if (is_free && result.delivery == Delivery::kMaybeExecuted) ++free_repeats;
     if (step.reason == ResendReason::kHandshakeBrokeOff) handshake_retried = true;
     if (step.reason == ResendReason::kUnprocessed) {
-        ++unprocessed;
+        if (result.end == AttemptEnd::kTimeout) {
+            ++busy_servers;
+        } else {
+            ++unprocessed;
+        }
         stream_refused |= result.stream_refused;
     }
 }

@@ -35,9 +35,8 @@
 
 namespace outrider::policy {
 
-// A new HTTP/2 connection may have no stream for the request that waited for it. This bounds the further
-// connections tried.
-inline constexpr std::uint8_t kUnprocessedMax = 4;
+// A call leaves a server that is too busy to send its SETTINGS at most this often.
+inline constexpr std::uint8_t kBusyServersMax = 16;
 
 struct Step {
     enum class Action : std::uint8_t {
@@ -64,11 +63,14 @@ struct CallHistory {
     std::uint32_t misdirected = 0;  // refused by another service
     std::uint8_t unprocessed = 0;   // resent for kUnprocessed
     bool stream_refused = false;    // one of those was sent
+    std::uint8_t busy_servers = 0;  // left without their SETTINGS
     std::uint8_t free_repeats = 0;  // sent again without budget
     bool handshake_retried = false;
 
     // Returns the attempts that count toward the limit of [route.retry].
-    std::uint32_t counted_attempts() const { return attempts - unconnected - misdirected - unprocessed; }
+    std::uint32_t counted_attempts() const {
+        return attempts - unconnected - misdirected - unprocessed - busy_servers;
+    }
     // Call this once after each next_step().
     void record(const AttemptResult& result, const Step& step);
 };

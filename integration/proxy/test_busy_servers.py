@@ -59,13 +59,11 @@ def test_a_call_leaves_a_busy_server_for_another(stack):
     assert busy.connections and len(free.streams) == 2
 
 
-def test_a_call_waits_when_all_servers_are_busy(stack):
+def test_a_call_finds_the_first_of_its_busy_servers_that_recovers(stack):
     servers = [busy_server(stack), busy_server(stack)]
-    running = call(stack, start(stack, *servers, connect_timeout="200ms").port)
+    running = call(stack, start(stack, *servers, connect_timeout="150ms").port)
     wait_until(lambda: sum(len(one.connections) for one in servers) >= 5)
-    clock.advance(1)
-    for server in servers:
-        server.settings_allowed.set()
+    min(servers, key=lambda one: len(one.connections)).settings_allowed.set()
     assert result(running).code == 0 and sum(len(one.streams) for one in servers) == 1
 
 
@@ -97,7 +95,10 @@ def test_a_burst_of_large_calls_succeeds(stack, tmp_path, through):
         target = start(stack, target, prefix=memory_limit(tmp_path, 128))
     method = stack.enter_context(channel(target.port)).unary_unary("/t.T/M")
     running = [method.future(bytes(200_000), timeout=2 * DEADLINE) for _ in range(calls)]
-    clock.sleep(1.5)
+    if through == "outrider":
+        wait_until(lambda: scrape(target).value("outrider_http2_streams") == calls
+                   and scrape(target).value("outrider_budget_bytes") > 8 << 20, interval=0.1)
+    clock.sleep(1)
     go.set()
     assert collections.Counter(one.code().name for one in running) == {"OK": calls}
     assert {one.result() for one in running} == {b"200000"}

@@ -105,9 +105,9 @@ def test_requests_to_a_vanished_machine_end_and_those_to_a_slow_server_do_not(sc
     direct, _ = scene.begin_directly(GONE, b"payment")
     reusing, server = scene.begin(GONE, "pooled")
     read_until(server, b"payment")
+    waiting.append(scene.begin(GONE, "pooled", LARGE)[0])
     server.sendall(OK)
     assert reusing.response().status == 200
-    waiting.append(scene.begin(GONE, "pooled", LARGE)[0])
 
     ip(scene.far, f"address del {GONE}/24 dev far")
     reusing.send(request_bytes(f"/{GONE}/pooled", method="POST", body=b"payment"))

@@ -153,7 +153,13 @@ class Discovery::Cluster final : private Timer {
     }
     void tell_sources_of_health() {
         if (sources_.empty()) return;
-        const std::set<std::string> unhealthy = owner_->health_.unhealthy(settings_.name);
+        std::set<std::string> unhealthy = owner_->health_.unhealthy(settings_.name);
+        if (!unhealthy.empty()) {
+            // A busy endpoint still serves, so its address has not moved.
+            for (const EndpointStatus& status : owner_->health_.health(settings_.name)->statuses()) {
+                if (status.busy) unhealthy.erase(status.id);
+            }
+        }
         for (DnsSource& source : sources_)
             source.set_unhealthy(unhealthy);
     }

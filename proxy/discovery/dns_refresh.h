@@ -7,12 +7,13 @@
 //   * A name is resolved every 5 s, or after its TTL if that is shorter, but at most once a second.
 //   * The pause is one second while the name is missing or has no healthy endpoint, and once after an
 //     endpoint has become unhealthy. So an address that never works causes no further lookups.
-//   * A failure of DNS removes no endpoint. A missing name loses only its unhealthy endpoints, because the
-//     next server at such an address may belong to another service.
+//   * A failure of DNS removes no endpoint. A missing name loses its endpoints after 30 s, because another
+//     service may get their addresses. Those that were unhealthy since the last result go at once.
 //   * endpoints() holds "ip:port", sorted and without duplicates. So a server that rotates its records
 //     changes nothing.
 #pragma once
 
+#include <optional>
 #include <set>
 #include <string>
 #include <vector>
@@ -41,6 +42,8 @@ class DnsRefresh {
     Duration pause_{};
     std::vector<std::string> endpoints_;
     std::set<std::string> unhealthy_;
+    std::set<std::string> doubtful_;  // unhealthy since the last result
+    std::optional<Instant> missing_since_;
 };
 
 }  // namespace outrider::policy

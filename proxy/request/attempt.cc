@@ -205,7 +205,7 @@ void Attempt::on_connected() {
     call_.attempt_ready();
 }
 bool Attempt::waits_for_busy_server() {
-    return !call_.can_change_endpoint();
+    return !call_.leaves_busy_server();
 }
 void Attempt::on_response_head(http::ResponseHead& head) {
     if (!endpoint_->address.service.empty() && http::is_service_refusal(head)) {

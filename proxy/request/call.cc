@@ -326,8 +326,11 @@ void Call::attempt_failed(const http::ClientFailure& failure) {
     resend_or_fail(failure, classify_failure(failure));
 }
 
-bool Call::can_change_endpoint() {
-    return history_.unprocessed < policy::kUnprocessedMax && !pinned_endpoint() &&
+// The wait grows with each move, because all servers may need longer than connect_timeout.
+bool Call::leaves_busy_server() {
+    const Duration patience = history_.busy_servers * request_->cluster().connect_timeout;
+    return history_.busy_servers < policy::kBusyServersMax &&
+           worker_.loop().now() - attempt_.began() >= patience && !pinned_endpoint() &&
            cluster_->has_other(*attempt_.endpoint());
 }
 

@@ -70,8 +70,9 @@ class Call final : public ResponseSource, private RequestBody::Reader, private W
     void fail(Failure failure, std::string_view detail = {}, std::optional<Duration> retry_after = {});
 
     // The call's attempt calls these.
-    // Returns true if another endpoint would get the request, should this attempt fail as unprocessed.
-    bool can_change_endpoint();
+    // Returns true if the attempt should stop waiting for SETTINGS, so that another endpoint gets the
+    // request.
+    bool leaves_busy_server();
     void attempt_ready();
     void attempt_drained();
     void attempt_head(http::ResponseHead& head);

@@ -139,6 +139,19 @@ TEST_F(NextStep, AnyUnprocessedRequestIsResent) {
               });
 }
 
+TEST_F(NextStep, MovesBetweenBusyServersHaveTheirOwnBound) {
+    CallHistory history;
+    const CallSituation call{.other_endpoint = true};
+    for (int moves = 0; moves <= kBusyServersMax; ++moves) {
+        ++history.attempts;
+        const Step step = next_step(history, unprocessed(End::kTimeout), call, std::nullopt);
+        EXPECT_EQ(step.action, moves < kBusyServersMax ? Action::kResend : Action::kFail);
+        history.record(unprocessed(End::kTimeout), step);
+    }
+    EXPECT_EQ(history.counted_attempts(), 1u);
+    EXPECT_EQ(next_step(history, kRefusedStream, call, std::nullopt).action, Action::kResend);
+}
+
 TEST_F(NextStep, AResetIsRetriedImplicitlyOnlyIfThatIsHarmless) {
     check({}, {
                   {kReset, kGet, reconnects(Why::kImplicitRetry, 10ms)},

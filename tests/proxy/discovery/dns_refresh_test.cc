@@ -63,15 +63,21 @@ TEST(DnsRefresh, AFailureKeepsAllEndpointsAndTheUsualPause) {
     EXPECT_EQ(refresh.next(), t0 + 6s);
 }
 
-TEST(DnsRefresh, AMissingNameIsResolvedEachSecondAndKeepsItsHealthyEndpoints) {
+TEST(DnsRefresh, AMissingNameIsResolvedEachSecondAndLosesItsFailedEndpointsFirst) {
     DnsRefresh refresh;
     refresh.on_resolved(t0, kTwo, 600s);
     EXPECT_FALSE(refresh.on_resolved(t0 + 5s, {}, 600s));
     EXPECT_EQ(refresh.next(), t0 + 6s);
     refresh.set_unhealthy({kTwo[0]});
+    refresh.set_unhealthy({});
     EXPECT_TRUE(refresh.on_missing(t0 + 6s));
     EXPECT_EQ(refresh.endpoints(), std::vector{kTwo[1]});
     EXPECT_EQ(refresh.next(), t0 + 7s);
+    EXPECT_FALSE(refresh.on_missing(t0 + 34s));
+    EXPECT_TRUE(refresh.on_missing(t0 + 35s));
+    EXPECT_TRUE(refresh.endpoints().empty());
+    refresh.on_resolved(t0 + 36s, kTwo, 600s);
+    EXPECT_FALSE(refresh.on_missing(t0 + 41s));
 }
 
 TEST(DnsRefresh, RotationAndRepetitionChangeNothing) {
