@@ -1,7 +1,6 @@
 // Shows that payments share calls, and that reads share pipelined connections. Two sidecars get the same
 // load, and only one sidecar has the two features.
 #include <algorithm>
-#include <vector>
 
 #include "cli/demo/examples.h"
 #include "cli/demo/scenes.h"
@@ -11,6 +10,10 @@ namespace {
 
 constexpr std::size_t kCrowdClients = 50;
 constexpr std::size_t kCrowdRequests = 500;
+// The ledger serves 16 requests of a connection at once.
+constexpr std::size_t kReadClients = 32;
+// After more reads, a busy machine could make the sidecar try pooled connections (policy::PipelineSpeed).
+constexpr std::size_t kReadRequests = 64;
 
 LoadPlan crowd(const Sidecar& sidecar, std::function<http::FetchRequest(std::size_t)> request) {
     return {.port = sidecar.port,
@@ -30,17 +33,20 @@ std::size_t calls_for_payments(Stage& stage, const Sidecar& sidecar, const Ledge
 }
 
 std::size_t connections_for_reads(Stage& stage, const Sidecar& sidecar) {
-    const Load reads(crowd(sidecar, balance_request));
-    std::vector<std::size_t> counts;
+    const Load reads({.port = sidecar.port,
+                      .request = balance_request,
+                      .total = kReadRequests,
+                      .interval = 100ms,
+                      .per_interval = kReadClients,
+                      .in_flight_max = kReadClients});
+    std::size_t most = 0;
     stage.wait_for("the last read", [&] {
         const bool finished = reads.finished();
-        counts.push_back(metric(sidecar.admin_port, R"(outrider_upstream_connections{cluster="reads")"));
+        most = std::max(most, metric(sidecar.admin_port, R"(outrider_upstream_connections{cluster="reads")"));
         return finished;
     });
     check(reads.tally().failed == 0, "reads failed");
-    // The median leaves out a moment in which the sidecar tries pooled connections.
-    std::ranges::sort(counts);
-    return counts[counts.size() / 2];
+    return most;
 }
 
 bool is_far_fewer(std::size_t count, std::size_t than) {
@@ -68,7 +74,7 @@ void show_batch(Stage& stage) {
     report("with batching", "{} calls to the ledger", calls_with);
     check(is_far_fewer(calls_with, calls_without), "batching saved too few calls");
 
-    say("{} clients send {} reads.", kCrowdClients, kCrowdRequests);
+    say("{} clients send {} reads.", kReadClients, kReadRequests);
     const std::size_t connections_without = connections_for_reads(stage, plain);
     report("without pipelining", "{} connections to the ledger", connections_without);
     const std::size_t connections_with = connections_for_reads(stage, sharing);

@@ -174,8 +174,9 @@ def pipelined_count(sidecar):
 
 @contextlib.contextmanager
 def pipelining(upstream, at_least=200, count=CLIENTS, **keys):
-    """Yields a sidecar in front of the upstream, and its clients, once that many requests were pipelined."""
-    with upstream, Sidecar(pipelined(upstream.port, **keys)) as sidecar, \
+    """Yields a sidecar in front of the upstream, and its clients, once that many requests were pipelined.
+    The clock stands, so that no comparison of speeds ends, and the endpoint stays pipelined."""
+    with upstream, Sidecar(pipelined(upstream.port, **keys)) as sidecar, clock.stopped(), \
          Clients(sidecar.port, count) as clients:
         wait_until(lambda: pipelined_count(sidecar) >= at_least, 60, f"{at_least} pipelined requests")
         yield sidecar, clients
@@ -187,12 +188,13 @@ def test_32_clients_share_as_many_sockets_as_the_file_says(connections):
     with pipelining(upstream, 1000, count=32, connections=connections):
         wait_until(lambda: len(upstream.shared) >= connections, 60, "pipelining")
     assert len(upstream.shared) == connections
-    assert connections > 1 or len(upstream.connections) == 1, "a pooled sample would break the order"
+    samples = [len(seen) for number, seen in enumerate(upstream.connections) if number not in upstream.shared]
+    assert samples == ([] if connections == 1 else [8])
 
 
 def test_an_endpoint_that_pipelining_slows_gets_pooled_connections_and_no_request_twice():
     upstream = PipeliningUpstream(latency=0.02, in_turn=True)
-    with pipelining(upstream, 1) as (sidecar, clients):
+    with upstream, Sidecar(pipelined(upstream.port)) as sidecar, Clients(sidecar.port) as clients:
         wait_until(lambda: counted(sidecar, "pipeline_fallbacks_total") >= 1, DEADLINE, "the fall-back")
         sidecar.wait_for_log("takes pooled connections: it responds slower to pipelined requests")
         wait_until(lambda: "slower" in endpoint_of(sidecar, upstream.port).get("pooled_because", ""))
@@ -203,7 +205,7 @@ def test_an_endpoint_that_pipelining_slows_gets_pooled_connections_and_no_reques
 @pytest.mark.slow
 def test_pipelining_comes_back_when_the_endpoint_has_changed():
     upstream = PipeliningUpstream(latency=0.02, in_turn=True)
-    with pipelining(upstream, 1) as (sidecar, clients):
+    with upstream, Sidecar(pipelined(upstream.port)) as sidecar, Clients(sidecar.port) as clients:
         wait_until(lambda: counted(sidecar, "pipeline_fallbacks_total") >= 1, DEADLINE, "the fall-back")
         upstream.in_turn = False
 
@@ -257,7 +259,7 @@ def test_an_endpoint_that_refuses_a_pipelined_connection_is_left_out():
 
 def test_many_requests_share_a_socket_and_each_gets_its_own_response():
     upstream = PipeliningUpstream()
-    with pipelining(upstream, 200, connections=1) as (sidecar, clients):
+    with pipelining(upstream, 200) as (sidecar, clients):
         wait_until(lambda: upstream.most >= 3, 20, "requests that wait behind others")
         endpoint = sidecar.json("/clusters")["clusters"][0]["endpoints"][0]
         assert endpoint["channels"] >= 1 and "channel_depth" in endpoint and "stalls" in endpoint

@@ -16,22 +16,18 @@ constexpr double kChangedRatio = 3;
 constexpr Duration kSpeedWindowMin = std::chrono::milliseconds(150);
 constexpr std::uint64_t kSpeedWindowResponsesMin = 32;
 constexpr std::uint64_t kSampleSize = 8;
-// The very next request would often come from the client of the last sample.
-constexpr std::uint32_t kSampleStride = 4;
 constexpr Duration kSampleWaitMax = std::chrono::seconds(1);
 // A trial's window begins after this many pipelined latencies: pipelines must drain, and connections open.
 constexpr int kTrialLeadIn = 2;
 
-// The verdict "pipelined" stands for this many times its last step, so that few requests are pooled.
-constexpr int kVerdictPerSample = 5;
-constexpr int kVerdictPerTrial = 40;
+// The verdict "pipelined" stands longer after a trial, which opens many connections.
+constexpr Duration kVerdictAfterSample = std::chrono::seconds(1);
+constexpr Duration kVerdictAfterTrial = std::chrono::seconds(20);
 // The verdict "pooled" stands for this many times the delay that pipelining added. So a narrow verdict, which
 // may be wrong, ends soon. Each confirmation stands longer, because a comparison slows its requests.
 constexpr int kVerdictPerDelay = 200;
 constexpr int kVerdictGrowth = 4;
-constexpr Duration kVerdictMin = std::chrono::seconds(1);
-constexpr Duration kPipelinedVerdictMax = std::chrono::minutes(1);
-constexpr Duration kPooledVerdictMax = std::chrono::hours(1);
+constexpr Duration kVerdictMax = std::chrono::hours(1);
 
 double latency_ratio(Duration latency, Duration to) {
     return nanos_of(latency + kLatencyOffset) / nanos_of(to + kLatencyOffset);
@@ -51,8 +47,6 @@ Duration PipelineSpeed::Latencies::typical() const {
 
 PipelineGroup PipelineSpeed::assign(Instant now) {
     if (sample_.count() >= kSampleSize || now < next_sample_at_) return PipelineGroup::kPipelined;
-    ++sample_candidates_;
-    if (sample_candidates_ % kSampleStride != 0) return PipelineGroup::kPipelined;
     next_sample_at_ = now + kSampleWaitMax;
     return PipelineGroup::kSample;
 }
@@ -111,7 +105,7 @@ std::optional<PipelineSpeed::Verdict> PipelineSpeed::end_sample(Instant now) {
     const Duration pipelined = std::min(*first_window_, window_.typical());
     if (latency_ratio(pipelined, sample_.typical()) <= kSlowerRatio) {
         return decide({.slower = false, .pipelined = pipelined, .pooled = sample_.typical()},
-                      kVerdictPerSample * (now - *window_began_), now);
+                      kVerdictAfterSample, now);
     }
     reference_ = pipelined;
     pipelined_rate_ = window_rate(now);
@@ -129,15 +123,14 @@ std::optional<PipelineSpeed::Verdict> PipelineSpeed::end_trial(Instant now) {
     const Verdict verdict{.slower = !starves && latency_ratio(reference_, pooled) > kSlowerRatio,
                           .pipelined = reference_,
                           .pooled = pooled};
-    if (!verdict.slower) return decide(verdict, kVerdictPerTrial * (kTrialLeadIn * reference_ + window), now);
+    if (!verdict.slower) return decide(verdict, kVerdictAfterTrial, now);
     return decide(verdict, std::max(kVerdictPerDelay * (reference_ - pooled), kVerdictGrowth * pooled_for_),
                   now);
 }
 
 std::optional<PipelineSpeed::Verdict> PipelineSpeed::decide(const Verdict& verdict, Duration stands_for,
                                                             Instant now) {
-    stands_for =
-        std::clamp(stands_for, kVerdictMin, verdict.slower ? kPooledVerdictMax : kPipelinedVerdictMax);
+    stands_for = std::min(stands_for, kVerdictMax);
     verdict_ends_ = now + stands_for;
     pooled_for_ = verdict.slower ? stands_for : Duration(0);
     reference_ = verdict.slower ? verdict.pooled : verdict.pipelined;

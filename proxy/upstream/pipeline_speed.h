@@ -80,7 +80,6 @@ class PipelineSpeed {
     std::optional<Duration> first_window_;  // beside the sample
     Latencies sample_;                      // full outside Phase::kSample
     Instant next_sample_at_{};
-    std::uint32_t sample_candidates_ = 0;
     // A window is compared with this latency: the pipelined one in a trial, and later the verdict's winner.
     Duration reference_{};
     double pipelined_rate_ = 0;  // responses a second

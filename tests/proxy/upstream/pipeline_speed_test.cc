@@ -47,6 +47,12 @@ TEST(PipelineSpeed, AConcurrentServerWithUnevenHandlersGetsPooledConnections) {
     EXPECT_LE(model.run(30s).pipelined_share, 0.05);
 }
 
+TEST(PipelineSpeed, ATrialLetsThePipelinesDrainWhereTheRateCannotRise) {
+    SpeedModel model({.clients = 2000, .think = 10s, .concurrent = true, .wait = 200ms, .spread = 3}, 1);
+    model.run(5s);
+    EXPECT_EQ(model.verdicts.size(), 1U);
+}
+
 TEST(PipelineSpeed, FollowsHandlersThatBeginAndStopToWait) {
     SpeedModel model({.cpu = 300us}, 1);
     model.run(2s);
