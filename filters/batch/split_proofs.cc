@@ -22,8 +22,10 @@ void SplitProofs::record(std::uint64_t target, const Response& response, Instant
 
     proof.sent_too_many |= response.surplus > 0;
     proof.sent_too_few |= response.surplus < 0;
-    if (!response.safe || (proof.sent_too_many && proof.sent_too_few)) {
+    if (!response.safe) {
         proof.pause_ends = Instant::max();
+    } else if (response.surplus != 0 && proof.sent_too_many && proof.sent_too_few) {
+        proof.pause_ends = now + kPauseAfterMiscounts;
     } else if (!paused) {
         proof.pause_ends = now + proof.next_pause;
         proof.next_pause = std::min(2 * proof.next_pause, kPauseMax);

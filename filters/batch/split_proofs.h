@@ -4,10 +4,10 @@
 // only a second call, so the target may prove itself again after a pause. The pause doubles until a shared
 // call succeeds, because some servers fail only those.
 //
-// The pause never ends in two cases:
-//   * The route is not safe. Another such response would fail requests that may have taken effect.
-//   * The target has sent both too many and too few results. In one call these errors could cancel out, and
-//     clients would get each other's results.
+// Once a target has sent both too many and too few results, each miscount pauses it for an hour. In one call
+// these errors could cancel out, and clients would get each other's results.
+//
+// On another route the pause never ends, because such a response fails requests that may have taken effect.
 #pragma once
 
 #include <cstddef>
@@ -24,6 +24,7 @@ class SplitProofs {
     static constexpr std::size_t kTargetsMax = 4096;  // then proofs are forgotten
     static constexpr Duration kPauseMin = std::chrono::seconds(1);
     static constexpr Duration kPauseMax = std::chrono::minutes(1);
+    static constexpr Duration kPauseAfterMiscounts = std::chrono::hours(1);
 
     struct Response {
         bool split = false;

@@ -231,6 +231,40 @@ def test_near_max_connections_a_slowed_endpoint_still_gets_pipelined_requests():
     assert len(upstream.connections) == 7, "the last connection stays free"
 
 
+class FewThreadsUpstream(PipeliningUpstream):
+    """Serves six connections at a time. Further ones wait, or get a 429."""
+
+    def __init__(self, refuses):
+        super().__init__(latency=0.02, in_turn=True)
+        self.refuses = refuses
+        self.threads = asyncio.Semaphore(6)
+        self.surplus = self.queued = 0
+
+    async def serve(self, reader, writer):
+        self.surplus += self.threads.locked()
+        if self.threads.locked() and self.refuses:
+            await reader.readuntil(b"\r\n\r\n")
+            writer.write(b"HTTP/1.1 429 No\r\nConnection: close\r\nContent-Length: 0\r\n\r\n")
+            writer.close()
+            return
+        self.queued += 1
+        async with self.threads:
+            self.queued -= 1
+            await super().serve(reader, writer)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("refuses", [False, True])
+def test_an_endpoint_that_serves_few_connections_stays_pipelined(refuses):
+    upstream = FewThreadsUpstream(refuses)
+    with upstream, Sidecar(pipelined(upstream.port)) as sidecar, Clients(sidecar.port) as clients:
+        wait_until(lambda: upstream.surplus >= 4, what="a trial")
+        before = pipelined_count(sidecar)
+        wait_until(lambda: pipelined_count(sidecar) > before + 50 and upstream.queued == 0)
+        assert counted(sidecar, "pipeline_fallbacks_total") == 0
+    assert set(clients.statuses) == ({200, 429} if refuses else {200})
+
+
 def test_requests_beyond_depth_take_pooled_connections():
     gate = threading.Event()
     with PipeliningUpstream(lambda _, target: gate if target == "/0" else None) as upstream, \

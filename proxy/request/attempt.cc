@@ -107,7 +107,8 @@ void Attempt::end(AttemptOutcome outcome, bool failed) {
     if (pipeline_group_ != policy::PipelineGroup::kNone) {
         cluster_->record_speed(*endpoint_, {.group = pipeline_group_,
                                             .latency = latency_.value_or(loop.now() - began_),
-                                            .returned = outcome == AttemptOutcome::kReturned});
+                                            .returned = outcome == AttemptOutcome::kReturned,
+                                            .failed = failed || status_ == 429 || status_ >= 500});
         pipeline_group_ = policy::PipelineGroup::kNone;
     }
     // A late response must not clear the timeouts of an endpoint that is always too slow.

@@ -38,6 +38,7 @@ class Endpoint final : public RefCounted {
         List<http::ClientConnection> idle;             // newest first; others time out
         List<PoolLink<PooledConnection>> shared_idle;  // those without a client
         std::uint32_t idle_count = 0;
+        std::uint32_t unproven = 0;  // see Http1Pool::unproven()
     } http1;
     struct Pipelines {
         std::vector<UpstreamPipeline*> connections;

@@ -67,6 +67,7 @@ PooledConnection& Http1Pool::open(const Ref<Endpoint>& endpoint, Downstream* own
     context_.take_slot();
     context_.count_opened(*endpoint);
     ++unproven_;
+    ++endpoint->http1.unproven;
     connection->open(endpoint->address.address, connect_timeout, endpoint->address.tls);
     return *connection;
 }
@@ -137,17 +138,21 @@ void Http1Pool::unlink(PooledConnection& connection) {
     }
 }
 
-void Http1Pool::on_connection_first_response(http::ClientConnection& connection) {
-    static_cast<PooledConnection&>(connection).has_responded = true;
+void Http1Pool::on_connection_first_response(http::ClientConnection& proven) {
+    auto& connection = static_cast<PooledConnection&>(proven);
+    connection.has_responded = true;
     --unproven_;
+    --connection.endpoint->http1.unproven;
 }
 
 void Http1Pool::on_connection_idle(http::ClientConnection& idle) {
     auto& connection = static_cast<PooledConnection&>(idle);
     Endpoint& endpoint = *connection.endpoint;
     Downstream* const client = connection.client.get();
-    if (context_.retired || endpoint.removed() || connection.generation != endpoint.generation ||
-        (client != nullptr && client->closed())) {
+    const bool blocks_others = endpoint.http1.unproven != 0 && client == nullptr &&
+                               endpoint.pipelines.speed.sheds_connections(context_.loop.now());
+    if (blocks_others || context_.retired || endpoint.removed() ||
+        connection.generation != endpoint.generation || (client != nullptr && client->closed())) {
         connection.abandon();
         return;
     }
@@ -176,7 +181,10 @@ void Http1Pool::on_connection_gone(http::ClientConnection& gone) {
     auto& connection = static_cast<PooledConnection&>(gone);
     canceled_.erase(&connection);
     unlink(connection);
-    if (!connection.has_responded) --unproven_;
+    if (!connection.has_responded) {
+        --unproven_;
+        --connection.endpoint->http1.unproven;
+    }
     context_.count_closed(*connection.endpoint);
     context_.release_slot();
 }

@@ -91,9 +91,11 @@ bool PipelinePool::has_room_in_pool(const Endpoint& endpoint) const {
     return context_.slots_used + unopened + 1 < std::size_t{context_.slots_max} + endpoint.http1.idle_count;
 }
 
-void PipelinePool::record(Endpoint& endpoint, const policy::PipelineSpeed::Measurement& measurement) {
+void PipelinePool::record(Endpoint& endpoint, policy::PipelineSpeed::Measurement measurement) {
     // A reload to pooled connections removes the counter.
     if (context_.settings.channel.mode != config::ChannelMode::kPipelined) return;
+    measurement.unanswered_share =
+        static_cast<double>(endpoint.http1.unproven) / std::max(endpoint.connections, 1U);
     const auto verdict = endpoint.pipelines.speed.record(measurement, context_.loop.now());
     if (!verdict) return;
     if (!verdict->slower) {

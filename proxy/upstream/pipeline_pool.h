@@ -29,7 +29,7 @@ class PipelinePool final : private PipelineOwner {
     http::ClientStream* begin(const Ref<Endpoint>& endpoint, http::ClientHandler& handler,
                               const http::RequestHead& head, policy::PipelineUser user,
                               policy::PipelineGroup& group);
-    void record(Endpoint& endpoint, const policy::PipelineSpeed::Measurement& measurement);
+    void record(Endpoint& endpoint, policy::PipelineSpeed::Measurement measurement);
     // The endpoint's connections take no more requests, and close after their last response.
     static void retire(Endpoint& endpoint);
     static std::size_t in_flight(const Endpoint& endpoint);

@@ -11,6 +11,10 @@ constexpr Duration kLatencyOffset = std::chrono::milliseconds(5);
 // With the offset, "slower" means by more than 20 % plus 1 ms.
 constexpr double kSlowerRatio = 1.2;
 constexpr double kChangedRatio = 3;
+// Pooled requests "fail more" above twice the pipelined share plus this margin. The margin also applies to
+// unanswered connections, since a few may only have a slow first request.
+constexpr double kFailureMargin = 0.1;
+constexpr Duration kShedFor = std::chrono::seconds(5);
 
 // A window must outlast a garbage collection or a time slice.
 constexpr Duration kSpeedWindowMin = std::chrono::milliseconds(150);
@@ -24,8 +28,9 @@ constexpr int kTrialLeadIn = 2;
 constexpr Duration kVerdictAfterSample = std::chrono::seconds(1);
 constexpr Duration kVerdictAfterTrial = std::chrono::seconds(20);
 // The verdict "pooled" stands for this many times the delay that pipelining added. So a narrow verdict, which
-// may be wrong, ends soon. Each confirmation stands longer, because a comparison slows its requests.
+// may be wrong, ends soon.
 constexpr int kVerdictPerDelay = 200;
+// A verdict that a trial confirms stands longer, because the comparison has harmed some requests.
 constexpr int kVerdictGrowth = 4;
 constexpr Duration kVerdictMax = std::chrono::hours(1);
 
@@ -60,13 +65,18 @@ std::optional<PipelineSpeed::Verdict> PipelineSpeed::record(const Measurement& m
     if (!window_began_) window_began_ = now;
     if (measurement.group == PipelineGroup::kPipelined) last_pipelined_at_ = now;
     const PipelineGroup preferred = prefers_pooled() ? PipelineGroup::kPooled : PipelineGroup::kPipelined;
-    if (measurement.group != preferred || now < *window_began_) return std::nullopt;
+    if (measurement.group != preferred) return std::nullopt;
+    ++ended_;
+    if (measurement.failed) ++failed_;
+    if (phase_ == Phase::kTrial && pooled_fail_more()) return abort_trial(now);
+    if (now < *window_began_) return std::nullopt;
     // A returned request has waited in vain, and still needs as long as a pooled one.
     window_.add(measurement.returned ? measurement.latency + sample_.typical() : measurement.latency);
     if (window_.count() < kSpeedWindowResponsesMin || now - *window_began_ < kSpeedWindowMin)
         return std::nullopt;
     if (phase_ == Phase::kSample) return end_sample(now);
-    if (phase_ == Phase::kTrial) return end_trial(now);
+    if (phase_ == Phase::kTrial)
+        return measurement.unanswered_share > kFailureMargin ? abort_trial(now) : end_trial(now);
     review_verdict(now);
     return std::nullopt;
 }
@@ -74,6 +84,8 @@ std::optional<PipelineSpeed::Verdict> PipelineSpeed::record(const Measurement& m
 void PipelineSpeed::begin_window(Phase phase, Instant at) {
     phase_ = phase;
     window_ = {};
+    ended_ = 0;
+    failed_ = 0;
     window_began_ = at;
 }
 
@@ -81,11 +93,16 @@ double PipelineSpeed::window_rate(Instant now) const {
     return static_cast<double>(window_.count()) / seconds_of(now - *window_began_);
 }
 
+bool PipelineSpeed::pooled_fail_more() const {
+    return prefers_pooled() && failed_ >= kSampleSize &&
+           failure_share() > 2 * pipelined_failure_share_ + kFailureMargin;
+}
+
 // Handlers may have begun to wait, or may have stopped waiting.
 void PipelineSpeed::review_verdict(Instant now) {
     const Duration latency = window_.typical();
     const double change = slower_ ? latency_ratio(reference_, latency) : latency_ratio(latency, reference_);
-    if (now < verdict_ends_ && change < kChangedRatio) {
+    if (now < verdict_ends_ && change < kChangedRatio && !pooled_fail_more()) {
         begin_window(phase_, now);
         return;
     }
@@ -104,10 +121,12 @@ std::optional<PipelineSpeed::Verdict> PipelineSpeed::end_sample(Instant now) {
     if (sample_.count() < kSampleSize) return std::nullopt;
     const Duration pipelined = std::min(*first_window_, window_.typical());
     if (latency_ratio(pipelined, sample_.typical()) <= kSlowerRatio) {
+        verdict_length_ = Duration(0);
         return decide({.slower = false, .pipelined = pipelined, .pooled = sample_.typical()},
                       kVerdictAfterSample, now);
     }
     reference_ = pipelined;
+    pipelined_failure_share_ = failure_share();
     pipelined_rate_ = window_rate(now);
     begin_window(Phase::kTrial, now + kTrialLeadIn * pipelined);
     return std::nullopt;
@@ -123,16 +142,20 @@ std::optional<PipelineSpeed::Verdict> PipelineSpeed::end_trial(Instant now) {
     const Verdict verdict{.slower = !starves && latency_ratio(reference_, pooled) > kSlowerRatio,
                           .pipelined = reference_,
                           .pooled = pooled};
-    if (!verdict.slower) return decide(verdict, kVerdictAfterTrial, now);
-    return decide(verdict, std::max(kVerdictPerDelay * (reference_ - pooled), kVerdictGrowth * pooled_for_),
+    return decide(verdict, verdict.slower ? kVerdictPerDelay * (reference_ - pooled) : kVerdictAfterTrial,
                   now);
+}
+
+std::optional<PipelineSpeed::Verdict> PipelineSpeed::abort_trial(Instant now) {
+    sheds_until_ = now + kShedFor;
+    return decide({.slower = false, .pipelined = reference_}, kVerdictAfterTrial, now);
 }
 
 std::optional<PipelineSpeed::Verdict> PipelineSpeed::decide(const Verdict& verdict, Duration stands_for,
                                                             Instant now) {
-    stands_for = std::min(stands_for, kVerdictMax);
-    verdict_ends_ = now + stands_for;
-    pooled_for_ = verdict.slower ? stands_for : Duration(0);
+    if (verdict.slower == slower_) stands_for = std::max(stands_for, kVerdictGrowth * verdict_length_);
+    verdict_length_ = std::min(stands_for, kVerdictMax);
+    verdict_ends_ = now + verdict_length_;
     reference_ = verdict.slower ? verdict.pooled : verdict.pipelined;
     begin_window(verdict.slower ? Phase::kPooled : Phase::kPipelined, now);
     if (verdict.slower == slower_) return std::nullopt;

@@ -8,6 +8,7 @@
 //      If these are not clearly quicker than the rest, the verdict is "pipelined".
 //   2. The trial. All requests take pooled connections for a moment. A sample also overtakes the queue of a
 //      server that is short of CPU, but all requests together cannot. Only a quicker trial means "pooled".
+//      A server may limit its connections, so a trial is aborted if requests fail or connections hang.
 // A verdict stands for a time that grows with the comparison's cost, or until the latency changes threefold.
 //
 // Invariants:
@@ -38,6 +39,9 @@ class PipelineSpeed {
         // This is the time until the response's head, or until the attempt ended without one.
         Duration latency{};
         bool returned = false;  // must be sent again
+        bool failed = false;    // also 429 and 5xx
+        // This share of the endpoint's connections awaits its first response, and may not have been accepted.
+        double unanswered_share = 0;
     };
     struct Verdict {
         bool slower = false;
@@ -49,6 +53,8 @@ class PipelineSpeed {
     std::optional<Verdict> record(const Measurement& measurement, Instant now);
     // True if requests take pooled connections because of a verdict.
     bool found_slower() const { return slower_ && prefers_pooled(); }
+    // True after an aborted trial. Close connections that become idle, so that the server accepts others.
+    bool sheds_connections(Instant now) const { return now < sheds_until_; }
 
   private:
     enum class Phase : std::uint8_t { kSample, kTrial, kPipelined, kPooled };
@@ -67,9 +73,12 @@ class PipelineSpeed {
 
     void begin_window(Phase phase, Instant at);
     double window_rate(Instant now) const;
+    double failure_share() const { return static_cast<double>(failed_) / static_cast<double>(ended_); }
+    bool pooled_fail_more() const;
     void review_verdict(Instant now);
     std::optional<Verdict> end_sample(Instant now);
     std::optional<Verdict> end_trial(Instant now);
+    std::optional<Verdict> abort_trial(Instant now);
     std::optional<Verdict> decide(const Verdict& verdict, Duration stands_for, Instant now);
 
     Phase phase_ = Phase::kSample;
@@ -77,15 +86,20 @@ class PipelineSpeed {
     // The window holds the group that the phase prefers.
     Latencies window_;
     std::optional<Instant> window_began_;
+    // These two also count the requests before a trial's window.
+    std::uint64_t ended_ = 0;
+    std::uint64_t failed_ = 0;
     std::optional<Duration> first_window_;  // beside the sample
     Latencies sample_;                      // full outside Phase::kSample
     Instant next_sample_at_{};
     // A window is compared with this latency: the pipelined one in a trial, and later the verdict's winner.
     Duration reference_{};
     double pipelined_rate_ = 0;  // responses a second
+    double pipelined_failure_share_ = 0;
     Instant last_pipelined_at_{};
     Instant verdict_ends_{};
-    Duration pooled_for_{};  // 0 after the verdict "pipelined"
+    Duration verdict_length_{};
+    Instant sheds_until_{};
 };
 
 }  // namespace outrider::policy

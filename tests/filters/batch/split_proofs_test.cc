@@ -50,13 +50,12 @@ TEST_F(SplitProofsTest, ThePauseOfAnotherRouteNeverEnds) {
     EXPECT_EQ(outcome(), BatchOutcome::kUnsplittable);
 }
 
-TEST_F(SplitProofsTest, MiscountsThatCouldCancelOutEndBatching) {
+TEST_F(SplitProofsTest, MiscountsThatCouldCancelOutPauseForAnHour) {
     record({.split = false, .safe = true, .surplus = 1});
     expect_pause(1s);
     record({.split = true, .shared = true});
     record({.split = false, .safe = true, .surplus = -1});
-    now_ += 24h;
-    EXPECT_EQ(outcome(), BatchOutcome::kUnsplittable);
+    expect_pause(1h);
 }
 
 TEST_F(SplitProofsTest, AFullTableForgetsProofsBeforePauses) {

@@ -23,7 +23,8 @@ struct SpeedScene {
     double spread = 1.05;     // factor around that median
     Duration cpu = std::chrono::microseconds(100);
     Duration round_trip = std::chrono::microseconds(100);
-    Duration freeze{};  // about once a second
+    Duration freeze{};      // about once a second
+    int pooled_max = 1000;  // further requests fail at once
     bool only_pooled = false;
 };
 
@@ -56,6 +57,7 @@ class SpeedModel {
 
     SpeedScene scene;
     std::vector<PipelineSpeed::Verdict> verdicts;
+    int failures = 0;
 
   private:
     struct Job;
@@ -69,6 +71,7 @@ class SpeedModel {
         PipelineGroup group = PipelineGroup::kNone;
         Connection* connection = nullptr;  // null: pooled
         bool handled = false;
+        bool failed = false;
     };
 
     void after(Duration delay, std::function<void()> event) {
@@ -94,6 +97,10 @@ class SpeedModel {
         if (job->group == PipelineGroup::kNone || job->group == PipelineGroup::kPipelined) {
             job->connection = &shortest;
             ++shortest.depth;
+        } else {
+            job->failed = pooled_ >= scene.pooled_max;
+            if (job->failed) return respond(job);
+            ++pooled_;
         }
         after(scene.round_trip / 2, [this, job] {
             if (job->connection != nullptr) job->connection->at_server.push_back(job);
@@ -120,9 +127,14 @@ class SpeedModel {
             if (job->connection != nullptr) {
                 --job->connection->depth;
                 ++pipelined_;
+            } else if (job->failed) {
+                ++failures;
+            } else {
+                --pooled_;
             }
             latencies_.push_back(now_ - job->began);
-            const auto verdict = speed_.record({.group = job->group, .latency = latencies_.back()}, now_);
+            const auto verdict = speed_.record(
+                {.group = job->group, .latency = latencies_.back(), .failed = job->failed}, now_);
             if (verdict) verdicts.push_back(*verdict);
             think();
         });
@@ -136,6 +148,7 @@ class SpeedModel {
     std::array<Connection, 2> connections_;
     std::vector<Duration> latencies_;
     double pipelined_ = 0;
+    int pooled_ = 0;  // in flight
 };
 
 }  // namespace outrider::policy

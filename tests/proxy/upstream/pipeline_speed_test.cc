@@ -53,6 +53,21 @@ TEST(PipelineSpeed, ATrialLetsThePipelinesDrainWhereTheRateCannotRise) {
     EXPECT_EQ(model.verdicts.size(), 1U);
 }
 
+TEST(PipelineSpeed, AServerThatRefusesFurtherConnectionsStaysPipelined) {
+    SpeedModel model({.wait = 20ms, .pooled_max = 2}, 1);
+    model.run(5min);
+    EXPECT_TRUE(model.verdicts.empty());
+    EXPECT_LE(model.failures, 30) << "three trials";
+}
+
+TEST(PipelineSpeed, RefusalsEndTheVerdictPooled) {
+    SpeedModel model({.wait = 20ms, .round_trip = 20ms}, 1);
+    model.run(2s);
+    model.scene.pooled_max = 12;
+    model.run(3s);
+    EXPECT_EQ(model.verdicts.size(), 2U);
+}
+
 TEST(PipelineSpeed, FollowsHandlersThatBeginAndStopToWait) {
     SpeedModel model({.cpu = 300us}, 1);
     model.run(2s);
