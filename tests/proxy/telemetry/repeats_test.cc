@@ -156,7 +156,7 @@ TEST(Repeats, FindsAKeyAfterAnyTime) {
     RepeatObserver observer(1);
     for (const auto& [at, repeat] : {std::pair(0h, false), std::pair(5h, true)}) {
         ObservedRequest request = post(1, at);
-        request.key = 8;
+        request.key = chained_hash(1, "key");
         EXPECT_EQ(observer.record(request), repeat);
     }
     EXPECT_EQ(observer.paths().at(0).repeats_with_key, 1u);
