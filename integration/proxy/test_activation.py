@@ -72,7 +72,7 @@ def test_an_inherited_port_stays_open_without_hold():
     body = route(cluster="app") + cluster("app", free_port(), limits={"hold": "0s"})
     with held_port() as held, Activated(body, held) as sidecar:
         assert sidecar.admin("/ready").status == 503
-        assert sidecar.get().status == 502
+        assert sidecar.get().status == 503
 
 
 def test_restarts_under_load_refuse_no_connection_and_fail_no_request():

@@ -19,6 +19,7 @@ from harness.grpc_peers import GrpcServer, begin, channel, result
 from harness.http2_upstream import INTERNAL_ERROR, NO_ERROR, Http2Upstream
 from harness.ledger_group import Group
 from harness.pause import Pause, wait_until_held
+from harness.resilience import endpoint_of
 from harness.sidecar import Sidecar, app, ask, cluster, listener, request_bytes, route, wait_until
 from harness.upstream import ScriptedUpstream
 from harness.wire import RawClient, Truncated
@@ -309,6 +310,7 @@ def test_an_exit_closes_the_port_and_a_callers_pool_before_any_request_fails(kee
         wait_until_closed(sidecar.port)
         clock.advance(0.02)
         assert {client.sock.recv(1) for client in [unused, *pool]} == {b""}
+    assert endpoint_of(sidecar, upstream.port)["state"] == "unhealthy"
 
 
 def test_a_drain_keeps_a_closed_port_closed(keep):

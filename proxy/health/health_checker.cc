@@ -162,8 +162,8 @@ class HealthChecker::Cluster final : private Timer {
         }
         if (!all_refuse) return;
         listens = false;
-        if (!checked_) return;
-        // A process that starts between two checks must not inherit the health of the last one.
+        if (!followed) return;
+        // No request will find the endpoints dead, and a new process must not inherit their health.
         for (const EndpointAddress& endpoint : *members_)
             health_->on_refused(*endpoint.health, "connection refused", checker_.loop_.now(),
                                 checker_.loop_.wall());
