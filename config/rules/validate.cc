@@ -47,6 +47,7 @@ class Checks {
         unused();
         paths();
         shadowed();
+        guards_without_head();
         shares();
         holds();
     }
@@ -274,6 +275,22 @@ class Checks {
                             outrider::to_string(route.timeout) + " (timeout), with 504 instead of 503");
                 break;
             }
+        }
+    }
+
+    // Most applications run the handler of GET for HEAD too (RFC 9110 section 9.3.2).
+    void guards_without_head() {
+        for (std::size_t i = 0; i < settings_.routes.size(); ++i) {
+            const RouteSettings& route = settings_.routes[i];
+            const auto lists = [&](std::string_view method) {
+                return std::ranges::find(route.match.methods, method) != route.match.methods.end();
+            };
+            const bool refuses =
+                !route.callers.empty() || route.rate_limit || (route.respond && route.respond->status >= 400);
+            if (!refuses || !lists("GET") || lists("HEAD")) continue;
+            warning(indexed("route", i) + ".match.methods",
+                    "a HEAD request evades this route's guard, and most applications treat HEAD as GET; add "
+                    "\"HEAD\"");
         }
     }
 

@@ -55,7 +55,7 @@ constexpr Problem kProblems[] = {
                 "listener.header_timeout, listener.body_idle_timeout, listener.min_body_rate")),
     row(kAmbiguousPath, 400, "http_request_error", Flag::kDPE, kFinal, "The request is not valid HTTP.",
         hint("the path has several readings", "listener.normalize_path",
-             "If such requests are genuine, choose how paths are read.")),
+             "If such requests are genuine, choose how paths are read. They can then evade a route.")),
     row(kOtherSpelling, 400, "http_request_error", Flag::kDPE, kFinal,
         "The path differs from a protected path only in letter case or a last slash.",
         hint("the path's spellings have routes with different guards", "route.match",

@@ -75,7 +75,10 @@ std::map<std::string, std::string> key_losses(const config::Settings& now, const
     for (const config::Weakening& found : config::weakenings(now, next)) {
         if (found.guardrail != config::kKeys) continue;
         const config::RouteSettings& route = now.routes[found.before];
-        out.try_emplace(route.idempotency->store, "route '" + route.name + "' " + std::string(found.reason));
+        std::string loss = "route '" + route.name + "' " + std::string(found.reason);
+        if (found.after && next.routes[*found.after].name != route.name)
+            loss += " (see the new route '" + next.routes[*found.after].name + "')";
+        out.try_emplace(route.idempotency->store, std::move(loss));
     }
     return out;
 }
