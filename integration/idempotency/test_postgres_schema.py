@@ -522,6 +522,17 @@ def test_a_claim_of_0_3_that_waits_for_the_conversion_still_protects_its_request
         assert count_unknown(owner) == 1
 
 
+def test_only_a_role_that_could_claim_in_0_3_gets_the_functions_of_content_mode(server):
+    server.sql("CREATE DATABASE granted")
+    with contextlib.closing(server.connect(database="granted")) as owner:
+        query(owner, DUMP_OF_0_3)
+        query(owner, SCHEMA.read_text())
+        allowed = query(owner, "SELECT has_function_privilege('sidecar', oid, 'EXECUTE'), "
+                               "has_function_privilege('app', oid, 'EXECUTE') "
+                               "FROM pg_proc WHERE proname IN ('claim_content', 'overtake')")
+        assert list(map(tuple, allowed)) == [(True, False)] * 2
+
+
 def test_the_text_runs_no_code_of_another_role(server):
     server.sql("CREATE DATABASE trap OWNER app")
     server.sql("CREATE SCHEMA outrider; CREATE FUNCTION outrider.version() RETURNS int LANGUAGE plpgsql "

@@ -39,13 +39,17 @@ SECONDS = float(os.environ.get("OUTRIDER_EVERYTHING_SECONDS", 0))
 GRACE = 60  # from the timeout to attempt_end
 GAUGES = ("upstream_in_flight", "upstream_pending", "http2_streams", "budget_bytes")
 MODES = {"reject": {"max_response": "4KiB", "max_request": "32KiB"},
-         "content": {"mode": "content", "scope": ["header:Authorization"], "window": "1h"},
+         "content": {"mode": "content", "window": "1h"},
          "fence": {"on_unknown": "fence", "max_response": "4KiB"},
          "webhook": {"mode": "webhook", "key": ["json:/id"]}}
 ROUTES = [*itertools.product(["log", "plain", "tls", "db"], ["reject", "webhook", "content"]),
           ("db", "fence")]
 OWNER, STRANGER = "owner", "stranger"  # a webhook's stranger is a forger
 Operation = collections.namedtuple("Operation", "store mode key")
+
+
+def session_cookie(store):
+    return "local" if store == "log" else "shared"
 
 
 class Node(Sidecar):
@@ -64,10 +68,11 @@ class Node(Sidecar):
     def text(self):
         pick, text = self.world.rng.choice, super().text()
         for store, mode in ROUTES:
+            keys = {**MODES[mode], "cookies": [session_cookie(store)]} if mode == "content" else MODES[mode]
             text += route(f"{store}-{mode}", match={"path_prefix": f"/{store}/{mode}"},
                           cluster=pick(["http1", "http2"]), timeout=pick(["500ms", "2s"]),
                           observe_duplicates=pick([True, False]),
-                          idempotency={"store": store, "wait_timeout": pick(["200ms", "1s"]), **MODES[mode]})
+                          idempotency={"store": store, "wait_timeout": pick(["200ms", "1s"]), **keys})
         for protocol, application in self.world.applications.items():
             text += cluster(protocol, application.port, protocol=protocol,
                             limits={"max_requests": pick([8, 1000, 1000])})
@@ -151,6 +156,11 @@ class World(contextlib.ExitStack):
         padding = random.Random(key).choice([0] * 8 + [70_000])
         body = json.dumps({"mode": mode, "padding": " " * padding, "id": key}).encode()
         fields = [("Authorization", caller)] + [("Idempotency-Key", key)] * (mode in ("reject", "fence"))
+        # A person's other write would free the key. So in the log, each person has only one operation.
+        if (store, mode) == ("log", "content"):
+            fields.append(("Cookie", f"local={caller}{key}"))
+        else:
+            fields.append(("Cookie", f"shared={caller}{int(key) % 50}"))
         data = request_bytes(f"/{store}/{mode}", "test", fields, "POST", body)
         with contextlib.suppress(ConnectionError, Truncated), RawClient(node.port, DEADLINE) as client:
             if rng.random() < 0.5:
@@ -291,11 +301,11 @@ class World(contextlib.ExitStack):
         for one in self.operations:
             for earlier, later in itertools.pairwise(self.booked.get(one.key, [])):
                 # Only a delivery whose success was not stored is executed again, after its attempt_end.
-                # Content mode frees its key after a failure, and after its person's next write.
-                if one.mode == "content":
-                    continue
-                assert one.mode == "webhook" and later - earlier > GRACE / 2, one
-                assert later < self.replayed.get(one.key, float("inf")), one
+                # Content mode frees its key at once after a failure.
+                assert one.mode == "content" or (one.mode == "webhook" and later - earlier > GRACE / 2), one
+                # A failing store lets a request without a key pass. Only the log never fails in this test.
+                may_pass = one.mode == "content" and one.store != "log"
+                assert may_pass or later < self.replayed.get(one.key, float("inf")), one
 
 
 def test_keys_under_faults(rng):
