@@ -18,7 +18,10 @@ def sidecar_of(section, listen, replacements):
     (text,) = map(ConfigText, section.blocks)
     for old, new in replacements.items():
         text = text.replace(old, new)
-    return Sidecar("", listeners=lambda sidecar: text.replace(listen, f"127.0.0.1:{sidecar.port}"))
+    sidecar = Sidecar("", listeners=lambda one: text.replace(listen, f"127.0.0.1:{one.port}"))
+    # The harness's short drain would cut payments that the recipe's default lets finish.
+    del sidecar.drain_keys["timeout"]
+    return sidecar
 
 
 def called_sidecar(application_port, redis):
