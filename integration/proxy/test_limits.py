@@ -291,7 +291,7 @@ def test_hold_ends(serve, subject, ward):
         assert 0.19 <= took < DEFAULT_HOLD, "the configured hold ended it, not the default"
         ward.ward.healthy = True
         wait_for_state(sidecar, ward.port, "healthy")
-        assert ask(client, "/after").body == b"/after"
+    assert sidecar.get("/after").body == b"/after"
     assert flags_of(sidecar, "/expires") == {"UH"}
 
 
