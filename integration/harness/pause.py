@@ -32,7 +32,7 @@ class Pause:
         for pipe in (self.child.stdin, self.child.stdout, self.child.stderr):
             pipe.close()
 
-    def command_started(self, timeout=20):
+    def command_started(self, timeout=DEADLINE):
         """Returns False if the command has not started after `timeout`, or never will."""
         ready = select.select([self.child.stdout], [], [], timeout)[0]
         return bool(ready) and self.child.stdout.readline() == "runs\n"

@@ -269,7 +269,10 @@ def test_a_copy_gets_the_response_of_a_first_request_whose_client_has_gone(subje
 def test_the_window_ends_before_the_attempt_would(subject):
     with endpoints(ORDERS) as (app,):
         sidecar, alice, key = subject.serve(app.port), person(), fresh_key()
-        keyed, first = post(sidecar, key, fields=alice), post(sidecar, fields=alice)
+        # The write must not leave early because the machine is busy.
+        with clock.stopped():
+            keyed = post(sidecar, key, fields=alice)
+        first = post(sidecar, fields=alice)
         subject.store.pass_time(WINDOW // 2)
         assert_replay(post(sidecar, fields=alice), first)
         subject.store.pass_time(WINDOW // 2 + 1)

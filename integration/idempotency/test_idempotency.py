@@ -598,6 +598,7 @@ def test_exhausted_retries_leave_the_outcome_unknown(subject):
                                 retry={**GENEROUS_RETRY, "attempts": 3, "on": ["reset"]})
         key = fresh_key()
         assert (post(sidecar, key).status, heads(app)) == (502, 3)
+        assert subject.counted("outrider_retries_total") == 1
         problem_of(post(sidecar, key), 409, "unknown")
         assert heads(app) == 3
 

@@ -80,7 +80,8 @@ def test_only_the_same_key_or_the_same_credentials_method_target_and_body_are_a_
         for options in others:
             post(sidecar, **options)
         found = duplicates(sidecar, len(others))
-        assert (found["repeats"], found["with_key"], found["paths"][0]["under_new_key"]) == (0, 2, 1)
+        assert (found["repeats"], found["with_key"]) == (0, 2)
+        assert [path["under_new_key"] for path in found["paths"]] == [1]
         clock.advance(9.9)
         post(sidecar, fields=token + [("X-Request-Id", "other"), ("X-CSRF-Token", "new")] + ADA)
         assert duplicates(sidecar, len(others) + 1)["repeats"] == 1

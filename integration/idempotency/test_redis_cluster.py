@@ -197,7 +197,8 @@ def test_content_mode_keeps_a_person_in_one_slot(program):
             endpoints(status(201)) as (orders,):
         content = {"mode": "content", "cookies": ["s"], "window": "1h"}
         body = (keyed_body(orders.port, content, match={"path": "/pay"}) + route("rest", cluster="app")
-                + f'[store.keys]\nurl = "redis://ada:pw@{nodes.owner.address}"\naccept_loss = true\n')
+                + f'[store.keys]\nurl = "redis://ada:pw@{nodes.owner.address}"\naccept_loss = true\n'
+                + 'connect_timeout = "5s"\noperation_timeout = "5s"\n')
         with Sidecar(body, workers=1) as sidecar:
             wait_until(lambda: all(post(sidecar, key).status == 201 for key in KEYS), DEADLINE, "all masters")
             for name in KEYS:

@@ -223,7 +223,7 @@ def test_a_grpc_stream_gets_time_to_finish(keep, safe):
     script = Hangs(b"first")
     server = keep(grpc_peers.GrpcServer(script))
     sidecar = keep(Sidecar(route(cluster="app", safe=safe) + cluster("app", server.port)))
-    stream = grpc_peers.begin(keep(grpc_peers.channel(sidecar.port)))
+    stream = grpc_peers.begin(keep(grpc_peers.channel(sidecar.port)), timeout=None)
     assert next(stream) == b"first"
     with clock.stopped():
         assert sidecar.json("/pause", "POST")["clusters"] == ["app"]
@@ -245,7 +245,7 @@ def test_a_grpc_stream_ends_and_a_new_call_waits(keep):
     server = keep(grpc_peers.GrpcServer(watch, grpc_peers.echo))
     sidecar = keep(Sidecar(route(cluster="app", safe=True) + cluster("app", server.port)))
     channel = keep(grpc_peers.channel(sidecar.port))
-    stream = grpc_peers.begin(channel)
+    stream = grpc_peers.begin(channel, timeout=None)
     assert next(stream) == b"first"
     pause = paused(keep, sidecar)
     assert grpc_peers.result(stream).code == 14, "UNAVAILABLE"

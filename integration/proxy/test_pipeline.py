@@ -185,11 +185,15 @@ def pipelining(upstream, at_least=200, count=CLIENTS, **keys):
 @pytest.mark.parametrize("connections", [1, 3])
 def test_32_clients_share_as_many_sockets_as_the_file_says(connections):
     upstream = PipeliningUpstream(latency=0.002)
+
+    def samples():
+        return [len(seen) for index, seen in enumerate(upstream.connections) if index not in upstream.shared]
+
     with pipelining(upstream, 1000, count=32, connections=connections):
         wait_until(lambda: len(upstream.shared) >= connections, 60, "pipelining")
+        wait_until(lambda: connections == 1 or sum(samples()) >= 8, 60, "the sample")
     assert len(upstream.shared) == connections
-    samples = [len(seen) for number, seen in enumerate(upstream.connections) if number not in upstream.shared]
-    assert samples == ([] if connections == 1 else [8])
+    assert samples() == ([] if connections == 1 else [8])
 
 
 def test_an_endpoint_that_pipelining_slows_gets_pooled_connections_and_no_request_twice():
@@ -205,13 +209,18 @@ def test_an_endpoint_that_pipelining_slows_gets_pooled_connections_and_no_reques
 @pytest.mark.slow
 def test_pipelining_comes_back_when_the_endpoint_has_changed():
     upstream = PipeliningUpstream(latency=0.02, in_turn=True)
-    with upstream, Sidecar(pipelined(upstream.port)) as sidecar, Clients(sidecar.port) as clients:
-        wait_until(lambda: counted(sidecar, "pipeline_fallbacks_total") >= 1, DEADLINE, "the fall-back")
+    with upstream, Sidecar(pipelined(upstream.port)) as sidecar:
+        with Clients(sidecar.port) as clients:
+            wait_until(lambda: counted(sidecar, "pipeline_fallbacks_total") >= 1, DEADLINE, "the fall-back")
         upstream.in_turn = False
 
         def came_back():
-            clock.advance(2)
-            clock.sleep(0.5)
+            # The clock advances only when all threads are idle.
+            clock.advance(30)
+            with Clients(sidecar.port) as more:
+                wait_until(lambda: more.responses > 200, DEADLINE, "responses")
+                clock.sleep(1)
+            assert set(more.statuses) == {200}
             return "takes pipelined connections again" in sidecar.log(limit=None)
 
         wait_until(came_back, 600, "pipelining")
