@@ -58,7 +58,8 @@ Settings unusual_settings() {
     RouteSettings forward;
     forward.name = "forward";
     forward.listener = "in";
-    forward.match = {"*.a.example", "", "/pay", {"GET", "M-SEARCH"}, {{"X-A", "${x} \\ \" \t."}, {"B", ""}}};
+    forward.match = {
+        "*.a.example", "", "/pay", {"GET", "HEAD", "M-SEARCH"}, {{"X-A", "${x} \\ \" \t."}, {"B", ""}}};
     forward.clusters = {{"a", 0}, {"b", 9}};
     forward.timeout = 0s;
     forward.upgrade_with_body = forward.observe_duplicates = true;
