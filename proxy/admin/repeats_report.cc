@@ -276,7 +276,8 @@ Json repeated_paths_json(const Snapshot& snapshot) {
     std::size_t other_paths = 0;
     std::vector<PathRepeats> all = snapshot.repeats->paths();
     // Polls have the most repeats, and must not push the other paths off the list.
-    std::ranges::stable_partition(all, [](const PathRepeats& p) { return p.content_mode || !p.is_polled(); });
+    std::stable_partition(all.begin(), all.end(),
+                          [](const PathRepeats& p) { return p.content_mode || !p.is_polled(); });
     for (const PathRepeats& p : all) {
         if (p.copies() == 0) continue;
         const auto route = std::ranges::find(routes, p.route, &config::RouteSettings::name);
