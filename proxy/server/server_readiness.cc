@@ -1,5 +1,5 @@
 // Gathers the facts from which policy::Readiness decides whether the sidecar should receive traffic.
-// Also lets callers notice that the application is down (docs/recipes/replicas.md).
+// This file also lets callers notice that the application is down (docs/recipes/replicas.md).
 #include <algorithm>
 #include <utility>
 
