@@ -9,10 +9,10 @@ class Fault final : public Filter {
     FilterStatus on_request(Context& c) const override {
         if (!c.route->fault) return Continue{};
         const config::FaultSettings& fault = *c.route->fault;
-        if (!c.flags.has(Flag::kDI)) {
+        if (!c.flags.has(Flag::kDelayInjected)) {
             if (c.random->unit() * 100 >= fault.percent) return Continue{};
             if (fault.delay != Duration(0)) {
-                c.flags.set(Flag::kDI);
+                c.flags.set(Flag::kDelayInjected);
                 // An abort follows the delay, so this filter must run once more.
                 if (fault.abort != 0) --c.position;
                 return Delay{fault.delay};

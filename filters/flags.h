@@ -11,34 +11,35 @@
 namespace outrider::filters {
 
 enum class Flag : std::uint8_t {
-    kUH,   // no healthy upstream endpoint
-    kUF,   // connecting to the upstream failed
-    kUO,   // upstream overflow: connections or requests
-    kUT,   // upstream timeout
-    kUC,   // upstream closed, response incomplete
-    kUR,   // the upstream reset the connection
-    kURX,  // the retry limit is reached
-    kRL,   // rate limited
-    kNR,   // no route matched
-    kDC,   // the downstream client went away
-    kDPE,  // the client broke the protocol
-    kUPE,  // the upstream broke the protocol
-    kOM,   // overload: memory limit
-    kFI,   // fault injected: an abort
-    kDI,   // fault injected: a delay
-    kIR,   // idempotency: response replayed
-    kIC,   // idempotency: in flight or unknown
-    kIM,   // idempotency: request mismatch
-    kNL,   // no leader known
-    kBT,   // sent in a batch
-    kIS,   // idempotency: store failed or full
-    kLL,   // leader lost while in flight
+    kNoHealthyUpstream,      // UH
+    kConnectFailed,          // UF
+    kUpstreamOverflow,       // UO: too many requests
+    kUpstreamTimeout,        // UT
+    kUpstreamClosed,         // UC: response incomplete
+    kUpstreamReset,          // UR
+    kRetriesExhausted,       // URX
+    kRateLimited,            // RL
+    kNoRoute,                // NR
+    kClientClosed,           // DC
+    kClientProtocolError,    // DPE
+    kUpstreamProtocolError,  // UPE
+    kOverload,               // OM: memory or connections
+    kFaultInjected,          // FI: an abort
+    kDelayInjected,          // DI
+    kReplayed,               // IR
+    kKeyConflict,            // IC: in flight or unknown
+    kKeyMismatch,            // IM: key of another request
+    kNoLeader,               // NL
+    kBatched,                // BT
+    kStoreError,             // IS: failed or full
+    kLeaderLost,             // LL: while in flight
 };
 
+// The access log writes these letters. They are in the order of the enumeration.
 inline constexpr std::array<std::string_view, 22> kFlagNames{
     "UH",  "UF", "UO", "UT", "UC", "UR", "URX", "RL", "NR", "DC", "DPE",
     "UPE", "OM", "FI", "DI", "IR", "IC", "IM",  "NL", "BT", "IS", "LL"};
-static_assert(static_cast<std::size_t>(Flag::kLL) + 1 == kFlagNames.size());
+static_assert(static_cast<std::size_t>(Flag::kLeaderLost) + 1 == kFlagNames.size());
 
 inline constexpr std::string_view flag_name(Flag flag) {
     return kFlagNames[static_cast<std::size_t>(flag)];

@@ -54,8 +54,8 @@ std::string reason_of(const FailedRequest& failed) {
     std::string out = ending.error || ending.by_route || ending.code != grpc::Code::kOk
                           ? explain(ending)
                           : "the application returned " + std::to_string(ending.status);
-    if (failed.flags.has(Flag::kURX)) out += "; no retry was left";
-    if (failed.flags.has(Flag::kBT)) out += "; it was sent in a batch";
+    if (failed.flags.has(Flag::kRetriesExhausted)) out += "; no retry was left";
+    if (failed.flags.has(Flag::kBatched)) out += "; it was sent in a batch";
     return out;
 }
 

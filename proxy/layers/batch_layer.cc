@@ -247,7 +247,7 @@ void BatchLayer::Part::enter(Batch& batch, BatchOutcome outcome) {
     if (!std::exchange(counted_, true)) layer_->count(outcome);
     loop().cancel(*this);
     batch_ = &batch;
-    request->context.flags.set(filters::Flag::kBT);
+    request->context.flags.set(filters::Flag::kBatched);
 }
 
 void BatchLayer::Part::withdraw() {

@@ -406,7 +406,7 @@ void IdempotencyLayer::IdempotentRequest::replay_response(const idempotency::Rep
         if (!client_left()) overtake_own_person();
     }
     request_->context.key_outcome = waited ? KeyOutcome::kWaited : KeyOutcome::kReplayed;
-    request_->context.flags.set(filters::Flag::kIR);
+    request_->context.flags.set(filters::Flag::kReplayed);
     request_->context.response_fields.add("Idempotent-Replayed", "true");
     // SDKs retry these statuses, but each retry would get the same replay.
     const bool futile = replay.status >= 500 || replay.status == 409;
@@ -461,7 +461,7 @@ void IdempotencyLayer::IdempotentRequest::without_store(Failure failure,
         refuse(KeyOutcome::kStoreError, failure, {}, retry_after);
         return;
     }
-    request_->context.flags.set(filters::Flag::kIS);
+    request_->context.flags.set(filters::Flag::kStoreError);
     forward_unprotected();
 }
 
@@ -660,7 +660,7 @@ void IdempotencyLayer::IdempotentRequest::report(idempotency::Report result) {
 void IdempotencyLayer::IdempotentRequest::on_settled(idempotency::Settled settled, bool durable) {
     stage_ = Stage::kDone;
     request_->waits_for = WaitsFor::kResponseBody;
-    if (!durable) request_->context.flags.set(filters::Flag::kIS);
+    if (!durable) request_->context.flags.set(filters::Flag::kStoreError);
     const bool early = settled == idempotency::Settled::kEarlyMark;
     if (early || settled == idempotency::Settled::kUnmarked)
         count_wrong_mark(*request_, layer_.worker_, early);

@@ -422,7 +422,7 @@ policy::Step Call::decide(const policy::AttemptResult& result, std::string_view 
     if (step.reason == Reason::kReturned) cluster_->count_replay();
     if (step.reason == Reason::kBudget) metrics().budget_exhausted->add();
     if (step.reason == Reason::kBudget || step.reason == Reason::kAttemptsSpent)
-        request_->context.flags.set(filters::Flag::kURX);
+        request_->context.flags.set(filters::Flag::kRetriesExhausted);
     if (debug_log_enabled())
         log_step(error.empty() ? fmt::format("status {}", result.status) : std::string(error), step);
     return step;

@@ -291,13 +291,14 @@ void Exchange::discard_upload(std::span<const http::Field> trailers) {
     request_->body.drop();
     request_->body.read_enable();
     // Many clients read only after their last byte, so a replay waits as long as the first upload could take.
-    if (!context().flags.has(filters::Flag::kIR)) worker_.loop().schedule(*this, http::Linger::kMin);
+    if (!context().flags.has(filters::Flag::kReplayed)) worker_.loop().schedule(*this, http::Linger::kMin);
 }
 
 void Exchange::on_end(std::span<const http::Field> trailers) {
     if (detached()) return discard_response();
     const http::RequestHead& head = request_->head();
-    const bool worth_reading = (!head.http2 && head.keep_alive) || context().flags.has(filters::Flag::kIR);
+    const bool worth_reading =
+        (!head.http2 && head.keep_alive) || context().flags.has(filters::Flag::kReplayed);
     if (delivery_.keeps_receiving && !client_->request_complete() && worth_reading)
         return discard_upload(trailers);
     if (context().grpc) record_grpc_code(grpc::code_of(trailers));
@@ -453,9 +454,9 @@ void Exchange::on_aborted(http::AbortReason reason) {
     }
     delivery_.client_gone = reason == http::AbortReason::kClientGone;
     if (delivery_.client_gone || reason == http::AbortReason::kCanceled) {
-        context().flags.set(filters::Flag::kDC);
+        context().flags.set(filters::Flag::kClientClosed);
     } else if (reason != http::AbortReason::kShutdown) {
-        context().flags.set(filters::Flag::kDPE);  // the client was too slow
+        context().flags.set(filters::Flag::kClientProtocolError);  // the client was too slow
         request_->ending.client = Ending::Client::kTooSlow;
     }
 }
@@ -464,7 +465,7 @@ void Exchange::record_ending(const ClientOutcome& client) {
     Ending& ending = request_->ending;
     ending.status = client.head_status;
     if (request_->grpc_result) ending.code = request_->grpc_result->code;
-    if (!context().flags.has(filters::Flag::kDC)) return;
+    if (!context().flags.has(filters::Flag::kClientClosed)) return;
     const bool waited =
         client_->response_status() == 0 && client_->request_complete() && client.took >= Ending::kWaitMin;
     ending.client = waited ? Ending::Client::kGaveUp : Ending::Client::kLeft;
@@ -475,7 +476,7 @@ void Exchange::on_closed() {
     client.head_status = client_->response_status();
     if (context().grpc) count_grpc(client);
     // A response that did not reach its client completely is no success, whatever its status.
-    client.status = context().flags.has(filters::Flag::kDC) ? 0 : client.head_status;
+    client.status = context().flags.has(filters::Flag::kClientClosed) ? 0 : client.head_status;
     client.bytes_in = client_->request_bytes();
     client.bytes_out = client_->response_bytes();
     client.took = worker_.loop().now() - client_->began();

@@ -62,7 +62,7 @@ void Exchange::drop() {
     const uv::Loop::Event event(worker_.loop());
     if (detached()) return release();
     if (client_->response_started()) return;
-    context().flags.set(filters::Flag::kDC);
+    context().flags.set(filters::Flag::kClientClosed);
     client_->abort();
 }
 

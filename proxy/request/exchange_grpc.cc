@@ -45,7 +45,7 @@ void Exchange::fail_grpc(const Problem& problem, int status, std::string_view de
 
 void Exchange::count_grpc(ClientOutcome& client) {
     std::optional<Request::GrpcResult>& result = request_->grpc_result;
-    if (context().flags.has(filters::Flag::kDC) || (!result && !client_->response_finished())) {
+    if (context().flags.has(filters::Flag::kClientClosed) || (!result && !client_->response_finished())) {
         record_grpc_code(grpc::Code::kCanceled);
     } else if (!result) {
         result = Request::GrpcResult{grpc::code_seen_for(client.head_status), client.head_status};

@@ -167,11 +167,11 @@ void Request::count() {
     const bool observed_repeat = observed && end_observation();
     if (branch != Branch::kNone) {
         const GuardMetrics& guard = route->guard[worker];
-        Counter* const outcome = context.flags.has(filters::Flag::kNL)   ? guard.no_leader
-                                 : context.flags.has(filters::Flag::kLL) ? guard.lost
-                                 : branch == Branch::kLeader             ? guard.passed
-                                 : branch == Branch::kFollower           ? guard.follower
-                                                                         : guard.forwarded;
+        Counter* const outcome = context.flags.has(filters::Flag::kNoLeader)     ? guard.no_leader
+                                 : context.flags.has(filters::Flag::kLeaderLost) ? guard.lost
+                                 : branch == Branch::kLeader                     ? guard.passed
+                                 : branch == Branch::kFollower                   ? guard.follower
+                                                                                 : guard.forwarded;
         outcome->add();
     }
     const RouteMetrics& metrics =

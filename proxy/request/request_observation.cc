@@ -70,7 +70,7 @@ PassReason pass_reason(const Request& request) {
     const filters::Context& c = request.context;
     if (c.key != nullptr && c.key->cookie_changed) return PassReason::kCookieChanged;
     if (c.key != nullptr)
-        return c.flags.has(filters::Flag::kIS) ? PassReason::kStoreFailed : PassReason::kNone;
+        return c.flags.has(filters::Flag::kStoreError) ? PassReason::kStoreFailed : PassReason::kNone;
     const Bytes body_max = c.keys() ? c.keys()->max_request : defaults.max_request;
     return request.client->bytes_in > body_max.value ? PassReason::kTooLarge : PassReason::kNone;
 }

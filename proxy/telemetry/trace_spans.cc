@@ -111,8 +111,9 @@ std::string request_span(const AccessEntry& entry, std::string_view host, const 
     add_text(span, "outrider.flags", flags);
     // With any of these flags, a response with a good status did not reach the client whole.
     using filters::Flag;
-    const bool truncated = entry.flags.has(Flag::kDC) || entry.flags.has(Flag::kUC) ||
-                           entry.flags.has(Flag::kUT) || entry.flags.has(Flag::kUPE);
+    const bool truncated = entry.flags.has(Flag::kClientClosed) || entry.flags.has(Flag::kUpstreamClosed) ||
+                           entry.flags.has(Flag::kUpstreamTimeout) ||
+                           entry.flags.has(Flag::kUpstreamProtocolError);
     add_outcome(span, entry.status, http::is_server_error(entry.status),
                 truncated           ? flags
                 : entry.status == 0 ? "no_answer"

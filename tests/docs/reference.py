@@ -62,7 +62,15 @@ def texts(expression):
             for literal in re.findall(rf"{STRINGS}|\{{\}}", expression)]
 
 
+def flag_letters(root):
+    """Maps each enumerator of Flag to its letters in the access log."""
+    source = (root / "filters/flags.h").read_text()
+    names = re.findall(r"^    (k\w+),", source, re.M)
+    return dict(zip(names, re.findall(r'"([A-Z]{2,3})"', source), strict=True))
+
+
 def reasons(root):
+    letters = flag_letters(root)
     source = (root / "proxy/failure/problem.cc").read_text()
     from_parser = re.findall(r"status == (\d+)\) return Failure::(\w+)", source)
     statuses = {name: status for status, name in from_parser}
@@ -72,7 +80,7 @@ def reasons(root):
         error = " ".join(f"`{text}`" for text in texts(problem) if re.fullmatch(r"[a-z_]+|urn:\S+", text))
         settings = ", ".join(f"`{setting}`" for setting in settings.split(", ") if setting)
         rows.add((statuses.get(name) or re.search(r"\d+", problem)[0], error,
-                  " ".join(f"`{flag}`" for flag in re.findall(r"Flag::k(\w+)", problem)), cause,
+                  " ".join(f"`{letters[flag]}`" for flag in re.findall(r"Flag::(k\w+)", problem)), cause,
                   f"{advice} {settings and f'See {settings}.'}".strip()))
     return "\n" + table(["status", "error and type", "flag", "cause", "what to do"], sorted(rows))
 

@@ -34,7 +34,7 @@ AccessEntry common_entry() {
     entry.method = "POST";
     entry.path = "/v1/transfers?limit=20";
     entry.status = 503;
-    entry.flags = Flag::kURX | Flag::kUF;
+    entry.flags = Flag::kRetriesExhausted | Flag::kConnectFailed;
     entry.bytes_in = 12;
     entry.bytes_out = 1024;
     entry.duration = 1'234'567ns;
@@ -252,10 +252,10 @@ TEST(AccessLine, WritesDurationsInMillisecondsCutToTheMicrosecond) {
 TEST(Flags, AreASetInAFixedOrder) {
     filters::Flags flags;
     EXPECT_TRUE(flags.empty());
-    flags.set(Flag::kDC);
-    flags |= Flag::kUT | Flag::kDC;
-    EXPECT_TRUE(flags.has(Flag::kUT));
-    EXPECT_FALSE(flags.has(Flag::kUF));
+    flags.set(Flag::kClientClosed);
+    flags |= Flag::kUpstreamTimeout | Flag::kClientClosed;
+    EXPECT_TRUE(flags.has(Flag::kUpstreamTimeout));
+    EXPECT_FALSE(flags.has(Flag::kConnectFailed));
     AccessEntry entry;
     entry.flags = flags;
     EXPECT_THAT(text_of(entry), HasSubstr(" flags=UT,DC "));

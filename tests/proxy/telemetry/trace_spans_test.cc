@@ -92,9 +92,10 @@ TEST(TraceSpans, AFailureSaysWhy) {
         filters::Flags flags;
         std::string error;  // "": none
     };
-    for (const Case& c : {Case{503, Flag::kUF | Flag::kURX, "503"}, Case{0, Flag::kDC, "DC"},
-                          Case{0, {}, "no_answer"}, Case{200, Flag::kUC, "UC"}, Case{200, Flag::kIR, ""},
-                          Case{404, Flag::kNR, ""}, Case{429, Flag::kRL, ""}}) {
+    for (const Case& c : {Case{503, Flag::kConnectFailed | Flag::kRetriesExhausted, "503"},
+                          Case{0, Flag::kClientClosed, "DC"}, Case{0, {}, "no_answer"},
+                          Case{200, Flag::kUpstreamClosed, "UC"}, Case{200, Flag::kReplayed, ""},
+                          Case{404, Flag::kNoRoute, ""}, Case{429, Flag::kRateLimited, ""}}) {
         AccessEntry entry = payment();
         entry.status = c.status;
         entry.flags = c.flags;
@@ -105,7 +106,7 @@ TEST(TraceSpans, AFailureSaysWhy) {
         EXPECT_EQ(got["error.type"], c.error);
     }
     AccessEntry entry = payment();
-    entry.flags = Flag::kUF | Flag::kURX;
+    entry.flags = Flag::kConnectFailed | Flag::kRetriesExhausted;
     EXPECT_EQ(attributes(decoded(request_span(entry, "h", kIds)))["outrider.flags"], "UF,URX");
 }
 
