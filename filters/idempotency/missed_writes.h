@@ -1,7 +1,9 @@
-// Remembers when a store may last have missed a write of a person. This process then replays none of that
-// person's earlier writes, which the missed one would have overtaken (rules/rules.h).
+// Remembers when a store may last have failed to record a person's write. A person is the sender of requests
+// in content mode, where each write ends the replays of that person's earlier writes (rules/rules.h). After a
+// missed write, this process replays none of those earlier writes.
 //
-// Any thread may use the table. Its size is fixed, so people share entries. That only lets a duplicate pass.
+// Any thread may use the table. Its size is fixed, so several people may share an entry. At worst, a
+// duplicate is then executed instead of replayed.
 #pragma once
 
 #include <array>
@@ -15,6 +17,7 @@ namespace outrider::idempotency {
 
 class MissedWrites {
   public:
+    // Notes that the store may have missed a write of `person` at `now`. An entry never goes back in time.
     void add(const Digest& person, Instant now) {
         std::atomic<Instant>& last = last_[index_of(person)];
         Instant known = last.load();
@@ -22,7 +25,8 @@ class MissedWrites {
         }
     }
 
-    // Returns the person's IdempotencyPolicy::stale_after.
+    // Returns the time since the person's last missed write, or Duration::max() if there was none. The caller
+    // uses the result as IdempotencyPolicy::stale_after.
     Duration time_since(const Digest& person, Instant now) const {
         const Instant last = last_[index_of(person)].load();
         return last == Instant{} ? Duration::max() : now - last;

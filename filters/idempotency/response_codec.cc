@@ -23,6 +23,7 @@ constexpr char kEncrypted = 2;
 constexpr std::size_t kSizeBytes = sizeof(std::uint32_t);
 constexpr std::size_t kSaltBytes = 24;
 constexpr std::size_t kTagBytes = 16;
+constexpr std::size_t kNonceBytes = 12;
 // A shorter response hardly shrinks.
 constexpr std::size_t kCompressBytesMin = 256;
 constexpr int kCompressionLevel = 1;
@@ -46,12 +47,13 @@ ResponseCodec::Response response_of(std::string_view content) {
                        .body = std::string(content.substr(headers_size))});
 }
 
-// Returns nothing unless the frame saves a sixteenth.
+// Returns a zstd frame, or nullopt if the frame would save less than a sixteenth of the content.
 std::optional<std::string> compressed(std::string_view content) {
     // A new context would cost as much as compressing a usual response.
     thread_local const std::unique_ptr<ZSTD_CCtx, decltype(&ZSTD_freeCCtx)> context(ZSTD_createCCtx(),
                                                                                     ZSTD_freeCCtx);
     if (context == nullptr || content.size() > ResponseCodec::kContentBytesMax) return std::nullopt;
+
     std::string frame(ZSTD_compressBound(content.size()), '\0');
     const std::size_t size = ZSTD_compressCCtx(context.get(), frame.data(), frame.size(), content.data(),
                                                content.size(), kCompressionLevel);
@@ -60,12 +62,14 @@ std::optional<std::string> compressed(std::string_view content) {
     return frame.substr(0, size);
 }
 
+// Returns nullopt if the frame is damaged or its content is too large.
 std::optional<std::string> decompressed(std::string_view frame) {
     thread_local const std::unique_ptr<ZSTD_DCtx, decltype(&ZSTD_freeDCtx)> context(ZSTD_createDCtx(),
                                                                                     ZSTD_freeDCtx);
-    // The values for an error and for an unknown size exceed the bound too.
+    // zstd reports an error or an unknown size as a huge value, which the bound also refuses.
     const auto size = ZSTD_getFrameContentSize(frame.data(), frame.size());
     if (context == nullptr || size > ResponseCodec::kContentBytesMax) return std::nullopt;
+
     std::string content(size, '\0');
     if (ZSTD_decompressDCtx(context.get(), content.data(), size, frame.data(), frame.size()) != size)
         return std::nullopt;
@@ -91,13 +95,15 @@ bool run_cipher(Direction direction, const Sha256::Digest& cipher_key, std::stri
     const std::unique_ptr<EVP_CIPHER_CTX, decltype(&EVP_CIPHER_CTX_free)> owned(EVP_CIPHER_CTX_new(),
                                                                                 EVP_CIPHER_CTX_free);
     EVP_CIPHER_CTX* const context = owned.get();
-    const std::array<unsigned char, 12> nonce{};
+    const std::array<unsigned char, kNonceBytes> nonce{};
     require(EVP_CipherInit_ex2(context, cipher, cipher_key.data(), nonce.data(), static_cast<int>(direction),
                                nullptr) == 1,
             "OpenSSL must have AES-256-GCM");
+
     int written = 0;
     unsigned char* const bytes = unsigned_data(text);
     if (EVP_CipherUpdate(context, bytes, &written, bytes, static_cast<int>(text.size())) != 1) return false;
+
     // The last step of GCM writes no bytes.
     if (direction == Direction::kEncrypt) {
         return EVP_CipherFinal_ex(context, bytes, &written) == 1 &&
@@ -113,12 +119,14 @@ std::string encrypted(std::string_view secret, const std::string& binding, std::
     std::string tag(kTagBytes, '\0');
     require(run_cipher(Direction::kEncrypt, hmac_sha256(bare_secret(secret), binding + salt), text, tag),
             "AES-256-GCM must encrypt");
+
     std::string sealed;
     sealed.reserve(salt.size() + text.size() + tag.size());
     sealed.append(salt).append(text).append(tag);
     return sealed;
 }
 
+// Returns nullopt if none of the secrets decrypts `sealed`.
 std::optional<std::string> decrypted(const std::vector<std::string>& secrets, const std::string& binding,
                                      const std::string& sealed) {
     if (sealed.size() < kSaltBytes + kTagBytes) return std::nullopt;
@@ -152,6 +160,7 @@ ResponseCodec::Response ResponseCodec::encode(const Digest& key, std::uint16_t s
         flags |= codec::kEncrypted;
         bytes = codec::encrypted(secrets.front(), codec::binding_of(flags, status, key), std::move(bytes));
     }
+
     if (flags == 0) return plain;
     return std::make_shared<const StoredResponse>(
         StoredResponse{.headers = {'\0', flags}, .body = std::move(bytes)});
@@ -172,6 +181,7 @@ Result<ResponseCodec::Response> ResponseCodec::decode(const Digest& key, std::ui
         bytes = stored->body;
     }
     if ((flags & codec::kCompressed) != 0) bytes = codec::decompressed(*bytes);
+
     Response plain = bytes ? codec::response_of(*bytes) : nullptr;
     if (plain == nullptr) return Error{"the response is damaged"};
     return plain;

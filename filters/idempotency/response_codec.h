@@ -2,7 +2,7 @@
 // Pure, except for the random salt. Any thread may use a codec.
 //
 // A plain response is stored as it is. Its `headers` never begin with NUL (base/http/stored_head.h).
-// An encoded response has this layout:
+// An encoded response has this layout. The number after a field is its size in bytes.
 //
 //     headers     NUL, flags 1 (1: compressed, 2: encrypted)
 //     body        the content, compressed first and then encrypted
@@ -35,16 +35,24 @@ namespace outrider::idempotency {
 struct ResponseCodec {
     using Response = std::shared_ptr<const StoredResponse>;
 
+    // Encoding makes a response at most this many bytes larger.
     static constexpr std::size_t kOverheadMax = 46;
-    // This is above the largest max_response.
+
+    // Decompression refuses to produce more than this. The limit is above the largest max_response.
     static constexpr std::size_t kContentBytesMax = std::size_t{17} << 20;
 
-    // Neither function takes a null response.
+    // Returns the response to store under `key`, or `plain` itself if neither compression nor encryption
+    // applies. `plain` must not be null.
     Response encode(const Digest& key, std::uint16_t status, const Response& plain) const;
+
+    // Reverses encode(), given the same key and status. `stored` must not be null. Fails if the response is
+    // damaged, has an unknown format, or cannot be decrypted with any of the secrets.
     Result<Response> decode(const Digest& key, std::uint16_t status, const Response& stored) const;
 
     bool compress = false;
-    // The first secret encrypts, and all decrypt.
+
+    // These are the store's encryption_keys. The first one encrypts, and each is tried for decryption.
+    // Without a secret, responses are not encrypted.
     std::vector<std::string> secrets{};
 };
 

@@ -1,8 +1,11 @@
-// A store keeps idempotency keys. Each [store.NAME] is one Store, and every worker has its own client.
+// The interface of a store, which keeps idempotency keys and their responses. Each [store.NAME] is one Store,
+// and every worker has its own StoreClient. rules/rules.h defines the states of a key.
 //
-// A store meets the caller's obligations in rules/table.h: it persists records before their effects. It also
-// parks duplicates of a request in flight, whichever worker or sidecar sent the first. So callers get only
-// final results.
+// A request claims its key with arrive(). If the result is Forward, the request owns the key. The owner calls
+// the application, and then reports the outcome with settle().
+//
+// A duplicate of a request in flight is parked: it waits inside the store, whichever worker or sidecar sent
+// the first request. So callers get only final results.
 //
 // Invariants
 //   * Each arrive() and each settle() gets exactly one callback, on the client's loop, inside a Loop::Event,
@@ -32,30 +35,39 @@
 
 namespace outrider::idempotency {
 
-// One request that has a key.
+// A request with a key implements this interface to receive the store's results.
 class Claimant {
   public:
-    // The result is never Wait. The caller applies the route's on_store_error to StoreFailed and StoreFull.
+    // Delivers the result of arrive(), which is never Wait. For StoreFailed and StoreFull, the claimant
+    // applies the route's on_store_error.
     virtual void on_claim_result(const ClaimResult& result) = 0;
-    // `durable` is false if the report did not reach the store in time. The key then becomes "unknown" after
-    // a restart or when its lease expires.
+
+    // Delivers the result of settle(). `durable` is false if the report did not reach the store in time. The
+    // key may then become "unknown", after a restart or when its lease expires.
     virtual void on_settled(Settled settled, bool durable) = 0;
 
     // The store sets this before on_claim_result() if the request was parked. The caller clears it.
     bool waited = false;
-    // The store client owns this while an operation is outstanding.
+
+    // The StoreClient points this at its own state while a call is outstanding. The claimant must not change
+    // the pointer.
     void* store_slot = nullptr;
 
   protected:
     ~Claimant() = default;
 };
 
-// An owner's reports, which map to completed(), released() and aborted() in rules.h.
+// An owner sends one of three reports. This one says that a complete response arrived.
 struct Completed {
     Completion completion;
 };
+
+// The request was not executed, so a retry may claim the key.
 struct Released {};
+
+// The request was sent, but no complete response arrived. Its outcome is unknown.
 struct Aborted {};
+
 using Report = std::variant<Completed, Released, Aborted>;
 
 // One thread's client of a store. Only that thread may use it.
@@ -63,42 +75,53 @@ class StoreClient {
   public:
     virtual ~StoreClient() = default;
 
-    // Claims the request's key. `arrived` is the loop time from which wait_timeout counts.
+    // Tries to claim the request's key; Claimant::on_claim_result() follows. The client copies `request` and
+    // `policy`. `arrived` is the loop time from which wait_timeout counts.
     virtual void arrive(Claimant& claimant, const KeyedRequest& request, const IdempotencyPolicy& policy,
                         Instant arrived) = 0;
-    // Abandons an arrive(). The claimant still gets a result soon: Conflict if it was parked, else any
-    // result.
+
+    // Stops an outstanding arrive() from waiting. The claimant still gets its result: Conflict if the request
+    // was parked, and otherwise any result, even Forward.
     virtual void cancel_request(Claimant& claimant) = 0;
-    // Reports the outcome of a Forward. The owner calls this once.
+
+    // Reports the outcome of a forwarded request; Claimant::on_settled() follows. Call this once for each
+    // Forward, with that result's `owner`.
     virtual void settle(Claimant& claimant, const Digest& key, const Owner& owner, Report report) = 0;
-    // Reports a write of a person that claims none of that person's keys (rules/rules.h). The store writes
-    // only if the person has a live key. Returns false if the store is down; otherwise `done` runs later.
+
+    // Reports that `person` sent a write that claims no key, which ends the replays of that person's earlier
+    // writes (rules/rules.h). The store writes only if the person has a live key. `done` runs later. Returns
+    // false, and never calls `done`, if the store is down or overloaded.
     virtual bool overtake(const Digest& person, std::function<void(bool recorded)> done) = 0;
+
     // Cancels all outstanding callbacks. Call it before the loop ends; the client does nothing afterwards.
     virtual void close() = 0;
 };
 
-// A key as an operator sees it.
+// Describes one key for the admin endpoint. KeyState (rules/rules.h) explains the members.
 struct KeyView {
     Digest id;
     KeyLabel label;
     KeyPhase phase = KeyPhase::kAbsent;
-    UnknownReason why{};       // unknown
-    std::uint16_t status = 0;  // done; 0 if not known
-    bool replayable = false;   // done
+    UnknownReason why{};       // only if unknown
+    std::uint16_t status = 0;  // 0 unless done and known
+    bool replayable = false;   // the response is stored
     std::uint64_t generation = 0;
     WallTime claimed{};
     WallTime attempt_end{};
     WallTime expires{};
-    std::optional<WallTime> lease_end;  // in flight
-    std::uint64_t response_bytes = 0;   // done and replayable
+    std::optional<WallTime> lease_end;  // only if in flight
+    std::uint64_t response_bytes = 0;   // only if replayable
 };
 
 // Selects keys for an operator. A key must match all the members that are set.
 struct KeyQuery {
     std::optional<KeyPhase> phase;
-    std::optional<std::string> key;  // KeyLabel::key
-    std::string cursor;              // empty, or KeyPage::cursor
+
+    // This is the key as its client sent it; see KeyLabel::key.
+    std::optional<std::string> key;
+
+    // The cursor is empty for the first page, and is then the previous page's KeyPage::cursor.
+    std::string cursor;
 };
 
 // One step of a listing. A step does a bounded amount of work, so it may be empty although more steps follow.
@@ -108,49 +131,75 @@ struct KeyPage {
     std::string cursor;  // empty after the last step
 };
 
-// At its present rate a local store cannot keep all keys and responses for their window.
+// Warns that a local store, at its present rate, cannot keep all keys and responses for their window.
 struct Shortage {
-    bool of_disk = false;  // else of memory
-    Duration full_in{};    // 0: full already
+    // This is true if the disk is too small, and false if the memory is.
+    bool of_disk = false;
+
+    // The store will be full after this time. Zero means that it is full already.
+    Duration full_in{};
+
     std::uint64_t used_bytes = 0;
     std::uint64_t limit_bytes = 0;
+
+    // A limit of this size would suffice at the present rate.
     std::uint64_t needed_bytes = 0;
 };
 
+// Describes a store's health and size, for the admin endpoint and its alerts.
 struct StoreStatus {
-    std::string kind;  // memory | log | redis | postgres
+    std::string kind;  // memory, log, redis or postgres
+
+    // If the store is not `ok`, then `problem` is a sentence that says why.
     bool ok = true;
-    std::string problem;  // a sentence, unless ok
-    // Sentences about settings with which a working store may lose keys, or about a log's damaged files.
+    std::string problem;
+
+    // Each sentence names a setting with which a working store may lose keys, or a damaged file of a log.
     std::vector<std::string> risks;
-    // Unset if the store could not count them.
+
+    // Counts the keys whose outcome is unknown. The value is unset if the store could not count them.
     std::optional<std::uint64_t> unknown;
-    // Only kinds memory and log count their other keys.
+
+    // The two counts of keys are valid only if `counted` is true, as it is for the kinds memory and log.
     bool counted = false;
     std::uint64_t in_flight = 0;
     std::uint64_t done = 0;
-    std::uint64_t waiting = 0;  // requests parked, of this process
-    unsigned clients = 0;       // redis: threads that serve requests
-    unsigned connected = 0;     // redis: clients that are connected
+
+    // Counts the duplicates that this process has parked.
+    std::uint64_t waiting = 0;
+
+    // With Redis and PostgreSQL, these count the workers' clients, and those of them that are connected.
+    unsigned clients = 0;
+    unsigned connected = 0;
+
+    // These are the store's memory and its limit. A limit of 0 means that none is known.
     std::uint64_t memory_bytes = 0;
-    // 0 if the store has no known limit.
     std::uint64_t memory_bytes_max = 0;
-    std::uint64_t disk_bytes = 0;    // log
-    std::uint64_t segments = 0;      // log
+
+    // With kind log, these are the size of all the store's files, and the number of the log's segments.
+    std::uint64_t disk_bytes = 0;
+    std::uint64_t segments = 0;
+
     std::optional<WallTime> oldest;  // the oldest key's claim time
+
     // These describe the file system of a log, with all its other files. Both are 0 if it reports no size.
     std::uint64_t volume_bytes = 0;
     std::uint64_t volume_bytes_max = 0;
-    std::uint64_t disk_bytes_max = 0;  // log
-    // A local store that works has no room for new keys. `problem` says why.
+
+    std::uint64_t disk_bytes_max = 0;  // the limit for disk_bytes
+
+    // This is true if a local store works, but has no room for new keys. `problem` says why.
     bool full = false;
+
     std::optional<Shortage> shortage;
-    // A full store has given up responses or keys within their window. It still has all that are younger.
+
+    // These are set if a full store has evicted responses or keys within their window. Everything younger
+    // than the given age is still stored. Only kind memory evicts keys.
     std::optional<Duration> responses_kept_for;
-    std::optional<Duration> keys_kept_for;  // memory
+    std::optional<Duration> keys_kept_for;
 };
 
-// The store's own threads write these metrics, and a scrape reads them.
+// Points at the metrics that one thread writes for a store. A null metric is not recorded.
 struct StoreMetrics {
     Histogram* seconds = nullptr;   // idempotency_store_seconds{store}, without parked time
     Histogram* wal_sync = nullptr;  // wal_sync_seconds{log}: log only
@@ -169,11 +218,14 @@ class Store {
   public:
     virtual ~Store() = default;
 
-    // Creates a client; call it on the thread of `loop`. `metrics` belong to that thread; wal_sync is unused.
+    // Creates the client of the calling thread, which must run `loop`. Only that thread may write `metrics`.
+    // A client does not use wal_sync.
     virtual std::unique_ptr<StoreClient> connect(uv::Loop& loop, const StoreMetrics& metrics) = 0;
 
-    // True once this many clients have connected or failed their first attempt. Any thread may call it.
+    // Returns true once that many clients have ended their first attempt to connect, with or without success.
+    // The sidecar's readiness waits for this. Any thread may call it.
     virtual bool settled(unsigned /*clients*/) const { return true; }
+
     // Counts the reports that no request waits for, and that the clients still try to store. A drain waits
     // for them. Any thread may call it.
     virtual std::uint64_t backlog() const { return 0; }
@@ -182,15 +234,23 @@ class Store {
     // password fails no request while they last. The main thread calls this.
     virtual void set_passwords(const Passwords& /*passwords*/) {}
 
-    // The admin endpoint calls these on the main thread. `done` runs later on that thread, exactly once.
+    // The admin endpoint calls the next four functions on the main thread. `done` runs later on that thread,
+    // exactly once. An Error says why the store could not answer.
+
+    // Looks up one key. A key that does not exist is no error: its view has the phase kAbsent.
     virtual void inspect(const Digest& key, std::function<void(Result<KeyView>)> done) = 0;
+
+    // Reads the next page of the keys that match `query`. An invalid cursor is an error.
     virtual void list(const KeyQuery& query, std::function<void(Result<KeyPage>)> done) = 0;
-    // The result is kResolved only after the resolution is durable.
+
+    // Applies an operator's decision about a key. The result is kResolved only after the change is durable.
     virtual void resolve(const Digest& key, Resolution resolution,
                          std::function<void(Result<Resolved>)> done) = 0;
-    // Does a bounded amount of work, so that a timer may call it.
+
+    // Reports the store's health. The work is bounded, so a timer may call this function.
     virtual void status(std::function<void(StoreStatus)> done) = 0;
 
+    // All workers note here the writes that this store may have failed to record.
     MissedWrites missed_writes;
 };
 

@@ -1,4 +1,4 @@
-// Makes the store that a [store.NAME] describes.
+// Creates the store that a [store.NAME] describes, whatever its kind, and registers the store's metrics.
 #pragma once
 
 #include <memory>
@@ -12,13 +12,16 @@
 
 namespace outrider::idempotency {
 
-// Call this on the main thread. A log is recovered before it returns; a server is connected later.
+// Opens a store. Call this on the thread of `main_loop`, which must outlive the store. A store of kind log
+// reads its log before this function returns, and fails if the directory is unusable or locked. Redis and
+// PostgreSQL connect later, so an unreachable server is no error.
 Result<std::shared_ptr<Store>> open_store(const config::StoreSettings& settings, uv::Loop& main_loop,
                                           const StoreMetrics& metrics);
 
-// Returns the metrics that the thread of `shard` writes. The last shard belongs to the main thread and the
-// store's own thread. Each cell of a store has one writer.
+// Registers the metrics of the store with this name, and returns those that the thread of `shard` writes. The
+// main thread and the store's own thread share the last shard, but never write the same metric.
 StoreMetrics store_metrics(Registry& registry, const std::string& store, unsigned shard);
+
 // Returns the histogram that the store's own thread writes, for a store with a log.
 Histogram* wal_sync_histogram(Registry& registry, const std::string& store, unsigned shard);
 

@@ -56,31 +56,37 @@ struct ItemReader {
         return taken;
     }
 
-    // Section 4.2.5.
+    // Reads a String (section 4.2.5), and returns it without quotes and escapes.
     std::string string() {
-        std::string value;
         expect('"');
         const auto plain = [](char c) { return printable(c) && c != '"' && c != '\\'; };
-        for (value = take_while(plain); take('\\'); value += take_while(plain)) {
+        std::string value(take_while(plain));
+        while (take('\\')) {
             const char escaped = next_is('"') ? '"' : '\\';
             expect(escaped);
             value += escaped;
+            value += take_while(plain);
         }
         expect('"');
         return value;
     }
 
-    // Section 4.2.4, and 4.2.9 for a Date.
+    // Skips an Integer or a Decimal (section 4.2.4). A Date has only the whole part (section 4.2.9).
     void number(bool whole_only) {
+        constexpr std::size_t kIntegerDigitsMax = 15;
+        constexpr std::size_t kDecimalWholeDigitsMax = 12;
+        constexpr std::size_t kFractionDigitsMax = 3;
+
         take('-');
         const std::size_t whole = take_while(ascii_digit).size();
-        ok = ok && whole >= 1 && whole <= 15;
+        ok = ok && whole >= 1 && whole <= kIntegerDigitsMax;
         if (whole_only || !take('.')) return;
-        const std::size_t part = take_while(ascii_digit).size();
-        ok = ok && whole <= 12 && part >= 1 && part <= 3;
+
+        const std::size_t fraction = take_while(ascii_digit).size();
+        ok = ok && whole <= kDecimalWholeDigitsMax && fraction >= 1 && fraction <= kFractionDigitsMax;
     }
 
-    // Section 4.2.7. The base64 is not checked for completeness.
+    // Skips a Byte Sequence (section 4.2.7). The base64 is not checked for completeness.
     void byte_sequence() {
         expect(':');
         take_while(
@@ -88,7 +94,7 @@ struct ItemReader {
         expect(':');
     }
 
-    // Section 4.2.10. The value is not decoded.
+    // Skips a Display String (section 4.2.10), without decoding it.
     void display_string() {
         const auto hex = [](char c) { return ascii_digit(c) || (c >= 'a' && c <= 'f'); };
         expect('%');
@@ -105,7 +111,7 @@ struct ItemReader {
         expect('"');
     }
 
-    // Section 4.2.3.1.
+    // Skips a value of any type (section 4.2.3.1).
     void bare_item() {
         ok = ok && !rest.empty();
         if (!ok) return;
@@ -113,7 +119,7 @@ struct ItemReader {
         if (first == '"') {
             string();
         } else if (first == '-' || ascii_digit(first)) {
-            number(false);
+            number(/*whole_only=*/false);
         } else if (first == ':') {
             byte_sequence();
         } else if (first == '%') {
@@ -121,14 +127,14 @@ struct ItemReader {
         } else if (take('?')) {
             ok = take('0') || take('1');
         } else if (take('@')) {
-            number(true);
+            number(/*whole_only=*/true);
         } else {
             ok = ascii_letter(first) || first == '*';
             take_while(token_char);
         }
     }
 
-    // Section 4.2.3.2.
+    // Skips all parameters (section 4.2.3.2).
     void parameters() {
         while (take(';')) {
             take_while([](char c) { return c == ' '; });
@@ -165,6 +171,7 @@ Result<std::string> parse_idempotency_key(std::string_view value) {
         if (byte < 0x20 || byte == 0x7f) return malformed("holds a control byte");
         if (byte > 0x7f) return malformed("holds a byte that is not ASCII");
     }
+
     std::string key;
     if (value.front() == '"') {
         Result<std::string> quoted = parse_quoted(value);
@@ -177,13 +184,14 @@ Result<std::string> parse_idempotency_key(std::string_view value) {
         }
         key = value;
     }
+
     if (key.size() > kIdempotencyKeyMax) return malformed("is longer than 255 characters");
     return key;
 }
 
 KeyField read_idempotency_key(std::span<const std::string_view> lines, bool require_key) {
     if (lines.empty()) return require_key ? KeyField(MissingKey{}) : KeyField(NoKey{});
-    // The draft's section 2.1: clients must not send more than one.
+    // Section 2.1 of the draft forbids more than one line.
     if (lines.size() > 1) return MalformedKey{"there is more than one line with an idempotency key"};
     Result<std::string> key = parse_idempotency_key(lines.front());
     if (!key) return MalformedKey{key.error().message};
@@ -243,7 +251,7 @@ std::size_t DigestHash::operator()(const Digest& digest) const noexcept {
 
 namespace {
 
-// SHA-256 over length-prefixed parts.
+// Computes SHA-256 over length-prefixed parts.
 class DigestWriter {
   public:
     explicit DigestWriter(std::string_view kind) { part(kind); }
@@ -344,6 +352,7 @@ Digest request_fingerprint(std::string_view method, std::string_view path_and_qu
         if (split_multipart(body, type->boundary, [&](std::string_view section) { writer.part(section); }))
             return writer.finish();
     }
+
     DigestWriter writer("outrider fingerprint 1");
     writer.part(method);
     writer.part(path_and_query);
@@ -353,7 +362,9 @@ Digest request_fingerprint(std::string_view method, std::string_view path_and_qu
 }
 
 std::size_t whole_body_max(std::string_view content_type, std::size_t max_request) {
-    return multipart_type(content_type) ? max_request + max_request / 16 + 1024 : max_request;
+    if (!multipart_type(content_type)) return max_request;
+    const std::size_t room_for_boundaries = max_request / 16 + 1024;
+    return max_request + room_for_boundaries;
 }
 
 Digest upload_fingerprint(std::string_view method, std::string_view path_and_query,
@@ -363,7 +374,8 @@ Digest upload_fingerprint(std::string_view method, std::string_view path_and_que
     writer.part(method);
     writer.part(path_and_query);
     writer.optional_part(type ? std::optional<std::string_view>(type->rest) : content_type);
-    // The sizes of the reads decide how many further bytes have arrived.
+
+    // The size of upload.start depends on how the bytes arrived, so only a fixed part of it may count.
     const std::string_view start =
         upload.start.substr(0, whole_body_max(content_type.value_or(""), upload.max_request));
     std::size_t left = upload.max_request;
@@ -378,6 +390,7 @@ Digest upload_fingerprint(std::string_view method, std::string_view path_and_que
     } else {
         writer.part(start);
     }
+
     writer.number(upload.length - std::min(upload.length, boundary_bytes));
     return writer.finish();
 }

@@ -1,4 +1,9 @@
-// Decides whether two requests are "the same", by the client's key and the request's fingerprint. Pure.
+// Parses the Idempotency-Key field, and computes the digests that say whether two requests are the same. The
+// code does no I/O.
+//
+// A request has three digests. Its key digest names the stored key, and depends on the sender. Its
+// fingerprint covers what the request says. Its operation combines the client's key with the fingerprint, and
+// so stays the same when the sender's credentials change.
 //
 // The field follows draft-ietf-httpapi-idempotency-key-header-07: an RFC 9651 Item whose value is a String.
 // Most clients send the key without quotes, so that is valid too. An unquoted key is printable ASCII without
@@ -18,8 +23,8 @@
 //   multipart    "outrider multipart 1", method, path and query, the content type without its boundary's
 //                value; each section between the body's delimiters (multipart.h)
 //   upload       "outrider upload 1", method, path and query, '1' and the content type without a boundary's
-//                value or '0'; each section of the compared bytes; the declared length without boundaries, or
-//                0
+//                value or '0'; each section of the compared bytes; the declared length without
+//                boundaries, or 0
 //   delivery     "outrider delivery 1" and nothing else: the fingerprint of every webhook delivery
 //   operation    "outrider operation 2", the bytes of the shared key, the bytes of the fingerprint, partition
 // Digests are stored. A new layout needs a new number, and makes every recorded key look new.
@@ -41,10 +46,14 @@ namespace outrider::idempotency {
 
 inline constexpr std::size_t kIdempotencyKeyMax = 255;  // characters, without quotes and escapes
 
-// The possible contents of the key's field. The reason is a sentence for the client.
+// The request has no key, and the route does not require one.
 struct NoKey {};
-struct MissingKey {};  // required but absent: 400
+
+// The request has no key, but the route requires one. The response is 400.
+struct MissingKey {};
+
 // A malformed key gets 400 even if keys are optional, because its sender believes that it is protected.
+// `reason` is a sentence for the client.
 struct MalformedKey {
     std::string reason;
 };
@@ -53,29 +62,34 @@ struct ValidKey {
 };
 using KeyField = std::variant<NoKey, MissingKey, MalformedKey, ValidKey>;
 
-// `lines` holds the value of each line of the field, and may be empty.
+// Reads a request's key. `lines` has the value of each line of the header field, and is empty if the field is
+// absent. More than one line is malformed.
 KeyField read_idempotency_key(std::span<const std::string_view> lines, bool require_key);
 
 // Returns the one key that several values form, as an operator types it. A space separates the values, and a
 // backslash precedes each space and backslash within a value. A single value is the key as it is.
 std::string join_key(std::span<const std::string> values);
 
-// Parses the key of one line.
+// Returns the key in one field value, without quotes and escapes. The error is a sentence for the client.
 Result<std::string> parse_idempotency_key(std::string_view value);
 
+// Holds a SHA-256 digest.
 struct Digest {
     static constexpr std::size_t kSize = 32;
     std::array<std::uint8_t, kSize> bytes{};
 
     std::string hex() const;  // 64 lower-case digits
     std::string_view raw() const { return {reinterpret_cast<const char*>(bytes.data()), kSize}; }
+
     // Compares in constant time.
     friend bool operator==(const Digest& a, const Digest& b);
+
     // Orders digests for containers; this is not constant-time.
     friend bool operator<(const Digest& a, const Digest& b) { return a.bytes < b.bytes; }
 };
 
-std::optional<Digest> parse_digest(std::string_view hex);  // either case
+// Reverses Digest::hex(). Returns nullopt unless `hex` is 64 hexadecimal digits, in either case.
+std::optional<Digest> parse_digest(std::string_view hex);
 
 // Hashes digests for tables. Clients choose the input, so a per-process `secret` determines the bucket.
 struct DigestHash {
@@ -91,25 +105,31 @@ struct ScopeValue {
     friend bool operator==(const ScopeValue&, const ScopeValue&) = default;
 };
 
+// Hashes a client's key together with its scope and the route's namespace. The order of `scope` matters.
 Digest key_digest(std::span<const ScopeValue> scope, std::string_view key_namespace, std::string_view key);
 
 // A Sender describes who sent a key.
 struct Sender {
-    std::string_view host;              // lower case, comma-separated
-    std::string_view caller;            // from its certificate, or empty
-    std::span<const ScopeValue> scope;  // in configured order, without "caller"
+    // Lists the hosts that the request names, in lower case and separated by commas.
+    std::string_view host;
+
+    // This is the identity in the client's certificate, or empty.
+    std::string_view caller;
+
+    // These are the values of the route's `scope` in their configured order, without "caller".
+    std::span<const ScopeValue> scope;
 };
 
-// Returns the digest under which a store keeps a sender's key. A port, an IP address and "localhost" are no
-// part of it, because a balancer may write the address of each replica into Host.
+// Returns the digest under which a store keeps a sender's key. The digest ignores ports, IP addresses and
+// "localhost", because a balancer may write the address of each replica into Host.
 Digest sender_key_digest(const Sender& sender, std::string_view key_namespace, std::string_view key);
 
 // Identifies what a request does, regardless of its sender. `shared_key` is the key_digest() of only those
 // scope values that separate callers fully. `partition` is the value of the partition_by header field.
 Digest operation_digest(const Digest& shared_key, const Digest& fingerprint, std::string_view partition);
 
-// What an operator needs to find a request in the application's records. It has no credentials, and no rule
-// depends on it.
+// Holds what an operator needs to find a request in the application's records. A label contains no
+// credentials, and no rule depends on it.
 struct KeyLabel {
     std::string route;
     std::string key;  // as sent; see join_key()
@@ -117,20 +137,27 @@ struct KeyLabel {
     friend bool operator==(const KeyLabel&, const KeyLabel&) = default;
 };
 
-// All that a store learns about a request.
+// Holds everything that a store learns about a request.
 struct KeyedRequest {
     Digest key;
     Digest fingerprint;
     Digest operation;
-    // The `shared_key` of operation_digest(). Requests that can affect each other have the same value.
+
+    // This is the `shared_key` of operation_digest().
+    // Requests that can affect each other have the same value.
     Digest shared_key{};
+
     KeyLabel label{};
-    // Only a request that is its own key has a person (rules.h). Its label.key is then person->hex().
+
+    // Identifies the sender in content mode (rules.h), and is unset otherwise. With a person, label.key must
+    // be person->hex().
     std::optional<Digest> person{};
-    // The store sets this for such a request once the request has found its key in flight.
+
+    // The store sets this once a person's request has found its key in flight. That request is then a
+    // duplicate, even if the key is overtaken later.
     bool saw_in_flight = false;
 
-    // True if a store gives both requests the same result.
+    // Returns true if a store gives both requests the same result.
     bool duplicates(const KeyedRequest& other) const {
         return key == other.key && fingerprint == other.fingerprint && operation == other.operation &&
                saw_in_flight == other.saw_in_flight;
@@ -146,18 +173,25 @@ Digest request_fingerprint(std::string_view method, std::string_view path_and_qu
 // not count towards `max_request`, so a multipart body gets some room for them.
 std::size_t whole_body_max(std::string_view content_type, std::size_t max_request);
 
+// Describes a body that is too large to buffer.
 struct Upload {
-    std::string_view start;    // above whole_body_max()
-    std::uint64_t length = 0;  // as declared, or 0
+    // These are the body's first bytes. There must be more of them than whole_body_max().
+    std::string_view start;
+
+    // This is the declared length of the whole body, or 0 if the request declares none.
+    std::uint64_t length = 0;
+
     std::size_t max_request = 0;
 };
 
 // Hashes an upload's declared length and its first `max_request` bytes, both without multipart boundaries.
-// The parts after these bytes are not known. So a boundary may change its length only if no such part exists.
+// Later boundaries cannot be subtracted from the length. So a retry whose boundary has another length matches
+// only if no part begins after these bytes.
 Digest upload_fingerprint(std::string_view method, std::string_view path_and_query,
                           const std::optional<std::string_view>& content_type, const Upload& upload);
 
-// All deliveries with one key count as the same request, because signatures and counters differ among them.
+// Returns the constant fingerprint of webhook deliveries. Signatures and counters differ among the deliveries
+// of one event, so the key alone identifies the event.
 Digest delivery_fingerprint();
 
 }  // namespace outrider::idempotency

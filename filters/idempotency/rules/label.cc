@@ -49,12 +49,13 @@ KeyLabel PackedLabel::unpacked() const {
     return {std::string(route()), std::string(key()), std::string(request_id())};
 }
 
-// Counts the block, the shared pointer's control block and the allocator's header.
 std::size_t PackedLabel::bytes_for(std::string_view route, std::string_view key,
                                    std::string_view request_id) {
     const PartSizes sizes = part_sizes(route, key, request_id);
     const std::size_t text_bytes = sum_of_first(sizes, sizes.size());
-    return text_bytes == 0 ? 0 : sizeof sizes + text_bytes + 6 * sizeof(void*);
+    // The shared pointer's control block and the allocator's header take this much.
+    constexpr std::size_t kOverheadBytes = 6 * sizeof(void*);
+    return text_bytes == 0 ? 0 : sizeof sizes + text_bytes + kOverheadBytes;
 }
 
 }  // namespace outrider::idempotency

@@ -1,4 +1,5 @@
-// A KeyLabel as a local store keeps it: one immutable allocation, which a key and its records share. Pure.
+// Stores a KeyLabel (key.h) compactly, in one immutable allocation. Copies share that allocation, so a key
+// and its records need the label's memory only once.
 #pragma once
 
 #include <cstddef>
@@ -18,15 +19,21 @@ class PackedLabel {
     PackedLabel(std::string_view route, std::string_view key, std::string_view request_id);
     explicit PackedLabel(const KeyLabel& label) : PackedLabel(label.route, label.key, label.request_id) {}
 
+    // These views are valid while any copy of the label lives.
     std::string_view route() const { return part(0); }
     std::string_view key() const { return part(1); }
     std::string_view request_id() const { return part(2); }
+
     KeyLabel unpacked() const;
-    // True if the label was made from this key, which may have been cut.
+
+    // Returns true if `text` is the label's key. Only the first kPartMax bytes are compared, and an empty
+    // text never matches.
     bool has_key(std::string_view text) const { return !text.empty() && key() == text.substr(0, kPartMax); }
 
     // Returns the memory that the label allocates. An empty label allocates none.
     std::size_t bytes() const { return bytes_for(route(), key(), request_id()); }
+
+    // Returns what bytes() would be for a label with these parts.
     static std::size_t bytes_for(std::string_view route, std::string_view key, std::string_view request_id);
 
   private:

@@ -1,4 +1,5 @@
-// Separates a multipart body from its boundary (RFC 2046 section 5.1.1). Pure.
+// Splits a multipart body at its boundary (RFC 2046 section 5.1.1). SDKs choose a new boundary for each
+// retry, so a request's fingerprint (key.h) covers only the sections between the delimiters.
 //
 // Invariant: the sections and the boundary together determine the body. So two bodies with equal sections
 // differ in nothing but their delimiters. The parts are not parsed, and a nested boundary is content.
@@ -13,15 +14,19 @@
 namespace outrider::idempotency {
 
 struct MultipartType {
-    std::string_view boundary;  // without quotes
-    std::string rest;           // the remaining text
+    // This is the boundary without quotes. It points into the Content-Type that was parsed.
+    std::string_view boundary;
+
+    // This is the Content-Type without the boundary's value.
+    std::string rest;
 };
 
-// Returns nothing unless `content_type` is multipart/* with exactly one boundary that all servers read alike.
+// Parses a Content-Type. Returns nullopt unless the type is multipart/* with exactly one boundary. A boundary
+// that servers might read differently, such as one with an escape, also gives nullopt.
 std::optional<MultipartType> multipart_type(std::string_view content_type);
 
-// Passes the text before, between and after the occurrences of "--boundary" that are delimiters. Returns
-// false if the close delimiter is missing; the last section is then unfinished. The time is linear in the
+// Calls `section` with the text before, between and after the delimiters ("--boundary"), in order. Returns
+// false if the close delimiter is missing; the last section is then incomplete. The time is linear in the
 // body's size.
 bool split_multipart(std::string_view body, std::string_view boundary,
                      FunctionRef<void(std::string_view)> section);

@@ -1,4 +1,4 @@
-// Tells from a response's status whether its request can have taken effect. Pure.
+// Decides from a response's HTTP status whether its request may have taken effect.
 #pragma once
 
 #include <span>
@@ -6,12 +6,13 @@
 
 namespace outrider::idempotency {
 
-// True if a route's not_executed has this status of HTTP: as "429", as "4xx", or as "503+retry-after" for a
-// response that has the field Retry-After.
+// Returns true if the route's not_executed setting lists `status`. An entry is a status ("429"), a class
+// ("4xx"), or a status with a condition ("503+retry-after"). `retry_after` says whether the response has a
+// Retry-After field.
 bool lists_status(std::span<const std::string> not_executed, int status, bool retry_after);
 
-// True for a status that blames the request. A 408 may come after an effect, because frameworks send it
-// when a handler is slow. A 409 may say that the operation exists already.
+// Returns true if the application has rejected the request, which is any 4xx except 408 and 409. Frameworks
+// send 408 when a handler is slow, so an effect is possible. A 409 may say that the operation exists already.
 inline bool is_rejection(int status) {
     return status / 100 == 4 && status != 408 && status != 409;
 }

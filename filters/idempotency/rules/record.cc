@@ -68,6 +68,7 @@ struct Writer {
     }
 };
 
+// Returns true if the times are in order, and small enough for later arithmetic.
 bool has_valid_times(const StoredKey& stored) {
     const std::array<std::int64_t, 6> times{0,
                                             stored.claimed.unix_micros,
@@ -113,11 +114,13 @@ struct Reader {
         stored.generation = {number<std::uint64_t>()};
         stored.claimed = {number<std::int64_t>()};
         stored.expires = {number<std::int64_t>()};
+
         const auto flags = number<std::uint8_t>();
         if ((flags & ~(kRejected | kOfPerson | kOvertaken)) != kHasOperation) refuse("has an invalid flag");
         stored.rejected = (flags & kRejected) != 0;
         stored.of_person = (flags & kOfPerson) != 0;
         stored.overtaken = (flags & kOvertaken) != 0;
+
         stored.operation = digest();
         stored.attempt_end = {number<std::int64_t>()};
         stored.window_end = {number<std::int64_t>()};
@@ -132,7 +135,8 @@ struct Reader {
     }
     std::uint16_t status(bool may_be_unknown) {
         const auto status = number<std::uint16_t>();
-        if (status == 0 ? !may_be_unknown : status < 100 || status > 999) refuse("has an invalid status");
+        const bool valid = (status >= 100 && status <= 999) || (status == 0 && may_be_unknown);
+        if (!valid) refuse("has an invalid status");
         return status;
     }
     UnknownReason why() {
@@ -147,6 +151,7 @@ DoneRecord read_done(Reader& in, bool with_response) {
     record.stored = in.stored();
     record.status = in.status(!with_response);
     if (!with_response) return record;
+
     const std::string_view headers = in.text();
     const std::string_view body = in.text();
     if (in.problem != nullptr) return record;
@@ -155,15 +160,15 @@ DoneRecord read_done(Reader& in, bool with_response) {
     return record;
 }
 
-// The evaluation order of a braced list is that of its members, which is the layout's.
+// A braced list is evaluated from left to right, so the fields are read in their stored order.
 Record read_record(Reader& in, Type type) {
     switch (type) {
         case Type::kInFlight:
             return InFlightRecord{in.stored(), {in.number<std::uint64_t>()}};
         case Type::kDone:
-            return read_done(in, true);
+            return read_done(in, /*with_response=*/true);
         case Type::kDoneNoResponse:
-            return read_done(in, false);
+            return read_done(in, /*with_response=*/false);
         case Type::kUnknown:
             return UnknownRecord{in.stored(), in.why()};
         case Type::kReleased:
@@ -236,18 +241,18 @@ Result<Record> decode_record(std::string_view bytes) {
 }
 
 Record record_of(const Digest& key, const KeyState& state, const ClockAnchor& anchor) {
-    const StoredKey stored{key,
-                           state.fingerprint,
-                           state.owner.generation,
-                           wall_of(state.claimed, anchor),
-                           wall_of(state.attempt_end, anchor),
-                           wall_of(state.expires, anchor),
-                           wall_of(state.window_end, anchor),
-                           state.operation,
-                           state.rejected,
-                           state.label,
-                           state.of_person,
-                           state.overtaken};
+    const StoredKey stored{.key = key,
+                           .fingerprint = state.fingerprint,
+                           .generation = state.owner.generation,
+                           .claimed = wall_of(state.claimed, anchor),
+                           .attempt_end = wall_of(state.attempt_end, anchor),
+                           .expires = wall_of(state.expires, anchor),
+                           .window_end = wall_of(state.window_end, anchor),
+                           .operation = state.operation,
+                           .rejected = state.rejected,
+                           .label = state.label,
+                           .of_person = state.of_person,
+                           .overtaken = state.overtaken};
     switch (state.phase) {
         case KeyPhase::kInFlight:
             return InFlightRecord{stored, state.owner.token};
@@ -270,12 +275,14 @@ KeyState state_after_restart(const Record& record, const ClockAnchor& anchor, In
                                                            std::max<std::int64_t>(window, 0));
         KeyState state;
         if (left == 0) return state;
+
         state.phase = KeyPhase::kUnknown;
         state.why = UnknownReason::kRestart;
         state.reported = true;  // its owner is gone
         state.fingerprint = stored.fingerprint;
         state.operation = stored.operation;
-        state.owner = {{}, stored.generation};
+        state.owner = {.token = {}, .generation = stored.generation};
+
         state.expires = now + std::chrono::microseconds(left);
         state.claimed = state.expires - std::chrono::microseconds(window);
         const auto after_claim = [&](WallTime time) {
@@ -288,6 +295,7 @@ KeyState state_after_restart(const Record& record, const ClockAnchor& anchor, In
         state.overtaken = stored.overtaken;
         return state;
     };
+
     return std::visit(Overloaded{
                           [&](const InFlightRecord& r) { return stored_state(r.stored); },
                           [&](const DoneRecord& r) {

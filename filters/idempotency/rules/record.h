@@ -1,9 +1,11 @@
-// A store's record of a key, as values and as bytes. Pure: the log adds framing and detects corruption.
+// Encodes and decodes the records in which a local store persists its keys. The code does no I/O. The
+// write-ahead log adds the framing, and detects corruption.
 //
 // A record holds the whole state of its key, so all but the newest record of a key may be deleted. Released
 // and forgotten records void the older ones, and need not outlive them.
 //
-// Layout: 1 byte type, then, integers little-endian (times: 8 bytes, microseconds since 1970):
+// A record begins with one byte for its type. The number after a field is its size in bytes. Integers are
+// little-endian, and times are microseconds since 1970. "stored" stands for the fields that four types share.
 //   stored    key 32, fingerprint 32, generation 8, claimed 8, expires 8, flags 1 (1: rejected, 2: always
 //             set, 4: of a person, 8: overtaken), operation 32, attempt_end 8, window_end 8, and the
 //             label's route, key and request id, each as size 2 and bytes
@@ -13,7 +15,7 @@
 //   36  unknown            stored, why 1
 //   5   released           key 32, generation 8
 //   6   forgotten          key 32 (resolved as not executed)
-// So one record claims, or releases, a key and its operation together. Nothing follows.
+// So one record claims, or releases, a key and its operation together. Trailing bytes are an error.
 //
 // A type's layout never changes; another layout is another type. Any other type is refused. Types 1 to 4 and
 // 17 to 20 were once in use.
@@ -36,6 +38,7 @@
 
 namespace outrider::idempotency {
 
+// Holds the fields that all records of a live key share. KeyState (rules.h) explains them.
 struct StoredKey {
     Digest key;
     Digest fingerprint;
@@ -53,6 +56,7 @@ struct StoredKey {
 
 struct InFlightRecord {
     StoredKey stored;
+
     // The token is informational: no key has an owner after a restart.
     OwnerToken token;
 };
@@ -65,13 +69,18 @@ struct UnknownRecord {
     StoredKey stored;
     UnknownReason why{};
 };
+
+// Removes the key if it still has this generation.
 struct ReleasedRecord {
     Digest key;
     Generation generation;
 };
+
+// Removes the key whatever its generation, because an operator has resolved it as not executed.
 struct ForgottenRecord {
     Digest key;
 };
+
 using Record = std::variant<InFlightRecord, DoneRecord, UnknownRecord, ReleasedRecord, ForgottenRecord>;
 
 const Digest& key_of(const Record& record);
@@ -79,21 +88,24 @@ const Digest& key_of(const Record& record);
 // A record is at most this much larger than its response's headers and body.
 inline constexpr std::size_t kRecordOverheadMax = 256 + 3 * PackedLabel::kPartMax;
 
-// Appends to `out`. Headers and body are below 4 GiB each.
+// Encodes `record`, and appends the bytes to `out`. Headers and body must each be below 4 GiB.
 void append_record(std::string& out, const Record& record);
-// The error says what is malformed. No input causes a read or an allocation beyond its own size.
+
+// Decodes exactly one record. The error says what is malformed. No input causes a read or an allocation
+// beyond its own size.
 Result<Record> decode_record(std::string_view bytes);
 
-// One moment on both the monotonic and the wall clock.
+// Names one moment on both the monotonic and the wall clock, and so converts times between the two.
 struct ClockAnchor {
     Instant instant{};
     WallTime wall;
 };
 
-// The record of a state that is not absent.
+// Returns the record that persists `state`. The key must not be absent.
 Record record_of(const Digest& key, const KeyState& state, const ClockAnchor& anchor);
-// Returns the state after a restart at `now`. In flight becomes unknown, since the owner is gone. The state
-// is absent if the record voids its key or the window is over.
+
+// Returns the key's state after a restart at `now`. A key in flight becomes unknown, since its owner is gone.
+// The state is absent if the record removes its key, or if the window is over.
 KeyState state_after_restart(const Record& record, const ClockAnchor& anchor, Instant now);
 
 }  // namespace outrider::idempotency

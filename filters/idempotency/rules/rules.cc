@@ -13,12 +13,13 @@ bool same_request(const KeyState& key, const KeyedRequest& request) {
            key.operation == request.person.value_or(request.operation);
 }
 
-// Nothing wakes a request at `wake_at`, so the request must ask again by then.
+// Returns Wait or Conflict for a duplicate.
+// The wait ends by `wake_at`, when the result changes without any report.
 ClaimResult evaluate_in_flight(const Arrival& arrival, const IdempotencyPolicy& policy,
                                Instant wake_at = Instant::max()) {
-    if (policy.in_flight == InFlightPolicy::kConflict) return Conflict{ConflictReason::kInFlight, 0};
+    if (policy.in_flight == InFlightPolicy::kConflict) return Conflict{ConflictReason::kInFlight};
     const Instant until = arrival.arrived + policy.wait_timeout;
-    if (arrival.now >= until) return Conflict{ConflictReason::kWaitedTooLong, 0};
+    if (arrival.now >= until) return Conflict{ConflictReason::kWaitedTooLong};
     return Wait{std::min(until, wake_at)};
 }
 
@@ -86,8 +87,8 @@ UnknownReason why_unknown(const KeyState& key) {
 bool is_stale(const KeyState& key, const Arrival& arrival, const IdempotencyPolicy& policy) {
     if (!arrival.request.person || arrival.request.saw_in_flight) return false;
     if (phase_at(key, arrival.now) == KeyPhase::kInFlight) return false;
-    // A response that was given up may have been another guest's.
-    return key.overtaken || key.response_given_up ||
+    // Guests can share one person (filters/content_copies.h), and only the response says whose key this is.
+    return key.overtaken || key.response_evicted ||
            std::max(arrival.now - key.claimed, Duration(0)) >= policy.stale_after;
 }
 
@@ -103,12 +104,14 @@ ArrivalStep arrive(KeyState& key, const Arrival& arrival, const IdempotencyPolic
     if (!would_forward(key, arrival, policy)) {
         return {Write::kNothing, evaluate(key, phase, arrival, policy)};
     }
+
     require(next > key.owner.generation, "a claim's generation must exceed all earlier ones");
     const bool reexecution = phase == KeyPhase::kUnknown;
     const Instant attempt_end = arrival.now + policy.attempt;
     const Instant window_start = policy.window_from_response ? attempt_end : arrival.now;
     const Instant window_end = std::max(window_start + policy.window, attempt_end);
     const bool ends_with_attempt = policy.on_unknown == OnUnknown::kRelease || policy.window_from_response;
+
     key = KeyState{.phase = KeyPhase::kInFlight,
                    .why = reexecution ? why_unknown(key) : UnknownReason{},
                    .reexecution = reexecution,
@@ -127,7 +130,8 @@ ArrivalStep arrive(KeyState& key, const Arrival& arrival, const IdempotencyPolic
                    .window_end = window_end,
                    .label = PackedLabel(arrival.request.label),
                    .response = nullptr};
-    return {Write::kState, Forward{key.owner, attempt_end, reexecution}};
+    return {.write = Write::kState,
+            .result = Forward{.owner = key.owner, .attempt_end = attempt_end, .reexecution = reexecution}};
 }
 
 ClaimResult result_for_held_operation(const KeyState& holder, const Arrival& arrival,
@@ -146,15 +150,22 @@ bool renewed(KeyState& key, const Owner& owner, Duration lease, Instant now) {
 OwnerStep completed(KeyState& key, const Owner& owner, Completion completion, Instant now) {
     const bool resolved = phase_at(key, now) == KeyPhase::kDone && key.status == 0 && key.owner == owner;
     if (!resolved && !may_settle(key, owner, now)) return {};
-    // The execution before a re-execution may have taken effect, and an operator has seen an effect.
+
+    // A rejection says that nothing took effect. That is not certain after an earlier execution, and false
+    // after an operator has seen an effect.
     if (key.reexecution || resolved) completion.rejected = false;
-    if (std::exchange(key.window_from_response, false) && now < key.attempt_end) {
+
+    if (key.window_from_response && now < key.attempt_end) {
         key.window_end -= key.attempt_end - now;
         key.attempt_end = now;
     }
+    key.window_from_response = false;
+
     make_done(key, std::move(completion));
     const bool stored = key.response != nullptr;
-    return {Write::kState, stored ? Settled::kRecorded : Settled::kRecordedWithoutResponse, true};
+    return {.write = Write::kState,
+            .settled = stored ? Settled::kRecorded : Settled::kRecordedWithoutResponse,
+            .wake = true};
 }
 
 OwnerStep released(KeyState& key, const Owner& owner, Instant now) {
@@ -164,10 +175,10 @@ OwnerStep released(KeyState& key, const Owner& owner, Instant now) {
         key.phase = KeyPhase::kUnknown;
         key.reported = true;
         key.attempt_end = key.claimed;
-        return {Write::kState, Settled::kReleased, true};
+        return {.write = Write::kState, .settled = Settled::kReleased, .wake = true};
     }
     key = KeyState{};
-    return {Write::kReleased, Settled::kReleased, true};
+    return {.write = Write::kReleased, .settled = Settled::kReleased, .wake = true};
 }
 
 OwnerStep aborted(KeyState& key, const Owner& owner, Instant now) {
@@ -175,7 +186,7 @@ OwnerStep aborted(KeyState& key, const Owner& owner, Instant now) {
     key.phase = KeyPhase::kUnknown;
     key.why = UnknownReason::kAborted;
     key.reported = true;
-    return {Write::kState, Settled::kUnknown, true};
+    return {.write = Write::kState, .settled = Settled::kUnknown, .wake = true};
 }
 
 bool lapse(KeyState& key, Instant now) {
@@ -190,10 +201,12 @@ Resolved resolve(KeyState& key, Resolution resolution, Instant now) {
     if (phase == KeyPhase::kAbsent) return Resolved::kAbsent;
     const bool forced = phase == KeyPhase::kDone && resolution == Resolution::kForceNotExecuted;
     if (phase != KeyPhase::kUnknown && !forced) return Resolved::kNotUnknown;
+
     if (resolution == Resolution::kExecuted) {
         make_done(key, {});
         return Resolved::kResolved;
     }
+
     if (!forced && now < key.attempt_end) return Resolved::kTooEarly;
     key = KeyState{};
     return Resolved::kResolved;

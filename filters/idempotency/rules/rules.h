@@ -1,5 +1,6 @@
-// Decides what happens to a request with an idempotency key, from the state of that ONE key. Pure: time,
-// owners and outcomes come in; results go out, each with the record that must be durable first.
+// The state machine of one idempotency key, which decides what happens to each request with that key. The
+// functions read no clock and do no I/O. Each step returns its result, and says what the caller must make
+// durable first.
 //
 //   absent --arrives--> in flight --completed--> done
 //                         |  \--never sent-----------------------> absent; a re-execution: unknown
@@ -11,7 +12,8 @@
 //   done --resolved as not executed, by force--> absent
 //   done, unknown --expires--> absent
 //
-// An owner is the exchange that got Forward. A claim has three times, each at or after the one before:
+// The first request claims the key, gets Forward, and is then the key's owner. A claim has three times, each
+// at or after the one before:
 //   lease_end    says how long the owner counts as alive. The owner renews the lease.
 //   attempt_end  says how long the application may be at work, even if the owner is lost. It is fixed with
 //                the claim; only a release, or a response with window_from_response, brings it forward.
@@ -27,8 +29,10 @@
 // holds its operation (operation_digest()), and no other key is claimed for an operation that is held. The
 // key releases the operation when it becomes absent, or when its stored response is a rejection.
 //
-// In content mode a key's operation is its person, so that a store finds the key when that person sends
-// another write. That write overtakes the key, which then has copies only while it is in flight.
+// In content mode clients send no key: the key is derived from the request and from its sender, who is called
+// a person. The person takes the place of the operation, so a store finds the key when that person sends
+// another write. That write overtakes the key. An equal request then counts as a duplicate only while the key
+// is in flight.
 //
 // Invariants
 //   * At most one owner can record: the one whose token and generation the key holds.
@@ -56,28 +60,40 @@ namespace outrider::idempotency {
 
 // ---- Policy of a route ------------------------------------------------------------------------------------
 
-// What becomes of a key whose owner reported no response.
+// Says what becomes of a key whose owner reported no response.
 enum class OnUnknown : std::uint8_t {
+    // Duplicates get OutcomeUnknown until the key expires, or an operator resolves it.
     kReject,
-    kReexecute,  // from attempt_end on
+    // The first duplicate from attempt_end on is executed again.
+    kReexecute,
     // The key expires at attempt_end. This suits senders that must deliver at least once, such as webhooks.
     kRelease,
-    // The next duplicate revokes the claim, unless the application has committed its mark. PostgreSQL only.
+    // The next duplicate revokes the claim, unless the application has committed its mark. A mark is a call
+    // of outrider.mark() in the application's own transaction, so only PostgreSQL supports this value.
     kFence,
 };
 
 struct IdempotencyPolicy {
+    // A key is remembered for this long.
     Duration window = std::chrono::hours(24);
-    // From a claim to its attempt_end. Until then the application may be at work, even if the owner is lost.
+
+    // This is the time from a claim to its attempt_end. Until then the application may be at work, even if
+    // the owner is lost.
     Duration attempt = std::chrono::seconds(90);
-    // A store that outlives its sidecars renews a claim by this much, until the report or attempt_end.
+
+    // With Redis and PostgreSQL, each renewal makes the lease last this long, but never beyond attempt_end.
     Duration lease = std::chrono::seconds(20);
+
+    // These say whether the duplicate of a request in flight waits, and for how long.
     InFlightPolicy in_flight = InFlightPolicy::kWait;
     Duration wait_timeout = std::chrono::seconds(10);
+
     OnUnknown on_unknown = OnUnknown::kReject;
+
     // If true, the window counts from the recorded response. A key that is not done expires at attempt_end.
     bool window_from_response = false;
-    // A person's key is stale if it is not in flight, and was claimed at least this long ago.
+
+    // A person's key that was claimed at least this long ago is not replayed; see is_stale().
     Duration stale_after = Duration::max();
 };
 
@@ -88,10 +104,13 @@ struct OwnerToken {
     std::uint64_t value = 0;
     friend auto operator<=>(const OwnerToken&, const OwnerToken&) = default;
 };
+
+// Numbers the claims of a key, so that a former owner cannot change the key.
 struct Generation {
     std::uint64_t value = 0;  // 0: none
     friend auto operator<=>(const Generation&, const Generation&) = default;
 };
+
 struct Owner {
     OwnerToken token;
     Generation generation;
@@ -100,37 +119,60 @@ struct Owner {
 
 // A response to replay. It is immutable, so that any thread may read it.
 struct StoredResponse {
-    std::string headers;  // in the shell's own format
+    std::string headers;  // see base/http/stored_head.h
     std::string body;
     friend bool operator==(const StoredResponse&, const StoredResponse&) = default;
 };
 
 enum class KeyPhase : std::uint8_t { kAbsent, kInFlight, kDone, kUnknown };
-// Operators see these names, and the functions in PostgreSQL use them.
+
+// Returns "absent", "in_flight", "done" or "unknown". Operators see these names, and the functions in
+// PostgreSQL use them.
 std::string_view state_name(KeyPhase phase);
-// Accepts the states that an entry can have, so not "absent".
+
+// Reverses state_name(). Returns nullopt for any other text, and for "absent", which no stored key can be.
 std::optional<KeyPhase> parse_state(std::string_view name);
 
-// These values are stored, and must not be renumbered.
+// Says why a key's outcome is unknown. These values are stored, and must not be renumbered.
 enum class UnknownReason : std::uint8_t {
-    kAborted,
-    kLeasePassed,
-    kRestart,
-    kUnmarked,   // kFence: see Settled
-    kEarlyMark,  // likewise
+    kAborted,      // no complete response arrived
+    kLeasePassed,  // the owner stopped renewing
+    kRestart,      // the owner's process ended
+    kUnmarked,     // see Settled::kUnmarked
+    kEarlyMark,    // see Settled::kEarlyMark
 };
 
 struct KeyState {
-    KeyPhase phase = KeyPhase::kAbsent;  // when absent, nothing else counts
-    UnknownReason why{};                 // if unknown, or a reexecution
-    bool reexecution = false;            // in flight, previously unknown
-    bool reported = false;               // its owner released or aborted
-    bool rejected = false;               // done: see Completion
-    bool of_person = false;              // `operation` is a person
-    bool overtaken = false;              // by its person's next write
-    bool response_given_up = false;      // by a full table
-    bool window_from_response = false;   // not done: see window_end
-    std::uint16_t status = 0;            // done; 0: an operator's resolution
+    // The other members mean nothing while the key is absent. phase_at() also takes the time into account.
+    KeyPhase phase = KeyPhase::kAbsent;
+
+    // Says why the key is unknown, or why it was unknown before a re-execution.
+    UnknownReason why{};
+
+    // The key was unknown before this claim, so an earlier execution may have taken effect.
+    bool reexecution = false;
+
+    // The owner has released or aborted its claim, and cannot renew the lease any more.
+    bool reported = false;
+
+    // The stored response is a rejection; see Completion::rejected.
+    bool rejected = false;
+
+    // The key is from content mode, and `operation` identifies its person.
+    bool of_person = false;
+
+    // The key's person has sent another write since the claim.
+    bool overtaken = false;
+
+    // A full table has evicted the response.
+    bool response_evicted = false;
+
+    // The window will count from the response. completed() clears this flag.
+    bool window_from_response = false;
+
+    // This is the response's status once the key is done, or 0 if an operator has resolved the key.
+    std::uint16_t status = 0;
+
     Digest fingerprint;
     Digest operation;
     Owner owner;
@@ -138,50 +180,65 @@ struct KeyState {
     Instant lease_end{};  // in flight
     Instant attempt_end{};
     Instant expires{};
+
     // This becomes `expires` when the key is done. With window_from_response it is one window after
     // attempt_end, and the response brings it forward.
     Instant window_end{};
     PackedLabel label{};
+
     // Only a done key has a response. Null means that the response cannot be replayed.
     std::shared_ptr<const StoredResponse> response;
 
+    // Returns true if this key, until it expires, keeps other keys from being claimed for its operation.
     bool holds_operation() const { return phase != KeyPhase::kAbsent && !rejected && !overtaken; }
+
     bool expired(Instant now) const { return now >= expires; }
     bool lease_passed(Instant now) const { return phase == KeyPhase::kInFlight && now >= lease_end; }
+
     // Returns when lapse() or the end of the window is due. The key must not be absent.
     Instant due() const { return phase == KeyPhase::kInFlight ? lease_end : expires; }
 };
 
 // Returns the effective phase at `now`, whether or not lapse() was called.
 KeyPhase phase_at(const KeyState& key, Instant now);
-// Expects a key whose phase_at() is kUnknown.
+
+// Returns why the key is unknown, whether or not lapse() was called. Its phase_at() must be kUnknown.
 UnknownReason why_unknown(const KeyState& key);
 
 // ---- A request arrives ------------------------------------------------------------------------------------
 
 struct Arrival {
     KeyedRequest request;
-    OwnerToken token;   // the owner, if forwarded
-    Instant arrived{};  // first arrival, even after waiting
+
+    // This token will own the key if the request is forwarded.
+    OwnerToken token;
+
+    // The wait_timeout counts from this time, which stays the same when a parked request tries again.
+    Instant arrived{};
+
     Instant now{};
 };
 
-// Send the request, then report exactly one of completed(), released() and aborted(). The call may retry.
-// Send no byte at or after attempt_end, when another request may own the key; report released() if no byte
-// was sent before.
+// The request owns the key. Send the request, with retries if needed, and then report exactly one of
+// completed(), released() and aborted(). Send no byte at or after attempt_end, when another request may own
+// the key. If no byte was sent by then, report released().
 struct Forward {
     Owner owner;
     Instant attempt_end{};
+
     // An earlier execution may have taken effect.
     bool reexecution = false;
-    // With OnUnknown::kFence, the value of the field Outrider-Claim.
+
+    // With OnUnknown::kFence, this is the value of the Outrider-Claim field. Otherwise it is empty.
     std::string fence{};
 };
+
 // Replay the recorded response.
 struct Replay {
     std::uint16_t status = 0;
     std::shared_ptr<const StoredResponse> response;  // not null
 };
+
 // Park the request. Call arrive() again with the same `arrived` when the key changes, or at `until`.
 struct Wait {
     Instant until{};
@@ -191,27 +248,42 @@ enum class ConflictReason : std::uint8_t {
     kWaitedTooLong,      // wait_timeout has expired
     kDoneNotReplayable,  // the response was not stored
 };
-struct Conflict {  // 409
+
+// Respond with 409: the request is a duplicate, but there is no response to replay.
+struct Conflict {
     ConflictReason why{};
-    std::uint16_t status = 0;  // kDoneNotReplayable; 0 if not known
+
+    // With kDoneNotReplayable this is the first response's status, or 0 if that is not known.
+    std::uint16_t status = 0;
 };
-struct Mismatch {};      // 422
-struct OutcomeUnknown {  // 409: may have taken effect
+
+// Respond with 422: the key was used for a different request.
+struct Mismatch {};
+
+// Respond with 409: an earlier request with this key may have taken effect.
+struct OutcomeUnknown {
     UnknownReason why{};
     Instant until{};  // when the key expires
 };
-// 409: another key holds the operation. The request was sent before, by another caller or to another host.
+
+// Respond with 409: another key holds the operation. The request was sent before, by another caller or to
+// another host.
 struct OtherCredentials {};
+
 // The store has no room for a new key. As with StoreFailed, the policy may forward the request unprotected.
 struct StoreFull {
-    Instant room_at{};  // next expiry, at least `now`
+    // The store may have room again at this time, which is never in the past.
+    Instant room_at{};
 };
-struct StoreFailed {};  // 503
+
+// The store is unavailable. Respond with 503, unless on_store_error forwards the request unprotected.
+struct StoreFailed {};
 
 using ClaimResult = std::variant<Forward, Replay, Wait, Conflict, Mismatch, OutcomeUnknown, OtherCredentials,
                                  StoreFull, StoreFailed>;
 
-// The record to write. Nothing that follows from the step may leave the process before it is durable.
+// Says which record the caller must write.
+// No result of the step may leave the process before that record is durable.
 enum class Write : std::uint8_t {
     kNothing,
     kState,     // the key's new state
@@ -223,14 +295,17 @@ struct ArrivalStep {
     ClaimResult result;
 };
 
-// True if the request is a new write of its person, although an equal one has ended. The caller removes such
-// a key before arrive().
+// Returns true if a person's request must be executed although an equal one has ended. That is so if the key
+// was overtaken, has lost its response, or has reached stale_after.
+// The caller removes a stale key before arrive().
 bool is_stale(const KeyState& key, const Arrival& arrival, const IdempotencyPolicy& policy);
 
-// True if arrive() would return Forward.
+// Returns true if arrive() would return Forward.
 bool would_forward(const KeyState& key, const Arrival& arrival, const IdempotencyPolicy& policy);
 
-// `next` must be above every generation that any key had before.
+// Decides what happens to a request. Only Forward changes `key`, which is then in flight with the generation
+// `next`. That generation must be above all that any key had before. The result is never OtherCredentials,
+// StoreFull or StoreFailed.
 ArrivalStep arrive(KeyState& key, const Arrival& arrival, const IdempotencyPolicy& policy, Generation next);
 
 // Returns the result for a request that its own key would forward, while the key `holder` holds its
@@ -240,12 +315,18 @@ ClaimResult result_for_held_operation(const KeyState& holder, const Arrival& arr
 
 // ---- The owner reports ------------------------------------------------------------------------------------
 
+// Says what an owner's report has done to its key.
 enum class Settled : std::uint8_t {
-    kRecorded,                 // send the response once durable
-    kRecordedWithoutResponse,  // likewise; duplicates get Conflict
-    kReleased,                 // respond; the next duplicate executes
-    kUnknown,                  // send the error
-    kUnmarked,                 // kFence: a 2xx without a mark
+    // The key is done. Send the response once the record is durable.
+    kRecorded,
+    // The key is done, but only the status is stored. Send the response; duplicates get Conflict.
+    kRecordedWithoutResponse,
+    // The claim is void, so the next duplicate is executed.
+    kReleased,
+    // The key's outcome is unknown. Send the error.
+    kUnknown,
+    // With kFence, the application responded with 2xx, but committed no mark.
+    kUnmarked,
     // With kFence, the mark came before any write. The key is done after a 2xx, and unknown otherwise.
     kEarlyMark,
     // Another owner took over, or the key is gone. Nothing changed; send the response or error anyway.
@@ -260,9 +341,12 @@ struct OwnerStep {
 
 struct Completion {
     std::uint16_t status = 0;
-    // The complete response, or null if it is above max_response.
+
+    // This is the complete response, or null if the response is above max_response.
     std::shared_ptr<const StoredResponse> response;
-    // The application rejected the request, and no attempt took effect. The response binds only its own key.
+
+    // The application rejected the request, and no attempt took effect. The key then releases its operation,
+    // so a retry with other credentials is executed.
     bool rejected = false;
 };
 
@@ -271,11 +355,16 @@ struct Completion {
 // passed is renewed: no request can have taken over before attempt_end, and the owner has proved to be alive.
 bool renewed(KeyState& key, const Owner& owner, Duration lease, Instant now);
 
-// A complete final response arrived. It is also recorded after an operator has resolved the key as executed.
+// The next three functions return kTooLate, and change nothing, if `owner` no longer owns the key.
+
+// Records a complete final response, even after an operator has resolved the key as executed.
 OwnerStep completed(KeyState& key, const Owner& owner, Completion completion, Instant now);
-// The request was not executed: no byte was sent, or the route's not_executed lists its status.
+
+// Records that the request was not executed: no byte was sent, or the route's not_executed lists the status.
+// The key becomes absent, or unknown again after a re-execution.
 OwnerStep released(KeyState& key, const Owner& owner, Instant now);
-// The request was sent, and no complete response arrived.
+
+// Records that the request was sent, and that no complete response arrived. The key becomes unknown.
 OwnerStep aborted(KeyState& key, const Owner& owner, Instant now);
 
 // ---- Expiry and operator actions --------------------------------------------------------------------------
@@ -288,9 +377,11 @@ bool lapse(KeyState& key, Instant now);
 enum class Resolution : std::uint8_t {
     kExecuted,     // the key becomes done
     kNotExecuted,  // the key becomes absent
-    // Like kNotExecuted, but also for a key that is done, such as one that stores a failure of a bad release.
+    // This acts like kNotExecuted, but also frees a key that is done. For example, the key may store an error
+    // from a faulty version of the application.
     kForceNotExecuted,
 };
+
 // Only kResolved changes the key.
 enum class Resolved : std::uint8_t {
     kResolved,
@@ -298,7 +389,9 @@ enum class Resolved : std::uint8_t {
     kNotUnknown,  // in flight, or done
     kTooEarly,    // kNotExecuted before attempt_end
 };
-// After kResolved the caller records the key's new state, or that the key is absent, and wakes the waiters.
+
+// Applies an operator's resolution. After kResolved the caller persists the key's new state or its absence,
+// and wakes the waiters.
 Resolved resolve(KeyState& key, Resolution resolution, Instant now);
 
 }  // namespace outrider::idempotency

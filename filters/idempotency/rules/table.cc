@@ -13,11 +13,12 @@ constexpr std::uint64_t kUnknownIndexBytes = 6 * sizeof(void*);
 
 }  // namespace
 
-// Counts the entry, the map's link, cached hash and bucket, two heap slots, and the allocator's header.
-// The index of operations adds a node of four words, and a bucket.
 std::uint64_t IdempotencyTable::key_bytes() {
-    return sizeof(Entry) + 3 * sizeof(void*) + 2 * sizeof(DueHeap::Slot) + 2 * sizeof(void*) +
-           5 * sizeof(void*);
+    constexpr std::size_t kMapBytes = 3 * sizeof(void*);  // link, cached hash, bucket
+    constexpr std::size_t kHeapBytes = 2 * sizeof(DueHeap::Slot);
+    constexpr std::size_t kAllocatorBytes = 2 * sizeof(void*);
+    constexpr std::size_t kOperationIndexBytes = 5 * sizeof(void*);  // node and bucket
+    return sizeof(Entry) + kMapBytes + kHeapBytes + kAllocatorBytes + kOperationIndexBytes;
 }
 
 // Counts the bytes, the shared pointer's counts and the headers of three allocations.
@@ -38,21 +39,24 @@ IdempotencyTable::IdempotencyTable(TableLimits limits, ClockAnchor anchor, std::
 
 // ---- Requests and owners ----------------------------------------------------------------------------------
 
-// Returns nullopt if the request may claim its key.
+// Returns the result for a duplicate, or nullopt if the request may claim its key. `own` is the entry of that
+// key, or null.
 std::optional<ArrivalEffects> IdempotencyTable::evaluate(Entry* own, const Arrival& arrival,
                                                          const IdempotencyPolicy& policy) {
     if (own != nullptr && !would_forward(own->second.state, arrival, policy)) {
         const ArrivalStep step = outrider::idempotency::arrive(own->second.state, arrival, policy, {});
-        return ArrivalEffects{std::nullopt, step.result, own->first};
+        return ArrivalEffects{.persist = std::nullopt, .result = step.result, .awaited = own->first};
     }
+
     const auto [first, last] = holders_.equal_range(arrival.request.operation);
     const auto found = std::find_if(first, last, [&](const Entry* entry) {
         return entry != own && !entry->second.state.expired(arrival.now);
     });
     if (found == last) return std::nullopt;
     const Entry* const holder = *found;
-    return ArrivalEffects{std::nullopt, result_for_held_operation(holder->second.state, arrival, policy),
-                          holder->first};
+    return ArrivalEffects{.persist = std::nullopt,
+                          .result = result_for_held_operation(holder->second.state, arrival, policy),
+                          .awaited = holder->first};
 }
 
 ArrivalEffects IdempotencyTable::arrive(const Arrival& arrival, const IdempotencyPolicy& policy) {
@@ -63,18 +67,21 @@ ArrivalEffects IdempotencyTable::arrive(const Arrival& arrival, const Idempotenc
         entry = nullptr;
     }
     if (std::optional<ArrivalEffects> decided = evaluate(entry, arrival, policy)) return std::move(*decided);
+
     const Generation next{last_generation_.value + 1};
     const KeyLabel& label = arrival.request.label;
     const std::uint64_t label_bytes = PackedLabel::bytes_for(label.route, label.key, label.request_id);
     if (!accepts(arrival.request) || !make_room(entry, label_bytes + limits_.reserve.value, arrival.now)) {
-        return {std::nullopt, StoreFull{std::max(arrival.now, next_due().value_or(arrival.now))}};
+        const Instant room_at = std::max(arrival.now, next_due().value_or(arrival.now));
+        return {.persist = std::nullopt, .result = StoreFull{room_at}};
     }
+
     if (entry == nullptr) {
         entry = &*entries_.try_emplace(key).first;
         bytes_ += key_bytes();
         due_.add(*entry, Instant::max());
     }
-    count(*entry, false);
+    untrack(*entry);
     const ArrivalStep step = outrider::idempotency::arrive(entry->second.state, arrival, policy, next);
     reinsert(*entry);
     last_generation_ = next;
@@ -90,7 +97,8 @@ OwnerEffects IdempotencyTable::completed(const Digest& key, const Owner& owner, 
         if (!make_room(entry, entry->second.state.label.bytes() + size, now, /*for_response=*/true))
             completion.response.reset();
     }
-    count(*entry, false);
+
+    untrack(*entry);
     return settle(*entry, owner,
                   outrider::idempotency::completed(entry->second.state, owner, std::move(completion), now));
 }
@@ -98,19 +106,19 @@ OwnerEffects IdempotencyTable::completed(const Digest& key, const Owner& owner, 
 OwnerEffects IdempotencyTable::released(const Digest& key, const Owner& owner, Instant now) {
     Entry* const entry = lookup(key);
     if (entry == nullptr) return {};
-    count(*entry, false);
+    untrack(*entry);
     return settle(*entry, owner, outrider::idempotency::released(entry->second.state, owner, now));
 }
 
 OwnerEffects IdempotencyTable::aborted(const Digest& key, const Owner& owner, Instant now) {
     Entry* const entry = lookup(key);
     if (entry == nullptr) return {};
-    count(*entry, false);
+    untrack(*entry);
     return settle(*entry, owner, outrider::idempotency::aborted(entry->second.state, owner, now));
 }
 
 OwnerEffects IdempotencyTable::settle(Entry& entry, const Owner& owner, OwnerStep step) {
-    OwnerEffects effects{std::nullopt, step.settled, step.wake};
+    OwnerEffects effects{.persist = std::nullopt, .settled = step.settled, .wake = step.wake};
     if (step.write == Write::kState) effects.persist = record_of(entry.first, entry.second.state, anchor_);
     if (step.write == Write::kReleased) effects.persist = ReleasedRecord{entry.first, owner.generation};
     reinsert(entry);
@@ -131,10 +139,11 @@ std::vector<ReleasedRecord> IdempotencyTable::overtake(const Digest& person,
             erase(entry);
             continue;
         }
+
         // The record of the response will have this flag. Without that record, a restart replays nothing.
-        count(entry, false);
+        untrack(entry);
         state.overtaken = true;
-        count(entry, true);
+        track(entry);
     }
     return dropped;
 }
@@ -144,7 +153,8 @@ bool IdempotencyTable::renewed(const Digest& key, const Owner& owner, Duration l
     if (entry == nullptr || entry->second.state.expired(now)) return false;
     // A lapsed key holds no reserve, and needs one again.
     if (!make_room(entry, entry->second.state.label.bytes() + limits_.reserve.value, now)) return false;
-    count(*entry, false);
+
+    untrack(*entry);
     const bool extended = outrider::idempotency::renewed(entry->second.state, owner, lease, now);
     reinsert(*entry);
     return extended;
@@ -162,9 +172,10 @@ ResolveEffects IdempotencyTable::would_resolve(const Digest& key, Resolution res
 ResolveEffects IdempotencyTable::resolve(const Digest& key, Resolution resolution, Instant now) {
     ResolveEffects effects = would_resolve(key, resolution, now);
     if (effects.resolved != Resolved::kResolved) return effects;
+
     Entry& entry = *lookup(key);
     note_dead_response(entry.second);
-    count(entry, false);
+    untrack(entry);
     outrider::idempotency::resolve(entry.second.state, resolution, now);
     reinsert(entry);
     return effects;
@@ -174,7 +185,8 @@ ResolveEffects IdempotencyTable::resolve(const Digest& key, Resolution resolutio
 
 Advanced IdempotencyTable::advance(Instant now, std::size_t steps_max) {
     Advanced advanced;
-    for (std::size_t i = 0; i < steps_max && step_due(now, advanced.expired); ++i) {
+    for (std::size_t i = 0; i < steps_max; ++i) {
+        if (!expire_next(now, advanced.expired)) break;
     }
     advanced.lapsed.swap(lapsed_);
     return advanced;
@@ -187,7 +199,7 @@ std::optional<Instant> IdempotencyTable::next_due() const {
 }
 
 // Expires one lease or one window. Returns false if none is due.
-bool IdempotencyTable::step_due(Instant now, std::size_t& expired) {
+bool IdempotencyTable::expire_next(Instant now, std::size_t& expired) {
     if (due_.empty() || due_.top().rank > now) return false;
     Entry& entry = *due_.top().entry;
     if (!entry.second.state.lease_passed(now)) {
@@ -195,50 +207,55 @@ bool IdempotencyTable::step_due(Instant now, std::size_t& expired) {
         ++expired;
         return true;
     }
-    count(entry, false);
+
+    untrack(entry);
     lapse(entry.second.state, now);
     lapsed_.push_back(entry.first);
     reinsert(entry);
     return true;
 }
 
-// A step may end the lease of `entry` itself, which then holds less than before.
-bool IdempotencyTable::make_room(const Entry* entry, std::uint64_t held, Instant now, bool for_response) {
-    for (std::size_t expired = 0;;) {
-        const std::uint64_t before = entry != nullptr ? key_bytes() + held_bytes(entry->second.state) : 0;
-        const std::uint64_t after = key_bytes() + held;
+bool IdempotencyTable::make_room(const Entry* entry, std::uint64_t needed, Instant now, bool for_response) {
+    std::size_t expired = 0;
+    for (;;) {
+        // The lease of `entry` itself may expire in this loop, which makes the entry smaller.
+        const std::uint64_t before = entry != nullptr ? key_bytes() + variable_bytes(entry->second.state) : 0;
+        const std::uint64_t after = key_bytes() + needed;
         if (after <= before || bytes_ - before + after <= limits_.bytes_max.value) return true;
-        if (step_due(now, expired)) continue;
-        // No response is given up in vain.
+        if (expire_next(now, expired)) continue;
+
+        // Responses are evicted only if evicting all of them would make enough room.
         const bool responses_suffice = bytes_ - before + after <= limits_.bytes_max.value + responses_bytes_;
         if (responses_suffice && responses_bytes_ > limits_.responses_min.value) {
-            give_up_oldest_response();
+            evict_oldest_response();
             continue;
         }
-        if (forget_oldest_key(entry, now)) continue;
+        if (evict_oldest_key(entry, now)) continue;
         if (!for_response || !responses_suffice) return false;
-        give_up_oldest_response();
+        evict_oldest_response();
     }
 }
 
 // Nothing is written: recover() keeps the same bound, and a response that a restart brings back does no harm.
-void IdempotencyTable::give_up_oldest_response() {
+void IdempotencyTable::evict_oldest_response() {
     Entry& entry = *with_response_.top().entry;
     KeyState& state = entry.second.state;
     lost_responses_.add(state.claimed, state.expires);
-    count(entry, false);
+    untrack(entry);
     state.response.reset();
-    state.response_given_up = true;
-    count(entry, true);
+    state.response_evicted = true;
+    track(entry);
 }
 
-bool IdempotencyTable::forget_oldest_key(const Entry* spared, Instant now) {
+// Returns false if no key may be evicted.
+bool IdempotencyTable::evict_oldest_key(const Entry* spared, Instant now) {
     if (!limits_.forget_after) return false;
     AgeHeap::Slot oldest{.rank = now - *limits_.forget_after, .entry = nullptr};
     for (const AgeHeap* heap : {&without_response_, &with_response_}) {
         if (!heap->empty() && heap->top().rank < oldest.rank) oldest = heap->top();
     }
     if (oldest.entry == nullptr || oldest.entry == spared) return false;
+
     lost_keys_.add(oldest.rank, oldest.entry->second.state.expires);
     erase(*oldest.entry);
     return true;
@@ -276,27 +293,30 @@ void IdempotencyTable::recover(const Record& record, std::uint64_t position, Ins
     const ReleasedRecord* const released = std::get_if<ReleasedRecord>(&record);
     if (released != nullptr) last_generation_ = std::max(last_generation_, released->generation);
     last_generation_ = std::max(last_generation_, state.owner.generation);
+
     if (state.phase == KeyPhase::kAbsent) {
-        const bool others = released != nullptr && entry != nullptr &&
-                            entry->second.state.owner.generation != released->generation;
-        if (entry != nullptr && !others) erase(*entry);
+        const bool releases_another_claim = released != nullptr && entry != nullptr &&
+                                            entry->second.state.owner.generation != released->generation;
+        if (entry != nullptr && !releases_another_claim) erase(*entry);
         if (std::holds_alternative<DoneRecord>(record)) newest_dead_response_ = position;
         return;
     }
+
     if (entry == nullptr) {
         entry = &*entries_.try_emplace(key).first;
         bytes_ += key_bytes();
         due_.add(*entry, Instant::max());
     }
-    count(*entry, false);
+    untrack(*entry);
     entry->second.state = std::move(state);
     reinsert(*entry);
     link_newest(*entry, position);
+
     while (bytes_ > limits_.bytes_max.value && !with_response_.empty())
-        give_up_oldest_response();
+        evict_oldest_response();
 }
 
-// A response that was given up may still be in the log, so every key that is done counts.
+// An evicted response may still be in the log, so every key that is done counts.
 void IdempotencyTable::note_dead_response(const Node& node) {
     if (node.state.phase == KeyPhase::kDone)
         newest_dead_response_ = std::max(newest_dead_response_, node.position);
@@ -310,16 +330,25 @@ void IdempotencyTable::link_newest(Entry& entry, std::uint64_t position) {
     node.position = position;
     node.located = true;
     node.older = newest_;
-    (newest_ != nullptr ? newest_->second.newer : oldest_) = &entry;
+    if (newest_ != nullptr) {
+        newest_->second.newer = &entry;
+    } else {
+        oldest_ = &entry;
+    }
     newest_ = &entry;
 }
 
 void IdempotencyTable::unlink(Entry& entry) {
     Node& node = entry.second;
     if (!node.located) return;
-    (node.older != nullptr ? node.older->second.newer : oldest_) = node.newer;
-    (node.newer != nullptr ? node.newer->second.older : newest_) = node.older;
-    node.older = node.newer = nullptr;
+
+    Entry*& link_from_older = node.older != nullptr ? node.older->second.newer : oldest_;
+    Entry*& link_from_newer = node.newer != nullptr ? node.newer->second.older : newest_;
+    link_from_older = node.newer;
+    link_from_newer = node.older;
+
+    node.older = nullptr;
+    node.newer = nullptr;
     node.located = false;
 }
 
@@ -364,49 +393,50 @@ const KeyState* IdempotencyTable::find(const Digest& key) const {
     return found == entries_.end() ? nullptr : &found->second.state;
 }
 
-std::uint64_t IdempotencyTable::held_bytes(const KeyState& state) const {
+std::uint64_t IdempotencyTable::variable_bytes(const KeyState& state) const {
     const std::uint64_t label = state.label.bytes();
     if (state.phase == KeyPhase::kInFlight) return label + limits_.reserve.value;
     if (state.phase == KeyPhase::kUnknown) return label + kUnknownIndexBytes;
     return label + (state.response != nullptr ? response_bytes(*state.response) : 0);
 }
 
-void IdempotencyTable::count(Entry& entry, bool in) {
+void IdempotencyTable::track(Entry& entry) {
     const KeyState& state = entry.second.state;
-    if (state.holds_operation()) {
-        if (in) {
-            add_holder(entry);
-        } else {
-            remove_holder(entry);
-        }
+    if (state.holds_operation()) add_holder(entry);
+    bytes_ += variable_bytes(state);
+
+    if (state.phase == KeyPhase::kInFlight) {
+        ++counts_.in_flight;
+    } else if (state.phase == KeyPhase::kUnknown) {
+        ++counts_.unknown;
+        unknown_.insert(&entry);
+    } else if (state.phase == KeyPhase::kDone) {
+        ++counts_.done;
+        AgeHeap& heap = state.response != nullptr ? with_response_ : without_response_;
+        heap.add(entry, state.claimed);
+        if (state.response != nullptr) responses_bytes_ += response_bytes(*state.response);
+        if (is_final(state)) final_bytes_ += bytes_of(state);
+        if (state.of_person) people_bytes_ += bytes_of(state);
     }
-    if (state.phase == KeyPhase::kUnknown && in) unknown_.insert(&entry);
-    if (state.phase == KeyPhase::kUnknown && !in) unknown_.erase(&entry);
-    if (state.phase == KeyPhase::kDone) count_done(entry, in);
-    const std::uint64_t held = held_bytes(state);
-    bytes_ = in ? bytes_ + held : bytes_ - held;
-    const auto step = [in](std::size_t& number) { number = in ? number + 1 : number - 1; };
-    if (state.phase == KeyPhase::kInFlight) step(counts_.in_flight);
-    if (state.phase == KeyPhase::kDone) step(counts_.done);
-    if (state.phase == KeyPhase::kUnknown) step(counts_.unknown);
 }
 
-void IdempotencyTable::count_done(Entry& entry, bool in) {
+void IdempotencyTable::untrack(Entry& entry) {
     const KeyState& state = entry.second.state;
-    AgeHeap& heap = state.response != nullptr ? with_response_ : without_response_;
-    const std::uint64_t of_response = state.response != nullptr ? response_bytes(*state.response) : 0;
-    const std::uint64_t of_final = is_final(state) ? bytes_of(state) : 0;
-    const std::uint64_t of_person = state.of_person ? bytes_of(state) : 0;
-    if (in) {
-        heap.add(entry, state.claimed);
-        responses_bytes_ += of_response;
-        final_bytes_ += of_final;
-        people_bytes_ += of_person;
-    } else {
+    if (state.holds_operation()) remove_holder(entry);
+    bytes_ -= variable_bytes(state);
+
+    if (state.phase == KeyPhase::kInFlight) {
+        --counts_.in_flight;
+    } else if (state.phase == KeyPhase::kUnknown) {
+        --counts_.unknown;
+        unknown_.erase(&entry);
+    } else if (state.phase == KeyPhase::kDone) {
+        --counts_.done;
+        AgeHeap& heap = state.response != nullptr ? with_response_ : without_response_;
         heap.remove(entry);
-        responses_bytes_ -= of_response;
-        final_bytes_ -= of_final;
-        people_bytes_ -= of_person;
+        if (state.response != nullptr) responses_bytes_ -= response_bytes(*state.response);
+        if (is_final(state)) final_bytes_ -= bytes_of(state);
+        if (state.of_person) people_bytes_ -= bytes_of(state);
     }
 }
 
@@ -425,7 +455,7 @@ void IdempotencyTable::remove_holder(const Entry& entry) {
 }
 
 void IdempotencyTable::reinsert(Entry& entry) {
-    count(entry, true);
+    track(entry);
     if (entry.second.state.phase == KeyPhase::kAbsent) {
         erase(entry);
     } else {
@@ -435,7 +465,7 @@ void IdempotencyTable::reinsert(Entry& entry) {
 }
 
 void IdempotencyTable::erase(Entry& entry) {
-    count(entry, false);
+    untrack(entry);
     bytes_ -= key_bytes();
     unlink(entry);
     due_.remove(entry);

@@ -1,6 +1,8 @@
-// The keys of one store in memory. The table holds each key's state (rules.h), produces each step's record,
-// bounds memory, expires keys in time order, and tracks the live part of the log. Pure: the caller appends
-// records, carries out effects and arms one timer for next_due(). One thread owns the table.
+// Holds the keys of one local store in memory, and applies the steps of rules.h to them. The table also
+// bounds its memory, expires keys, and knows which part of the log is still needed.
+//
+// The table reads no clock and does no I/O. Its caller appends the records, carries out the effects, and
+// calls advance() at next_due(). One thread owns the table.
 //
 // For "at most once" to hold, the caller must do this
 //   * Carry out an effect's fields in order. `persist` must be durable before the rest of that effect and
@@ -10,13 +12,13 @@
 //     other unwritten record may be dropped too: a restart then yields "unknown", never a second execution.
 //   * After a restart, recover() every record in log order, before the first arrival.
 //   * Report each Forward once. Use released() only if NO attempt sent a byte; use aborted() if in doubt.
-//   * Check attempt_end again before sending a request, since the claim may have taken long to become
-//     durable.
+//   * Check attempt_end again before sending a request, since the claim may have taken
+//     long to become durable.
 //
 // Invariants
 //   * bytes() is at most bytes_max, except that recover() accepts every key. Expired keys make room first.
-//     Then the oldest responses are given up, down to responses_min, and their duplicates get Conflict. Then
-//     the oldest keys that are done and older than forget_after are forgotten.
+//     Then the oldest responses are evicted, down to responses_min, and their duplicates get Conflict. Then
+//     the oldest keys that are done and older than forget_after are evicted.
 //   * A new key that still does not fit gets StoreFull. A new response displaces older ones even below
 //     responses_min, or is not stored. Each key in flight sets `reserve` aside for its response.
 //   * Apart from forget_after, archived() and a person's next write, a key is dropped only when it has
@@ -45,23 +47,34 @@
 namespace outrider::idempotency {
 
 struct TableLimits {
-    Bytes bytes_max{256 << 20};  // at least key plus reserve
-    Bytes reserve{16 << 10};     // per key in flight; 64 or more
-    // The initial bucket count. Without it, growing to a million keys pauses the table for 0.1 to 0.3 s.
+    // Bounds the table's memory. The limit must have room for one key and its reserve.
+    Bytes bytes_max{256 << 20};
+
+    // Each key in flight sets this much memory aside for its response. Use at least 64 bytes.
+    Bytes reserve{16 << 10};
+
+    // Sets the initial number of buckets. Without it, growing to a million keys pauses the table for 0.1 to
+    // 0.3 s.
     std::size_t keys_expected = 0;
+
+    // A new key evicts responses only while all responses together take more than this.
     Bytes responses_min{};
+
+    // A full table may evict a key that is done and older than this. Without a value, no key is evicted.
     std::optional<Duration> forget_after{};
 };
 
-// Describes the keys or responses that a full store has given up before the end of their window.
+// Summarizes the keys or responses that a full store has evicted before the end of their window.
 struct EarlyLoss {
     Instant last_claim = Instant::min();
     Instant last_expiry = Instant::min();
 
+    // Notes one eviction, with the times of the affected key.
     void add(Instant claimed, Instant expires) {
         last_claim = std::max(last_claim, claimed);
         last_expiry = std::max(last_expiry, expires);
     }
+
     // Returns the age below which nothing is lost, or nullopt if all that was lost has expired by now.
     std::optional<Duration> kept_for(Instant now) const {
         if (now >= last_expiry) return std::nullopt;
@@ -69,7 +82,8 @@ struct EarlyLoss {
     }
 };
 
-// True if only time, or an operator's force, can still change the key.
+// Returns true if only its expiry, or a forced resolution, can still change the key.
+// Only final keys are archived.
 inline bool is_final(const KeyState& key) {
     return key.phase == KeyPhase::kDone && key.status != 0 && !key.of_person;
 }
@@ -91,6 +105,7 @@ struct ResolveEffects {             // carried out in this order
     Resolved resolved{};            // kResolved: wake the key's waiters
 };
 
+// Says what IdempotencyTable::advance() has done.
 struct Advanced {
     std::vector<Digest> lapsed;  // expired leases: wake their waiters
     std::size_t expired = 0;     // keys that are gone
@@ -103,6 +118,7 @@ struct KeyCounts {
     std::size_t all() const { return in_flight + done + unknown; }
 };
 
+// Describes the key whose record has the lowest position in the log.
 struct OldestKey {
     Digest key;
     std::uint64_t position = 0;
@@ -123,92 +139,126 @@ class IdempotencyTable {
     // A visitor returns false to end the visit. It must not change the table.
     using Visitor = std::function<bool(const Digest& key, const KeyState& state)>;
 
-    // `secret` is a random per-process value.
+    // `anchor` converts times for the records. `secret` is a random value that keeps clients from choosing
+    // their keys' buckets.
     IdempotencyTable(TableLimits limits, ClockAnchor anchor, std::uint64_t secret);
     IdempotencyTable(const IdempotencyTable&) = delete;
     IdempotencyTable& operator=(const IdempotencyTable&) = delete;
 
+    // Decides what happens to a request, like arrive() in rules.h. The table also checks whether another key
+    // holds the operation, and returns StoreFull if a new key does not fit.
     ArrivalEffects arrive(const Arrival& arrival, const IdempotencyPolicy& policy);
+
+    // These apply an owner's report, like their namesakes in rules.h. A missing key gives kTooLate. A
+    // response that does not fit gives kRecordedWithoutResponse.
     OwnerEffects completed(const Digest& key, const Owner& owner, Completion completion, Instant now);
     OwnerEffects released(const Digest& key, const Owner& owner, Instant now);
     OwnerEffects aborted(const Digest& key, const Owner& owner, Instant now);
-    // Overtakes the keys of a person, except `spared`. Only a key in flight has waiters, and so is kept.
-    // Returns the records to write.
+
+    // Overtakes all keys of `person` except `spared`. A key in flight is only flagged, because it may have
+    // waiters. The other keys are removed, and the caller writes the returned records.
     std::vector<ReleasedRecord> overtake(const Digest& person, const std::optional<Digest>& spared);
-    // Nothing is written, since an in-flight record is read as unknown anyway.
+
+    // Extends a lease, like renewed() in rules.h. Also returns false if a key whose lease has passed finds no
+    // room for its reserve. There is no record, since a restart makes a key in flight unknown anyway.
     bool renewed(const Digest& key, const Owner& owner, Duration lease, Instant now);
+
     // Returns what resolve() would return, so that the caller can write the record first.
     ResolveEffects would_resolve(const Digest& key, Resolution resolution, Instant now) const;
+
+    // Applies an operator's resolution. Only kResolved changes the key and has a record.
     ResolveEffects resolve(const Digest& key, Resolution resolution, Instant now);
 
     // Expires at most `steps_max` leases and windows. More are due if next_due() <= now.
     Advanced advance(Instant now, std::size_t steps_max);
-    // Returns when advance() has work. The time may be in the past.
+
+    // Returns when advance() has work, or nullopt if it has none. The time may be in the past.
     std::optional<Instant> next_due() const;
 
     // Notes that the record of this key and generation is durable at `position`. Call it in log order. It has
     // no effect if the key has another generation by now.
     void located(const Digest& key, Generation generation, std::uint64_t position);
-    // Returns the key with the lowest position; all earlier records are garbage. Without such a key, all
-    // records located so far are garbage.
+
+    // Returns the key whose record has the lowest position; all earlier records are garbage. Nullopt means
+    // that all records passed to located() are garbage.
     std::optional<OldestKey> oldest() const;
+
     // Visits keys from the oldest position on, until `visit` returns false.
     void visit_oldest(const Visitor& visit) const;
 
     // Drops a key that is durable elsewhere, unless the key has another generation by now. The caller must
     // find that key itself from now on.
     void archived(const Digest& key, Generation generation);
+
     // Replaces bytes_max. Without `accepts_keys`, every claim gets StoreFull.
     void set_room(Bytes bytes_max, bool accepts_keys) {
         limits_.bytes_max = bytes_max;
         accepts_keys_ = accepts_keys;
     }
-    // A person's claim gets StoreFull while the keys of people that are done take this much.
+
+    // Bounds the memory of content mode's keys that are done. At the bound, a person's claim gets StoreFull.
     void set_room_for_people(std::uint64_t bytes) { people_bytes_max_ = bytes; }
+
+    // Returns false if set_room() or set_room_for_people() forbids a claim for this request.
     bool accepts(const KeyedRequest& request) const {
         return accepts_keys_ && (!request.person || people_bytes_ < people_bytes_max_);
     }
 
-    // Returns the highest position whose response belongs to no key any more, or 0.
+    // Returns the highest log position of a response whose key has left the table, or 0 if there is none.
     std::uint64_t newest_dead_response() const { return newest_dead_response_; }
+
     // No key outlives this time.
     Instant last_window_end() const { return last_window_end_; }
 
-    // Visits the unknown keys above `after`, in the order of their digests. A passed lease counts from
-    // advance() on.
+    // Visits the unknown keys above `after`, in the order of their digests. A key whose lease has passed is
+    // included only after advance().
     void visit_unknown(const std::optional<Digest>& after, const Visitor& visit) const;
+
     // Visits the keys of at most `buckets_max` buckets, and stops after the bucket in which `visit` returns
     // false. Returns where to go on, or nullopt at the end. After a rehash the scan begins again, so it may
     // repeat keys but misses none. The table only grows, so the scan ends.
     std::optional<ScanPosition> scan(ScanPosition from, std::size_t buckets_max, const Visitor& visit) const;
 
-    // Call this after the wall clock was set. New records use the new time; those in the log keep the old
-    // time.
+    // Call this after the wall clock was set. Only new records use the new anchor.
     void set_anchor(const ClockAnchor& anchor) { anchor_ = anchor; }
 
-    // Loads a record; call it in log order. It takes about 1 microsecond with keys_expected set, and 2
-    // without.
+    // Loads the record at `position` after a restart. Call this in log order. A call takes about 1
+    // microsecond with keys_expected set, and 2 without.
     void recover(const Record& record, std::uint64_t position, Instant now);
 
-    // Returns null for an absent key.
+    // Returns the key's state, or null if the table lacks the key. The key may have expired. The pointer is
+    // valid until the table changes.
     const KeyState* find(const Digest& key) const;
+
     const KeyCounts& counts() const { return counts_; }
+
+    // Returns the memory that counts towards bytes_max.
     std::uint64_t bytes() const { return bytes_; }
-    // These return the memory of all keys without the reserves, and of the keys for which is_final() holds.
+
+    // Returns bytes() without the reserves of the keys in flight.
     std::uint64_t stored_bytes() const { return bytes_ - counts_.in_flight * limits_.reserve.value; }
+
+    // Returns the memory of the keys for which is_final() holds.
     std::uint64_t final_bytes() const { return final_bytes_; }
-    std::uint64_t bytes_of(const KeyState& state) const { return key_bytes() + held_bytes(state); }
+
+    // Returns how much one key adds to bytes().
+    std::uint64_t bytes_of(const KeyState& state) const { return key_bytes() + variable_bytes(state); }
+
     const EarlyLoss& lost_responses() const { return lost_responses_; }
     const EarlyLoss& lost_keys() const { return lost_keys_; }
 
-    // These return the memory of a key without its label and response, and of a response without its key.
+    // Returns the fixed memory of each key, without its label and response.
     static std::uint64_t key_bytes();
+
+    // Returns the memory of a response, including the allocator's overhead.
     static std::uint64_t response_bytes(const StoredResponse& response);
 
   private:
     struct Node {
         KeyState state;
-        // Links entries by position. Both links are null if the entry is not located, or is the only one.
+
+        // These link the entries in the order of their log positions.
+        // Both are null until located() is called.
         Entry* older = nullptr;
         Entry* newer = nullptr;
         std::uint64_t position = 0;
@@ -265,8 +315,12 @@ class IdempotencyTable {
                 slots_[index] = slot;
                 slot.entry->second.*kIndex = index;
             };
-            for (; index > 0 && moving.rank < slots_[(index - 1) / 2].rank; index = (index - 1) / 2)
-                fill(slots_[(index - 1) / 2]);
+            while (index > 0) {
+                const std::size_t parent = (index - 1) / 2;
+                if (slots_[parent].rank <= moving.rank) break;
+                fill(slots_[parent]);
+                index = parent;
+            }
             for (std::size_t child = 2 * index + 1; child < slots_.size(); child = 2 * index + 1) {
                 if (child + 1 < slots_.size() && slots_[child + 1].rank < slots_[child].rank) ++child;
                 if (moving.rank <= slots_[child].rank) break;
@@ -279,26 +333,41 @@ class IdempotencyTable {
         std::vector<Slot> slots_;
     };
     using DueHeap = Heap<Instant, &Node::due_index>;
-    // Ranks by the claim: an old key is the least likely retry.
+
+    // Ranks keys by the time of their claim, because the oldest key is the least likely to be retried.
     using AgeHeap = Heap<Instant, &Node::age_index>;
 
     Entry* lookup(const Digest& key);
+
+    // Acts like lookup(), but erases an expired key, and then returns null.
     Entry* lookup_live(const Digest& key, Instant now);
+
     std::optional<ArrivalEffects> evaluate(Entry* own, const Arrival& arrival,
                                            const IdempotencyPolicy& policy);
     OwnerEffects settle(Entry& entry, const Owner& owner, OwnerStep step);
-    // Frees memory until held_bytes() of `entry` may become `held`. The entry is live, or null for a new key.
-    bool make_room(const Entry* entry, std::uint64_t held, Instant now, bool for_response = false);
-    void give_up_oldest_response();
-    bool forget_oldest_key(const Entry* spared, Instant now);
-    bool step_due(Instant now, std::size_t& expired);
-    // Takes an entry out of the counts and the indexes before its state changes, or puts it back afterwards.
-    void count(Entry& entry, bool in);
-    void count_done(Entry& entry, bool in);
+
+    // Frees memory until variable_bytes() of `entry` can grow to `needed`, and returns false if that is
+    // impossible. The entry is live, or null for a new key.
+    bool make_room(const Entry* entry, std::uint64_t needed, Instant now, bool for_response = false);
+
+    void evict_oldest_response();
+    bool evict_oldest_key(const Entry* spared, Instant now);
+    bool expire_next(Instant now, std::size_t& expired);
+
+    // An entry must be untracked while its state changes. These two add it to, and remove it from, all counts
+    // and indexes that depend on its state.
+    void track(Entry& entry);
+    void untrack(Entry& entry);
+
     void add_holder(const Entry& entry);
     void remove_holder(const Entry& entry);
-    std::uint64_t held_bytes(const KeyState& state) const;
-    void reinsert(Entry& entry);  // after a state change
+
+    // Returns the memory that a key needs beyond key_bytes().
+    std::uint64_t variable_bytes(const KeyState& state) const;
+
+    // Tracks an entry again after a change of its state, or erases the entry if its key is now absent.
+    void reinsert(Entry& entry);
+
     void erase(Entry& entry);
     void note_dead_response(const Node& node);
 
@@ -308,12 +377,18 @@ class IdempotencyTable {
     TableLimits limits_;
     ClockAnchor anchor_;
     std::unordered_map<Digest, Node, DigestHash> entries_;
-    // After a restart two keys may hold one operation: the release of the first may be missing in the log.
+
+    // Indexes the keys by the operation that they hold. After a restart two keys may hold one operation,
+    // because the log may lack the release of the first.
     Holders holders_;
-    // A change of state takes an entry out of holders_ and puts it back. This saves the allocation.
+
+    // A change of state takes an entry out of holders_ and puts it back.
+    // Keeping the node saves an allocation.
     Holders::node_type spare_holder_;
+
     std::set<const Entry*, ByKey> unknown_;
     DueHeap due_;
+
     // Each key that is done is in one of these two heaps.
     AgeHeap with_response_;
     AgeHeap without_response_;

@@ -32,12 +32,12 @@ std::vector<WaiterId> WaitingList::wake(const Digest& key) {
 }
 
 std::vector<WaiterId> WaitingList::time_out(Instant now) {
-    std::vector<WaiterId> over;
+    std::vector<WaiterId> timed_out;
     while (!by_time_.empty() && by_time_.begin()->first <= now) {
-        over.push_back(by_time_.begin()->second);
-        cancel_request(over.back());
+        timed_out.push_back(by_time_.begin()->second);
+        cancel_request(timed_out.back());
     }
-    return over;
+    return timed_out;
 }
 
 std::optional<Instant> WaitingList::next_deadline() const {
