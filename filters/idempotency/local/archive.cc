@@ -20,6 +20,7 @@ constexpr Duration kLoadRetryInterval = std::chrono::seconds(15);
 // A failed read stays visible for several polls of the status.
 constexpr Duration kReadProblemTime = std::chrono::seconds(15);
 constexpr std::size_t kDeletionsMax = 8;  // between two rounds
+// This estimates the memory of one element of packs_.
 constexpr std::uint64_t kPackMemoryBytes = 176;
 constexpr std::uint64_t kDiskBlockBytes = 4096;
 
@@ -56,6 +57,7 @@ void Archive::maintain(const ClockAnchor& now) {
         if (filter_.wants_sweep()) filter_.sweep();
     }
     if (now.instant >= read_failed_at_ + kReadProblemTime) read_problem_.clear();
+
     if (now.instant < retry_at_) return;
     problem_.clear();
     if (!loaded_) {
@@ -66,6 +68,7 @@ void Archive::maintain(const ClockAnchor& now) {
             return;
         }
     }
+
     if (const Result<void> deleted = delete_garbage(kDeletionsMax); !deleted)
         fail(deleted.error(), now.instant);
     if (packs_.empty()) return;
@@ -84,6 +87,7 @@ std::optional<Instant> Archive::next_due() const {
 Result<void> Archive::load(const ClockAnchor& now) {
     packs_.clear();
     garbage_.clear();
+
     const auto bytes = read_part(files_, options_.directory + "/" + kArchiveHeadName, 0, ArchiveHead::kBytes);
     if (!bytes && !is_damage(bytes.error())) return bytes.error();
     const std::optional<ArchiveHead> head = bytes ? decode_archive_head(*bytes) : std::nullopt;
@@ -103,7 +107,7 @@ Result<void> Archive::load(const ClockAnchor& now) {
 
     if (auto read = load_filter(); !read) return read;
     loaded_ = true;
-    count();
+    update_totals();
     if (!packs_.empty())
         log_info("store {}: loaded the index of {} older keys", options_.store, totals_.keys);
     return {};
@@ -115,10 +119,12 @@ Result<void> Archive::load_summaries() {
     if (const wal::IoError error = files_.list(options_.directory, names))
         return wal::failed("read", options_.directory, error);
     std::sort(names.begin(), names.end());
+
     std::set<std::uint64_t> ids;
     for (const std::string& name : names) {
         if (const auto id = PackFiles::id_in(name)) ids.insert(*id);
     }
+
     Result<void> result;
     for (const std::uint64_t id : ids) {
         const Result<void> loaded = load_summary(id, names);
@@ -136,7 +142,8 @@ Result<void> Archive::load_summary(std::uint64_t pack_id, const std::vector<std:
         return std::ranges::binary_search(sorted_names, files.name(suffix));
     };
     const Result<PackSummary> summary = files.read_summary();
-    // A whole index without its keys still protects their requests. Any other rest is from a crash.
+    // An intact index still keeps retries from being executed, even without its file of keys. Any other
+    // incomplete pack was left by a crash.
     if (!has(PackFiles::kKeys)) {
         const Result<void> verified = verify_pack_index(files, summary);
         if (!verified && !is_damage(verified.error())) return verified.error();
@@ -147,6 +154,7 @@ Result<void> Archive::load_summary(std::uint64_t pack_id, const std::vector<std:
             return {};
         }
     }
+
     Pack& pack = packs_[pack_id];
     pack.has_responses = has(PackFiles::kResponses);
     if (summary) {
@@ -159,9 +167,11 @@ Result<void> Archive::load_summary(std::uint64_t pack_id, const std::vector<std:
 }
 
 Result<void> Archive::load_filter() {
+    // The filter has one item for each key, and one for its operation.
     const std::uint64_t items = 2 * totals_.keys;
-    // The kernel would kill a process that goes on reading, and say nothing about the reason.
-    // A quarter of the limit stays free for the table and the requests.
+
+    // Without this check, the kernel would kill the process during the load, and give no reason. A quarter of
+    // the limit stays free for the table and the requests.
     const std::uint64_t needed = options_.memory_in_use.value + items * PackFilter::kItemBytes;
     if (items != 0 && options_.memory_limit && needed > options_.memory_limit->value / 4 * 3) {
         return Error{fmt::format(
@@ -172,6 +182,7 @@ Result<void> Archive::load_filter() {
     if (packs_.size() > PackFilter::kSlots)
         return Error{options_.directory +
                      " has too many files of keys; the store works again when some have expired"};
+
     filter_ = PackFilter(options_.max_memory);  // frees a failed attempt first
     filter_ = PackFilter(options_.max_memory, items);
     for (auto& [id, pack] : packs_) {
@@ -193,12 +204,14 @@ void Archive::follow_wall_clock(const ClockAnchor& now) {
     const microseconds step(offset - head_.offset_micros);
     if (step > -kClockStep) lower_offset_at_.reset();
     if (std::chrono::abs(step) < kClockStep) return;
+
     // A clock that was set back may be corrected while the process is down. With the lower offset the present
     // keys would then expire early. With the higher one they can only expire late.
     if (step < Duration{} && !packs_.empty()) {
         if (!lower_offset_at_) lower_offset_at_ = totals_.last_expiry;
         if (now.instant < *lower_offset_at_) return;
     }
+
     head_.offset_micros = offset;
     head_saved_ = false;
 }
@@ -236,16 +249,18 @@ void Archive::add(std::uint64_t pack_id, const Result<PackIndex>& written, Insta
         static_cast<void>(delete_garbage(garbage_.size()));
         fail(written.error(), now);
     }
-    count();
+    update_totals();
 }
 
 void Archive::shrink_to(std::uint64_t bytes_max) {
     if (totals_.bytes() <= bytes_max || totals_.responses_bytes == 0) return;
+
     std::multimap<std::uint64_t, std::uint64_t> by_age;
     for (const auto& [id, pack] : packs_) {
         if (pack.has_responses && pack.summary.responses_bytes != 0)
             by_age.emplace(pack.summary.last_claim, id);
     }
+
     for (const auto& [last_claim, id] : by_age) {
         if (totals_.bytes() <= bytes_max) break;
         Pack& pack = packs_.at(id);
@@ -254,16 +269,18 @@ void Archive::shrink_to(std::uint64_t bytes_max) {
         garbage_.push_back({.path = files_of(id).path(PackFiles::kResponses), .bytes = bytes});
         totals_.responses_bytes -= bytes;
     }
-    count();
+    update_totals();
 }
 
 Result<void> Archive::forget(const Digest& key, Instant now) {
     const auto found = find(key, now);
     if (!found) return found.error();
+
     // A pack whose write failed may have the key, and must not come back after a crash.
     if (auto deleted = delete_garbage(garbage_.size()); !deleted) return deleted;
     if (const wal::IoError error = files_.sync_directory(options_.directory))
         return wal::failed("sync", options_.directory, error);
+
     for (const ArchivedKey& entry : *found) {
         if (auto forgotten = files_of(entry.pack_id).forget(entry.offset); !forgotten) return forgotten;
     }
@@ -278,7 +295,7 @@ void Archive::expire(Instant now) {
         discard(id, pack);
         return true;
     });
-    count();
+    update_totals();
 }
 
 void Archive::discard(std::uint64_t pack_id, const Pack& pack) {
@@ -303,9 +320,9 @@ Result<void> Archive::delete_garbage(std::size_t files_max) {
     return {};
 }
 
-// ---- Accounts ---------------------------------------------------------------------------------------------
+// ---- Totals and errors ------------------------------------------------------------------------------------
 
-void Archive::count() {
+void Archive::update_totals() {
     totals_ = {};
     for (const auto& [id, pack] : packs_) {
         const PackSummary& summary = pack.summary;

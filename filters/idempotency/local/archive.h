@@ -1,14 +1,16 @@
-// The keys of a log store that are done and have left the memory. They lie in packs (local/pack_format.h),
-// which a filter in memory finds (local/pack_filter.h). It runs on the store's thread, and blocks.
+// The archive keeps a log store's older keys on disk, so that they need almost no memory. The keys are in
+// packs: sets of files whose keys expire at about the same time (local/pack_format.h). A filter in memory
+// says which packs may have a key (local/pack_filter.h). All calls run on the store's thread, and block on
+// the disk.
 //
-// Only final keys come here, so no entry hides another, and no file is ever copied. A pack is deleted when
-// its last key has expired. A full store deletes a pack's file of responses.
+// Only final keys are archived; see is_final(). So no entry replaces another, and packs need no compaction. A
+// pack is deleted when its last key has expired. A full store deletes only a pack's file of responses.
 //
 // The archive has a clock of its own, which never steps. A step of the wall clock changes only an offset.
 //
 // Errors
-//   * A key that is in an index, but cannot be read, is not taken for absent. After an error of the disk its
-//     request gets a Conflict that invites a retry: StoreFailed would let on_store_error forward it.
+//   * A key that is in an index, but cannot be read, never counts as absent. After a disk error its request
+//     gets a Conflict that invites a retry. StoreFailed would let on_store_error forward the request.
 //   * A damaged entry gives OutcomeUnknown, and a damaged response gives Conflict. An empty file with the
 //     suffix ".damaged" carries the alert.
 //   * A missing or damaged index is rebuilt. A key is lost only if its entry is damaged too.
@@ -34,28 +36,44 @@
 
 namespace outrider::idempotency {
 
+// Describes a key that was read from a pack.
 struct ArchivedKey {
     Digest id;
     KeyState state;  // without its response
+
+    // Says where the response is. The value is unset if the response was not stored, or was evicted.
     std::optional<ResponsePlace> response;
+
     std::uint64_t pack_id = 0;
-    std::uint64_t offset = 0;
+    std::uint64_t offset = 0;  // in the file of keys
 };
 
 class Archive {
   public:
     static constexpr Duration kRetryInterval = std::chrono::seconds(1);
-    static constexpr Duration kClockStep = std::chrono::seconds(1);  // smaller steps are ignored
+
+    // The archive ignores smaller steps of the wall clock.
+    static constexpr Duration kClockStep = std::chrono::seconds(1);
+
+    // Each cursor of list() begins with this prefix, and no cursor of the table does.
     static constexpr std::string_view kCursorPrefix = "pack-";
 
     struct Options {
         std::string store;  // its name, for messages
         std::string directory;
+
+        // This is the store's setting, which determines the size of the filter.
         Bytes max_memory;
-        std::optional<Bytes> memory_limit;  // of the process
-        Bytes memory_in_use;                // without this store
+
+        // These are the process's limit, if it has one, and its use before this store opened.
+        std::optional<Bytes> memory_limit;
+        Bytes memory_in_use;
+
+        // Counts failed reads and writes, unless it is null.
         Counter* errors = nullptr;
     };
+
+    // Sums up all packs. The sizes are bytes on disk.
     struct Totals {
         // An expired or forgotten key counts until its pack is deleted.
         std::uint64_t keys = 0;
@@ -69,43 +87,67 @@ class Archive {
 
         std::uint64_t bytes() const { return keys_bytes + responses_bytes; }
     };
+
     struct Page {
         std::vector<ArchivedKey> keys;
-        std::string cursor;
+        std::string cursor;  // empty after the last page
     };
 
-    // `files` must outlive the archive.
+    // Reads nothing; the first maintain() loads the archive. `files` must outlive the archive.
     Archive(wal::FileSystem& files, Options options);
 
     // Loads the archive, follows the wall clock, and deletes a few files that are no longer needed.
     void maintain(const ClockAnchor& now);
-    // The time may be in the past.
+
+    // Returns when maintain() has work, or nullopt if it has none. The time may be in the past.
     std::optional<Instant> next_due() const;
+
     bool loaded() const { return loaded_; }
+
+    // Returns a sentence about the current failure, or an empty string.
     const std::string& problem() const { return problem_.empty() ? read_problem_ : problem_; }
+
     const Totals& totals() const { return totals_; }
     std::uint64_t memory_bytes() const;
+
+    // Returns how many more packs add() can take.
     std::size_t room_for_packs() const { return filter_.free_slots(); }
 
-    // Returns nullopt if the archive has neither the request's key nor a holder of its operation.
+    // Returns the result for a request whose key or operation is archived, which is never Forward. Returns
+    // nullopt if the archive has neither, and StoreFailed until the archive is loaded.
     std::optional<ClaimResult> result_for(const Arrival& arrival, const IdempotencyPolicy& policy);
-    // Returns the live entries, those with a response first. A key has several only after a failure.
+
+    // Returns the live entries of a key, or with kByOperation those of an operation. Entries with a response
+    // come first; a key has several entries only after a failure. Fails if the archive is not loaded, or a
+    // pack cannot be read.
     Result<std::vector<ArchivedKey>> find(const Digest& digest, Instant now, PackSection section = kByKey);
-    // Returns an empty string if there is nothing to list.
+
+    // Returns the cursor with which list() begins, or an empty string if there is nothing to list.
     std::string first_cursor() const;
-    // Reads a part of one pack.
+
+    // Returns the matching keys in the next part of one pack, and skips damaged entries. The query's cursor
+    // must begin with kCursorPrefix. Fails like find(), and on an invalid cursor.
     Result<Page> list(const KeyQuery& query, Instant now);
 
-    // Prepares the writing of packs. Returns false if that must wait.
+    // Call this before writing packs.
+    // Returns false if the archive has a problem, or no room for another pack.
     bool begin_writing(Instant now);
+
     // Records in packs must have their times from this anchor.
     const ClockAnchor& anchor() const { return anchor_; }
-    // Any thread may write the pack. add() must then get the result.
+
+    // Names the files of a new pack. Any thread may write them, and add() must then get the result.
     PackFiles new_pack() const { return files_of(files_.random()); }
+
+    // Adds a pack that was written.
+    // If `written` is an error, deletes the pack's files and reports the problem.
     void add(std::uint64_t pack_id, const Result<PackIndex>& written, Instant now);
-    // Gives up the oldest responses until totals().bytes() is at most `bytes_max`, or only keys are left.
+
+    // Evicts the oldest responses until totals().bytes() is at most `bytes_max`, or only keys are left.
+    // maintain() deletes the files later.
     void shrink_to(std::uint64_t bytes_max);
-    // The key is durably absent on success.
+
+    // Removes a key for an operator. On success the removal is durable. Fails on a disk error.
     Result<void> forget(const Digest& key, Instant now);
 
   private:
@@ -116,10 +158,13 @@ class Archive {
         bool damage_reported = false;
         bool loss_reported = false;
     };
+
+    // Names a file that waits for its deletion.
     struct Garbage {
         std::string path;
         std::uint64_t bytes = 0;
     };
+
     struct CachedSection {
         std::uint64_t pack_id = 0;
         PackSection section{};
@@ -131,7 +176,7 @@ class Archive {
         std::weak_ptr<const StoredResponse> response;
     };
 
-    // archive.cc has these.
+    // These functions are defined in archive.cc.
     Result<void> load(const ClockAnchor& now);
     Result<void> load_summaries();
     Result<void> load_summary(std::uint64_t pack_id, const std::vector<std::string>& sorted_names);
@@ -141,13 +186,13 @@ class Archive {
     void expire(Instant now);
     void discard(std::uint64_t pack_id, const Pack& pack);
     Result<void> delete_garbage(std::size_t files_max);
-    void count();
+    void update_totals();
     void fail(const Error& error, Instant now);
     void report(const Error& error, Instant now);
     Instant instant_of(std::uint64_t micros) const;
     PackFiles files_of(std::uint64_t pack_id) const;
 
-    // archive_read.cc has these.
+    // These functions are defined in archive_read.cc.
     Result<PackIndex> rebuild_index(std::uint64_t pack_id, const Error& cause);
     Result<IndexWords> read_section(std::uint64_t pack_id, PackSection section);
     Result<std::vector<std::uint64_t>> offsets_in(std::uint64_t pack_id, PackSection section,
@@ -161,15 +206,19 @@ class Archive {
     bool loaded_ = false;
     ArchiveHead head_;
     bool head_saved_ = false;
+
+    // After the wall clock was set back, the saved offset follows only at this time.
     std::optional<Instant> lower_offset_at_;
+
     ClockAnchor anchor_;
     std::map<std::uint64_t, Pack> packs_;
     PackFilter filter_;
     Totals totals_;
     std::deque<Garbage> garbage_;
-    std::deque<CachedSection> cached_;
+    std::deque<CachedSection> cached_sections_;
+
     // Concurrent retries of one key share its response, so that they cannot fill the memory with copies.
-    std::deque<SharedResponse> shared_;
+    std::deque<SharedResponse> shared_responses_;
     std::string problem_;
     Instant retry_at_ = Instant::min();
     std::string read_problem_;

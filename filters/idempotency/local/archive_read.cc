@@ -25,7 +25,7 @@ struct PackCursor {
     std::string text() const { return fmt::format("{}{}-{}", Archive::kCursorPrefix, pack_id, offset); }
 };
 
-// `text` begins with the prefix.
+// Returns nullopt for an invalid cursor. `text` must begin with Archive::kCursorPrefix.
 std::optional<PackCursor> parse_pack_cursor(std::string_view text) {
     PackCursor cursor;
     const char* const end = text.data() + text.size();
@@ -48,6 +48,7 @@ std::optional<ClaimResult> Archive::result_for(const Arrival& arrival, const Ide
         read_failed_at_ = arrival.now;
         return Conflict{.why = ConflictReason::kInFlight};
     };
+
     auto own = find(arrival.request.key, arrival.now);
     if (!own) return unreadable(own.error());
     if (own->empty()) {
@@ -56,6 +57,7 @@ std::optional<ClaimResult> Archive::result_for(const Arrival& arrival, const Ide
         if (holders->empty()) return std::nullopt;
         return result_for_held_operation(holders->front().state, arrival, policy);
     }
+
     ArchivedKey& key = own->front();
     if (key.response) {
         const auto response = read_response(key);
@@ -81,7 +83,10 @@ Result<std::vector<ArchivedKey>> Archive::find(const Digest& digest, Instant now
             auto read = read_key(pack_id, offset, now);
             if (!read) return read.error();
             std::optional<ArchivedKey>& key = *read;
-            if (!key || digest != (section == kByKey ? key->id : key->state.operation)) continue;
+            if (!key) continue;
+            // The index holds only hashes, which may collide.
+            const Digest& stored = section == kByKey ? key->id : key->state.operation;
+            if (stored != digest) continue;
             const auto place = key->response ? found.begin() : found.end();
             found.insert(place, std::move(*key));
         }
@@ -97,14 +102,17 @@ Result<Archive::Page> Archive::list(const KeyQuery& query, Instant now) {
     if (!loaded_) return Error{problem_};
     const std::optional<PackCursor> from = parse_pack_cursor(query.cursor);
     if (!from) return Error{"the cursor is not from a listing of this store with this query"};
+
     Page page;
     const auto pack = packs_.lower_bound(from->pack_id);
     if (pack == packs_.end()) return page;
     const std::uint64_t pack_id = pack->first;
+
     std::optional<std::uint64_t> hash;
     if (query.key) hash = index_hash(head_.salt, kByClientKey, *query.key);
     const auto offsets = offsets_in(pack_id, kByClientKey, hash);
     if (!offsets) return offsets.error();
+
     auto next = std::ranges::lower_bound(*offsets, pack_id == from->pack_id ? from->offset : 0);
     for (std::size_t entries = 0; next != offsets->end() && entries < kListedEntriesMax; ++next, ++entries) {
         auto read = read_key(pack_id, *next, now);
@@ -113,6 +121,7 @@ Result<Archive::Page> Archive::list(const KeyQuery& query, Instant now) {
         std::optional<ArchivedKey>& key = *read;
         if (key && (!query.key || key->state.label.has_key(*query.key))) page.keys.push_back(std::move(*key));
     }
+
     if (next != offsets->end()) {
         page.cursor = PackCursor{.pack_id = pack_id, .offset = *next}.text();
     } else if (std::next(pack) != packs_.end()) {
@@ -123,14 +132,15 @@ Result<Archive::Page> Archive::list(const KeyQuery& query, Instant now) {
 
 Result<std::vector<std::uint64_t>> Archive::offsets_in(std::uint64_t pack_id, PackSection section,
                                                        std::optional<std::uint64_t> hash) {
-    for (const CachedSection& cached : cached_) {
+    for (const CachedSection& cached : cached_sections_) {
         if (cached.pack_id == pack_id && cached.section == section) return entry_offsets(cached.words, hash);
     }
+
     Result<IndexWords> words = read_section(pack_id, section);
     if (!words) return words.error();
-    if (cached_.size() == kCachedSectionsMax) cached_.pop_front();
-    cached_.push_back({.pack_id = pack_id, .section = section, .words = std::move(*words)});
-    return entry_offsets(cached_.back().words, hash);
+    if (cached_sections_.size() == kCachedSectionsMax) cached_sections_.pop_front();
+    cached_sections_.push_back({.pack_id = pack_id, .section = section, .words = std::move(*words)});
+    return entry_offsets(cached_sections_.back().words, hash);
 }
 
 Result<IndexWords> Archive::read_section(std::uint64_t pack_id, PackSection section) {
@@ -142,20 +152,21 @@ Result<IndexWords> Archive::read_section(std::uint64_t pack_id, PackSection sect
     return std::move(index->sections[section]);
 }
 
-// `cause` says why the stored index cannot be used.
+// Rebuilds a pack's index from its file of keys. `cause` says why the stored index cannot be used.
 Result<PackIndex> Archive::rebuild_index(std::uint64_t pack_id, const Error& cause) {
     const PackFiles files = files_of(pack_id);
     Pack& pack = packs_.at(pack_id);
-    bool sound = true;
-    Result<PackIndex> index = files.rebuild_index(pack.summary.keys_bytes, sound);
+    bool intact = true;
+    Result<PackIndex> index = files.rebuild_index(pack.summary.keys_bytes, intact);
     if (!index) {
         if (is_damage(index.error())) note_damage(pack_id, PackFiles::kKeys, index.error());
         return index;
     }
+
     // A rebuilt index lacks the damaged keys. The stored one has them, and may be readable next time.
-    if (!sound && !is_damage(cause)) return cause;
-    if (sound || pack.summary.keys_bytes == 0) pack.summary = index->summary;
-    if (!sound && !pack.loss_reported) {
+    if (!intact && !is_damage(cause)) return cause;
+    if (intact || pack.summary.keys_bytes == 0) pack.summary = index->summary;
+    if (!intact && !pack.loss_reported) {
         pack.loss_reported = true;
         pack.damage_reported = false;
         note_damage(pack_id, PackFiles::kKeys,
@@ -173,6 +184,7 @@ Result<std::optional<ArchivedKey>> Archive::read_key(std::uint64_t pack_id, std:
         if (is_damage(entry.error())) note_damage(pack_id, PackFiles::kKeys, entry.error());
         return entry.error();
     }
+
     ArchivedKey key{.id = entry->record.stored.key,
                     .state = state_after_restart(entry->record, anchor_, now),
                     .response = entry->response,
@@ -184,22 +196,25 @@ Result<std::optional<ArchivedKey>> Archive::read_key(std::uint64_t pack_id, std:
 }
 
 Result<std::shared_ptr<const StoredResponse>> Archive::read_response(const ArchivedKey& key) {
-    for (const SharedResponse& shared : shared_) {
+    for (const SharedResponse& shared : shared_responses_) {
         if (shared.pack_id != key.pack_id || shared.offset != key.offset) continue;
         if (auto response = shared.response.lock()) return response;
     }
+
     auto response = files_of(key.pack_id).read_response(*key.response);
     if (!response) return response;
-    if (shared_.size() == kSharedResponsesMax) shared_.pop_front();
-    shared_.push_back({.pack_id = key.pack_id, .offset = key.offset, .response = *response});
+    if (shared_responses_.size() == kSharedResponsesMax) shared_responses_.pop_front();
+    shared_responses_.push_back({.pack_id = key.pack_id, .offset = key.offset, .response = *response});
     return response;
 }
 
+// Logs a pack's damage once, and leaves a marker file, so that the alert outlasts a restart.
 void Archive::note_damage(std::uint64_t pack_id, std::string_view suffix, const Error& error) {
     if (options_.errors != nullptr) options_.errors->add();
     Pack& pack = packs_.at(pack_id);
     if (pack.damage_reported) return;
     pack.damage_reported = true;
+
     log_error("store {}: {}. All other keys stay in use; check the disk", options_.store, error);
     const std::string marker = files_of(pack_id).name(suffix) + std::string(wal::kDamagedSuffix);
     static_cast<void>(wal::write_file(files_, options_.directory, marker, {}));

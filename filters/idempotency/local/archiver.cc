@@ -7,28 +7,32 @@
 namespace outrider::idempotency {
 namespace {
 
+// max_memory and the disk have room for at least this many files of the target size.
 constexpr std::uint64_t kFilesInMemory = 16;
 constexpr std::uint64_t kFilesOnDisk = 64;
+
 // The log takes four segments and three times the table (local/engine.h). The rest is for a pack that is
 // being written, and for the rounds that overshoot these bounds.
 constexpr std::uint64_t kLogReserveFiles = 16;
 constexpr std::uint64_t kLogBytesPerTableByte = 3;
+
 constexpr std::uint64_t kDiskBytesMin = std::uint64_t{1} << 20;
 constexpr std::uint64_t kDiskBytesMax = std::uint64_t{1} << 40;
 // Besides its record, a key has a header and three words of the index.
 constexpr std::uint64_t kPackBytesPerKey = kPackEntryHeaderBytes + 3 * kPackWordBytes;
+// One task of the writer has at most this many packs.
 constexpr std::size_t kPacksAtOnce = 64;
 constexpr std::int64_t kPacksPerWindow = 24;
 constexpr std::int64_t kExpirySpreadMinMicros = 10'000'000;
 constexpr Duration kMeasureInterval = std::chrono::seconds(1);
 constexpr Duration kWriterPollInterval = std::chrono::milliseconds(10);
 
-std::uint64_t what_remains(std::uint64_t whole, std::uint64_t part) {
+std::uint64_t saturating_subtract(std::uint64_t whole, std::uint64_t part) {
     return whole - std::min(whole, part);
 }
 
-// True if the archive's entry can stand in for the key that a start has read from the log.
-bool stands_in_for(const ArchivedKey& entry, const KeyState& key) {
+// Returns true if the archive's entry makes a key that was recovered from the log redundant.
+bool supersedes(const ArchivedKey& entry, const KeyState& key) {
     return entry.state.owner.generation == key.owner.generation && entry.state.operation == key.operation &&
            entry.state.expires + 2 * Archive::kClockStep >= key.expires &&
            (entry.response || key.response == nullptr);
@@ -51,13 +55,14 @@ void Archiver::maintain(const ClockAnchor& now, std::uint64_t log_bytes) {
     const bool was_loaded = archive_.loaded();
     archive_.maintain(now);
     if (!archive_.loaded()) return;
+
     if (!was_loaded) drop_archived_keys();
     if (now_ >= measure_at_) {
         measure_disk(log_bytes);
         measure_at_ = now_ + kMeasureInterval;
     }
     write_packs();
-    keep_bounds();
+    enforce_limits();
 }
 
 std::optional<Instant> Archiver::next_due() const {
@@ -68,12 +73,12 @@ std::optional<Instant> Archiver::next_due() const {
 
 // ---- From the table into the archive ----------------------------------------------------------------------
 
-// The log is deleted by whole segments, so a start reads some keys again that are in the archive already.
+// The log is deleted by whole segments, so a restart recovers some keys that are in the archive already.
 void Archiver::drop_archived_keys() {
     std::vector<std::pair<Digest, Generation>> archived;
     table_.visit_oldest([&](const Digest& key, const KeyState& state) {
         const auto found = archive_.find(key, now_);
-        if (found && !found->empty() && stands_in_for(found->front(), state))
+        if (found && !found->empty() && supersedes(found->front(), state))
             archived.emplace_back(key, state.owner.generation);
         return true;
     });
@@ -86,6 +91,7 @@ void Archiver::write_packs() {
     for (;;) {
         if (table_.final_bytes() >= 2 * pack_bytes()) finish_writing();
         if (writing_.valid() || table_.final_bytes() < pack_bytes() || !archive_.begin_writing(now_)) return;
+
         gather_packs();
         const auto task = std::make_shared<std::packaged_task<void()>>([this] {
             for (NewPack& pack : new_packs_)
@@ -108,16 +114,18 @@ void Archiver::gather_packs() {
     table_.visit_oldest([&](const Digest& key, const KeyState& state) {
         if (!is_final(state)) return true;
         records.push_back(std::get<DoneRecord>(record_of(key, state, archive_.anchor())));
-        room = what_remains(room, table_.bytes_of(state));
+        room = saturating_subtract(room, table_.bytes_of(state));
         return room != 0;
     });
     require(!records.empty(), "every final key has a position in the log");
+
     const auto expiry_of = [](const DoneRecord& record) { return record.stored.expires.unix_micros; };
     while (!records.empty() && new_packs_.size() < std::min(kPacksAtOnce, archive_.room_for_packs())) {
         const DoneRecord& first = *std::ranges::min_element(records, {}, expiry_of);
         const std::int64_t window = expiry_of(first) - first.stored.claimed.unix_micros;
         const std::int64_t end =
             expiry_of(first) + std::max(window / kPacksPerWindow, kExpirySpreadMinMicros);
+
         const auto later = std::partition(records.begin(), records.end(),
                                           [&](const DoneRecord& record) { return expiry_of(record) <= end; });
         std::vector<DoneRecord> rest(std::make_move_iterator(later), std::make_move_iterator(records.end()));
@@ -160,13 +168,16 @@ void Archiver::measure_disk(std::uint64_t log_bytes) {
     disk_bytes_max_ = configured ? settings_.max_disk.value : kDiskBytesMax;
     const std::optional<std::uint64_t> free = options_.free_bytes ? options_.free_bytes() : std::nullopt;
     if (!free) return;
+
     const std::uint64_t room =
         *free + log_bytes + archive_.totals().bytes() + archive_.totals().garbage_bytes;
-    // A disk that is smaller than max_disk must also cost old responses, and not new keys.
+    // A full disk must evict old responses, and not refuse new keys. So the real space also bounds a
+    // configured max_disk. Without that setting, the store takes half of the space.
     disk_bytes_max_ = std::min(disk_bytes_max_, std::max(configured ? room : room / 2, kDiskBytesMin));
 }
 
-// Open keys stay in the log, however many they are.
+// Returns the disk space that is set aside for the log.
+// Keys that are not final stay there, however many they are.
 std::uint64_t Archiver::log_reserve() const {
     return kLogReserveFiles * file_bytes() +
            kLogBytesPerTableByte * (table_.stored_bytes() - table_.final_bytes());
@@ -177,11 +188,12 @@ std::uint64_t Archiver::table_reserve() const {
     return 4 * file_bytes_max(settings_);
 }
 
-void Archiver::keep_bounds() {
-    const std::uint64_t table_room = what_remains(settings_.max_memory.value, archive_.memory_bytes());
+void Archiver::enforce_limits() {
+    const std::uint64_t table_room = saturating_subtract(settings_.max_memory.value, archive_.memory_bytes());
     // Final keys pile up in the log only while no pack can be written.
-    const std::uint64_t backlog = what_remains(table_.final_bytes(), 2 * pack_bytes());
-    archive_.shrink_to(what_remains(disk_bytes_max_, log_reserve() + backlog));
+    const std::uint64_t backlog = saturating_subtract(table_.final_bytes(), 2 * pack_bytes());
+    archive_.shrink_to(saturating_subtract(disk_bytes_max_, log_reserve() + backlog));
+
     if (archive_.totals().bytes() + log_reserve() + backlog > disk_bytes_max_) {
         why_full_ =
             "keys alone fill max_disk: new keys are refused until older keys expire. Raise max_disk, or "
@@ -193,11 +205,14 @@ void Archiver::keep_bounds() {
     } else {
         why_full_ = {};
     }
+
     const std::uint64_t room = std::max(table_room, table_reserve());
-    // A start may recover more than this room. A new key would then displace responses that await their pack.
+    // A restart may recover more than fits. A new key would then evict responses that wait for their pack.
     const bool awaits_packs = backlog != 0 && table_.bytes() > room;
     table_.set_room({room}, why_full_.empty() && !awaits_packs);
-    // The keys of people are never archived, and anybody can invent people. So those keys get a fixed share.
+
+    // Content mode's keys are never archived, and any client can pose as many people. So those keys get a
+    // fixed share.
     table_.set_room_for_people(2 * file_bytes());
 }
 
@@ -210,9 +225,9 @@ Usage Archiver::disk_usage(const Demand& demand) const {
 
 Usage Archiver::memory_usage(const Demand& demand) const {
     constexpr std::uint64_t kBytesPerKey = 2 * PackFilter::kItemBytes;
-    const std::uint64_t of_keys = archive_.totals().keys * kBytesPerKey;
-    return {.bytes = of_keys + table_.counts().done * kBytesPerKey,
-            .reserved = table_reserve() + what_remains(archive_.memory_bytes(), of_keys),
+    const std::uint64_t filter_bytes = archive_.totals().keys * kBytesPerKey;
+    return {.bytes = filter_bytes + table_.counts().done * kBytesPerKey,
+            .reserved = table_reserve() + saturating_subtract(archive_.memory_bytes(), filter_bytes),
             .bytes_max = settings_.max_memory.value,
             .byte_seconds = demand.key_seconds * kBytesPerKey};
 }

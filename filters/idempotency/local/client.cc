@@ -7,10 +7,10 @@
 
 namespace outrider::idempotency {
 
-LocalClient::LocalClient(LocalStore& store, std::shared_ptr<LocalStore::ClientHandle> end, uv::Loop& loop,
+LocalClient::LocalClient(LocalStore& store, std::shared_ptr<LocalStore::ClientHandle> handle, uv::Loop& loop,
                          const StoreMetrics& metrics)
-    : store_(store), end_(std::move(end)), loop_(loop), metrics_(metrics), random_(uv::random_seed()) {
-    end_->client = this;
+    : store_(store), handle_(std::move(handle)), loop_(loop), metrics_(metrics), random_(uv::random_seed()) {
+    handle_->client = this;
 }
 
 LocalClient::~LocalClient() {
@@ -21,66 +21,81 @@ void LocalClient::arrive(Claimant& claimant, const KeyedRequest& request, const 
                          Instant arrived) {
     const bool full = outstanding_ >= store_.commands_max_;
     const Ticket ticket = take_slot(claimant);
-    if (full) return refuse({ticket, {}, ClaimResult(StoreFailed{}), false});
+    if (full) {
+        refuse({.ticket = ticket, .what = ClaimResult(StoreFailed{})});
+        return;
+    }
+
     loop_.add_turn_end(*this);
-    commands_.push_back({ticket, ClaimCommand{request, policy, {random_.next()}, arrived}});
+    commands_.push_back(
+        {.ticket = ticket,
+         .what = ClaimCommand{
+             .request = request, .policy = policy, .token = {random_.next()}, .arrived = arrived}});
 }
 
 void LocalClient::cancel_request(Claimant& claimant) {
     if (claimant.store_slot == nullptr) return;
     const Slot& slot = *static_cast<Slot*>(claimant.store_slot);
     loop_.add_turn_end(*this);
-    commands_.push_back({{end_->id, slot.index}, CancelCommand{}});
+    commands_.push_back({.ticket = {.client = handle_->id, .slot = slot.index}, .what = CancelCommand{}});
 }
 
 void LocalClient::settle(Claimant& claimant, const Digest& key, const Owner& owner, Report report) {
     const bool full = outstanding_ >= 2 * store_.commands_max_;
     const Ticket ticket = take_slot(claimant);
-    if (full) return refuse({ticket, {}, SettledReply{Settled::kTooLate, false}, false});
+    if (full) {
+        refuse({.ticket = ticket, .what = SettledReply{.settled = Settled::kTooLate, .durable = false}});
+        return;
+    }
+
     loop_.add_turn_end(*this);
     commands_.push_back({ticket, SettleCommand{key, owner, std::move(report)}});
 }
 
 bool LocalClient::overtake(const Digest& person, std::function<void(bool recorded)> done) {
-    if (end_->client == nullptr || overtakes_.size() >= store_.commands_max_) return false;
+    if (handle_->client == nullptr || overtakes_.size() >= store_.commands_max_) return false;
     overtakes_.push_back(std::move(done));
     loop_.add_turn_end(*this);
-    commands_.push_back({.ticket = {.client = end_->id}, .what = OvertakeCommand{.person = person}});
+    commands_.push_back({.ticket = {.client = handle_->id}, .what = OvertakeCommand{.person = person}});
     return true;
 }
 
 void LocalClient::close() {
-    if (end_->client == nullptr) return;
-    end_->client = nullptr;
+    if (handle_->client == nullptr) return;
+    handle_->client = nullptr;
     {
-        const std::lock_guard lock(end_->mutex);
-        end_->loop = nullptr;
+        const std::lock_guard lock(handle_->mutex);
+        handle_->loop = nullptr;
     }
-    commands_.push_back({{end_->id, 0}, ClientGone{}});  // after this turn's reports
+
+    // The reports of this turn are still submitted, ahead of this command.
+    commands_.push_back({.ticket = {.client = handle_->id}, .what = ClientGone{}});
     on_turn_end();
 }
 
 Ticket LocalClient::take_slot(Claimant& claimant) {
-    require(end_->client != nullptr, "a closed store client must not be used");
+    require(handle_->client != nullptr, "a closed store client must not be used");
     require(claimant.store_slot == nullptr, "a claimant must have at most one command outstanding");
-    if (free_.empty()) {
-        free_.push_back(static_cast<std::uint32_t>(slots_.size()));
-        slots_.push_back({free_.back()});
+
+    if (free_slots_.empty()) {
+        free_slots_.push_back(static_cast<std::uint32_t>(slots_.size()));
+        slots_.push_back({.index = free_slots_.back()});
     }
-    Slot& slot = slots_[free_.back()];
-    free_.pop_back();
+
+    Slot& slot = slots_[free_slots_.back()];
+    free_slots_.pop_back();
     slot.claimant = &claimant;
     slot.sent_at = loop_.now();
     claimant.store_slot = &slot;
     ++outstanding_;
-    return {end_->id, slot.index};
+    return {handle_->id, slot.index};
 }
 
 Claimant& LocalClient::free_slot(Slot& slot) {
     require(slot.claimant != nullptr, "a command must get exactly one reply");
     Claimant& claimant = *std::exchange(slot.claimant, nullptr);
     claimant.store_slot = nullptr;
-    free_.push_back(slot.index);
+    free_slots_.push_back(slot.index);
     --outstanding_;
     return claimant;
 }
@@ -88,24 +103,25 @@ Claimant& LocalClient::free_slot(Slot& slot) {
 void LocalClient::refuse(Reply reply) {
     if (metrics_.errors != nullptr) metrics_.errors->add();
     refused_.push_back(std::move(reply));
-    if (refused_.size() > 1) return;
-    loop_.post([end = end_] {
-        if (end->client != nullptr) end->client->deliver(std::exchange(end->client->refused_, {}));
+    if (refused_.size() > 1) return;  // a task is posted already
+    loop_.post([handle = handle_] {
+        if (handle->client != nullptr) handle->client->deliver(std::exchange(handle->client->refused_, {}));
     });
 }
 
 // A callback may call arrive(), settle() or close() on this client.
 void LocalClient::deliver(const std::vector<Reply>& replies) {
-    const std::shared_ptr<LocalStore::ClientHandle> end = end_;
+    const std::shared_ptr<LocalStore::ClientHandle> handle = handle_;
     const Instant now = loop_.now();
     for (const Reply& reply : replies) {
-        if (end->client == nullptr) return;
+        if (handle->client == nullptr) return;
         if (std::holds_alternative<OvertakenReply>(reply.what)) {
             const std::function<void(bool)> done = std::move(overtakes_.front());
             overtakes_.pop_front();
             done(true);
             continue;
         }
+
         Slot& slot = slots_[reply.ticket.slot];
         if (metrics_.seconds != nullptr) metrics_.seconds->observe(now - slot.sent_at - reply.parked);
         Claimant& claimant = free_slot(slot);

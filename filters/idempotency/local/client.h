@@ -1,4 +1,6 @@
-// One worker's client of a LocalStore. The commands of one loop turn are submitted together at its end.
+// One worker's client of a LocalStore (local/store.h). The client collects the commands of one loop turn, and
+// hands them to the store's thread at the end of the turn.
+// So a worker takes the store's lock once for many requests.
 #pragma once
 
 #include <cstddef>
@@ -18,8 +20,10 @@ namespace outrider::idempotency {
 
 class LocalClient final : public StoreClient, private uv::TurnEnd {
   public:
-    LocalClient(LocalStore& store, std::shared_ptr<LocalStore::ClientHandle> end, uv::Loop& loop,
+    // LocalStore::connect() calls this on the thread of `loop`. `store` and `loop` must outlive the client.
+    LocalClient(LocalStore& store, std::shared_ptr<LocalStore::ClientHandle> handle, uv::Loop& loop,
                 const StoreMetrics& metrics);
+
     ~LocalClient() override;
 
     void arrive(Claimant& claimant, const KeyedRequest& request, const IdempotencyPolicy& policy,
@@ -32,7 +36,7 @@ class LocalClient final : public StoreClient, private uv::TurnEnd {
   private:
     friend class LocalStore;
 
-    // Claimant::store_slot points here.
+    // Remembers one outstanding command. Claimant::store_slot points to the slot, and a Ticket has its index.
     struct Slot {
         std::uint32_t index = 0;
         Claimant* claimant = nullptr;
@@ -41,17 +45,20 @@ class LocalClient final : public StoreClient, private uv::TurnEnd {
 
     Ticket take_slot(Claimant& claimant);
     Claimant& free_slot(Slot& slot);
+
+    // Answers a command without the store, because too many are outstanding. The reply is delivered later.
     void refuse(Reply reply);
+
     void deliver(const std::vector<Reply>& replies);
     void on_turn_end() override;
 
     LocalStore& store_;
-    std::shared_ptr<LocalStore::ClientHandle> end_;
+    std::shared_ptr<LocalStore::ClientHandle> handle_;
     uv::Loop& loop_;
     const StoreMetrics metrics_;
     Random random_;
     std::deque<Slot> slots_;
-    std::vector<std::uint32_t> free_;
+    std::vector<std::uint32_t> free_slots_;
     std::size_t outstanding_ = 0;
     std::deque<std::function<void(bool)>> overtakes_;  // awaiting replies
     std::vector<Command> commands_;                    // of this turn

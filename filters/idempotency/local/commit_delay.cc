@@ -21,7 +21,9 @@ bool CommitDelay::yielded(std::size_t more, Duration took) {
         backoff_ = kBackoffRounds;
         return false;
     }
-    return more > 0 && ++yields_ < kYieldsMax;
+    if (more == 0) return false;
+    ++yields_;
+    return yields_ < kYieldsMax;
 }
 
 }  // namespace outrider::idempotency

@@ -1,12 +1,12 @@
-// Decides whether the store's thread yields to the workers before a round that will be synced. Pure: the
-// caller yields and counts.
+// Decides whether the store's thread yields the CPU before a round, so that more commands share one sync. A
+// round is one batch of commands (local/rounds.h). This class only decides; the caller yields and measures.
 //
-// Commands for the next round accumulate while one sync runs, which is best under light load. Under heavy
-// load each sync also costs CPU (system calls, two thread wake-ups). The store's thread, woken by the disk,
-// also preempts a worker on its core that was about to submit more commands. So after a large round the
-// thread yields until no more commands arrive. If no other thread is runnable, a yield costs one system call
-// and no time. (PostgreSQL's commit_delay with commit_siblings has the same purpose, but needs a tuned
-// delay.)
+// Under light load no yield is needed: commands accumulate while the previous sync runs. Under heavy load
+// each sync also costs CPU, for system calls and two thread wake-ups. The store's thread may even preempt a
+// worker that was about to submit more commands. So after a large round the thread yields until no more
+// commands arrive. If no other thread is runnable, a yield costs only one system call.
+//
+// PostgreSQL's commit_delay has the same purpose, but needs a tuned delay.
 //
 // Invariants
 //   * A round begins at once if the previous round was smaller than kRoundSizeMin or did not sync.
@@ -30,15 +30,18 @@ class CommitDelay {
 
     // Records the end of a round. `synced` means that the round waited for the disk.
     void finished(std::size_t commands, bool synced);
+
     // Call before a round. If it returns true, yield and then call yielded().
     bool begins();
-    // `more` commands arrived during the yield. Returns true to yield again.
+
+    // Reports a yield that lasted for `took`, and during which `more` commands arrived. Returns true if the
+    // caller should yield again.
     bool yielded(std::size_t more, Duration took);
 
   private:
     bool worthwhile_ = false;
     int yields_ = 0;   // of this round
-    int backoff_ = 0;  // rounds
+    int backoff_ = 0;  // rounds left without yields
 };
 
 }  // namespace outrider::idempotency

@@ -16,13 +16,15 @@ constexpr std::uint64_t kMoveBytes = std::uint64_t{512} << 10;  // in one round
 // A key may outlive its window by this much, for a late response.
 constexpr Duration kLateTime = std::chrono::seconds(60);
 constexpr Duration kSegmentAgeMin = std::chrono::seconds(1);
+constexpr int kSegmentsPerWindow = 24;
 // A sweep may rewrite every key, so it must be rare even with a short window.
 constexpr Duration kSweepDelay = std::chrono::seconds(19);
 constexpr Duration kLockRetryInterval = std::chrono::milliseconds(20);
-// A full store of kind memory forgets no younger key.
+// A full store of kind memory evicts only keys that are older than this.
 constexpr Duration kForgetAfter = std::chrono::hours(1);
 
-std::string hint(const wal::IoError& error) {
+// Returns advice to append to the error's message, or an empty string.
+std::string advice_for(const wal::IoError& error) {
     switch (error.code) {
         case ENOENT:
             return "; create the folder above it first";
@@ -38,7 +40,7 @@ std::string hint(const wal::IoError& error) {
     }
 }
 
-// Errors are ignored: opening the log meets and reports the same ones.
+// Returns the size of the log's largest segment. Errors are ignored, because opening the log reports them.
 std::uint64_t largest_segment(wal::FileSystem& files, const std::string& directory) {
     std::vector<std::string> names;
     if (files.list(directory, names)) return 0;
@@ -52,7 +54,8 @@ std::uint64_t largest_segment(wal::FileSystem& files, const std::string& directo
     return largest;
 }
 
-// The log may be from a larger max_memory. Its responses need memory only until they are archived.
+// Returns the table's memory limit during recovery. The log may have been written with a larger max_memory,
+// and its responses need the memory only until they are archived.
 Bytes recovery_bytes_max(const config::StoreSettings& settings, std::optional<Bytes> memory_limit,
                          std::uint64_t other_bytes) {
     if (!memory_limit) return std::max(settings.max_memory, config::StoreSettings{}.max_memory);
@@ -68,6 +71,7 @@ RoundLimits limits_of(const config::StoreSettings& settings) {
     limits.table.keys_expected =
         std::min<std::size_t>(kBucketsMax, settings.max_memory.value / (2 * IdempotencyTable::key_bytes()));
     limits.waiting_max = settings.max_waiting;
+
     limits.log = settings.kind == config::StoreKind::kLog;
     if (limits.log) {
         // The table holds two packs, which take at most an eighth of max_memory.
@@ -129,7 +133,8 @@ Result<std::unique_ptr<wal::FileLock>> LocalEngine::take_lock(const std::string&
     for (Duration waited{};; waited += kLockRetryInterval) {
         wal::FileSystem::Locked locked = env_.files->lock(path, wal::FileSystem::OpenMode::kCreate);
         if (locked.error)
-            return Error{fmt::format("cannot lock {}: {}{}", path, locked.error.text(), hint(locked.error))};
+            return Error{
+                fmt::format("cannot lock {}: {}{}", path, locked.error.text(), advice_for(locked.error))};
         if (locked.lock != nullptr) return std::move(locked.lock);
         if (waited >= env_.lock_timeout)
             return Error{
@@ -139,7 +144,7 @@ Result<std::unique_ptr<wal::FileLock>> LocalEngine::take_lock(const std::string&
     }
 }
 
-// The kernel would kill a process that goes on reading, and say nothing about the reason. An eighth of the
+// Without this check, the kernel would kill the process during recovery, and give no reason. An eighth of the
 // limit stays free for what the table does not count.
 bool LocalEngine::has_memory_for(std::uint64_t segment_bytes) const {
     const std::uint64_t needed = segment_bytes + rounds_->bytes();
@@ -156,22 +161,25 @@ Error LocalEngine::too_large_for_memory() const {
 
 Result<void> LocalEngine::open_log() {
     if (const wal::IoError failure = env_.files->make_directory(settings_.path))
-        return Error{fmt::format("cannot use {}: {}{}", settings_.path, failure.text(), hint(failure))};
+        return Error{fmt::format("cannot use {}: {}{}", settings_.path, failure.text(), advice_for(failure))};
     auto locked = take_lock("store.lock");
     if (!locked) return locked.error();
     lock_ = std::move(*locked);
     // Waits for the log's own lock too: a predecessor may hold it slightly longer than store.lock.
-    if (auto free = take_lock("lock"); !free) return free.error();
+    if (auto log_lock = take_lock("lock"); !log_lock) return log_lock.error();
+
     make_rounds();
     make_archiver();
+
     // The log is read one whole segment at a time.
     const std::uint64_t segment_bytes = env_.memory_limit ? largest_segment(*env_.files, settings_.path) : 0;
     const Bytes room =
         recovery_bytes_max(settings_, env_.memory_limit, env_.memory_in_use.value + segment_bytes);
     rounds_->table().set_room(room, /*accepts_keys=*/false);
     if (!has_memory_for(segment_bytes)) return too_large_for_memory();
+
     const auto on_record = [&](std::string_view bytes, std::uint64_t position) -> Result<void> {
-        // Once the keys do not fit, the table stays as it is until the end.
+        // Once the memory is exhausted, the remaining records are skipped, and on_end reports the error.
         if (!has_memory_for(segment_bytes)) return {};
         return rounds_->recover(bytes, position, started_);
     };
@@ -179,6 +187,7 @@ Result<void> LocalEngine::open_log() {
         if (!has_memory_for(segment_bytes)) return too_large_for_memory();
         return {};
     };
+
     auto opened = LocalLog::open(*env_.files,
                                  {.store = settings_.name,
                                   .directory = settings_.path,
@@ -190,9 +199,11 @@ Result<void> LocalEngine::open_log() {
                                  on_record, on_end);
     if (!opened) return opened.error();
     log_ = std::move(*opened);
+
     // The last segment's age is unknown, and restarts must not keep that segment young.
     const std::optional<OldestKey> oldest = rounds_->table().oldest();
     log_->rotate_by(oldest ? oldest->claimed + segment_age_max(started_) : started_);
+
     if (const auto& torn = log_->recovery().torn)
         log_info(
             "store {}: removed the last {} bytes of {}, an incomplete record, as after a power failure ({})",
@@ -207,11 +218,16 @@ std::size_t LocalEngine::round(std::span<Command> commands, std::vector<Reply>& 
     const Instant now = env_.clock();
     rewrite_if_due(now);
     rounds_->begin(now);
+
     std::size_t taken = 0;
-    while (taken < commands.size() && taken < kCommandsMax && (taken == 0 || !rounds_->full()))
-        rounds_->apply(std::move(commands[taken++]));
+    while (taken < commands.size() && taken < kCommandsMax && (taken == 0 || !rounds_->full())) {
+        rounds_->apply(std::move(commands[taken]));
+        ++taken;
+    }
+
     last_round_bytes_ = rounds_->record_bytes();
     synced_ = log_ != nullptr && rounds_->changes() != 0 && settings_.sync == config::SyncMode::kGroup;
+    // The replies report a failed write.
     static_cast<void>(commit());
     rounds_->take_replies(replies);
     return taken;
@@ -222,41 +238,49 @@ void LocalEngine::rewrite_if_due(Instant now) {
     // A segment that is too old must not get this round's records.
     if (log_ && !log_->failed() && log_->next_due().value_or(Instant::max()) <= now) maintain();
     if (!log_ || log_->failed()) return;
-    const std::size_t pace = std::min(kMoveBytes, segment_bytes_) + last_round_bytes_;
-    if (rounds_->rewrite(now, log_wants_moves() ? pace : 0)) static_cast<void>(commit());
+
+    const std::size_t move_bytes = std::min(kMoveBytes, segment_bytes_) + last_round_bytes_;
+    if (rounds_->rewrite(now, log_wants_moves() ? move_bytes : 0)) static_cast<void>(commit());
 }
 
-// Returns a 24th of the longest window, which the remaining time of the youngest key reveals.
+// Returns the age at which a segment ends. The key that expires last reveals the longest window.
 Duration LocalEngine::segment_age_max(Instant now) const {
-    return std::max((rounds_->table().last_window_end() - now - kLateTime) / 24, kSegmentAgeMin);
+    const Duration longest_window = rounds_->table().last_window_end() - now - kLateTime;
+    return std::max(longest_window / kSegmentsPerWindow, kSegmentAgeMin);
 }
 
-// A response that dies just after a sweep was planned waits for that sweep and for the next one.
+// Runs the planned sweep if it is due, and plans the next one. A response that expires just after the
+// planning waits for both sweeps.
 void LocalEngine::sweep(Instant now) {
     const wal::Wal& segments = log_->write_ahead_log();
     const auto vacate = [&](wal::Index record) {
         if (const auto end = segments.end_of_segment(record)) rounds_->move_below(end->value);
     };
+
     // A damaged segment must leave the log. If a reopening found the damage, the move also restores its keys.
     if (!log_->recovery().damaged.empty()) vacate(log_->recovery().damaged.back().segment);
+
     if (sweep_ && sweep_->record >= segments.first_index()) {
         if (now < sweep_->at) return;
         vacate(sweep_->record);
     }
+
     sweep_.reset();
     const wal::Index dead{rounds_->table().newest_dead_response()};
-    if (dead >= segments.first_index()) sweep_ = Sweep{dead, now + segment_age_max(now) + kSweepDelay};
+    if (dead >= segments.first_index())
+        sweep_ = Sweep{.record = dead, .at = now + segment_age_max(now) + kSweepDelay};
 }
 
-// True when most of the log is garbage and a few long-lived keys pin its front (log cleaning as in Rosenblum
-// and Ousterhout, "The Design and Implementation of a Log-Structured File System", 1992). Live keys take more
-// memory than disk, so one pass brings the log below the bound.
+// Returns true when most of the log is garbage and a few long-lived keys pin its front (log cleaning as in
+// Rosenblum and Ousterhout, "The Design and Implementation of a Log-Structured File System", 1992). Live keys
+// take more memory than disk, so one pass brings the log below the bound.
 bool LocalEngine::log_wants_moves() const {
-    return log_ && log_->problem().empty() &&
-           (rounds_->must_move() ||
-            log_->disk_bytes() > 4 * segment_bytes_ + 2 * rounds_->table().stored_bytes());
+    if (!log_ || !log_->problem().empty()) return false;
+    const std::uint64_t log_bytes_max = 4 * segment_bytes_ + 2 * rounds_->table().stored_bytes();
+    return rounds_->must_move() || log_->disk_bytes() > log_bytes_max;
 }
 
+// Writes the round's records, if there is a log, and ends the round.
 Result<void> LocalEngine::commit() {
     if (!log_ || rounds_->changes() == 0) {
         const std::uint64_t first = next_position_;
@@ -264,6 +288,7 @@ Result<void> LocalEngine::commit() {
         rounds_->committed(first);
         return {};
     }
+
     const std::vector<std::string_view> records = rounds_->records();
     const Result<std::uint64_t> first = log_->write(records);
     if (first) {
@@ -284,9 +309,11 @@ void LocalEngine::maintain() {
     log_losses(now);
     memory_forecast_.observe(now, memory_usage());
     if (!log_) return;
+
     disk_forecast_.observe(now, archiver_->disk_usage(rounds_->demand()));
     log_->maintain(rounds_->low_water());
     if (log_->failed()) return;
+
     segment_bytes_ = std::min(env_.segment_bytes_max, archiver_->file_bytes());
     log_->set_segment_bytes(segment_bytes_);
     log_->rotate_by(now + segment_age_max(now));
@@ -296,13 +323,13 @@ void LocalEngine::maintain() {
 std::optional<Instant> LocalEngine::next_due() const {
     if (log_ && !log_->failed() && log_wants_moves()) return Instant::min();
     std::optional<Instant> due = rounds_->next_due();
-    const auto also = [&due](std::optional<Instant> other) {
+    const auto consider = [&due](std::optional<Instant> other) {
         if (other && (!due || *other < *due)) due = other;
     };
-    if (log_) also(log_->next_due());
-    if (archiver_) also(archiver_->next_due());
-    if (log_ && !log_->failed()) also(rounds_->rewrite_due());
-    if (log_ && !log_->failed() && sweep_) also(sweep_->at);
+    if (log_) consider(log_->next_due());
+    if (archiver_) consider(archiver_->next_due());
+    if (log_ && !log_->failed()) consider(rounds_->rewrite_due());
+    if (log_ && !log_->failed() && sweep_) consider(sweep_->at);
     return due;
 }
 
@@ -328,7 +355,7 @@ Result<KeyView> LocalEngine::inspect(const Digest& key) {
     return archived->empty() ? view : view_of(archived->front(), now);
 }
 
-// Keys move from the table into the archive. A listing goes the same way, and so misses none.
+// Keys move from the table into the archive. A listing reads the table first, and so misses no key.
 Result<KeyPage> LocalEngine::list(const KeyQuery& query) {
     const Instant now = env_.clock();
     if (!archive_ || query.phase.value_or(KeyPhase::kDone) != KeyPhase::kDone)
@@ -338,6 +365,7 @@ Result<KeyPage> LocalEngine::list(const KeyQuery& query) {
         if (page && page->cursor.empty()) page->cursor = archive_->first_cursor();
         return page;
     }
+
     const Result<Archive::Page> archived = archive_->list(query, now);
     if (!archived) return archived.error();
     KeyPage page{.keys = {}, .cursor = archived->cursor};
@@ -350,11 +378,14 @@ Result<Resolved> LocalEngine::resolve(const Digest& key, Resolution resolution, 
     // A pack that is being written may have the key.
     if (archiver_) archiver_->finish_writing();
     const Instant now = env_.clock();
-    // After a failure the archive may have a copy of a key in the table. The table's key outlasts that copy.
+
+    // After a failure, a key may be in both the table and the archive. The archive's copy is removed first,
+    // so that an error leaves the key unchanged.
     if (archive_ && resolution == Resolution::kForceNotExecuted &&
         rounds_->table().would_resolve(key, resolution, now).resolved == Resolved::kResolved) {
         if (const Result<void> forgotten = archive_->forget(key, now); !forgotten) return forgotten.error();
     }
+
     rounds_->begin(now);
     const Resolved resolved = rounds_->propose(key, resolution);
     const Result<void> written = commit();
@@ -363,6 +394,7 @@ Result<Resolved> LocalEngine::resolve(const Digest& key, Resolution resolution, 
         static_cast<void>(commit());  // the waiters' claims
     }
     rounds_->take_replies(replies);
+
     if (resolved == Resolved::kResolved && !written)
         return written.error().with_context("the key is unchanged, because the log cannot be written");
     if (resolved == Resolved::kAbsent && archive_) return resolve_archived(key, resolution);
@@ -375,6 +407,7 @@ Result<Resolved> LocalEngine::resolve_archived(const Digest& key, Resolution res
     if (!archived) return archived.error();
     if (archived->empty()) return Resolved::kAbsent;
     if (resolution != Resolution::kForceNotExecuted) return Resolved::kNotUnknown;
+
     rounds_->propose_forgetting(key);
     Result<void> written = commit();
     if (written) written = archive_->forget(key, now);
@@ -398,6 +431,7 @@ std::string_view LocalEngine::why_full() const {
 void LocalEngine::log_losses(Instant now) {
     if (!why_full().empty() && refusal_log_.allows(now))
         log_error("store {}: {}", settings_.name, why_full());
+
     const IdempotencyTable& table = rounds_->table();
     const bool on_disk = archive_ && archive_->totals().lost_responses.kept_for(now);
     const bool loses_responses = on_disk || table.lost_responses().kept_for(now);
@@ -408,6 +442,7 @@ void LocalEngine::log_losses(Instant now) {
             settings_.name, on_disk ? "max_disk" : "max_memory");
     }
     loses_responses_ = loses_responses;
+
     const bool loses_keys = table.lost_keys().kept_for(now).has_value();
     if (loses_keys && !loses_keys_) {
         log_warning(
@@ -422,11 +457,13 @@ StoreStatus LocalEngine::status() const {
     StoreStatus status;
     status.kind = log_ ? "log" : "memory";
     rounds_->describe(status);
+
     if (log_) status.problem = log_->problem();
     if (archive_ && status.problem.empty()) status.problem = archive_->problem();
     status.full = status.problem.empty() && !why_full().empty();
     if (status.full) status.problem = why_full();
     status.ok = status.problem.empty();
+
     const Instant now = env_.clock();
     status.shortage = memory_forecast_.shortage(now, memory_usage());
     if (!log_) return status;
@@ -446,6 +483,7 @@ StoreStatus LocalEngine::status() const {
         const WallTime oldest = rounds_->wall_of(archived.first_claim);
         if (!status.oldest || oldest.unix_micros < status.oldest->unix_micros) status.oldest = oldest;
     }
+
     const std::optional<Shortage> of_disk = disk_forecast_.shortage(now, disk);
     if (of_disk && (!status.shortage || of_disk->full_in <= status.shortage->full_in)) {
         status.shortage = of_disk;

@@ -1,17 +1,21 @@
-// One local store without its thread: rounds (local/rounds.h), made durable by the log (local/log.h) for kind
-// log. Each call may block on the disk. Tests and simulations supply their own clock and disk.
+// The engine is a store of kind memory or log without its thread, which local/store.h adds. The engine
+// applies commands in batches, called rounds (local/rounds.h). With kind log it writes each round to the log
+// (local/log.h), so each call may block on the disk. Tests and simulations supply their own clock and disk.
 //
-// A round first rewrites records that failed earlier or must move off the log's front. These get a separate
-// write, so that they cannot make claims fail for lack of space. The round then expires keys and leases, and
-// applies commands until there is enough to write.
+// To move a key is to append its record again, so that the old segment can be deleted. A round first moves
+// keys, and rewrites the records that failed earlier. Both get a separate write, so that they cannot make
+// claims fail for lack of space. The round then expires keys and leases, and applies commands until there is
+// enough to write.
 //
-// The table and the log hold only the open keys and the newest ones. The others move into the archive
-// (local/archiver.h). The first round loads that archive.
+// The table and the log hold only the newest keys, and those that can still change. The other keys go into
+// the archive (local/archiver.h), which the first round loads.
 //
 // Bounds of the log
-//   * Keys move when its files exceed four segments and twice the table, as fast as new records come.
-//   * A response leaves the disk at most 40 s and a twelfth of the longest window after its key has expired.
-//     Segments end by age, so their keys expire together. A sweep moves the keys that still pin a response.
+//   * Keys move while the log is larger than four segments plus twice the table. They move at least as fast
+//     as new records come.
+//   * An expired response leaves the disk within 40 s plus a twelfth of the longest window. Segments end by
+//     age, so their keys expire together.
+//     A sweep moves the live keys out of a segment that has an expired response.
 #pragma once
 
 #include <cstddef>
@@ -38,50 +42,77 @@ namespace outrider::idempotency {
 class LocalEngine {
   public:
     struct Environment {
-        wal::FileSystem* files = nullptr;  // kind log; outlives the engine
+        // Only kind log needs a file system, which must outlive the engine.
+        wal::FileSystem* files = nullptr;
+
         std::function<Instant()> clock;
         std::function<WallTime()> wall;
-        std::uint64_t secret = 0;  // random, of this process
-        // How long to retry the lock, which a killed predecessor may still hold.
+
+        // This random value seeds the hash of the table.
+        std::uint64_t secret = 0;
+
+        // open() retries the directory's lock for this long, because a killed predecessor may
+        // still hold the lock.
         Duration lock_timeout = std::chrono::seconds(1);
+
+        // Sleeps between two attempts to take the lock.
         std::function<void(Duration)> delay;
+
         StoreMetrics metrics{};
         std::optional<Bytes> memory_limit{};  // of the process
         Bytes memory_in_use{};                // before this store opens
+
         // Archiver::Options describes these three.
         std::function<std::optional<std::uint64_t>()> free_bytes{};
         std::function<void(std::function<void()>)> in_background{};
         std::uint64_t pack_bytes_max = Archiver::kFileBytesMax;
+
+        // Tests lower this value to get small segments.
         std::uint64_t segment_bytes_max = Archiver::kFileBytesMax;
     };
     static constexpr std::size_t kCommandsMax = 8192;  // per round
 
-    // Opens a store of kind memory or log. The error is a whole sentence. A log above max_memory opens, but
-    // not near the process's memory limit.
+    // Opens a store of kind memory or log, and recovers the log's keys. Fails if the directory is unusable or
+    // locked, if the log cannot be read, or if the log would exhaust the process's memory. A log above
+    // max_memory is no error. The error is a whole sentence.
     static Result<std::unique_ptr<LocalEngine>> open(const config::StoreSettings& settings, Environment env);
 
-    // Applies a prefix of `commands` (at least one, if any) and returns its length. Appends to `replies`.
+    // Runs one round with the first of `commands`, and returns how many were consumed: at least one, if there
+    // are any. Appends the replies to `replies`, also those for requests that were parked earlier.
     std::size_t round(std::span<Command> commands, std::vector<Reply>& replies);
-    // True if the last round synced its records.
+
+    // Returns true if the last round synced its records.
     bool waited_for_disk() const { return synced_; }
-    // Call this after the replies of a round are dispatched.
+
+    // Archives keys, trims the log and updates the forecasts. Call this after a round's replies are
+    // dispatched, so that they do not wait.
     void maintain();
-    // Returns when a round and maintain() are due even without commands. The time may be in the past.
+
+    // Returns when a round and maintain() are due even without commands, or nullopt for never. The time may
+    // be in the past.
     std::optional<Instant> next_due() const;
 
+    // These implement Store::inspect() and Store::list(). They fail if the archive cannot be read, or the
+    // cursor is invalid.
     Result<KeyView> inspect(const Digest& key);
     Result<KeyPage> list(const KeyQuery& query);
-    // Runs a round of its own, and appends to `replies`. After an error the key is unchanged.
+
+    // Applies an operator's resolution in a round of its own, and appends the replies for the key's waiters
+    // to `replies`. Fails on a disk error, and the key is then unchanged.
     Result<Resolved> resolve(const Digest& key, Resolution resolution, std::vector<Reply>& replies);
+
     StoreStatus status() const;
+
     // Makes everything written durable, whatever [store.NAME].sync says.
     void finish();
 
     const LocalRounds& rounds() const { return *rounds_; }
+
+    // Returns null for kind memory.
     const LocalLog* log() const { return log_.get(); }
 
   private:
-    // At `at`, the keys move out of the segment that has `record`, and out of the earlier ones.
+    // Plans a sweep. At the time `at`, all keys move out of the segments up to the one that has `record`.
     struct Sweep {
         wal::Index record;
         Instant at{};
@@ -103,6 +134,7 @@ class LocalEngine {
     Result<void> commit();
     KeyView view_of(const ArchivedKey& key, Instant now) const;
     Result<Resolved> resolve_archived(const Digest& key, Resolution resolution);
+
     // Returns why new keys are refused, or an empty string.
     std::string_view why_full() const;
     void log_losses(Instant now);
@@ -111,19 +143,31 @@ class LocalEngine {
     const config::StoreSettings settings_;
     const Environment env_;
     const Instant started_;
-    std::unique_ptr<wal::FileLock> lock_;  // precedes log_; see local/log.h
+
+    // Locks the directory, even while the log is reopened.
+    // The lock is declared first, so that it outlives log_.
+    std::unique_ptr<wal::FileLock> lock_;
+
     std::unique_ptr<LocalRounds> rounds_;
-    std::unique_ptr<LocalLog> log_;       // kind log
-    std::unique_ptr<Archive> archive_;    // kind log
-    std::unique_ptr<Archiver> archiver_;  // kind log
+
+    // These three are null for kind memory.
+    std::unique_ptr<LocalLog> log_;
+    std::unique_ptr<Archive> archive_;
+    std::unique_ptr<Archiver> archiver_;
+
     std::uint64_t segment_bytes_ = 0;
-    std::uint64_t next_position_ = 1;  // kind memory
+
+    // Kind memory has no log, and numbers its records with this counter.
+    std::uint64_t next_position_ = 1;
+
     bool synced_ = false;
     std::size_t last_round_bytes_ = 0;
     std::optional<Sweep> sweep_;
     Forecast memory_forecast_;
     Forecast disk_forecast_;
     LogThrottle refusal_log_;
+
+    // These remember which evictions were logged already.
     bool loses_responses_ = false;
     bool loses_keys_ = false;
 };

@@ -28,6 +28,7 @@ void Forecast::observe(Instant now, const Usage& usage) {
 
 std::optional<Shortage> Forecast::shortage(Instant now, const Usage& usage) const {
     if (samples_.empty() || now - samples_.front().at < kSampleInterval) return std::nullopt;
+
     const Usage& before = samples_.front().usage;
     const double elapsed = RealSeconds(now - samples_.front().at).count();
     const double needed =
@@ -36,10 +37,13 @@ std::optional<Shortage> Forecast::shortage(Instant now, const Usage& usage) cons
                       .limit_bytes = usage.bytes_max,
                       .needed_bytes = static_cast<std::uint64_t>(needed) + usage.reserved};
     if (shortage.needed_bytes <= usage.bytes_max) return std::nullopt;
+
     // A full store makes room in steps, and so stays a little below its limit.
     const std::uint64_t taken = usage.bytes + usage.reserved;
-    if (taken >= usage.bytes_max - usage.bytes_max / 50) return shortage;
+    const std::uint64_t margin = usage.bytes_max / 50;
+    if (taken >= usage.bytes_max - margin) return shortage;
     if (usage.bytes <= before.bytes) return std::nullopt;
+
     const double growth = static_cast<double>(usage.bytes - before.bytes) / elapsed;
     const double seconds = std::min(static_cast<double>(usage.bytes_max - taken) / growth, kFullInSecondsMax);
     shortage.full_in = std::chrono::ceil<std::chrono::seconds>(RealSeconds(seconds));

@@ -1,4 +1,5 @@
-// Says when a local store will be full, from its last quarter of an hour. Pure.
+// Predicts when a local store's memory or disk will be full, from the last quarter of an hour. The store's
+// status reports the result as a Shortage. The caller supplies the time.
 //
 // The room that a store needs is the rate of bytes times their lifetime (Little's law). The time until the
 // store is full comes from its net growth, so keys with short windows raise no false alarm.
@@ -13,11 +14,13 @@
 
 namespace outrider::idempotency {
 
-// Sums the lifetimes of all keys that were stored, and of their bytes.
+// Sums up all keys that a store has ever recorded. The growth of a sum per second is the number of keys, or
+// bytes, that the store holds in a steady state.
 struct Demand {
     double key_seconds = 0;
     double byte_seconds = 0;
 
+    // Counts one key that takes `bytes` for `lifetime`.
     void add(std::uint64_t bytes, Duration lifetime);
 };
 
@@ -34,8 +37,11 @@ class Forecast {
     static constexpr Duration kSampleInterval = std::chrono::seconds(10);
     static constexpr Duration kHistory = std::chrono::minutes(15);
 
+    // Records a sample, unless the last one is younger than kSampleInterval.
     void observe(Instant now, const Usage& usage);
-    // Returns nullopt if the room suffices, and during the first kSampleInterval.
+
+    // Compares the current `usage` with the oldest sample. Returns nullopt if the limit suffices, or if a
+    // store that is not full has not grown. Also returns nullopt during the first kSampleInterval.
     std::optional<Shortage> shortage(Instant now, const Usage& usage) const;
 
   private:

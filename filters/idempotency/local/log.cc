@@ -11,7 +11,8 @@
 namespace outrider::idempotency {
 namespace {
 
-// Marks the layout of rules/record.h with the digests of rules/key.h.
+// This type of the write-ahead log's records stands for the layout in rules/record.h and
+// the digests in rules/key.h.
 constexpr std::uint8_t kRecordType = 2;
 
 std::string loss_text(const wal::Recovery::Damage& damage) {
@@ -37,6 +38,7 @@ Result<std::unique_ptr<LocalLog>> LocalLog::open(wal::FileSystem& files, Options
                         taken.error()),
             taken.error().code};
     };
+
     auto opened = wal::Wal::open(files, log->options_.directory, log->wal_options(), take, on_end);
     if (!opened) return opened.error();
     log->adopt(std::move(*opened));
@@ -57,7 +59,7 @@ void LocalLog::adopt(std::unique_ptr<wal::Wal> wal) {
     }
 }
 
-// The files themselves carry the alert, so a restart does not hide a loss.
+// The alert comes from the files in the directory, so a restart does not hide a loss.
 std::vector<std::string> LocalLog::damage() const {
     std::vector<std::string> names;
     static_cast<void>(files_.list(options_.directory, names));
@@ -80,22 +82,25 @@ Result<std::uint64_t> LocalLog::write(std::span<const std::string_view> records)
         if (options_.errors != nullptr) options_.errors->add();
         return Error{problem_};
     }
+
     std::vector<wal::Record> list;
     list.reserve(records.size());
     for (const std::string_view record : records)
         list.push_back({kRecordType, record});
     const Result<wal::Index> first = wal_->append(list);
     if (!first) {
-        write_failed(first.error().message);
+        on_write_failed(first.error().message);
         return first.error();
     }
+
     if (options_.sync) {
         if (const auto synced = sync(); !synced) {
-            write_failed(synced.error().message);
+            on_write_failed(synced.error().message);
             return synced.error();
         }
     }
-    written();
+
+    on_write_succeeded();
     return first->value;
 }
 
@@ -106,7 +111,7 @@ Result<void> LocalLog::sync() {
     return synced;
 }
 
-void LocalLog::write_failed(const std::string& what) {
+void LocalLog::on_write_failed(const std::string& what) {
     if (options_.errors != nullptr) options_.errors->add();
     const Instant now = options_.clock();
     if (!problem_logged_ && now >= quiet_until_) {
@@ -114,13 +119,14 @@ void LocalLog::write_failed(const std::string& what) {
         problem_logged_ = true;
         quiet_until_ = now + kLogInterval;
     }
+
     problem_ = what;
-    if (wal_->failed() && !reopen_at_) reopen_at_ = now + reopen_after_;
+    if (wal_->failed() && !reopen_at_) reopen_at_ = now + reopen_delay_;
 }
 
-void LocalLog::written() {
+void LocalLog::on_write_succeeded() {
     confirmed_ = wal_->next_index();
-    reopen_after_ = kReopenFirst;
+    reopen_delay_ = kReopenFirst;
     if (problem_.empty()) return;
     if (problem_logged_)
         log_info("store {}: the write-ahead log in {} can be written again", options_.store,
@@ -131,12 +137,12 @@ void LocalLog::written() {
 
 void LocalLog::finish() {
     if (failed()) return;
-    if (const auto synced = sync(); !synced) write_failed(synced.error().message);
+    if (const auto synced = sync(); !synced) on_write_failed(synced.error().message);
 }
 
 std::optional<Instant> LocalLog::next_due() const {
     if (failed()) return reopen_at_;
-    return trim_at_ ? trim_at_ : rotate_at_;
+    return trim_retry_at_ ? trim_retry_at_ : rotate_at_;
 }
 
 void LocalLog::rotate_by(Instant time) {
@@ -161,13 +167,14 @@ void LocalLog::reopen(Instant now) {
         if (problem_ != opened.error().message) log_error("store {}: {}", options_.store, opened.error());
         problem_ = opened.error().message;
         wal_.reset();
-        reopen_after_ = std::min(2 * reopen_after_, kReopenMax);
-        reopen_at_ = now + reopen_after_;
-        if (lost_) reopen_at_.reset();
+        reopen_delay_ = std::min(2 * reopen_delay_, kReopenMax);
+        reopen_at_ = now + reopen_delay_;
+        if (lost_confirmed_records_) reopen_at_.reset();
         return;
     }
+
     reopen_at_.reset();
-    reopen_after_ = std::min(2 * reopen_after_, kReopenMax);  // until a write succeeds
+    reopen_delay_ = std::min(2 * reopen_delay_, kReopenMax);  // until a write succeeds
     log_info("store {}: the write-ahead log in {} is open again", options_.store, options_.directory);
     problem_logged_ = false;
     problem_.clear();
@@ -178,8 +185,9 @@ Result<void> LocalLog::reopen_wal() {
     auto opened = wal::Wal::open(files_, options_.directory, wal_options(),
                                  [](const wal::Entry&) { return Result<void>(); });
     if (!opened) return opened.error();
+
     if ((*opened)->log_id() != log_id_ || (*opened)->next_index() < confirmed_) {
-        lost_ = true;
+        lost_confirmed_records_ = true;
         return Error{
             fmt::format("the write-ahead log in {} lost records that were on the disk (it ends before record "
                         "{}, not {}); new keys are refused until outrider is restarted",
@@ -192,8 +200,9 @@ Result<void> LocalLog::reopen_wal() {
 // ---- Trimming ---------------------------------------------------------------------------------------------
 
 void LocalLog::trim(std::optional<std::uint64_t> low_water, Instant now) {
-    if (trim_at_ && now < *trim_at_) return;
-    trim_at_.reset();
+    if (trim_retry_at_ && now < *trim_retry_at_) return;
+    trim_retry_at_.reset();
+
     const auto trimmed = release_segments(low_water, now);
     if (trimmed) {
         if (!trim_problem_.empty())
@@ -202,12 +211,16 @@ void LocalLog::trim(std::optional<std::uint64_t> low_water, Instant now) {
         trim_problem_.clear();
         return;
     }
-    if (wal_->failed()) return write_failed(trimmed.error().message);
+
+    if (wal_->failed()) {
+        on_write_failed(trimmed.error().message);
+        return;
+    }
     if (options_.errors != nullptr) options_.errors->add();
     if (trim_problem_.empty())
         log_error("store {}: {}; will retry every second", options_.store, trimmed.error());
     trim_problem_ = trimmed.error().message;
-    trim_at_ = now + kTrimRetryInterval;
+    trim_retry_at_ = now + kTrimRetryInterval;
 }
 
 Result<void> LocalLog::release_segments(std::optional<std::uint64_t> low_water, Instant now) {
@@ -216,8 +229,10 @@ Result<void> LocalLog::release_segments(std::optional<std::uint64_t> low_water, 
     if (const auto end = wal_->end_of_segment(wal_->first_index()); end && *end <= before) {
         if (auto synced = wal_->sync(); !synced) return synced;
     }
+
     // Deletion comes first, because a rotation needs room on the disk.
     if (auto released = wal_->release(before); !released) return released;
+
     if (now < rotate_at_.value_or(Instant::max())) return {};
     if (auto rotated = wal_->rotate(); !rotated) return rotated;
     rotate_at_.reset();

@@ -1,5 +1,6 @@
-// Writes the log of one local store, handles a full or broken disk, and trims the log's front. It runs on the
-// store's thread and blocks on the disk. Positions are the log's indexes.
+// Wraps the write-ahead log (base/wal/wal.h) of one local store. The wrapper survives a full or broken disk,
+// and deletes the segments that no key needs. All calls run on the store's thread, and block on the disk. A
+// record's position is its index in the log.
 //
 // Errors
 //   * The disk is full, read-only or out of quota: write() fails, the log stays intact, and the next write()
@@ -11,7 +12,7 @@
 //     IdempotencyTable). If the reopened log lacks confirmed records or has another id, the log stays unused
 //     until a restart.
 //   * Segments cannot be deleted: deletion is retried after kTrimRetryInterval.
-//   * Records are damaged: the sound ones are delivered. damage() names the file until it is deleted.
+//   * Records are damaged: open() delivers the intact ones. damage() names the file until it is deleted.
 // Each error is logged once when it begins and once when it ends. problem() describes it meanwhile.
 #pragma once
 
@@ -38,50 +39,68 @@ class LocalLog {
     static constexpr Duration kReopenFirst = std::chrono::seconds(1);
     static constexpr Duration kReopenMax = std::chrono::seconds(60);
     static constexpr Duration kTrimRetryInterval = std::chrono::seconds(1);
-    // Limits logging. On a nearly full disk small records fit and large ones fail, so each response would log
-    // two lines.
+
+    // A failed write is logged at most this often. On a nearly full disk small records fit and large ones
+    // fail, so each response would otherwise log two lines.
     static constexpr Duration kLogInterval = std::chrono::seconds(10);
 
     struct Options {
         std::string store;  // its name, for messages
         std::string directory;
         std::uint64_t segment_bytes = std::uint64_t{64} << 20;
+
         // If false, a machine crash may lose confirmed records.
         bool sync = true;
         std::function<Instant()> clock;
+
+        // Either metric may be null.
         Histogram* sync_seconds = nullptr;
         Counter* errors = nullptr;
     };
+
+    // Takes one recovered record. `bytes` are valid only during the call.
     using OnRecord = std::function<Result<void>(std::string_view bytes, std::uint64_t position)>;
 
-    // Delivers every record, and then calls `on_end`. An error of either callback leaves the files untouched.
-    // `files` must outlive the log.
+    // Opens or creates the log, passes every record to `on_record` in order, and then calls `on_end`. Fails
+    // on a disk error, on a record of an unknown type, or with a callback's error. A callback's error leaves
+    // the files untouched. `files` must outlive the log.
     static Result<std::unique_ptr<LocalLog>> open(wal::FileSystem& files, Options options,
                                                   const OnRecord& on_record, const wal::OnEnd& on_end);
 
-    // Appends and syncs. Returns the first record's position.
+    // Appends the records, and syncs them if options.sync is set. Returns the first record's position; the
+    // others follow without gaps. Fails on a disk error, and while failed() is true.
     Result<std::uint64_t> write(std::span<const std::string_view> records);
-    // True if the log must be reopened. Some records of the failed write() may then be in the log.
+
+    // Returns true if the log must be reopened. Some records of the failed write() may then be in the log.
     bool failed() const { return wal_ == nullptr || wal_->failed(); }
-    // Trims the records below `low_water` (nullopt: all records). Reopens a failed log when that is due.
+
+    // Deletes the segments that lie wholly below the position `low_water`. Nullopt means that no record is
+    // needed. Also rotates the log, or reopens a failed log, when that is due.
     void maintain(std::optional<std::uint64_t> low_water);
+
     // Lets maintain() end the last segment at `time` or earlier, if that segment has records.
     void rotate_by(Instant time);
+
     // Makes all written records durable, whatever options.sync says.
     void finish();
-    // Returns when maintain() has a retry or a rotation due.
+
+    // Returns when maintain() has a retry or a rotation due, or nullopt if neither is planned.
     std::optional<Instant> next_due() const;
 
     // These two expect a log that has not failed.
     void set_segment_bytes(std::uint64_t bytes) { wal_->set_segment_bytes(bytes); }
     const wal::Wal& write_ahead_log() const { return *wal_; }
+
     // Returns a sentence for each damaged file in the directory. It reads the directory.
     std::vector<std::string> damage() const;
 
     std::uint64_t disk_bytes() const { return wal_ != nullptr ? wal_->disk_bytes() : 0; }
     std::uint64_t segments() const { return wal_ != nullptr ? wal_->segment_count() : 0; }
-    // Returns an empty string when there is no problem.
+
+    // Returns a sentence about the current failure, or an empty string.
     const std::string& problem() const { return problem_.empty() ? trim_problem_ : problem_; }
+
+    // Describes what the last opening of the log found, such as damage.
     const wal::Recovery& recovery() const { return recovery_; }
 
   private:
@@ -89,8 +108,8 @@ class LocalLog {
 
     void adopt(std::unique_ptr<wal::Wal> wal);
     Result<void> sync();
-    void write_failed(const std::string& what);
-    void written();
+    void on_write_failed(const std::string& what);
+    void on_write_succeeded();
     void reopen(Instant now);
     Result<void> reopen_wal();
     void trim(std::optional<std::uint64_t> low_water, Instant now);
@@ -105,15 +124,25 @@ class LocalLog {
     wal::Recovery recovery_;
     std::uint64_t log_id_ = 0;
     std::optional<Instant> rotate_at_;
-    wal::Index confirmed_;  // write() confirmed everything below
+
+    // write() has confirmed all records below this index.
+    wal::Index confirmed_;
+
     std::string problem_;
     bool problem_logged_ = false;  // in the application log
-    Instant quiet_until_{};        // no repeated error line before
+
+    // No failed write is logged before this time.
+    Instant quiet_until_{};
+
     std::string trim_problem_;
     std::optional<Instant> reopen_at_;
-    Duration reopen_after_ = kReopenFirst;
-    std::optional<Instant> trim_at_;  // not before
-    bool lost_ = false;               // reopened log lost confirmed records
+    Duration reopen_delay_ = kReopenFirst;
+
+    // A failed deletion is retried at this time.
+    std::optional<Instant> trim_retry_at_;
+
+    // The reopened log lacked confirmed records, so it is not opened again.
+    bool lost_confirmed_records_ = false;
 };
 
 }  // namespace outrider::idempotency

@@ -36,6 +36,7 @@ Result<void> write_responses(const PackFiles& pack, std::span<const DoneRecord> 
     const std::string path = pack.path(PackFiles::kResponses);
     const auto opened = pack.files.open(path, OpenMode::kCreate);
     if (opened.error) return wal::failed("create", path, opened.error);
+
     std::string buffer;
     std::uint64_t file_bytes = 0;
     for (const DoneRecord& record : records) {
@@ -51,11 +52,13 @@ Result<void> write_responses(const PackFiles& pack, std::span<const DoneRecord> 
         }
         index.add(pack.salt, entry, keys.size());
         append_pack_entry(keys, pack.id, entry);
+
         if (buffer.size() < kPackWriteBytes && &record != &records.back()) continue;
         if (auto written = wal::write_all(*opened.file, path, file_bytes, buffer); !written) return written;
         file_bytes += buffer.size();
         buffer.clear();
     }
+
     if (const wal::IoError error = opened.file->sync_data()) return wal::failed("sync", path, error);
     if (const wal::IoError error = pack.files.sync_directory(pack.directory))
         return wal::failed("sync", pack.directory, error);
@@ -70,6 +73,7 @@ Result<std::string> read_part(wal::FileSystem& files, const std::string& path, s
     if (opened.error.code == ENOENT)
         return Error{.message = path + " is missing", .code = Error::Code::kDamaged};
     if (opened.error) return wal::failed("open", path, opened.error);
+
     const wal::File::Count whole = opened.file->size();
     if (whole.error) return wal::failed("read", path, whole.error);
     std::string bytes(std::min<std::uint64_t>(size, whole.bytes), '\0');
@@ -103,13 +107,13 @@ Result<PackIndex> PackFiles::write(std::span<const DoneRecord> records) const {
     return index;
 }
 
-Result<PackIndex> PackFiles::rebuild_index(std::uint64_t keys_bytes, bool& sound) const {
+Result<PackIndex> PackFiles::rebuild_index(std::uint64_t keys_bytes, bool& intact) const {
     const Result<std::string> keys = read_part(files, path(kKeys), 0, kPackFileBytesMax);
     if (!keys) return keys.error();
     PackIndex index;
-    sound = index.add_file(salt, id, *keys) && keys->size() >= keys_bytes;
+    intact = index.add_file(salt, id, *keys) && keys->size() >= keys_bytes;
     const std::string bytes = index.finish(salt, id, keys->size());
-    if (sound) try_to_write_index(*this, bytes);
+    if (intact) try_to_write_index(*this, bytes);
     return index;
 }
 
@@ -119,6 +123,7 @@ Result<void> PackFiles::forget(std::uint64_t offset) const {
     const std::string file = path(kKeys);
     const auto opened = files.open(file, OpenMode::kExisting);
     if (opened.error) return wal::failed("open", file, opened.error);
+
     const auto write_check = [&](std::uint64_t check) -> Result<void> {
         std::string word(kPackWordBytes, '\0');
         store_little(word.data(), check);
@@ -126,6 +131,7 @@ Result<void> PackFiles::forget(std::uint64_t offset) const {
         if (const wal::IoError error = opened.file->sync_data()) return wal::failed("sync", file, error);
         return {};
     };
+
     Result<void> written = write_check(entry->forgotten_check);
     // The page cache must not show a key as free that a power failure would bring back.
     if (!written) static_cast<void>(write_check(~entry->forgotten_check));

@@ -1,7 +1,8 @@
-// Writes and reads the three files of one pack (local/pack_format.h). Each call blocks on the disk.
+// Writes and reads the three files of one pack of archived keys (local/pack_format.h). Each call blocks on
+// the disk.
 //
-// A pack exists from the moment at which its file of keys has its name. Its responses are durable before
-// that. Its index is never synced, because the index can be rebuilt.
+// Renaming the file of keys to its final name commits the pack. The responses are durable before that. The
+// index is never synced, because it can be rebuilt.
 //
 // An error has the code kDamaged if the bytes are wrong or the file is missing.
 #pragma once
@@ -19,16 +20,19 @@
 
 namespace outrider::idempotency {
 
-// Returns false for a failed system call, after which the bytes may still be sound.
+// Returns true if a file is corrupt or missing. Returns false for a failed system call, after which the file
+// may still be intact.
 inline bool is_damage(const Error& error) {
     return error.code == Error::Code::kDamaged;
 }
 
-// Returns fewer bytes if the file ends first.
+// Reads `size` bytes at `offset` of a file, or fewer if the file ends first.
 Result<std::string> read_part(wal::FileSystem& files, const std::string& path, std::uint64_t offset,
                               std::size_t size);
 
+// Names one pack, and keeps no file open. Both references must outlive this object.
 struct PackFiles {
+    // A file's name is the pack's id with one of these suffixes.
     static constexpr std::string_view kResponses = ".responses";
     static constexpr std::string_view kKeys = ".keys";
     static constexpr std::string_view kUnfinishedKeys = ".keys.tmp";
@@ -36,22 +40,28 @@ struct PackFiles {
 
     wal::FileSystem& files;
     const std::string& directory;
-    std::uint64_t salt = 0;
+    std::uint64_t salt = 0;  // see ArchiveHead::salt
     std::uint64_t id = 0;
 
-    // Returns nullopt unless `name` is that of a pack's file.
+    // Returns the pack's id in a file name, or nullopt if the file belongs to no pack.
     static std::optional<std::uint64_t> id_in(std::string_view name);
+
     std::string name(std::string_view suffix) const;
     std::string path(std::string_view suffix) const { return directory + "/" + name(suffix); }
 
-    // The pack is durable on success. After an error the caller must delete its files.
+    // Writes all three files, and returns the index. The pack is durable on success. After an error the
+    // caller must delete the files.
     Result<PackIndex> write(std::span<const DoneRecord> records) const;
-    // Clears `sound` if entries are damaged, or the keys take less than `keys_bytes`. Only a sound index is
-    // written, because the rest of the former one still protects the damaged keys.
-    Result<PackIndex> rebuild_index(std::uint64_t keys_bytes, bool& sound) const;
-    // The key is durably forgotten on success.
+
+    // Builds the index from the file of keys, and fails if that file cannot be read. Sets `intact` to false
+    // if entries are damaged, or the file is shorter than `keys_bytes`. Only an intact result replaces the
+    // index file, because the old index may still find the damaged keys.
+    Result<PackIndex> rebuild_index(std::uint64_t keys_bytes, bool& intact) const;
+
+    // Marks the entry at `offset` in the file of keys as forgotten. On success the mark is durable.
     Result<void> forget(std::uint64_t offset) const;
 
+    // Each of these reads one part of the pack, and verifies its checksum.
     Result<PackSummary> read_summary() const;
     Result<IndexWords> read_section(const PackSummary& summary, PackSection section) const;
     Result<PackEntry> read_entry(std::uint64_t offset) const;

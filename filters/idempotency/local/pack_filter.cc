@@ -38,12 +38,14 @@ PackFilter::Slot PackFilter::add(std::uint64_t pack_id, const IndexWords& keys,
                                  const IndexWords& operations) {
     require(free_slots() != 0, "a pack needs a free slot");
     buckets_.resize(std::size_t{1} << bucket_bits_);
+
     if (free_.empty()) {
         free_.push_back(static_cast<Slot>(slots_.size()));
         slots_.emplace_back();
     }
     const Slot slot = free_.back();
     free_.pop_back();
+
     slots_[slot] = {.pack_id = pack_id, .items = static_cast<std::uint32_t>(keys.size() + operations.size())};
     live_items_ += slots_[slot].items;
     insert(keys, slot);
@@ -53,12 +55,13 @@ PackFilter::Slot PackFilter::add(std::uint64_t pack_id, const IndexWords& keys,
 
 void PackFilter::insert(const IndexWords& words, Slot slot) {
     for (std::size_t i = 0; i < words.size(); ++i) {
-        // Each insertion would otherwise miss the cache twice, and a start makes millions of them.
+        // Each insertion would otherwise miss the cache twice, and loading an archive makes millions of them.
         if (i + 2 * kPrefetchDistance < words.size()) {
             __builtin_prefetch(&buckets_[bucket_of(words[i + 2 * kPrefetchDistance])]);
             const std::vector<Item>& soon = buckets_[bucket_of(words[i + kPrefetchDistance])];
             __builtin_prefetch(soon.data() + soon.size());
         }
+
         std::vector<Item>& bucket = buckets_[bucket_of(words[i])];
         // Doubling would waste a third of the memory.
         if (bucket.size() == bucket.capacity()) bucket.reserve(bucket.size() + kBucketGrowth);
@@ -97,12 +100,14 @@ void PackFilter::sweep() {
         removed_items_ = 0;
         next_bucket_ = 0;
     }
+
     const std::size_t end = std::min(next_bucket_ + kSweepBuckets, buckets_.size());
     for (; next_bucket_ < end; ++next_bucket_) {
         std::vector<Item>& bucket = buckets_[next_bucket_];
         std::erase_if(bucket, [this](Item item) { return slots_[item.slot].removed; });
         if (bucket.capacity() > bucket.size() + 3 * kBucketGrowth) bucket.shrink_to_fit();
     }
+
     if (next_bucket_ < buckets_.size()) return;
     free_.insert(free_.end(), sweeping_.begin(), sweeping_.end());
     sweeping_.clear();

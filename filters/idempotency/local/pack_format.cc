@@ -17,7 +17,7 @@ constexpr std::uint32_t kNoResponseOffset = std::numeric_limits<std::uint32_t>::
 constexpr std::uint64_t kOffsetMask = (std::uint64_t{1} << kPackOffsetBits) - 1;
 constexpr std::int64_t kArchiveMicrosMax = std::int64_t{1} << 53;  // as in a record
 
-// The header of an entry has these fields.
+// These are the offsets of the fields in an entry's header.
 constexpr std::size_t kRecordSizeAt = 8;
 constexpr std::size_t kResponseOffsetAt = 12;
 constexpr std::size_t kHeadersSizeAt = 16;
@@ -46,6 +46,7 @@ IndexWords decode_words(std::string_view bytes) {
     return words;
 }
 
+// Encodes the words, preceded by their checksum.
 std::string encode_checked(const IndexWords& words, std::uint64_t seed) {
     const std::string bytes = encode_words(words);
     return encode_words({pack_check(bytes, seed)}) + bytes;
@@ -58,6 +59,7 @@ std::optional<IndexWords> decode_checked(std::string_view bytes, std::size_t siz
     return decode_words(words);
 }
 
+// Lists the summary's members in their stored order.
 auto members_of(PackSummary& s) {
     return std::array{&s.first_claim,          &s.last_claim,          &s.last_expiry,
                       &s.keys_bytes,           &s.responses_bytes,     &s.words[kByKey],
@@ -75,6 +77,7 @@ void append_pack_entry(std::string& keys, std::uint64_t pack_id, const PackEntry
     const std::size_t offset = keys.size();
     keys.append(kPackEntryHeaderBytes, '\0');
     append_record(keys, entry.record);
+
     char* const header = &keys[offset];
     const ResponsePlace place = entry.response.value_or(ResponsePlace{.offset = kNoResponseOffset});
     store_little(header + kRecordSizeAt,
@@ -96,15 +99,18 @@ std::optional<PackEntry> decode_pack_entry(std::string_view bytes, std::uint64_t
         kPackEntryHeaderBytes + std::uint64_t{load_little<std::uint32_t>(header + kRecordSizeAt)};
     if (size > std::min(bytes.size(), kPackEntryBytesMax)) return std::nullopt;
     bytes = bytes.substr(0, size);
+
     const std::uint64_t check = pack_check(bytes.substr(kPackWordBytes), pack_id + offset);
     const auto stored_check = load_little<std::uint64_t>(header);
     if (stored_check != check && stored_check != ~check) return std::nullopt;
+
     Result<Record> record = decode_record(bytes.substr(kPackEntryHeaderBytes));
     if (!record || !std::holds_alternative<DoneRecord>(*record)) return std::nullopt;
     PackEntry entry{.record = std::get<DoneRecord>(std::move(*record)),
                     .forgotten = stored_check != check,
                     .bytes = in_whole_words(size),
                     .forgotten_check = ~check};
+
     const ResponsePlace place{.offset = load_little<std::uint32_t>(header + kResponseOffsetAt),
                               .headers_bytes = load_little<std::uint32_t>(header + kHeadersSizeAt),
                               .body_bytes = load_little<std::uint32_t>(header + kBodySizeAt),
@@ -143,6 +149,7 @@ void PackIndex::add(std::uint64_t salt, const PackEntry& entry, std::uint64_t of
     summary.last_expiry =
         std::max(summary.last_expiry, static_cast<std::uint64_t>(stored.expires.unix_micros));
     if (entry.response) summary.responses_bytes = entry.response->offset + entry.response->bytes();
+
     const auto add_word = [&](PackSection section, std::string_view value) {
         sections[section].push_back(index_hash(salt, section, value) | offset / kPackWordBytes);
     };
@@ -152,18 +159,18 @@ void PackIndex::add(std::uint64_t salt, const PackEntry& entry, std::uint64_t of
 }
 
 bool PackIndex::add_file(std::uint64_t salt, std::uint64_t pack_id, std::string_view keys) {
-    bool sound = !keys.empty();
+    bool intact = !keys.empty();
     for (std::size_t offset = 0; offset < keys.size();) {
         const std::optional<PackEntry> entry = decode_pack_entry(keys.substr(offset), pack_id, offset);
         if (entry) {
             add(salt, *entry, offset);
             offset += entry->bytes;
         } else {
-            sound = false;
+            intact = false;
             offset += kPackWordBytes;
         }
     }
-    return sound;
+    return intact;
 }
 
 std::string PackIndex::finish(std::uint64_t salt, std::uint64_t pack_id, std::uint64_t keys_bytes) {
@@ -176,6 +183,7 @@ std::string PackIndex::finish(std::uint64_t salt, std::uint64_t pack_id, std::ui
         summary.checks[section] = pack_check(bytes);
         body += bytes;
     }
+
     IndexWords head;
     for (const std::uint64_t* member : members_of(summary))
         head.push_back(*member);
@@ -190,6 +198,7 @@ std::optional<PackSummary> decode_pack_summary(std::string_view bytes, std::uint
     const auto members = members_of(summary);
     for (std::size_t i = 0; i < members.size(); ++i)
         *members[i] = (*words)[i];
+
     if (std::max({summary.first_claim, summary.last_claim, summary.last_expiry}) >
         std::uint64_t{kArchiveMicrosMax})
         return std::nullopt;
@@ -204,11 +213,11 @@ std::optional<IndexWords> decode_pack_section(std::string_view bytes, std::uint6
 }
 
 std::string encode_archive_head(const ArchiveHead& head) {
-    return encode_checked({head.salt, static_cast<std::uint64_t>(head.offset_micros)}, 0);
+    return encode_checked({head.salt, static_cast<std::uint64_t>(head.offset_micros)}, /*seed=*/0);
 }
 
 std::optional<ArchiveHead> decode_archive_head(std::string_view bytes) {
-    const std::optional<IndexWords> words = decode_checked(bytes, ArchiveHead::kBytes, 0);
+    const std::optional<IndexWords> words = decode_checked(bytes, ArchiveHead::kBytes, /*seed=*/0);
     if (!words) return std::nullopt;
     const ArchiveHead head{.salt = words->front(), .offset_micros = static_cast<std::int64_t>(words->back())};
     if (head.offset_micros < -kArchiveMicrosMax || head.offset_micros > kArchiveMicrosMax)

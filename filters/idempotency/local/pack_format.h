@@ -1,10 +1,12 @@
-// Specifies the files of an archive (local/archive.h). Pure. They have the version of the log beside them.
+// Encodes and decodes the files of an archive (local/archive.h), without any I/O. The files have no version
+// of their own: LocalLog::kVersion covers them.
 //
 // A pack holds keys that are done, and that expire at about the same time. It has a random id and three
-// files. Integers are little-endian, checks are XXH3_64, and times are microseconds on the archive's clock.
+// files. Integers are little-endian, and times are microseconds on the archive's clock. A "check" is an
+// XXH3_64 checksum.
 //
 // ID.responses  holds the headers and the body of each response, and nothing else.
-// ID.keys       holds entries, each at a multiple of 8:
+// ID.keys       holds entries, each at a multiple of 8. The columns are a field's offset and size:
 //    0   8  check of the rest of the entry, with the seed id + offset; inverted for a forgotten key
 //    8   4  size of the record
 //   12   4  offset of the response, or 2^32 - 1 without a response
@@ -15,7 +17,7 @@
 //               salt + id, the members of PackSummary, and the three sections. A section is sorted. Each of
 //               its words has 40 bits of a salted hash, and below them an entry's offset divided by 8.
 //
-// The file "archive" holds three words: their check, the salt, and the offset of the clock.
+// The file "archive" holds three words: the check of the other two, and the members of ArchiveHead.
 #pragma once
 
 #include <array>
@@ -30,6 +32,7 @@
 
 namespace outrider::idempotency {
 
+// Locates a response in ID.responses. The body follows the headers directly.
 struct ResponsePlace {
     std::uint32_t offset = 0;
     std::uint32_t headers_bytes = 0;
@@ -38,14 +41,20 @@ struct ResponsePlace {
 
     std::uint64_t bytes() const { return std::uint64_t{headers_bytes} + body_bytes; }
 };
+
+// Returns the checksum for ResponsePlace::check.
 std::uint64_t response_check(const StoredResponse& response);
 
+// Holds one entry of ID.keys.
 struct PackEntry {
     DoneRecord record;  // without its response
     std::optional<ResponsePlace> response{};
-    // Only decode_pack_entry() sets these.
+
+    // Only decode_pack_entry() sets the remaining members. `forgotten` says that an operator has removed the
+    // key. `bytes` is the entry's size with its padding.
     bool forgotten = false;
     std::size_t bytes = 0;
+
     // Writing this word at the entry's offset forgets the key. No power failure tears an aligned word.
     std::uint64_t forgotten_check = 0;
 };
@@ -56,9 +65,12 @@ inline constexpr std::size_t kPackEntryBytesMax = kPackEntryHeaderBytes + kRecor
 inline constexpr unsigned kPackOffsetBits = 24;
 inline constexpr std::uint64_t kPackFileBytesMax = kPackWordBytes << kPackOffsetBits;
 
-// `keys` holds the file so far.
+// Encodes an entry, and appends it to `keys`. That string must hold the whole file so far, because the
+// checksum depends on the offset.
 void append_pack_entry(std::string& keys, std::uint64_t pack_id, const PackEntry& entry);
-// `bytes` begin at `offset` of the file. Returns nullopt for a damaged entry.
+
+// Decodes the first entry in `bytes`, which were read at `offset` of the file.
+// Returns nullopt for a damaged entry.
 std::optional<PackEntry> decode_pack_entry(std::string_view bytes, std::uint64_t pack_id,
                                            std::uint64_t offset);
 
@@ -66,44 +78,59 @@ std::optional<PackEntry> decode_pack_entry(std::string_view bytes, std::uint64_t
 enum PackSection : std::uint8_t { kByKey, kByOperation, kByClientKey, kPackSections };
 using IndexWords = std::vector<std::uint64_t>;
 
-// The low kPackOffsetBits are zero.
+// Returns the hash under which a section lists `value`. Its low kPackOffsetBits are zero.
 std::uint64_t index_hash(std::uint64_t salt, PackSection section, std::string_view value);
-// Returns the offsets of the entries with this hash, or of all entries, in ascending order.
+
+// Returns the byte offsets of the entries with this hash, in ascending order. Without a hash, returns those
+// of all entries. `words` must be sorted.
 std::vector<std::uint64_t> entry_offsets(const IndexWords& words, std::optional<std::uint64_t> hash);
 
+// This is the header of ID.index, which the archive also keeps in memory.
 struct PackSummary {
     static constexpr std::size_t kBytes = 12 * kPackWordBytes;
 
     std::uint64_t first_claim = 0;
     std::uint64_t last_claim = 0;
     std::uint64_t last_expiry = 0;
+
+    // These are the sizes of ID.keys and ID.responses.
     std::uint64_t keys_bytes = 0;
     std::uint64_t responses_bytes = 0;
+
+    // These are each section's number of words, and its checksum.
     std::array<std::uint64_t, kPackSections> words{};
     std::array<std::uint64_t, kPackSections> checks{};
 
-    // With kPackSections this returns the size of the index file.
+    // Returns the section's byte offset in ID.index. For kPackSections, returns the size of that file.
     std::uint64_t offset_of(PackSection section) const;
 };
 
+// Builds the content of ID.index.
 struct PackIndex {
     PackSummary summary;
     std::array<IndexWords, kPackSections> sections;
 
+    // Adds the entry at `offset` of ID.keys. Entries must come in the order of that file.
     void add(std::uint64_t salt, const PackEntry& entry, std::uint64_t offset);
-    // Adds the sound entries of a file of keys. Returns false if the file is damaged.
+
+    // Adds the intact entries of a whole ID.keys. Returns false if that file is damaged or empty.
     bool add_file(std::uint64_t salt, std::uint64_t pack_id, std::string_view keys);
-    // Sorts the sections, completes the summary, and returns the file.
+
+    // Sorts the sections, completes the summary, and returns the bytes of ID.index.
     std::string finish(std::uint64_t salt, std::uint64_t pack_id, std::uint64_t keys_bytes);
 };
 
+// Holds the content of the file "archive".
 struct ArchiveHead {
     static constexpr std::size_t kBytes = 3 * kPackWordBytes;
 
+    // This random value seeds index_hash(), so that clients cannot choose keys that collide.
     std::uint64_t salt = 0;
+
     // The wall clock is this far ahead of the archive's clock.
     std::int64_t offset_micros = 0;
 };
+
 std::string encode_archive_head(const ArchiveHead& head);
 
 // These return nullopt for damaged bytes.

@@ -16,10 +16,11 @@ namespace {
 
 constexpr std::size_t kEncodedCapacityMax = std::size_t{1} << 20;  // buffer kept between rounds
 
-std::uint64_t number(WaiterId id) {
+std::uint64_t waiter_number(WaiterId id) {
     return static_cast<std::uint64_t>(id);
 }
 
+// Returns false for a record that removes its key.
 bool is_state(const Record& record) {
     return !std::holds_alternative<ReleasedRecord>(record) &&
            !std::holds_alternative<ForgottenRecord>(record);
@@ -84,11 +85,11 @@ void LocalRounds::begin(Instant now) {
 
 void LocalRounds::apply(Command command) {
     const Ticket ticket = command.ticket;
-    std::visit(Overloaded{[&](ClaimCommand& q) { apply_claim(ticket, std::move(q), std::nullopt); },
+    std::visit(Overloaded{[&](ClaimCommand& claim) { apply_claim(ticket, std::move(claim), std::nullopt); },
                           [&](CancelCommand&) { cancel_request(ticket); },
-                          [&](SettleCommand& q) { apply_settle(ticket, std::move(q)); },
-                          [&](OvertakeCommand& q) {
-                              overtake(q.person, std::nullopt);
+                          [&](SettleCommand& report) { apply_settle(ticket, std::move(report)); },
+                          [&](OvertakeCommand& overtaking) {
+                              overtake(overtaking.person, std::nullopt);
                               replies_.push_back({.ticket = ticket, .what = OvertakenReply{}});
                           },
                           [&](ClientGone&) { client_gone(ticket.client); }},
@@ -98,34 +99,48 @@ void LocalRounds::apply(Command command) {
 // ---- Commands ---------------------------------------------------------------------------------------------
 
 void LocalRounds::apply_claim(Ticket ticket, ClaimCommand command, std::optional<Instant> parked_since) {
-    // An owner and this store end together, so the owner is alive for its whole attempt.
+    // The owner is in this process, so its lease needs no renewal and lasts for the whole attempt.
     command.policy.lease = command.policy.attempt;
     command.request.saw_in_flight = parked_since.has_value();
-    Arrival arrival{std::move(command.request), command.token, command.arrived, now_};
+    Arrival arrival{.request = std::move(command.request),
+                    .token = command.token,
+                    .arrived = command.arrived,
+                    .now = now_};
+
     std::optional<ClaimResult> archived = archived_result(arrival, command.policy);
-    if (archived) return reply(ticket, parked_since, std::move(*archived));
+    if (archived) {
+        reply(ticket, parked_since, std::move(*archived));
+        return;
+    }
+
     ArrivalEffects effects = table_.arrive(arrival, command.policy);
+    // A person's request overtakes that person's other keys when it first arrives, and when
+    // it claims its key.
     if (arrival.request.person && (!parked_since || effects.persist))
         overtake(*arrival.request.person, arrival.request.key);
+
     if (std::holds_alternative<StoreFull>(effects.result)) memory_full_ = table_.accepts(arrival.request);
     if (const auto* forward = std::get_if<Forward>(&effects.result)) {
         memory_full_ = false;
-        claims_.push_back({arrival.request.key, forward->owner, replies_.size()});
+        claims_.push_back({.key = arrival.request.key, .owner = forward->owner, .reply = replies_.size()});
         write(*effects.persist, forward->owner.generation);
-        notes_.back().claim = true;
+        record_infos_.back().is_claim = true;
     }
     if (const auto* wait = std::get_if<Wait>(&effects.result)) {
         const auto id = waiting_.park(effects.awaited, wait->until);
-        if (!id) return reply(ticket, parked_since, Conflict{ConflictReason::kInFlight, 0});
+        if (!id) {
+            reply(ticket, parked_since, Conflict{ConflictReason::kInFlight});
+            return;
+        }
         command.request = std::move(arrival.request);
         waiter_of_.emplace(ticket, *id);
-        parked_.emplace(number(*id), Parked{ticket, std::move(command), parked_since.value_or(now_)});
+        parked_.emplace(waiter_number(*id), Parked{ticket, std::move(command), parked_since.value_or(now_)});
         return;
     }
     reply(ticket, parked_since, std::move(effects.result));
 }
 
-// No request is forwarded before the archive was asked. The archive has no person's key.
+// Asks the archive about each request that the table might forward. A person's key is never archived.
 std::optional<ClaimResult> LocalRounds::archived_result(const Arrival& arrival,
                                                         const IdempotencyPolicy& policy) {
     if (!ask_archive_ || arrival.request.person) return std::nullopt;
@@ -141,7 +156,7 @@ void LocalRounds::cancel_request(Ticket ticket) {
     if (found == waiter_of_.end()) return;  // already replied to
     waiting_.cancel_request(found->second);
     const Parked parked = take_parked(found->second);
-    reply(ticket, parked.since, Conflict{ConflictReason::kInFlight, 0});
+    reply(ticket, parked.since, Conflict{ConflictReason::kInFlight});
 }
 
 void LocalRounds::overtake(const Digest& person, const std::optional<Digest>& spared) {
@@ -153,7 +168,7 @@ void LocalRounds::client_gone(std::uint32_t client) {
     auto it = waiter_of_.lower_bound({client, 0});
     while (it != waiter_of_.end() && it->first.client == client) {
         waiting_.cancel_request(it->second);
-        parked_.erase(number(it->second));
+        parked_.erase(waiter_number(it->second));
         it = waiter_of_.erase(it);
     }
 }
@@ -178,9 +193,10 @@ void LocalRounds::apply_settle(Ticket ticket, SettleCommand command) {
         settle_replies_.push_back(replies_.size());
         write(*effects.persist, command.owner.generation);
         if (const KeyState* const state = table_.find(command.key))
-            demand_.add(limits_.log ? notes_.back().size : table_.bytes_of(*state), state->expires - now_);
+            demand_.add(limits_.log ? record_infos_.back().size : table_.bytes_of(*state),
+                        state->expires - now_);
     }
-    replies_.push_back({ticket, Duration{}, SettledReply{effects.settled, true}});
+    replies_.push_back({.ticket = ticket, .what = SettledReply{.settled = effects.settled, .durable = true}});
     if (effects.wake) wake(command.key);
 }
 
@@ -207,7 +223,7 @@ void LocalRounds::wake(const Digest& key) {
 }
 
 LocalRounds::Parked LocalRounds::take_parked(WaiterId id) {
-    const auto found = parked_.find(number(id));
+    const auto found = parked_.find(waiter_number(id));
     require(found != parked_.end(), "every waiter must be in parked_");
     Parked parked = std::move(found->second);
     parked_.erase(found);
@@ -217,7 +233,8 @@ LocalRounds::Parked LocalRounds::take_parked(WaiterId id) {
 
 void LocalRounds::reply(Ticket ticket, std::optional<Instant> parked_since, ClaimResult result) {
     const Duration parked = parked_since ? now_ - *parked_since : Duration{};
-    replies_.push_back({ticket, parked, std::move(result), parked_since.has_value()});
+    replies_.push_back(
+        {.ticket = ticket, .parked = parked, .what = std::move(result), .waited = parked_since.has_value()});
 }
 
 // ---- Records ----------------------------------------------------------------------------------------------
@@ -225,25 +242,27 @@ void LocalRounds::reply(Ticket ticket, std::optional<Instant> parked_since, Clai
 void LocalRounds::write(const Record& record, Generation generation) {
     const std::size_t before = encoded_.size();
     if (limits_.log) append_record(encoded_, record);
-    notes_.push_back({{key_of(record), generation}, is_state(record), false, encoded_.size() - before});
+    record_infos_.push_back({.id = {.key = key_of(record), .generation = generation},
+                             .is_state = is_state(record),
+                             .size = encoded_.size() - before});
 }
 
 std::vector<std::string_view> LocalRounds::records() const {
     std::vector<std::string_view> records;
     if (!limits_.log) return records;
-    records.reserve(notes_.size());
+    records.reserve(record_infos_.size());
     std::size_t at = 0;
-    for (const Note& note : notes_) {
-        records.push_back(std::string_view(encoded_).substr(at, note.size));
-        at += note.size;
+    for (const RecordInfo& info : record_infos_) {
+        records.push_back(std::string_view(encoded_).substr(at, info.size));
+        at += info.size;
     }
     return records;
 }
 
 void LocalRounds::committed(std::uint64_t first_position) {
     std::uint64_t position = first_position;
-    for (const Note& note : notes_) {
-        if (note.state) table_.located(note.of.key, note.of.generation, position);
+    for (const RecordInfo& info : record_infos_) {
+        if (info.is_state) table_.located(info.id.key, info.id.generation, position);
         ++position;
     }
     next_position_ = std::max(next_position_, position);
@@ -259,11 +278,12 @@ void LocalRounds::failed(bool maybe_written) {
             reply(parked.ticket, parked.since, StoreFailed{});
         }
     }
+
     for (const std::size_t index : settle_replies_)
         std::get<SettledReply>(replies_[index].what).durable = false;
-    for (const Note& note : notes_) {
+    for (const RecordInfo& info : record_infos_) {
         // A claim that never reached the log needs no release record.
-        if (!note.claim || maybe_written) remember_unwritten(note.of);
+        if (!info.is_claim || maybe_written) remember_unwritten(info.id);
     }
     end_round();
 }
@@ -271,7 +291,7 @@ void LocalRounds::failed(bool maybe_written) {
 void LocalRounds::end_round() {
     if (encoded_.capacity() > kEncodedCapacityMax) encoded_ = {};
     encoded_.clear();
-    notes_.clear();
+    record_infos_.clear();
     claims_.clear();
     archived_results_ = 0;
     settle_replies_.clear();
@@ -283,9 +303,9 @@ void LocalRounds::take_replies(std::vector<Reply>& out) {
     replies_.clear();
 }
 
-void LocalRounds::remember_unwritten(const KeyGeneration& of) {
+void LocalRounds::remember_unwritten(const KeyGeneration& id) {
     if (unwritten_.size() >= kUnwrittenMax) return;  // "unknown" after a restart
-    unwritten_.push_back(of);
+    unwritten_.push_back(id);
     if (!rewrite_at_ || *rewrite_at_ <= now_) rewrite_at_ = now_ + kRewriteAfter;
 }
 
@@ -293,11 +313,12 @@ bool LocalRounds::rewrite(Instant now, std::size_t move_bytes) {
     now_ = now;
     if (rewrite_at_ && *rewrite_at_ <= now) {
         std::size_t written = 0;
-        while (written < unwritten_.size() && !full())
-            rewrite_key(unwritten_[written++]);
+        for (; written < unwritten_.size() && !full(); ++written)
+            rewrite_key(unwritten_[written]);
         unwritten_.erase(unwritten_.begin(), unwritten_.begin() + static_cast<std::ptrdiff_t>(written));
         if (unwritten_.empty()) rewrite_at_.reset();
     }
+
     if (move_bytes != 0) {
         const std::size_t end = encoded_.size() + move_bytes;
         table_.visit_oldest([&](const Digest& key, const KeyState& state) {
@@ -305,14 +326,17 @@ bool LocalRounds::rewrite(Instant now, std::size_t move_bytes) {
             return encoded_.size() < end;
         });
     }
-    return !notes_.empty();
+    return !record_infos_.empty();
 }
 
 // Writes the key's current state. If the key has a newer generation, a later record already covers it.
-void LocalRounds::rewrite_key(const KeyGeneration& of) {
-    const KeyState* const state = table_.find(of.key);
-    if (state == nullptr) return write(ReleasedRecord{of.key, of.generation}, of.generation);
-    if (state->owner.generation == of.generation) write(record_of(of.key, *state, anchor_), of.generation);
+void LocalRounds::rewrite_key(const KeyGeneration& id) {
+    const KeyState* const state = table_.find(id.key);
+    if (state == nullptr) {
+        write(ReleasedRecord{id.key, id.generation}, id.generation);
+        return;
+    }
+    if (state->owner.generation == id.generation) write(record_of(id.key, *state, anchor_), id.generation);
 }
 
 // ---- Time and views ---------------------------------------------------------------------------------------
@@ -339,6 +363,7 @@ KeyView LocalRounds::view_of(const Digest& key, const KeyState& state, Instant n
     view.id = key;
     view.phase = phase_at(state, now);
     if (view.phase == KeyPhase::kAbsent) return view;
+
     view.label = state.label.unpacked();
     view.generation = state.owner.generation.value;
     view.claimed = wall_of(state.claimed);
@@ -347,6 +372,7 @@ KeyView LocalRounds::view_of(const Digest& key, const KeyState& state, Instant n
     if (view.phase == KeyPhase::kUnknown) view.why = why_unknown(state);
     if (view.phase == KeyPhase::kInFlight) view.lease_end = wall_of(state.lease_end);
     if (view.phase != KeyPhase::kDone) return view;
+
     view.status = state.status;
     view.replayable = state.response != nullptr;
     if (view.replayable) view.response_bytes = state.response->headers.size() + state.response->body.size();
@@ -366,8 +392,10 @@ Result<KeyPage> LocalRounds::list(const KeyQuery& query, Instant now) const {
         if (phase != KeyPhase::kAbsent && query.phase.value_or(phase) == phase &&
             (!query.key || state.label.has_key(*query.key)))
             page.keys.push_back(view_of(key, state, now));
-        return ++read < kScanKeys && page.keys.size() < kPageKeys;
+        ++read;
+        return read < kScanKeys && page.keys.size() < kPageKeys;
     };
+
     const Error invalid{"the cursor is not from a listing of this store with this query"};
     if (query.phase == KeyPhase::kUnknown) {
         const std::optional<Digest> after = parse_digest(query.cursor);
@@ -379,6 +407,7 @@ Result<KeyPage> LocalRounds::list(const KeyQuery& query, Instant now) const {
         });
         return page;
     }
+
     const std::optional<ScanPosition> from = parse_scan_cursor(query.cursor);
     if (!from) return invalid;
     if (const auto next = table_.scan(*from, kScanBuckets, collect)) page.cursor = cursor_of(*next);

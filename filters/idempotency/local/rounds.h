@@ -1,10 +1,12 @@
-// The pure part of the local store: applies one round of commands to the keys, the waiting requests and the
-// log. Time and commands come in, records and replies go out. The caller writes the records and reports
-// whether they are durable.
+// Applies the workers' commands to a local store's keys and parked requests. Commands come in batches, called
+// rounds, and each round needs only one write to the log. This class reads no clock and does no I/O. Its
+// caller (local/engine.h) writes the records, and reports whether they are durable.
 //
-// A round is begin(), apply() for each command until full(), one append and one sync of records(),
-// committed() or failed(), and take_replies(). No effect is visible before take_replies(). So a duplicate
-// never sees a response before it is durable, and the effects within a round need no order.
+// A round has these steps:
+//   * Call begin(), and then apply() for each command until full().
+//   * Append records() to the log, and sync the log.
+//   * Call committed() or failed(), and then take_replies().
+// No effect is visible before take_replies(). So a duplicate never sees a response before it is durable.
 //
 // Invariants
 //   * Each ClaimCommand, SettleCommand and OvertakeCommand gets exactly one reply, unless its client has
@@ -45,23 +47,30 @@ struct Ticket {
     friend auto operator<=>(const Ticket&, const Ticket&) = default;
 };
 
+// Carries StoreClient::arrive(). The reply is a ClaimResult.
 struct ClaimCommand {
     KeyedRequest request;
     IdempotencyPolicy policy;
     OwnerToken token;
     Instant arrived{};
 };
+
 // Cancels the ClaimCommand with this ticket. Only a parked request gets a reply, which is Conflict.
 struct CancelCommand {};
+
+// Carries StoreClient::settle(). The reply is a SettledReply.
 struct SettleCommand {
     Digest key;
     Owner owner;
     Report report;
 };
+
+// Carries StoreClient::overtake().
 // The replies to these commands keep their order, so the ticket needs no slot.
 struct OvertakeCommand {
     Digest person;
 };
+
 // Drops all parked requests of this client. There is no reply.
 struct ClientGone {};
 struct Command {
@@ -69,10 +78,12 @@ struct Command {
     std::variant<ClaimCommand, CancelCommand, SettleCommand, OvertakeCommand, ClientGone> what;
 };
 
+// Holds the arguments of Claimant::on_settled().
 struct SettledReply {
     Settled settled{};
     bool durable = true;
 };
+
 struct OvertakenReply {};
 struct Reply {
     Ticket ticket;
@@ -85,6 +96,8 @@ struct RoundLimits {
     TableLimits table{};
     std::size_t waiting_max = 10'000;
     bool log = true;  // false: write no records
+
+    // A round is full() when its records have this size.
     std::size_t round_bytes = std::size_t{4} << 20;
 };
 
@@ -92,14 +105,19 @@ class LocalRounds {
   public:
     // One begin() expires at most this many keys and leases, which takes about a millisecond.
     static constexpr std::size_t kStepsMax = 1024;
+
     // One list() returns at most kPageKeys keys, and reads at most kScanKeys keys and kScanBuckets buckets.
     // It finishes the bucket that it has begun, and takes about a millisecond.
     static constexpr std::size_t kPageKeys = 1000;
     static constexpr std::size_t kScanKeys = 1024;
     static constexpr std::size_t kScanBuckets = 65'536;
+
+    // At most this many failed records are remembered, and they are written again after this delay.
     static constexpr std::size_t kUnwrittenMax = 65'536;
     static constexpr Duration kRewriteAfter = std::chrono::seconds(1);
-    static constexpr Duration kClockStep = std::chrono::seconds(1);  // smaller steps are ignored
+
+    // set_wall() ignores smaller steps of the wall clock.
+    static constexpr Duration kClockStep = std::chrono::seconds(1);
 
     // A round ends after this many results from the archive, because each may have waited for the disk.
     static constexpr std::size_t kArchivedResultsMax = 16;
@@ -107,69 +125,99 @@ class LocalRounds {
     // Returns the result for a request whose key or operation has left the table, or else nullopt.
     using AskArchive = std::function<std::optional<ClaimResult>(const Arrival&, const IdempotencyPolicy&)>;
 
+    // `anchor` and `secret` go to the IdempotencyTable.
+    // `ask_archive` is empty for a store without an archive.
     LocalRounds(const RoundLimits& limits, ClockAnchor anchor, std::uint64_t secret,
                 AskArchive ask_archive = {});
 
-    // Loads a record from the log. Call it in log order, before the first round.
+    // Loads a record from the log, and fails if the record is malformed. Call this in log order, before the
+    // first round.
     Result<void> recover(std::string_view bytes, std::uint64_t position, Instant now);
 
-    // Reports the wall clock. After a forward step or a suspend, the log's records would expire that much too
-    // early on a restart. So all keys must then move.
+    // Reports the wall clock. After a forward step or a suspend, a restart would expire the log's records too
+    // early. So must_move() then asks for all keys to be written again.
     void set_wall(Instant now, WallTime wall);
+
     // Makes must_move() true until rewrite() has moved every key whose record is below `position`.
     void move_below(std::uint64_t position) { move_below_ = std::max(move_below_, position); }
     bool must_move() const;
 
     // Starts a round: expires keys and leases, and times out parked requests.
     void begin(Instant now);
+
+    // Applies one command. Its records and its reply join the round, unless the request is parked.
     void apply(Command command);
-    // Adds the record of an operator's resolution, and changes no key. So a failed write leaves the key
-    // unknown.
+
+    // Returns what an operator's resolution would do, and for kResolved adds its record. The key changes only
+    // in resolve(), so a failed write leaves the key as it was.
     Resolved propose(const Digest& key, Resolution resolution);
+
     // Adds the record that frees an archived key, whose earlier records may still be in the log.
     void propose_forgetting(const Digest& key) { write(ForgottenRecord{key}, {}); }
+
     // Applies a proposal that was kResolved, directly after committed(). This begins another round.
     void resolve(const Digest& key, Resolution resolution);
-    // Adds records for the unwritten keys that are due, and for up to `move_bytes` of the oldest keys. Moving
-    // long-lived keys lets the first segments be deleted. Replaces apply(). Returns true if it added records.
+
+    // Starts a round without commands, in place of begin() and apply(). The round retries the failed records
+    // that are due. It also moves about `move_bytes` of the oldest keys to the log's end, so that the first
+    // segments can be deleted. Returns true if there are records, which the caller must then commit.
     bool rewrite(Instant now, std::size_t move_bytes);
 
     std::size_t record_bytes() const { return encoded_.size(); }
+
+    // Returns true when the caller should apply no further command in this round.
     bool full() const {
         return encoded_.size() >= limits_.round_bytes || archived_results_ >= kArchivedResultsMax;
     }
+
     // Returns the records to append, in order. They are valid until the round ends.
     std::vector<std::string_view> records() const;
-    // Counts the changes to commit, even without a log.
-    std::size_t changes() const { return notes_.size(); }
+
+    // Returns the number of this round's records. Without a log they are counted, but not encoded.
+    std::size_t changes() const { return record_infos_.size(); }
 
     // Ends the round: all records are durable, starting at `first_position`. Call it for an empty round too.
     void committed(std::uint64_t first_position);
+
     // Ends the round after a failed write. `maybe_written` means that some records may be in the log anyway.
     void failed(bool maybe_written);
+
     // Appends the round's replies to `out`.
     void take_replies(std::vector<Reply>& out);
 
-    // Returns when begin() and rewrite() have work even without commands. The time may be in the past.
+    // These return when begin() and rewrite(), respectively, have work even without commands. Nullopt means
+    // never, and a time may be in the past.
     std::optional<Instant> next_due() const;
     std::optional<Instant> rewrite_due() const { return rewrite_at_; }
+
     // Records below this position are garbage. Nullopt means that all committed records are garbage.
     std::optional<std::uint64_t> low_water() const;
 
+    // Describes a key for an operator. The state may also come from the archive.
     KeyView view_of(const Digest& key, const KeyState& state, Instant now) const;
+
+    // Describes a key of the table. A missing key has the phase kAbsent.
     KeyView inspect(const Digest& key, Instant now) const;
-    // Unknown keys come from an index; any other query scans all keys. The only error is an invalid cursor.
+
+    // Returns the next page of the table's keys. Unknown keys come from an index; any other query scans all
+    // keys. The only error is an invalid cursor.
     Result<KeyPage> list(const KeyQuery& query, Instant now) const;
-    // Fills in what is known from memory.
+
+    // Fills in the members of `status` that describe the table and the parked requests.
     void describe(StoreStatus& status) const;
+
     const IdempotencyTable& table() const { return table_; }
+
     // The caller may change the table between two rounds.
     IdempotencyTable& table() { return table_; }
     const Demand& demand() const { return demand_; }
     WallTime wall_of(Instant t) const;
     std::uint64_t bytes() const { return table_.bytes(); }
+
+    // Returns the number of failed records that wait for rewrite().
     std::size_t unwritten() const { return unwritten_.size(); }
-    // True if the last new key did not fit.
+
+    // Returns true if the last new key did not fit.
     bool memory_full() const { return memory_full_; }
 
   private:
@@ -182,17 +230,20 @@ class LocalRounds {
         Digest key;
         Generation generation;
     };
+
     // Describes a record of this round.
-    struct Note {
-        KeyGeneration of;
-        bool state = false;  // the table tracks its position
-        bool claim = false;
+    struct RecordInfo {
+        KeyGeneration id;
+        bool is_state = false;  // the table tracks its position
+        bool is_claim = false;
         std::size_t size = 0;
     };
+
+    // Describes a claim of this round, which failed() must undo.
     struct Claim {
         Digest key;
         Owner owner;
-        std::size_t reply = 0;
+        std::size_t reply = 0;  // index into replies_
     };
 
     void apply_claim(Ticket ticket, ClaimCommand command, std::optional<Instant> parked_since);
@@ -206,8 +257,8 @@ class LocalRounds {
     Parked take_parked(WaiterId id);
     void reply(Ticket ticket, std::optional<Instant> parked_since, ClaimResult result);
     void write(const Record& record, Generation generation);
-    void rewrite_key(const KeyGeneration& of);
-    void remember_unwritten(const KeyGeneration& of);
+    void rewrite_key(const KeyGeneration& id);
+    void remember_unwritten(const KeyGeneration& id);
     void end_round();
 
     const RoundLimits limits_;
@@ -224,10 +275,10 @@ class LocalRounds {
     std::vector<KeyGeneration> unwritten_;
     std::optional<Instant> rewrite_at_;  // while there is something unwritten
 
-    // The round.
+    // The remaining members describe the current round.
     Instant now_{};
     std::string encoded_;
-    std::vector<Note> notes_;
+    std::vector<RecordInfo> record_infos_;
     std::vector<Claim> claims_;
     std::vector<std::size_t> settle_replies_;  // indexes of replies with records
     std::size_t archived_results_ = 0;

@@ -56,6 +56,7 @@ Result<std::unique_ptr<LocalStore>> LocalStore::open(const config::StoreSettings
                                                .free_bytes = free_bytes,
                                                .in_background = in_background});
     if (!engine) return engine.error();
+
     if (const LocalLog* log = (*engine)->log()) {
         const StoreStatus status = (*engine)->status();
         log_info("store {}: {} keys from {} records in {} read in {} ms", settings.name,
@@ -112,14 +113,15 @@ void LocalStore::status(std::function<void(StoreStatus)> done) {
 // ---- Any thread -------------------------------------------------------------------------------------------
 
 std::unique_ptr<StoreClient> LocalStore::connect(uv::Loop& loop, const StoreMetrics& metrics) {
-    auto end = std::make_shared<ClientHandle>();
-    end->loop = &loop;
+    auto handle = std::make_shared<ClientHandle>();
+    handle->loop = &loop;
     {
         const std::lock_guard lock(mutex_);
-        end->id = ++last_client_;
-        ends_.emplace(end->id, end);
+        ++last_client_;
+        handle->id = last_client_;
+        clients_.emplace(handle->id, handle);
     }
-    return std::make_unique<LocalClient>(*this, std::move(end), loop, metrics);
+    return std::make_unique<LocalClient>(*this, std::move(handle), loop, metrics);
 }
 
 void LocalStore::enqueue(std::vector<Command>& commands) {
@@ -156,6 +158,7 @@ void LocalStore::run() {
         for (const Command& command : commands) {
             if (std::holds_alternative<ClientGone>(command.what)) closed.push_back(command.ticket.client);
         }
+
         std::size_t taken = 0;
         do {
             const std::size_t before = taken;
@@ -167,6 +170,7 @@ void LocalStore::run() {
             dispatch_replies(replies);
             engine_->maintain();
         } while (taken < commands.size());
+
         commands.clear();
         forget_closed(std::exchange(closed, {}));
     }
@@ -186,13 +190,14 @@ bool LocalStore::wait_for_work(std::vector<Command>& commands, std::vector<Admin
             wake_.wait_for(lock, due ? std::min(*due - now, kSleepMax) : kSleepMax, ready);
         idle_ = false;
     }
-    gather(lock);
+
+    yield_for_more_commands(lock);
     commands.swap(queue_);
     tasks.swap(tasks_);
     return !stopping_ || !commands.empty() || !tasks.empty();
 }
 
-void LocalStore::gather(std::unique_lock<std::mutex>& lock) {
+void LocalStore::yield_for_more_commands(std::unique_lock<std::mutex>& lock) {
     bool yield = commit_delay_.begins() && !stopping_;
     while (yield) {
         const std::size_t before = queue_.size();
@@ -207,26 +212,28 @@ void LocalStore::gather(std::unique_lock<std::mutex>& lock) {
 void LocalStore::dispatch_replies(std::vector<Reply>& replies) {
     if (replies.empty()) return;
     for (Reply& reply : replies)
-        sorted_[reply.ticket.client].push_back(std::move(reply));
+        replies_by_client_[reply.ticket.client].push_back(std::move(reply));
     replies.clear();
+
     std::vector<std::pair<std::shared_ptr<ClientHandle>, std::vector<Reply>>> out;
     {
         const std::lock_guard lock(mutex_);
-        for (auto& [id, list] : sorted_) {
-            const auto end = ends_.find(id);
-            if (end != ends_.end() && !list.empty()) out.emplace_back(end->second, std::move(list));
+        for (auto& [id, list] : replies_by_client_) {
+            const auto client = clients_.find(id);
+            if (client != clients_.end() && !list.empty()) out.emplace_back(client->second, std::move(list));
         }
     }
-    sorted_.clear();
-    for (auto& [end, list] : out)
-        post(end, std::move(list));
+    replies_by_client_.clear();
+
+    for (auto& [handle, list] : out)
+        post(handle, std::move(list));
 }
 
-void LocalStore::post(const std::shared_ptr<ClientHandle>& end, std::vector<Reply> replies) {
-    const std::lock_guard lock(end->mutex);
-    if (end->loop == nullptr) return;
-    end->loop->post([end, replies = std::move(replies)] {
-        if (end->client != nullptr) end->client->deliver(replies);
+void LocalStore::post(const std::shared_ptr<ClientHandle>& handle, std::vector<Reply> replies) {
+    const std::lock_guard lock(handle->mutex);
+    if (handle->loop == nullptr) return;
+    handle->loop->post([handle, replies = std::move(replies)] {
+        if (handle->client != nullptr) handle->client->deliver(replies);
     });
 }
 
@@ -234,7 +241,7 @@ void LocalStore::forget_closed(const std::vector<std::uint32_t>& ids) {
     if (ids.empty()) return;
     const std::lock_guard lock(mutex_);
     for (const std::uint32_t id : ids)
-        ends_.erase(id);
+        clients_.erase(id);
 }
 
 }  // namespace outrider::idempotency
