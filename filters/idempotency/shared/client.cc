@@ -60,18 +60,23 @@ void SharedClient::on_backend_down() {
 void SharedClient::arrive(Claimant& claimant, const KeyedRequest& request, const IdempotencyPolicy& policy,
                           Instant arrived) {
     if (backend_ == nullptr) return;
+
     const auto pending = std::make_shared<PendingClaim>(
-        PendingClaim{&claimant, request, policy, arrived, false, false, {}, {}});
+        PendingClaim{.claimant = &claimant, .request = request, .policy = policy, .arrived = arrived});
     if (disconnected_at_)
         pending->policy.stale_after = std::min(policy.stale_after, loop_.now() - *disconnected_at_);
+
     claimant.store_slot = pending.get();
     pending_.emplace(pending.get(), pending);
-    if (!send(pending, false)) later([this, pending] { deliver(*pending, StoreFailed{}); });
+    if (!send(pending, /*is_poll=*/false)) run_later([this, pending] { deliver(*pending, StoreFailed{}); });
 }
 
-bool SharedClient::send(const PendingClaimRef& pending, bool polls) {
+bool SharedClient::send(const PendingClaimRef& pending, bool is_poll) {
     const auto command = std::make_shared<Command>(
-        Command{pending, {pending->request, pending->policy, {random_.next()}}, loop_.now(), polls});
+        Command{.pending = pending,
+                .claim = {.request = pending->request, .policy = pending->policy, .token = {random_.next()}},
+                .sent = loop_.now(),
+                .is_poll = is_poll});
     return backend_->claim(command->claim,
                            [this, command](const ClaimReply& reply) { on_reply(*command, reply); });
 }
@@ -82,58 +87,65 @@ void SharedClient::on_reply(Command& command, const ClaimReply& reply) {
         if (failure->in_doubt) claims_->release_unused(std::move(command.claim), {}, command.sent);
         ClaimResult result = StoreFailed{};
         if (failure->full) result = StoreFull{loop_.now() + kFullRetryAfter};
-        failed(command, result);
+        on_claim_failed(command, result);
         return;
     }
+
     if (metrics_.seconds != nullptr) metrics_.seconds->observe(loop_.now() - command.sent);
     const auto* const found = std::get_if<InFlight>(&reply);
     if (found != nullptr && !found->only_locked && pending->request.person)
         pending->request.saw_in_flight = true;
+
     if (std::holds_alternative<Claimed>(reply)) {
-        claimed(command, reply);
-    } else if (command.polls) {
-        duplicates_->handle_reply(pending, reply);
+        on_claimed(command, reply);
+    } else if (command.is_poll) {
+        duplicates_->on_poll_reply(pending, reply);
     } else if (found != nullptr) {
-        in_flight(pending, *found);
+        on_in_flight(pending, *found);
     } else {
         deliver(*pending, shared_result(reply, loop_.now()).value_or(Mismatch{}));
     }
 }
 
-void SharedClient::claimed(Command& command, const ClaimReply& reply) {
+void SharedClient::on_claimed(Command& command, const ClaimReply& reply) {
     const Claimed& granted = *std::get_if<Claimed>(&reply);
     const PendingClaimRef& pending = command.pending;
     const Owner owner{command.claim.token, granted.generation};
     const Instant attempt_end = command.sent + pending->policy.attempt;
+
     // A waiter that has left its queue has its result already, or gets it from a posted task.
-    const bool wanted = !command.polls || pending->waiter.has_value();
+    const bool wanted = !command.is_poll || pending->waiter.has_value();
     if (!wanted || loop_.now() >= attempt_end) {
         claims_->release_unused(std::move(command.claim), granted.generation, command.sent);
-        failed(command, StoreFailed{});
+        on_claim_failed(command, StoreFailed{});
         return;
     }
-    claims_->hold(std::move(command.claim), granted.generation, command.sent);
+
+    claims_->keep_alive(std::move(command.claim), granted.generation, command.sent);
     duplicates_->remove(*pending);
-    deliver(*pending, Forward{owner, attempt_end, granted.reexecution, granted.fence});
-    if (command.polls) duplicates_->handle_reply(pending, reply);
+    deliver(*pending, Forward{.owner = owner,
+                              .attempt_end = attempt_end,
+                              .reexecution = granted.reexecution,
+                              .fence = granted.fence});
+    if (command.is_poll) duplicates_->on_poll_reply(pending, reply);
 }
 
-void SharedClient::in_flight(const PendingClaimRef& pending, const InFlight& found) {
+void SharedClient::on_in_flight(const PendingClaimRef& pending, const InFlight& found) {
     if (pending->policy.in_flight == InFlightPolicy::kConflict || pending->abandoned) {
-        deliver(*pending, Conflict{ConflictReason::kInFlight, 0});
+        deliver(*pending, Conflict{ConflictReason::kInFlight});
         return;
     }
     if (loop_.now() >= pending->wait_end()) {
-        deliver(*pending, Conflict{ConflictReason::kWaitedTooLong, 0});
+        deliver(*pending, Conflict{ConflictReason::kWaitedTooLong});
         return;
     }
-    if (!duplicates_->park(pending, found)) deliver(*pending, Conflict{ConflictReason::kInFlight, 0});
+    if (!duplicates_->park(pending, found)) deliver(*pending, Conflict{ConflictReason::kInFlight});
 }
 
 // After a failed poll the queue keeps waiting, even if the polling request has left.
-void SharedClient::failed(const Command& command, const ClaimResult& result) {
-    if (command.polls) {
-        duplicates_->failed(*command.pending);
+void SharedClient::on_claim_failed(const Command& command, const ClaimResult& result) {
+    if (command.is_poll) {
+        duplicates_->on_poll_failed(*command.pending);
     } else {
         deliver(*command.pending, result);
     }
@@ -142,9 +154,11 @@ void SharedClient::failed(const Command& command, const ClaimResult& result) {
 void SharedClient::deliver(PendingClaim& pending, const ClaimResult& result) {
     Claimant* const claimant = std::exchange(pending.claimant, nullptr);
     if (claimant == nullptr) return;
+
     const bool error =
         std::holds_alternative<StoreFailed>(result) || std::holds_alternative<StoreFull>(result);
     if (error && metrics_.errors != nullptr) metrics_.errors->add();
+
     claimant->store_slot = nullptr;
     claimant->waited = pending.waited;
     pending_.erase(&pending);
@@ -160,12 +174,13 @@ void SharedClient::cancel_request(Claimant& claimant) {
     pending->abandoned = true;
     if (!pending->waiter) return;  // a reply is already pending
     duplicates_->remove(*pending);
-    later([this, pending] { deliver(*pending, Conflict{ConflictReason::kInFlight, 0}); });
+    run_later([this, pending] { deliver(*pending, Conflict{ConflictReason::kInFlight}); });
 }
 
 void SharedClient::settle(Claimant& claimant, const Digest&, const Owner& owner, Report report) {
-    if (backend_ == nullptr || claims_->settle(claimant, owner.token, std::move(report))) return;
-    later([&claimant] { claimant.on_settled(Settled::kTooLate, true); });
+    if (backend_ == nullptr) return;
+    const bool accepted = claims_->settle(claimant, owner.token, std::move(report));
+    if (!accepted) run_later([&claimant] { claimant.on_settled(Settled::kTooLate, /*durable=*/true); });
 }
 
 // ---- Other writes of a person -----------------------------------------------------------------------------
@@ -195,16 +210,23 @@ void SharedClient::resend_overtakes_later() {
 void SharedClient::resend_overtakes() {
     resends_overtakes_ = !failed_overtakes_.empty();
     if (!resends_overtakes_) return;
-    if (!backend_->ready()) return resend_overtakes_later();
+    if (!backend_->ready()) {
+        resend_overtakes_later();
+        return;
+    }
+
     const Digest person = failed_overtakes_.back();
     failed_overtakes_.pop_back();
-    const auto go_on = [this, person](bool recorded) {
-        if (recorded) return resend_overtakes();
+    const auto on_result = [this, person](bool recorded) {
+        if (recorded) {
+            resend_overtakes();
+            return;
+        }
         // A shard that is down must not hold up the others.
         if (failed_overtakes_.size() < kFailedOvertakesMax) failed_overtakes_.push_front(person);
         resend_overtakes_later();
     };
-    if (!backend_->overtake(person, go_on)) go_on(false);
+    if (!backend_->overtake(person, on_result)) on_result(false);
 }
 
 }  // namespace outrider::idempotency

@@ -1,16 +1,18 @@
-// One worker's client of a store that several sidecars share. It sends claims through a Backend (backend.h),
-// parks duplicates (duplicates.h), and sees each claim through to its report (open_claims.h).
+// One worker's client of a store that several sidecars share. The client sends claims through a Backend
+// (backend.h), and parks duplicates (duplicates.h). It also renews each claim until the server has the
+// owner's report (open_claims.h).
 //
 // A first request costs one round trip before it is forwarded, and one before the last byte of its response
-// is sent. The attempt_end in a Forward counts from before the claim was sent, so it is never later than the
-// server's.
+// is sent. The attempt_end in a Forward counts from before the claim was sent, so it is never
+// later than the server's.
 //
 // A claim without a reply yields StoreFailed. The server may have made the claim, so the client releases it.
 // A route with on_store_error = "forward" has by then sent its request unprotected. A duplicate may then
 // execute again, exactly as if the store had been down.
 //
-// An overtake() that fails is sent again, for the sake of the other sidecars. Those may have missed writes in
-// the same outage, so this client replays no person's key from before its own last disconnection.
+// A failed overtake() is sent again, so that the other sidecars learn of the write. Those sidecars may have
+// missed writes in the same outage.
+// So this client replays no person's key from before its own last disconnection.
 //
 // A Claimant's callback may call any function but close().
 #pragma once
@@ -53,6 +55,7 @@ class SharedClient final : public StoreClient,
     bool overtake(const Digest& person, std::function<void(bool recorded)> done) override;
     void close() override;
 
+    // Returns true while the backend is connected, and false after close().
     bool ready() const { return backend_ != nullptr && backend_->ready(); }
 
   private:
@@ -61,24 +64,30 @@ class SharedClient final : public StoreClient,
         PendingClaimRef pending;
         Claim claim;
         Instant sent{};
-        bool polls = false;  // for a queue of duplicates
+
+        // This is true if the command checks the key again on behalf of a queue of parked duplicates.
+        bool is_poll = false;
     };
 
-    bool send(const PendingClaimRef& pending, bool polls);
+    // Sends a claim with a new token. Returns false if the backend does not accept the command.
+    bool send(const PendingClaimRef& pending, bool is_poll);
+
     void on_reply(Command& command, const ClaimReply& reply);
-    void claimed(Command& command, const ClaimReply& reply);
-    void in_flight(const PendingClaimRef& pending, const InFlight& found);
-    void failed(const Command& command, const ClaimResult& result);
+    void on_claimed(Command& command, const ClaimReply& reply);
+    void on_in_flight(const PendingClaimRef& pending, const InFlight& found);
+    void on_claim_failed(const Command& command, const ClaimResult& result);
     void keep_failed_overtake(const Digest& person);
     void resend_overtakes();
     void resend_overtakes_later();
-    void later(std::function<void()> task) { loop_.post(posted_.wrap(std::move(task))); }
+
+    // Runs `task` after the current call has returned, unless the client is closed first.
+    void run_later(std::function<void()> task) { loop_.post(posted_.wrap(std::move(task))); }
 
     void on_backend_up() override;
     void on_backend_down() override;
     void on_backend_tried() override { ++counts_->tried; }
     void on_shard_up() override { claims_->resume(); }
-    bool poll(const PendingClaimRef& pending) override { return send(pending, true); }
+    bool poll(const PendingClaimRef& pending) override { return send(pending, /*is_poll=*/true); }
     void deliver(PendingClaim& pending, const ClaimResult& result) override;
 
     uv::Loop& loop_;
@@ -91,6 +100,7 @@ class SharedClient final : public StoreClient,
     bool resends_overtakes_ = false;
     CallbackScope posted_;
     std::unordered_map<const PendingClaim*, PendingClaimRef> pending_;  // awaiting a result
+
     // These three are empty after close().
     std::unique_ptr<Backend> backend_;
     std::optional<WaitingDuplicates> duplicates_;

@@ -20,16 +20,16 @@ std::optional<ClaimResult> shared_result(const ClaimReply& reply, Instant now) {
     return std::nullopt;
 }
 
+// Holds the duplicates that wait for one key. The timer starts the queue's next poll.
 class WaitingDuplicates::WaitQueue final : public Timer {
   public:
-    WaitQueue(WaitingDuplicates& owner, const Digest& of) : key(of), owner_(owner) {}
+    WaitQueue(WaitingDuplicates& owner, const Digest& awaited) : key(awaited), owner_(owner) {}
 
     // Schedules the next poll: just after the lease expires, or earlier to notice a report.
-    void arm(Instant now) {
-        const Duration jittered = interval_ / 2 + Duration(static_cast<std::int64_t>(owner_.random_.below(
-                                                      static_cast<std::uint64_t>(interval_.count()))));
+    void schedule_poll(Instant now) {
+        const std::uint64_t jitter = owner_.random_.below(static_cast<std::uint64_t>(interval_.count()));
+        Duration wait = interval_ / 2 + Duration(static_cast<std::int64_t>(jitter));
         interval_ = std::min(kIntervalMax, interval_ * 2);
-        Duration wait = jittered;
         if (lease_end > now) wait = std::min(wait, lease_end - now + 1ms);
         owner_.loop_.schedule(*this, wait);
     }
@@ -37,8 +37,8 @@ class WaitingDuplicates::WaitQueue final : public Timer {
     const Digest key;
     std::deque<PendingClaimRef> waiters;  // in arrival order
     bool polling = false;
-    bool again = false;   // notified while polling
-    bool failed = false;  // the last poll failed
+    bool changed_during_poll = false;
+    bool last_poll_failed = false;
     Instant lease_end{};
 
   private:
@@ -69,7 +69,8 @@ WaitingDuplicates::WaitQueue* WaitingDuplicates::queue_of(const Digest& key) {
 }
 
 bool WaitingDuplicates::park(const PendingClaimRef& pending, const InFlight& found) {
-    if (waiting_.fetch_add(1) >= waiting_max_) {
+    const std::uint64_t already_waiting = waiting_.fetch_add(1);
+    if (already_waiting >= waiting_max_) {
         --waiting_;
         return false;
     }
@@ -78,17 +79,19 @@ bool WaitingDuplicates::park(const PendingClaimRef& pending, const InFlight& fou
         --waiting_;
         return false;
     }
+
     pending->waiter = *id;
     pending->waited = true;
     pending->awaited = found.key;
     waiters_.emplace(*id, pending);
+
     std::unique_ptr<WaitQueue>& queue = queues_[found.key];
     const bool fresh = queue == nullptr;
     if (fresh) queue = std::make_unique<WaitQueue>(*this, found.key);
     queue->waiters.push_back(pending);
     queue->lease_end = loop_.now() + found.lease_left;
-    if (fresh) queue->arm(loop_.now());
-    arm();
+    if (fresh) queue->schedule_poll(loop_.now());
+    arm_wait_deadline();
     return true;
 }
 
@@ -97,11 +100,13 @@ void WaitingDuplicates::remove(PendingClaim& pending) {
     const Digest key = pending.awaited;
     list_.cancel_request(*pending.waiter);
     WaitQueue* const queue = queue_of(key);
-    if (queue != nullptr) {  // mostly the first
+    if (queue != nullptr) {
+        // The search is short, because the waiter is usually the first in its queue.
         auto& waiters = queue->waiters;
         waiters.erase(std::find_if(waiters.begin(), waiters.end(),
                                    [&](const PendingClaimRef& each) { return each.get() == &pending; }));
     }
+
     const auto id = *std::exchange(pending.waiter, std::nullopt);
     --waiting_;
     waiters_.erase(id);  // `pending` may be gone
@@ -110,8 +115,13 @@ void WaitingDuplicates::remove(PendingClaim& pending) {
 }
 
 void WaitingDuplicates::on_poll_due(WaitQueue& queue) {
-    if (!queue.failed || !queue.waiters.front()->request.person) return poll_key(queue);
-    // The last removal destroys the queue.
+    if (!queue.last_poll_failed || !queue.waiters.front()->request.person) {
+        poll_key(queue);
+        return;
+    }
+
+    // The store is unreachable, and a person's requests may then pass unprotected. The waiters are copied,
+    // because the last removal destroys the queue.
     const std::deque<PendingClaimRef> all = queue.waiters;
     for (const PendingClaimRef& each : all)
         remove(*each);
@@ -121,16 +131,16 @@ void WaitingDuplicates::on_poll_due(WaitQueue& queue) {
 
 void WaitingDuplicates::poll_key(WaitQueue& queue) {
     if (queue.polling) {
-        queue.again = true;
+        queue.changed_during_poll = true;
         return;
     }
-    queue.again = false;
+    queue.changed_during_poll = false;
     if (listener_.poll(queue.waiters.front())) {
         queue.polling = true;
         loop_.cancel(queue);
     } else {
-        queue.failed = true;
-        queue.arm(loop_.now());
+        queue.last_poll_failed = true;
+        queue.schedule_poll(loop_.now());
     }
 }
 
@@ -139,32 +149,36 @@ void WaitingDuplicates::on_key_changed(const Digest& key) {
 }
 
 // Another key has taken the operation over, so the request waits for that key.
-void WaitingDuplicates::move(const PendingClaimRef& pending, const InFlight& found) {
+void WaitingDuplicates::change_queue(const PendingClaimRef& pending, const InFlight& found) {
     if (!pending->waiter) return;
     remove(*pending);
-    if (!park(pending, found)) listener_.deliver(*pending, Conflict{ConflictReason::kInFlight, 0});
+    if (!park(pending, found)) listener_.deliver(*pending, Conflict{ConflictReason::kInFlight});
 }
 
-void WaitingDuplicates::handle_reply(const PendingClaimRef& pending, const ClaimReply& reply) {
+void WaitingDuplicates::on_poll_reply(const PendingClaimRef& pending, const ClaimReply& reply) {
     const Digest key = pending->awaited;
     WaitQueue* queue = queue_of(key);
     if (queue == nullptr) return;
     queue->polling = false;
-    queue->failed = false;
+    queue->last_poll_failed = false;
+
     const auto* const in_flight = std::get_if<InFlight>(&reply);
     const bool claimed = std::holds_alternative<Claimed>(reply);
-    if (in_flight != nullptr ? in_flight->key == key : claimed && pending->request.key == key) {
-        // The queue's key is in flight, perhaps for the request that just polled, so the others keep waiting.
+    const bool still_in_flight = in_flight != nullptr && in_flight->key == key;
+    const bool claimed_by_poll = claimed && pending->request.key == key;
+    if (still_in_flight || claimed_by_poll) {
+        // The queue's key has an owner, so the waiters keep waiting.
         if (in_flight != nullptr) queue->lease_end = loop_.now() + in_flight->lease_left;
-        if (queue->again) {
+        if (queue->changed_during_poll) {
             poll_key(*queue);
         } else {
-            queue->arm(loop_.now());
+            queue->schedule_poll(loop_.now());
         }
         return;
     }
+
     if (in_flight != nullptr) {
-        move(pending, *in_flight);
+        change_queue(pending, *in_flight);
     } else if (const auto result = shared_result(reply, loop_.now())) {
         // The result applies to all waiters that would have sent the same claim.
         std::vector<PendingClaimRef> all;
@@ -181,39 +195,42 @@ void WaitingDuplicates::handle_reply(const PendingClaimRef& pending, const Claim
         remove(*pending);
         listener_.deliver(*pending, Mismatch{});
     }
+
     // The reply does not apply to the remaining waiters.
     queue = queue_of(key);
     if (queue != nullptr) poll_key(*queue);
 }
 
-void WaitingDuplicates::failed(const PendingClaim& pending) {
+void WaitingDuplicates::on_poll_failed(const PendingClaim& pending) {
     WaitQueue* const queue = queue_of(pending.awaited);
     if (queue == nullptr) return;
     queue->polling = false;
-    queue->failed = true;
-    queue->arm(loop_.now());
+    queue->last_poll_failed = true;
+    queue->schedule_poll(loop_.now());
 }
 
-void WaitingDuplicates::on_timeout(Instant now) {
-    std::vector<std::pair<PendingClaimRef, ClaimResult>> over;
+void WaitingDuplicates::on_wait_deadline(Instant now) {
+    std::vector<std::pair<PendingClaimRef, ClaimResult>> timed_out;
     for (const WaiterId id : list_.time_out(now)) {
         const PendingClaimRef pending = waiters_.at(id);
         const WaitQueue* const queue = queue_of(pending->awaited);
-        const bool unreachable = queue != nullptr && queue->failed;
-        ClaimResult result = Conflict{ConflictReason::kWaitedTooLong, 0};
+        const bool unreachable = queue != nullptr && queue->last_poll_failed;
+        ClaimResult result = Conflict{ConflictReason::kWaitedTooLong};
         if (unreachable) result = StoreFailed{};
         remove(*pending);
-        over.emplace_back(pending, result);
+        timed_out.emplace_back(pending, result);
     }
-    for (const auto& [pending, result] : over)
+
+    for (const auto& [pending, result] : timed_out)
         listener_.deliver(*pending, result);
-    arm();
+    arm_wait_deadline();
 }
 
-void WaitingDuplicates::arm() {
+void WaitingDuplicates::arm_wait_deadline() {
     const auto next = list_.next_deadline();
     if (!next) return;
-    if (!scheduled() || deadline() > *next) loop_.schedule(*this, *next - loop_.now());
+    if (!wait_deadline_.scheduled() || wait_deadline_.deadline() > *next)
+        loop_.schedule(wait_deadline_, *next - loop_.now());
 }
 
 }  // namespace outrider::idempotency

@@ -5,6 +5,7 @@
 #include <utility>
 
 #include "base/log.h"
+#include "base/member_timer.h"
 
 namespace outrider::idempotency {
 
@@ -14,10 +15,14 @@ namespace {
 
 // Two renewals in a row may fail before a lease ends.
 constexpr int kRenewalsPerLease = 3;
-// The delays before a command is sent again double from one of the first two up to the third.
+constexpr Duration kRenewalRetryDelayMax = 1s;
+
+// The delay before a report is resent begins at one of the first two values, and doubles up to the third.
 constexpr Duration kResendAfterBusy = 5ms;
 constexpr Duration kResendAfterFailure = 250ms;
 constexpr Duration kResendDelayMax = 4s;
+
+// The delay between the releases of a claim in doubt doubles within these bounds.
 constexpr Duration kRecheckDelayMin = 1s;
 constexpr Duration kRecheckDelayMax = 64s;
 
@@ -37,27 +42,35 @@ std::size_t reported_bytes(const Report& report) {
 
 }  // namespace
 
-// An entry lives at least until the reply to its outstanding command, and its timer is idle meanwhile.
-struct OpenClaims::Entry final : Timer {
-    Entry(OpenClaims& all, Claim of) : claims(all), claim(std::move(of)) {}
-    void on_timeout(Instant) override { claims.on_due(*this); }
+// Holds one open claim. An entry lives at least until the reply to its outstanding command, and both timers
+// are idle meanwhile.
+struct OpenClaims::Entry {
+    Entry(OpenClaims& all, Claim granted) : claims(all), claim(std::move(granted)) {}
+
+    void on_renewal_due() { claims.renew(*this); }
+    void on_report_due() { claims.on_report_due(*this); }
 
     Instant attempt_end() const { return sent + claim.policy.attempt; }
     Instant window_end() const { return std::max(sent + claim.policy.window, attempt_end()); }
+    // Returns true if the claim's reply was lost, so that the server may or may not have the claim.
     bool in_doubt() const { return generation.value == 0; }
 
     OpenClaims& claims;
     const Claim claim;
     Generation generation;
     Instant sent{};
-    std::optional<Report> report;  // unset: the owner is at work
+    std::optional<Report> report;  // unset until the owner reports
     Instant reported{};
     Claimant* claimant = nullptr;  // waits for on_settled()
     Duration delay{};              // before the report's last resend
-    bool outstanding = false;
-    bool again = false;  // see Settlement::again
+    bool outstanding = false;      // a command awaits its reply
+    bool again = false;            // see Settlement::again
     bool in_backlog = false;
-    bool rechecking = false;
+    bool rechecking = false;  // see recheck()
+
+    // The first timer runs only before the report, and the second only after it.
+    MemberTimer<&Entry::on_renewal_due> renewal_timer{*this};
+    MemberTimer<&Entry::on_report_due> report_timer{*this};
 };
 
 OpenClaims::OpenClaims(uv::Loop& loop, const config::StoreSettings& settings, Backend& backend,
@@ -94,12 +107,15 @@ void OpenClaims::erase(Entry& entry) {
     entries_.erase(token);
 }
 
-void OpenClaims::on_due(Entry& entry) {
-    if (!entry.report) return renew(entry);
-    if (entry.claimant == nullptr && loop_.now() >= entry.window_end()) return erase(entry);
-    // The owner's time is over, so the owner does not wait for another command.
+void OpenClaims::on_report_due(Entry& entry) {
+    if (entry.claimant == nullptr && loop_.now() >= entry.window_end()) {
+        erase(entry);
+        return;
+    }
+
+    // An owner that has waited for operation_timeout does not wait for another command.
     const bool overdue = entry.claimant != nullptr && loop_.now() >= entry.reported + operation_timeout_;
-    if (overdue || !try_report(entry)) retry_report(entry, kResendAfterFailure, true);
+    if (overdue || !try_report(entry)) retry_report(entry, kResendAfterFailure, /*owner_may_wait=*/true);
 }
 
 // The commands leave at once, so they precede the claims of the retries that arrive next.
@@ -116,15 +132,17 @@ void OpenClaims::resume() {
 
 // ---- Renewal ----------------------------------------------------------------------------------------------
 
-void OpenClaims::hold(Claim claim, Generation generation, Instant sent) {
+void OpenClaims::keep_alive(Claim claim, Generation generation, Instant sent) {
     Entry& entry = add(std::move(claim), generation, sent);
+    // A new claim has a fresh lease, exactly as if it had just been renewed.
     on_renew_reply(entry, sent, Renewed{});
 }
 
 void OpenClaims::renew(Entry& entry) {
-    loop_.cancel(entry);
+    loop_.cancel(entry.renewal_timer);
     const Instant now = loop_.now();
     if (now >= entry.attempt_end()) return;
+
     entry.outstanding =
         backend_.renew(entry.claim, entry.generation, now - entry.sent,
                        [this, &entry, now](const RenewReply& reply) { on_renew_reply(entry, now, reply); });
@@ -135,13 +153,17 @@ void OpenClaims::on_renew_reply(Entry& entry, Instant sent, const RenewReply& re
     entry.outstanding = false;
     const auto* const failure = std::get_if<CommandFailed>(&reply);
     if (failure != nullptr && failure->in_doubt) entry.again = true;
-    if (entry.report) return send_report(entry);
+    if (entry.report) {
+        send_report(entry);
+        return;
+    }
+
     const Duration lease = entry.claim.policy.lease;
     if (std::holds_alternative<Renewed>(reply)) {
         if (sent + lease >= entry.attempt_end()) return;
-        loop_.timers().schedule(entry, sent + lease / kRenewalsPerLease);
+        loop_.timers().schedule(entry.renewal_timer, sent + lease / kRenewalsPerLease);
     } else if (!std::holds_alternative<NotRenewed>(reply)) {
-        loop_.schedule(entry, std::min<Duration>(1s, lease / kRenewalsPerLease));
+        loop_.schedule(entry.renewal_timer, std::min(kRenewalRetryDelayMax, lease / kRenewalsPerLease));
     }
 }
 
@@ -150,11 +172,14 @@ void OpenClaims::on_renew_reply(Entry& entry, Instant sent, const RenewReply& re
 bool OpenClaims::settle(Claimant& claimant, OwnerToken token, Report report) {
     const auto found = entries_.find(token.value);
     if (found == entries_.end() || found->second->report) return false;
+
     Entry& entry = *found->second;
     entry.report = std::move(report);
     entry.reported = loop_.now();
     entry.claimant = &claimant;
-    // A renewal that overtook the release would restore the claim.
+    loop_.cancel(entry.renewal_timer);
+
+    // The report waits for an outstanding renewal, which could otherwise restore a released claim.
     if (!entry.outstanding) send_report(entry);
     return true;
 }
@@ -162,72 +187,109 @@ bool OpenClaims::settle(Claimant& claimant, OwnerToken token, Report report) {
 void OpenClaims::release_unused(Claim claim, Generation generation, Instant sent) {
     Entry& entry = add(std::move(claim), generation, sent);
     entry.report = Released{};
-    if (enter_backlog(entry, kBacklogMax / 2)) return send_report(entry);
+    if (enter_backlog(entry, kBacklogMax / 2)) {
+        send_report(entry);
+        return;
+    }
     erase(entry);
 }
 
 // The timer handles a report that cannot be sent, so this function makes no callback and erases no entry.
 void OpenClaims::send_report(Entry& entry) {
-    if (!try_report(entry)) loop_.schedule(entry, 0ns);
+    if (!try_report(entry)) loop_.schedule(entry.report_timer, 0ns);
 }
 
+// Returns false if the backend does not accept the command.
 bool OpenClaims::try_report(Entry& entry) {
-    loop_.cancel(entry);
+    loop_.cancel(entry.report_timer);
     const Instant now = loop_.now();
     entry.outstanding =
-        backend_.settle({entry.claim, entry.generation, *entry.report, now - entry.sent, entry.again},
+        backend_.settle({.claim = entry.claim,
+                         .generation = entry.generation,
+                         .report = *entry.report,
+                         .age = now - entry.sent,
+                         .again = entry.again},
                         [this, &entry](const SettleReply& reply) { on_settle_reply(entry, reply); });
     return entry.outstanding;
 }
 
 void OpenClaims::on_settle_reply(Entry& entry, const SettleReply& reply) {
     entry.outstanding = false;
-    if (std::holds_alternative<Busy>(reply)) return retry_report(entry, kResendAfterBusy, true);
-    if (const auto* failure = std::get_if<CommandFailed>(&reply)) {
-        // The release of a claim in doubt must learn whether it has found the claim.
-        if (failure->in_doubt && !entry.in_doubt()) entry.again = true;
-        // A server that has refused the report would refuse it again within the owner's time.
-        return retry_report(entry, kResendAfterFailure, failure->in_doubt);
+    if (std::holds_alternative<Busy>(reply)) {
+        retry_report(entry, kResendAfterBusy, /*owner_may_wait=*/true);
+        return;
     }
+    if (const auto* failure = std::get_if<CommandFailed>(&reply)) {
+        // With `again`, a release that finds no claim counts as a success. That would end the rechecks of a
+        // claim in doubt.
+        if (failure->in_doubt && !entry.in_doubt()) entry.again = true;
+        // A server that has refused the report would soon refuse it again, so the owner does
+        // not wait for that.
+        retry_report(entry, kResendAfterFailure, failure->in_doubt);
+        return;
+    }
+
     const Settled settled = *std::get_if<Settled>(&reply);
-    if (settled == Settled::kTooLate && entry.in_doubt()) return recheck(entry);
+    if (settled == Settled::kTooLate && entry.in_doubt()) {
+        recheck(entry);
+        return;
+    }
+
     const Digest key = entry.claim.request.key;
     Claimant* const claimant = entry.claimant;
     const Instant reported = entry.reported;
     erase(entry);
-    if (claimant != nullptr) notify(*claimant, reported, settled, true);
+    if (claimant != nullptr) notify(*claimant, reported, settled, /*durable=*/true);
     if (settled != Settled::kTooLate) on_settled_(key);
 }
 
+// Schedules the next attempt to send a report. If the owner cannot wait for that attempt, the owner gets its
+// result now, and the report enters the backlog.
 void OpenClaims::retry_report(Entry& entry, Duration delay_min, bool owner_may_wait) {
-    if (entry.rechecking) return recheck(entry);
+    if (entry.rechecking) {
+        recheck(entry);
+        return;
+    }
+
     entry.delay = std::clamp(2 * entry.delay, delay_min, kResendDelayMax);
-    const Duration owner_waits = entry.reported + operation_timeout_ - loop_.now();
-    if (entry.claimant != nullptr && owner_may_wait && owner_waits > 0ns)
-        return loop_.schedule(entry, std::min(entry.delay, owner_waits));
-    loop_.schedule(entry, entry.delay);
+    const Duration owner_time_left = entry.reported + operation_timeout_ - loop_.now();
+    if (entry.claimant != nullptr && owner_may_wait && owner_time_left > 0ns) {
+        loop_.schedule(entry.report_timer, std::min(entry.delay, owner_time_left));
+        return;
+    }
+
+    loop_.schedule(entry.report_timer, entry.delay);
     Claimant* const claimant = std::exchange(entry.claimant, nullptr);
     if (claimant == nullptr) return;
+
     const Instant reported = entry.reported;
-    // The person now gets the response. An equal request that waits for a late record may be a new write.
+    // The person now gets the response, so an equal request may be a new write. A late record must not be
+    // replayed to that request.
     if (entry.claim.request.person) entry.report = Released{};
     const bool kept = enter_backlog(entry, kBacklogMax);
     const Settled intended = intended_result(*entry.report);
     if (!kept) erase(entry);
-    notify(*claimant, reported, intended, false);
+    notify(*claimant, reported, intended, /*durable=*/false);
 }
 
+// Schedules another release of a claim in doubt, because the claim may yet reach the server.
 void OpenClaims::recheck(Entry& entry) {
     remove_from_backlog(entry);
-    entry.delay = std::exchange(entry.rechecking, true) ? 2 * entry.delay : kRecheckDelayMin;
-    if (entry.delay > kRecheckDelayMax || entries_.size() > kBacklogMax) return erase(entry);
-    loop_.schedule(entry, entry.delay);
+    entry.delay = entry.rechecking ? 2 * entry.delay : kRecheckDelayMin;
+    entry.rechecking = true;
+    if (entry.delay > kRecheckDelayMax || entries_.size() > kBacklogMax) {
+        erase(entry);
+        return;
+    }
+    loop_.schedule(entry.report_timer, entry.delay);
 }
 
+// Returns false if the backlog has `size_max` reports already.
 bool OpenClaims::enter_backlog(Entry& entry, std::size_t size_max) {
     if (backlog_size_ >= size_max) return false;
     if (backlog_bytes_ + reported_bytes(*entry.report) > kBacklogBytesMax)
         std::get_if<Completed>(&*entry.report)->completion.response.reset();
+
     entry.in_backlog = true;
     backlog_bytes_ += reported_bytes(*entry.report);
     ++backlog_size_;
@@ -236,7 +298,8 @@ bool OpenClaims::enter_backlog(Entry& entry, std::size_t size_max) {
 }
 
 void OpenClaims::remove_from_backlog(Entry& entry) {
-    if (!std::exchange(entry.in_backlog, false)) return;
+    if (!entry.in_backlog) return;
+    entry.in_backlog = false;
     backlog_bytes_ -= reported_bytes(*entry.report);
     --backlog_size_;
     --backlog_of_store_;

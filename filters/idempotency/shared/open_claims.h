@@ -1,13 +1,14 @@
-// The claims of one worker whose outcome the server does not have yet.
+// Looks after one worker's open claims in Redis or PostgreSQL. A claim is open until the server has recorded
+// its owner's report.
 //
 // Renewal. A claim's lease is short, so that the keys of a killed sidecar soon become unknown. The lease is
 // renewed after each third of its length, until the owner reports or the lease reaches attempt_end. All
 // leases are renewed after a reconnect, which lets a server restore the claims that it has lost.
 //
-// Reports. The owner learns soon whether its report is recorded, because its client waits for that: after
-// operation_timeout, or when the command that is outstanding then has ended. An unrecorded report enters the
-// backlog. It is sent again after a reconnect and with a backoff, until the key's window ends. A late record
-// is better than "unknown", and the server rejects it if another owner took over.
+// Reports. An HTTP client waits for the report, so the owner's wait is short. It ends after
+// operation_timeout, or with the command that is outstanding at that time. An unrecorded report then enters
+// the backlog. The backlog is sent again after a reconnect and with a backoff, until each key's window ends.
+// A late record is better than "unknown", and the server rejects the record if another owner took over.
 //
 // Unused claims. A claim whose reply was lost is released through the backlog, by its token. Nothing was
 // forwarded for it, so its key must not become unknown. The claim may reach the server after its release,
@@ -38,19 +39,25 @@ class OpenClaims {
     static constexpr std::size_t kBacklogMax = 40'000;
     static constexpr std::size_t kBacklogBytesMax = std::size_t{16} << 20;
 
-    // `backlog` counts the backlogs of all workers. `on_settled` names each key that a report has changed.
+    // `backlog` counts the backlogs of all workers. `on_settled` is called with each key that a report has
+    // changed. `loop`, `backend` and `backlog` must outlive this object.
     OpenClaims(uv::Loop& loop, const config::StoreSettings& settings, Backend& backend,
                std::atomic<std::uint64_t>& backlog, const StoreMetrics& metrics,
                std::function<void(const Digest&)> on_settled);
-    // The backend must make no callback afterwards.
+
+    // Drops the backlog, with a warning. The backend must make no callback afterwards.
     ~OpenClaims();
 
-    // Keeps a claim alive until its report. `sent` is the time of its claim() command.
-    void hold(Claim claim, Generation generation, Instant sent);
-    // Returns false, and makes no callback, unless the token's claim is held and has no report yet.
+    // Renews a granted claim until its owner reports. `sent` is when the claim() command was sent.
+    void keep_alive(Claim claim, Generation generation, Instant sent);
+
+    // Sends an owner's report; Claimant::on_settled() follows. Returns false, and makes no callback, if the
+    // token has no open claim or has reported already.
     bool settle(Claimant& claimant, OwnerToken token, Report report);
+
     // Releases a claim that no request will use. Generation 0 means that the claim's reply was lost.
     void release_unused(Claim claim, Generation generation, Instant sent);
+
     // Sends the renewals and the backlog after the backend has come up.
     void resume();
 
@@ -59,7 +66,7 @@ class OpenClaims {
 
     Entry& add(Claim claim, Generation generation, Instant sent);
     void erase(Entry& entry);
-    void on_due(Entry& entry);
+    void on_report_due(Entry& entry);
 
     void renew(Entry& entry);
     void on_renew_reply(Entry& entry, Instant sent, const RenewReply& reply);
