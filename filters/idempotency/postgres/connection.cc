@@ -24,11 +24,13 @@ constexpr Duration kBrokenBatchMin = 2s;
 // SET TRANSACTION would write a warning to the server's log outside BEGIN, and BEGIN would need a ROLLBACK
 // after each error. This setting also ends with the transaction.
 constexpr const char* kIsolationSql = "SET transaction_isolation = 'read committed'";
-// Without statement_timeout, each connection that we abandon behind a table lock would keep its process.
-// Every level of synchronous_commit but "off" flushes, so the database's choice among those stays.
-// If our machine vanishes halfway through sending a batch, only TCP's timers free the locks of its keys. By
-// default they take two hours.
-// Without a generic plan, the server would plan the first five calls of each function in each batch.
+
+// Reads the schema's version and whether the server is read-only, and makes these settings:
+//   * Without statement_timeout, each connection that we abandon behind a table lock would keep its process.
+//   * Every level of synchronous_commit but "off" flushes, so the database's choice among those levels stays.
+//   * If our machine vanishes halfway through a batch, only TCP's timers free the locks of the batch's keys.
+//     By default those timers take two hours.
+//   * Without a generic plan, the server would plan the first five calls of each function in each batch.
 constexpr const char* kSetUpSql =
     "SELECT outrider.version(), current_setting('transaction_read_only') = 'on', "
     "set_config('statement_timeout', $1, true), "
@@ -37,14 +39,21 @@ constexpr const char* kSetUpSql =
     "set_config('tcp_keepalives_idle', '10', true), set_config('tcp_keepalives_interval', '5', true), "
     "set_config('tcp_user_timeout', '20000', true), set_config('plan_cache_mode', 'force_generic_plan', "
     "true)";
-// Plain SQL cannot raise an error. The division keeps the batch away from a schema of another version.
+
+// Plain SQL cannot raise an error. So a division by zero aborts the batch if the schema has another version.
 constexpr const char* kGuardSql = "SELECT 1 / (outrider.version() = $1)::integer";
+
 // A commit that waits for a synchronous standby ignores statement_timeout and its client's departure. If each
 // new connection left such a process behind, the server would soon have no connection for the application.
 constexpr const char* kHungCommitSql =
     "SELECT 1 FROM pg_stat_activity WHERE wait_event = 'SyncRep' AND datname = current_database() "
     "AND usename = session_user AND xact_start < now() - outrider.duration($1) LIMIT 1";
+
+// These locate the results of kSetUpSql within the preamble.
 constexpr std::size_t kSetUpIndex = 1;
+constexpr int kVersionColumn = 0;
+constexpr int kReadOnlyColumn = 1;
+
 constexpr std::size_t kPreambleSize = 3;
 
 std::array<Statement, kPreambleSize> preamble(Duration timeout, bool flush) {
@@ -53,7 +62,7 @@ std::array<Statement, kPreambleSize> preamble(Duration timeout, bool flush) {
             Statement(kGuardSql).integer(kSchemaVersion)};
 }
 
-// Returns the number of results if there is no error.
+// Returns the index of the first error, or results.size() if there is none.
 std::size_t first_error(const std::vector<Rows>& results) {
     const auto is_error = [](const Rows& rows) {
         const ExecStatusType status = PQresultStatus(rows.raw());
@@ -66,7 +75,7 @@ Problem problem_of(std::string_view where, const Rows& error) {
     const char* const sqlstate = PQresultErrorField(error.raw(), PG_DIAG_SQLSTATE);
     const char* const message = PQresultErrorField(error.raw(), PG_DIAG_MESSAGE_PRIMARY);
     if (sqlstate == nullptr || message == nullptr)
-        return lost_problem(where, PQresultErrorMessage(error.raw()));
+        return lost_connection_problem(where, PQresultErrorMessage(error.raw()));
     return server_problem(where, sqlstate, message);
 }
 
@@ -83,7 +92,6 @@ Connection::Connection(uv::Loop& loop, const config::StoreSettings& settings, co
                        Listener& listener)
     : loop_(loop), settings_(settings), password_(password), listener_(listener), random_(uv::random_seed()) {
     connect();
-    arm_timer();
 }
 
 Connection::~Connection() {
@@ -95,40 +103,60 @@ Connection::~Connection() {
 void Connection::connect() {
     connector_.emplace(loop_, settings_, password_, [this](Result<Handle> connected) {
         on_connect_result(std::move(connected));
-        arm_timer();
+        arm_reply_deadline();
     });
-    // This leaves time to pass over two dead hosts. The attempt goes on afterwards, and no other starts, so
-    // hanging lookups cannot pile up threads.
-    connect_due_ = loop_.now() + 3 * timeout_per_host(settings_);
+    // This leaves time to pass over two dead hosts.
+    loop_.schedule(connect_deadline_, 3 * timeout_per_host(settings_));
+}
+
+// The attempt goes on, and no other starts, so hanging lookups cannot pile up threads.
+void Connection::on_connect_deadline(Instant now) {
+    expire_calls(now);
+    connect_failed(connect_problem("no connection within connect_timeout; check DNS and the store's url"));
 }
 
 void Connection::on_connect_result(Result<Handle> connected) {
+    loop_.cancel(connect_deadline_);
     connector_.reset();
-    if (!connected) return disconnect(connect_problem(connected.error().message), false);
+    if (!connected) {
+        disconnect(connect_problem(connected.error().message), /*in_doubt=*/false);
+        return;
+    }
+
     handle_ = std::move(*connected);
     where_ = std::string(PQhost(handle_.get())) + " port " + PQport(handle_.get());
     auto poll = uv::Poll::open(loop_, PQsocket(handle_.get()), *this);
-    if (!poll) return disconnect(connect_problem(poll.error().message), false);
+    if (!poll) {
+        disconnect(connect_problem(poll.error().message), /*in_doubt=*/false);
+        return;
+    }
     poll_ = std::move(*poll);
     send_batch();
 }
 
 void Connection::connect_failed(const Problem& problem) {
-    down_ = problem;
+    connect_failure_ = problem;
     queued_bytes_ = 0;
     auto unsent = std::exchange(queue_, {});
     listener_.on_connect_failed();
     listener_.on_problem(problem);
-    fail_all(std::move(unsent), {problem, false});
+    fail_all(std::move(unsent), {.problem = problem, .in_doubt = false});
 }
 
 // Ends a connection or an attempt to connect. `in_doubt` applies to the batch in flight.
 void Connection::disconnect(const Problem& problem, bool in_doubt) {
     close_socket();
-    connect_due_ = loop_.now() + backoff(failures_++, kReconnectFirst, kReconnectMax, random_);
-    arm_timer();
+    loop_.schedule(reconnect_timer_, backoff(failures_, kReconnectFirst, kReconnectMax, random_));
+    ++failures_;
+    arm_reply_deadline();
+
     std::optional<Batch> batch = std::exchange(batch_, std::nullopt);
-    if (!std::exchange(tested_, false)) return connect_failed(problem);
+    if (!tested_) {
+        connect_failed(problem);
+        return;
+    }
+    tested_ = false;
+
     // Servers and poolers close idle connections. That is a problem only if the next attempt fails.
     if (!batch) return;
     listener_.on_problem(problem);
@@ -149,34 +177,39 @@ void Connection::close_socket() {
 void Connection::on_socket_error() {
     if (batch_) {
         const std::size_t failed = first_error(batch_->results);
-        if (failed < batch_->results.size())
-            return disconnect(problem_of(where_, batch_->results[failed]), true);
+        if (failed < batch_->results.size()) {
+            disconnect(problem_of(where_, batch_->results[failed]), /*in_doubt=*/true);
+            return;
+        }
     }
-    disconnect(lost_problem(where_, PQerrorMessage(handle_.get())), true);
+    disconnect(lost_connection_problem(where_, PQerrorMessage(handle_.get())), /*in_doubt=*/true);
 }
 
 // ---- Sending ----------------------------------------------------------------------------------------------
 
 std::optional<Problem> Connection::refusal() const {
-    if (queue_.size() < kQueuedMax && queued_bytes_ < kQueuedBytesMax) return down_;
+    if (queue_.size() < kQueuedMax && queued_bytes_ < kQueuedBytesMax) return connect_failure_;
     return Problem{"too many statements wait for PostgreSQL; check its load"};
 }
 
 void Connection::submit(Statement statement, std::function<void(Reply)> done) {
     require(!refusal(), "a statement needs a connection that accepts it");
     queued_bytes_ += statement.size();
-    queue_.push_back({std::move(statement), std::move(done), loop_.now() + settings_.operation_timeout});
+    queue_.push_back({.statement = std::move(statement),
+                      .done = std::move(done),
+                      .deadline = loop_.now() + settings_.operation_timeout});
     loop_.add_turn_end(*this);
 }
 
 void Connection::on_turn_end() {
     if (tested_ && !batch_ && !queue_.empty()) send_batch();
-    arm_timer();
+    arm_reply_deadline();
 }
 
 void Connection::send_batch() {
     Batch& batch = batch_.emplace(Batch{});
     batch.broken_at = loop_.now() + std::max(2 * settings_.operation_timeout, kBrokenBatchMin);
+
     std::size_t bytes = 0;
     bool flush = false;
     while (tested_ && !queue_.empty() && batch.calls.size() < kBatchMax && bytes < kBatchBytesMax) {
@@ -186,31 +219,42 @@ void Connection::send_batch() {
         queue_.pop_front();
     }
     queued_bytes_ -= bytes;
-    // The server parses a statement again whenever another one came in between.
+
+    // Grouping equal statements saves work: the server parses the SQL again whenever it differs from the
+    // previous statement's.
     std::stable_partition(batch.calls.begin(), batch.calls.end(),
                           [](const Call& call) { return !call.statement.goes_last(); });
     if (!tested_)
-        batch.calls.push_back({Statement(kHungCommitSql).micros(settings_.operation_timeout), nullptr, {}});
+        batch.calls.push_back(
+            {.statement = Statement(kHungCommitSql).micros(settings_.operation_timeout), .done = nullptr});
 
     PGconn* const connection = handle_.get();
     bool sent = true;
     for (const Statement& statement : preamble(settings_.operation_timeout, flush))
         sent = sent && statement.send(connection, nullptr);
     const Statement* previous = nullptr;
-    for (const Call& call : batch.calls)
-        sent = sent && call.statement.send(connection, std::exchange(previous, &call.statement));
+    for (const Call& call : batch.calls) {
+        sent = sent && call.statement.send(connection, previous);
+        previous = &call.statement;
+    }
+
     // The flush request makes the server write before it commits. If we have reset the connection by then,
     // the server rolls back. So a frozen process cannot commit a claim after we have released that claim.
-    if (!sent || PQsendFlushRequest(connection) != 1 || PQpipelineSync(connection) != 1)
-        return on_socket_error();
+    if (!sent || PQsendFlushRequest(connection) != 1 || PQpipelineSync(connection) != 1) {
+        on_socket_error();
+        return;
+    }
     flush_output();
 }
 
 void Connection::flush_output() {
     const int unsent = PQflush(handle_.get());
-    if (unsent < 0 || PQstatus(handle_.get()) != CONNECTION_OK) return on_socket_error();
-    poll_->watch(true, unsent > 0);
-    // libpq reads while the socket is too full to write.
+    if (unsent < 0 || PQstatus(handle_.get()) != CONNECTION_OK) {
+        on_socket_error();
+        return;
+    }
+    poll_->watch(/*readable=*/true, /*writable=*/unsent > 0);
+    // libpq also reads while it flushes, so results may have arrived.
     take_results();
 }
 
@@ -218,7 +262,10 @@ void Connection::flush_output() {
 
 void Connection::read_input() {
     do {
-        if (PQconsumeInput(handle_.get()) != 1) return on_socket_error();
+        if (PQconsumeInput(handle_.get()) != 1) {
+            on_socket_error();
+            return;
+        }
     } while (tls::has_unread_plaintext(PQsslStruct(handle_.get(), "OpenSSL")));
     // This also renews the poll, which stops after an error on the socket.
     flush_output();
@@ -231,22 +278,31 @@ void Connection::take_results() {
         Rows result(PQgetResult(handle_.get()));
         if (result.raw() == nullptr) {
             // One null follows each statement. A second one means that libpq expects no Sync any more.
-            if (std::exchange(between_statements, true)) return on_socket_error();
+            if (between_statements) {
+                on_socket_error();
+                return;
+            }
+            between_statements = true;
             continue;
         }
         between_statements = false;
-        if (PQresultStatus(result.raw()) == PGRES_PIPELINE_SYNC) return finish_batch();
+        if (PQresultStatus(result.raw()) == PGRES_PIPELINE_SYNC) {
+            finish_batch();
+            return;
+        }
         batch_->results.push_back(std::move(result));
     }
 }
 
+// Returns why this server is unusable, according to the preamble or to the test of a new connection.
 std::optional<Problem> Connection::preamble_problem() const {
     const std::vector<Rows>& results = batch_->results;
     const std::size_t failed = first_error(results);
     if (failed > kSetUpIndex) {
         const Row found = results[kSetUpIndex][0];
-        if (found.number(0) != kSchemaVersion) return version_problem(where_, found.number(0));
-        if (found.boolean(1)) return read_only_problem(where_);
+        const std::uint64_t version = found.number(kVersionColumn);
+        if (version != kSchemaVersion) return version_problem(where_, version);
+        if (found.boolean(kReadOnlyColumn)) return read_only_problem(where_);
     }
     if (failed < results.size() && (failed < kPreambleSize || !tested_))
         return problem_of(where_, results[failed]);
@@ -257,19 +313,31 @@ std::optional<Problem> Connection::preamble_problem() const {
 void Connection::finish_batch() {
     const std::size_t failed = first_error(batch_->results);
     const bool committed = failed == batch_->results.size();
-    if (committed && failed != kPreambleSize + batch_->calls.size())
-        return disconnect(lost_problem(where_, "the server sent a wrong number of results"), true);
-    // Another host of the url may be the primary by now.
-    if (const std::optional<Problem> problem = preamble_problem()) return disconnect(*problem, committed);
+    if (committed && batch_->results.size() != kPreambleSize + batch_->calls.size()) {
+        disconnect(lost_connection_problem(where_, "the server sent a wrong number of results"),
+                   /*in_doubt=*/true);
+        return;
+    }
+    // A new connection may help, because another host of the url may be the primary by now.
+    if (const std::optional<Problem> problem = preamble_problem()) {
+        disconnect(*problem, committed);
+        return;
+    }
 
     Batch batch = *std::exchange(batch_, std::nullopt);
     loop_.add_turn_end(*this);
-    if (!committed) return roll_back(std::move(batch), failed);
-    if (!std::exchange(tested_, true)) {
-        failures_ = 0;
-        down_.reset();
-        return listener_.on_connected();
+    if (!committed) {
+        roll_back(std::move(batch), failed);
+        return;
     }
+    if (!tested_) {
+        tested_ = true;
+        failures_ = 0;
+        connect_failure_.reset();
+        listener_.on_connected();
+        return;
+    }
+
     listener_.on_committed();
     for (std::size_t i = 0; i < batch.calls.size(); ++i) {
         if (batch.calls[i].done) batch.calls[i].done(std::move(batch.results[kPreambleSize + i]));
@@ -281,49 +349,48 @@ void Connection::roll_back(Batch batch, std::size_t failed) {
     const Problem problem = problem_of(where_, batch.results[failed]);
     listener_.on_problem(problem);
     const std::size_t culprit = failed - kPreambleSize;
-    if (problem.kind != Problem::Kind::kStatement || culprit >= batch.calls.size())
-        return fail_all(std::move(batch.calls), {problem, false});
+    if (problem.kind != Problem::Kind::kStatement || culprit >= batch.calls.size()) {
+        fail_all(std::move(batch.calls), {.problem = problem, .in_doubt = false});
+        return;
+    }
 
-    // One request's values must not fail its neighbours.
-    for (std::size_t i = batch.calls.size(); i-- > 0;) {
+    // One request's values must not fail the other statements, so those return to the queue's
+    // front, in their order.
+    for (std::size_t remaining = batch.calls.size(); remaining > 0; --remaining) {
+        const std::size_t i = remaining - 1;
         if (i == culprit || !batch.calls[i].done) continue;
         queued_bytes_ += batch.calls[i].statement.size();
         queue_.push_front(std::move(batch.calls[i]));
     }
     std::ranges::stable_sort(queue_, {}, &Call::deadline);
-    if (batch.calls[culprit].done) batch.calls[culprit].done(Failure{problem, false});
+    if (batch.calls[culprit].done) batch.calls[culprit].done(Failure{.problem = problem, .in_doubt = false});
 }
 
 // ---- Time -------------------------------------------------------------------------------------------------
 
 // All calls have the same timeout, so the queue expires in order.
-void Connection::arm_timer() {
-    Instant due = handle_ == nullptr ? connect_due_ : Instant::max();
-    if (!queue_.empty()) due = std::min(due, queue_.front().deadline);
+void Connection::arm_reply_deadline() {
+    Instant due = queue_.empty() ? Instant::max() : queue_.front().deadline;
     if (batch_) {
         due = std::min(due, batch_->broken_at);
         for (const Call& call : batch_->calls) {
             if (call.done) due = std::min(due, call.deadline);
         }
     }
-    if (due == Instant::max()) return loop_.cancel(*this);
-    loop_.timers().schedule(*this, due);
+
+    if (due == Instant::max()) {
+        loop_.cancel(reply_deadline_);
+    } else {
+        loop_.timers().schedule(reply_deadline_, due);
+    }
 }
 
-void Connection::on_timeout(Instant now) {
+void Connection::on_reply_deadline(Instant now) {
     // If this thread was late, the results may have arrived already.
     if (batch_) read_input();
     expire_calls(now);
-    if (batch_ && batch_->broken_at <= now) {
-        disconnect(slow_problem(where_), true);
-    } else if (handle_ == nullptr && connect_due_ <= now && !connector_) {
-        connect();
-    } else if (handle_ == nullptr && connect_due_ <= now) {
-        connect_due_ = Instant::max();
-        connect_failed(
-            connect_problem("no connection within connect_timeout; check DNS and the store's url"));
-    }
-    arm_timer();
+    if (batch_ && batch_->broken_at <= now) disconnect(timeout_problem(where_), /*in_doubt=*/true);
+    arm_reply_deadline();
 }
 
 void Connection::expire_calls(Instant now) {
@@ -333,6 +400,7 @@ void Connection::expire_calls(Instant now) {
             if (call.done && call.deadline <= now) sent.push_back(std::exchange(call.done, nullptr));
         }
     }
+
     std::vector<Call> unsent;
     for (; !queue_.empty() && queue_.front().deadline <= now; queue_.pop_front()) {
         queued_bytes_ -= queue_.front().statement.size();
@@ -340,12 +408,12 @@ void Connection::expire_calls(Instant now) {
     }
     if (sent.empty() && unsent.empty()) return;
 
-    const Problem problem =
-        handle_ != nullptr ? slow_problem(where_) : connect_problem("no connection within operation_timeout");
+    const Problem problem = handle_ != nullptr ? timeout_problem(where_)
+                                               : connect_problem("no connection within operation_timeout");
     listener_.on_problem(problem);
     for (const auto& done : sent)
-        done(Failure{problem, true});
-    fail_all(std::move(unsent), {problem, false});
+        done(Failure{.problem = problem, .in_doubt = true});
+    fail_all(std::move(unsent), {.problem = problem, .in_doubt = false});
 }
 
 }  // namespace outrider::idempotency::postgres

@@ -29,6 +29,7 @@
 #include <variant>
 #include <vector>
 
+#include "base/member_timer.h"
 #include "base/random.h"
 #include "base/uv/loop.h"
 #include "base/uv/poll.h"
@@ -38,17 +39,23 @@
 
 namespace outrider::idempotency::postgres {
 
+// Says why a statement has no rows.
 struct Failure {
     Problem problem;
+
     // The statement may have committed, or may still commit.
     bool in_doubt = false;
 };
+
 using Reply = std::variant<Failure, Rows>;
 
-class Connection final : private uv::Poll::Handler, private uv::TurnEnd, private Timer {
+class Connection final : private uv::Poll::Handler, private uv::TurnEnd {
   public:
+    // These bound the statements that wait for a batch, and the bytes of their parameters.
     static constexpr std::size_t kQueuedMax = 10'000;
     static constexpr std::size_t kQueuedBytesMax = std::size_t{64} << 20;
+
+    // These bound one batch.
     // A claim holds two slots of the server's lock table, which the application needs too.
     static constexpr std::size_t kBatchMax = 64;
     static constexpr std::size_t kBatchBytesMax = std::size_t{1} << 20;
@@ -57,10 +64,16 @@ class Connection final : private uv::Poll::Handler, private uv::TurnEnd, private
       public:
         // A new connection has passed its test.
         virtual void on_connected() = 0;
-        // An attempt to connect has failed. A connection that breaks gets one attempt before this call.
+
+        // An attempt to connect has failed. A connection that breaks causes this call only if the next
+        // attempt fails.
         virtual void on_connect_failed() {}
+
         // A batch has committed, perhaps after its statements have timed out.
         virtual void on_committed() {}
+
+        // An attempt to connect, a batch or a statement has failed.
+        // This call precedes the statements' callbacks.
         virtual void on_problem(const Problem& /*problem*/) {}
 
       protected:
@@ -72,10 +85,12 @@ class Connection final : private uv::Poll::Handler, private uv::TurnEnd, private
                Listener& listener);
     ~Connection() override;
 
-    // Says why a statement cannot be submitted: the last attempt to connect has failed, or the queue is full.
-    // Statements wait during the first attempt, so that a closed idle connection fails no request.
+    // Returns nullopt if submit() may be called. Otherwise the last attempt to connect has failed, or the
+    // queue is full. Statements are accepted during the first attempt to reconnect, so that a closed idle
+    // connection fails no request.
     std::optional<Problem> refusal() const;
-    // There must be no refusal().
+
+    // Queues a statement for the next batch. `done` gets its rows or a Failure. refusal() must be nullopt.
     void submit(Statement statement, std::function<void(Reply)> done);
 
   private:
@@ -87,11 +102,14 @@ class Connection final : private uv::Poll::Handler, private uv::TurnEnd, private
     struct Batch {
         std::vector<Call> calls;
         std::vector<Rows> results;  // the preamble's come first
+
+        // The connection counts as broken if the batch has not ended by this time.
         Instant broken_at{};
     };
 
     void connect();
     void on_connect_result(Result<Handle> connected);
+    void on_connect_deadline(Instant now);
     void connect_failed(const Problem& problem);
     void disconnect(const Problem& problem, bool in_doubt);
     void close_socket();
@@ -106,12 +124,12 @@ class Connection final : private uv::Poll::Handler, private uv::TurnEnd, private
     void roll_back(Batch batch, std::size_t failed);
 
     void expire_calls(Instant now);
-    void arm_timer();
+    void arm_reply_deadline();
+    void on_reply_deadline(Instant now);
 
     void on_readable() override { read_input(); }
     void on_writable() override { flush_output(); }
     void on_turn_end() override;
-    void on_timeout(Instant now) override;
 
     uv::Loop& loop_;
     const config::StoreSettings& settings_;
@@ -119,20 +137,23 @@ class Connection final : private uv::Poll::Handler, private uv::TurnEnd, private
     Listener& listener_;
     Random random_;
 
-    std::optional<Connector> connector_;
-    // Without a handle_: when to connect, or when to report that the connector_ hangs.
-    Instant connect_due_{};
-    unsigned failures_ = 0;        // consecutive attempts to connect
-    std::optional<Problem> down_;  // why the last attempt failed
+    std::optional<Connector> connector_;  // set while connecting
+    MemberTimer<&Connection::connect> reconnect_timer_{*this};
+    MemberTimer<&Connection::on_connect_deadline> connect_deadline_{*this};
+    unsigned failures_ = 0;                   // consecutive; sets the backoff
+    std::optional<Problem> connect_failure_;  // why the last attempt failed
 
     Handle handle_;
     std::unique_ptr<uv::Poll> poll_;
-    std::string where_;
-    bool tested_ = false;
+    std::string where_;    // host and port, for messages
+    bool tested_ = false;  // the first batch has succeeded
 
     std::deque<Call> queue_;
     std::size_t queued_bytes_ = 0;
-    std::optional<Batch> batch_;
+    std::optional<Batch> batch_;  // the batch in flight
+
+    // Fires when the next reply is overdue, to a single call or to the whole batch.
+    MemberTimer<&Connection::on_reply_deadline> reply_deadline_{*this};
 };
 
 }  // namespace outrider::idempotency::postgres

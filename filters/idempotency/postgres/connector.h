@@ -28,9 +28,11 @@ namespace outrider::idempotency::postgres {
 struct FinishConnection {
     void operator()(PGconn* connection) const { PQfinish(connection); }
 };
+
+// Owns a connection of libpq.
 using Handle = std::unique_ptr<PGconn, FinishConnection>;
 
-// Returns connect_timeout as libpq applies it to each host.
+// Returns connect_timeout as libpq applies it to each host: in whole seconds, and at least two.
 std::chrono::seconds timeout_per_host(const config::StoreSettings& settings);
 
 // Holds the password for the next login. Any thread may use it.
@@ -54,9 +56,11 @@ class Password {
 
 class Connector {
   public:
-    // A connection is non-blocking and in pipeline mode. An error is libpq's text, which has no password.
+    // Takes a connection that is non-blocking and in pipeline mode. An error has libpq's text, which contains
+    // no password.
     using Done = std::function<void(Result<Handle>)>;
 
+    // Starts connecting. The connector copies what it needs of `settings` and `password`.
     Connector(uv::Loop& loop, const config::StoreSettings& settings, const Password& password, Done done);
 
   private:

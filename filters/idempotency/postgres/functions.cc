@@ -13,12 +13,47 @@ namespace {
 // One step of a listing examines this many rows.
 constexpr std::uint32_t kListRows = 2000;
 
+// These are the columns of the type outrider.key_view.
+namespace view_column {
+enum : std::uint8_t {
+    kId,
+    kRoute,
+    kClientKey,
+    kRequestId,
+    kState,
+    kCause,
+    kStatus,
+    kReplayable,
+    kGeneration,
+    kClaimed,
+    kAttemptEnd,
+    kExpires,
+    kLeaseEnd,
+    kResponseBytes
+};
+}  // namespace view_column
+
+// These are the columns that outrider.claim() and outrider.claim_content() return.
+namespace claim_column {
+enum : std::uint8_t {
+    kResult,
+    kGeneration,
+    kReexecution,
+    kFence,
+    kCause,
+    kExpiresIn,
+    kStatus,
+    kHeaders,
+    kBody
+};
+}  // namespace claim_column
+
 constexpr const char* kClaimSql =
     "SELECT * FROM outrider.claim($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12)";
 constexpr const char* kClaimContentSql =
     "SELECT * FROM outrider.claim_content($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14)";
 
-std::string_view word_of(OnUnknown policy) {
+std::string_view sql_name_of(OnUnknown policy) {
     switch (policy) {
         case OnUnknown::kReject:
             return "reject";
@@ -32,7 +67,7 @@ std::string_view word_of(OnUnknown policy) {
     return {};
 }
 
-std::string_view word_of(const Report& report) {
+std::string_view sql_name_of(const Report& report) {
     if (std::holds_alternative<Completed>(report)) return "completed";
     return std::holds_alternative<Released>(report) ? "released" : "aborted";
 }
@@ -46,19 +81,23 @@ UnknownReason reason_of(std::string_view cause) {
 KeyView view_of(const Row& row) {
     const auto time = [&](int column) { return WallTime{static_cast<std::int64_t>(row.number(column))}; };
     KeyView view;
-    const std::string_view id = row.bytes(0).substr(0, Digest::kSize);
+    const std::string_view id = row.bytes(view_column::kId).substr(0, Digest::kSize);
     std::copy(id.begin(), id.end(), view.id.bytes.begin());
-    view.label = {std::string(row.bytes(1)), std::string(row.bytes(2)), std::string(row.bytes(3))};
-    view.phase = parse_state(row.bytes(4)).value_or(KeyPhase::kAbsent);
-    if (view.phase == KeyPhase::kUnknown) view.why = reason_of(row.bytes(5));
-    view.status = static_cast<std::uint16_t>(row.number(6));
-    view.replayable = row.boolean(7);
-    view.generation = row.number(8);
-    view.claimed = time(9);
-    view.attempt_end = time(10);
-    view.expires = time(11);
-    if (view.phase == KeyPhase::kInFlight) view.lease_end = time(12);
-    view.response_bytes = row.number(13);
+    view.label = {.route = std::string(row.bytes(view_column::kRoute)),
+                  .key = std::string(row.bytes(view_column::kClientKey)),
+                  .request_id = std::string(row.bytes(view_column::kRequestId))};
+
+    view.phase = parse_state(row.bytes(view_column::kState)).value_or(KeyPhase::kAbsent);
+    if (view.phase == KeyPhase::kUnknown) view.why = reason_of(row.bytes(view_column::kCause));
+    view.status = static_cast<std::uint16_t>(row.number(view_column::kStatus));
+    view.replayable = row.boolean(view_column::kReplayable);
+    view.response_bytes = row.number(view_column::kResponseBytes);
+    view.generation = row.number(view_column::kGeneration);
+
+    view.claimed = time(view_column::kClaimed);
+    view.attempt_end = time(view_column::kAttemptEnd);
+    view.expires = time(view_column::kExpires);
+    if (view.phase == KeyPhase::kInFlight) view.lease_end = time(view_column::kLeaseEnd);
     return view;
 }
 
@@ -66,13 +105,14 @@ KeyView view_of(const Row& row) {
 
 Statement call_claim(const Claim& claim) {
     const KeyedRequest& request = claim.request;
-    // If a crash loses a fenced claim, its mark fails. The commit of a mark flushes the claim too.
+    // A fenced claim needs no flush. If a crash loses the claim, the application's mark fails. The commit of
+    // a mark flushes the claim too.
     Statement statement(request.person ? kClaimContentSql : kClaimSql,
                         claim.policy.on_unknown == OnUnknown::kFence ? Flush::kNo : Flush::kYes);
     statement.bytes(request.key.raw()).bytes(request.fingerprint.raw()).bytes(request.operation.raw());
     statement.bigint(claim.token.value);
     statement.bytes(request.label.route).bytes(request.label.key).bytes(request.label.request_id);
-    statement.bytes(word_of(claim.policy.on_unknown));
+    statement.bytes(sql_name_of(claim.policy.on_unknown));
     statement.micros(claim.policy.lease).micros(claim.policy.attempt).micros(claim.policy.window);
     statement.boolean(claim.policy.window_from_response).go_last();
     if (request.person) statement.boolean(request.saw_in_flight).micros(claim.policy.stale_after);
@@ -81,17 +121,24 @@ Statement call_claim(const Claim& claim) {
 
 std::optional<ClaimReply> read_claim(const Rows& rows, const Digest& key) {
     const Row row = rows[0];
-    const std::string_view result = row.bytes(0);
-    const auto status = static_cast<std::uint16_t>(row.number(6));
-    if (result == "claimed")
-        return Claimed{Generation{row.number(1)}, row.boolean(2), std::string(row.bytes(3))};
+    const std::string_view result = row.bytes(claim_column::kResult);
+    const auto status = static_cast<std::uint16_t>(row.number(claim_column::kStatus));
+
+    if (result == "claimed") {
+        return Claimed{.generation = {row.number(claim_column::kGeneration)},
+                       .reexecution = row.boolean(claim_column::kReexecution),
+                       .fence = std::string(row.bytes(claim_column::kFence))};
+    }
     if (result == "in_flight") return InFlight{.key = key};
     if (result == "busy") return InFlight{.key = key, .only_locked = true};
-    if (result == "unknown")
-        return Unknown{reason_of(row.bytes(4)), std::chrono::microseconds(row.number(5))};
+    if (result == "unknown") {
+        return Unknown{.why = reason_of(row.bytes(claim_column::kCause)),
+                       .window_left = std::chrono::microseconds(row.number(claim_column::kExpiresIn))};
+    }
     if (result == "replay") {
-        return Replay{status, std::make_shared<const StoredResponse>(
-                                  StoredResponse{std::string(row.bytes(7)), std::string(row.bytes(8))})};
+        StoredResponse response{.headers = std::string(row.bytes(claim_column::kHeaders)),
+                                .body = std::string(row.bytes(claim_column::kBody))};
+        return Replay{status, std::make_shared<const StoredResponse>(std::move(response))};
     }
     if (result == "done") return DoneWithoutResponse{status};
     if (result == "mismatch") return Mismatch{};
@@ -99,7 +146,7 @@ std::optional<ClaimReply> read_claim(const Rows& rows, const Digest& key) {
     return std::nullopt;
 }
 
-// A renewal that a crash loses only ends the lease sooner.
+// A renewal needs no flush: if a crash loses the renewal, the lease only ends sooner.
 Statement call_renew(const Claim& claim, Generation generation) {
     Statement statement("SELECT outrider.renew($1, $2, $3, $4)", Flush::kNo);
     statement.bytes(claim.request.key.raw()).bigint(claim.token.value).bigint(generation.value);
@@ -126,7 +173,7 @@ Statement call_settle(const Settlement& settlement) {
     statement.bytes(request.key.raw())
         .bigint(settlement.claim.token.value)
         .bigint(settlement.generation.value);
-    statement.bytes(word_of(settlement.report)).integer(completion.status);
+    statement.bytes(sql_name_of(settlement.report)).integer(completion.status);
     if (completion.response != nullptr) {
         statement.bytes(completion.response->headers).bytes(completion.response->body);
     } else {
@@ -134,11 +181,12 @@ Statement call_settle(const Settlement& settlement) {
     }
     statement.boolean(completion.rejected).bytes(request.fingerprint.raw()).bytes(request.operation.raw());
     statement.bytes(request.label.route).bytes(request.label.key).bytes(request.label.request_id);
+
     const Duration window_left = policy.window_from_response
                                      ? policy.window
                                      : std::max(policy.window, policy.attempt) - settlement.age;
-    // Without on_unknown, a lost claim is not restored.
-    statement.optional_bytes(request.person ? std::nullopt : std::optional(word_of(policy.on_unknown)));
+    // A NULL for on_unknown keeps the server from restoring a person's lost claim.
+    statement.optional_bytes(request.person ? std::nullopt : std::optional(sql_name_of(policy.on_unknown)));
     statement.micros(window_left);
     return statement;
 }
@@ -156,7 +204,8 @@ std::optional<SettleReply> read_settle(const Rows& rows, bool released_before) {
     return std::nullopt;
 }
 
-// A crash may lose this commit, but it also disconnects the sidecars (shared/client.h).
+// This needs no flush.
+// A crash also disconnects the sidecars, which then replay no older key of a person (shared/client.h).
 Statement call_overtake(const Digest& person) {
     return Statement("SELECT outrider.overtake($1)", Flush::kNo).bytes(person.hex());
 }
@@ -185,7 +234,8 @@ Statement call_list(const KeyQuery& query, const std::optional<Digest>& after) {
 Result<KeyPage> read_list(const Rows& rows) {
     KeyPage page;
     for (int i = 0; i < rows.size(); ++i) {
-        if (rows[i].bytes(4) == "more") {
+        // A last row with this state is no key, but carries the cursor.
+        if (rows[i].bytes(view_column::kState) == "more") {
             page.cursor = view_of(rows[i]).id.hex();
         } else {
             page.keys.push_back(view_of(rows[i]));
@@ -215,7 +265,7 @@ Statement call_survey() {
 }
 
 Result<Survey> read_survey(const Rows& rows) {
-    return Survey{rows[0].number(0), rows[0].boolean(1)};
+    return Survey{.unknown = rows[0].number(0), .fsync = rows[0].boolean(1)};
 }
 
 Statement call_delete_expired(std::uint32_t rows_max) {

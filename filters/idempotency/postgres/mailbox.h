@@ -1,4 +1,5 @@
-// Lets other threads call an object on its loop. The object has the mailbox as a member, and may end first.
+// Lets other threads send results to an object on its loop, although the object may be destroyed first. The
+// object has a Mailbox as a member. Destroying the mailbox drops all calls that have not run yet.
 #pragma once
 
 #include <functional>
@@ -12,7 +13,9 @@ namespace outrider::idempotency::postgres {
 
 class Mailbox {
   public:
+    // `loop` must outlive the mailbox, which must be destroyed on that loop's thread.
     explicit Mailbox(uv::Loop& loop) { state_->loop = &loop; }
+
     ~Mailbox() {
         const std::lock_guard lock(state_->mutex);
         state_->loop = nullptr;
@@ -20,7 +23,8 @@ class Mailbox {
     Mailbox(const Mailbox&) = delete;
     Mailbox& operator=(const Mailbox&) = delete;
 
-    // Any thread may call or destroy the result. Each call posts `callback`, unless the mailbox is gone.
+    // Returns a function that any thread may call or destroy. Each call runs `callback` with its argument
+    // later on the loop, unless the mailbox is gone by then.
     template <typename T, typename F>
     std::function<void(T)> wrap(F callback) const {
         return [state = state_, run = std::move(callback)](T value) {

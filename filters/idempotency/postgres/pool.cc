@@ -6,9 +6,9 @@
 namespace outrider::idempotency::postgres {
 
 // One connection with its clients. Only the pool's thread uses it.
-class Pool::Shared final : private Connection::Listener {
+class Pool::SharedConnection final : private Connection::Listener {
   public:
-    explicit Shared(Pool& pool)
+    explicit SharedConnection(Pool& pool)
         : pool_(pool), connection_(pool.loop_, pool.state_.settings, pool.state_.password, *this) {}
 
     void add(const std::function<void(bool)>& on_connect) {
@@ -17,9 +17,12 @@ class Pool::Shared final : private Connection::Listener {
     }
     void submit(Statement statement, std::function<void(Reply)> done) {
         const std::optional<Problem> refusal = connection_.refusal();
-        if (!refusal) return connection_.submit(std::move(statement), std::move(done));
+        if (!refusal) {
+            connection_.submit(std::move(statement), std::move(done));
+            return;
+        }
         on_problem(*refusal);
-        done(Failure{*refusal, false});
+        done(Failure{.problem = *refusal, .in_doubt = false});
     }
 
   private:
@@ -30,7 +33,7 @@ class Pool::Shared final : private Connection::Listener {
     }
     void on_connected() override { tell_clients(true); }
     void on_connect_failed() override { tell_clients(false); }
-    void on_committed() override { pool_.state_.succeeded(false); }
+    void on_committed() override { pool_.state_.succeeded(/*stored_new_key=*/false); }
     void on_problem(const Problem& problem) override {
         pool_.state_.problems.on_problem(problem, pool_.loop_.now());
     }
@@ -53,9 +56,9 @@ Pool::~Pool() {
 }
 
 std::size_t Pool::add_client(std::function<void(bool)> on_connect) {
-    const std::size_t index = clients_++ % connections_.size();
+    const std::size_t index = clients_.fetch_add(1) % connections_.size();
     loop_.post([this, index, client = std::move(on_connect)] {
-        if (connections_[index] == nullptr) connections_[index] = std::make_unique<Shared>(*this);
+        if (connections_[index] == nullptr) connections_[index] = std::make_unique<SharedConnection>(*this);
         connections_[index]->add(client);
     });
     return index;

@@ -1,10 +1,12 @@
-// The connections that the workers of one store share, and the thread that runs them.
+// Runs the connections to PostgreSQL that the workers of one store share, on a thread of its own. Each worker
+// is one client of the pool.
 //
 // Each connection costs the server a process, so their number must not grow with the workers. A connection
 // opens when its first client comes. The statements of all its clients share its batches.
 //
 // Invariants
-//   * A client keeps its connection, and gets its replies and the connection's changes in their order.
+//   * A client always uses the same connection. Replies and changes of that connection reach the client in
+//     the order in which they happened.
 //   * The pool has at most max_connections - 1 connections. The main thread has the last one.
 #pragma once
 
@@ -23,12 +25,13 @@
 
 namespace outrider::idempotency::postgres {
 
-// All threads of a store share this.
+// Holds the state that all threads of one PostgreSQL store share.
 struct StoreState {
-    explicit StoreState(const config::StoreSettings& of)
-        : settings(of), password(of.postgres_url.password), problems(of.name) {}
+    explicit StoreState(const config::StoreSettings& configured)
+        : settings(configured), password(configured.postgres_url.password), problems(configured.name) {}
 
-    // One connection's success says nothing about a worker whose connection is down.
+    // Reports a success to `problems`, but only while all workers are connected. One connection's success
+    // says nothing about a worker whose connection is down.
     void succeeded(bool stored_new_key) {
         if (counts.connected == counts.clients) problems.on_success(stored_new_key);
     }
@@ -46,20 +49,25 @@ class Pool {
     explicit Pool(StoreState& state);
     ~Pool();
 
-    // Returns the number of a new client's connection. `on_connect` learns whether the last attempt to
-    // connect has succeeded, and then each further one.
+    // Assigns a connection to a new client, and returns its number for submit(). `on_connect` gets true or
+    // false after each attempt to connect. It also gets the result of the latest earlier attempt, if there
+    // was one.
     std::size_t add_client(std::function<void(bool)> on_connect);
-    // A refusal of the connection comes as a Failure.
+
+    // Runs a statement on a connection from add_client(). `done` gets the rows or a Failure, also if the
+    // connection is down or its queue is full.
     void submit(std::size_t connection, Statement statement, std::function<void(Reply)> done);
 
   private:
-    class Shared;
+    class SharedConnection;
 
     StoreState& state_;
     std::atomic<std::size_t> clients_{0};
     uv::Loop loop_;
-    std::vector<std::unique_ptr<Shared>> connections_;  // null: no client yet
-    std::thread thread_;                                // last: it uses the others
+    std::vector<std::unique_ptr<SharedConnection>> connections_;  // null: no client yet
+
+    // The thread is declared last, because it uses the other members from its start.
+    std::thread thread_;
 };
 
 }  // namespace outrider::idempotency::postgres

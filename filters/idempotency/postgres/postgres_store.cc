@@ -9,6 +9,7 @@
 
 #include "base/log.h"
 #include "base/log_throttle.h"
+#include "base/member_timer.h"
 #include "filters/idempotency/postgres/connection.h"
 #include "filters/idempotency/postgres/functions.h"
 #include "filters/idempotency/postgres/mailbox.h"
@@ -44,7 +45,7 @@ class PostgresBackend final : public Backend {
     bool claim(const Claim& wanted, std::function<void(ClaimReply)> done) override {
         return run(call_claim(wanted), std::move(done), [this, key = wanted.request.key](const Rows& rows) {
             auto reply = read_claim(rows, key);
-            if (reply && std::holds_alternative<Claimed>(*reply)) state_.succeeded(true);
+            if (reply && std::holds_alternative<Claimed>(*reply)) state_.succeeded(/*stored_new_key=*/true);
             return reply;
         });
     }
@@ -68,13 +69,16 @@ class PostgresBackend final : public Backend {
     }
 
   private:
+    // Submits a statement, whose rows `read` turns into the reply. Returns false if the connection is down.
     template <typename CommandReply, typename Read>
     bool run(Statement statement, std::function<void(CommandReply)> done, Read read) {
         // Statements wait for the first attempt to connect.
         if (tried_ && !up_) return false;
+
         const auto on_reply = [this, read, reply_to = std::move(done)](const Reply& reply) {
             if (const auto* failure = std::get_if<Failure>(&reply)) {
-                reply_to(CommandFailed{failure->in_doubt, failure->problem.kind == Problem::Kind::kDiskFull});
+                reply_to(CommandFailed{.in_doubt = failure->in_doubt,
+                                       .full = failure->problem.kind == Problem::Kind::kDiskFull});
             } else if (auto known = read(std::get<Rows>(reply))) {
                 reply_to(std::move(*known));
             } else {
@@ -93,8 +97,11 @@ class PostgresBackend final : public Backend {
         const bool was_up = std::exchange(up_, connected);
         if (connected && !was_up) listener_.on_backend_up();
         if (!connected && was_up) listener_.on_backend_down();
-        if (!std::exchange(tried_, true)) listener_.on_backend_tried();
-        if (connected) state_.succeeded(false);
+        if (!tried_) {
+            tried_ = true;
+            listener_.on_backend_tried();
+        }
+        if (connected) state_.succeeded(/*stored_new_key=*/false);
     }
 
     uv::Loop& loop_;
@@ -115,17 +122,19 @@ StoreStatus status_of(const StoreState& state, const Result<Survey>& survey) {
     status.waiting = state.counts.waiting;
     status.clients = state.counts.clients;
     status.connected = state.counts.connected;
+
     if (survey) status.unknown = survey->unknown;
     if (survey && !survey->fsync) {
         status.risks.emplace_back(
             "PostgreSQL has fsync = off, so a crash of its machine loses keys, and retries are executed "
-            "again; "
-            "set fsync = on");
+            "again; set fsync = on");
     }
     return status;
 }
 
-class PostgresStore final : public Store, private Connection::Listener, private Timer {
+}  // namespace
+
+class PostgresStore final : public Store, private Connection::Listener {
   public:
     PostgresStore(const config::StoreSettings& settings, uv::Loop& main, const StoreMetrics& metrics)
         : main_(main),
@@ -149,8 +158,10 @@ class PostgresStore final : public Store, private Connection::Listener, private 
     }
     void list(const KeyQuery& query, std::function<void(Result<KeyPage>)> done) override {
         const std::optional<Digest> after = parse_digest(query.cursor);
-        if (!after && !query.cursor.empty())
-            return fail_later(std::move(done), "the cursor is not this store's");
+        if (!after && !query.cursor.empty()) {
+            fail_later(std::move(done), "the cursor is not this store's");
+            return;
+        }
         ask(call_list(query, after), read_list, std::move(done));
     }
     void resolve(const Digest& key, Resolution resolution,
@@ -170,12 +181,19 @@ class PostgresStore final : public Store, private Connection::Listener, private 
         main_.post([fail = std::move(done), why] { fail(Error{why}); });
     }
 
+    // Runs a statement on the main thread's connection. `done` always runs later.
     template <typename T>
     void ask(Statement statement, Result<T> (*read)(const Rows&), std::function<void(Result<T>)> done) {
-        if (const auto refusal = connection_.refusal()) return fail_later(std::move(done), refusal->sentence);
+        if (const auto refusal = connection_.refusal()) {
+            fail_later(std::move(done), refusal->sentence);
+            return;
+        }
         connection_.submit(std::move(statement), [this, read, reply_to = std::move(done)](Reply reply) {
             const auto* const failure = std::get_if<Failure>(&reply);
-            if (failure == nullptr) return reply_to(read(std::get<Rows>(reply)));
+            if (failure == nullptr) {
+                reply_to(read(std::get<Rows>(reply)));
+                return;
+            }
             if (metrics_.errors != nullptr) metrics_.errors->add();
             reply_to(Error{failure->problem.sentence});
         });
@@ -187,19 +205,21 @@ class PostgresStore final : public Store, private Connection::Listener, private 
             for (const std::string& risk : found.risks)
                 log_warning("store {}: {}", name, risk);
         });
-        main_.schedule(*this, Duration(0));
+        main_.schedule(delete_timer_, Duration(0));
     }
 
-    // Deletes expired keys, and does the other upkeep of schema.sql. The workers have logged a server that is
-    // down.
-    void on_timeout(Instant) override {
-        main_.schedule(*this, kDeleteInterval);
+    // The statement also does the other upkeep of schema.sql.
+    void delete_expired_keys() {
+        main_.schedule(delete_timer_, kDeleteInterval);
+        // This needs no warning, because the workers log a server that is down.
         if (connection_.refusal()) return;
         ask<std::uint64_t>(call_delete_expired(kDeleteRowsMax), read_delete_expired,
                            [this](const Result<std::uint64_t>& deleted) { on_deleted(deleted); });
     }
+
     void on_deleted(const Result<std::uint64_t>& deleted) {
-        if (deleted && *deleted == kDeleteRowsMax) main_.schedule(*this, Duration(0));
+        const bool more_to_delete = deleted && *deleted == kDeleteRowsMax;
+        if (more_to_delete) main_.schedule(delete_timer_, Duration(0));
         if (!deleted && delete_warnings_.allows(main_.now()))
             log_warning("store {}: cannot delete expired keys: {}", state_->settings.name, deleted.error());
     }
@@ -208,11 +228,11 @@ class PostgresStore final : public Store, private Connection::Listener, private 
     std::shared_ptr<StoreState> state_;
     StoreMetrics metrics_;
     LogThrottle delete_warnings_;
+    MemberTimer<&PostgresStore::delete_expired_keys> delete_timer_{*this};
     Pool pool_{*state_};
     Connection connection_;
 };
 
-}  // namespace
 }  // namespace postgres
 
 std::unique_ptr<Store> make_postgres_store(const config::StoreSettings& settings, uv::Loop& main,

@@ -16,6 +16,16 @@ constexpr std::size_t kLinesPerMinuteMax = 20;
 constexpr std::string_view kApplySchema = "apply `outrider schema postgres` to the store's database";
 constexpr std::string_view kNameThePrimary = "name the primary in the store's url, or name all hosts";
 
+// These codes are from the PostgreSQL manual, appendix "PostgreSQL Error Codes".
+constexpr std::string_view kInvalidSchemaName = "3F000";
+constexpr std::string_view kUndefinedFunction = "42883";
+constexpr std::string_view kUndefinedTable = "42P01";
+constexpr std::string_view kInsufficientPrivilege = "42501";
+constexpr std::string_view kReadOnlySqlTransaction = "25006";
+constexpr std::string_view kDiskIsFull = "53100";
+constexpr std::string_view kQueryCanceled = "57014";
+constexpr std::string_view kLockNotAvailable = "55P03";
+
 std::string one_line(std::string_view message) {
     std::string out;
     for (const char c : message.substr(0, kMessageMax)) {
@@ -31,8 +41,8 @@ std::string one_line(std::string_view message) {
 
 }  // namespace
 
-// libpq gives no SQLSTATE for a failed connect. If the server writes another language, only the advice is
-// missing.
+// libpq gives no SQLSTATE for a failed connect, so this function searches libpq's text. A text in another
+// language only lacks the advice.
 Problem connect_problem(std::string_view message) {
     const auto has = [&](std::string_view words) { return message.find(words) != std::string_view::npos; };
     const std::string text = one_line(message);
@@ -49,33 +59,34 @@ Problem connect_problem(std::string_view message) {
     return {"cannot connect to PostgreSQL: " + text};
 }
 
-// The codes are in the PostgreSQL manual, appendix "PostgreSQL Error Codes".
 Problem server_problem(std::string_view where, std::string_view sqlstate, std::string_view message) {
     const auto problem = [&](std::string_view what, Kind kind = Kind::kOther) {
         return Problem{fmt::format("PostgreSQL at {} {} ({})", where, what, one_line(message)), kind};
     };
-    if (sqlstate == "3F000" || sqlstate == "42883" || sqlstate == "42P01")
+
+    if (sqlstate == kInvalidSchemaName || sqlstate == kUndefinedFunction || sqlstate == kUndefinedTable)
         return problem(fmt::format("lacks outrider's schema; {}", kApplySchema));
-    if (sqlstate == "42501") {
+    if (sqlstate == kInsufficientPrivilege) {
         return problem(
             "denies permission; run GRANT EXECUTE ON ALL FUNCTIONS IN SCHEMA outrider TO ROLE, where ROLE is "
             "the user of the store's url");
     }
-    if (sqlstate == "25006") return read_only_problem(where);
-    if (sqlstate == "53100") return problem("has a full disk; free some space", Kind::kDiskFull);
-    if (sqlstate == "57014" || sqlstate == "55P03") return slow_problem(where);
+    if (sqlstate == kReadOnlySqlTransaction) return read_only_problem(where);
+    if (sqlstate == kDiskIsFull) return problem("has a full disk; free some space", Kind::kDiskFull);
+    if (sqlstate == kQueryCanceled || sqlstate == kLockNotAvailable) return timeout_problem(where);
+
     // These classes are data exceptions, violated constraints, and values above a limit.
-    const bool own_fault =
+    const bool caused_by_values =
         sqlstate.starts_with("22") || sqlstate.starts_with("23") || sqlstate.starts_with("54");
     return problem(fmt::format("failed with SQLSTATE {}", sqlstate),
-                   own_fault ? Kind::kStatement : Kind::kOther);
+                   caused_by_values ? Kind::kStatement : Kind::kOther);
 }
 
-Problem lost_problem(std::string_view where, std::string_view message) {
+Problem lost_connection_problem(std::string_view where, std::string_view message) {
     return {fmt::format("lost the connection to PostgreSQL at {}: {}", where, one_line(message))};
 }
 
-Problem slow_problem(std::string_view where) {
+Problem timeout_problem(std::string_view where) {
     return {
         fmt::format("PostgreSQL at {} did not respond within operation_timeout; check its "
                     "load, and the locks on outrider.keys",
@@ -103,11 +114,13 @@ void ProblemLog::on_problem(const Problem& problem, Instant now) {
     const std::lock_guard lock(mutex_);
     current_ = problem;
     failing_ = true;
+
     if (now >= minute_end_) {
         recent_.clear();
         minute_end_ = now + std::chrono::minutes(1);
     }
-    if (recent_.size() >= kLinesPerMinuteMax || !recent_.insert(problem.sentence).second) return;
+    if (recent_.size() >= kLinesPerMinuteMax || recent_.contains(problem.sentence)) return;
+    recent_.insert(problem.sentence);
     logged_ = true;
     log_error("store {}: {}", store_, problem.sentence);
 }
@@ -116,9 +129,11 @@ void ProblemLog::on_success(bool stored_new_key) {
     if (!failing_) return;
     const std::lock_guard lock(mutex_);
     if (current_.kind == Kind::kDiskFull && !stored_new_key) return;
+
     current_ = {};
     failing_ = false;
-    if (std::exchange(logged_, false)) log_info("store {}: PostgreSQL works again", store_);
+    if (logged_) log_info("store {}: PostgreSQL works again", store_);
+    logged_ = false;
 }
 
 std::string ProblemLog::current() const {

@@ -16,6 +16,7 @@ namespace outrider::idempotency::postgres {
 // The version of schema.sql that this code calls.
 inline constexpr std::uint32_t kSchemaVersion = 3;
 
+// Describes a failure. The sentence is for the log and the status, and the kind is for the code.
 struct Problem {
     enum class Kind : std::uint8_t {
         kOther,
@@ -26,16 +27,29 @@ struct Problem {
     Kind kind = Kind::kOther;
 };
 
-// `where` is the server's host and port. Messages lose their control characters, and long ones their end.
+// In the following functions, `where` is the server's host and port. A quoted `message` is cut to a bounded
+// length, and keeps only printable ASCII.
 
-// `message` is libpq's text for a failed connect, which names each host.
+// Describes a failed attempt to connect. `message` is libpq's text, which names each host.
 Problem connect_problem(std::string_view message);
-// `message` must be the error's primary text. Its detail may quote a client's key.
+
+// Describes an error that the server sent. `message` must be the error's primary text, because its detail may
+// quote a client's key.
 Problem server_problem(std::string_view where, std::string_view sqlstate, std::string_view message);
-Problem lost_problem(std::string_view where, std::string_view message);
-Problem slow_problem(std::string_view where);
+
+// Describes a connection that broke.
+Problem lost_connection_problem(std::string_view where, std::string_view message);
+
+// Describes a server that did not respond within operation_timeout.
+Problem timeout_problem(std::string_view where);
+
+// Describes a server whose commits wait for a synchronous standby.
 Problem hung_commit_problem(std::string_view where);
+
+// Describes a server that accepts no writes.
 Problem read_only_problem(std::string_view where);
+
+// Describes a schema whose `version` is not kSchemaVersion.
 Problem version_problem(std::string_view where, std::uint64_t version);
 
 // Holds the current problem of a store's workers. Each sentence is logged at most once a minute, and a
@@ -44,15 +58,22 @@ class ProblemLog {
   public:
     explicit ProblemLog(std::string store) : store_(std::move(store)) {}
 
+    // Makes `problem` the current one, and logs it unless it was logged recently.
     void on_problem(const Problem& problem, Instant now);
-    // Only a new key shows that a full disk has room again: replays and releases need none.
+
+    // Ends the current problem. A full disk ends only with `stored_new_key`, because replays and releases
+    // succeed without free space.
     void on_success(bool stored_new_key);
-    // Returns an empty string if there is no problem.
+
+    // Returns the current problem's sentence, or an empty string.
     std::string current() const;
 
   private:
     const std::string store_;
-    std::atomic<bool> failing_{false};  // spares successes the mutex
+
+    // This flag lets on_success() skip the mutex while all is well.
+    std::atomic<bool> failing_{false};
+
     mutable std::mutex mutex_;
     Problem current_;
     bool logged_ = false;

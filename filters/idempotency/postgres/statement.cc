@@ -45,6 +45,7 @@ bool Statement::send(PGconn* connection, const Statement* previous) const {
         values[i] = next;
         next += lengths_[i];
     }
+
     const int count = static_cast<int>(lengths_.size());
     if (previous != nullptr && previous->sql_ == sql_) {
         return PQsendQueryPrepared(connection, "", count, values.data(), lengths_.data(), formats.data(),

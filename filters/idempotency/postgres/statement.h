@@ -15,31 +15,37 @@
 
 namespace outrider::idempotency::postgres {
 
-// Whether a statement's transaction must be on the server's disk before its reply.
+// Says whether a statement's transaction must be on the server's disk before the reply.
 enum class Flush : bool { kNo, kYes };
 
-// Each function appends the next parameter. Its SQL type must be the one that the server infers.
+// Holds a statement's SQL, and a copy of its parameters.
 class Statement {
   public:
     // `sql` must outlive the statement.
     explicit Statement(const char* sql, Flush flush = Flush::kNo) : sql_(sql), flush_(flush) {}
 
-    Statement& bytes(std::string_view value);  // bytea or text
+    // Each of these appends the next parameter, of at most 16. Its SQL type must be the one that the server
+    // infers. bytes() suits bytea and text, and nullopt is NULL. micros() is a bigint of microseconds,
+    // rounded up.
+    Statement& bytes(std::string_view value);
     Statement& optional_bytes(const std::optional<std::string_view>& value);
     Statement& boolean(bool value) { return big_endian(value ? 1 : 0, 1); }
     Statement& integer(std::uint32_t value) { return big_endian(value, 4); }
     Statement& bigint(std::uint64_t value) { return big_endian(value, 8); }
-    Statement& micros(Duration value);  // bigint
+    Statement& micros(Duration value);
 
     // Lets the other statements of a batch overtake this one.
     void go_last() { goes_last_ = true; }
 
     bool goes_last() const { return goes_last_; }
     Flush flush() const { return flush_; }
+
+    // Returns the size of all parameters in bytes.
     std::size_t size() const { return values_.size(); }
 
-    // Appends the statement to a pipeline. It is unnamed, because PgBouncer cannot keep a name. The server
-    // parses the SQL again only if `previous`, the pipeline's last statement or null, has other SQL.
+    // Appends the statement to the connection's pipeline, and returns false if libpq fails. `previous` is the
+    // pipeline's last statement, or null. If both point to the same SQL, the server does not parse it again.
+    // The statement is unnamed, because PgBouncer cannot keep a name.
     bool send(PGconn* connection, const Statement* previous) const;
 
   private:
@@ -52,13 +58,17 @@ class Statement {
     std::vector<int> lengths_;  // -1: NULL
 };
 
-// A field that is NULL, or that does not exist, reads as empty or as 0.
+// Views one row, and is valid while its Rows live. Columns count from 0. A field that is NULL, or that does
+// not exist, reads as empty or as 0.
 class Row {
   public:
     Row(const PGresult* result, int index) : result_(result), index_(index) {}
 
     std::string_view bytes(int column) const;
-    std::uint64_t number(int column) const;  // not negative; any width
+
+    // Reads an integer of any width, which must not be negative.
+    std::uint64_t number(int column) const;
+
     bool boolean(int column) const { return number(column) != 0; }
 
   private:
