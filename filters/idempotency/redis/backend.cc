@@ -7,6 +7,8 @@
 namespace outrider::idempotency {
 namespace {
 
+// Passes requests and replies between a transaction and the router.
+// The router's callback keeps this object alive.
 class RunningTransaction : public std::enable_shared_from_this<RunningTransaction> {
   public:
     RunningTransaction(uv::Loop& loop, RedisRouter& router, RedisTransaction::Input input,
@@ -28,11 +30,21 @@ class RunningTransaction : public std::enable_shared_from_this<RunningTransactio
         return [self = shared_from_this()](const RedisAnswer& answer) { self->on_answer(answer); };
     }
     void on_answer(const RedisAnswer& answer) {
-        if (answer.reply == nullptr) return done_(answer);
+        if (answer.reply == nullptr) {
+            done_(answer);
+            return;
+        }
+
         RedisTransaction::Step step = transaction_.on_reply(*answer.reply, loop_.now() - began_);
-        if (auto* request = std::get_if<RedisRequest>(&step))
-            return router_.ask(std::move(*request), callback());
-        if (auto* outcome = std::get_if<RedisTransaction::Outcome>(&step)) return done_(std::move(*outcome));
+        if (auto* request = std::get_if<RedisRequest>(&step)) {
+            router_.ask(std::move(*request), callback());
+            return;
+        }
+        if (auto* outcome = std::get_if<RedisTransaction::Outcome>(&step)) {
+            done_(std::move(*outcome));
+            return;
+        }
+
         const Error& error = std::get<Error>(step);
         router_.report(slot_, error);
         done_(RedisAnswer{.failure = {.in_doubt = false}, .problem = error.message});
@@ -61,41 +73,46 @@ bool run_redis_transaction(uv::Loop& loop, RedisRouter& router, RedisTransaction
 
 bool RedisBackend::claim(const Claim& claim, std::function<void(ClaimReply)> done) {
     if (!up_) return false;
-    // A server that has come back may have lost the marker. In a cluster, one master delays no other.
-    const bool checked = shared_.converted && (!checking_format_ || router_.names().sharded);
+
+    // A server that has come back may have lost the format's marker, so claims wait for the check. A cluster
+    // does not wait, because one master must not delay the others.
+    const bool format_checked = shared_.converted && (!checking_format_ || router_.names().sharded);
     const auto owner = behind_owners_.find(claim.request.operation);
-    if (checked && owner == behind_owners_.end()) {
+    if (format_checked && owner == behind_owners_.end()) {
         return run_redis_transaction(loop_, router_, {.claim = claim, .intent = RedisTransaction::Claiming{}},
                                      [done = std::move(done)](RedisTransactionResult result) {
                                          done(reply_of_transaction<ClaimReply>(std::move(result)));
                                      });
     }
-    if (held_ == RedisLink::kOutstandingMax) return false;
-    ++held_;
-    HeldClaims& queue = checked ? owner->second : behind_format_check_;
+
+    if (deferred_count_ == RedisLink::kOutstandingMax) return false;
+    ++deferred_count_;
+    DeferredClaims& queue = format_checked ? owner->second : behind_format_check_;
     queue.push_back({.claim = claim, .done = std::move(done)});
-    if (!checked) check_format();
+    if (!format_checked) check_format();
     return true;
 }
 
-void RedisBackend::send_held(const HeldClaims& claims, bool may_claim) {
-    held_ -= claims.size();
-    for (const HeldClaim& held : claims) {
-        if (!may_claim || !claim(held.claim, held.done)) held.done(CommandFailed{.in_doubt = false});
+void RedisBackend::send_deferred(const DeferredClaims& claims, bool may_claim) {
+    deferred_count_ -= claims.size();
+    for (const DeferredClaim& deferred : claims) {
+        if (!may_claim || !claim(deferred.claim, deferred.done))
+            deferred.done(CommandFailed{.in_doubt = false});
     }
 }
 
 template <typename Reply>
 bool RedisBackend::send_for_owner(RedisTransaction::Input input, std::function<void(Reply)> done) {
     if (!up_) return false;
-    const auto queue = behind_owners_.emplace(input.claim.request.operation, HeldClaims{});
+    const auto queue = behind_owners_.emplace(input.claim.request.operation, DeferredClaims{});
     auto finish = [this, queue, done = std::move(done)](RedisTransactionResult result) {
-        const HeldClaims held = std::move(queue->second);
+        const DeferredClaims deferred = std::move(queue->second);
         behind_owners_.erase(queue);
         const bool succeeded = std::holds_alternative<RedisTransaction::Outcome>(result);
         done(reply_of_transaction<Reply>(std::move(result)));
-        send_held(held, succeeded);
+        send_deferred(deferred, succeeded);
     };
+
     if (run_redis_transaction(loop_, router_, std::move(input), std::move(finish))) return true;
     behind_owners_.erase(queue);
     return false;
@@ -131,16 +148,18 @@ void RedisBackend::check_format() {
     checking_format_ = true;
     check_redis_format(router_, shared_, [this] {
         checking_format_ = false;
-        send_held(std::exchange(behind_format_check_, {}), shared_.converted);
+        send_deferred(std::exchange(behind_format_check_, {}), shared_.converted);
     });
 }
 
 void RedisBackend::on_links_changed() {
     const bool was_up = up_;
-    // Requests wait for the first connection to a new master.
+    // The backend stays up during the first attempt to reach a new master, so that requests
+    // wait instead of failing.
     up_ = router_.ready() || (was_up && !router_.tried());
     if (up_ && !was_up) listener_.on_backend_up();
     if (!up_ && was_up) listener_.on_backend_down();
+
     if (tried_ || !router_.tried()) return;
     tried_ = true;
     listener_.on_backend_tried();

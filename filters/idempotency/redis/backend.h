@@ -1,10 +1,11 @@
-// One worker's commands to a Redis store: each is one transaction (redis/transaction.h).
+// Implements one worker's Backend (shared/backend.h) for Redis. Each claim, renewal and report runs as one
+// transaction (redis/transaction.h).
 //
 // A transaction may take several round trips, and each has an operation_timeout of its own.
 //
-// A claim waits for this worker's renewal or report of the same operation. Otherwise a retry could take a key
-// that Redis has lost, between the read and the swap that restores the key. If that transaction fails, so
-// does the claim.
+// A claim is deferred while this worker renews or reports the same operation. Otherwise a retry could take a
+// key that Redis has lost, just before the owner restores that key. If the owner's transaction fails, the
+// deferred claim fails too. Claims are also deferred until the store's format is checked (redis/format.h).
 #pragma once
 
 #include <cstdint>
@@ -19,15 +20,17 @@
 
 namespace outrider::idempotency {
 
-// Runs a transaction. Like RedisRouter::send(), it returns false or calls `done` later. A RedisAnswer
-// describes a failure.
+// Holds a transaction's outcome, or the RedisAnswer that describes its failure.
 using RedisTransactionResult = std::variant<RedisAnswer, RedisTransaction::Outcome>;
+
+// Runs a transaction to its end, and then calls `done`. Returns false, and never calls `done`, if the router
+// does not accept the first request. Destroying the router abandons the transaction.
 bool run_redis_transaction(uv::Loop& loop, RedisRouter& router, RedisTransaction::Input input,
                            std::function<void(RedisTransactionResult)> done);
 
 class RedisBackend final : public Backend, private RedisRouter::Listener {
   public:
-    // `shared` must outlive the backend.
+    // Starts connecting. All arguments must outlive the backend.
     RedisBackend(uv::Loop& loop, RedisShared& shared, Backend::Listener& listener)
         : loop_(loop), shared_(shared), listener_(listener), router_(loop, shared, *this) {}
 
@@ -38,19 +41,23 @@ class RedisBackend final : public Backend, private RedisRouter::Listener {
     bool settle(const Settlement& settlement, std::function<void(SettleReply)> done) override;
     bool overtake(const Digest& person, std::function<void(bool recorded)> done) override;
 
-    // For tests and figures.
+    // Returns RedisRouter::writes(), with which tests check that commands are batched.
     std::uint64_t writes() const { return router_.writes(); }
 
   private:
-    struct HeldClaim {
+    struct DeferredClaim {
         Claim claim;
         std::function<void(ClaimReply)> done;
     };
-    using HeldClaims = std::vector<HeldClaim>;
+    using DeferredClaims = std::vector<DeferredClaim>;
 
-    void send_held(const HeldClaims& claims, bool may_claim);
+    // Sends claims that were deferred, or fails them all unless `may_claim` is true.
+    void send_deferred(const DeferredClaims& claims, bool may_claim);
+
+    // Runs a renewal or a report, and defers the claims of its operation meanwhile.
     template <typename Reply>
     bool send_for_owner(RedisTransaction::Input input, std::function<void(Reply)> done);
+
     void check_format();
 
     void on_links_changed() override;
@@ -62,10 +69,13 @@ class RedisBackend final : public Backend, private RedisRouter::Listener {
     bool up_ = false;
     bool tried_ = false;
     bool checking_format_ = false;
-    HeldClaims behind_format_check_;
-    // Each running transaction of an owner has an element, under its operation.
-    std::multimap<Digest, HeldClaims> behind_owners_;
-    std::size_t held_ = 0;
+    DeferredClaims behind_format_check_;
+
+    // Each running renewal or report has one element, which maps its operation to the claims
+    // that wait for it.
+    std::multimap<Digest, DeferredClaims> behind_owners_;
+
+    std::size_t deferred_count_ = 0;
     RedisRouter router_;
 };
 

@@ -1,9 +1,9 @@
 #include "filters/idempotency/redis/cluster.h"
 
-#include <algorithm>
 #include <cstdint>
 
 #include "base/bytes.h"
+#include "base/contains.h"
 #include "filters/idempotency/redis/scripts.h"
 
 namespace outrider::idempotency {
@@ -20,7 +20,7 @@ std::string_view hashed_part(std::string_view name) {
 // A node that does not know how clients reach it sends no host, or "?" for a missing host name.
 std::optional<config::HostPort> node_at(std::string_view host, std::uint64_t port,
                                         const config::HostPort& from) {
-    if (port == 0 || port > 65535 || host == "?" || host.starts_with("unix:")) return std::nullopt;
+    if (port == 0 || port > UINT16_MAX || host == "?" || host.starts_with("unix:")) return std::nullopt;
     return config::HostPort{host.empty() ? from.host : std::string(host), static_cast<std::uint16_t>(port)};
 }
 
@@ -63,13 +63,14 @@ std::optional<RedisRedirect> read_redirect(const redisReply& reply, const config
     const std::string_view error = text_of(reply);
     const bool ask = error.starts_with("ASK ");
     if (!ask && !error.starts_with("MOVED ")) return std::nullopt;
+
     const std::string_view address = error.substr(error.rfind(' ') + 1);
     const std::size_t colon = address.rfind(':');
     if (colon == std::string_view::npos) return std::nullopt;
     const auto server =
         node_at(address.substr(0, colon), parse_decimal(address.substr(colon + 1)).value_or(0), from);
     if (!server) return std::nullopt;
-    return RedisRedirect{*server, ask};
+    return RedisRedirect{.server = *server, .asking = ask};
 }
 
 // Each range is [first slot, last slot, master, replica…].
@@ -84,14 +85,16 @@ RedisSlots read_cluster_slots(const redisReply& reply, const config::HostPort& f
         const std::int64_t last = integer_of(*fields[1]).value_or(-1);
         const auto master = read_cluster_node(*fields[2], from);
         if (!master || first < 0 || last < first || last >= kSlots) continue;
+
         covered += last - first + 1;
         if (covered > kSlots) break;
         table.ranges.push_back({.first = static_cast<std::uint16_t>(first),
                                 .last = static_cast<std::uint16_t>(last),
                                 .master = *master});
+
         for (const redisReply* field : fields.subspan(2)) {
             const auto node = read_cluster_node(*field, from);
-            const bool is_new = node && std::ranges::find(table.nodes, *node) == table.nodes.end();
+            const bool is_new = node && !contains(table.nodes, *node);
             if (is_new && table.nodes.size() < kClusterNodesMax) table.nodes.push_back(*node);
         }
     }

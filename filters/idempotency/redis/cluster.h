@@ -1,8 +1,9 @@
-// What a store needs to know about Redis Cluster: hash tags, redirects and the table of slots. Pure.
+// Computes the hash slots of Redis Cluster, and parses its redirects and its table of slots. The code does no
+// I/O; redis/router.h acts on the results.
 //
 // While a slot migrates, its entries are spread over two nodes. Either node starts a script only if it has
 // all the entries that the script declares, and each script declares at least two. Otherwise the node replies
-// ASK or TRYAGAIN. So no script takes an entry for absent that is on the other node.
+// ASK or TRYAGAIN. So a script never mistakes an entry on the other node for an absent one.
 //
 // Source: "Redis cluster specification", sections "Hash tags" and "Redirection and resharding".
 #pragma once
@@ -22,35 +23,47 @@ namespace outrider::idempotency {
 
 inline constexpr std::size_t kRedisSlots = 16384;
 
+// Returns the slot of the entry with this name, which is below kRedisSlots.
 std::uint16_t hash_slot(std::string_view name);
+
+// Returns true if `name` has a hash tag: a text in braces that alone determines the slot.
 bool has_hash_tag(std::string_view name);
-// Returns a prefix whose keys all have the same slot, as version 0.3 chose it (redis/format.h).
+
+// Adds a hash tag to `prefix` unless it has one, exactly as version 0.3 did (redis/format.h).
 std::string with_hash_tag(std::string_view prefix);
 
 struct RedisRedirect {
     config::HostPort server;
-    bool asking = false;  // the server imports the slot
+
+    // This is true for ASK: the server is still importing the slot, and ASKING must precede the command.
+    bool asking = false;
+
     friend bool operator==(const RedisRedirect&, const RedisRedirect&) = default;
 };
 
-// Reads MOVED or ASK from the server `from`, which has not executed the command.
+// Parses a MOVED or ASK error from the server `from`, which has not executed the command. Returns nullopt for
+// any other reply, and for an unusable address.
 std::optional<RedisRedirect> read_redirect(const redisReply& reply, const config::HostPort& from);
 
 inline constexpr std::size_t kClusterNodesMax = 64;
 
+// Says which master serves which slots.
 struct RedisSlots {
     struct Range {
         std::uint16_t first = 0;
         std::uint16_t last = 0;  // inclusive
         config::HostPort master;
     };
+
     // The ranges have at most kRedisSlots slots together.
     std::vector<Range> ranges;
+
     // These are masters and replicas, at most kClusterNodesMax.
     std::vector<config::HostPort> nodes;
 };
 
-// Reads a reply to CLUSTER SLOTS. Any other reply has no ranges.
+// Parses the reply of the server `from` to CLUSTER SLOTS, and skips malformed ranges. For any other reply the
+// result is empty.
 RedisSlots read_cluster_slots(const redisReply& reply, const config::HostPort& from);
 
 }  // namespace outrider::idempotency

@@ -24,6 +24,7 @@ bool is_allowed_array(const redisReadTask& task, std::size_t elements) {
 RedisReader make_redis_reader() {
     RedisReader reader(redisReaderCreate(), redisReaderFree);
     require(reader != nullptr, "memory for a Redis connection");
+
     static const redisReplyObjectFunctions plain = *reader->fn;
     static redisReplyObjectFunctions bounded = [] {
         redisReplyObjectFunctions functions = plain;
@@ -49,7 +50,7 @@ class RedisConnection::Stream final : public uv::TcpStream,
                                       private uv::DeferredDeletable {
   public:
     Stream(uv::Loop& on, Listener& listener, bool plain)
-        : TcpStream(on), listener_(&listener), plain_(plain) {}
+        : TcpStream(on), listener_(&listener), plaintext_(plain) {}
 
     void command(std::string_view formatted) {
         ++outstanding_;
@@ -71,13 +72,15 @@ class RedisConnection::Stream final : public uv::TcpStream,
         loop().add_turn_end(*this);
     }
     void dispatch(RedisReply reply);
-    void broken(const std::string& why) {
-        if (Listener* const listener = std::exchange(listener_, nullptr)) listener->on_broken(why);
+    void report_broken(const std::string& why) {
+        Listener* const listener = std::exchange(listener_, nullptr);
+        if (listener != nullptr) listener->on_broken(why);
     }
+
     // A TLS port ends the connection without a reply when it reads a command in plain text.
-    void ended(const std::string& why) {
-        const bool may_need_tls = plain_ && outstanding_ != 0 && !replied_;
-        broken(may_need_tls ? why + "; if the port uses TLS, begin the url with rediss" : why);
+    void report_closed(const std::string& why) {
+        const bool may_need_tls = plaintext_ && outstanding_ != 0 && !replied_;
+        report_broken(may_need_tls ? why + "; if the port uses TLS, begin the url with rediss" : why);
     }
 
     void on_turn_end() override;
@@ -87,19 +90,22 @@ class RedisConnection::Stream final : public uv::TcpStream,
         if (listener_ != nullptr) listener_->on_connected();
     }
     void on_read(std::string_view data) override;
-    void on_eof() override { ended("the server closed the connection"); }
+    void on_eof() override { report_closed("the server closed the connection"); }
     void on_error(int error) override {
         const tls::Failure failure = tls_failure();
-        if (failure) return broken(std::string("TLS failed: ") + failure.reason);
-        ended(uv::error_text(error));
+        if (failure) {
+            report_broken(std::string("TLS failed: ") + failure.reason);
+            return;
+        }
+        report_closed(uv::error_text(error));
     }
     void on_closed() override { loop().defer_delete(*this); }
 
-    Listener* listener_;  // null: notified or gone
-    const bool plain_;
+    Listener* listener_;  // null once broken or abandoned
+    const bool plaintext_;
     const RedisReader reader_ = make_redis_reader();
     std::string output_;
-    std::size_t unparsed_ = 0;  // bytes since the last reply
+    std::size_t unparsed_bytes_ = 0;  // bytes since the last reply
     std::uint64_t outstanding_ = 0;
     std::uint64_t writes_ = 0;
     bool subscribed_ = false;
@@ -117,15 +123,22 @@ void RedisConnection::Stream::on_turn_end() {
 
 void RedisConnection::Stream::on_read(std::string_view data) {
     replied_ = true;
-    unparsed_ += data.size();
-    if (unparsed_ > kReplyBytesMax) return broken("a reply of more than 32 MiB");
+    unparsed_bytes_ += data.size();
+    if (unparsed_bytes_ > kReplyBytesMax) {
+        report_broken("a reply of more than 32 MiB");
+        return;
+    }
+
     // A failure to feed the reader is reported by the next call.
     redisReaderFeed(reader_.get(), data.data(), data.size());
     while (listener_ != nullptr) {
         void* reply = nullptr;
-        if (redisReaderGetReply(reader_.get(), &reply) != REDIS_OK) return broken(reader_->errstr);
+        if (redisReaderGetReply(reader_.get(), &reply) != REDIS_OK) {
+            report_broken(reader_->errstr);
+            return;
+        }
         if (reply == nullptr) return;
-        unparsed_ = 0;
+        unparsed_bytes_ = 0;
         dispatch(RedisReply(static_cast<redisReply*>(reply)));
     }
 }
@@ -133,11 +146,18 @@ void RedisConnection::Stream::on_read(std::string_view data) {
 void RedisConnection::Stream::dispatch(RedisReply reply) {
     if (outstanding_ != 0) {
         --outstanding_;
-        return listener_->on_reply(std::move(reply));
+        listener_->on_reply(std::move(reply));
+        return;
     }
-    if (reply->type == REDIS_REPLY_ERROR) return broken(std::string(text_of(*reply)));
-    if (!subscribed_ || reply->type != REDIS_REPLY_ARRAY || reply->elements < 2)
-        return broken("Redis sent a reply without a request");
+
+    if (reply->type == REDIS_REPLY_ERROR) {
+        report_broken(std::string(text_of(*reply)));
+        return;
+    }
+    if (!subscribed_ || reply->type != REDIS_REPLY_ARRAY || reply->elements < 2) {
+        report_broken("Redis sent a reply without a request");
+        return;
+    }
     listener_->on_channel(text_of(*reply->element[0]), text_of(*reply->element[1]));
 }
 

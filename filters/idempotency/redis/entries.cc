@@ -20,6 +20,7 @@ constexpr std::size_t kTagDigits = 3;
 // This is 36 years. Sums of a few such times cannot overflow.
 constexpr Duration kTimeMax{std::int64_t{1} << 60};
 
+// These two arrays list members in their stored order.
 constexpr std::array kFlags{&KeyState::reexecution, &KeyState::reported, &KeyState::rejected,
                             &KeyState::window_from_response};
 constexpr std::array kTimes{&KeyState::claimed, &KeyState::lease_end, &KeyState::attempt_end,
@@ -41,7 +42,7 @@ void put(std::string& out, T value) {
     out.append(bytes.data(), bytes.size());
 }
 
-// Returns fewer bytes at the end of `in`.
+// Removes `size` bytes from the front of `in`, and returns them. Returns fewer if `in` is shorter.
 std::string_view take_bytes(std::string_view& in, std::size_t size) {
     const std::string_view taken = in.substr(0, size);
     in.remove_prefix(taken.size());
@@ -57,7 +58,7 @@ struct Parsed {
     KeyState key{};  // without its response
     bool has_response = false;
     std::array<std::uint64_t, kParts> sizes{};
-    std::string_view response{};  // a peek cuts it
+    std::string_view response{};  // incomplete after peek_request()
 };
 
 bool is_valid(const KeyState& key) {
@@ -68,15 +69,17 @@ bool is_valid(const KeyState& key) {
 }
 
 std::optional<Parsed> parse(const redisReply& value, const redisReply& life) {
-    constexpr std::int64_t kNoEntry = -2;
+    constexpr std::int64_t kNoEntry = -2;  // as PTTL reports it
     const std::int64_t millis = integer_of(life).value_or(-1);
     std::string_view in = text_of(value);
     if (in.empty() && millis == kNoEntry) return Parsed{};
     if (in.size() < kRedisRecordBytes || millis < 0 || millis > millis_of(kTimeMax)) return std::nullopt;
+
     Parsed parsed;
     KeyState& key = parsed.key;
     // Redis rounds its clock down. Without the further millisecond, an attempt could end too early.
     key.window_end = kRedisNow + std::chrono::milliseconds(millis + 1);
+
     key.phase = static_cast<KeyPhase>(take<std::uint8_t>(in));
     key.why = static_cast<UnknownReason>(take<std::uint8_t>(in));
     for (const auto flag : kFlags)
@@ -87,16 +90,19 @@ std::optional<Parsed> parse(const redisReply& value, const redisReply& life) {
     key.owner.generation.value = take<std::uint64_t>(in);
     for (Digest* digest : {&key.fingerprint, &key.operation})
         std::memcpy(digest->bytes.data(), take_bytes(in, Digest::kSize).data(), Digest::kSize);
+
     for (const auto time : kTimes) {
         const Duration before_end(static_cast<std::int64_t>(take<std::uint64_t>(in)));
         if (before_end > kTimeMax || before_end < -kTimeMax) return std::nullopt;
         key.*time = key.window_end - before_end;
     }
+
     auto& sizes = parsed.sizes;
     for (std::uint64_t& size : sizes)
         size = take<std::uint32_t>(in);
     if (!is_valid(key) || sizes[kRoute] + sizes[kClientKey] + sizes[kRequestId] > in.size())
         return std::nullopt;
+
     const std::string_view route = take_bytes(in, sizes[kRoute]);
     const std::string_view client_key = take_bytes(in, sizes[kClientKey]);
     key.label = PackedLabel(route, client_key, take_bytes(in, sizes[kRequestId]));
@@ -109,11 +115,12 @@ std::optional<Parsed> parse(const redisReply& value, const redisReply& life) {
 
 // ---- Names ------------------------------------------------------------------------------------------------
 
-// A stored label may be cut, and must still yield its tag.
+// Only the bytes that a label keeps are hashed, so that a stored label still yields its tag.
 std::size_t redis_tag(std::string_view client_key) {
     Sha256 hash;
     hash.add(client_key.substr(0, PackedLabel::kPartMax));
     const Sha256::Digest digest = hash.finish();
+    // The tag is the digest's first 12 bits.
     return std::size_t{digest[0]} * 16 + std::size_t{digest[1]} / 16;
 }
 
@@ -172,11 +179,13 @@ std::string encode_redis_key(const KeyState& key) {
         parts[redis_entry::kHeaders] = key.response->headers;
         parts[redis_entry::kBody] = key.response->body;
     }
+
     std::size_t bytes = kRedisRecordBytes;
     for (const std::string_view part : parts)
         bytes += part.size();
     std::string out;
     out.reserve(bytes);
+
     out += static_cast<char>(key.phase);
     out += static_cast<char>(key.why);
     for (const auto flag : redis_entry::kFlags)
@@ -200,6 +209,7 @@ std::optional<KeyState> decode_redis_key(const redisReply& value, const redisRep
     if (!parsed) return std::nullopt;
     const std::uint64_t header_bytes = parsed->sizes[redis_entry::kHeaders];
     if (parsed->response.size() != header_bytes + parsed->sizes[redis_entry::kBody]) return std::nullopt;
+
     if (parsed->has_response) {
         parsed->key.response = std::make_shared<const StoredResponse>(
             StoredResponse{.headers = std::string(parsed->response.substr(0, header_bytes)),
@@ -218,6 +228,7 @@ std::optional<PeekedKey> read_peek(const redisReply& reply, const Digest& id, Wa
     if (found.size() != 2) return std::nullopt;
     const auto parsed = redis_entry::parse(*found[0], *found[1]);
     if (!parsed) return std::nullopt;
+
     const KeyState& key = parsed->key;
     const auto wall = [now](Instant at) {
         return WallTime{now.unix_micros +
@@ -226,6 +237,7 @@ std::optional<PeekedKey> read_peek(const redisReply& reply, const Digest& id, Wa
     KeyView view;
     view.phase = phase_at(key, kRedisNow);
     if (view.phase == KeyPhase::kAbsent) return PeekedKey{};
+
     view.id = id;
     view.label = key.label.unpacked();
     view.status = key.status;

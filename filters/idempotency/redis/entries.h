@@ -1,4 +1,5 @@
-// What a store keeps in Redis, in format 3. The layout never changes under its number. Pure.
+// Names, encodes and decodes what a store keeps in Redis. "Entry" means a key of Redis, and "key" an
+// idempotency key. This is format 3, whose layout never changes under that number. The code does no I/O.
 //
 // Each name begins with the store's prefix and "v3:". TAG is the first three hex digits of the SHA-256 of the
 // client's key. So all requests that can affect each other have their entries in one slot of a cluster.
@@ -35,16 +36,22 @@
 namespace outrider::idempotency {
 
 inline constexpr std::size_t kRedisTags = 4096;
+
+// Returns the TAG of a key as its client sent it. The result is below kRedisTags.
 std::size_t redis_tag(std::string_view client_key);
 
+// Holds all that is needed to name a key's entry.
 struct RedisKey {
     std::size_t tag = 0;
     Digest id;
 };
 
+// Builds the names that the top of this file lists.
 struct RedisNames {
     std::string_view prefix;  // the store's setting
-    // The server has hash slots, and the prefix has no hash tag.
+
+    // This is true if the entries spread over a cluster: the server has hash slots, and the prefix has no
+    // hash tag.
     bool sharded = false;
 
     std::string key(const RedisKey& key) const;
@@ -52,30 +59,45 @@ struct RedisNames {
     std::string person(const Digest& person) const;
     std::string void_claim(std::size_t tag, OwnerToken token) const;
     std::string open_set(std::size_t tag) const;
+
+    // Returns how many different sets open_set() names.
     std::size_t open_sets() const { return sharded ? kRedisTags : 1; }
+
     std::string converted(std::size_t tag) const;
     std::string unknown_count() const;
 
-    // Returns a pattern for the keys of one tag, or of all tags.
+    // Returns a pattern for SCAN that matches the keys of one tag, or of all tags for nullopt.
     std::string key_pattern(std::optional<std::size_t> tag) const;
+
+    // Reverses key(). Returns nullopt for any other name.
     std::optional<RedisKey> parse_key(std::string_view name) const;
 };
 
-// Each change of a key changes its record, so a swap compares only so many bytes.
+// This is the size of the record at the start of a key's entry. Each change of a key changes its record, so a
+// script compares only these bytes.
 inline constexpr std::size_t kRedisRecordBytes = 141;
-// The times of a decoded key count from the moment at which Redis read its entry.
+
+// This instant stands for the moment at which Redis read an entry.
+// All times of a decoded key are relative to it.
 inline constexpr Instant kRedisNow{};
 
+// Returns the value of a key's entry. The caller must make the entry expire at key.window_end.
 std::string encode_redis_key(const KeyState& key);
-// Takes the replies to GET and PTTL. Returns nullopt for an entry that this version has not written.
+
+// Decodes a key from the replies to GET (`value`) and PTTL (`life`). A missing entry gives an absent key.
+// Returns nullopt if the entry is malformed or has no expiry.
 std::optional<KeyState> decode_redis_key(const redisReply& value, const redisReply& life);
 
-// These two read a key without the bytes of its response.
+// Holds a key that was read for an operator, without its response.
 struct PeekedKey {
     KeyState state;
     KeyView view;
 };
+
+// Returns the request that reads a key's record and label.
 RedisRequest peek_request(const RedisNames& names, const RedisKey& key);
+
+// Decodes the reply to peek_request(), like decode_redis_key(). The view's times count from `now`.
 std::optional<PeekedKey> read_peek(const redisReply& reply, const Digest& id, WallTime now);
 
 }  // namespace outrider::idempotency

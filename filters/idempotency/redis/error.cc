@@ -1,44 +1,44 @@
 #include "filters/idempotency/redis/error.h"
 
-#include <algorithm>
 #include <array>
 
+#include "base/contains.h"
 #include "base/log.h"
 
 namespace outrider::idempotency {
 namespace {
 
-struct Known {
-    std::string_view begin;  // prefix of the error
+struct KnownError {
+    std::string_view prefix;
     RedisError kind;
 };
 
-constexpr std::array kKnown{
-    Known{"NOSCRIPT", RedisError::kNoScript},
-    Known{"WRONGPASS", RedisError::kCredentials},
-    Known{"NOAUTH", RedisError::kCredentials},
-    Known{"ERR invalid password", RedisError::kCredentials},
-    Known{"ERR AUTH", RedisError::kCredentials},
-    Known{"ERR Client sent AUTH", RedisError::kCredentials},
-    Known{"NOPERM", RedisError::kNotPermitted},
-    Known{"LOADING", RedisError::kLoading},
-    Known{"READONLY", RedisError::kReadOnly},
-    Known{"OOM", RedisError::kMemoryFull},
-    Known{"MISCONF", RedisError::kCannotPersist},
-    Known{"NOREPLICAS", RedisError::kNoReplicas},
-    Known{"MASTERDOWN", RedisError::kNoReplicas},
-    Known{"CLUSTERDOWN", RedisError::kClusterDown},
-    Known{"MOVED ", RedisError::kMoving},
-    Known{"ASK ", RedisError::kMoving},
-    Known{"TRYAGAIN", RedisError::kMoving},
-    Known{"CROSSSLOT", RedisError::kCrossSlot},
-    Known{"BUSY", RedisError::kBusy},
-    Known{"ERR max number of clients", RedisError::kRefused},
-    Known{"DENIED", RedisError::kRefused},
+constexpr std::array kKnownErrors{
+    KnownError{"NOSCRIPT", RedisError::kNoScript},
+    KnownError{"WRONGPASS", RedisError::kCredentials},
+    KnownError{"NOAUTH", RedisError::kCredentials},
+    KnownError{"ERR invalid password", RedisError::kCredentials},
+    KnownError{"ERR AUTH", RedisError::kCredentials},
+    KnownError{"ERR Client sent AUTH", RedisError::kCredentials},
+    KnownError{"NOPERM", RedisError::kNotPermitted},
+    KnownError{"LOADING", RedisError::kLoading},
+    KnownError{"READONLY", RedisError::kReadOnly},
+    KnownError{"OOM", RedisError::kMemoryFull},
+    KnownError{"MISCONF", RedisError::kCannotPersist},
+    KnownError{"NOREPLICAS", RedisError::kNoReplicas},
+    KnownError{"MASTERDOWN", RedisError::kNoReplicas},
+    KnownError{"CLUSTERDOWN", RedisError::kClusterDown},
+    KnownError{"MOVED ", RedisError::kMoving},
+    KnownError{"ASK ", RedisError::kMoving},
+    KnownError{"TRYAGAIN", RedisError::kMoving},
+    KnownError{"CROSSSLOT", RedisError::kCrossSlot},
+    KnownError{"BUSY", RedisError::kBusy},
+    KnownError{"ERR max number of clients", RedisError::kRefused},
+    KnownError{"DENIED", RedisError::kRefused},
 };
 
-// "ERR Error running script (call to f_…): @user_script:7: -OOM command not allowed …" (before Redis 7)
-// Redis 6 may send this marker twice.
+// Before Redis 7, the error of a command within a script follows this marker, which may occur twice:
+// "ERR Error running script (call to f_…): @user_script:7: -OOM command not allowed …"
 constexpr std::string_view kInScript = "@user_script:";
 
 constexpr std::size_t kQuotedMax = 160;
@@ -62,8 +62,9 @@ RedisError classify_redis_error(std::string_view error) {
         if (cause != std::string_view::npos) error.remove_prefix(cause + 2);
         if (error.starts_with('-')) error.remove_prefix(1);
     }
-    for (const Known& known : kKnown) {
-        if (error.starts_with(known.begin)) return known.kind;
+
+    for (const KnownError& known : kKnownErrors) {
+        if (error.starts_with(known.prefix)) return known.kind;
     }
     return RedisError::kOther;
 }
@@ -149,11 +150,13 @@ std::string describe_redis_error(RedisError kind, std::string_view where, std::s
 void RedisErrorLog::on_error(RedisError kind, std::string_view where, std::string_view error, Instant now) {
     const std::lock_guard lock(mutex_);
     problem_ = describe_redis_error(kind, where, error);
-    if (kind == last_ && last_logged_) return;
-    last_ = kind;
-    last_logged_ = kind != logged_ || now >= quiet_until_;
-    if (!last_logged_) return;
-    logged_ = kind;
+    if (kind == current_kind_ && current_is_logged_) return;
+
+    current_kind_ = kind;
+    current_is_logged_ = kind != logged_kind_ || now >= quiet_until_;
+    if (!current_is_logged_) return;
+
+    logged_kind_ = kind;
     quiet_until_ = now + kLogInterval;
     log_warning("store {}: {}", store_, problem_);
 }
@@ -161,16 +164,15 @@ void RedisErrorLog::on_error(RedisError kind, std::string_view where, std::strin
 void RedisErrorLog::on_recovered(std::string_view where) {
     const std::lock_guard lock(mutex_);
     problem_.clear();
-    if (last_ == RedisError::kNone) return;
-    last_ = RedisError::kNone;
-    if (last_logged_) log_info("store {}: Redis at {} responds again", store_, where);
+    if (current_kind_ == RedisError::kNone) return;
+    current_kind_ = RedisError::kNone;
+    if (current_is_logged_) log_info("store {}: Redis at {} responds again", store_, where);
 }
 
 void RedisErrorLog::on_risks(std::vector<std::string> risks) {
     const std::lock_guard lock(mutex_);
     for (const std::string& risk : risks) {
-        if (std::find(risks_.begin(), risks_.end(), risk) == risks_.end())
-            log_warning("store {}: {}", store_, risk);
+        if (!contains(risks_, risk)) log_warning("store {}: {}", store_, risk);
     }
     risks_ = std::move(risks);
 }

@@ -1,4 +1,5 @@
-// Classifies and describes Redis errors. Pure.
+// Classifies the failures of Redis, turns them into sentences that say what to do, and logs them
+// once for all threads.
 #pragma once
 
 #include <cstdint>
@@ -11,6 +12,7 @@
 
 namespace outrider::idempotency {
 
+// Lists the causes of a failure. A word in capitals is the code with which an error reply of Redis begins.
 enum class RedisError : std::uint8_t {
     kNone,
     kUnreachable,    // DNS, connect or connection failure
@@ -35,15 +37,15 @@ enum class RedisError : std::uint8_t {
     kOther,
 };
 
-// Classifies an error reply. An error from a script contains the failed command's error, in the middle of the
-// text before Redis 7.
+// Classifies the text of an error reply, and returns kOther for an unknown error. If a command within a
+// script failed, the result describes that command's error.
 RedisError classify_redis_error(std::string_view error);
 
-// True if this connection is useless, and a new one, perhaps to another server, may help.
+// Returns true if this connection is useless, and a new one, perhaps to another server, may help.
 bool ends_connection(RedisError kind);
 
-// Returns a sentence like "Redis at 10.0.0.1:6379 is a read-only replica: …". kOther and kUnreachable quote
-// `error`, shortened and without control characters. Redis puts no password or key into those errors.
+// Returns a sentence like "Redis at 10.0.0.1:6379 is a read-only replica: …", with `where` as the address.
+// Some kinds quote `error`, shortened and without control characters, so that text must contain no password.
 std::string describe_redis_error(RedisError kind, std::string_view where, std::string_view error);
 
 // Logs errors for all connections to one master: one line per failure and one per recovery, however many
@@ -55,21 +57,30 @@ class RedisErrorLog {
 
     explicit RedisErrorLog(std::string store) : store_(std::move(store)) {}
 
+    // Makes this error the current problem, and logs it if it is new.
+    // describe_redis_error() explains the arguments.
     void on_error(RedisError kind, std::string_view where, std::string_view error, Instant now);
+
+    // Ends the current problem, if there is one.
     void on_recovered(std::string_view where);
+
     // Logs each risk (redis/info.h) that the previous call did not name.
     void on_risks(std::vector<std::string> risks);
+
     // Returns the current error as a sentence, or an empty string.
     std::string problem() const;
 
   private:
     mutable std::mutex mutex_;
     std::string store_;
-    RedisError last_ = RedisError::kNone;
+    RedisError current_kind_ = RedisError::kNone;
     std::string problem_;
-    bool last_logged_ = false;
-    RedisError logged_ = RedisError::kNone;  // in the last line
-    Instant quiet_until_{};                  // no repeat of logged_ before
+    bool current_is_logged_ = false;
+
+    // This kind was logged last, and is not logged again before quiet_until_.
+    RedisError logged_kind_ = RedisError::kNone;
+    Instant quiet_until_{};
+
     std::vector<std::string> risks_;
 };
 

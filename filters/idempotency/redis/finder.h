@@ -15,19 +15,24 @@ namespace outrider::idempotency {
 
 class RedisFinder {
   public:
-    using Found = std::function<void(Result<std::vector<RedisAddress>>)>;  // not empty
+    // Takes at least one address, or the error of the DNS lookup.
+    using Found = std::function<void(Result<std::vector<RedisAddress>>)>;
 
     explicit RedisFinder(uv::Loop& loop) : loop_(loop) {}
 
-    // `found` may be called before this returns. It is not called after cancel(), another find(), or the
-    // destructor.
+    // Looks up `host`, and cancels any earlier lookup. For a literal address, `found` runs before this
+    // function returns.
     void find(const config::HostPort& host, Found found);
-    void cancel() { ++round_; }
+
+    // Drops the callback of the current lookup, as the destructor does.
+    void cancel() { ++lookup_id_; }
 
   private:
     uv::Loop& loop_;
     std::unique_ptr<uv::Resolver> resolver_;  // created on first use
-    std::uint64_t round_ = 0;
+
+    // Numbers the lookups, so that the result of a cancelled one is ignored.
+    std::uint64_t lookup_id_ = 0;
 };
 
 }  // namespace outrider::idempotency

@@ -13,7 +13,7 @@ namespace {
 namespace redis_format {
 
 constexpr std::string_view kCurrent = "3";
-// The slots of the first tags lie all over the range.
+// The first tags have slots all over the range, so their copies of the marker are on different masters.
 constexpr std::size_t kMarkerCopies = 16;
 constexpr Duration kLogInterval = std::chrono::minutes(10);
 constexpr Duration kLifeMax = std::chrono::years(100);
@@ -22,6 +22,7 @@ std::string former_prefix(const RedisNames& names) {
     return names.sharded ? with_hash_tag(names.prefix) : std::string(names.prefix);
 }
 
+// Holds the variable arguments of RedisScript::kConvert.
 struct Conversion {
     std::string expected_counter{};
     std::string cursor{};  // empty: no SCAN
@@ -37,12 +38,14 @@ RedisRequest request(const RedisNames& names, const Conversion& conversion) {
         {kCurrent, conversion.expected_counter, conversion.cursor, pattern});
 }
 
-// Returns true if the store has this version's format.
+// Applies a reply of RedisScript::kConvert to `shared` and to the marker's copies. Returns true if the store
+// has this version's format.
 bool take_reply(RedisRouter& router, RedisShared& shared, const redisReply& reply) {
     const bool converted = text_of(reply) == kCurrent;
     const bool was_converted = shared.converted.exchange(converted);
     shared.has_read_marker = true;
     if (converted == was_converted || !router.names().sharded) return converted;
+
     for (std::size_t tag = 0; tag < kMarkerCopies; ++tag) {
         const std::string name = router.names().converted(tag);
         RedisRequest copy = converted ? key_request({"SET", name, kCurrent}) : key_request({"DEL", name});
@@ -79,9 +82,13 @@ void check_redis_format(RedisRouter& router, RedisShared& shared, const std::fun
         if (copy.reply != nullptr && text_of(*copy.reply) == redis_format::kCurrent) shared.converted = true;
         return true;
     };
+
     router.ask(redis_format::request(router.names(), {}), [=, &router, &shared](const RedisAnswer& answer) {
         if (answer.reply != nullptr) redis_format::take_reply(router, shared, *answer.reply);
-        if (shared.has_read_marker || shared.converted || !router.names().sharded) return done();
+        if (shared.has_read_marker || shared.converted || !router.names().sharded) {
+            done();
+            return;
+        }
         router.ask_all(
             {.count = redis_format::kMarkerCopies, .make = read_copy, .take = take_copy, .done = done});
     });
@@ -102,27 +109,45 @@ void FormerKeySearch::scan() {
 void FormerKeySearch::on_page(const RedisAnswer& answer) {
     if (answer.reply == nullptr) {
         problem_ = answer.problem;
-        return pause();
+        pause();
+        return;
     }
     if (redis_format::take_reply(router_, shared_, *answer.reply)) {
         cursor_ = 0;
-        return pause();
+        pause();
+        return;
     }
+
+    // The reply has the counter of 0.3 and a page of names, unless the marker names another format.
     const auto parts = elements_of(*answer.reply);
     const auto page = parts.size() == 2 ? read_scan_page(*parts[1]) : std::nullopt;
-    if (!page) return refuse(redis_format::other_format_problem(router_.names()));
+    if (!page) {
+        refuse(redis_format::other_format_problem(router_.names()));
+        return;
+    }
     if (cursor_ == 0) {
         counter_ = text_of(*parts[0]);
         connection_ = answer.connection;
     } else if (answer.connection != connection_) {
+        // The cursor may be from another server, so the SCAN starts again.
         cursor_ = 0;
-        return scan();
+        scan();
+        return;
     }
+
     // SCAN omits expired keys.
-    if (!page->names.empty()) return report_live_keys(page->names);
+    if (!page->names.empty()) {
+        report_live_keys(page->names);
+        return;
+    }
     problem_ = redis_format::former_keys_problem(router_.names());
     cursor_ = page->cursor;
-    if (cursor_ != 0) return scan();
+    if (cursor_ != 0) {
+        scan();
+        return;
+    }
+
+    // The SCAN found no key. The script converts the store unless 0.3 has claimed a key meanwhile.
     router_.ask(redis_format::request(router_.names(), {.expected_counter = counter_}),
                 [this](const RedisAnswer& conversion) {
                     if (conversion.reply != nullptr)
@@ -144,6 +169,7 @@ void FormerKeySearch::report_live_keys(const std::vector<std::string>& names) {
         refuse(fmt::format("{}; the keys live at least until {:%Y-%m-%dT%H:%M:%SZ}",
                            redis_format::former_keys_problem(router_.names()), fmt::gmtime(until)));
     };
+
     router_.ask_all({.count = names.size(),
                      .make = [names](std::size_t i) { return key_request({"PTTL", names[i]}); },
                      .take = take_life,

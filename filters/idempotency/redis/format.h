@@ -1,4 +1,6 @@
-// Keeps this version and others from sharing a store, where each would execute the other's retries again.
+// Keeps two versions of outrider with different formats from sharing a Redis store. Neither would see the
+// other's keys, so each would execute the other's retries again. A store is "converted" once it has this
+// version's marker.
 //
 // P is the store's prefix; on a sharded server it is with_hash_tag() of that prefix, as in version 0.3.
 //   Pgeneration     the marker: a hash whose field `format` is 3. Before each claim 0.3 reads this name as a
@@ -10,8 +12,9 @@
 // not changed during a whole SCAN that found no key of 0.3. Until then nothing is written. Redis may lose the
 // marker, so it is checked after each reconnect and with each status.
 //
-// A sidecar must be able to start while the marker's master is down. So a few tags have an entry "converted",
-// which counts only until the process has reached that master.
+// A sidecar must be able to start while the marker's master is down. So a cluster has copies of the marker
+// under a few tags, in entries named "converted".
+// A process trusts a copy only until it has read the marker itself.
 #pragma once
 
 #include <atomic>
@@ -23,20 +26,25 @@
 
 namespace outrider::idempotency {
 
-// Updates RedisShared::converted, and converts a store that 0.3 has not used. `done` runs later.
+// Reads the marker, and updates RedisShared::converted. Writes the marker if version 0.3 has not used the
+// store. `done` runs later, also after a failure. `shared` must outlive the router.
 void check_redis_format(RedisRouter& router, RedisShared& shared, const std::function<void()>& done);
 
-// Searches for live keys of 0.3, and converts the store when none is left.
+// Searches for live keys of version 0.3, and converts the store when none is left. The search runs on the
+// main thread.
 class FormerKeySearch {
   public:
     FormerKeySearch(uv::Loop& loop, RedisRouter& router, RedisShared& shared)
         : loop_(loop), router_(router), shared_(shared) {}
 
-    // Goes on until the next live key, because sidecars of 0.3 may still depend on this Redis.
+    // Starts or continues the search, unless it is running. The search pauses after a failure and at the
+    // first live key, because sidecars of 0.3 may still depend on this Redis.
     void resume();
-    // Says why the store takes no key. The text is empty if its format is no obstacle.
+
+    // Returns why the store accepts no key, or an empty string if its format is no obstacle.
     std::string problem() const { return shared_.converted ? std::string() : problem_; }
-    // True while a starting sidecar should wait for the search. Any thread may call it.
+
+    // Returns true while a starting sidecar should wait for the search. Any thread may call it.
     bool delays_start() const { return starting_steps_ != 0; }
 
   private:
@@ -55,7 +63,9 @@ class FormerKeySearch {
     std::string counter_;           // when the SCAN began
     std::string problem_;
     Instant quiet_until_{};
-    // A starting sidecar waits for the search among about 100,000 names, and then serves its other routes.
+
+    // Counts down the pages for which a starting sidecar waits. After about 100,000 names, the sidecar serves
+    // its other routes.
     std::atomic<unsigned> starting_steps_ = 100;
 };
 

@@ -16,6 +16,7 @@ RedisHandshake::RedisHandshake(const config::StoreSettings& settings, config::Ho
     add(Step::kNodes, redis_command({"CLUSTER", "SLOTS"}));
     for (std::size_t i = 0; i < kRedisScripts; ++i)
         add(Step::kRequired, redis_command({"SCRIPT", "LOAD", script_text(static_cast<RedisScript>(i))}));
+
     // Without a hash tag, two names that differ in one bit of their last character never have the same slot.
     add(Step::kProbe, redis_command({"EVAL", "return 'probed'", "2", settings.prefix + "absent0",
                                      settings.prefix + "absent1"}));
@@ -32,7 +33,8 @@ std::optional<RedisFailure> RedisHandshake::on_reply(const redisReply& reply) {
     std::optional<RedisFailure> error = error_of(reply);
     switch (step) {
         case Step::kAuth:
-            // "unknown command 'AUTH', with args beginning with: ..." has the password.
+            // The error's text is dropped, because "unknown command 'AUTH', with args beginning with: ..."
+            // quotes the password.
             if (error && (error->kind == RedisError::kOther || error->kind == RedisError::kNotPermitted))
                 return RedisFailure{RedisError::kCredentials, {}};
             return error;
@@ -47,6 +49,7 @@ std::optional<RedisFailure> RedisHandshake::on_reply(const redisReply& reply) {
             slots_ = read_cluster_slots(reply, server_);
             break;
     }
+
     // A server that refuses the connection sends one error and closes.
     if (error && error->kind == RedisError::kRefused) return error;
     return std::nullopt;
@@ -61,11 +64,17 @@ std::optional<RedisFailure> RedisHandshake::on_probe_reply(const redisReply& rep
     if (error && !cluster_ && kind != RedisError::kNotPermitted) return error;
     if (!error && text_of(reply) != "probed")
         return RedisFailure{RedisError::kUnreachable, "the server does not respond like a Redis"};
+
     // An older server would accept a claim, and then refuse its response.
-    if (info_.major_version.value_or(6) < 6) return RedisFailure{RedisError::kTooOld, {}};
+    constexpr std::uint64_t kMajorVersionMin = 6;
+    if (info_.major_version && *info_.major_version < kMajorVersionMin)
+        return RedisFailure{RedisError::kTooOld, {}};
+
+    // A server with slots would have refused the probe, unless a hash tag puts both keys into one slot.
     const bool has_no_slots = !error && !has_hash_tag(settings_.prefix);
     if (!has_no_slots && !slots_.ranges.empty()) cluster_ = true;
     if (cluster_) return std::nullopt;
+
     // Without INFO, a replica is noticed when it refuses the first write.
     if (info_.replica) return RedisFailure{RedisError::kReadOnly, {}};
     if (settings_.url.sentinel) return std::nullopt;

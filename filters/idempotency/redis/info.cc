@@ -17,6 +17,7 @@ RedisInfo read_redis_info(std::string_view text) {
         constexpr std::size_t kValueMax = 64;
         return rest.substr(0, std::min(kValueMax, static_cast<std::size_t>(end - rest.begin())));
     };
+
     RedisInfo info;
     const std::string_view version = field("redis_version");
     info.major_version = parse_decimal(version.substr(0, version.find('.')));
@@ -35,15 +36,16 @@ std::vector<std::string> redis_risks(const RedisInfo& info, const config::StoreS
     const auto add = [&](const std::string& risk) {
         risks.push_back(risk + ", or set accept_loss = true for this store");
     };
+
     if (!info.eviction_policy.empty() && info.eviction_policy != "noeviction") {
         add("Redis may evict keys (maxmemory-policy is " + info.eviction_policy +
             "), and a request whose key was evicted is executed again: set maxmemory-policy to noeviction");
     }
-    if (info.append_only == false) {
+    if (info.append_only.has_value() && !*info.append_only) {
         add("Redis has no append-only file, so after its restart recent requests are executed again: set "
             "appendonly to yes");
     }
-    if (info.eviction_policy.empty() || !info.append_only) {
+    if (info.eviction_policy.empty() || !info.append_only.has_value()) {
         add("Redis does not report whether it evicts keys and has an append-only file: allow this user INFO");
     }
     return risks;

@@ -1,6 +1,6 @@
-// Reads the reply to INFO, and says with which settings a Redis may lose keys. Pure.
+// Parses the reply to INFO, and names the settings with which a Redis may lose keys. The code does no I/O.
 //
-// Rented servers forbid CONFIG, but allow INFO. Some leave fields out, so each field is optional.
+// Hosted servers forbid CONFIG, but allow INFO. Some leave fields out, so each field is optional.
 #pragma once
 
 #include <cstdint>
@@ -16,17 +16,22 @@ namespace outrider::idempotency {
 struct RedisInfo {
     std::optional<std::uint64_t> major_version;
     bool replica = false;
+
+    // This is true only if the server says that cluster mode is off.
     bool outside_cluster = false;
+
     std::optional<bool> append_only;
     std::string eviction_policy;  // empty if not reported
     std::uint64_t memory_bytes = 0;
     std::uint64_t memory_bytes_max = 0;  // 0: no known limit
 };
 
-// The text of an error reply has no fields.
+// Parses the text of a reply to INFO.
+// A missing field keeps its default, so an error reply gives only defaults.
 RedisInfo read_redis_info(std::string_view text);
 
-// Returns one sentence for each risk, or none with accept_loss.
+// Returns one sentence with advice for each risky setting, or for settings that the server hides. The result
+// is empty if the store sets accept_loss.
 std::vector<std::string> redis_risks(const RedisInfo& info, const config::StoreSettings& settings);
 
 }  // namespace outrider::idempotency

@@ -15,6 +15,7 @@ using namespace std::chrono_literals;
 namespace {
 constexpr Duration kBackoffFirst = 50ms;
 constexpr Duration kBackoffMax = 2s;
+constexpr unsigned kBackoffDoublingsMax = 6;
 constexpr Duration kBrokenAfterMin = 200ms;
 constexpr Duration kReplicaProbeInterval = 1s;
 
@@ -42,16 +43,18 @@ RedisLink::RedisLink(uv::Loop& loop, RedisShared& shared, const std::optional<co
 
 // ---- Connecting -------------------------------------------------------------------------------------------
 
-void RedisLink::find() {
+void RedisLink::start_connecting() {
     loop_.cancel(backoff_timer_);
     const MasterChoice choice = master_.get();
     if (!choice.master && choice.problem.empty()) return;  // on_master_changed() follows
+
     state_ = State::kConnecting;
     where_ = describe_url(settings_.url);
     if (!choice.problem.empty()) {
         fail(RedisError::kUnreachable, choice.problem);
         return;
     }
+
     // Each attempt uses the next server, and each round of the servers uses the next address of their names.
     std::vector<config::HostPort> entries = is_entry_ ? master_.entries() : std::vector{server_};
     if (entries.empty()) entries.push_back(*choice.master);
@@ -59,6 +62,7 @@ void RedisLink::find() {
     const std::size_t round = attempts_ / entries.size();
     ++attempts_;
     if (!settings_.url.sentinel) where_ = to_string(server_);
+
     finder_.find(server_, [this, round](Result<std::vector<RedisAddress>> found) {
         if (found) {
             connect((*found)[round % found->size()]);
@@ -68,19 +72,31 @@ void RedisLink::find() {
     });
 }
 
-// A former master accepts writes for some seconds more, and then discards them.
+// Runs after a change of the master or of the passwords. The link leaves a former master at once, because
+// that server accepts writes for some seconds more, and then discards them.
 void RedisLink::on_master_changed() {
     const bool replaced = settings_.url.sentinel && master_.get().master != server_;
-    if (state_ != State::kBackoff && !replaced) return log_in_again();
+    if (state_ != State::kBackoff && !replaced) {
+        log_in_again();
+        return;
+    }
+
     failures_ = 0;
-    if (state_ == State::kBackoff) return find();
-    fail(RedisError::kReplaced, {});
+    if (state_ == State::kBackoff) {
+        start_connecting();
+    } else {
+        fail(RedisError::kReplaced, {});
+    }
 }
 
 void RedisLink::connect(const RedisAddress& to) {
     where_ = to.text();
     auto connection = RedisConnection::open(loop_, to, master_.tls_for(settings_, server_), *this);
-    if (!connection) return fail(RedisError::kUnreachable, connection.error().message);
+    if (!connection) {
+        fail(RedisError::kUnreachable, connection.error().message);
+        return;
+    }
+
     connection_ = std::move(connection.value());
     password_ = master_.passwords().server;
     handshake_.emplace(settings_, server_, password_);
@@ -99,7 +115,10 @@ void RedisLink::on_connected() {
 
 void RedisLink::on_handshake_reply(const redisReply& reply) {
     const auto failure = handshake_->on_reply(reply);
-    if (failure) return fail(failure->kind, failure->error);
+    if (failure) {
+        fail(failure->kind, failure->error);
+        return;
+    }
     if (handshake_->done()) become_ready();
 }
 
@@ -108,47 +127,57 @@ void RedisLink::become_ready() {
     ready_since_ = loop_.now();
     connection_id_ = random_.next();
     loop_.cancel(connect_deadline_);
-    // The entry into a cluster may be a replica, so the status names the risks of its masters.
+
+    // In a cluster this server may be a replica, whose settings do not matter.
+    // The store's status checks the masters.
     if (!handshake_->cluster()) error_log_.on_risks(redis_risks(handshake_->info(), settings_));
     error_log_.on_recovered(where_);
     replicas_missing_ = false;
     tried_ = true;
+
     log_in_again();
     changed_(*this);
     handshake_.reset();
 }
 
+// Sends the password on the open connection, if the password has changed.
 void RedisLink::log_in_again() {
     const std::string password = master_.passwords().server;
     if (!ready() || password.empty() || password == password_) return;
     password_ = password;
-    // The reply may quote the password.
+
+    // The reply's text is not logged, because it may quote the password.
     const auto warn = [this](const redisReply* reply) {
         if (reply == nullptr || reply->type != REDIS_REPLY_ERROR) return;
         log_warning("store {}: Redis at {} refuses the new password; only the open connections still work",
                     settings_.name, where_);
     };
-    send({.done = warn, .at = loop_.now()}, auth_command(settings_.url.user, password));
+    send({.done = warn, .sent_at = loop_.now()}, auth_command(settings_.url.user, password));
 }
 
 void RedisLink::fail(RedisError kind, std::string_view error) {
     if (state_ == State::kBackoff) return;
+
     // A server that only refuses writes ends each connection early, so the backoff must go on growing.
     if (ready() && loop_.now() - ready_since_ >= kBackoffMax) failures_ = 0;
     state_ = State::kBackoff;
     error_log_.on_error(kind, where_, error, loop_.now());
-    const Duration backoff_cap = std::min(kBackoffMax, kBackoffFirst * (1 << std::min(failures_, 6u)));
+
+    const Duration backoff_cap =
+        std::min(kBackoffMax, kBackoffFirst * (1 << std::min(failures_, kBackoffDoublingsMax)));
     ++failures_;
     loop_.schedule(backoff_timer_, uniform(Duration(0), backoff_cap, random_));
+
     loop_.cancel(connect_deadline_);
     loop_.cancel(call_deadline_);
+    loop_.cancel(read_delay_);
     finder_.cancel();
     connection_.reset();
     handshake_.reset();
-    expired_at_.reset();
-    overdue_ = 0;
-    waiting_ = false;
+    overdue_calls_ = 0;
+    wait_in_flight_ = false;
     tried_ = true;
+
     const std::deque<PendingCall> lost[] = {std::exchange(unconfirmed_, {}), std::exchange(calls_, {})};
     changed_(*this);
     for (const std::deque<PendingCall>& queue : lost) {
@@ -163,9 +192,10 @@ bool RedisLink::submit(const RedisRequest& request, Done done) {
     const std::size_t bytes = request.command.size();
     const bool full = outstanding() >= kOutstandingMax || pending_bytes_ + bytes > kOutstandingBytes;
     if (!ready() || (full && outstanding() != 0)) return false;
+
     pending_bytes_ += bytes;
     send({.done = std::move(done),
-          .at = loop_.now(),
+          .sent_at = loop_.now(),
           .bytes = bytes,
           .needs_replicas = request.needs_replicas && settings_.wait_replicas != 0},
          request.command);
@@ -176,15 +206,20 @@ void RedisLink::send(PendingCall pending, std::string_view command) {
     connection_->command(command);
     calls_.push_back(std::move(pending));
     // A running timer already fires no later than this call needs.
-    if (!call_deadline_.scheduled()) arm();
+    if (!call_deadline_.scheduled() && !read_delay_.scheduled()) arm_call_deadline();
 }
 
 void RedisLink::on_reply(RedisReply reply) {
-    if (handshake_) return on_handshake_reply(*reply);
+    if (handshake_) {
+        on_handshake_reply(*reply);
+        return;
+    }
+
     require(!calls_.empty(), "a Redis reply needs an outstanding call");
     PendingCall pending = std::move(calls_.front());
     calls_.pop_front();
-    if (overdue_ != 0) --overdue_;
+    if (overdue_calls_ != 0) --overdue_calls_;
+
     if (pending.is_wait) {
         on_wait_reply(*reply);
     } else if (pending.needs_replicas && pending.done && reports_write(*reply)) {
@@ -230,17 +265,17 @@ void RedisLink::probe_replicas() {
 }
 
 void RedisLink::send_wait(Duration limit) {
-    if (waiting_) return;
-    waiting_ = true;
+    if (wait_in_flight_) return;
+    wait_in_flight_ = true;
     // The limit is rounded up, because 0 would mean that WAIT blocks forever.
     const auto millis = std::chrono::ceil<std::chrono::milliseconds>(limit);
-    send({.at = loop_.now(), .is_wait = true},
+    send({.sent_at = loop_.now(), .is_wait = true},
          redis_command({"WAIT", std::to_string(settings_.wait_replicas), std::to_string(millis.count())}));
 }
 
 // Replies come in order, so Redis has executed every unconfirmed call before this WAIT.
 void RedisLink::on_wait_reply(const redisReply& reply) {
-    waiting_ = false;
+    wait_in_flight_ = false;
     if (const auto failure = error_of(reply)) {
         replicas_missing_ = true;
         error_log_.on_error(failure->kind, where_, failure->error, loop_.now());
@@ -248,10 +283,14 @@ void RedisLink::on_wait_reply(const redisReply& reply) {
             finish(pending, nullptr);
         return;
     }
-    if (reply.type != REDIS_REPLY_INTEGER || reply.integer < settings_.wait_replicas)
-        return wait_for_replicas();
+    if (reply.type != REDIS_REPLY_INTEGER || reply.integer < settings_.wait_replicas) {
+        wait_for_replicas();
+        return;
+    }
+
     replicas_missing_ = false;
-    // The worker that has reported missing replicas may be idle now.
+    // The recovery is logged unconditionally, because the worker that reported the missing replicas may be
+    // idle now.
     error_log_.on_recovered(where_);
     for (const PendingCall& pending : std::exchange(unconfirmed_, {}))
         finish(pending, pending.reply.get());
@@ -266,34 +305,46 @@ Duration RedisLink::broken_after() const {
 // All calls have the same timeout, so in each queue the first call that is not overdue expires next.
 Instant RedisLink::next_deadline() const {
     Instant due = Instant::max();
-    if (!calls_.empty()) due = calls_.front().at + broken_after();
-    if (overdue_ < calls_.size()) due = std::min(due, calls_[overdue_].at + settings_.operation_timeout);
-    if (!unconfirmed_.empty()) due = std::min(due, unconfirmed_.front().at + settings_.operation_timeout);
+    if (!calls_.empty()) due = calls_.front().sent_at + broken_after();
+    if (overdue_calls_ < calls_.size())
+        due = std::min(due, calls_[overdue_calls_].sent_at + settings_.operation_timeout);
+    if (!unconfirmed_.empty())
+        due = std::min(due, unconfirmed_.front().sent_at + settings_.operation_timeout);
     return due;
 }
 
-void RedisLink::arm() {
+void RedisLink::arm_call_deadline() {
     const Instant due = next_deadline();
-    if (due == Instant::max()) return loop_.cancel(call_deadline_);
-    loop_.timers().schedule(call_deadline_, due);
+    if (due == Instant::max()) {
+        loop_.cancel(call_deadline_);
+    } else {
+        loop_.timers().schedule(call_deadline_, due);
+    }
 }
 
 void RedisLink::on_call_deadline() {
     const Instant now = loop_.now();
-    const std::optional<Instant> expired_at = std::exchange(expired_at_, std::nullopt);
-    if (expired_at) {
-        expire_calls(*expired_at);
-    } else if (next_deadline() <= now) {
+    if (next_deadline() <= now) {
         expired_at_ = now;
-        return loop_.schedule(call_deadline_, RedisConnection::kReadDelay);
+        loop_.schedule(read_delay_, RedisConnection::kReadDelay);
+    } else if (connection_ != nullptr) {
+        arm_call_deadline();
     }
-    if (connection_ != nullptr) arm();
+}
+
+void RedisLink::on_read_delay_end() {
+    expire_calls(expired_at_);
+    if (connection_ != nullptr) arm_call_deadline();
 }
 
 // A callback may close the connection, which empties the queues.
 void RedisLink::expire_calls(Instant now) {
-    if (!calls_.empty() && calls_.front().at + broken_after() <= now) return fail(RedisError::kSlow, {});
-    while (!unconfirmed_.empty() && unconfirmed_.front().at + settings_.operation_timeout <= now) {
+    if (!calls_.empty() && calls_.front().sent_at + broken_after() <= now) {
+        fail(RedisError::kSlow, {});
+        return;
+    }
+
+    while (!unconfirmed_.empty() && unconfirmed_.front().sent_at + settings_.operation_timeout <= now) {
         PendingCall pending = std::move(unconfirmed_.front());
         unconfirmed_.pop_front();
         replicas_missing_ = true;
@@ -301,8 +352,11 @@ void RedisLink::expire_calls(Instant now) {
         error_log_.on_error(RedisError::kUnconfirmed, where_, {}, now);
         finish(pending, nullptr);
     }
-    while (overdue_ < calls_.size() && calls_[overdue_].at + settings_.operation_timeout <= now) {
-        PendingCall& pending = calls_[overdue_++];
+
+    while (overdue_calls_ < calls_.size() &&
+           calls_[overdue_calls_].sent_at + settings_.operation_timeout <= now) {
+        PendingCall& pending = calls_[overdue_calls_];
+        ++overdue_calls_;
         if (pending.is_wait) continue;
         error_reported_ = true;
         error_log_.on_error(RedisError::kSlow, where_, {}, now);

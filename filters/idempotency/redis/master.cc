@@ -1,7 +1,6 @@
 #include "filters/idempotency/redis/master.h"
 
-#include <algorithm>
-
+#include "base/contains.h"
 #include "base/secret.h"
 #include "base/uv/tcp_stream.h"
 
@@ -62,7 +61,7 @@ std::vector<config::HostPort> RedisMaster::entries() const {
     if (seeds_.empty()) return {};
     std::vector<config::HostPort> all = seeds_;
     for (const config::HostPort& node : nodes_) {
-        if (std::find(all.begin(), all.end(), node) == all.end()) all.push_back(node);
+        if (!contains(all, node)) all.push_back(node);
     }
     return all;
 }
@@ -75,12 +74,14 @@ void RedisMaster::set_nodes(std::vector<config::HostPort> nodes) {
 tls::Options RedisMaster::tls_for(const config::StoreSettings& settings,
                                   const config::HostPort& server) const {
     if (!settings.url.tls) return {};
+
     const auto is_ip = [](const config::HostPort& address) {
         return uv::SocketAddress::parse(address.host, address.port).ok();
     };
-    // A rented cluster has one name and one certificate for it, but redirects to IP addresses.
+    // A hosted cluster has a certificate for the one name in the url, but redirects to IP addresses.
     const bool one_name = seeds_.size() == 1 && !is_ip(seeds_.front()) && is_ip(server);
     const std::string& host = one_name ? seeds_.front().host : server.host;
+
     const std::lock_guard lock(mutex_);
     return {.mode = tls::Mode::kPublic,
             .offer = tls::Offer::kNone,

@@ -1,5 +1,5 @@
-// Shares among all links of a store what they need to reach its master: the choice of the Sentinels, the
-// nodes of a cluster, the passwords, and the roots for TLS.
+// Holds what all links of a store (redis/link.h) need to reach its master. That is the Sentinels' choice, the
+// nodes of a cluster, the passwords, and the root certificates for TLS. Any thread may use a RedisMaster.
 #pragma once
 
 #include <functional>
@@ -14,11 +14,10 @@
 
 namespace outrider::idempotency {
 
-// Any thread may use it.
 class RedisMaster {
   public:
-    // While it exists, `changed` is called on the thread of `loop` after a change of master or passwords. It
-    // is made and destroyed on that thread.
+    // While a subscription exists, `changed` runs on the thread of `loop` after each change of the master or
+    // the passwords. Create and destroy the subscription on that thread. `master` must outlive it.
     class Subscription {
       public:
         Subscription(RedisMaster& master, uv::Loop& loop, std::function<void()> changed);
@@ -37,26 +36,37 @@ class RedisMaster {
     explicit RedisMaster(const config::StoreSettings& settings);
 
     MasterChoice get() const;
+
+    // Replaces the choice, and notifies the subscribers if the new choice differs.
     void set(MasterChoice choice);
 
     // Lists the servers that are the master or can redirect to it: the url's hosts, and then the known nodes
     // of their cluster. With Sentinels the list is empty.
     std::vector<config::HostPort> entries() const;
+
+    // Replaces the known nodes of the cluster, for entries().
     void set_nodes(std::vector<config::HostPort> nodes);
 
     Passwords passwords() const;
+
+    // Replaces the passwords, and notifies the subscribers.
     void set_passwords(const Passwords& passwords);
 
-    // Returns how to secure a connection to a server or a Sentinel.
+    // Returns the TLS options for a connection to `server`, which is a Redis or a Sentinel. TLS is off unless
+    // the url asks for it.
     tls::Options tls_for(const config::StoreSettings& settings, const config::HostPort& server) const;
-    // These roots replace those of the system.
+
+    // Makes later connections trust these root certificates instead of the system's.
     void set_roots(std::shared_ptr<const tls::Identity> roots);
 
   private:
     void notify() const;
 
     mutable std::mutex mutex_;
-    const std::vector<config::HostPort> seeds_;  // empty with Sentinels
+
+    // These are the url's hosts. The list is empty if those hosts are Sentinels.
+    const std::vector<config::HostPort> seeds_;
+
     MasterChoice choice_;
     Passwords passwords_;
     std::vector<config::HostPort> nodes_;

@@ -3,18 +3,21 @@
 #include <algorithm>
 #include <utility>
 
+#include "base/contains.h"
+
 namespace outrider::idempotency {
 
 using namespace std::chrono_literals;
 
 namespace {
 
-// A former owner names the owner, and the owner may name the target of a migration.
+// A request waits after this many redirects. Two are normal: a slot's former master names the new one, which
+// may name the target of a migration.
 constexpr unsigned kRedirectsAtOnce = 3;
 constexpr Duration kMovingSlotPoll = 20ms;
 constexpr Duration kRouterMaintenanceInterval = 250ms;
 constexpr Duration kSlotTableLife = 30s;
-// The target of a first migration owns no slot yet.
+// A link without slots stays open for this long, because the target of a first migration owns no slot yet.
 constexpr Duration kUnneededLinkLife = 10s;
 constexpr std::size_t kRedisLinksMax = 1024;
 constexpr std::size_t kRedisBatchWindow = 256;
@@ -55,7 +58,7 @@ std::uint64_t RedisRouter::layout() const {
 }
 
 bool RedisRouter::has_slots_without_master() const {
-    return has_table_ && names().sharded && std::ranges::find(owners_, entry_.get()) != owners_.end();
+    return has_table_ && names().sharded && contains(owners_, entry_.get());
 }
 
 void RedisRouter::report(std::uint16_t slot, const Error& error) {
@@ -68,7 +71,8 @@ RedisLink& RedisRouter::owner_of(std::uint16_t slot) const {
     return owners_.empty() ? *entry_ : *owners_[slot];
 }
 
-// At the bound, the entry link stands in.
+// Returns the link to `server`, and creates it if needed.
+// With too many links, returns the entry link instead.
 RedisLink* RedisRouter::link_to(const config::HostPort& server) {
     auto node = std::ranges::find_if(nodes_, [&](const Node& each) { return each.link->server() == server; });
     if (node == nodes_.end()) {
@@ -92,15 +96,17 @@ void RedisRouter::on_link_changed(RedisLink& link) {
         }
         find_shards();
     }
+
     listener_.on_links_changed();
-    if (link.ready() && std::ranges::find(masters_, &link) != masters_.end()) listener_.on_master_up();
+    if (link.ready() && contains(masters_, &link)) listener_.on_master_up();
 }
 
-// A node that has left its cluster knows no slot.
+// An empty table is ignored, because it may come from a node that has left its cluster.
 void RedisRouter::use_table(const RedisSlots& table) {
     if (table.ranges.empty() || owners_.empty()) return;
     has_table_ = true;
     shared_.master.set_nodes(table.nodes);
+
     const bool sharded = names().sharded;
     const std::uint16_t only_slot = hash_slot(shared_.settings.prefix);
     std::ranges::fill(owners_, entry_.get());
@@ -114,6 +120,7 @@ void RedisRouter::use_table(const RedisSlots& table) {
     find_shards();
 }
 
+// Derives shards_ and masters_ from owners_, and tells the listener if the masters have changed.
 void RedisRouter::find_shards() {
     const std::vector<const RedisLink*> before = std::exchange(masters_, {});
     shards_.clear();
@@ -122,31 +129,36 @@ void RedisRouter::find_shards() {
         const RedisLink* const owner = owners_[slot];
         if (slot != 0 && owner == owners_[slot - 1]) continue;
         const bool unserved = has_table_ && owner == entry_.get();
-        if (unserved || std::ranges::find(masters_, owner) != masters_.end()) continue;
+        if (unserved || contains(masters_, owner)) continue;
         shards_.push_back(static_cast<std::uint16_t>(slot));
         masters_.push_back(owner);
     }
+
     if (shards_.empty()) {
         shards_.push_back(hash_slot(shared_.settings.prefix));
         masters_.push_back(&owner_of(shards_.front()));
     }
+
     if (std::ranges::is_permutation(masters_, before)) return;
     listener_.on_links_changed();
     if (ready()) listener_.on_master_up();
 }
 
+// Closes the links that are no longer needed, and refreshes the table of slots when that is due.
 void RedisRouter::maintain() {
     const Instant now = loop_.now();
     loop_.schedule(maintenance_timer_, kRouterMaintenanceInterval);
     if (table_is_stale_) find_shards();
+
     std::erase_if(nodes_, [&](const Node& node) {
         return now - node.needed_at > kUnneededLinkLife && node.link->outstanding() == 0 &&
-               std::ranges::find(masters_, node.link.get()) == masters_.end() &&
-               std::ranges::find(owners_, node.link.get()) == owners_.end();
+               !contains(masters_, node.link.get()) && !contains(owners_, node.link.get());
     });
+
     // The entry link may have reached a node that is cut off from the majority.
     if (cluster_down_ && entry_->ready()) entry_->fail(RedisError::kClusterDown, "CLUSTERDOWN");
     cluster_down_ = false;
+
     if (refreshing_) return;
     const auto refreshed = [this] { refreshing_ = false; };
     if (table_is_stale_ || !std::ranges::all_of(masters_, &RedisLink::ready)) {
@@ -160,7 +172,7 @@ void RedisRouter::maintain() {
     }
 }
 
-// The nodes take turns, because any of them may be behind.
+// The nodes are asked in turn, because any of them may have an outdated table.
 void RedisRouter::refresh(const std::function<void()>& done) {
     std::vector<RedisLink*> links;
     for (const std::uint16_t slot : shards_) {
@@ -191,11 +203,11 @@ void RedisRouter::forget_dead_owners() {
 
 bool RedisRouter::send(RedisRequest request, Done done) {
     if (!entry_->tried()) return false;
-    const auto routed = std::make_shared<Routed>(
-        Routed{.request = std::move(request),
-               .done = std::move(done),
-               .waits_until = loop_.now() + kMoveTimeouts * shared_.settings.operation_timeout});
-    return dispatch(routed, owner_of(routed->request.slot), false);
+    const auto routed = std::make_shared<RoutedRequest>(
+        RoutedRequest{.request = std::move(request),
+                      .done = std::move(done),
+                      .waits_until = loop_.now() + kMoveTimeouts * shared_.settings.operation_timeout});
+    return dispatch(routed, owner_of(routed->request.slot), /*asking=*/false);
 }
 
 void RedisRouter::ask(RedisRequest request, const Done& done) {
@@ -204,8 +216,8 @@ void RedisRouter::ask(RedisRequest request, const Done& done) {
     loop_.post(posted_.wrap([done, answer = no_answer_from(owner, {.in_doubt = false})] { done(answer); }));
 }
 
-bool RedisRouter::dispatch(const RoutedRef& routed, RedisLink& link, bool asking) {
-    if (!link.tried()) return wait(routed);
+bool RedisRouter::dispatch(const RoutedRequestRef& routed, RedisLink& link, bool asking) {
+    if (!link.tried()) return park(routed);
     if (asking && !link.submit({.command = redis_command({"ASKING"})}, [](const redisReply*) {}))
         return false;
     return link.submit(routed->request, [this, routed, &link, asking](const redisReply* reply) {
@@ -213,18 +225,29 @@ bool RedisRouter::dispatch(const RoutedRef& routed, RedisLink& link, bool asking
     });
 }
 
-void RedisRouter::on_reply(const RoutedRef& routed, RedisLink& link, bool asking, const redisReply* reply) {
-    if (reply == nullptr) return routed->done(no_answer_from(link, {.in_doubt = true}));
+void RedisRouter::on_reply(const RoutedRequestRef& routed, RedisLink& link, bool asking,
+                           const redisReply* reply) {
+    if (reply == nullptr) {
+        routed->done(no_answer_from(link, {.in_doubt = true}));
+        return;
+    }
+
     RedisRequest& request = routed->request;
     const std::optional<RedisFailure> error = error_of(*reply);
     const RedisError kind = error ? error->kind : RedisError::kNone;
-    if (kind == RedisError::kMoving) return follow(routed, read_redirect(*reply, link.server()));
-    if (!error || request.may_be_refused)
-        return routed->done({.reply = reply, .connection = link.connection_id()});
+    if (kind == RedisError::kMoving) {
+        follow_redirect(routed, read_redirect(*reply, link.server()));
+        return;
+    }
+    if (!error || request.may_be_refused) {
+        routed->done({.reply = reply, .connection = link.connection_id()});
+        return;
+    }
     if (kind == RedisError::kNoScript && request.script) {
         send_script_as(request, script_text(*request.script));
         if (dispatch(routed, link, asking)) return;
     }
+
     if (kind == RedisError::kClusterDown) cluster_down_ = true;
     link.on_error(kind, error->error);
     // Redis raises these two errors at any point of a script, and all others before its first write.
@@ -232,16 +255,19 @@ void RedisRouter::on_reply(const RoutedRef& routed, RedisLink& link, bool asking
     routed->done(no_answer_from(link, {.in_doubt = in_doubt, .full = kind == RedisError::kMemoryFull}));
 }
 
-void RedisRouter::follow(const RoutedRef& routed, const std::optional<RedisRedirect>& redirect) {
+void RedisRouter::follow_redirect(const RoutedRequestRef& routed,
+                                  const std::optional<RedisRedirect>& redirect) {
     const std::uint16_t slot = routed->request.slot;
     ++routed->redirects;
     if (!redirect || routed->redirects > kRedirectsAtOnce) {
-        if (!wait(routed)) routed->done(no_answer_from(owner_of(slot), {.in_doubt = false}));
+        if (!park(routed)) routed->done(no_answer_from(owner_of(slot), {.in_doubt = false}));
         return;
     }
+
     // A server that hides its table may show only now that it belongs to a cluster.
     owners_.resize(kRedisSlots, entry_.get());
     if (!maintenance_timer_.scheduled()) loop_.schedule(maintenance_timer_, kRouterMaintenanceInterval);
+
     RedisLink& next = *link_to(redirect->server);
     if (!redirect->asking) {
         owners_[slot] = &next;
@@ -250,13 +276,14 @@ void RedisRouter::follow(const RoutedRef& routed, const std::optional<RedisRedir
     if (!dispatch(routed, next, redirect->asking)) routed->done(no_answer_from(next, {.in_doubt = false}));
 }
 
-bool RedisRouter::wait(const RoutedRef& routed) {
+bool RedisRouter::park(const RoutedRequestRef& routed) {
     if (loop_.now() >= routed->waits_until || waiting_.size() >= RedisLink::kOutstandingMax ||
         waiting_bytes_ >= RedisLink::kOutstandingBytes) {
         RedisLink& owner = owner_of(routed->request.slot);
         owner.on_error(owner.tried() ? RedisError::kMoving : RedisError::kSlow, {});
         return false;
     }
+
     waiting_.push_back(routed);
     waiting_bytes_ += routed->request.command.size();
     if (!resend_timer_.scheduled()) loop_.schedule(resend_timer_, kMovingSlotPoll);
@@ -265,10 +292,11 @@ bool RedisRouter::wait(const RoutedRef& routed) {
 
 void RedisRouter::resend_waiting() {
     waiting_bytes_ = 0;
-    for (const RoutedRef& routed : std::exchange(waiting_, {})) {
+    for (const RoutedRequestRef& routed : std::exchange(waiting_, {})) {
         routed->redirects = 0;
         RedisLink& owner = owner_of(routed->request.slot);
-        if (!dispatch(routed, owner, false)) routed->done(no_answer_from(owner, {.in_doubt = false}));
+        if (!dispatch(routed, owner, /*asking=*/false))
+            routed->done(no_answer_from(owner, {.in_doubt = false}));
     }
 }
 
@@ -286,7 +314,10 @@ void RedisRouter::ask_all(Batch batch) {
 
 void RedisRouter::continue_batch(const std::shared_ptr<RunningBatch>& running) {
     const Batch& batch = running->batch;
-    if (running->answered == batch.count) return batch.done();
+    if (running->answered == batch.count) {
+        batch.done();
+        return;
+    }
     for (; running->sent < std::min(batch.count, running->answered + kRedisBatchWindow); ++running->sent) {
         ask(batch.make(running->sent), [this, running, index = running->sent](const RedisAnswer& answer) {
             ++running->answered;

@@ -1,4 +1,5 @@
-// Sends one thread's requests to the right server of a store.
+// Sends each of one thread's requests to the Redis server that has the request's hash slot. The router has a
+// link (redis/link.h) to each server that it needs.
 //
 // The entry link reaches the server that the url or the Sentinels name. Outside a cluster it takes all
 // requests. In a cluster it supplies the table of slots, and each master has a link of its own. The router
@@ -20,15 +21,20 @@
 #include <vector>
 
 #include "base/callback_scope.h"
+#include "base/member_timer.h"
 #include "filters/idempotency/redis/entries.h"
 #include "filters/idempotency/redis/link.h"
 #include "filters/idempotency/shared/backend.h"
 
 namespace outrider::idempotency {
 
+// Holds a request's reply, or says why there is none.
 struct RedisAnswer {
-    const redisReply* reply = nullptr;  // null after a failure
-    std::uint64_t connection = 0;       // see RedisLink::connection_id()
+    // The reply is valid only during the callback, and is null after a failure. An error reply counts as a
+    // failure, unless the request may_be_refused.
+    const redisReply* reply = nullptr;
+
+    std::uint64_t connection = 0;  // see RedisLink::connection_id()
     CommandFailed failure{};
     std::string problem{};  // a sentence, after a failure
 };
@@ -42,6 +48,7 @@ class RedisRouter {
       public:
         // ready() or tried() may have changed.
         virtual void on_links_changed() = 0;
+
         // A master is new or has come back, and may have lost writes. This follows on_links_changed().
         virtual void on_master_up() = 0;
 
@@ -49,55 +56,82 @@ class RedisRouter {
         ~Listener() = default;
     };
 
-    // Starts connecting. `shared` must outlive the router.
+    // Starts connecting. All arguments must outlive the router.
     RedisRouter(uv::Loop& loop, RedisShared& shared, Listener& listener);
 
-    // True if at least one master accepts commands.
+    // Returns true if at least one master accepts commands.
     bool ready() const;
-    // True if the first attempt to reach each master has ended.
+
+    // Returns true if the first attempt to reach each master has ended.
     bool tried() const;
-    // The names may change until the router is ready.
+
+    // Returns the names of the store's entries. They depend on whether the server is a cluster, and so may
+    // change until the router is ready.
     RedisNames names() const;
+
     // Returns one slot of each master that can hold keys, in ascending order.
     const std::vector<std::uint16_t>& shards() const { return shards_; }
-    // This number changes with the masters of shards(), and with their order.
+
+    // Returns a hash of the masters of shards() and of their order. A listing thus notices that the cluster
+    // has changed.
     std::uint64_t layout() const;
+
+    // Returns true if the store spreads over a cluster whose table leaves some slots unassigned.
     bool has_slots_without_master() const;
 
-    // Returns false, and never calls `done`, if the slot's master is down or has too many commands.
+    // Sends a request; `done` runs later. Returns false, and never calls `done`, if the slot's master is down
+    // or has too many commands.
     bool send(RedisRequest request, Done done);
-    // Like send(), but that failure is an answer too.
+
+    // Acts like send(), but always calls `done` later, even if the request cannot be sent.
     void ask(RedisRequest request, const Done& done);
-    // Sends `count` requests, a few hundred at a time, until `take` returns false. `done` follows the last
-    // answer, or runs at once if `count` is 0.
+
+    // Describes `count` requests for ask_all().
     struct Batch {
         std::size_t count = 0;
+
+        // Builds the request with this index.
         std::function<RedisRequest(std::size_t index)> make;
+
+        // Takes each answer, in any order. After a result of false no more requests are sent, but the
+        // outstanding ones still get their answers.
         std::function<bool(std::size_t index, const RedisAnswer&)> take;
+
+        // Runs after the last answer, or at once if `count` is 0.
         std::function<void()> done;
     };
+
+    // Sends the requests of a batch, a few hundred at a time.
     void ask_all(Batch batch);
-    // Tries to bring shards() up to date. `done` may run at once.
+
+    // Asks the cluster for its table of slots, to update shards(). `done` also runs after a failure, and may
+    // run at once.
     void refresh(const std::function<void()>& done);
 
     // Returns what any thread has last found wrong with the master of a slot, or an empty string.
     std::string problem(std::uint16_t slot) const { return owner_of(slot).problem(); }
-    // Logs a reply that was of no use.
+
+    // Logs an error about a reply that the caller could not use, as a problem of the slot's master.
     void report(std::uint16_t slot, const Error& error);
-    std::uint64_t writes() const { return entry_->writes(); }  // for tests
+
+    // Returns the number of writes to the entry link's socket, for tests.
+    std::uint64_t writes() const { return entry_->writes(); }
 
   private:
     struct Node {
         std::unique_ptr<RedisLink> link;
         Instant needed_at{};
     };
-    struct Routed {
+
+    // Holds a request until its answer, across all redirects and waits.
+    struct RoutedRequest {
         RedisRequest request;
         Done done;
         Instant waits_until{};
         unsigned redirects = 0;  // since its last wait
     };
-    using RoutedRef = std::shared_ptr<Routed>;
+
+    using RoutedRequestRef = std::shared_ptr<RoutedRequest>;
     struct RunningBatch;
 
     RedisLink& owner_of(std::uint16_t slot) const;
@@ -109,10 +143,16 @@ class RedisRouter {
     void maintain();
     void refresh_through(RedisLink& link, const std::function<void()>& done);
 
-    bool dispatch(const RoutedRef& routed, RedisLink& link, bool asking);
-    void on_reply(const RoutedRef& routed, RedisLink& link, bool asking, const redisReply* reply);
-    void follow(const RoutedRef& routed, const std::optional<RedisRedirect>& redirect);
-    bool wait(const RoutedRef& routed);
+    // Sends a request on `link`, or parks it while a new link connects. Returns false if neither is possible.
+    bool dispatch(const RoutedRequestRef& routed, RedisLink& link, bool asking);
+
+    void on_reply(const RoutedRequestRef& routed, RedisLink& link, bool asking, const redisReply* reply);
+    void follow_redirect(const RoutedRequestRef& routed, const std::optional<RedisRedirect>& redirect);
+
+    // Parks a request until resend_timer_ fires.
+    // Returns false if its time is over, or too many requests wait.
+    bool park(const RoutedRequestRef& routed);
+
     void resend_waiting();
     void continue_batch(const std::shared_ptr<RunningBatch>& running);
 
@@ -121,8 +161,11 @@ class RedisRouter {
     Listener& listener_;
     const std::unique_ptr<RedisLink> entry_;
     std::list<Node> nodes_;
-    // The vector is empty outside a cluster. The entry link stands for an owner that is not known.
+
+    // Maps each slot to the link of its master, and is empty outside a cluster. The entry link stands for a
+    // master that is not known.
     std::vector<RedisLink*> owners_;
+
     std::vector<std::uint16_t> shards_{0};
     std::vector<const RedisLink*> masters_;  // parallel to shards_
     bool has_table_ = false;                 // CLUSTER SLOTS is permitted
@@ -131,10 +174,10 @@ class RedisRouter {
     std::size_t refreshes_ = 0;
     bool table_is_stale_ = false;
     Instant routine_refresh_at_{};
-    std::vector<RoutedRef> waiting_;
+    std::vector<RoutedRequestRef> waiting_;
     std::size_t waiting_bytes_ = 0;
-    RedisTimer resend_timer_{[this] { resend_waiting(); }};
-    RedisTimer maintenance_timer_{[this] { maintain(); }};
+    MemberTimer<&RedisRouter::resend_waiting> resend_timer_{*this};
+    MemberTimer<&RedisRouter::maintain> maintenance_timer_{*this};
     CallbackScope posted_;
 };
 

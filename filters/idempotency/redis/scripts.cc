@@ -13,7 +13,17 @@ namespace outrider::idempotency {
 namespace {
 namespace lua {
 
-// Claims a key if the key and its operation are absent. Otherwise the reply is that of kRead for these two.
+// The scripts share no variables. Each names its KEYS and ARGV in its first lines, with these words:
+//   open           the set of the keys that are in flight or unknown
+//   key            the entry of the idempotency key
+//   record         the value of that entry
+//   life           the milliseconds until a new entry expires
+//   last_compared  the offset of the last byte that a comparison covers
+// No script parses a record; redis/entries.h has the layout.
+
+// Claims a key if the entries `key` and `operation` are both absent. The script then writes `record` into
+// `key` and the key's `id` into `operation`, adds the key to `open`, and returns 1. Otherwise it writes
+// nothing, and returns both entries as kRead would, with 0 for the life of `operation`.
 constexpr std::string_view kClaim = R"lua(
 local open, key, operation = KEYS[1], KEYS[2], KEYS[3]
 local record, id, life = ARGV[1], ARGV[2], ARGV[3]
@@ -26,8 +36,9 @@ redis.call('SET', operation, id, 'PX', life)
 return 1
 )lua";
 
-// Like kClaim, for a person's key that still begins as expected. The person's entry is not compared, so
-// concurrent writes of one person never make each other start again.
+// Claims a person's key if its entry still begins with `expected`, which is empty for an absent key. The
+// writes and the replies are those of kClaim, but the entry `person` gets the claim's `token`. That entry is
+// not compared, so concurrent writes of one person never make each other start again.
 constexpr std::string_view kClaimContent = R"lua(
 local open, key, person = KEYS[1], KEYS[2], KEYS[3]
 local record, token, life, expected, last_compared = ARGV[1], ARGV[2], ARGV[3], ARGV[4], ARGV[5]
@@ -40,7 +51,7 @@ redis.call('SET', person, token, 'PX', life)
 return 1
 )lua";
 
-// Returns the value and the remaining life of each entry.
+// Returns two elements for each entry in KEYS: its value, and its remaining life in milliseconds.
 constexpr std::string_view kRead = R"lua(
 local found = {}
 for i, name in ipairs(KEYS) do
@@ -49,11 +60,16 @@ end
 return found
 )lua";
 
-// Writes entries if all still begin as expected, and returns 1 or else 0. The entries are KEYS[2] and the
-// following keys. Each has three arguments: its expected beginning, an action, and its new value.
+// Compares and swaps the entries from KEYS[2] on. If all still begin as expected, the script writes them
+// and returns 1. Otherwise it writes nothing, and returns 0. The entry KEYS[i] has three arguments:
+//   ARGV[3 * i - 3]  its expected beginning, which is empty for an absent entry
+//   ARGV[3 * i - 2]  the action: "compare" only, "delete", "update" with the same expiry, or a new life
+//   ARGV[3 * i - 1]  its new value
+// `becomes` is "claimed" or "open" if the key belongs in the set `open` afterwards, and else "closed".
 //
 // A full Redis refuses a script only at its first write, and only if that command can use more memory. So a
-// claim begins with SADD. All else begins with SREM, and even a full Redis records a request's outcome.
+// claim begins with SADD, and is refused. Every other swap begins with SREM, so even a full Redis records a
+// request's outcome.
 constexpr std::string_view kSwap = R"lua(
 local open, key, becomes, last_compared = KEYS[1], KEYS[2], ARGV[1], ARGV[2]
 for i = 2, #KEYS do
@@ -74,7 +90,8 @@ end
 return 1
 )lua";
 
-// Like kRead, for the beginning of one key. A key that is gone leaves its set, if the server takes writes.
+// Returns a key's entry up to the offset `last_byte`, and its remaining life. If the entry is gone, the
+// script removes the key from `open`, and ignores a failure of that write.
 constexpr std::string_view kPeek = R"lua(
 local open, key, last_byte = KEYS[1], KEYS[2], ARGV[1]
 local record = redis.call('GETRANGE', key, '0', last_byte)
@@ -82,8 +99,11 @@ if record == '' then redis.pcall('SREM', open, key) end
 return {record, redis.call('PTTL', key)}
 )lua";
 
-// Returns the store's format (redis/format.h). A store without one is converted if the counter of 0.3 is
-// absent or as expected. Otherwise the reply has that counter, and a page of names if a cursor is given.
+// Returns the format in the store's `marker` (redis/format.h), or "other" if the marker is not ours.
+//
+// Without a marker, the script reads the `counter` of version 0.3. If the counter is absent or equals
+// `expected`, the script deletes all KEYS, writes `format` into the marker, and returns that format.
+// Otherwise it returns the counter and, if `cursor` is not empty, a page of the names that match `pattern`.
 constexpr std::string_view kConvert = R"lua(
 local marker, counter = KEYS[1], KEYS[2]
 local format, expected, cursor, pattern = ARGV[1], ARGV[2], ARGV[3], ARGV[4]
@@ -99,6 +119,7 @@ redis.call('HSET', marker, 'format', format)
 return format
 )lua";
 
+// The order is that of RedisScript.
 constexpr std::array<std::string_view, kRedisScripts> kAll{kClaim, kClaimContent, kRead,
                                                            kSwap,  kPeek,         kConvert};
 
@@ -161,7 +182,9 @@ RedisRequest script_request(RedisScript script, const std::vector<std::string_vi
         bytes += argument.size();
     std::string out;
     out.reserve(bytes);
-    append_redis_size(out, '*', 3 + keys.size() + arguments.size());
+
+    constexpr std::size_t kLeadingWords = 3;  // EVALSHA, hash, number of keys
+    append_redis_size(out, '*', kLeadingWords + keys.size() + arguments.size());
     out += evalsha_words(script);
     append_redis_word(out, std::to_string(keys.size()));
     for (const std::string_view key : keys)
@@ -211,6 +234,7 @@ std::optional<RedisScanPage> read_scan_page(const redisReply& reply) {
     if (parts.size() != 2 || parts[1]->type != REDIS_REPLY_ARRAY) return std::nullopt;
     const auto cursor = parse_redis_cursor(text_of(*parts[0]));
     if (!cursor) return std::nullopt;
+
     RedisScanPage page{.cursor = *cursor};
     for (const redisReply* name : elements_of(*parts[1]))
         page.names.emplace_back(text_of(*name));

@@ -1,8 +1,8 @@
-// The commands and Lua scripts of a Redis store. Pure.
+// Holds the Lua scripts of a Redis store, encodes commands, and reads replies. The code does no I/O.
 //
-// The scripts know no rule of keys: they compare and write entries (redis/entries.h), and the sidecar decides
-// (redis/transaction.h). Some hosted servers demand that a script touches only the keys that it declares, and
-// does not call TIME. KEEPTTL needs Redis 6.
+// The scripts only compare and write entries (redis/entries.h); the sidecar makes all decisions
+// (redis/transaction.h). A script touches only the entries that it declares, and does not call TIME, because
+// some hosted servers demand that. The scripts use KEEPTTL, which needs Redis 6.
 #pragma once
 
 #include <cstdint>
@@ -23,6 +23,7 @@ namespace outrider::idempotency {
 enum class RedisScript : std::uint8_t { kClaim, kClaimContent, kRead, kSwap, kPeek, kConvert };
 inline constexpr std::size_t kRedisScripts = 6;
 
+// Returns the script's Lua source, which is static.
 std::string_view script_text(RedisScript script);
 
 // Encodes a command in Redis's protocol.
@@ -33,37 +34,48 @@ struct RedisRequest {
     std::string command;
     std::uint16_t slot = 0;
     std::optional<RedisScript> script{};  // set for EVALSHA
+
     // If the reply reports_write(), wait_replicas must confirm the write.
     bool needs_replicas = false;
-    // An error reply is not logged, and keeps the connection open.
+
+    // If this is true, an error reply goes to the caller like any other reply. The error is not logged, and
+    // the connection stays open.
     bool may_be_refused = false;
 };
 
-// The second word names the command's only key.
+// Builds a request for a command on one entry, such as {"GET", name}.
+// The second word must be the entry's name.
 RedisRequest key_request(std::initializer_list<std::string_view> words);
-// All keys have the same hash tag.
+
+// Builds the EVALSHA request that runs `script`. `keys` must not be empty, and in a cluster all must have the
+// same hash tag.
 RedisRequest script_request(RedisScript script, const std::vector<std::string_view>& keys,
                             const std::vector<std::string_view>& arguments);
-// Turns EVALSHA into EVAL, for a server that has forgotten the script.
+
+// Turns a script_request() into EVAL with the source `text`, for a server that has forgotten the script. Call
+// this at most once for a request.
 void send_script_as(RedisRequest& request, std::string_view text);
 
 // ---- Replies ----------------------------------------------------------------------------------------------
 
 struct RedisFailure {
     RedisError kind = RedisError::kOther;
-    std::string error;
+    std::string error;  // the text; may be empty
 };
 
 inline constexpr std::string_view kRedisNotUnderstood = "a reply that this version does not understand";
 
-// Returns nullopt if the reply is not an error.
+// Classifies an error reply. Returns nullopt for any other reply.
 std::optional<RedisFailure> error_of(const redisReply& reply);
-// These three return an empty value for a reply of another type.
+
+// These three return a reply's content, or an empty value if the reply has another type. A status and an
+// error also count as text. The views point into the reply.
 std::string_view text_of(const redisReply& reply);
 std::optional<std::int64_t> integer_of(const redisReply& reply);
 std::span<const redisReply* const> elements_of(const redisReply& reply);
 
-// True if a claim, kSwap or DEL has written its entries.
+// Returns true for the integer 1, with which kClaim, kClaimContent, kSwap and DEL report
+// that they have written.
 bool reports_write(const redisReply& reply);
 
 // A reply to SCAN or SSCAN.
@@ -71,9 +83,13 @@ struct RedisScanPage {
     std::uint64_t cursor = 0;  // 0 after the last page
     std::vector<std::string> names{};
 };
+
+// Returns nullopt if the reply is not a page of SCAN or SSCAN.
 std::optional<RedisScanPage> read_scan_page(const redisReply& reply);
-// Unlike parse_decimal(), this accepts all 64 bits.
+
+// Parses a decimal cursor, or returns nullopt. Unlike parse_decimal(), this function accepts all 64 bits.
 std::optional<std::uint64_t> parse_redis_cursor(std::string_view text);
+
 // Returns the pattern for MATCH that matches only `text`.
 std::string literal_pattern(std::string_view text);
 

@@ -14,13 +14,16 @@ namespace redis_search {
 
 constexpr std::size_t kSetsPerStep = 128;
 constexpr std::size_t kKeysPerStep = 2000;
-// Both take Redis a few milliseconds: few names match a client's key, and only those are read.
+// With either COUNT, a step takes Redis a few milliseconds. The second is larger, because few names match a
+// client's key, and only those entries are read.
 constexpr std::string_view kScanCount = "200";
 constexpr std::string_view kScanCountForKey = "5000";
 
+// A caller waits for this many steps of a count.
 constexpr unsigned kAwaitedCountSteps = 40;
+// A count that took more commands is cached in Redis.
 constexpr std::uint64_t kUnsharedCommandsMax = 200;
-// Counting thus takes less than a hundredth of the time of Redis.
+// The cached count lives this long, so counting takes less than a hundredth of Redis's time.
 constexpr std::uint64_t kSharedMillisPerCommand = 2;
 constexpr std::uint64_t kSharedMillisMax = 300'000;
 
@@ -59,7 +62,8 @@ struct Scanned {
     std::uint64_t connection = 0;
 };
 
-// Takes the pages of consecutive parts, up to the first part that goes on. Moves `cursor` behind them.
+// Returns the keys in the pages of consecutive parts, and advances `cursor` past them. Stops after the first
+// part that has further pages.
 Result<std::vector<RedisKey>> take_pages(const RedisNames& names, const std::vector<Scanned>& pages,
                                          RedisCursor& cursor) {
     std::vector<RedisKey> keys;
@@ -100,7 +104,7 @@ std::optional<RedisCursor> RedisCursor::parse(std::string_view text) {
     return cursor;
 }
 
-Result<PeekedKey> RedisSearch::peeked(const RedisAnswer& answer, const RedisKey& place) {
+Result<PeekedKey> RedisSearch::decode_peek(const RedisAnswer& answer, const RedisKey& place) {
     if (answer.reply == nullptr) return Error{answer.problem};
     auto key = read_peek(*answer.reply, place.id, loop_.wall());
     if (!key) {
@@ -115,62 +119,85 @@ Result<PeekedKey> RedisSearch::peeked(const RedisAnswer& answer, const RedisKey&
 void RedisSearch::find(const Digest& id, const std::function<void(Result<PeekedKey>)>& done) {
     struct Probes {
         std::optional<RedisKey> found;
-        Result<PeekedKey> otherwise = PeekedKey{};
+        Result<PeekedKey> result_if_not_found = PeekedKey{};
     };
     const auto probes = std::make_shared<Probes>();
     const auto key_at = [id, first = last_tag_](std::size_t i) {
         return RedisKey{.tag = (first + i) % kRedisTags, .id = id};
     };
+
     const auto probe = [this, key_at](std::size_t i) {
         return key_request({"EXISTS", router_.names().key(key_at(i))});
     };
     const auto take = [probes, key_at](std::size_t i, const RedisAnswer& answer) {
         if (answer.reply == nullptr) {
-            probes->otherwise = Error{answer.problem};
+            probes->result_if_not_found = Error{answer.problem};
         } else if (integer_of(*answer.reply) == 1) {
             probes->found = key_at(i);
         }
         return !probes->found;
     };
     const auto read = [this, probes, done] {
-        if (!probes->found) return done(probes->otherwise);
+        if (!probes->found) {
+            done(probes->result_if_not_found);
+            return;
+        }
         last_tag_ = probes->found->tag;
         router_.ask(
             peek_request(router_.names(), *probes->found),
-            [this, probes, done](const RedisAnswer& answer) { done(peeked(answer, *probes->found)); });
+            [this, probes, done](const RedisAnswer& answer) { done(decode_peek(answer, *probes->found)); });
     };
+
     router_.ask_all({.count = kRedisTags, .make = probe, .take = take, .done = read});
 }
 
 // ---- Listings ---------------------------------------------------------------------------------------------
 
 void RedisSearch::list(const KeyQuery& query, const Listed& done) {
-    if (query.cursor.empty()) return begin_listing(query, done);
+    if (query.cursor.empty()) {
+        begin_listing(query, done);
+        return;
+    }
     const auto from = RedisCursor::parse(query.cursor);
-    if (!from) return done(Error{"the cursor is invalid; start the listing again"});
+    if (!from) {
+        done(Error{"the cursor is invalid; start the listing again"});
+        return;
+    }
     scan(query, *from, done);
 }
 
 // No redirect corrects a SCAN that goes to the wrong master, so the masters are looked up first.
 void RedisSearch::begin_listing(const KeyQuery& query, const Listed& done) {
-    if (!query.key) return router_.refresh([this, query, done] { scan(query, {}, done); });
-    // A script also waits until a moving slot is on one master again.
+    if (!query.key) {
+        router_.refresh([this, query, done] { scan(query, {}, done); });
+        return;
+    }
+
+    // This script's only purpose is to follow redirects, and to wait until a moving slot is
+    // on one master again.
     last_tag_ = redis_tag(*query.key);
     router_.ask(peek_request(router_.names(), {.tag = last_tag_, .id = {}}),
                 [this, query, done](const RedisAnswer& answer) {
-                    if (answer.reply == nullptr) return done(Error{answer.problem});
+                    if (answer.reply == nullptr) {
+                        done(Error{answer.problem});
+                        return;
+                    }
                     scan(query, {}, done);
                 });
 }
 
 void RedisSearch::scan(const KeyQuery& query, const RedisCursor& from, const Listed& done) {
-    const bool sets = redis_search::uses_open_sets(query);
+    const bool scans_sets = redis_search::uses_open_sets(query);
     const std::size_t shards = query.key ? 1 : router_.shards().size();
-    const std::size_t parts = sets ? router_.names().open_sets() : shards;
-    const std::uint64_t layout = sets || query.key ? 0 : router_.layout();
-    if (from.part >= parts || (!query.cursor.empty() && from.layout != layout))
-        return done(Error{"the cluster has changed; start the listing again"});
-    const std::size_t count = sets ? std::min<std::size_t>(redis_search::kSetsPerStep, parts - from.part) : 1;
+    const std::size_t parts = scans_sets ? router_.names().open_sets() : shards;
+    const std::uint64_t layout = scans_sets || query.key ? 0 : router_.layout();
+    if (from.part >= parts || (!query.cursor.empty() && from.layout != layout)) {
+        done(Error{"the cluster has changed; start the listing again"});
+        return;
+    }
+
+    const std::size_t count =
+        scans_sets ? std::min<std::size_t>(redis_search::kSetsPerStep, parts - from.part) : 1;
     const auto pages = std::make_shared<std::vector<redis_search::Scanned>>(count);
     const auto make = [this, query, from](std::size_t i) {
         return redis_search::scan_request(router_, query, i == 0 ? from : RedisCursor{.part = from.part + i});
@@ -188,10 +215,14 @@ void RedisSearch::scan(const KeyQuery& query, const RedisCursor& from, const Lis
         RedisCursor next = from;
         next.layout = layout;
         const auto keys = redis_search::take_pages(router_.names(), *pages, next);
-        if (!keys) return done(keys.error());
-        if (sets) open_key_commands_ += count + keys->size();
+        if (!keys) {
+            done(keys.error());
+            return;
+        }
+        if (scans_sets) open_key_commands_ += count + keys->size();
         read_keys(query, *keys, next.part == parts ? std::string() : next.text(), done);
     };
+
     router_.ask_all({.count = count, .make = make, .take = take, .done = read});
 }
 
@@ -199,8 +230,8 @@ void RedisSearch::read_keys(const KeyQuery& query, const std::vector<RedisKey>& 
                             const std::string& cursor, const Listed& done) {
     const auto result = std::make_shared<Result<KeyPage>>(KeyPage{.keys = {}, .cursor = cursor});
     const auto take = [this, query, keys, result](std::size_t i, const RedisAnswer& answer) {
-        Result<PeekedKey> key = peeked(answer, keys[i]);
-        // One such entry must not hide all the other keys.
+        Result<PeekedKey> key = decode_peek(answer, keys[i]);
+        // One damaged entry must not hide all the other keys.
         if (!key && key.error().code == Error::Code::kDamaged) {
             router_.report(hash_slot(router_.names().key(keys[i])), key.error());
             return true;
@@ -210,6 +241,7 @@ void RedisSearch::read_keys(const KeyQuery& query, const std::vector<RedisKey>& 
         if (redis_search::matches(query, *key)) result->value().keys.push_back(std::move(key->view));
         return true;
     };
+
     router_.ask_all({.count = keys.size(),
                      .make = [this, keys](std::size_t i) { return peek_request(router_.names(), keys[i]); },
                      .take = take,
@@ -221,33 +253,52 @@ void RedisSearch::read_keys(const KeyQuery& query, const std::vector<RedisKey>& 
 void RedisSearch::count_unknown(Counted done) {
     awaiting_count_.push_back(std::move(done));
     if (count_) return;
+
     count_ = Count{.commands_before = open_key_commands_};
     router_.ask(key_request({"GET", router_.names().unknown_count()}), [this](const RedisAnswer& answer) {
-        if (answer.reply == nullptr) return finish_count(std::nullopt);
+        if (answer.reply == nullptr) {
+            finish_count(std::nullopt);
+            return;
+        }
         const auto shared = parse_decimal(text_of(*answer.reply));
-        if (shared) return finish_count(shared);
+        if (shared) {
+            finish_count(shared);
+            return;
+        }
         count_from(RedisCursor{}.text());
     });
 }
 
 void RedisSearch::count_from(const std::string& cursor) {
     list({.phase = KeyPhase::kUnknown, .key = {}, .cursor = cursor}, [this](const Result<KeyPage>& page) {
-        if (!page) return finish_count(std::nullopt);
+        if (!page) {
+            finish_count(std::nullopt);
+            return;
+        }
+
         count_->unknown += page->keys.size();
         ++count_->steps;
         if (count_->steps > redis_search::kAwaitedCountSteps) report_count();
-        if (!page->cursor.empty()) return count_from(page->cursor);
-        const std::uint64_t commands = open_key_commands_ - count_->commands_before;
-        if (commands > redis_search::kUnsharedCommandsMax) {
-            const std::uint64_t millis =
-                std::min(commands * redis_search::kSharedMillisPerCommand, redis_search::kSharedMillisMax);
-            RedisRequest share = key_request({"SET", router_.names().unknown_count(),
-                                              std::to_string(count_->unknown), "PX", std::to_string(millis)});
-            share.may_be_refused = true;
-            router_.send(std::move(share), [](const RedisAnswer&) {});
+        if (!page->cursor.empty()) {
+            count_from(page->cursor);
+            return;
         }
+
+        share_count_if_costly();
         finish_count(count_->unknown);
     });
+}
+
+void RedisSearch::share_count_if_costly() {
+    const std::uint64_t commands = open_key_commands_ - count_->commands_before;
+    if (commands <= redis_search::kUnsharedCommandsMax) return;
+
+    const std::uint64_t millis =
+        std::min(commands * redis_search::kSharedMillisPerCommand, redis_search::kSharedMillisMax);
+    RedisRequest share = key_request({"SET", router_.names().unknown_count(), std::to_string(count_->unknown),
+                                      "PX", std::to_string(millis)});
+    share.may_be_refused = true;
+    router_.send(std::move(share), [](const RedisAnswer&) {});
 }
 
 void RedisSearch::finish_count(std::optional<std::uint64_t> unknown) {

@@ -20,14 +20,18 @@ MasterChoice MasterChooser::choose(std::span<const SentinelState> sentinels) {
             failure = sentinel.failure;
         }
     }
+
     const bool majority = 2 * replies > sentinels.size();
-    if (!followed_ && !majority && replies + failures < sentinels.size()) return {};
+    const bool awaits_replies = replies + failures < sentinels.size();
+    if (!followed_ && !majority && awaits_replies) return {};
+
     // A majority may go back to a lower epoch, because reinstalled Sentinels start at 0.
     if (newest != nullptr && (!followed_ || newest->epoch >= followed_->epoch || majority)) {
         followed_ = *newest;
         if (newest->promoting)
             return {.problem = "a Sentinel is promoting a replica of \"" + service_ + "\""};
     }
+
     MasterChoice choice;
     if (followed_) choice.master = followed_->master;
     if (newest == nullptr) {

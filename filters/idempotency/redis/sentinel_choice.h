@@ -1,4 +1,5 @@
-// Decides from the replies of all Sentinels which Redis a store uses. Pure.
+// Decides from the replies of all Sentinels which Redis is a store's master. The code does no I/O;
+// redis/sentinels.h collects the replies.
 //
 // Sentinels learn of a fail-over one after the other, and a partitioned Sentinel still names the old master.
 // Each fail-over raises the configuration epoch, so the reply with the highest epoch wins.
@@ -16,10 +17,13 @@
 
 namespace outrider::idempotency {
 
+// Holds what one Sentinel says about the master.
 struct MasterInfo {
     config::HostPort master;
     std::uint64_t epoch = 0;
-    bool promoting = false;  // a replica is becoming the master
+
+    // This is true while the Sentinel promotes a replica to be the master.
+    bool promoting = false;
 };
 
 // Holds the latest state of one Sentinel. Both fields are empty until its first reply or failure.
@@ -28,10 +32,11 @@ struct SentinelState {
     std::string failure{};
 };
 
-// Both fields are empty during the first query of the Sentinels.
+// Says which server the store's links may use. Both fields are empty during the first query of the Sentinels.
 struct MasterChoice {
     // Connections to any other server must end.
     std::optional<config::HostPort> master{};
+
     // If this is not empty, it says why no new connection may be made.
     std::string problem{};
     friend bool operator==(const MasterChoice&, const MasterChoice&) = default;
@@ -39,9 +44,12 @@ struct MasterChoice {
 
 class MasterChooser {
   public:
+    // `service` is the master's name in the Sentinels' configuration. It appears only in messages.
     explicit MasterChooser(std::string service) : service_(std::move(service)) {}
 
-    // `sentinels` has one entry for each Sentinel of the url.
+    // Returns the master to use now. `sentinels` has one entry for each Sentinel of the url. The first choice
+    // waits until a majority has replied, or each Sentinel has replied or failed. If no Sentinel replies
+    // later, the last master stays, but the choice has a problem.
     MasterChoice choose(std::span<const SentinelState> sentinels);
 
   private:

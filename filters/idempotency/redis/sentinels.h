@@ -1,11 +1,11 @@
 // Follows the Sentinels of one store, and publishes the master that they name (sentinel_choice.h).
 //
 // Each Sentinel has two connections, because a subscribed connection cannot send commands. An announcement of
-// a fail-over only triggers a query. Announcements can get lost, so each Sentinel is also polled every
-// second.
+// a fail-over only triggers a query.
+// Announcements can get lost, so each Sentinel is also polled every second.
 //
-// A Sentinel gets sentinel_password, or else the url's user and password. It may refuse them and still
-// respond, because many Sentinels have no password although their master has one.
+// The login to a Sentinel uses sentinel_password, or else the url's user and password. A refused login alone
+// is no failure, because many Sentinels have no password although their master has one.
 #pragma once
 
 #include <memory>
@@ -19,9 +19,11 @@ namespace outrider::idempotency {
 
 class RedisSentinels {
   public:
-    // It runs on the thread of `loop`. `settings` and `master` outlive it.
+    // Starts to query the Sentinels in the url, on the thread of `loop`, and passes each choice to
+    // master.set(). A failure becomes the choice's problem. All references must outlive this object.
     RedisSentinels(uv::Loop& loop, const config::StoreSettings& settings, RedisMaster& master,
                    Duration poll_interval = std::chrono::seconds(1));
+
     ~RedisSentinels();
 
   private:

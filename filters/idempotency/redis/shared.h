@@ -15,9 +15,11 @@ namespace outrider::idempotency {
 
 class RedisShared : public SharedCounts {
   public:
-    explicit RedisShared(const config::StoreSettings& of) : settings(of), master(of), error_log(of.name) {}
+    explicit RedisShared(const config::StoreSettings& configured)
+        : settings(configured), master(configured), error_log(configured.name) {}
 
-    // Each node of a cluster has its own log, so that a healthy node does not hide the failure of another.
+    // Returns the error log that all links to one node of a cluster share. Each node has its own log, so that
+    // a healthy node does not hide the failure of another.
     std::shared_ptr<RedisErrorLog> error_log_of(const config::HostPort& node) {
         const std::lock_guard lock(mutex_);
         std::erase_if(node_logs_, [](const auto& entry) { return entry.second.expired(); });
@@ -30,8 +32,15 @@ class RedisShared : public SharedCounts {
 
     const config::StoreSettings settings;
     RedisMaster master;
-    RedisErrorLog error_log;              // of the entry links
-    std::atomic<bool> converted = false;  // see redis/format.h
+
+    // The links to what the url names share this log.
+    RedisErrorLog error_log;
+
+    // This is true if the store has this version's format, and so may take claims (redis/format.h).
+    std::atomic<bool> converted = false;
+
+    // This is true once the process has read the format's marker itself, and no longer
+    // trusts the marker's copies.
     std::atomic<bool> has_read_marker = false;
 
   private:

@@ -6,6 +6,8 @@
 #include <utility>
 
 #include "base/check.h"
+#include "base/contains.h"
+#include "base/member_timer.h"
 #include "base/tls/context.h"
 #include "base/uv/identity_files.h"
 #include "filters/idempotency/redis/backend.h"
@@ -18,21 +20,24 @@
 namespace outrider::idempotency {
 namespace {
 
-// The status shows the fullest master, which is the first to refuse keys.
+// Adds one master's risks to the status. The status shows the memory of the fullest master, which is the
+// first to refuse keys.
 void add_redis_master(StoreStatus& status, const RedisInfo& info, const config::StoreSettings& settings) {
-    const auto share = [](std::uint64_t bytes, std::uint64_t bytes_max) {
+    const auto fraction_used = [](std::uint64_t bytes, std::uint64_t bytes_max) {
         return static_cast<double>(bytes) / static_cast<double>(bytes_max == 0 ? UINT64_MAX : bytes_max);
     };
-    if (share(info.memory_bytes, info.memory_bytes_max) >=
-        share(status.memory_bytes, status.memory_bytes_max)) {
+    if (fraction_used(info.memory_bytes, info.memory_bytes_max) >=
+        fraction_used(status.memory_bytes, status.memory_bytes_max)) {
         status.memory_bytes = info.memory_bytes;
         status.memory_bytes_max = info.memory_bytes_max;
     }
+
     for (std::string& risk : redis_risks(info, settings)) {
-        if (std::ranges::find(status.risks, risk) == status.risks.end())
-            status.risks.push_back(std::move(risk));
+        if (!contains(status.risks, risk)) status.risks.push_back(std::move(risk));
     }
 }
+
+}  // namespace
 
 class RedisStore final : public Store, private RedisRouter::Listener {
   public:
@@ -49,8 +54,10 @@ class RedisStore final : public Store, private RedisRouter::Listener {
             roots_->follow(tls::Files{.certificate = {}, .key = {}, .ca = settings.ca});
             shared_->master.set_roots(roots_->identity());
         } else if (settings.url.tls) {
-            tls::Context::system();  // spares workers the disk read
+            // Loading the system's root certificates now keeps that disk read away from the workers.
+            tls::Context::system();
         }
+
         if (settings.url.sentinel) sentinels_.emplace(main, shared_->settings, shared_->master);
         when_connected([this] { former_keys_.resume(); });
     }
@@ -69,23 +76,35 @@ class RedisStore final : public Store, private RedisRouter::Listener {
 
     void inspect(const Digest& key, std::function<void(Result<KeyView>)> done) override {
         find(key, [done](const Result<PeekedKey>& found) {
-            if (!found) return done(found.error());
+            if (!found) {
+                done(found.error());
+                return;
+            }
             done(found->view);
         });
     }
+
     void list(const KeyQuery& query, std::function<void(Result<KeyPage>)> done) override {
         when_connected([this, query, done] { search_.list(query, counting_errors(done)); });
     }
+
     void resolve(const Digest& key, Resolution resolution,
                  std::function<void(Result<Resolved>)> done) override {
         find(key, [this, resolution, done](const Result<PeekedKey>& found) {
-            if (!found) return done(found.error());
-            if (found->view.phase == KeyPhase::kAbsent) return done(Resolved::kAbsent);
+            if (!found) {
+                done(found.error());
+                return;
+            }
+            if (found->view.phase == KeyPhase::kAbsent) {
+                done(Resolved::kAbsent);
+                return;
+            }
             resolve_found(*found, resolution, counting_errors(done));
         });
     }
+
     void status(std::function<void(StoreStatus)> done) override {
-        // The page must not hang during an outage that the workers have already reported.
+        // The admin page must not hang during an outage that the workers have already reported.
         const bool down = shared_->clients != 0 && shared_->connected == 0 &&
                           !router_.problem(router_.shards().front()).empty();
         enqueue([this, done] { read_status(done); }, down ? Duration(0) : shared_->settings.connect_timeout);
@@ -95,7 +114,7 @@ class RedisStore final : public Store, private RedisRouter::Listener {
     static constexpr std::size_t kPendingMax = 1000;
 
     // An operator's query waits for a connection. At `until` the query starts anyway, and fails.
-    struct Pending {
+    struct PendingQuery {
         std::function<void()> start;
         Instant until{};
     };
@@ -103,14 +122,17 @@ class RedisStore final : public Store, private RedisRouter::Listener {
     void when_connected(std::function<void()> start) {
         enqueue(std::move(start), shared_->settings.connect_timeout);
     }
+
     void enqueue(std::function<void()> start, Duration wait) {
         const Instant until = pending_.size() < kPendingMax ? main_.now() + wait : main_.now();
         pending_.push_back({.start = std::move(start), .until = until});
         // A timer would add a millisecond to each step of a listing.
         main_.post(posted_.wrap([this] { start_pending(); }));
     }
+
+    // Starts the queries that need not wait any longer, and sets the timer for the others.
     void start_pending() {
-        for (Pending& pending : std::exchange(pending_, {})) {
+        for (PendingQuery& pending : std::exchange(pending_, {})) {
             if (router_.ready() || pending.until <= main_.now()) {
                 pending.start();
                 continue;
@@ -119,6 +141,7 @@ class RedisStore final : public Store, private RedisRouter::Listener {
             pending_.push_back(std::move(pending));
         }
     }
+
     void on_links_changed() override { main_.schedule(pending_timer_, Duration(0)); }
     void on_master_up() override { former_keys_.resume(); }
 
@@ -136,15 +159,20 @@ class RedisStore final : public Store, private RedisRouter::Listener {
     void find(const Digest& key, const std::function<void(Result<PeekedKey>)>& done) {
         when_connected([this, key, done] { search_.find(key, counting_errors(done)); });
     }
+
     void resolve_found(const PeekedKey& key, Resolution resolution,
                        const std::function<void(Result<Resolved>)>& done) {
         const auto finish = [done](const RedisTransactionResult& result) {
-            if (const auto* failed = std::get_if<RedisAnswer>(&result)) return done(Error{failed->problem});
+            if (const auto* failed = std::get_if<RedisAnswer>(&result)) {
+                done(Error{failed->problem});
+                return;
+            }
             done(std::get<Resolved>(std::get<RedisTransaction::Outcome>(result)));
         };
         if (!run_redis_transaction(main_, router_, RedisTransaction::resolution_of(key, resolution), finish))
             done(Error{"Redis is unreachable or overloaded; try again"});
     }
+
     void read_status(const std::function<void(StoreStatus)>& done);
     void finish_status(StoreStatus& status) const;
 
@@ -153,18 +181,20 @@ class RedisStore final : public Store, private RedisRouter::Listener {
     StoreMetrics metrics_;
     std::optional<uv::IdentityFiles> roots_;
     std::optional<RedisSentinels> sentinels_;
-    std::vector<Pending> pending_;
-    RedisTimer pending_timer_{[this] { start_pending(); }};
+    std::vector<PendingQuery> pending_;
+    MemberTimer<&RedisStore::start_pending> pending_timer_{*this};
     RedisRouter router_;
     RedisSearch search_;
     FormerKeySearch former_keys_;
     CallbackScope posted_;
 };
 
+// Asks each master for INFO, then counts the unknown keys, and then calls `done`.
 void RedisStore::read_status(const std::function<void(StoreStatus)>& done) {
     former_keys_.resume();
     const auto status = std::make_shared<StoreStatus>();
     const std::vector<std::uint16_t> shards = router_.shards();
+
     // A Redis that forbids INFO, or has renamed it, works all the same.
     const auto ask_info = [shards](std::size_t i) {
         return RedisRequest{.command = redis_command({"INFO"}), .slot = shards[i], .may_be_refused = true};
@@ -178,18 +208,26 @@ void RedisStore::read_status(const std::function<void(StoreStatus)>& done) {
         }
         return true;
     };
+
     const auto finish = [this, status, done](std::optional<std::uint64_t> unknown) {
         status->unknown = unknown;
         finish_status(*status);
         done(std::move(*status));
     };
     const auto count = [this, status, finish] {
-        if (!status->problem.empty()) return finish(std::nullopt);
+        if (!status->problem.empty()) {
+            finish(std::nullopt);
+            return;
+        }
         shared_->error_log.on_risks(status->risks);
-        // A count may write its result, and a store of another version stays untouched.
-        if (!shared_->converted) return finish(std::nullopt);
+        // A count may cache its result in Redis, but a store of another version must stay untouched.
+        if (!shared_->converted) {
+            finish(std::nullopt);
+            return;
+        }
         search_.count_unknown(finish);
     };
+
     router_.ask_all({.count = shards.size(), .make = ask_info, .take = take_info, .done = count});
 }
 
@@ -200,14 +238,13 @@ void RedisStore::finish_status(StoreStatus& status) const {
     if (status.problem.empty()) status.problem = former_keys_.problem();
     if (status.problem.empty() && router_.has_slots_without_master())
         status.problem = "some slots of the cluster have no master: run `redis-cli --cluster check`";
+
     status.kind = "redis";
     status.ok = status.problem.empty();
     status.waiting = shared_->waiting;
     status.clients = shared_->clients;
     status.connected = shared_->connected;
 }
-
-}  // namespace
 
 std::unique_ptr<Store> make_redis_store(const config::StoreSettings& settings, uv::Loop& main,
                                         const StoreMetrics& metrics) {

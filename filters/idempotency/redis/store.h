@@ -1,4 +1,5 @@
-// A store in a Redis that many sidecars share: one server, a master that Sentinels name, or a cluster.
+// Keeps idempotency keys in a Redis that many sidecars share: one server, a master that Sentinels
+// name, or a cluster.
 //
 // The guarantees of ../store.h hold only while Redis keeps what it has acknowledged. Redis can lose data:
 //   * Replication is asynchronous, so a fail-over may lose the last claims and responses. Those keys are
@@ -7,8 +8,8 @@
 //     the last snapshot (no AOF). A killed and restarted Redis may have lost claims in flight.
 //   * Every maxmemory-policy except noeviction evicts keys.
 // The status names an eviction policy and a missing append-only file as risks (redis/info.h).
-// If you cannot accept that, use kind = "log" and one sidecar per service, or make the application
-// idempotent.
+// If you cannot accept that, use kind = "log" and one sidecar per service, or
+// make the application idempotent.
 #pragma once
 
 #include <memory>
@@ -18,8 +19,9 @@
 
 namespace outrider::idempotency {
 
-// Makes a store of kind redis. Call it on the thread of `main`, to which `metrics` belong. It begins to look
-// for keys of version 0.3 at once (redis/format.h), and again with each status().
+// Creates a store of kind redis, which starts connecting. Call this on the thread of `main`, to which
+// `metrics` belong. The call cannot fail: the store's status reports an unreachable or unusable server. The
+// store looks for keys of version 0.3 once it is connected, and again with each status() (redis/format.h).
 std::unique_ptr<Store> make_redis_store(const config::StoreSettings& settings, uv::Loop& main,
                                         const StoreMetrics& metrics);
 

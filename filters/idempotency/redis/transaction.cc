@@ -15,6 +15,7 @@ constexpr Generation kFirstExecution{1};
 constexpr std::string_view kVoidRemoved = "removed";
 constexpr std::string_view kVoidDiscarded = "discarded";
 
+// Returns the argument for PX: the milliseconds until `expiry`, and at least 1.
 std::string redis_life_until(Instant expiry) {
     const auto life = std::chrono::ceil<std::chrono::milliseconds>(expiry - kRedisNow);
     return std::to_string(std::max<std::int64_t>(life.count(), 1));
@@ -29,8 +30,8 @@ ClaimReply reply_to_duplicate(const ClaimResult& result, const Digest& id, const
         return Unknown{.why = unknown->why, .window_left = unknown->until - kRedisNow};
     const KeyPhase phase = phase_at(key, kRedisNow);
     if (phase == KeyPhase::kDone) return DoneWithoutResponse{.status = key.status};
-    const Instant changes = phase == KeyPhase::kInFlight ? key.lease_end : key.attempt_end;
-    return InFlight{.lease_left = changes - kRedisNow, .key = id};
+    const Instant changes_at = phase == KeyPhase::kInFlight ? key.lease_end : key.attempt_end;
+    return InFlight{.lease_left = changes_at - kRedisNow, .key = id};
 }
 
 }  // namespace
@@ -54,7 +55,8 @@ RedisTransaction::RedisTransaction(const RedisNames& names, Input input)
 
 RedisRequest RedisTransaction::begin() {
     if (person() && std::holds_alternative<Claiming>(input_.intent)) return claim_content();
-    const std::string id = own_name();
+
+    const std::string id = claim_reference();
     key_ = claimed_key();
     std::string claimed = encode_redis_key(key_);
     if (std::holds_alternative<Claiming>(input_.intent)) {
@@ -65,25 +67,30 @@ RedisRequest RedisTransaction::begin() {
         request.needs_replicas = true;
         return request;
     }
-    // The first renewal changes the record after a third of the lease.
-    const bool prompt = age_ < (key_.lease_end - key_.claimed) / 3;
-    if (!std::holds_alternative<Report>(input_.intent) || !prompt) return read();
+
+    // The record is predictable until the first renewal, which comes after a third of the lease.
+    const bool before_first_renewal = age_ < (key_.lease_end - key_.claimed) / 3;
+    if (!std::holds_alternative<Report>(input_.intent) || !before_first_renewal) return read();
+
     claimed.resize(kRedisRecordBytes);
     entries_[kKey].found = std::move(claimed);
     entries_[kOperation].found = id;
     expiry_ = key_.window_end;
-    // Each report changes its own claim in flight, so this step is a swap.
+    // Every report changes a claim in flight, so the decision is always a swap.
     return std::get<RedisRequest>(decide());
 }
 
 RedisTransaction::Step RedisTransaction::on_reply(const redisReply& reply, Duration elapsed) {
     if (outcome_ && reports_write(reply)) return std::move(*outcome_);
+
     ++replies_;
     if (replies_ == kTransactionRepliesMax) return Error{"a key changed during each attempt to write it"};
-    if (integer_of(reply) == 0) return read();
+    const bool swap_failed = integer_of(reply) == 0;
+    if (swap_failed) return read();
     if (!take_entries(reply)) return Error{std::string(kRedisNotUnderstood)};
     age_ = input_.age + elapsed;
-    // A script must declare the holder, so the holder's entry needs another read.
+
+    // A script can read only the entries that it declares, so a newly found holder needs another read.
     const KeyPhase phase = phase_at(key_, kRedisNow);
     const bool may_take_operation = phase == KeyPhase::kAbsent || phase == KeyPhase::kUnknown;
     if (may_take_operation && named_holder() != holder_id_) return read();
@@ -97,14 +104,15 @@ std::string RedisTransaction::name_of(Role role) const {
     return names_.key({.tag = tag_, .id = role == kKey ? input_.claim.request.key : *holder_id_});
 }
 
-// Replaces the key that was last read, or expects none.
+// Claims a person's key.
+// The script expects the record that was last read, or no record before the first read.
 RedisRequest RedisTransaction::claim_content() {
     age_ = {};
     key_ = claimed_key();
     outcome_.emplace(ClaimReply(Claimed{.generation = kFirstExecution}));
     RedisRequest request = script_request(
         RedisScript::kClaimContent, {names_.open_set(tag_), name_of(kKey), name_of(kOperation)},
-        {encode_redis_key(key_), own_name(), redis_life_until(key_.window_end), entries_[kKey].found,
+        {encode_redis_key(key_), claim_reference(), redis_life_until(key_.window_end), entries_[kKey].found,
          std::to_string(kRedisRecordBytes - 1)});
     request.needs_replicas = true;
     return request;
@@ -122,16 +130,20 @@ bool RedisTransaction::take_entries(const redisReply& reply) {
     const auto found = elements_of(reply);
     const Role last_read = holder_id_ ? kHolder : kVoid;
     const std::size_t last = outcome_ ? kOperation : last_read;
+    // Each entry has two elements: its value and its remaining life.
     if (found.size() != 2 * (last + 1)) return false;
+
     entries_.fill(Entry{});
     for (std::size_t role = kKey; role <= last; ++role)
         entries_[role].found = text_of(*found[2 * role]).substr(0, kRedisRecordBytes);
+
     const auto decode = [&](std::size_t role) {
         return decode_redis_key(*found[2 * role], *found[2 * role + 1]);
     };
     std::optional<KeyState> key = decode(kKey);
     std::optional<KeyState> holder = last == kHolder ? decode(kHolder) : KeyState{};
     if (!key || !holder) return false;
+
     key_ = std::move(*key);
     holder_ = std::move(*holder);
     expiry_ = key_.window_end;
@@ -143,7 +155,9 @@ RedisRequest RedisTransaction::swap(Outcome outcome) {
     const bool closed = key_is_absent() || key_.phase == KeyPhase::kDone;
     std::string_view becomes = closed ? "closed" : "open";
     if (std::holds_alternative<Claiming>(input_.intent)) becomes = "claimed";
-    // The response to an existing claim depends on no other entry.
+
+    // The script compares the entries up to `last`. Recording the response of an existing claim depends only
+    // on the key's own entry.
     Role last = holder_id_ ? kHolder : kVoid;
     if (key_.phase == KeyPhase::kDone && expiry_ && entries_[kVoid].value.empty()) last = kKey;
     if (person()) last = entries_[kOperation].action == "compare" ? kKey : kOperation;
@@ -180,17 +194,21 @@ RedisTransaction::Step RedisTransaction::claim() {
     if (person()) {
         key_.overtaken = entries_[kOperation].found != std::to_string(key_.owner.token.value);
         if (key_is_absent() || is_stale(key_, arrival, policy)) return claim_content();
-        // This copy of a write in flight overtakes the write that came between.
+        // The person has sent A, B, and now A again while the first A is in flight. This request waits, but
+        // it also overtakes B.
         if (key_.overtaken && !request.saw_in_flight && !entries_[kOperation].found.empty()) {
             entries_[kOperation].action = "delete";
             return swap(ClaimReply(InFlight{.lease_left = key_.lease_end - kRedisNow, .key = request.key}));
         }
     }
+
     if (would_forward(key_, arrival, policy) && operation_is_held())
         return reply_to_duplicate(result_for_held_operation(holder_, arrival, policy), *holder_id_, holder_);
+
     if (key_is_absent()) key_ = KeyState{};
     const ArrivalStep step = arrive(key_, arrival, policy, Generation{key_.owner.generation.value + 1});
     if (step.write == Write::kNothing) return reply_to_duplicate(step.result, request.key, key_);
+
     expiry_.reset();
     return write_key(
         ClaimReply(Claimed{.generation = key_.owner.generation, .reexecution = key_.reexecution}));
@@ -208,7 +226,8 @@ RedisTransaction::Step RedisTransaction::complete(const Completion& completion) 
     const Settled settled = completed(key_, owner(), completion, kRedisNow).settled;
     if (settled != Settled::kTooLate) return write_key(SettleReply(settled));
     if (!input_.again || key_is_absent() || key_.owner != owner()) return SettleReply(settled);
-    // An earlier command has stored the response. WAIT covers only the writes of its own connection.
+    // An earlier command has stored the response. It is written again, because WAIT covers only the writes of
+    // its own connection.
     return write_key(SettleReply(key_.response ? Settled::kRecorded : Settled::kRecordedWithoutResponse));
 }
 
@@ -232,6 +251,7 @@ RedisTransaction::Step RedisTransaction::abort() {
 RedisTransaction::Step RedisTransaction::resolve_as(Resolution resolution) {
     // The operator knows nothing about a request that has claimed the key meanwhile.
     if (!key_is_absent() && key_.owner != owner()) return Resolved::kNotUnknown;
+
     const std::string_view void_as = key_.status != 0 ? kVoidDiscarded : kVoidRemoved;
     const Resolved resolved = resolve(key_, resolution, kRedisNow);
     if (resolved != Resolved::kResolved) return resolved;
@@ -241,7 +261,7 @@ RedisTransaction::Step RedisTransaction::resolve_as(Resolution resolution) {
 
 // ---- Entries ----------------------------------------------------------------------------------------------
 
-// Returns the key as this claim has made it.
+// Returns the state that this claim gave the key, age_ ago.
 KeyState RedisTransaction::claimed_key() const {
     const auto& [request, policy, token] = input_.claim;
     const Instant sent = kRedisNow - age_;
@@ -256,8 +276,8 @@ Owner RedisTransaction::owner() const {
     return {.token = input_.claim.token, .generation = key_.owner.generation};
 }
 
-// A token's digits are fewer than an id's bytes, so a person's entry has no named_holder().
-std::string RedisTransaction::own_name() const {
+// A token's decimal text is shorter than a key's id, so named_holder() never mistakes the token for a key.
+std::string RedisTransaction::claim_reference() const {
     if (person()) return std::to_string(input_.claim.token.value);
     return std::string(input_.claim.request.key.raw());
 }
@@ -274,11 +294,13 @@ bool RedisTransaction::operation_is_held() const {
     return holder_.holds_operation() && !holder_.expired(kRedisNow) && holder_.operation == operation();
 }
 
-// Claims a free key again, unless the claim's time `limit` has passed.
+// Restores a lost claim in key_, if the key is free.
+// `limit` selects the claim's time after which that is too late.
 void RedisTransaction::restore(Instant KeyState::* limit) {
     if (!key_is_absent() || person()) return;
     const KeyState lost = claimed_key();
     if (lost.*limit <= kRedisNow) return;
+
     key_ = lost;
     key_.expires = std::max(lost.expires, lost.*limit);
     expiry_.reset();
@@ -290,20 +312,23 @@ void RedisTransaction::write(Role role, std::string value, Instant expiry) {
 }
 
 RedisRequest RedisTransaction::write_key(Outcome outcome) {
-    const std::string id = own_name();
+    const std::string id = claim_reference();
     if (key_.phase == KeyPhase::kAbsent) {
         entries_[kKey].action = "delete";
         if (entries_[kOperation].found == id) entries_[kOperation].action = "delete";
     } else {
         write(kKey, encode_redis_key(key_), key_.window_end);
         if (expiry_ == key_.window_end) entries_[kKey].action = "update";
-        // A person's entry expires with its key.
-        const bool holds = person() ? entries_[kOperation].found == id : !expiry_ && !operation_is_held();
-        if (holds) write(kOperation, id, key_.window_end);
+        // A person's entry is rewritten so that it expires with its key. An operation's entry is written only
+        // with a new or restored claim.
+        const bool writes_operation =
+            person() ? entries_[kOperation].found == id : !expiry_ && !operation_is_held();
+        if (writes_operation) write(kOperation, id, key_.window_end);
     }
+
     RedisRequest request = swap(std::move(outcome));
-    // If a fail-over loses one of these two, a request may be executed again. The loss of any other write
-    // leaves a key in flight or unknown, or as lost as it was before.
+    // If a fail-over loses a claim or a completion, a request may be executed again. The loss of any other
+    // write leaves a key in flight or unknown, or as lost as it was before.
     request.needs_replicas = std::holds_alternative<Claiming>(input_.intent) || key_.phase == KeyPhase::kDone;
     return request;
 }

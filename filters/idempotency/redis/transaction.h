@@ -1,17 +1,20 @@
-// One step of rules/rules.h for a key in Redis: read its entries, decide, and swap them if none has changed
-// meanwhile. Otherwise start again. Pure: replies come in, and requests go out.
+// Applies one step of rules/rules.h to a key in Redis, with optimistic concurrency. The transaction reads the
+// key's entries (redis/entries.h), and decides. It then swaps: a script writes the entries if none has
+// changed meanwhile. After a failed swap the transaction starts again. The code does no I/O; redis/backend.h
+// sends its requests.
 //
-// The usual steps take one round trip. A claim expects that its key is absent, and a prompt report
-// expects the record that the claim wrote.
+// The usual steps skip the read, and so take one round trip. A claim expects that its key is absent. A report
+// before the first renewal expects the record that the claim wrote.
 //
-// A swap lands later than its read. That delay moves no time of an existing claim, because the entry keeps
-// its expiry. A new claim counts from its swap, while its owner counts from before the first command. So the
-// owner stops no later than Redis admits another owner.
+// Time passes between a read and its swap. That delay does not shift the times of an existing claim, because
+// the entry keeps its expiry. Redis counts a new claim from its swap, while the owner counts from before the
+// first command. So the owner stops before Redis admits another owner.
 //
 // The token alone identifies an owner. A generation counts the executions of one key.
 //
 // Unlike a local store, Redis can lose a claim whose owner lives. If the key is still free, the owner's next
-// renewal, completion or abort restores the claim. A renewal or an abort restores no void claim.
+// renewal, completion or abort restores the claim. A claim that was removed on purpose is "void", and only a
+// completion can restore it.
 // A person's claim is never restored, because another write may have overtaken it meanwhile.
 #pragma once
 
@@ -29,12 +32,17 @@ class RedisTransaction {
   public:
     struct Claiming {};
     struct Renewal {};
+
+    // Says which step the transaction applies.
     using Intent = std::variant<Claiming, Renewal, Report, Resolution>;
+
     // The alternatives match those of Intent. None holds CommandFailed or Busy.
     using Outcome = std::variant<ClaimReply, RenewReply, SettleReply, Resolved>;
+
+    // A step is the next request to send, or the transaction's end.
     using Step = std::variant<RedisRequest, Outcome, Error>;
 
-    // The last three members are those of Settlement.
+    // Settlement (shared/backend.h) explains the last three members, which only renewals and reports set.
     struct Input {
         Claim claim;
         Intent intent;
@@ -42,20 +50,29 @@ class RedisTransaction {
         Duration age{};
         bool again = false;
     };
-    // Describes the resolution of the claim that an operator has found.
+
+    // Returns the input that resolves a key for an operator. The outcome is kNotUnknown if another request
+    // has claimed the key since `key` was read.
     static Input resolution_of(const PeekedKey& key, Resolution resolution);
 
+    // The text of names.prefix must outlive the transaction.
     RedisTransaction(const RedisNames& names, Input input);
 
+    // Returns the first request. Call this once.
     RedisRequest begin();
-    // Takes the reply to the last request. `elapsed` is the time since begin().
+
+    // Takes the reply to the last request, and returns the next step. `elapsed` is the time since begin().
+    // Returns an Error if the reply is malformed, or if too many swaps have failed.
     Step on_reply(const redisReply& reply, Duration elapsed);
 
   private:
-    // kHolder is the other key that the operation's entry names.
-    // For a person's key, kOperation is the entry of that person.
+    // Numbers the entries that a transaction may touch. kOperation is the entry of the operation, or of the
+    // person in content mode. kVoid says that this claim is void.
+    // kHolder is another key that holds the operation.
     enum Role : std::uint8_t { kKey, kOperation, kVoid, kHolder, kRoles };
-    // These are the arguments of RedisScript::kSwap.
+
+    // Holds one entry's arguments for RedisScript::kSwap: the beginning that was read, what to do, and the
+    // new value.
     struct Entry {
         std::string found{};
         std::string action = "compare";
@@ -65,7 +82,12 @@ class RedisTransaction {
     std::string name_of(Role role) const;
     RedisRequest claim_content();
     RedisRequest read();
+
+    // Decodes the entries that a read, or a refused claim, has returned. Returns false if they are malformed.
     bool take_entries(const redisReply& reply);
+
+    // Returns the request that applies entries_.
+    // If that request succeeds, the transaction ends with `outcome`.
     RedisRequest swap(Outcome outcome);
 
     Step decide();
@@ -80,13 +102,22 @@ class RedisTransaction {
     Owner owner() const;
     const Digest& operation() const { return input_.claim.request.operation; }
     const std::optional<Digest>& person() const { return input_.claim.request.person; }
+
     // Returns the value by which the entry kOperation names this claim.
-    std::string own_name() const;
+    std::string claim_reference() const;
     bool key_is_absent() const { return phase_at(key_, kRedisNow) == KeyPhase::kAbsent; }
+
+    // Returns the key that the entry kOperation names, or nullopt if it names no other key than ours.
     std::optional<Digest> named_holder() const;
+
     bool operation_is_held() const;
     void restore(Instant KeyState::* limit);
+
+    // Plans to set an entry with the next swap.
     void write(Role role, std::string value, Instant expiry);
+
+    // Returns the swap that stores key_, or deletes an absent key_, and that updates the
+    // entry kOperation to match.
     RedisRequest write_key(Outcome outcome);
 
     const RedisNames names_;
@@ -94,11 +125,17 @@ class RedisTransaction {
     const std::size_t tag_;
     Duration age_;
     unsigned replies_ = 0;
-    std::optional<Outcome> outcome_;  // if the last request writes
+
+    // This is the outcome if the outstanding write succeeds. It is unset during a read.
+    std::optional<Outcome> outcome_;
 
     std::array<Entry, kRoles> entries_;
     KeyState key_;
-    std::optional<Instant> expiry_;  // unset for a new claim
+
+    // The key's entry expires at this time. The value is unset if the transaction makes a new claim, or
+    // restores one.
+    std::optional<Instant> expiry_;
+
     std::optional<Digest> holder_id_;
     KeyState holder_;
 };
