@@ -11,11 +11,13 @@ namespace outrider {
 
 // `kHandler` is a member function that takes nothing, or the current Instant. The handler may destroy the
 // owner. Destroying the owner cancels the timer.
-template <auto kHandler>
+//
+// The second parameter only lets g++ see that the owner may be in an anonymous namespace.
+template <auto kHandler, typename Handler = decltype(kHandler)>
 class MemberTimer;
 
 template <typename Owner, typename... Now, void (Owner::*kHandler)(Now...)>
-class MemberTimer<kHandler> final : public Timer {
+class MemberTimer<kHandler, void (Owner::*)(Now...)> final : public Timer {
   public:
     explicit MemberTimer(Owner& owner) : owner_(owner) {}
 
