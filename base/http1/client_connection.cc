@@ -19,51 +19,57 @@ void ClientConnection::open(const uv::SocketAddress& to, Duration connect_timeou
     secure(tls);
     if (open_error_ != 0) {
         // The loop reports the error later, so that open() never calls back.
-        loop().schedule(*this, Duration(0));
+        loop().schedule(connect_timer_, Duration(0));
         return;
     }
     watch_peer(to);
-    loop().schedule(*this, connect_timeout);
+    loop().schedule(connect_timer_, connect_timeout);
 }
 
 void ClientConnection::bind(ClientHandler& handler, const RequestOptions& options) {
-    require(handler_ == nullptr && !gone_, "a connection serves one exchange at a time");
+    require(handler_ == nullptr && state_ != State::kClosing, "a connection serves one exchange at a time");
     handler_ = &handler;
     bound_turn_ = loop().turn();
     ++uses_;
-    head_ = options.head;
+    is_head_request_ = options.head;
     upgrade_asked_ = options.upgrade_asked;
-    last_ = options.last;
+    may_be_reused_ = !options.last;
     read_timeout_ = options.read_timeout;
-    request_begun_ = request_finished_ = response_begun_ = tunnel_ = false;
+    request_ = Request::kNotBegun;
+    response_ = Response::kAwaited;
     informational_ = 0;
     informational_bytes_ = 0;
-    parser_.reset(head_);
-    if (connected_ && read_disabled_) read_enable_response();
-    if (connected_) loop().cancel(*this);
+    parser_.reset(is_head_request_);
+    if (state_ == State::kOpen && read_disabled_) read_enable_response();
+    loop().cancel(idle_timer_);
 }
 
 void ClientConnection::request_finished() {
-    if (tunnel_) {
+    if (response_ == Response::kTunnel) {
         shutdown_write();
         return;
     }
-    request_begun_ = request_finished_ = true;
+    request_ = Request::kFinished;
     arm_timeout();
 }
 
 // The read timeout runs once the request is sent or the response has begun, and only while we read. Progress
 // in either direction restarts it.
 void ClientConnection::arm_timeout() {
-    if (response_ended_ && !gone_) [[unlikely]] {
-        // The timer reports the end, because the caller of request_finished() expects no callback.
-        if (request_finished_ && !blocked()) return loop().schedule(*this, Duration(0));
-        loop().cancel(*this);
+    if (response_ == Response::kEndedEarly && state_ != State::kClosing) [[unlikely]] {
+        loop().cancel(stall_timer_);
+        if (request_ == Request::kFinished && !blocked()) {
+            loop().schedule(upload_end_timer_, Duration(0));
+            return;
+        }
+        loop().cancel(upload_end_timer_);
     }
-    if (!connected_ || gone_ || handler_ == nullptr || read_disabled_ || tunnel_ ||
-        read_timeout_ == Duration(0))
-        return;
-    if (request_finished_ || response_begun_) loop().schedule(*this, read_timeout_);
+
+    const bool reads_response =
+        state_ == State::kOpen && handler_ != nullptr && !read_disabled_ && response_ != Response::kTunnel;
+    if (!reads_response || read_timeout_ == Duration(0)) return;
+    if (request_ == Request::kFinished || response_ != Response::kAwaited)
+        loop().schedule(stall_timer_, read_timeout_);
 }
 
 void ClientConnection::abandon() {
@@ -72,8 +78,8 @@ void ClientConnection::abandon() {
 }
 
 bool ClientConnection::detach() {
-    const bool in_progress =
-        request_finished_ && !response_begun_ && !broken_ && read_timeout_ != Duration(0);
+    const bool in_progress = request_ == Request::kFinished && response_ == Response::kAwaited &&
+                             write_failure_ == WriteFailure::kNone && read_timeout_ != Duration(0);
     if (!in_progress) {
         abandon();
         return false;
@@ -83,24 +89,27 @@ bool ClientConnection::detach() {
 }
 
 void ClientConnection::drop() {
-    if (gone_) return;
-    gone_ = true;
-    loop().cancel(*this);
+    if (state_ == State::kClosing) return;
+    state_ = State::kClosing;
+    loop().cancel(connect_timer_);
+    loop().cancel(stall_timer_);
+    loop().cancel(upload_end_timer_);
+    loop().cancel(idle_timer_);
     owner_.on_connection_gone(*this);
     close();
 }
 
 void ClientConnection::fail(ClientError error, const char* reason) {
     fail({.error = error,
-          .request_sent = request_begun_ && connected_ && !tls_refused(),
+          .request_sent = request_ != Request::kNotBegun && state_ == State::kOpen && !tls_refused(),
           .reused = reused(),
           .reason = reason,
           .closed_new_connection = error == ClientError::kReset && !reused() && informational_ == 0});
 }
 
 void ClientConnection::fail(const ClientFailure& failure) {
-    if (gone_) return;
-    if (response_ended_) return finish_response(false);
+    if (state_ == State::kClosing) return;
+    if (response_ == Response::kEndedEarly) return finish_response(false);
     ClientHandler* handler = handler_;
     handler_ = nullptr;
     drop();
@@ -110,16 +119,16 @@ void ClientConnection::fail(const ClientFailure& failure) {
 void ClientConnection::stall(ClientError error, const char* reason) {
     read_timeout_ = Duration(0);
     const ClientFailure failure{
-        .error = error, .request_sent = request_begun_, .reused = reused(), .reason = reason};
+        .error = error, .request_sent = request_ != Request::kNotBegun, .reused = reused(), .reason = reason};
     if (!handler_->on_stalled(failure)) fail(failure);
 }
 
 void ClientConnection::read_disable_response() {
-    if (read_disabled_ || response_ended_) return;
+    if (read_disabled_ || response_ == Response::kEndedEarly) return;
     read_disabled_ = true;
     stop_reading();
-    loop().cancel(*this);  // the upstream is not late
-    if (broken_) discard_request();
+    loop().cancel(stall_timer_);  // the upstream is not late
+    if (write_failure_ != WriteFailure::kNone) discard_request();
 }
 
 // The response waits for a reader that may read only after it has written everything. The upstream accepts no
@@ -131,13 +140,13 @@ void ClientConnection::discard_request() {
 void ClientConnection::read_enable_response() {
     if (!read_disabled_) return;
     read_disabled_ = false;
-    if (!eof_) start_reading();
+    if (!fin_received_) start_reading();
     arm_timeout();
 }
 
 void ClientConnection::on_connected() {
-    connected_ = true;
-    loop().cancel(*this);
+    state_ = State::kOpen;
+    loop().cancel(connect_timer_);
     // A request that is not written to a closed connection can still go elsewhere, whatever its method.
     if (secured() ? unread() != 0 : end_arrived()) {
         if (unread() == 0) return fail(ClientError::kReset, "the upstream closed the connection");
@@ -153,8 +162,7 @@ void ClientConnection::on_connected() {
 }
 
 void ClientConnection::on_peer_expiring() {
-    last_ = true;
-    keep_alive_ = false;
+    may_be_reused_ = false;
     if (handler_ == nullptr) drop();
 }
 
@@ -163,18 +171,18 @@ void ClientConnection::on_read(std::string_view data) {
         drop();  // unsolicited bytes
         return;
     }
-    if (tunnel_) {
+    if (response_ == Response::kTunnel) {
         handler_->on_response_body({&data, 1});
         return;
     }
-    if (response_ended_) return finish_response(false);  // unsolicited bytes
+    if (response_ == Response::kEndedEarly) return finish_response(false);  // unsolicited bytes
     if (bound_turn_ == loop().turn() && reused()) {
         // These bytes arrived before the request was written, so they cannot be its response.
         fail(ClientError::kReset, "the upstream sent data before the request");
         return;
     }
     arm_timeout();
-    while (!gone_) {
+    while (state_ != State::kClosing) {
         const Step step = parser_.step(data);
         data.remove_prefix(step.consumed);
         switch (step.kind) {
@@ -190,17 +198,18 @@ void ClientConnection::on_read(std::string_view data) {
                 handler_->on_response_body(parser_.body());
                 break;
             case Step::Kind::kEnd:
-                if (informational_ != 0 && !response_begun_) {
-                    parser_.reset(head_);
+                if (informational_ != 0 && response_ == Response::kAwaited) {
+                    parser_.reset(is_head_request_);
                     break;
                 }
-                if (tunnel_) {
+                if (response_ == Response::kTunnel) {
                     if (!data.empty()) handler_->on_response_body({&data, 1});
                     return;
                 }
-                if ((!request_finished_ || blocked()) && data.empty() && !broken_ &&
+                if ((request_ != Request::kFinished || blocked()) && data.empty() &&
+                    write_failure_ == WriteFailure::kNone &&
                     handler_->on_early_response_end(parser_.trailers())) {
-                    response_ended_ = true;
+                    response_ = Response::kEndedEarly;
                     read_enable_response();  // only a read reveals a close
                     return;
                 }
@@ -218,12 +227,11 @@ bool ClientConnection::on_head() {
             fail(ClientError::kProtocol, "the upstream sent an unsolicited upgrade");
             return false;
         }
-        tunnel_ = true;
         chunked_ = false;
-        begin_response();
+        begin_response(Response::kTunnel);
         // This replaces watch_peer(), so that an idle tunnel may outlast a short outage.
         keep_alive();
-        loop().cancel(*this);
+        loop().cancel(stall_timer_);
     } else if (head.status < 200) {
         if (++informational_ > kInformationalMax) {
             fail(ClientError::kProtocol, "too many informational responses");
@@ -235,19 +243,19 @@ bool ClientConnection::on_head() {
             return false;
         }
     } else {
-        begin_response();
+        begin_response(Response::kReceiving);
         announced_.on_response(head);
-        keep_alive_ = head.keep_alive && !last_ && announced_.allows_request();
+        if (!head.keep_alive || !announced_.allows_request()) may_be_reused_ = false;
         arm_timeout();
     }
     handler_->on_response_head(head);
     // The handler may have detached, and more of the response may already be in the buffer.
     if (handler_ == nullptr) drop();
-    return !gone_;
+    return state_ != State::kClosing;
 }
 
-void ClientConnection::begin_response() {
-    response_begun_ = true;
+void ClientConnection::begin_response(Response next) {
+    response_ = next;
     if (!reused()) owner_.on_connection_first_response(*this);
 }
 
@@ -256,13 +264,15 @@ void ClientConnection::begin_response() {
 void ClientConnection::finish_response(bool clean) {
     ClientHandler* handler = handler_;
     handler_ = nullptr;
-    loop().cancel(*this);
-    const bool reusable = clean && !broken_ && keep_alive_ && request_finished_ && !blocked() &&
+    loop().cancel(stall_timer_);
+    const bool reusable = clean && write_failure_ == WriteFailure::kNone && may_be_reused_ &&
+                          request_ == Request::kFinished && !blocked() &&
                           parser_.error() == ParseError::kNone;
     // The trailers live in the parser, which the next bind() resets. So the handler runs before the
     // connection returns to the pool, and any request that it starts gets another connection.
-    handler->on_response_end(response_ended_ ? std::span<const Field>() : parser_.trailers());
-    if (gone_) return;
+    handler->on_response_end(response_ == Response::kEndedEarly ? std::span<const Field>()
+                                                                : parser_.trailers());
+    if (state_ == State::kClosing) return;
     if (!reusable) {
         drop();
         return;
@@ -279,18 +289,18 @@ void ClientConnection::finish_response(bool clean) {
 }
 
 void ClientConnection::on_eof() {
-    eof_ = true;
+    fin_received_ = true;
     if (handler_ == nullptr) {
         drop();
         return;
     }
-    if (tunnel_) {
+    if (response_ == Response::kTunnel) {
         handler_->on_response_end({});
         return;
     }
-    if (response_ended_) return finish_response(false);
-    if (response_begun_ && !reset_on_write_ && !eof_unauthenticated() && parser_.finish()) {
-        keep_alive_ = false;
+    if (response_ == Response::kEndedEarly) return finish_response(false);
+    if (response_ != Response::kAwaited && write_failure_ != WriteFailure::kReset && !eof_unauthenticated() &&
+        parser_.finish()) {
         finish_response(false);
         return;
     }
@@ -298,10 +308,10 @@ void ClientConnection::on_eof() {
 }
 
 void ClientConnection::on_error(int os_error) {
-    if (!connected_ || tls_refused()) return fail(connect_failure(*this));
+    if (state_ != State::kOpen || tls_refused()) return fail(connect_failure(*this));
     if (os_error == kPeerVanished) {
         return fail({.error = disconnect_error(),
-                     .request_sent = request_begun_,
+                     .request_sent = request_ != Request::kNotBegun,
                      .reused = reused(),
                      .reason = kVanishedReason,
                      .frozen = true});
@@ -310,37 +320,40 @@ void ClientConnection::on_error(int os_error) {
 }
 
 ClientError ClientConnection::disconnect_error() const {
-    return response_begun_ || !parser_.idle() ? ClientError::kIncomplete : ClientError::kReset;
+    return response_ != Response::kAwaited || !parser_.idle() ? ClientError::kIncomplete
+                                                              : ClientError::kReset;
 }
 
 // An upstream may respond early and close. Our write then fails while the response is still unread (RFC 9112
 // section 9.5).
 void ClientConnection::on_write_error(int os_error) {
-    if (handler_ == nullptr || !connected_ || tunnel_ || response_ended_ || (!reading() && !read_disabled_)) {
+    if (handler_ == nullptr || state_ != State::kOpen || response_ == Response::kTunnel ||
+        response_ == Response::kEndedEarly || (!reading() && !read_disabled_)) {
         on_error(os_error);
         return;
     }
-    request_finished_ = false;
+    if (request_ == Request::kFinished) request_ = Request::kWriting;
     read_timeout_ = kWriteErrorGrace;
-    broken_ = true;
-    reset_on_write_ = os_error == -ECONNRESET;
+    write_failure_ = os_error == -ECONNRESET ? WriteFailure::kReset : WriteFailure::kOther;
     if (read_disabled_) return discard_request();
-    loop().schedule(*this, kWriteErrorGrace);
+    loop().schedule(stall_timer_, kWriteErrorGrace);
 }
 
 void ClientConnection::on_blocked() {
     if (handler_ == nullptr) return;
     kept_before_ = kept();
-    if (response_ended_) arm_timeout();
+    if (response_ == Response::kEndedEarly) arm_timeout();
     // The read timeout also applies to an upstream that stops reading the request.
-    if (connected_ && !request_finished_ && !response_begun_ && !tunnel_ && read_timeout_ != Duration(0))
-        loop().schedule(*this, read_timeout_);
+    if (state_ == State::kOpen && request_ != Request::kFinished && response_ == Response::kAwaited &&
+        read_timeout_ != Duration(0))
+        loop().schedule(stall_timer_, read_timeout_);
     handler_->on_request_blocked();
 }
 
 void ClientConnection::on_drained() {
     if (handler_ == nullptr) return;
-    if (connected_ && !request_finished_ && !response_begun_ && !tunnel_) loop().cancel(*this);
+    if (state_ == State::kOpen && request_ != Request::kFinished && response_ == Response::kAwaited)
+        loop().cancel(stall_timer_);
     arm_timeout();
     handler_->on_request_drained();
 }
@@ -349,28 +362,45 @@ void ClientConnection::on_closed() {
     owner_.on_connection_closed(*this);
 }
 
-void ClientConnection::on_timeout(Instant) {
-    if (gone_) return;
-    if (open_error_ != 0) {
-        fail(uv::is_resource_shortage(open_error_) ? ClientError::kLocal : ClientError::kConnectRefused,
-             "cannot connect to the upstream");
-    } else if (!connected_) {
+void ClientConnection::on_connect_failed() {
+    if (open_error_ == 0) {
         fail(ClientError::kConnectTimeout, "the upstream did not accept the connection in time");
-    } else if (handler_ != nullptr) {
-        if (broken_) {
-            fail(disconnect_error(), "the upstream closed the connection");
-        } else if (blocked() && std::exchange(kept_before_, kept()) != kept()) {
-            loop().schedule(*this, read_timeout_);  // the body is still leaving
-        } else if (response_ended_) {
-            finish_response(false);
-        } else if (!request_finished_ && !response_begun_) {
-            stall(ClientError::kWriteTimeout, "the upstream did not take the request in time");
-        } else {
-            stall(ClientError::kReadTimeout, "the upstream did not respond in time");
-        }
-    } else {
-        drop();  // idle for too long
+        return;
     }
+    fail(uv::is_resource_shortage(open_error_) ? ClientError::kLocal : ClientError::kConnectRefused,
+         "cannot connect to the upstream");
+}
+
+void ClientConnection::on_stall_timeout() {
+    if (handler_ == nullptr) {  // after detach()
+        drop();
+        return;
+    }
+    if (write_failure_ != WriteFailure::kNone) {
+        fail(disconnect_error(), "the upstream closed the connection");
+        return;
+    }
+    if (keep_waiting_for_upload()) return;
+
+    if (response_ == Response::kEndedEarly) {
+        finish_response(false);
+    } else if (request_ != Request::kFinished && response_ == Response::kAwaited) {
+        stall(ClientError::kWriteTimeout, "the upstream did not take the request in time");
+    } else {
+        stall(ClientError::kReadTimeout, "the upstream did not respond in time");
+    }
+}
+
+void ClientConnection::on_upload_ended() {
+    if (!keep_waiting_for_upload()) finish_response(false);
+}
+
+// If queued request bytes have moved since the last check, restarts the stall timer and returns true.
+bool ClientConnection::keep_waiting_for_upload() {
+    if (!blocked() || kept() == kept_before_) return false;
+    kept_before_ = kept();
+    loop().schedule(stall_timer_, read_timeout_);
+    return true;
 }
 
 }  // namespace outrider::http

@@ -21,7 +21,7 @@
 #include "base/http1/keep_alive.h"
 #include "base/http1/parser.h"
 #include "base/list.h"
-#include "base/timer_wheel.h"
+#include "base/member_timer.h"
 #include "base/uv/tcp_stream.h"
 
 namespace outrider::http {
@@ -47,7 +47,7 @@ class ClientOwner {
 };
 
 // The pool keeps its connections in a List.
-class ClientConnection : public uv::TcpStream, public Http1ClientStream, public Linked, private Timer {
+class ClientConnection : public uv::TcpStream, public Http1ClientStream, public Linked {
   public:
     ClientConnection(uv::Loop& loop, ClientOwner& owner, const ParserLimits& limits, ParserScratch& scratch);
     ~ClientConnection() override = default;
@@ -64,14 +64,16 @@ class ClientConnection : public uv::TcpStream, public Http1ClientStream, public 
     void bind(ClientHandler& handler, const RequestOptions& options);
     void request_finished() override;
     // Some byte of the request was written.
-    void request_begun() { request_begun_ = true; }
+    void request_begun() {
+        if (request_ == Request::kNotBegun) request_ = Request::kWriting;
+    }
     // Detaches the handler early. The connection cannot be reused.
     void abandon() override;
     // Like abandon(), but an upstream that is processing a complete request keeps the connection until it
     // responds or read_timeout expires. Returns false if the connection closes at once.
     bool detach();
 
-    bool connected() const override { return connected_; }
+    bool connected() const override { return state_ == State::kOpen; }
     void send_before(Instant deadline) override { TcpStream::send_before(deadline); }
     std::size_t request_capacity() const override { return read_limit_for_sink(); }
     std::size_t queued() const override { return TcpStream::queued(); }
@@ -84,11 +86,35 @@ class ClientConnection : public uv::TcpStream, public Http1ClientStream, public 
 
     void set_idle_timeout(Duration d) { idle_timeout_ = d; }
     // This idle connection closes after `d`, or earlier if the server's timeout requires that.
-    void close_when_idle_for(Duration d) { loop().schedule(*this, std::min(d, announced_.idle_max())); }
+    void close_when_idle_for(Duration d) { loop().schedule(idle_timer_, std::min(d, announced_.idle_max())); }
 
   private:
+    // The life of the connection. An open connection serves one exchange after the other.
+    //
+    //   kConnecting -> kOpen   the socket is connected, and the TLS handshake has ended
+    //   both -> kClosing       drop() tells the owner, and closes the socket
+    enum class State : std::uint8_t { kConnecting, kOpen, kClosing };
+
+    // The writing side of an exchange. bind() resets it.
+    //
+    //   kNotBegun -> kWriting   the handler has written the first byte
+    //   both -> kFinished       the handler has written the last byte, which may still be queued
+    //   kFinished -> kWriting   a write has failed, so the upstream lacks a part of the request
+    enum class Request : std::uint8_t { kNotBegun, kWriting, kFinished };
+
+    // The reading side of an exchange. bind() resets it.
+    //
+    //   kAwaited -> kReceiving      the final head has arrived
+    //   kAwaited -> kTunnel         a 101 response has arrived
+    //   kReceiving -> kEndedEarly   the response is complete, and the handler goes on sending the request
+    enum class Response : std::uint8_t { kAwaited, kReceiving, kEndedEarly, kTunnel };
+
+    // After a failed write the connection still reads, because the response may have arrived.
+    // The kernel reports a reset only once. So after kReset, the reads end as if a FIN had come.
+    enum class WriteFailure : std::uint8_t { kNone, kReset, kOther };
+
     char* reserve(std::size_t size) override {
-        request_begun_ = true;
+        request_begun();
         return TcpStream::reserve(size);
     }
     void commit(std::size_t size) override { TcpStream::commit(size); }
@@ -98,7 +124,7 @@ class ClientConnection : public uv::TcpStream, public Http1ClientStream, public 
         } else {
             write_copy(data);
         }
-        if (response_begun_) arm_timeout();
+        if (response_ != Response::kAwaited) arm_timeout();
     }
     void on_connected() override;
     void on_peer_expiring() override;
@@ -109,7 +135,6 @@ class ClientConnection : public uv::TcpStream, public Http1ClientStream, public 
     void on_blocked() override;
     void on_drained() override;
     void on_closed() override;
-    void on_timeout(Instant now) override;
     std::size_t large_read_limit() override {
         return handler_ != nullptr ? handler_->response_capacity() : kRead;
     }
@@ -120,10 +145,14 @@ class ClientConnection : public uv::TcpStream, public Http1ClientStream, public 
     void finish_response(bool clean);
     void drop();
     bool on_head();
-    void begin_response();
+    void begin_response(Response next);
     void arm_timeout();
     void discard_request();
     ClientError disconnect_error() const;
+    void on_connect_failed();
+    void on_stall_timeout();
+    void on_upload_ended();
+    bool keep_waiting_for_upload();
 
     ClientOwner& owner_;
     ClientHandler* handler_ = nullptr;
@@ -138,22 +167,29 @@ class ClientConnection : public uv::TcpStream, public Http1ClientStream, public 
     std::size_t kept_before_ = 0;  // when the timer was set
     int open_error_ = 0;           // immediate error from connect()
     std::uint8_t informational_ = 0;
-    bool connected_ = false;
-    bool eof_ = false;
-    bool gone_ = false;
-    bool head_ = false;
+
+    State state_ = State::kConnecting;
+    Request request_ = Request::kNotBegun;
+    Response response_ = Response::kAwaited;
+    WriteFailure write_failure_ = WriteFailure::kNone;
+
+    // These facts are independent of the states.
+    bool is_head_request_ = false;
     bool upgrade_asked_ = false;
-    bool last_ = false;
-    bool request_begun_ = false;
-    bool request_finished_ = false;
-    bool response_begun_ = false;
-    bool response_ended_ = false;  // the request is still leaving
-    bool keep_alive_ = true;
-    bool tunnel_ = false;
+    bool may_be_reused_ = true;
     bool read_disabled_ = false;
-    bool broken_ = false;  // write failed; still reading
-    // The kernel reports a reset only once. After a write has taken it, the reads end as if with a FIN.
-    bool reset_on_write_ = false;
+    bool fin_received_ = false;
+
+    // Ends the attempt to connect: after the timeout, or at once if connect() has failed.
+    MemberTimer<&ClientConnection::on_connect_failed> connect_timer_{*this};
+
+    // Fires when the upstream has made no progress for read_timeout_.
+    MemberTimer<&ClientConnection::on_stall_timeout> stall_timer_{*this};
+
+    // Ends an exchange in Response::kEndedEarly, since the caller of finish() expects no callback.
+    MemberTimer<&ClientConnection::on_upload_ended> upload_end_timer_{*this};
+
+    MemberTimer<&ClientConnection::drop> idle_timer_{*this};
 };
 
 }  // namespace outrider::http

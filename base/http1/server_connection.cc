@@ -53,15 +53,16 @@ Result<void> ServerConnection::start(int fd) {
 
 void ServerConnection::on_read(std::string_view data) {
     // A connection that was refused before its first byte may exceed the limit, and must not stay longer.
-    if (lingering_ && is_http1_) linger_.on_input(loop().now(), data.size());
-    if (lingering_ || failed_) return;  // closing: input is discarded
+    if (state_ == State::kLingering && version_ != Version::kUndecided)
+        linger_.on_input(loop().now(), data.size());
+    if (state_ != State::kOpen) return;  // closing: input is discarded
     renew_limits();
-    if (!served_ && !head_begun_ && data.front() == tls::kHandshakeRecord && limits_->tls.identity &&
-        !secured())
+    if (!has_had_request_ && input_ != Input::kHead && data.front() == tls::kHandshakeRecord &&
+        limits_->tls.identity && !secured())
         warn_of_tls();
-    if (!is_http1_ && try_switch_to_http2(data)) [[unlikely]]
+    if (version_ == Version::kUndecided && try_switch_to_http2(data)) [[unlikely]]
         return;
-    if (tunnel_) {
+    if (input_ == Input::kTunnel) {
         if (front_->response_finished_) phase_began_ = loop().now();
         front_->request_bytes_ += data.size();
         front_->handler_->on_request_body({&data, 1});
@@ -97,30 +98,31 @@ bool ServerConnection::try_switch_to_http2(std::string_view data) {
         preface_seen_ = static_cast<std::uint8_t>(preface_seen_ + data.size());
         return false;
     }
-    is_http1_ = true;
+    version_ = Version::kHttp1;
     // ALPN's choice holds even if a reload has since disabled HTTP/2.
     if (undecided ? !limits_->http2 || !data.starts_with(missing) : protocol() != tls::Protocol::kHttp2)
         return false;
     AcceptedConnection* const next = handler_.switch_to_http2(*this, kPreface.substr(0, preface_seen_), data);
     if (next == nullptr) return false;
-    replaced_ = true;
+    version_ = Version::kHttp2;
     close();
-    if (drain_) next->drain();
+    if (draining_) next->drain();
     return true;
 }
 
 std::size_t ServerConnection::large_read_limit() {
-    return (receiving_ || tunnel_) && back_ != nullptr ? back_->handler_->request_capacity() : kRead;
+    return delivers_body() && back_ != nullptr ? back_->handler_->request_capacity() : kRead;
 }
 
 bool ServerConnection::must_wait() const {
-    if (waiting_start_) return true;
+    if (waits_to_start_) return true;
     // After an upgrade request, either another request or tunnel data may follow (RFC 9110 section 7.8).
-    if (back_ != nullptr && !receiving_ && back_->request_.upgrade && !tunnel_ && !back_->response_finished_)
+    if (back_ != nullptr && input_ != Input::kBody && back_->request_.upgrade && input_ != Input::kTunnel &&
+        !back_->response_finished_)
         return true;
     // A client that sends requests without reading must not make us buffer its responses.
-    if (!receiving_ && blocked()) return true;
-    return !receiving_ && !may_take_more();
+    if (input_ != Input::kBody && blocked()) return true;
+    return input_ != Input::kBody && !may_take_more();
 }
 
 // A client that pipelines and does not read must not cost much more than any other.
@@ -129,10 +131,10 @@ bool ServerConnection::may_take_more() const {
 }
 
 void ServerConnection::process(std::string_view input) {
-    processing_ = true;
+    parsing_ = Parsing::kAtEndOfInput;
     for (;;) {
-        if (closing() || lingering_ || failed_) break;
-        if (tunnel_ && front_ != nullptr) {  // upgraded while input was waiting
+        if (closing() || state_ != State::kOpen) break;
+        if (input_ == Input::kTunnel && front_ != nullptr) {  // upgraded while input was waiting
             if (!input.empty()) front_->handler_->on_request_body({&input, 1});
             break;
         }
@@ -142,41 +144,41 @@ void ServerConnection::process(std::string_view input) {
         }
         const Step step = parser_.step(input);
         input.remove_prefix(step.consumed);
-        input_left_ = !input.empty();
+        parsing_ = input.empty() ? Parsing::kAtEndOfInput : Parsing::kBeforeMoreInput;
         const bool more = handle_step(step);
         advance_queue();
         if (!more) break;
     }
-    processing_ = input_left_ = false;
+    parsing_ = Parsing::kInactive;
     if (closing()) return;
     advance_queue();
     tunnel_input_ended();
-    if (!closing() && !lingering_) update_reading();
+    if (!closing() && state_ != State::kLingering) update_reading();
 }
 
 // Returns false when this input needs no more processing.
 bool ServerConnection::handle_step(const Step& step) {
     switch (step.kind) {
         case Step::Kind::kNeedMore:
-            if (parser_.in_head() && !parser_.blank() && !head_begun_) {
-                head_begun_ = true;
+            if (parser_.in_head() && !parser_.blank() && input_ != Input::kHead) {
+                input_ = Input::kHead;
                 phase_began_ = loop().now();
             }
-            if (receiving_ && step.consumed != 0) {
+            if (input_ == Input::kBody && step.consumed != 0) {
                 back_->request_bytes_ += step.consumed;
                 awaits_continue_ = false;  // a chunk's size line began
             }
             return false;
         case Step::Kind::kHead:
             if (peer_expired()) [[unlikely]] {
-                failed_ = true;
-                head_begun_ = false;
+                stop_taking_requests();
+                if (input_ == Input::kHead) input_ = Input::kBetweenRequests;
                 return false;
             }
             begin_stream();
             return true;
         case Step::Kind::kBody: {
-            if (back_ == nullptr || !receiving_) return true;
+            if (back_ == nullptr || input_ != Input::kBody) return true;
             back_->request_bytes_ += step.consumed;
             body_received_ += step.consumed;
             awaits_continue_ = false;
@@ -185,10 +187,10 @@ bool ServerConnection::handle_step(const Step& step) {
             return true;
         }
         case Step::Kind::kEnd: {
-            if (receiving_) {
-                receiving_ = false;
+            if (input_ == Input::kBody) {
+                input_ = Input::kBetweenRequests;
                 body_read_disabled_ = false;
-                window_open_ = false;
+                window_ = RateWindow::kNone;
                 Http1ServerStream& stream = *back_;
                 stream.request_complete_ = true;
                 stream.handler_->on_request_end(parser_.trailers());
@@ -228,25 +230,24 @@ void ServerConnection::release(Http1ServerStream& stream) {
 }
 
 void ServerConnection::begin_stream() {
-    head_begun_ = false;
-    served_ = true;
+    has_had_request_ = true;
     Http1ServerStream& stream = add_stream();
     stream.request_ = parser_.request();
     stream.storage_.keep(stream.request_);
     stream.keep_alive_ = stream.request_.keep_alive;
     stream.request_complete_ = stream.request_.framing == Framing::kNone;
-    receiving_ = !stream.request_complete_;
+    input_ = stream.request_complete_ ? Input::kBetweenRequests : Input::kBody;
     body_timeouts_disabled_ = false;
-    awaits_continue_ = receiving_ && stream.request_.expects_continue;
+    awaits_continue_ = input_ == Input::kBody && stream.request_.expects_continue;
     body_read_disabled_ = false;
-    window_open_ = false;
+    window_ = RateWindow::kNone;
     stream.handler_ = &handler_.new_handler(*this, stream);
     if (!stream.front_) stream.count_memory();
     if (may_start(stream)) {
         stream.started_ = true;
         stream.handler_->on_request();
     } else {
-        waiting_start_ = true;
+        waits_to_start_ = true;
     }
 }
 
@@ -268,9 +269,9 @@ bool ServerConnection::may_start(const Http1ServerStream& stream) {
 }
 
 void ServerConnection::disable_body_timeouts(const Http1ServerStream& stream) {
-    if (&stream != back_ || !receiving_) return;
+    if (&stream != back_ || input_ != Input::kBody) return;
     body_timeouts_disabled_ = true;
-    window_open_ = false;
+    window_ = RateWindow::kNone;
     arm();
 }
 
@@ -278,14 +279,14 @@ void ServerConnection::disable_body_timeouts(const Http1ServerStream& stream) {
 void ServerConnection::continue_sent(const Http1ServerStream& stream) {
     if (&stream != back_ || !awaits_continue_) return;
     awaits_continue_ = false;
-    window_open_ = false;
+    window_ = RateWindow::kNone;
     arm();
 }
 
 void ServerConnection::start_waiting() {
-    if (!waiting_start_ || back_ == nullptr || !may_start(*back_)) return;
-    waiting_start_ = false;
-    window_open_ = false;  // the body's timing starts now
+    if (!waits_to_start_ || back_ == nullptr || !may_start(*back_)) return;
+    waits_to_start_ = false;
+    window_ = RateWindow::kNone;  // the body's timing starts now
     back_->started_ = true;
     back_->handler_->on_request();
 }
@@ -297,16 +298,16 @@ void ServerConnection::keep_pending(std::string_view input) {
 }
 
 void ServerConnection::process_pending() {
-    if (!pending_ || processing_ || closing()) return;
+    if (!pending_ || parsing_ != Parsing::kInactive || closing()) return;
     const std::unique_ptr<std::string> input = std::move(pending_);
     process(*input);
     loop().flush();  // writes may point into `input`
 }
 
 void ServerConnection::update_reading() {
-    const bool want = !eof_ && !(receiving_ && body_read_disabled_) && !(tunnel_ && body_read_disabled_) &&
-                      (!pending_ || pending_->size() < kPendingMax / 2);
-    if (want) {
+    const bool body_paused = body_read_disabled_ && delivers_body();
+    const bool has_room = !pending_ || pending_->size() < kPendingMax / 2;
+    if (!fin_received_ && !body_paused && has_room) {
         start_reading();
     } else if (reading()) {
         stop_reading();
@@ -315,26 +316,35 @@ void ServerConnection::update_reading() {
 }
 
 void ServerConnection::read_disable_body(Http1ServerStream& stream) {
-    if (&stream != back_ || body_read_disabled_ || !(receiving_ || tunnel_)) return;
+    if (&stream != back_ || body_read_disabled_ || !delivers_body()) return;
     body_read_disabled_ = true;
-    window_open_ = false;
+    window_ = RateWindow::kNone;
     update_reading();
-    if (!processing_) arm();
+    if (parsing_ == Parsing::kInactive) arm();
 }
 
 void ServerConnection::read_enable_body(Http1ServerStream& stream) {
     if (&stream != back_ || !body_read_disabled_) return;
     body_read_disabled_ = false;
-    window_open_ = false;  // restarts the grace period
+    window_ = RateWindow::kNone;  // restarts the grace period
     update_reading();
-    if (!processing_) arm();
+    if (parsing_ == Parsing::kInactive) arm();
+}
+
+void ServerConnection::stop_taking_requests() {
+    if (state_ == State::kOpen) state_ = State::kFinishing;
+}
+
+void ServerConnection::stop_receiving_body() {
+    if (input_ == Input::kBody) input_ = Input::kBetweenRequests;
 }
 
 void ServerConnection::reject(int status, const char* reason) {
-    failed_ = true;
-    head_begun_ = false;
-    if (receiving_ || waiting_start_) {
-        receiving_ = waiting_start_ = false;
+    stop_taking_requests();
+    if (input_ == Input::kHead) input_ = Input::kBetweenRequests;
+    if (input_ == Input::kBody || waits_to_start_) {
+        stop_receiving_body();
+        waits_to_start_ = false;
         back_->started_ = true;
         back_->keep_alive_ = false;
         back_->handler_->on_bad_request(status, reason);
@@ -350,17 +360,18 @@ void ServerConnection::reject(int status, const char* reason) {
 }
 
 void ServerConnection::enter_tunnel() {
-    tunnel_ = true;
-    receiving_ = false;
+    input_ = Input::kTunnel;
     body_read_disabled_ = false;
-    failed_ = false;
+    if (state_ == State::kFinishing) state_ = State::kOpen;
     process_pending();
-    if (!processing_) tunnel_input_ended();
+    if (parsing_ == Parsing::kInactive) tunnel_input_ended();
 }
 
 // The client had ended its direction, perhaps before there was a tunnel.
 void ServerConnection::tunnel_input_ended() {
-    if (!tunnel_ || !eof_ || closing() || front_ == nullptr || front_->request_complete_) return;
+    if (input_ != Input::kTunnel || !fin_received_ || closing() || front_ == nullptr ||
+        front_->request_complete_)
+        return;
     front_->request_complete_ = true;
     Http1ServerStream& stream = *front_;
     stream.handler_->on_request_end({});
@@ -372,17 +383,17 @@ void ServerConnection::tunnel_input_ended() {
 void ServerConnection::response_done(Http1ServerStream& stream) {
     if (!stream.request_complete_ && !stream.tunnel_) {
         // The response ended before its request. The rest of that request must never be parsed as a new one.
-        receiving_ = false;
-        failed_ = true;
+        stop_receiving_body();
+        stop_taking_requests();
         stream.keep_alive_ = false;
     }
-    if (!processing_) {
+    if (parsing_ == Parsing::kInactive) {
         advance_queue();
         if (closing()) return;
         process_pending();
-        if (eof_ && !tunnel_ && !closing()) input_ended();
+        if (fin_received_ && input_ != Input::kTunnel && !closing()) input_ended();
         if (!closing()) {
-            if (!lingering_) update_reading();
+            if (state_ != State::kLingering) update_reading();
             arm();
         }
     }
@@ -409,8 +420,8 @@ void ServerConnection::advance_queue() {
         }
         if (front_ == nullptr) {
             phase_began_ = loop().now();
-            window_open_ = false;
-            if (drain_ && peer_expired()) failed_ = true;
+            window_ = RateWindow::kNone;
+            if (draining_ && peer_expired()) stop_taking_requests();
             break;
         }
         front_->front_ = true;
@@ -422,8 +433,8 @@ void ServerConnection::advance_queue() {
         }
         start_waiting();
     }
-    const bool no_more = failed_ || (eof_ && !pending_);
-    if (front_ == nullptr && !closing() && no_more && !processing_) linger();
+    const bool no_more = state_ != State::kOpen || (fin_received_ && !pending_);
+    if (front_ == nullptr && !closing() && no_more && parsing_ == Parsing::kInactive) linger();
 }
 
 void ServerConnection::abort_stream(Http1ServerStream& stream, bool reset) {
@@ -440,7 +451,7 @@ void ServerConnection::abort_stream(Http1ServerStream& stream, bool reset) {
     if (front_ == nullptr) back_ = nullptr;
     release(*done);
     abort_all(AbortReason::kShutdown);
-    failed_ = true;
+    stop_taking_requests();
     if (reset) {
         close(true);
     } else {
@@ -449,7 +460,8 @@ void ServerConnection::abort_stream(Http1ServerStream& stream, bool reset) {
 }
 
 void ServerConnection::abort_all(AbortReason reason) {
-    receiving_ = waiting_start_ = false;
+    stop_receiving_body();
+    waits_to_start_ = false;
     while (front_ != nullptr) {
         Http1ServerStream* gone = front_;
         front_ = gone->next_;
@@ -460,29 +472,28 @@ void ServerConnection::abort_all(AbortReason reason) {
 }
 
 void ServerConnection::linger() {
-    if (closing() || lingering_) return;
-    lingering_ = true;
-    failed_ = true;
+    if (closing() || state_ == State::kLingering) return;
+    state_ = State::kLingering;
     pending_.reset();
     linger_ = Linger(loop().now());
     shutdown_write();
-    if (eof_ && queued() == 0) {
+    if (fin_received_ && queued() == 0) {
         close();
         return;
     }
-    if (!eof_) start_reading();
+    if (!fin_received_) start_reading();
     arm();
 }
 
 void ServerConnection::on_eof() {
-    eof_ = true;
+    fin_received_ = true;
     disconnect_checked_at_ = loop().now();
     written_at_fin_ = bytes_written();
-    if (lingering_) {
+    if (state_ == State::kLingering) {
         if (queued() == 0) close();
         return;
     }
-    if (tunnel_ && front_ != nullptr) {
+    if (input_ == Input::kTunnel && front_ != nullptr) {
         tunnel_input_ended();
         if (!closing()) arm();
         return;
@@ -498,25 +509,25 @@ bool ServerConnection::needs_disconnect_check() const {
 
 Instant ServerConnection::next_disconnect_check() const {
     if (!needs_disconnect_check()) return Instant::max();
-    return disconnect_checked_at_ + (eof_ ? limits_->fin_grace : kDisconnectCheckInterval);
+    return disconnect_checked_at_ + (fin_received_ ? limits_->fin_grace : kDisconnectCheckInterval);
 }
 
 // A client that has closed both directions replies to our next bytes with a reset. So after a FIN, only bytes
 // that were written without a reset show that the client still reads.
 bool ServerConnection::client_seems_gone() const {
     if (peer_gone(false)) return true;
-    if (!eof_ || tunnel_ || limits_->half_close || blocked()) return false;
+    if (!fin_received_ || input_ == Input::kTunnel || limits_->half_close || blocked()) return false;
     return !front_->response_started_ || bytes_written() == written_at_fin_;
 }
 
 // A half-closed client still gets its responses. An incomplete request gets none.
 void ServerConnection::input_ended() {
-    if (lingering_) return;
+    if (state_ == State::kLingering) return;
     if (pending_) {
         if (front_ != nullptr) front_->handler_->on_client_ended();
         return;
     }
-    if (!receiving_) {
+    if (input_ != Input::kBody) {
         if (front_ == nullptr) {
             linger();
         } else {
@@ -535,7 +546,9 @@ void ServerConnection::input_ended() {
         }
         return;
     }
-    receiving_ = waiting_start_ = body_read_disabled_ = false;
+    stop_receiving_body();
+    waits_to_start_ = false;
+    body_read_disabled_ = false;
     Http1ServerStream& broken = *back_;
     std::string().swap(broken.held_);
     broken.response_finished_ = true;
@@ -549,7 +562,8 @@ bool ServerConnection::truncation_undetectable() const {
 }
 
 void ServerConnection::on_error(int) {
-    if (const tls::Failure failure = tls_failure(); failure.kind == tls::FailureKind::kPlainText && !failed_)
+    if (const tls::Failure failure = tls_failure();
+        failure.kind == tls::FailureKind::kPlainText && state_ == State::kOpen)
         return refuse(400, failure.reason);
     abort_all(AbortReason::kClientGone);
     close();
@@ -563,31 +577,31 @@ void ServerConnection::kill(AbortReason reason) {
 }
 
 void ServerConnection::refuse(int status, const char* reason) {
-    if (closing() || lingering_) return;
+    if (closing() || state_ == State::kLingering) return;
     reject(status, reason);
     advance_queue();
 }
 
 void ServerConnection::drain() {
-    if (drain_) return;
-    drain_ = true;
+    if (draining_) return;
+    draining_ = true;
     // The deadline may now be nearer than the timer knows.
     if (!closing()) arm();
 }
 
 void ServerConnection::on_blocked() {
     prompt_responses_ = 0;
-    window_open_ = false;
+    window_ = RateWindow::kNone;
     arm();
     if (front_ != nullptr && !front_->response_finished_) front_->handler_->on_response_blocked();
 }
 
 void ServerConnection::on_drained() {
-    window_open_ = false;
-    if (!head_begun_) phase_began_ = loop().now();
-    if (lingering_) {
+    window_ = RateWindow::kNone;
+    if (input_ != Input::kHead) phase_began_ = loop().now();
+    if (state_ == State::kLingering) {
         linger_ = Linger(loop().now());
-        if (eof_) {
+        if (fin_received_) {
             close();
             return;
         }
@@ -596,13 +610,13 @@ void ServerConnection::on_drained() {
     if (closing()) return;
     process_pending();
     if (closing()) return;
-    if (!lingering_) update_reading();
+    if (state_ != State::kLingering) update_reading();
     arm();
 }
 
 void ServerConnection::on_closed() {
     if (const tls::Failure failure = tls_failure()) handler_.count_tls(failure.kind);
-    if (replaced_) {
+    if (version_ == Version::kHttp2) {
         delete this;
     } else {
         handler_.on_connection_closed(*this);
@@ -623,15 +637,14 @@ bool ServerConnection::has_unread_output() const {
 }
 
 void ServerConnection::begin_window(Instant now) {
-    window_open_ = true;
-    window_later_ = false;
+    window_ = RateWindow::kGrace;
     window_began_ = progress_at_ = now;
     if (expects_body() || blocked()) {
         window_base_ = progress();
     } else {
         // Between requests, measuring starts only when the timer fires. That saves a system call per request.
         window_base_ = kNotMeasured;
-        window_later_ = true;
+        window_ = RateWindow::kSteady;
     }
 }
 
@@ -639,26 +652,27 @@ Instant ServerConnection::next_deadline() {
     const Instant now = loop().now();
     const bool sending = has_unread_output();
     if (expects_body() || sending) {
-        if (!window_open_) begin_window(now);
+        if (window_ == RateWindow::kNone) begin_window(now);
     }
     Instant deadline = next_disconnect_check();
-    if (window_open_ && (expects_body() || sending))
+    if (window_ != RateWindow::kNone && (expects_body() || sending))
         deadline = std::min(deadline, window_began_ + window_length());
     if (expects_body()) deadline = std::min(deadline, progress_at_ + limits_->body_idle_timeout);
-    if (lingering_ && !blocked())
+    if (state_ == State::kLingering && !blocked())
         return std::min(deadline,
                         linger_.deadline(handler_.connections_scarce() ? limits_->body_rate_min : 0));
     // A client that rests before the end of its response is not idle.
-    if (!head_begun_ && (blocked() || (sending && window_base_ != kNotMeasured && !drain_))) return deadline;
-    if (front_ == nullptr && !lingering_) {
-        Duration allowed =
-            served_ ? limits_->idle_timeout : std::max(limits_->first_byte_timeout, limits_->header_timeout);
-        if (head_begun_) allowed = limits_->header_timeout;
-        if (drain_ && !head_begun_) allowed = std::min(allowed, kDrainIdle);
+    if (input_ != Input::kHead && (blocked() || (sending && window_base_ != kNotMeasured && !draining_)))
+        return deadline;
+    if (front_ == nullptr && state_ != State::kLingering) {
+        Duration allowed = has_had_request_ ? limits_->idle_timeout
+                                            : std::max(limits_->first_byte_timeout, limits_->header_timeout);
+        if (input_ == Input::kHead) allowed = limits_->header_timeout;
+        if (draining_ && input_ != Input::kHead) allowed = std::min(allowed, kDrainIdle);
         deadline = std::min(deadline, phase_began_ + allowed);
-    } else if (head_begun_) {
+    } else if (input_ == Input::kHead) {
         deadline = std::min(deadline, phase_began_ + limits_->header_timeout);
-    } else if (tunnel_ && front_->response_finished_) {
+    } else if (input_ == Input::kTunnel && front_->response_finished_) {
         deadline = std::min(deadline, phase_began_ + limits_->idle_timeout);
     }
     return deadline;
@@ -667,9 +681,9 @@ Instant ServerConnection::next_deadline() {
 void ServerConnection::arm() {
     const Instant deadline = next_deadline();
     if (deadline == Instant::max()) {
-        loop().cancel(*this);
+        loop().cancel(deadline_check_);
     } else {
-        loop().timers().schedule(*this, deadline);
+        loop().timers().schedule(deadline_check_, deadline);
     }
 }
 
@@ -683,7 +697,7 @@ void ServerConnection::body_timed_out(AbortReason reason) {
     close(true);
 }
 
-void ServerConnection::on_timeout(Instant now) {
+void ServerConnection::check_deadlines(Instant now) {
     if (closing()) return;
     renew_limits();
     if (now >= next_disconnect_check()) {
@@ -693,7 +707,7 @@ void ServerConnection::on_timeout(Instant now) {
         }
         disconnect_checked_at_ = now;
         // The FIN lies behind unread bytes, which may complete the request.
-        if (!eof_ && !tunnel_ && peer_gone(true)) {
+        if (!fin_received_ && input_ != Input::kTunnel && peer_gone(true)) {
             front_->handler_->on_client_ended();
             if (closing()) return;
         }
@@ -703,14 +717,15 @@ void ServerConnection::on_timeout(Instant now) {
         body_timed_out(AbortReason::kBodyTimeout);
         return;
     }
-    if (window_open_ && (expects_body() || sending) && now >= window_began_ + window_length()) {
+    if (window_ != RateWindow::kNone && (expects_body() || sending) &&
+        now >= window_began_ + window_length()) {
         const std::uint64_t done = progress();
         const std::uint64_t moved = done - window_base_;
         const std::uint64_t rate = expects_body() ? limits_->body_rate_min : limits_->read_rate_min;
         const bool all_gone = !expects_body() && unsent() == 0;
         if (all_gone) {
             idle_written_ = bytes_written();
-            window_open_ = false;
+            window_ = RateWindow::kNone;
         } else {
             if (moved != 0) progress_at_ = now;
             const std::uint64_t bytes_min =
@@ -723,20 +738,20 @@ void ServerConnection::on_timeout(Instant now) {
             }
             window_began_ = now;
             window_base_ = done;
-            window_later_ = true;
+            window_ = RateWindow::kSteady;
         }
     }
     if (now >= next_deadline()) {
-        if (lingering_) {
+        if (state_ == State::kLingering) {
             close();
             return;
         }
-        if (head_begun_) {
+        if (input_ == Input::kHead) {
             reject(408, "the request head came too slowly");
             advance_queue();
             return;
         }
-        if (front_ == nullptr || tunnel_) {
+        if (front_ == nullptr || input_ == Input::kTunnel) {
             kill(AbortReason::kShutdown);
             return;
         }

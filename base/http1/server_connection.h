@@ -25,8 +25,8 @@
 #include "base/http/server_stream.h"
 #include "base/http1/body_writer.h"
 #include "base/http1/parser.h"
+#include "base/member_timer.h"
 #include "base/pool.h"
-#include "base/timer_wheel.h"
 #include "base/uv/tcp_stream.h"
 
 namespace outrider::http {
@@ -141,7 +141,7 @@ class ServerHandler {
     Pool<Http1ServerStream> streams_;
 };
 
-class ServerConnection final : public uv::TcpStream, public AcceptedConnection, private Timer {
+class ServerConnection final : public uv::TcpStream, public AcceptedConnection {
   public:
     ServerConnection(uv::Loop& loop, ServerHandler& handler, ParserScratch& scratch);
     ~ServerConnection() override = default;
@@ -152,7 +152,8 @@ class ServerConnection final : public uv::TcpStream, public AcceptedConnection, 
     bool idle() const { return front_ == nullptr; }
     const uv::TcpStream& transport() const override { return *this; }
     std::optional<Instant> idle_since() const override {
-        return idle() && !closing() && !lingering_ && !blocked() ? std::optional(phase_began_) : std::nullopt;
+        return idle() && !closing() && state_ != State::kLingering && !blocked() ? std::optional(phase_began_)
+                                                                                 : std::nullopt;
     }
     std::optional<Instant> stalled_since() override {
         return stream_count_ == 1 ? front_->stalled_since() : std::nullopt;
@@ -167,6 +168,43 @@ class ServerConnection final : public uv::TcpStream, public AcceptedConnection, 
   private:
     friend class Http1ServerStream;
 
+    // The life of the connection. TcpStream::close() may follow in any state.
+    //
+    //   kOpen -> kFinishing   invalid input, a timeout, an early response, or an expired certificate
+    //   kFinishing -> kOpen   a tunnel starts
+    //   both -> kLingering    the last stream has ended, and no further request will be served
+    enum class State : std::uint8_t {
+        // Input is parsed, or passed to the tunnel.
+        kOpen,
+        // Input is discarded. The streams in the queue still send their responses.
+        kFinishing,
+        // The queue is empty, and our FIN follows the output. Input is discarded (base/http/linger.h).
+        kLingering,
+    };
+
+    // Says what the client's next bytes belong to.
+    //
+    //   kBetweenRequests -> kHead   a part of a head has arrived
+    //   both -> kBody               the head is complete, and announces a body
+    //   kHead, kBody -> kBetweenRequests     the request is complete or rejected, or its body is abandoned
+    //   kBetweenRequests, kBody -> kTunnel   the handler has accepted an upgrade; this state is final
+    enum class Input : std::uint8_t { kBetweenRequests, kHead, kBody, kTunnel };
+
+    // The first bytes decide the version. With kHttp2, another connection has taken over the socket.
+    enum class Version : std::uint8_t { kUndecided, kHttp1, kHttp2 };
+
+    // Says whether process() is on the stack, and whether input follows the step that it is handling.
+    // Handlers call back into the connection from there, and process() must not run twice at once.
+    enum class Parsing : std::uint8_t { kInactive, kAtEndOfInput, kBeforeMoreInput };
+
+    // The client's transfer rate is measured in consecutive windows of time.
+    //
+    //   kNone -> kGrace     we begin to wait for a body, or for the client to read
+    //   kNone -> kSteady    the kernel may hold unread output between requests
+    //   kGrace -> kSteady   the first window has ended
+    //   any -> kNone        the transfer has paused, resumed or ended
+    enum class RateWindow : std::uint8_t { kNone, kGrace, kSteady };
+
     void on_secured() override { handler_.count_tls(tls::FailureKind::kNone); }
     void on_peer_expiring() override { drain(); }
     void on_read(std::string_view data) override;
@@ -175,7 +213,6 @@ class ServerConnection final : public uv::TcpStream, public AcceptedConnection, 
     void on_blocked() override;
     void on_drained() override;
     void on_closed() override;
-    void on_timeout(Instant now) override;
     std::size_t large_read_limit() override;
 
     // Input.
@@ -188,12 +225,17 @@ class ServerConnection final : public uv::TcpStream, public AcceptedConnection, 
     bool must_wait() const;
     bool may_take_more() const;
     // Returns true if bytes of a further request have been read.
-    bool has_next_request() const { return input_left_ || pending_ != nullptr || head_begun_; }
+    bool has_next_request() const {
+        return parsing_ == Parsing::kBeforeMoreInput || pending_ != nullptr || input_ == Input::kHead;
+    }
     Http1ServerStream& add_stream();
     void release(Http1ServerStream& stream);
     void begin_stream();
     bool may_start(const Http1ServerStream& stream);
     void start_waiting();
+    void stop_taking_requests();
+    void stop_receiving_body();
+    bool delivers_body() const { return input_ == Input::kBody || input_ == Input::kTunnel; }
     void reject(int status, const char* reason);
     void update_reading();
     void read_disable_body(Http1ServerStream& stream);
@@ -222,15 +264,16 @@ class ServerConnection final : public uv::TcpStream, public AcceptedConnection, 
     void begin_window(Instant now);
     // The first window is longer: it is the grace period, and includes filling the kernel's buffers.
     Duration window_length() const {
-        return window_later_ ? limits_->rate_window * 3 / 5 : limits_->rate_window;
+        return window_ == RateWindow::kSteady ? limits_->rate_window * 3 / 5 : limits_->rate_window;
     }
     std::uint64_t progress() const;
     bool expects_body() const {
-        return receiving_ && !waiting_start_ && !body_read_disabled_ && !tunnel_ && !awaits_continue_ &&
+        return input_ == Input::kBody && !waits_to_start_ && !body_read_disabled_ && !awaits_continue_ &&
                !body_timeouts_disabled_;
     }
     bool has_unread_output() const;
     Instant next_deadline();
+    void check_deadlines(Instant now);
 
     ServerHandler& handler_;
     std::shared_ptr<const ServerLimits> limits_;
@@ -252,26 +295,26 @@ class ServerConnection final : public uv::TcpStream, public AcceptedConnection, 
     std::uint16_t stream_count_ = 0;
     std::uint16_t prompt_responses_ = 0;  // consecutive, read without delay
     std::uint8_t preface_seen_ = 0;       // bytes that may begin HTTP/2
-    bool is_http1_ : 1 = false;
-    bool replaced_ : 1 = false;  // by an HTTP/2 connection
-    bool eof_ : 1 = false;
-    // After a parse error or an early response, no more requests are read.
-    bool failed_ : 1 = false;
-    bool lingering_ : 1 = false;
-    bool body_read_disabled_ : 1 = false;
-    bool waiting_start_ : 1 = false;  // back stream not yet started
-    bool processing_ : 1 = false;
-    bool drain_ : 1 = false;
-    bool served_ : 1 = false;
-    bool receiving_ : 1 = false;   // back stream's body is incomplete
-    bool head_begun_ : 1 = false;  // a partial head has arrived
-    bool tunnel_ : 1 = false;
-    // The client sends its body only after 100 Continue (RFC 9110 section 10.1.1).
-    bool awaits_continue_ : 1 = false;
-    bool body_timeouts_disabled_ : 1 = false;
-    bool window_open_ : 1 = false;
-    bool window_later_ : 1 = false;  // not the first window
-    bool input_left_ : 1 = false;    // input follows the current step
+
+    // All deadlines follow from the state, so this timer only wakes the connection at the nearest one.
+    MemberTimer<&ServerConnection::check_deadlines> deadline_check_{*this};
+
+    State state_ = State::kOpen;
+    Input input_ = Input::kBetweenRequests;
+    Version version_ = Version::kUndecided;
+    Parsing parsing_ = Parsing::kInactive;
+    RateWindow window_ = RateWindow::kNone;
+
+    // These facts are independent of the states, and stay true once they are set.
+    bool fin_received_ = false;
+    bool draining_ = false;
+    bool has_had_request_ = false;
+
+    // These facts describe the newest request. Each suspends the timeouts of its body.
+    bool waits_to_start_ = false;   // behind earlier requests
+    bool awaits_continue_ = false;  // RFC 9110 section 10.1.1
+    bool body_read_disabled_ = false;
+    bool body_timeouts_disabled_ = false;
 };
 
 }  // namespace outrider::http

@@ -98,7 +98,7 @@ void Http1ServerStream::end_head(HeadWriter& head, Framing body, std::uint64_t l
         head.text("Content-Length: 0\r\n");
     }
     // While draining, the last response closes the connection. Requests already received are served first.
-    if (connection_->drain_ && !keeps_receiving_ && next_ == nullptr && !connection_->has_next_request())
+    if (connection_->draining_ && !keeps_receiving_ && next_ == nullptr && !connection_->has_next_request())
         keep_alive_ = false;
     if (status_ == 101) {
         head.text("Connection: Upgrade\r\n");
