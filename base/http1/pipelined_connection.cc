@@ -16,16 +16,17 @@ void PipelinedConnection::open(const uv::SocketAddress& to, const Timeouts& time
     open_error_ = connect(to);
     if (open_error_ != 0) {
         // The loop reports the error later, so that open() never calls back.
-        loop().schedule(*this, Duration(0));
+        loop().schedule(connect_timer_, Duration(0));
         return;
     }
     secure(tls);
     watch_peer(to);
-    loop().schedule(*this, timeouts_.connect);
+    loop().schedule(connect_timer_, timeouts_.connect);
 }
 
 void PipelinedConnection::on_connected() {
     connected_ = true;
+    loop().cancel(connect_timer_);
     if (unread() != 0) {  // checked once per connection
         end_message_ = "the upstream sent unsolicited data";
         finish(EndReason::kUnexpectedData);
@@ -73,9 +74,9 @@ void PipelinedConnection::on_turn_end() {
     const bool was_idle = begun_ == 0;
     if (was_idle) {
         if (timeouts_.read == Duration(0)) {
-            loop().cancel(*this);
+            loop().cancel(silence_timer_);
         } else {
-            loop().schedule(*this, timeouts_.read);
+            loop().schedule(silence_timer_, timeouts_.read);
         }
     }
     write_stable(std::string_view(outgoing_).substr(0, size));
@@ -149,8 +150,8 @@ void PipelinedConnection::read_enable(Id id) {
 void PipelinedConnection::arm_timeout() {
     if (gone_ || read_stalled_ || broken_) return;
     const Duration wait = begun_ > 0 ? timeouts_.read : timeouts_.idle;
-    if (wait == Duration(0)) return loop().cancel(*this);
-    loop().schedule(*this, begun_ > 0 ? wait : std::min(wait, announced_.idle_max()));
+    if (wait == Duration(0)) return loop().cancel(silence_timer_);
+    loop().schedule(silence_timer_, begun_ > 0 ? wait : std::min(wait, announced_.idle_max()));
 }
 
 void PipelinedConnection::restart_stall_timer() {
@@ -244,7 +245,7 @@ void PipelinedConnection::on_body() {
         if (gone_ || !read_disabled_ || read_stalled_ || held_ <= kHeldMax) return;
         read_stalled_ = true;
         stop_reading();
-        loop().cancel(*this);
+        loop().cancel(silence_timer_);
     } else if ((dropped_ += size) > kDroppedMax) {
         end_message_ = "an earlier response, whose client had left, was too large to discard";
         finish(EndReason::kCanceled);
@@ -309,7 +310,7 @@ void PipelinedConnection::on_write_error(int os_error) {
         return;
     }
     broken_ = true;
-    loop().schedule(*this, kWriteErrorGrace);
+    loop().schedule(silence_timer_, kWriteErrorGrace);
 }
 
 void PipelinedConnection::on_connection_lost(const char* reason) {
@@ -323,17 +324,24 @@ void PipelinedConnection::cancel() {
     deliver_failures();
 }
 
-void PipelinedConnection::on_timeout(Instant) {
+void PipelinedConnection::on_connect_failed() {
     if (gone_) return;
     const uv::Loop::Event event(loop());
     if (open_error_ != 0) {
         const ClientError error =
             uv::is_resource_shortage(open_error_) ? ClientError::kLocal : ClientError::kConnectRefused;
         fail_to_connect({.error = error, .reason = "cannot connect to the upstream"});
-    } else if (!connected_) {
+    } else {
         fail_to_connect({.error = ClientError::kConnectTimeout,
                          .reason = "the upstream did not accept the connection in time"});
-    } else if (queue_.empty()) {
+    }
+    deliver_failures();
+}
+
+void PipelinedConnection::on_silence_timeout() {
+    if (gone_) return;
+    const uv::Loop::Event event(loop());
+    if (queue_.empty()) {
         finish(EndReason::kCanceled);
     } else if (broken_) {
         on_connection_lost("the upstream closed the connection");
@@ -382,7 +390,8 @@ void PipelinedConnection::drop() {
     gone_ = true;
     begun_ = sent_ = 0;
     outgoing_.clear();
-    loop().cancel(*this);
+    loop().cancel(connect_timer_);
+    loop().cancel(silence_timer_);
     loop().cancel(stall_timer_);
     on_gone();
     close();

@@ -27,10 +27,11 @@
 
 #include "base/http1/client_connection.h"
 #include "base/http1/keep_alive.h"
+#include "base/member_timer.h"
 
 namespace outrider::http {
 
-class PipelinedConnection : public uv::TcpStream, private Timer, private uv::TurnEnd {
+class PipelinedConnection : public uv::TcpStream, private uv::TurnEnd {
   public:
     // The caller chooses each request's id, and never reuses one on a connection.
     using Id = std::uint64_t;
@@ -131,14 +132,7 @@ class PipelinedConnection : public uv::TcpStream, private Timer, private uv::Tur
         void write(std::string_view data, bool) override { connection.outgoing_.append(data); }
         void request_finished() override { connection.request_written(); }
     };
-    class StallTimer final : public Timer {
-      public:
-        explicit StallTimer(PipelinedConnection& connection) : connection_(connection) {}
 
-      private:
-        void on_timeout(Instant) override { connection_.on_stall_timeout(); }
-        PipelinedConnection& connection_;
-    };
     struct PendingFailure {
         Id id = 0;
         ClientHandler* handler = nullptr;
@@ -151,7 +145,6 @@ class PipelinedConnection : public uv::TcpStream, private Timer, private uv::Tur
     void on_error(int os_error) override;
     void on_write_error(int os_error) override;
     void on_drained() override;
-    void on_timeout(Instant now) override;
     void on_turn_end() override;
 
     void read_responses(std::string_view data);
@@ -162,6 +155,8 @@ class PipelinedConnection : public uv::TcpStream, private Timer, private uv::Tur
     void note_sent();
     void arm_timeout();
     void restart_stall_timer();
+    void on_connect_failed();
+    void on_silence_timeout();
     void on_stall_timeout();
     void fail_to_connect(const ClientFailure& failure);
     void fail_front(ClientError error, const char* reason);
@@ -174,7 +169,17 @@ class PipelinedConnection : public uv::TcpStream, private Timer, private uv::Tur
     Http1Parser parser_;
     Timeouts timeouts_;
     KeepAliveLimits announced_;
-    StallTimer stall_timer_{*this};
+
+    // Ends the attempt to connect: after the timeout, or at once if connect() has failed.
+    MemberTimer<&PipelinedConnection::on_connect_failed> connect_timer_{*this};
+
+    // Ends the connection when the upstream has sent nothing for too long. The limit is Timeouts::read with
+    // requests in flight, Timeouts::idle without any, and kWriteErrorGrace after a failed write.
+    MemberTimer<&PipelinedConnection::on_silence_timeout> silence_timer_{*this};
+
+    // Enforces Timeouts::stall.
+    MemberTimer<&PipelinedConnection::on_stall_timeout> stall_timer_{*this};
+
     // The entries outlive the connection's end, until all handlers have been notified.
     std::deque<PipelinedRequest> queue_;
     std::size_t begun_ = 0;  // requests at least partly sent

@@ -245,21 +245,22 @@ void ClientConnection::open(const uv::SocketAddress& to, tls::Options tls, Durat
             http::ClientFailure{.error = uv::is_resource_shortage(error) ? http::ClientError::kLocal
                                                                          : http::ClientError::kConnectRefused,
                                 .reason = "cannot connect to the upstream"};
-        loop().schedule(*this, Duration(0));  // open() never calls back
+        loop().schedule(connect_timer_, Duration(0));  // open() never calls back
         return;
     }
     secure_ = tls.mode != tls::Mode::kOff;
     tls.offer = tls::Offer::kHttp2;
     secure(tls);
     watch_peer(to);
-    loop().schedule(*this, connect_timeout);
+    loop().schedule(connect_timer_, connect_timeout);
 }
 
 http::ClientStream& ClientConnection::begin_request(http::ClientHandler& handler, Duration read_timeout) {
     Request& request = *scratch_.requests.take([] { return new Request; });
     attach(request);
     request.bind(*this, handler, read_timeout);
-    if (requests_++ == 0 && ready_) loop().cancel(*this);
+    ++requests_;
+    loop().cancel(idle_timer_);
     return request;
 }
 
@@ -275,12 +276,13 @@ void ClientConnection::retire() {
 }
 
 void ClientConnection::close_when_idle_for(Duration time) {
-    if (ready_) loop().schedule(*this, std::min(time, idle_timeout_));
+    if (ready_) loop().schedule(idle_timer_, std::min(time, idle_timeout_));
 }
 
 void ClientConnection::on_connected() {
     connected_ = true;
-    loop().schedule(*this, connect_timeout_);
+    loop().cancel(connect_timer_);
+    loop().schedule(settings_timer_, connect_timeout_);
     begin();
 }
 
@@ -293,14 +295,14 @@ void ClientConnection::on_settled() {
     if (!ready_ && settings_received()) start_waiting_requests();
     if (!accepting()) retire();
     if (gone_) return;
-    if (ready_ && requests_ == 0 && !scheduled()) loop().schedule(*this, idle_timeout_);
+    if (ready_ && requests_ == 0 && !idle_timer_.scheduled()) loop().schedule(idle_timer_, idle_timeout_);
     check_peer_soon();
     on_room();
 }
 
 void ClientConnection::start_waiting_requests() {
     ready_ = true;
-    loop().cancel(*this);
+    loop().cancel(settings_timer_);
     // A handler may end or begin other requests, so each search starts from the beginning.
     const auto next_waiting = [this]() -> Request* {
         for (Stream& stream : streams()) {
@@ -323,7 +325,7 @@ void ClientConnection::on_settings_overdue(Instant now) {
     for (Request* const request : leaving)
         request->give_up_on_settings();
     if (open_streams() == 0) return end_with(ErrorCode::kNoError);
-    loop().schedule(*this, connect_timeout_);
+    loop().schedule(settings_timer_, connect_timeout_);
 }
 
 // ---- frozen peers -----------------------------------------------------------------------------------------
@@ -389,12 +391,16 @@ void ClientConnection::on_error(int os_error) {
 void ClientConnection::on_write_error(int os_error) {
     if (!connected_) return on_error(os_error);
     stop_accepting();
-    loop().schedule(*this, http::kWriteErrorGrace);
+    if (ready_) {
+        loop().cancel(idle_timer_);
+        loop().schedule(write_error_timer_, http::kWriteErrorGrace);
+    } else {
+        loop().schedule(settings_timer_, http::kWriteErrorGrace);
+    }
 }
 
-void ClientConnection::on_timeout(Instant now) {
-    if (!ready_ && !connect_failure_) {
-        if (connected_) return on_settings_overdue(now);
+void ClientConnection::on_connect_failed() {
+    if (!connect_failure_) {
         connect_failure_ =
             http::ClientFailure{.error = http::ClientError::kConnectTimeout,
                                 .reason = "the upstream did not accept the connection in time"};
@@ -404,7 +410,10 @@ void ClientConnection::on_timeout(Instant now) {
 
 void ClientConnection::on_ended() {
     stop_accepting();
-    loop().cancel(*this);
+    loop().cancel(connect_timer_);
+    loop().cancel(settings_timer_);
+    loop().cancel(idle_timer_);
+    loop().cancel(write_error_timer_);
     if (!std::exchange(gone_, true)) on_gone();
     close();
 }

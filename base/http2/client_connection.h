@@ -16,14 +16,14 @@
 #include "base/http/client_stream.h"
 #include "base/http2/ping_monitor.h"
 #include "base/http2/session.h"
+#include "base/member_timer.h"
 #include "base/pool.h"
-#include "base/timer_wheel.h"
 
 namespace outrider::http2 {
 
 struct ClientScratch;
 
-class ClientConnection : public Session, private Timer {
+class ClientConnection : public Session {
   public:
     class Request;
 
@@ -64,12 +64,6 @@ class ClientConnection : public Session, private Timer {
     virtual void on_gone() {}
 
   private:
-    struct PingTimer final : outrider::Timer {
-        explicit PingTimer(ClientConnection& of) : connection(of) {}
-        void on_timeout(Instant now) override { connection.check_peer(now); }
-        ClientConnection& connection;
-    };
-
     const http::ParserLimits& head_limits() const override;
     void on_connected() override;
     void on_read(std::string_view data) override;
@@ -79,8 +73,9 @@ class ClientConnection : public Session, private Timer {
     void on_settled() override;
     void on_ended() override;
     void on_closed() override { delete this; }
-    void on_timeout(Instant now) override;
 
+    void on_connect_failed();
+    void end_without_error() { end_with(ErrorCode::kNoError); }
     void stop_accepting();
     void start_waiting_requests();
     void on_settings_overdue(Instant now);
@@ -95,7 +90,15 @@ class ClientConnection : public Session, private Timer {
     Instant last_read_{};
     const char* frozen_reason_ = nullptr;  // see ClientFailure::frozen
     PingMonitor pings_;
-    PingTimer ping_timer_{*this};
+
+    // Ends the attempt to connect: after the timeout, or at once if connect() has failed.
+    MemberTimer<&ClientConnection::on_connect_failed> connect_timer_{*this};
+
+    MemberTimer<&ClientConnection::on_settings_overdue> settings_timer_{*this};
+    MemberTimer<&ClientConnection::end_without_error> idle_timer_{*this};
+    MemberTimer<&ClientConnection::end_without_error> write_error_timer_{*this};
+    MemberTimer<&ClientConnection::check_peer> ping_timer_{*this};
+
     std::int32_t last_reset_id_ = 0;
     std::int32_t last_responded_id_ = 0;
     std::uint32_t requests_ = 0;

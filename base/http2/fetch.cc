@@ -6,6 +6,7 @@
 #include "base/check.h"
 #include "base/http1/client_connection.h"
 #include "base/http2/client_connection.h"
+#include "base/member_timer.h"
 #include "base/units.h"
 
 namespace outrider::http {
@@ -65,13 +66,13 @@ void NamedHost::find(std::function<void(const Result<uv::SocketAddress>&)> found
 
 // The handle owns the call. Each event that reaches the sink holds one more reference, because the sink may
 // destroy the handle.
-class Fetch::Call final : public std::enable_shared_from_this<Call>, private ClientHandler, private Timer {
+class Fetch::Call final : public std::enable_shared_from_this<Call>, private ClientHandler {
   public:
     Call(uv::Loop& loop, FetchTarget target, FetchRequest request, FetchSink sink)
         : loop_(loop), target_(std::move(target)), request_(std::move(request)), sink_(std::move(sink)) {}
 
     void start() {
-        if (request_.timeout) loop_.schedule(*this, *request_.timeout);
+        if (request_.timeout) loop_.schedule(deadline_, *request_.timeout);
         if (const auto* address = std::get_if<uv::SocketAddress>(&target_.server)) return connect(*address);
         std::get<std::shared_ptr<NamedHost>>(target_.server)
             ->find([weak = weak_from_this()](const Result<uv::SocketAddress>& found) {
@@ -86,7 +87,8 @@ class Fetch::Call final : public std::enable_shared_from_this<Call>, private Cli
     }
     void cancel() {
         ended_ = true;
-        loop_.cancel(*this);
+        loop_.cancel(deadline_);
+        loop_.cancel(stay_open_timer_);
         if (stream_ != nullptr) std::exchange(stream_, nullptr)->abandon();
     }
     bool ended() const { return ended_; }
@@ -113,7 +115,9 @@ class Fetch::Call final : public std::enable_shared_from_this<Call>, private Cli
     void on_connected() override {
         if (request_.connect_only) {
             if (request_.stay_open == Duration(0)) return finish();
-            return loop_.schedule(*this, request_.stay_open);
+            loop_.cancel(deadline_);
+            loop_.schedule(stay_open_timer_, request_.stay_open);
+            return;
         }
         RequestHead head;
         head.bytes = request_.method.data();
@@ -177,16 +181,21 @@ class Fetch::Call final : public std::enable_shared_from_this<Call>, private Cli
         finish();
     }
 
-    void on_timeout(Instant) override {
-        if (stream_ == nullptr) return fail(FetchFailure::Kind::kDns, "no DNS response in time");
-        if (request_.connect_only && stream_->connected()) {
-            // A loop that was held up has not read the close yet. That read will fail the fetch.
-            if (target_.http2 || !static_cast<ClientConnection*>(stream_)->peer_gone(true)) finish();
-            return;
+    void on_stayed_open() {
+        // A loop that was held up has not read the close yet. That read will fail the fetch.
+        if (target_.http2 || !static_cast<ClientConnection*>(stream_)->peer_gone(true)) finish();
+    }
+
+    void on_deadline() {
+        if (stream_ == nullptr) {
+            fail(FetchFailure::Kind::kDns, "no DNS response in time");
+        } else if (result_.head.status != 0) {
+            fail(FetchFailure::Kind::kDeadline, "the response body did not end in time");
+        } else if (stream_->connected()) {
+            fail(FetchFailure::Kind::kDeadline, "no response in time");
+        } else {
+            fail(FetchFailure::Kind::kDeadline, "no connection in time");
         }
-        fail(FetchFailure::Kind::kDeadline, result_.head.status != 0 ? "the response body did not end in time"
-                                            : stream_->connected()   ? "no response in time"
-                                                                     : "no connection in time");
     }
 
     void fail(FetchFailure::Kind kind, std::string reason) {
@@ -208,6 +217,8 @@ class Fetch::Call final : public std::enable_shared_from_this<Call>, private Cli
     ClientStream* stream_ = nullptr;  // null during DNS
     HeadStorage head_storage_;
     FetchResult result_;
+    MemberTimer<&Call::on_deadline> deadline_{*this};
+    MemberTimer<&Call::on_stayed_open> stay_open_timer_{*this};
     bool ended_ = false;
 };
 

@@ -134,7 +134,7 @@ void ServerConnection::on_flushed() {
     Instant next = check_streams(now);
     if (!ended()) next = std::min(next, check_connection(now));
     if (!ended() && blocked()) next = std::min(next, check_socket(now));
-    if (!ended()) loop().timers().schedule(*this, next);
+    if (!ended()) loop().timers().schedule(deadline_check_, next);
 }
 
 Instant ServerConnection::check_streams(Instant now) {
@@ -193,11 +193,16 @@ void ServerConnection::on_drained() {
     Session::on_drained();
 }
 
-void ServerConnection::on_timeout(Instant now) {
+// on_flushed() checks the deadlines, after the output of this turn has left.
+void ServerConnection::check_deadlines_soon() {
+    if (!ended()) send_later();
+}
+
+// The session has ended. The socket stays open while an honest client still reads our last bytes.
+void ServerConnection::on_linger_timeout(Instant now) {
     if (closing()) return;
-    if (!ended()) return send_later();
     if (violation() || unsent() == 0) return close(blocked());
-    loop().timers().schedule(*this, std::min(check_socket(now), now + kLingerAfterStream));
+    loop().timers().schedule(linger_timer_, std::min(check_socket(now), now + kLingerAfterStream));
 }
 
 // ---- ends -------------------------------------------------------------------------------------------------
@@ -233,10 +238,12 @@ void ServerConnection::drop(http::AbortReason reason) {
 }
 
 void ServerConnection::on_ended() {
+    loop().cancel(deadline_check_);
     if (violation()) owner_.on_violation(*violation());
     if (killed_ || (violation() && blocked())) return close(blocked());
     shutdown_write();
-    loop().timers().schedule(*this, std::max(loop().now() + kLingerMin, idle_since_ + kLingerAfterStream));
+    loop().timers().schedule(linger_timer_,
+                             std::max(loop().now() + kLingerMin, idle_since_ + kLingerAfterStream));
 }
 
 }  // namespace outrider::http2

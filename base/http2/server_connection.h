@@ -15,6 +15,7 @@
 #include "base/http2/bounds.h"
 #include "base/http2/server_stream.h"
 #include "base/http2/session.h"
+#include "base/member_timer.h"
 #include "base/pool.h"
 
 namespace outrider::http2 {
@@ -40,7 +41,7 @@ class ServerHandler : public http::ServerHandler {
     Pool<ServerStream> stream_pool_;
 };
 
-class ServerConnection final : public Session, public http::AcceptedConnection, private Timer {
+class ServerConnection final : public Session, public http::AcceptedConnection {
   public:
     ServerConnection(uv::Loop& loop, ServerHandler& owner) : Session(loop, Side::kServer), owner_(owner) {}
     ~ServerConnection() override = default;
@@ -83,7 +84,6 @@ class ServerConnection final : public Session, public http::AcceptedConnection, 
     void on_error(int) override;
     void on_drained() override;
     void on_closed() override { owner_.on_connection_closed(*this); }
-    void on_timeout(Instant now) override;
 
     bool survives(FloodAction action, Violation kind);
     bool has_stream_that_may_stall();
@@ -91,6 +91,8 @@ class ServerConnection final : public Session, public http::AcceptedConnection, 
     Instant check_streams(Instant now);
     Instant check_connection(Instant now);
     Instant check_socket(Instant now);
+    void check_deadlines_soon();
+    void on_linger_timeout(Instant now);
 
     ServerHandler& owner_;
     std::string peer_ip_;
@@ -103,6 +105,11 @@ class ServerConnection final : public Session, public http::AcceptedConnection, 
     Instant goaway_at_ = Instant::max();  // of the second GOAWAY
     std::optional<http::AbortReason> killed_;
     bool draining_ = false;
+
+    // Wakes the connection at the nearest deadline of the connection or of a stream.
+    MemberTimer<&ServerConnection::check_deadlines_soon> deadline_check_{*this};
+
+    MemberTimer<&ServerConnection::on_linger_timeout> linger_timer_{*this};
 };
 
 }  // namespace outrider::http2
