@@ -1,4 +1,5 @@
-// A client's connection as its owner sees it, whatever the protocol.
+// The interface through which a listener manages a client's connection, in HTTP/1.1 or HTTP/2. The listener,
+// called the owner, uses it to drain connections, and to choose one to evict.
 #pragma once
 
 #include <optional>
@@ -15,18 +16,27 @@ class AcceptedConnection : public Linked {
     virtual ~AcceptedConnection() = default;
 
     virtual const uv::TcpStream& transport() const = 0;
-    // Returns nullopt while a request is in flight or response bytes are still queued.
+
+    // Returns when the connection became idle. Returns nullopt while a request is in flight, response bytes
+    // are queued, or the connection is ending.
     virtual std::optional<Instant> idle_since() const = 0;
-    // Returns nullopt unless requests are in flight, and all are stalled (RequestHandler::stalled_since).
+
+    // Returns since when all requests in flight have been stalled (RequestHandler::stalled_since). Returns
+    // nullopt if there is no request, or if one is not stalled. HTTP/1.1 reports only a single request.
     virtual std::optional<Instant> stalled_since() = 0;
+
+    // Returns the number of open streams.
     virtual unsigned in_flight() const = 0;
+
     // Closes the connection once it is idle. Requests in flight get their responses first.
     virtual void drain() = 0;
-    // Aborts all requests and closes the connection now.
+
+    // Aborts all requests, and closes the connection now. Their handlers get on_aborted(reason).
     virtual void kill(AbortReason reason) = 0;
 
     // The owner may attach its own state to the connection.
     Ref<RefCounted> attachment;
+
     // The owner sets this to make pipelined HTTP/1.1 requests run one after the other, safe ones too.
     bool serial = false;
 };

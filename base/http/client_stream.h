@@ -15,6 +15,7 @@
 
 namespace outrider::http {
 
+// Says why a request got no complete response.
 enum class ClientError : std::uint8_t {
     kConnectRefused,  // or any other connect error
     // This process has no descriptor, port or memory left. The upstream is not at fault.
@@ -31,69 +32,99 @@ enum class ClientError : std::uint8_t {
     kHeadTooLarge,  // nothing was sent
 };
 
+// Describes a failed request, with the facts that decide whether a retry is safe.
 struct ClientFailure {
     ClientError error = ClientError::kReset;
-    bool request_sent = false;  // the upstream may have bytes
-    bool reused = false;        // the connection was used before
+
+    // The upstream may have received a part of the request, or all of it.
+    bool request_sent = false;
+
+    // An earlier request has used the connection, so a close may be an ordinary end of keep-alive.
+    bool reused = false;
+
+    // This static text explains the failure in logs and error responses.
     const char* reason = "";
+
     // The request was pipelined, and its connection ended or continued without it. No byte of its response
     // arrived, so the request may be sent once more.
     bool returned = false;
+
     // An HTTP/2 upstream has not processed the request, so any request may be retried (RFC 9113 section 8.7).
     bool unprocessed = false;
+
     // The upstream accepted a new connection, and closed it before any byte of a response.
     bool closed_new_connection = false;
+
     // We closed the connection, because the upstream did not acknowledge a PING or our packets.
     bool frozen = false;
 
-    // There was no connection, so nothing was sent.
+    // Returns true if no connection was established. Nothing was sent then.
     bool is_connect_error() const {
         return error == ClientError::kConnectRefused || error == ClientError::kConnectTimeout ||
                error == ClientError::kLocal || is_tls_error();
     }
+
     bool is_tls_error() const {
         return error == ClientError::kTlsProtocol || error == ClientError::kTlsCertificate ||
                error == ClientError::kTlsAlert;
     }
 };
 
+// This is the reason of a failure that uv::TcpStream::kPeerVanished has caused.
 inline constexpr const char* kVanishedReason =
     "the upstream's machine has not acknowledged any packet for 20 s";
 
-// Interprets an on_error() that comes before on_connected(), or with tls_refused().
+// Returns the failure of a connection that was never usable. Call this in a TcpStream::on_error() that comes
+// before on_connected(), or while tls_refused() is true.
 inline ClientFailure connect_failure(const uv::TcpStream& stream) {
     const tls::Failure failure = stream.tls_failure();
-    if (!failure) return {ClientError::kConnectRefused, false, false, "connection refused"};
-    const ClientError error = failure.kind == tls::FailureKind::kCertificate ? ClientError::kTlsCertificate
-                              : failure.kind == tls::FailureKind::kAlert     ? ClientError::kTlsAlert
-                                                                             : ClientError::kTlsProtocol;
+    if (!failure) return {.error = ClientError::kConnectRefused, .reason = "connection refused"};
+
+    ClientError error = ClientError::kTlsProtocol;
+    if (failure.kind == tls::FailureKind::kCertificate) error = ClientError::kTlsCertificate;
+    if (failure.kind == tls::FailureKind::kAlert) error = ClientError::kTlsAlert;
     return {.error = error,
             .reason = failure.reason,
             .closed_new_connection = failure.kind == tls::FailureKind::kClosed};
 }
 
-// Receives the events of one response.
+// Receives the events of one response. A handler copies any head or trailers that it needs after a call.
 class ClientHandler {
   public:
+    // The stream has become connected(). A stream that was connected from the start gets no such call.
     virtual void on_connected() = 0;
+
     // An HTTP/2 server has accepted the connection, but has sent no SETTINGS for another connect timeout. If
     // this returns false, the stream fails as unprocessed. This call must not end any stream.
     virtual bool waits_for_busy_server() { return false; }
-    // 1xx responses arrive too, and are never final. A 101 starts a tunnel if the request asked for an
-    // upgrade.
+
+    // Delivers each 1xx head, and then the final head. If the request asked for an upgrade, a 101 is the last
+    // head, and starts a tunnel.
     virtual void on_response_head(ResponseHead& head) = 0;
+
+    // Delivers the next body bytes, without framing. The bytes stay valid until the current event ends.
     virtual void on_response_body(std::span<const std::string_view> slices) = 0;
+
     // The response is complete, but the upstream may still read the rest of the request. Return true to go on
     // sending. on_response_end() then follows without trailers, when the request has left or the upstream has
     // closed, reset or stalled for read_timeout. This call must not end the stream.
-    virtual bool on_early_response_end(std::span<const Field>) { return false; }
+    virtual bool on_early_response_end(std::span<const Field> /*trailers*/) { return false; }
+
+    // The response is complete. In a tunnel, only the upstream's direction has ended.
     virtual void on_response_end(std::span<const Field> trailers) = 0;
+
+    // The stream has ended without a complete response.
     virtual void on_failed(const ClientFailure& failure) = 0;
+
     // read_timeout has expired. If this returns false, the stream fails with `failure`. Otherwise the stream
     // stays open without a read timeout, until the handler ends it. Pipelined streams always fail.
     virtual bool on_stalled(const ClientFailure& /*failure*/) { return false; }
-    // Limits the next read of a large response: return read_limit_for_sink() of the destination stream.
+
+    // Returns how many bytes of a large response the connection may read at once. Return
+    // read_limit_for_sink() of the stream to which the bytes go.
     virtual std::size_t response_capacity() { return uv::TcpStream::kRead; }
+
+    // Request bytes are queued. The handler should write no more until on_request_drained().
     virtual void on_request_blocked() {}
     virtual void on_request_drained() {}
 
@@ -101,17 +132,23 @@ class ClientHandler {
     ~ClientHandler() = default;
 };
 
+// Sends one request: start_request(), then any number of write_body(), then finish(). The connection
+// owns the stream.
 class ClientStream {
   public:
-    // While this is false, writes are buffered, and on_connected() or on_failed() follows.
+    // Returns false while the connection is being established. Writes are then buffered, and on_connected()
+    // or on_failed() follows.
     virtual bool connected() const = 0;
-    // True while a pipelined request waits behind an earlier one. Its delay says nothing about the endpoint.
+
+    // Returns true while a pipelined request waits behind an earlier one. That delay says nothing about
+    // the endpoint's health.
     virtual bool behind_another() const { return false; }
-    // True if the server is known to have responded to an earlier request on this connection.
+
+    // Returns true if the server is known to have responded to an earlier request on this connection.
     virtual bool reused() const { return false; }
 
-    // Sends the head: `target`, `authority` instead of Host, and the fields of `head` that are not dropped.
-    // `more(HeadWriter&)` adds at most `more_bound` bytes of fields.
+    // Sends the method of `head` and its fields that are not dropped, with `target` as the path and
+    // `authority` as Host. The callback `more(HeadWriter&)` may add up to `more_bound` bytes of fields.
     template <typename F>
     void start_request(const RequestHead& head, std::string_view target, std::string_view authority,
                        std::size_t more_bound, F&& more) {
@@ -119,26 +156,39 @@ class ClientStream {
         more(out);
         end_head(out, head);
     }
-    // `stable`: the slices stay valid until the current event ends. In a tunnel they pass as they are.
+
+    // Sends body bytes with the framing of the head, or without framing in a tunnel. `stable` promises that
+    // the bytes stay valid until the current event ends, which may save a copy.
     virtual void write_body(std::span<const std::string_view> slices, bool stable) = 0;
+
+    // Ends the request, or our direction of a tunnel. HTTP/1.1 sends trailers only after a chunked body.
     virtual void finish(std::span<const Field> trailers) = 0;
-    // The bytes written in this turn of the loop are sent before `deadline`, or the whole connection fails
-    // (uv::TcpStream::send_before).
+
+    // The bytes written in this turn of the loop are sent before `deadline`, or the
+    // whole connection fails (uv::TcpStream::send_before).
     virtual void send_before(Instant deadline) = 0;
-    // Returns how many bytes the caller may read for this request at once.
+
+    // Returns how many bytes the caller should read at once from the source of the request body.
     virtual std::size_t request_capacity() const = 0;
+
     // Returns the request bytes that are buffered because the upstream does not accept them.
     virtual std::size_t queued() const = 0;
 
+    // These pause and resume the response. Bytes that are already on their way may still be delivered.
     virtual void read_disable_response() = 0;
     virtual void read_enable_response() = 0;
-    // Detaches the handler.
+
+    // Ends the stream at once. The handler gets no more callbacks.
     virtual void abandon() = 0;
-    // Detaches the handler from a request that is no longer wanted. The upstream may still be processing it.
+
+    // Works like abandon(), for a request that is no longer wanted. A pool may keep the connection occupied
+    // while the upstream still processes that request.
     virtual void cancel() { abandon(); }
 
   protected:
     ~ClientStream() = default;
+
+    // start_request() calls these two before and after the caller's fields.
     virtual HeadWriter begin_head(const RequestHead& head, std::string_view target,
                                   std::string_view authority, std::size_t more_bound) = 0;
     virtual void end_head(HeadWriter& out, const RequestHead& head) = 0;

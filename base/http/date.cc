@@ -15,7 +15,7 @@ std::string_view http_date(std::int64_t unix_seconds) {
         const std::time_t seconds = unix_seconds;
         std::tm parts{};
         ::gmtime_r(&seconds, &parts);
-        // Not strftime: it follows the locale.
+        // strftime() would follow the locale, and HTTP needs the English names.
         std::snprintf(text, sizeof text, "%s, %02u %s %04u %02u:%02u:%02u GMT", kDays[parts.tm_wday],
                       static_cast<unsigned>(parts.tm_mday) % 100, kMonths[parts.tm_mon],
                       static_cast<unsigned>(parts.tm_year + 1900) % 10000,

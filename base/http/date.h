@@ -1,4 +1,4 @@
-// The value of a Date field (RFC 9110 section 6.6.1).
+// Formats the value of the Date field (RFC 9110 section 6.6.1).
 #pragma once
 
 #include <cstdint>
@@ -6,10 +6,11 @@
 
 namespace outrider::http {
 
+// Each result of http_date() has this length.
 inline constexpr std::size_t kDateBytes = 29;
 
-// Returns an IMF-fixdate (RFC 9110 section 5.6.7). Each thread formats the text once per second, and the text
-// is valid until that thread's next call.
+// Returns a text such as "Sun, 06 Nov 1994 08:49:37 GMT" (RFC 9110 section 5.6.7). The text is cached, and is
+// valid until the same thread's next call.
 std::string_view http_date(std::int64_t unix_seconds);
 
 }  // namespace outrider::http

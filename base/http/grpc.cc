@@ -19,6 +19,7 @@ struct TimeUnit {
 };
 constexpr TimeUnit kTimeUnits[] = {{'n', 1ns}, {'u', 1us}, {'m', 1ms}, {'S', 1s}, {'M', 1min}, {'H', 1h}};
 constexpr std::int64_t kTimeoutCountMax = 99'999'999;
+constexpr std::size_t kTimeoutTextMax = 9;  // eight digits and a unit
 constexpr Duration kTimeoutMax = 10 * 365 * 24h;
 
 bool is_base64(std::string_view text) {
@@ -26,6 +27,7 @@ bool is_base64(std::string_view text) {
     text = text.substr(0, text.find_last_not_of('=') + 1);
     const std::size_t rest = text.size() % 4;
     if (rest == 1 || text.find_first_not_of(kAlphabet) != std::string_view::npos) return false;
+
     // Bits that belong to no byte are zero (RFC 4648 section 3.5).
     return rest == 0 || kAlphabet.find(text.back()) % (rest == 2 ? 16 : 4) == 0;
 }
@@ -71,6 +73,7 @@ std::optional<Code> code_of(const http::ResponseHead& head) {
 }
 
 int status_for(Code code) {
+    // The table is in the order of Code.
     static constexpr std::array<int, kCodes> kStatuses{200, 499, 500, 400, 504, 404, 409, 403, 429,
                                                        400, 409, 400, 404, 500, 503, 500, 401};
     return kStatuses[static_cast<std::size_t>(code)];
@@ -85,7 +88,8 @@ Code code_for(int status) {
     if (status == 413 || status == 429 || status == 431) return Code::kResourceExhausted;
     if (status == 499) return Code::kCanceled;
     if (status == 502 || status == 503) return Code::kUnavailable;
-    return status >= 500 ? Code::kInternal : status >= 400 ? Code::kInvalidArgument : Code::kUnknown;
+    if (status >= 500) return Code::kInternal;
+    return status >= 400 ? Code::kInvalidArgument : Code::kUnknown;
 }
 
 Code code_seen_for(int status) {
@@ -99,7 +103,7 @@ std::string percent_encoded(std::string_view text) {
     // HTTP/2 forbids white space at the ends of a value (RFC 9113 section 8.2.1).
     for (const char c : trim_ows(text)) {
         const auto byte = static_cast<unsigned char>(c);
-        if (byte >= 0x20 && byte <= 0x7E && c != '%') {
+        if (byte >= ' ' && byte <= '~' && c != '%') {
             out += c;
         } else {
             out += {'%', kHexUpper[byte >> 4], kHexUpper[byte & 15]};
@@ -109,7 +113,7 @@ std::string percent_encoded(std::string_view text) {
 }
 
 std::optional<Duration> parse_timeout(std::string_view text) {
-    if (text.size() < 2 || text.size() > 9) return {};
+    if (text.size() < 2 || text.size() > kTimeoutTextMax) return {};
     const std::optional<std::uint64_t> count = parse_decimal(text.substr(0, text.size() - 1));
     for (const TimeUnit& unit : kTimeUnits) {
         if (count && unit.letter == text.back())

@@ -20,6 +20,7 @@ inline constexpr std::string_view kContentType = "application/grpc";
 // Matches "application/grpc", alone or before '+' or ';'. gRPC-Web ("application/grpc-web") is plain HTTP.
 bool is_content_type(std::string_view content_type);
 
+// Returns true if the request is a gRPC call: a POST with gRPC's content type, and without an upgrade.
 inline bool is_call(const http::RequestHead& head) {
     return head.method == http::Method::kPost && !head.upgrade &&
            is_content_type(head.value_of(http::FieldId::kContentType));
@@ -51,33 +52,41 @@ enum class Code : std::uint8_t {
 };
 inline constexpr std::size_t kCodes = 17;
 
-// "0" to "16". The text is static.
+// Returns the value of grpc-status for a code, "0" to "16". The text is static.
 std::string_view code_text(Code code);
+
 // Returns kUnknown for a text that is not a valid code.
 Code parse_code(std::string_view text);
+
 // Returns the grpc-status, if any, of trailers or of a head that ends its stream (Trailers-Only).
 std::optional<Code> code_of(std::span<const http::Field> trailers);
 std::optional<Code> code_of(const http::ResponseHead& head);
 
 // Maps a code to the HTTP status that is used for retries, ejection and metrics.
 int status_for(Code code);
+
 // Maps the HTTP status of a failure to a code. The result is never kOk.
 Code code_for(int status);
-// The code that a gRPC client reports for a response with this status and without grpc-status.
+
+// Returns the code that a gRPC client reports for a response with this status and without grpc-status.
 Code code_seen_for(int status);
 
-// The value of grpc-message for a text.
+// Encodes a text as the value of grpc-message, without the white space at its ends.
 std::string percent_encoded(std::string_view text);
 
 // Parses grpc-timeout, capped at ten years. Returns nullopt if the text is malformed.
 std::optional<Duration> parse_timeout(std::string_view text);
-// Writes grpc-timeout in at most 9 bytes. It rounds down, but never to 0, which the grammar forbids.
+
+// Returns the value of grpc-timeout, in at most 9 bytes. The time is rounded down, but never to 0, which
+// the grammar forbids.
 std::string timeout_text(Duration time);
 
 // A message's prefix is a one-byte "compressed" flag and a four-byte big-endian size.
 inline constexpr std::size_t kPrefixSize = 5;
-// Appends the prefix of a message that is not compressed and smaller than 4 GiB.
+
+// Appends the prefix of an uncompressed message of `size` bytes. `size` must be below 4 GiB.
 void append_prefix(std::string& out, std::uint64_t size);
+
 // Appends the prefix and the message.
 void append_message(std::string& out, std::string_view message);
 
@@ -86,8 +95,9 @@ struct Message {
     Kind kind = Kind::kNeedMore;
     std::string_view bytes{};  // kWhole: points into the input
 };
-// Takes the first message from `input`, which advances only for kWhole. The prefix alone decides kTooLarge
-// and kCompressed.
+
+// Parses the first message of `input`, and removes it from `input` only if the result is kWhole. A message
+// above `size_max` bytes is kTooLarge. The prefix alone decides kTooLarge and kCompressed.
 Message take_message(std::string_view& input, std::size_t size_max);
 
 }  // namespace outrider::grpc

@@ -1,4 +1,5 @@
-// Builds a message head as text into memory the caller has sized.
+// Writes the lines of a message head in HTTP/1.1 syntax, into memory that the caller has reserved. HTTP/2
+// uses the same lines, and converts them when it sends the head.
 #pragma once
 
 #include <algorithm>
@@ -10,7 +11,8 @@
 
 namespace outrider::http {
 
-// The line in front of a chunk's data (RFC 9112 section 7.1).
+// Writes the line that precedes a chunk of `size` bytes (RFC 9112 section 7.1). The result
+// points into `buffer`.
 inline std::string_view chunk_line(char (&buffer)[24], std::size_t size) {
     char* end = std::to_chars(buffer, buffer + 16, size, 16).ptr;
     *end++ = '\r';
@@ -18,7 +20,7 @@ inline std::string_view chunk_line(char (&buffer)[24], std::size_t size) {
     return {buffer, static_cast<std::size_t>(end - buffer)};
 }
 
-// Writes without bounds checks: the caller reserves bound() bytes and more for what it adds itself.
+// The writer checks no bounds. The caller reserves bound() bytes for fields(), and room for all other text.
 class HeadWriter {
   public:
     explicit HeadWriter(char* out) : begin_(out), out_(out) {}
@@ -26,13 +28,18 @@ class HeadWriter {
     void text(std::string_view s) {
         out_ = std::copy(s.begin(), s.end(), out_);  // unlike memcpy, accepts null
     }
+
+    // Writes a decimal number, which takes up to 20 bytes.
     void number(std::uint64_t n) { out_ = std::to_chars(out_, out_ + 20, n).ptr; }
+
+    // Writes one field line, which takes 4 bytes besides name and value. Neither is validated.
     void field(std::string_view name, std::string_view value) {
         text(name);
         text(": ");
         text(value);
         text("\r\n");
     }
+
     // Writes every field that is not dropped. Lines in the canonical form "name: value CRLF" are copied in
     // runs, and the others are rebuilt.
     void fields(const Head& head) {
@@ -48,7 +55,8 @@ class HeadWriter {
             if (!canonical) {
                 // The pending run goes first: the order of same-name lines matters (RFC 9110 section 5.3).
                 if (run != nullptr) text({run, static_cast<std::size_t>(run_end - run)});
-                run = run_end = nullptr;
+                run = nullptr;
+                run_end = nullptr;
                 field(head.name(f), head.value(f));
                 continue;
             }
@@ -61,9 +69,10 @@ class HeadWriter {
         if (run != nullptr) text({run, static_cast<std::size_t>(run_end - run)});
     }
 
-    // An upper bound for fields().
+    // Returns an upper bound for the bytes that fields(head) writes.
     static std::size_t bound(const Head& head) { return head.bytes_size + 3 * std::size_t{head.field_count}; }
 
+    // Returns the number of bytes written so far.
     std::size_t size() const { return static_cast<std::size_t>(out_ - begin_); }
 
   private:

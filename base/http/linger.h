@@ -18,19 +18,24 @@ namespace outrider::http {
 class Linger {
   public:
     static constexpr Duration kMin = std::chrono::seconds(2);
-    static constexpr Duration kSilenceMax = std::chrono::seconds(5);  // within an upload
+
+    // A client that has sent more input may then be silent for this long.
+    static constexpr Duration kSilenceMax = std::chrono::seconds(5);
+
     static constexpr Duration kMax = std::chrono::seconds(30);
 
+    // Starts the wait at `now`.
     explicit Linger(Instant now = {}) : began_(now), silent_at_(now + kMin) {}
 
+    // Records that the server has discarded `bytes` more bytes.
     void on_input(Instant now, std::uint64_t bytes) {
         if (bytes == 0) return;
         bytes_ += bytes;
         silent_at_ = now + kSilenceMax;
     }
 
-    // The client earns one second beyond kMin for every `rate_min` bytes that it sends. If `rate_min` is 0,
-    // only silence and kMax end the wait.
+    // Returns when the server stops waiting. The client earns one second beyond kMin for every `rate_min`
+    // bytes that it sends. If `rate_min` is 0, only silence and kMax end the wait.
     Instant deadline(std::uint64_t rate_min) const {
         Duration allowed = kMax;
         if (rate_min != 0 && bytes_ / rate_min < static_cast<std::uint64_t>(kMax / std::chrono::seconds(1)))

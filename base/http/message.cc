@@ -43,6 +43,9 @@ struct Known {
     FieldId id = FieldId::kOther;
 };
 
+// A block of this size fits a usual head, so a pooled HeadStorage rarely allocates again.
+constexpr std::size_t kHeadBlockMin = 768;
+
 constexpr std::size_t kKnownSizeMax = 17;
 constexpr std::size_t kKnownPerSize = 3;
 
@@ -114,7 +117,8 @@ constexpr std::uint32_t last_byte_bit(std::string_view name) {
     return std::uint32_t{1} << (name.back() & 31);  // ignores case
 }
 
-// Holds the last bytes of those names, by length. This test rejects nearly every other name at once.
+// For each length, holds one bit for the last byte of each client address field. This table rejects nearly
+// every other name without a comparison.
 constexpr auto kClientAddressEndings = [] {
     std::array<std::uint32_t, 32> endings{};
     for (const std::string_view name : kClientAddressFields)
@@ -135,6 +139,7 @@ FieldId field_id(std::string_view name) {
             return known.id;
         }
     }
+
     if (name.size() > 9 && (name[0] | 0x20) == 'o' && iequals(name.substr(0, 9), "outrider-")) {
         return FieldId::kOutrider;
     }
@@ -157,6 +162,7 @@ bool is_forwarding_field(std::string_view name) {
 bool imitates_known_field(std::string_view name) {
     const auto folds = [](char c) { return c != '-' && cgi_folded(c) == '-'; };
     if (std::none_of(name.begin(), name.end(), folds)) return false;
+
     // This copy needs no heap. The rest of a longer name does not matter: only prefixes can match it.
     std::array<char, 2 * kKnownSizeMax> folded{};
     name = name.substr(0, folded.size());
@@ -218,9 +224,10 @@ void HeadStorage::keep(Head& head) {
     const std::size_t fields_size = head.field_count * sizeof(FieldRef);
     const std::size_t needed = fields_size + head.bytes_size;
     if (needed > capacity_) {
-        capacity_ = needed < 768 ? 768 : needed;
+        capacity_ = std::max(needed, kHeadBlockMin);
         block_ = std::make_unique_for_overwrite<char[]>(capacity_);
     }
+
     if (fields_size != 0) std::memcpy(block_.get(), head.fields, fields_size);
     if (head.bytes_size != 0) std::memcpy(block_.get() + fields_size, head.bytes, head.bytes_size);
     head.fields = reinterpret_cast<FieldRef*>(block_.get());

@@ -1,4 +1,5 @@
-// HTTP messages independent of the wire format: methods, fields and heads.
+// Defines HTTP messages for all protocol versions. A field is one header line. A head is the part of a
+// message before its body: the request line or status line, and the fields.
 //
 // A head is a view. Its bytes lie in one stable block that it does not own (see HeadStorage), and each field
 // holds offsets into that block. Copying a head means copying two blocks: the bytes and the fields.
@@ -15,7 +16,8 @@
 
 namespace outrider::http {
 
-// The fields that some part of outrider acts on; everything else is kOther. Order is of no meaning.
+// Identifies the fields that outrider acts on, so that their names are compared only once. The order of the
+// values has no meaning.
 enum class FieldId : std::uint8_t {
     kOther,
     kAccept,
@@ -43,39 +45,45 @@ enum class FieldId : std::uint8_t {
     kXRequestId,
 };
 
-// Case does not matter (RFC 9110 section 5.1).
+// Returns the id of a field name, or kOther. Case does not matter (RFC 9110 section 5.1).
 FieldId field_id(std::string_view name);
 
-// True for the fields besides X-Forwarded-For and Forwarded from which common frameworks take the client's
-// address, such as X-Real-IP and True-Client-IP.
+// Returns true for a field from which common frameworks take the client's address, such as X-Real-IP or
+// True-Client-IP. X-Forwarded-For and Forwarded are not included.
 bool is_client_address_field(std::string_view name);
 
-// True for the fields in which a proxy describes its client: X-Forwarded-*, Forwarded, and those above.
+// Returns true for a field in which a proxy describes its client: X-Forwarded-*, Forwarded, or a
+// client address field.
 bool is_forwarding_field(std::string_view name);
 
 // Returns true if `name` differs only in punctuation from a field with an id or a forwarding field.
 // Applications confuse the two (base/cgi_name.h), so a client could spoof what only a trusted proxy may set.
 bool imitates_known_field(std::string_view name);
 
+// Locates one field of a head, by offsets into Head::bytes.
 struct FieldRef {
     std::uint32_t name_begin = 0;
     std::uint32_t value_begin = 0;
     std::uint32_t value_size = 0;
     std::uint16_t name_size = 0;
     FieldId id = FieldId::kOther;
-    bool dropped = false;  // hop-by-hop or filtered; not forwarded
+
+    // A dropped field is not forwarded. The parser drops hop-by-hop fields, and filters may drop others.
+    bool dropped = false;
 };
+
 static_assert(sizeof(FieldRef) == 16);
 
+// Refers to a field outside a head, such as a trailer. It owns no bytes.
 struct Field {
     std::string_view name;
     std::string_view value;
 };
 
-// How the end of a body is found (RFC 9112 section 6).
+// Says how the end of a body is found (RFC 9112 section 6). kNone means that there is no body.
 enum class Framing : std::uint8_t { kNone, kLength, kChunked, kUntilClose };
 
-// What both kinds of head share.
+// Holds what request heads and response heads have in common.
 struct Head {
     const char* bytes = nullptr;
     FieldRef* fields = nullptr;
@@ -85,21 +93,24 @@ struct Head {
     std::uint64_t content_length = 0;  // with Framing::kLength
     Framing framing = Framing::kNone;
     std::uint8_t version_minor = 1;  // HTTP/1.0 or HTTP/1.1
-    bool keep_alive = true;          // what the sender allows
+    bool keep_alive = true;          // the sender allows reuse
     bool upgrade = false;            // has Upgrade and "Connection: Upgrade"
     bool has_trailer_field = false;
-    bool http2 = false;  // it came by HTTP/2
+    bool http2 = false;  // received by HTTP/2
 
     std::string_view at(std::uint32_t begin, std::uint32_t size) const { return {bytes + begin, size}; }
     std::string_view name(const FieldRef& f) const { return at(f.name_begin, f.name_size); }
     std::string_view value(const FieldRef& f) const { return at(f.value_begin, f.value_size); }
+
+    // Returns all fields in the order of their arrival, including dropped ones.
     std::span<FieldRef> all() const { return {fields, field_count}; }
 
-    // First field of that id that is not dropped; nullptr when none.
+    // These return the first matching field that is not dropped, or null. The case of a name is ignored.
     FieldRef* find(FieldId id) const;
-    // By name, for fields that have no id.
     FieldRef* find(std::string_view name) const;
-    std::string_view value_of(FieldId id) const;  // empty when absent
+
+    // These return the value of the field that find() returns, or an empty text if there is none.
+    std::string_view value_of(FieldId id) const;
     std::string_view value_of(std::string_view name) const;
 };
 
@@ -116,25 +127,32 @@ enum class Method : std::uint8_t {
     kOther
 };
 
-// Safe methods (RFC 9110 section 9.2.1) may run beside each other and be repeated.
+// Returns true for a read-only method (RFC 9110 section 9.2.1). Safe requests may run in parallel.
 inline bool is_safe(Method m) {
     return m == Method::kGet || m == Method::kHead || m == Method::kOptions || m == Method::kTrace;
 }
-// Idempotent methods (RFC 9110 section 9.2.2).
+
+// Returns true if repeating a request with this method has no further effect (RFC 9110 section 9.2.2).
 inline bool is_idempotent(Method m) {
     return is_safe(m) || m == Method::kPut || m == Method::kDelete;
 }
 
 struct RequestHead : Head {
     std::string_view method_text() const { return at(method_begin, method_size); }
-    // As it came: origin-form, absolute-form or "*".
+
+    // Returns the target as the client sent it, such as "/a?b", "http://host/a?b" or "*".
     std::string_view target() const { return at(target_begin, target_size); }
+
     // Returns path and query. For an absolute-form target that is the part after the authority, or "/".
     std::string_view path_and_query() const;
     std::string_view path() const { return path_and_query().substr(0, path_size); }
-    std::string_view query() const;  // without '?'; empty when none
+
+    // Returns the query without its '?', or an empty text if there is none.
+    std::string_view query() const;
+
     // Makes path_and_query() return this text, which must outlive the head. target() stays as it came.
     void replace_path(std::string_view path_and_query);
+
     // Returns the authority of an absolute-form target, else the Host field ("" if HTTP/1.0 sent none).
     std::string_view authority() const { return at(authority_begin, authority_size); }
 
@@ -153,8 +171,8 @@ struct RequestHead : Head {
     bool expects_continue = false;
 };
 
-// Some upstreams read the body of such a request as the next request, or stop responding after it. So no
-// request may follow on the same connection (RFC 9110 section 9.3.1).
+// Returns true if a safe request or a DELETE has a body. Some upstreams read that body as the next request,
+// or stop responding. So no request may follow on the same connection (RFC 9110 section 9.3.1).
 inline bool has_unexpected_body(const RequestHead& head) {
     return head.framing != Framing::kNone && (is_safe(head.method) || head.method == Method::kDelete);
 }
@@ -162,7 +180,7 @@ inline bool has_unexpected_body(const RequestHead& head) {
 // Detects NTLM and Negotiate (RFC 4559). Servers apply such a login to all later requests of the connection.
 bool authenticates_connection(const RequestHead& head);
 
-// Statuses from 600 to 999 have a meaning only for the application, so they say nothing about its health.
+// Returns true for 5xx. Only the application knows what 600 to 999 mean, so those statuses do not count.
 inline bool is_server_error(int status) {
     return status >= 500 && status <= 599;
 }
@@ -186,18 +204,23 @@ void for_each_parameter(std::string_view query, F&& f) {
         if (!f(pair.substr(0, equals), value)) return;
     }
 }
+
 // Returns the value of the first parameter with this name: empty without '=', nullopt if absent.
 std::optional<std::string_view> query_value(std::string_view query, std::string_view name);
 
-// The standard reason phrase, "Unknown" for others.
+// Returns the standard reason phrase of a common status, and "Unknown" for any other.
 std::string_view reason_phrase(int status);
 
 // Owns the two blocks of a head, so that the head can outlive the parser's buffers.
 class HeadStorage {
   public:
-    // Copies the blocks and points the head at the copies. Reuses its memory.
+    // Copies the bytes and fields of `head`, and points `head` at the copies. A head that was kept earlier
+    // becomes invalid, because the memory is reused.
     void keep(Head& head);
+
+    // Frees the memory if it exceeds `bytes_max`. The kept head then becomes invalid.
     void clear_if_larger_than(std::size_t bytes_max);
+
     std::size_t capacity() const { return capacity_; }
 
   private:

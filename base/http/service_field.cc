@@ -11,13 +11,15 @@ NamedService take_named_service(const RequestHead& head, std::string_view own_se
     for (FieldRef& f : head.all()) {
         if (f.id != FieldId::kOutrider) continue;
         if (iequals(head.name(f), kGoAheadField)) {
-            named.has_go_ahead_field = f.dropped = true;
+            named.has_go_ahead_field = true;
+            f.dropped = true;
         } else if (iequals(head.name(f), kServiceField)) {
             f.dropped = true;
             const bool own = !own_service.empty() && head.value(f) == own_service;
             named.match = own && named.match != Match::kOther ? Match::kOwn : Match::kOther;
         }
     }
+
     named.wants_go_ahead = named.has_go_ahead_field && named.match == Match::kOwn;
     named.is_probe = named.match != Match::kUnnamed && head.method == Method::kOptions &&
                      head.target() == "*" && head.value_of("Max-Forwards") == "0";

@@ -1,4 +1,5 @@
-// Keeps a request from a sidecar of another service, which may have taken over an endpoint's address.
+// Prevents a request from being served by the wrong service. That could happen when a sidecar of another
+// service takes over an endpoint's address.
 //
 // A caller names the service in Outrider-Service. A sidecar of another service responds with 421 and
 // "Outrider-Service: refused" before it routes the request, and the caller resends even a POST elsewhere.
@@ -27,24 +28,33 @@ inline constexpr std::string_view kServiceRefused = "refused";
 
 // Says what a request's sender expects of the receiving sidecar.
 struct NamedService {
+    // The request names no service, the receiver's service, or another service.
     enum class Match : std::uint8_t { kUnnamed, kOwn, kOther };
     Match match = Match::kUnnamed;
+
+    // The request names the receiver's service, and asks for a go-ahead before it sends a large body.
     bool wants_go_ahead = false;
-    // The request has kGoAheadField. A member that forwards a large body sends it without a service.
+
+    // The request has kGoAheadField. A follower that forwards a large body to its leader sends that field
+    // without naming a service.
     bool has_go_ahead_field = false;
+
     // The request is "OPTIONS *" with "Max-Forwards: 0", and only asks which service has this address.
     bool is_probe = false;
 };
 
-// Drops both fields from a received request. A sidecar with an empty `own_service` belongs to no service.
+// Reads kServiceField and kGoAheadField of a received request, and marks both as dropped. A sidecar with an
+// empty `own_service` belongs to no service.
 NamedService take_named_service(const RequestHead& head, std::string_view own_service);
 
-// Drops the field from a response that is passed on.
+// Marks kServiceField as dropped. Call this for each response that is passed on.
 void drop_service_field(const ResponseHead& head);
 
-// The head must belong to a request that named a service.
+// Returns true if a sidecar has refused the request without executing it. Call this only for the response to
+// a request that named a service.
 bool is_service_refusal(const ResponseHead& head);
-// Says for a refusal why its endpoint is unusable.
+
+// Takes a refusal, and returns a static text that says why its endpoint is unusable.
 std::string_view service_refusal_reason(const ResponseHead& head);
 
 }  // namespace outrider::http

@@ -78,6 +78,7 @@ bool StoredHead::parse(std::string_view text, int status) {
         }
         at = end + kLineEnd.size();
     }
+
     head_.fields = fields_.data();
     head_.field_count = static_cast<std::uint32_t>(fields_.size());
     return !in_trailers || !trailers_.empty();

@@ -25,10 +25,13 @@ std::string serialize_head(const ResponseHead& head);
 // Appends trailers to the result of serialize_head().
 void append_trailers(std::string& text, std::span<const Field> trailers);
 
+// A response head and its trailers, as views into a stored text.
 class StoredHead {
   public:
-    // `text` must outlive this object. Returns false if `text` is not in the format of serialize_head().
+    // Fills head() and trailers(), which point into `text`. Returns false if `text` is not in the format of
+    // serialize_head(), or if `status` is not between 200 and 999.
     bool parse(std::string_view text, int status);
+
     ResponseHead& head() { return head_; }
     std::span<const Field> trailers() const { return trailers_; }
 

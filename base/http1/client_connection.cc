@@ -37,7 +37,7 @@ void ClientConnection::bind(ClientHandler& handler, const RequestOptions& option
     read_timeout_ = options.read_timeout;
     request_ = Request::kNotBegun;
     response_ = Response::kAwaited;
-    informational_ = 0;
+    informational_count_ = 0;
     informational_bytes_ = 0;
     parser_.reset(is_head_request_);
     if (state_ == State::kOpen && read_disabled_) read_enable_response();
@@ -50,12 +50,12 @@ void ClientConnection::request_finished() {
         return;
     }
     request_ = Request::kFinished;
-    arm_timeout();
+    restart_timeouts();
 }
 
 // The read timeout runs once the request is sent or the response has begun, and only while we read. Progress
 // in either direction restarts it.
-void ClientConnection::arm_timeout() {
+void ClientConnection::restart_timeouts() {
     if (response_ == Response::kEndedEarly && state_ != State::kClosing) [[unlikely]] {
         loop().cancel(stall_timer_);
         if (request_ == Request::kFinished && !blocked()) {
@@ -88,6 +88,7 @@ bool ClientConnection::detach() {
     return true;
 }
 
+// Tells the owner, and closes the socket. The handler is not told.
 void ClientConnection::drop() {
     if (state_ == State::kClosing) return;
     state_ = State::kClosing;
@@ -104,19 +105,24 @@ void ClientConnection::fail(ClientError error, const char* reason) {
           .request_sent = request_ != Request::kNotBegun && state_ == State::kOpen && !tls_refused(),
           .reused = reused(),
           .reason = reason,
-          .closed_new_connection = error == ClientError::kReset && !reused() && informational_ == 0});
+          .closed_new_connection = error == ClientError::kReset && !reused() && informational_count_ == 0});
 }
 
 void ClientConnection::fail(const ClientFailure& failure) {
     if (state_ == State::kClosing) return;
-    if (response_ == Response::kEndedEarly) return finish_response(false);
+    if (response_ == Response::kEndedEarly) {
+        finish_response(/*ended_cleanly=*/false);
+        return;
+    }
+
     ClientHandler* handler = handler_;
     handler_ = nullptr;
     drop();
     if (handler != nullptr) handler->on_failed(failure);
 }
 
-void ClientConnection::stall(ClientError error, const char* reason) {
+// Fails the exchange, unless the handler chooses to wait without a timeout.
+void ClientConnection::report_stall(ClientError error, const char* reason) {
     read_timeout_ = Duration(0);
     const ClientFailure failure{
         .error = error, .request_sent = request_ != Request::kNotBegun, .reused = reused(), .reason = reason};
@@ -131,8 +137,8 @@ void ClientConnection::read_disable_response() {
     if (write_failure_ != WriteFailure::kNone) discard_request();
 }
 
-// The response waits for a reader that may read only after it has written everything. The upstream accepts no
-// more, so the handler may go on writing, and its bytes are dropped.
+// A write has failed while the response is paused. The downstream client may read only after it has sent its
+// whole request. So the handler is told to go on writing, and those bytes are discarded.
 void ClientConnection::discard_request() {
     if (handler_ != nullptr) handler_->on_request_drained();
 }
@@ -141,21 +147,26 @@ void ClientConnection::read_enable_response() {
     if (!read_disabled_) return;
     read_disabled_ = false;
     if (!fin_received_) start_reading();
-    arm_timeout();
+    restart_timeouts();
 }
 
 void ClientConnection::on_connected() {
     state_ = State::kOpen;
     loop().cancel(connect_timer_);
+
     // A request that is not written to a closed connection can still go elsewhere, whatever its method.
     if (secured() ? unread() != 0 : end_arrived()) {
-        if (unread() == 0) return fail(ClientError::kReset, "the upstream closed the connection");
+        if (unread() == 0) {
+            fail(ClientError::kReset, "the upstream closed the connection");
+            return;
+        }
         return fail(ClientError::kProtocol, "the upstream sent data before the request");
     }
+
     start_reading();
     if (handler_ != nullptr) {
         handler_->on_connected();
-        arm_timeout();
+        restart_timeouts();
     } else {
         drop();
     }
@@ -171,17 +182,24 @@ void ClientConnection::on_read(std::string_view data) {
         drop();  // unsolicited bytes
         return;
     }
+
     if (response_ == Response::kTunnel) {
         handler_->on_response_body({&data, 1});
         return;
     }
-    if (response_ == Response::kEndedEarly) return finish_response(false);  // unsolicited bytes
+
+    if (response_ == Response::kEndedEarly) {  // unsolicited bytes
+        finish_response(/*ended_cleanly=*/false);
+        return;
+    }
+
     if (bound_turn_ == loop().turn() && reused()) {
         // These bytes arrived before the request was written, so they cannot be its response.
         fail(ClientError::kReset, "the upstream sent data before the request");
         return;
     }
-    arm_timeout();
+
+    restart_timeouts();
     while (state_ != State::kClosing) {
         const Step step = parser_.step(data);
         data.remove_prefix(step.consumed);
@@ -198,25 +216,32 @@ void ClientConnection::on_read(std::string_view data) {
                 handler_->on_response_body(parser_.body());
                 break;
             case Step::Kind::kEnd:
-                if (informational_ != 0 && response_ == Response::kAwaited) {
+                if (informational_count_ != 0 && response_ == Response::kAwaited) {
                     parser_.reset(is_head_request_);
                     break;
                 }
-                if (response_ == Response::kTunnel) {
-                    if (!data.empty()) handler_->on_response_body({&data, 1});
-                    return;
-                }
-                if ((request_ != Request::kFinished || blocked()) && data.empty() &&
-                    write_failure_ == WriteFailure::kNone &&
-                    handler_->on_early_response_end(parser_.trailers())) {
-                    response_ = Response::kEndedEarly;
-                    read_enable_response();  // only a read reveals a close
-                    return;
-                }
-                finish_response(data.empty());
+                on_final_response_end(data);
                 return;
         }
     }
+}
+
+// `rest` holds the bytes that were read behind the response.
+void ClientConnection::on_final_response_end(std::string_view rest) {
+    if (response_ == Response::kTunnel) {
+        if (!rest.empty()) handler_->on_response_body({&rest, 1});
+        return;
+    }
+
+    const bool is_uploading = request_ != Request::kFinished || blocked();
+    const bool upload_can_continue = is_uploading && rest.empty() && write_failure_ == WriteFailure::kNone;
+    if (upload_can_continue && handler_->on_early_response_end(parser_.trailers())) {
+        response_ = Response::kEndedEarly;
+        // Only a read reveals that the upstream has closed.
+        read_enable_response();
+        return;
+    }
+    finish_response(/*ended_cleanly=*/rest.empty());
 }
 
 // Returns false if the caller must stop reading.
@@ -233,7 +258,8 @@ bool ClientConnection::on_head() {
         keep_alive();
         loop().cancel(stall_timer_);
     } else if (head.status < 200) {
-        if (++informational_ > kInformationalMax) {
+        ++informational_count_;
+        if (informational_count_ > kInformationalMax) {
             fail(ClientError::kProtocol, "too many informational responses");
             return false;
         }
@@ -246,9 +272,11 @@ bool ClientConnection::on_head() {
         begin_response(Response::kReceiving);
         announced_.on_response(head);
         if (!head.keep_alive || !announced_.allows_request()) may_be_reused_ = false;
-        arm_timeout();
+        restart_timeouts();
     }
+
     handler_->on_response_head(head);
+
     // The handler may have detached, and more of the response may already be in the buffer.
     if (handler_ == nullptr) drop();
     return state_ != State::kClosing;
@@ -259,15 +287,17 @@ void ClientConnection::begin_response(Response next) {
     if (!reused()) owner_.on_connection_first_response(*this);
 }
 
-// The response is complete. After an early end `clean` is false, since the upstream may take the rest of the
-// body for a request.
-void ClientConnection::finish_response(bool clean) {
+// Delivers the response's end, and then pools or closes the connection. Only a connection that
+// `ended_cleanly` is reused. After an early end, the upstream might read the rest of the body as
+// a new request.
+void ClientConnection::finish_response(bool ended_cleanly) {
     ClientHandler* handler = handler_;
     handler_ = nullptr;
     loop().cancel(stall_timer_);
-    const bool reusable = clean && write_failure_ == WriteFailure::kNone && may_be_reused_ &&
+    const bool reusable = ended_cleanly && write_failure_ == WriteFailure::kNone && may_be_reused_ &&
                           request_ == Request::kFinished && !blocked() &&
                           parser_.error() == ParseError::kNone;
+
     // The trailers live in the parser, which the next bind() resets. So the handler runs before the
     // connection returns to the pool, and any request that it starts gets another connection.
     handler->on_response_end(response_ == Response::kEndedEarly ? std::span<const Field>()
@@ -277,13 +307,16 @@ void ClientConnection::finish_response(bool clean) {
         drop();
         return;
     }
+
     parser_.reset();
+
     // An idle connection keeps reading, to notice when the upstream closes it.
     if (read_disabled_) {
         read_disabled_ = false;
         start_reading();
     }
-    since_ = loop().now();
+
+    idle_since_ = loop().now();
     if (idle_timeout_ != Duration(0)) close_when_idle_for(idle_timeout_);
     owner_.on_connection_idle(*this);
 }
@@ -294,27 +327,39 @@ void ClientConnection::on_eof() {
         drop();
         return;
     }
+
     if (response_ == Response::kTunnel) {
         handler_->on_response_end({});
         return;
     }
-    if (response_ == Response::kEndedEarly) return finish_response(false);
-    if (response_ != Response::kAwaited && write_failure_ != WriteFailure::kReset && !eof_unauthenticated() &&
-        parser_.finish()) {
-        finish_response(false);
+
+    if (response_ == Response::kEndedEarly) {
+        finish_response(/*ended_cleanly=*/false);
+        return;
+    }
+
+    // Only a genuine FIN may end a body that is delimited by the connection's close.
+    const bool is_genuine_fin = write_failure_ != WriteFailure::kReset && !eof_unauthenticated();
+    if (response_ != Response::kAwaited && is_genuine_fin && parser_.finish()) {
+        finish_response(/*ended_cleanly=*/false);
         return;
     }
     fail(disconnect_error(), "the upstream closed the connection");
 }
 
 void ClientConnection::on_error(int os_error) {
-    if (state_ != State::kOpen || tls_refused()) return fail(connect_failure(*this));
+    if (state_ != State::kOpen || tls_refused()) {
+        fail(connect_failure(*this));
+        return;
+    }
+
     if (os_error == kPeerVanished) {
-        return fail({.error = disconnect_error(),
-                     .request_sent = request_ != Request::kNotBegun,
-                     .reused = reused(),
-                     .reason = kVanishedReason,
-                     .frozen = true});
+        fail({.error = disconnect_error(),
+              .request_sent = request_ != Request::kNotBegun,
+              .reused = reused(),
+              .reason = kVanishedReason,
+              .frozen = true});
+        return;
     }
     fail(disconnect_error(), tls_failure() ? tls_failure().reason : "the upstream reset the connection");
 }
@@ -327,22 +372,29 @@ ClientError ClientConnection::disconnect_error() const {
 // An upstream may respond early and close. Our write then fails while the response is still unread (RFC 9112
 // section 9.5).
 void ClientConnection::on_write_error(int os_error) {
-    if (handler_ == nullptr || state_ != State::kOpen || response_ == Response::kTunnel ||
-        response_ == Response::kEndedEarly || (!reading() && !read_disabled_)) {
+    const bool expects_response = handler_ != nullptr && state_ == State::kOpen &&
+                                  (response_ == Response::kAwaited || response_ == Response::kReceiving);
+    const bool can_read = reading() || read_disabled_;
+    if (!expects_response || !can_read) {
         on_error(os_error);
         return;
     }
+
     if (request_ == Request::kFinished) request_ = Request::kWriting;
     read_timeout_ = kWriteErrorGrace;
     write_failure_ = os_error == -ECONNRESET ? WriteFailure::kReset : WriteFailure::kOther;
-    if (read_disabled_) return discard_request();
+    if (read_disabled_) {
+        discard_request();
+        return;
+    }
     loop().schedule(stall_timer_, kWriteErrorGrace);
 }
 
 void ClientConnection::on_blocked() {
     if (handler_ == nullptr) return;
-    kept_before_ = kept();
-    if (response_ == Response::kEndedEarly) arm_timeout();
+    unsent_at_last_check_ = kept();
+    if (response_ == Response::kEndedEarly) restart_timeouts();
+
     // The read timeout also applies to an upstream that stops reading the request.
     if (state_ == State::kOpen && request_ != Request::kFinished && response_ == Response::kAwaited &&
         read_timeout_ != Duration(0))
@@ -354,7 +406,7 @@ void ClientConnection::on_drained() {
     if (handler_ == nullptr) return;
     if (state_ == State::kOpen && request_ != Request::kFinished && response_ == Response::kAwaited)
         loop().cancel(stall_timer_);
-    arm_timeout();
+    restart_timeouts();
     handler_->on_request_drained();
 }
 
@@ -376,29 +428,31 @@ void ClientConnection::on_stall_timeout() {
         drop();
         return;
     }
+
     if (write_failure_ != WriteFailure::kNone) {
         fail(disconnect_error(), "the upstream closed the connection");
         return;
     }
+
     if (keep_waiting_for_upload()) return;
 
     if (response_ == Response::kEndedEarly) {
-        finish_response(false);
+        finish_response(/*ended_cleanly=*/false);
     } else if (request_ != Request::kFinished && response_ == Response::kAwaited) {
-        stall(ClientError::kWriteTimeout, "the upstream did not take the request in time");
+        report_stall(ClientError::kWriteTimeout, "the upstream did not take the request in time");
     } else {
-        stall(ClientError::kReadTimeout, "the upstream did not respond in time");
+        report_stall(ClientError::kReadTimeout, "the upstream did not respond in time");
     }
 }
 
 void ClientConnection::on_upload_ended() {
-    if (!keep_waiting_for_upload()) finish_response(false);
+    if (!keep_waiting_for_upload()) finish_response(/*ended_cleanly=*/false);
 }
 
 // If queued request bytes have moved since the last check, restarts the stall timer and returns true.
 bool ClientConnection::keep_waiting_for_upload() {
-    if (!blocked() || kept() == kept_before_) return false;
-    kept_before_ = kept();
+    if (!blocked() || kept() == unsent_at_last_check_) return false;
+    unsent_at_last_check_ = kept();
     loop().schedule(stall_timer_, read_timeout_);
     return true;
 }

@@ -1,8 +1,8 @@
-// The client's end of an HTTP/1.1 connection: one request at a time out, its response in.
+// The client's end of an HTTP/1.1 connection. It serves one exchange at a time: a request and its response.
 //
 // The connection does the reading, framing and timeouts; a ClientHandler interprets the response. A handler
-// with a serialized request writes it through TcpStream instead, then calls request_begun() and
-// request_finished().
+// with a serialized request writes it through TcpStream instead, then
+// calls request_begun() and request_finished().
 //
 // Invariants:
 //   * a response or an error reaches the bound handler; unsolicited bytes close the connection
@@ -29,18 +29,26 @@ namespace outrider::http {
 // These limit the count and total size of 1xx responses, which are forwarded without back-pressure.
 inline constexpr std::uint8_t kInformationalMax = 16;
 inline constexpr std::size_t kInformationalBytesMax = 64 * 1024;
+
 // After a write error, the upstream has this long to deliver its response.
 inline constexpr Duration kWriteErrorGrace = std::chrono::seconds(1);
 
 class ClientConnection;
 
-// The pool implements this. It is notified of every change, so it never has to inspect a connection.
+// Owns connections, usually as a pool. The owner is told of every change, so it never has to poll.
 class ClientOwner {
   public:
-    virtual void on_connection_first_response(ClientConnection&) {}  // called once per connection
+    // The first final head has arrived, which shows that the upstream serves this connection.
+    virtual void on_connection_first_response(ClientConnection&) {}
+
+    // An exchange has ended, and the connection is ready for the next bind().
     virtual void on_connection_idle(ClientConnection& connection) = 0;
-    virtual void on_connection_gone(ClientConnection& connection) = 0;    // it is closing; forget it
-    virtual void on_connection_closed(ClientConnection& connection) = 0;  // delete it
+
+    // The connection is closing, and must not be used again. This call comes once.
+    virtual void on_connection_gone(ClientConnection& connection) = 0;
+
+    // The socket is closed. The owner deletes the connection now.
+    virtual void on_connection_closed(ClientConnection& connection) = 0;
 
   protected:
     ~ClientOwner() = default;
@@ -49,10 +57,12 @@ class ClientOwner {
 // The pool keeps its connections in a List.
 class ClientConnection : public uv::TcpStream, public Http1ClientStream, public Linked {
   public:
+    // All arguments must outlive the connection. `limits` apply to responses.
     ClientConnection(uv::Loop& loop, ClientOwner& owner, const ParserLimits& limits, ParserScratch& scratch);
     ~ClientConnection() override = default;
 
-    // Connects; the bound handler gets on_connected() or on_failed(). The timeout includes the TLS handshake.
+    // Starts to connect. The bound handler later gets on_connected() or on_failed(), never during this call.
+    // The timeout includes the TLS handshake.
     void open(const uv::SocketAddress& to, Duration connect_timeout, const tls::Options& tls = {});
 
     struct RequestOptions {
@@ -61,16 +71,24 @@ class ClientConnection : public uv::TcpStream, public Http1ClientStream, public 
         bool last = false;        // close after the response
         Duration read_timeout{};  // longest stall; 0 = none
     };
+
+    // Begins an exchange on a new or idle connection. `handler` must live until the stream ends.
     void bind(ClientHandler& handler, const RequestOptions& options);
+
+    // Records that the request's last byte was written. In a tunnel, sends our FIN.
     void request_finished() override;
-    // Some byte of the request was written.
+
+    // Records that a byte of the request was written, so that a failure has ClientFailure::request_sent.
     void request_begun() {
         if (request_ == Request::kNotBegun) request_ = Request::kWriting;
     }
-    // Detaches the handler early. The connection cannot be reused.
+
+    // Detaches the handler, if there is one, and closes the connection.
     void abandon() override;
-    // Like abandon(), but an upstream that is processing a complete request keeps the connection until it
-    // responds or read_timeout expires. Returns false if the connection closes at once.
+
+    // Detaches the handler. If the upstream is processing a complete request under a read_timeout,
+    // returns true, and closes the connection at the response or that timeout. Otherwise closes at
+    // once, and returns false.
     bool detach();
 
     bool connected() const override { return state_ == State::kOpen; }
@@ -79,14 +97,19 @@ class ClientConnection : public uv::TcpStream, public Http1ClientStream, public 
     std::size_t queued() const override { return TcpStream::queued(); }
     bool reused() const final { return uses_ > 1; }
     bool bound() const { return handler_ != nullptr; }
-    Instant idle_since() const { return since_; }
+    Instant idle_since() const { return idle_since_; }
 
     void read_disable_response() override;
     void read_enable_response() override;
 
-    void set_idle_timeout(Duration d) { idle_timeout_ = d; }
-    // This idle connection closes after `d`, or earlier if the server's timeout requires that.
-    void close_when_idle_for(Duration d) { loop().schedule(idle_timer_, std::min(d, announced_.idle_max())); }
+    // Sets how long the connection may stay idle after each exchange. 0 means no limit.
+    void set_idle_timeout(Duration timeout) { idle_timeout_ = timeout; }
+
+    // Closes this idle connection after `timeout`, unless bind() comes first. A shorter timeout that the
+    // server has announced takes precedence.
+    void close_when_idle_for(Duration timeout) {
+        loop().schedule(idle_timer_, std::min(timeout, announced_.idle_max()));
+    }
 
   private:
     // The life of the connection. An open connection serves one exchange after the other.
@@ -117,6 +140,7 @@ class ClientConnection : public uv::TcpStream, public Http1ClientStream, public 
         request_begun();
         return TcpStream::reserve(size);
     }
+
     void commit(std::size_t size) override { TcpStream::commit(size); }
     void write(std::string_view data, bool stable) override {
         if (stable) {
@@ -124,8 +148,9 @@ class ClientConnection : public uv::TcpStream, public Http1ClientStream, public 
         } else {
             write_copy(data);
         }
-        if (response_ != Response::kAwaited) arm_timeout();
+        if (response_ != Response::kAwaited) restart_timeouts();
     }
+
     void on_connected() override;
     void on_peer_expiring() override;
     void on_read(std::string_view data) override;
@@ -141,12 +166,13 @@ class ClientConnection : public uv::TcpStream, public Http1ClientStream, public 
 
     void fail(ClientError error, const char* reason);
     void fail(const ClientFailure& failure);
-    void stall(ClientError error, const char* reason);
-    void finish_response(bool clean);
+    void report_stall(ClientError error, const char* reason);
+    void finish_response(bool ended_cleanly);
     void drop();
     bool on_head();
+    void on_final_response_end(std::string_view rest);
     void begin_response(Response next);
-    void arm_timeout();
+    void restart_timeouts();
     void discard_request();
     ClientError disconnect_error() const;
     void on_connect_failed();
@@ -160,13 +186,16 @@ class ClientConnection : public uv::TcpStream, public Http1ClientStream, public 
     KeepAliveLimits announced_;
     Duration read_timeout_{};
     Duration idle_timeout_{};
-    Instant since_{};
+    Instant idle_since_{};
+
+    // bind() ran in this turn of the loop.
     std::uint64_t bound_turn_ = 0;
+
     std::uint32_t uses_ = 0;
     std::size_t informational_bytes_ = 0;
-    std::size_t kept_before_ = 0;  // when the timer was set
-    int open_error_ = 0;           // immediate error from connect()
-    std::uint8_t informational_ = 0;
+    std::size_t unsent_at_last_check_ = 0;
+    int open_error_ = 0;  // immediate error from connect()
+    std::uint8_t informational_count_ = 0;
 
     State state_ = State::kConnecting;
     Request request_ = Request::kNotBegun;

@@ -15,9 +15,9 @@ bool has_content_length(const RequestHead& head) {
 
 HeadWriter Http1ClientStream::begin_head(const RequestHead& head, std::string_view target,
                                          std::string_view authority, std::size_t more_bound) {
-    constexpr std::size_t kFraming = 320;
-    HeadWriter out(
-        reserve(HeadWriter::bound(head) + target.size() + authority.size() + more_bound + kFraming));
+    constexpr std::size_t kRequestOverheadMax = 320;
+    HeadWriter out(reserve(HeadWriter::bound(head) + target.size() + authority.size() + more_bound +
+                           kRequestOverheadMax));
     out.text(head.method_text());
     out.text(" ");
     out.text(target);
@@ -36,6 +36,7 @@ void Http1ClientStream::end_head(HeadWriter& out, const RequestHead& head) {
         out.number(head.content_length);
         out.text("\r\n");
     }
+
     if (has_unexpected_body(head)) out.text("Connection: close\r\n");
     if (head.upgrade) {
         for (const FieldRef& f : head.all()) {

@@ -6,11 +6,13 @@
 
 namespace outrider::http {
 
+// A subclass supplies the destination of the bytes: a socket, or a pipeline's buffer.
 class Http1ClientStream : public ClientStream, protected BodyWriter {
   public:
     void write_body(std::span<const std::string_view> slices, bool stable) override {
         write_slices(slices, stable);
     }
+
     void finish(std::span<const Field> trailers) override {
         write_end(trailers);
         request_finished();
@@ -23,10 +25,12 @@ class Http1ClientStream : public ClientStream, protected BodyWriter {
     HeadWriter begin_head(const RequestHead& head, std::string_view target, std::string_view authority,
                           std::size_t more_bound) override;
     void end_head(HeadWriter& out, const RequestHead& head) override;
-    // The same functions as TcpStream's.
+
+    // reserve() returns room for `size` bytes of output, and commit() says how many of them were filled.
     virtual char* reserve(std::size_t size) = 0;
     virtual void commit(std::size_t size) = 0;
-    // The request's last byte was written.
+
+    // finish() calls this after it has written the request's last byte.
     virtual void request_finished() = 0;
 };
 

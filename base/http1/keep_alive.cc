@@ -12,6 +12,7 @@ namespace outrider::http {
 namespace {
 // The server's timer starts before the response arrives, and must not expire before the next request arrives.
 constexpr Duration kTimeoutMargin = std::chrono::seconds(1);
+
 // A longer timeout is cut to this one, so that the arithmetic cannot overflow.
 constexpr std::uint64_t kTimeoutSecondsMax = 24 * 60 * 60;
 

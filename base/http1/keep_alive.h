@@ -17,8 +17,11 @@ class KeepAliveLimits {
     // Call this with each final response head of one connection. An announcement lasts until the next one.
     void on_response(const Head& head);
 
+    // Returns false if the server's limits leave no room for another request on this connection.
     bool allows_request() const { return requests_left_ != 0 && idle_max_ != Duration(0); }
-    // Returns Duration::max() if the server has announced no timeout.
+
+    // Returns how long the client may keep the connection idle, or Duration::max() if the server has
+    // announced no timeout.
     Duration idle_max() const { return idle_max_; }
 
   private:

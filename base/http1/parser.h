@@ -7,11 +7,7 @@
 // Memory: a head that arrives in one piece is parsed in place. Only an unfinished head is copied into the
 // parser, and that copy is freed when the head ends. An idle parser holds no buffer.
 //
-// Use, once per piece of input, until `consumed` covers it:
-//     Step s = parser.step(input);
-//     kHead: request()/response() is valid until the next step() and while `input` lives
-//     kBody: s.body slices of this input; kEnd: message complete, trailers() valid until the next step()
-//     kNeedMore: everything was consumed; kError: error() says what; nothing more may be fed
+// Call step() with the unconsumed input until it returns kNeedMore or kError. Call reset() after kEnd.
 #pragma once
 
 #include <cstdint>
@@ -38,13 +34,16 @@ enum class ParseError : std::uint8_t {
     kBodyTooLarge,   // 413
     kFramingFlood,   // 400: excessive chunk overhead
 };
+
+// Returns the status with which a server rejects a request that has this error.
 int status_for(ParseError error);
 
-// Fields that frame, route or modify a message must not be trailers (RFC 9110 section 6.5.1). Names with
-// other punctuation count too, because CGI applications confuse them.
+// Returns false for a field that frames, routes or modifies a message (RFC 9110 section 6.5.1). The same name
+// with other punctuation is forbidden too, because CGI applications confuse the two.
 bool may_be_trailer(std::string_view name);
 
-// Accepts uri-host [ ":" port ] (RFC 9110 section 7.2), without the sub-delims that only confuse.
+// Returns true if the text is a host with an optional port (RFC 9110 section 7.2). The RFC allows a comma in
+// a host, but this function does not.
 bool is_host_and_port(std::string_view s);
 
 struct ParserLimits {
@@ -52,19 +51,35 @@ struct ParserLimits {
     std::uint32_t fields_max = 100;
     std::size_t target_bytes_max = 8 * 1024;
     std::uint64_t body_bytes_max = 0;  // 0 = none
-    // Allows this many bytes of chunk framing beyond the payload's ratio. 0 selects the side's default.
+
+    // Chunk framing may exceed its allowance per body byte by this many bytes in all. 0 selects a default,
+    // which is larger for responses than for requests.
     std::uint64_t framing_grace = 0;
-    // False leaves the syntax of Host to the caller (is_host_and_port).
+
+    // If this is false, the parser accepts any value of Host, and the caller applies is_host_and_port().
     bool check_host = true;
 };
 
+// Says what one call of Http1Parser::step() has found.
 struct Step {
-    enum class Kind : std::uint8_t { kNeedMore, kHead, kBody, kEnd, kError };
+    enum class Kind : std::uint8_t {
+        // All input is consumed.
+        kNeedMore,
+        // request() or response() has the head. It may point into the input, and lasts until the next step().
+        kHead,
+        // body() has slices of the input.
+        kBody,
+        // The message is complete, and trailers() is valid until reset().
+        kEnd,
+        // error() and error_reason() say what is wrong. The parser takes no more input.
+        kError,
+    };
     Kind kind = Kind::kNeedMore;
-    std::size_t consumed = 0;
+    std::size_t consumed = 0;  // bytes of the input
 };
 
-// Parsing state shared by all parsers of one thread: what is needed only while step() runs.
+// Holds the results of a step. The parsers of one thread may share this memory. A step of any of them then
+// invalidates the previous results.
 struct ParserScratch {
     RequestHead request;
     ResponseHead response;
@@ -75,32 +90,43 @@ struct ParserScratch {
 class Http1Parser {
   public:
     enum class Side : std::uint8_t { kRequest, kResponse };
+
+    // `side` chooses the kind of messages. The parser keeps references to `limits` and `scratch`.
     Http1Parser(Side side, const ParserLimits& limits, ParserScratch& scratch);
     ~Http1Parser();
 
     // Prepares for the next message. `response_to_head` says that the request was HEAD, so no body follows.
     void reset(bool response_to_head = false);
 
-    // Replaces the limits. Call it between two messages.
+    // Replaces the limits, and keeps a reference to the new ones. Call this only between two messages.
     void use(const ParserLimits& limits) { limits_ = &limits; }
 
+    // Parses `input` up to the next event. Even an empty input may yield kEnd.
     Step step(std::string_view input);
 
-    // Handles EOF. Returns true if EOF is valid now: between messages, or in an until-close body.
+    // Call this when the peer has sent its FIN. Returns true if the input may end now: between messages, or
+    // in a body that is delimited by the connection's close.
     bool finish();
 
     RequestHead& request() { return scratch_.request; }
     ResponseHead& response() { return scratch_.response; }
     std::span<const std::string_view> body() const { return scratch_.body; }  // after kBody
-    // Trailer fields that may be forwarded (framing, routing and connection fields are left out).
+
+    // Returns the trailers that may be forwarded (may_be_trailer). They point into the parser.
     std::vector<Field> trailers() const;
 
     ParseError error() const { return error_; }
+
+    // After kError, returns a static text that explains the error.
     const char* error_reason() const { return reason_; }
 
+    // Returns true if no byte has arrived since reset().
     bool idle() const { return state_ == State::kStart && leading_crlf_ == 0; }
-    // Only empty lines have arrived, which may precede a request (RFC 9112 section 2.2).
+
+    // Returns true if at most empty lines have arrived, which may precede a request (RFC 9112 section 2.2).
     bool blank() const { return state_ == State::kStart; }
+
+    // Returns true until the head is complete or has failed, also before its first byte.
     bool in_head() const { return state_ <= State::kHead; }
 
   private:
@@ -108,6 +134,8 @@ class Http1Parser {
     enum class State : std::uint8_t { kStart, kRequestLine, kHead, kHeadDone, kBody, kDone, kFailed };
 
     struct Partial;  // an incomplete head, or trailers
+
+    static bool is_bodiless_status(int status) { return status < 200 || status == 204 || status == 304; }
 
     Step skip_leading_crlf(std::string_view& input);
     void begin_message();
@@ -119,6 +147,8 @@ class Http1Parser {
     Step fail_from_llhttp(int code, std::size_t consumed);
     Step head_unfinished(std::string_view seen, std::size_t consumed);
 
+    // These interpret a complete head (parser_rules.cc). For an invalid head they return the result of
+    // reject(), which records the error and is always false.
     bool finish_request_head();
     bool finish_response_head();
     void point_head_at_scratch(Head& head);
@@ -130,12 +160,13 @@ class Http1Parser {
     bool read_transfer_coding(Head& head, const FieldFacts& facts);
     void read_connection(Head& head, const FieldFacts& facts);
     bool reject(ParseError error, const char* reason);
-    bool floods(std::uint64_t framing, std::uint64_t payload) const;
+    bool is_framing_flood(std::uint64_t framing, std::uint64_t payload) const;
 
     llhttp_t parser_;
     ParserScratch& scratch_;
     const ParserLimits* limits_;
     std::unique_ptr<Partial> partial_;
+
     // During step(), this points to the start of the current head or body piece.
     const char* base_ = nullptr;
     const char* reason_ = "";

@@ -19,6 +19,7 @@ void PipelinedConnection::open(const uv::SocketAddress& to, const Timeouts& time
         loop().schedule(connect_timer_, Duration(0));
         return;
     }
+
     secure(tls);
     watch_peer(to);
     loop().schedule(connect_timer_, timeouts_.connect);
@@ -33,8 +34,9 @@ void PipelinedConnection::on_connected() {
         deliver_failures();
         return;
     }
+
     start_reading();
-    arm_timeout();
+    restart_silence_timer();
     loop().add_turn_end(*this);
     on_opened();
 }
@@ -43,7 +45,7 @@ void PipelinedConnection::on_connected() {
 
 ClientStream& PipelinedConnection::push(Id id, ClientHandler& handler, bool head) {
     require(!gone_, "a pipelined request needs a connection that has not ended");
-    if (queue_.empty() && !ending_) parser_.reset(head);
+    if (queue_.empty() && !delivering_end_) parser_.reset(head);
     loop().add_turn_end(*this);
     return queue_.emplace_back(*this, id, handler, head);
 }
@@ -60,7 +62,7 @@ void PipelinedConnection::PipelinedRequest::commit(std::size_t size) {
 }
 
 void PipelinedConnection::request_written() {
-    require(queue_.size() > begun_, "request_written() must follow push()");
+    require(queue_.size() > begun_count_, "request_written() must follow push()");
     queue_.back().end = written_ + outgoing_.size();
 }
 
@@ -68,10 +70,10 @@ void PipelinedConnection::request_written() {
 void PipelinedConnection::on_turn_end() {
     if (gone_ || !connected_ || outgoing_.empty()) return;
     const bool alone = sends_alone();
-    if (alone && begun_ != 0) return;
+    if (alone && begun_count_ != 0) return;
     const std::size_t count = alone ? 1 : queue_.size();
     const std::size_t size = alone ? queue_.front().end - written_ : outgoing_.size();
-    const bool was_idle = begun_ == 0;
+    const bool was_idle = begun_count_ == 0;
     if (was_idle) {
         if (timeouts_.read == Duration(0)) {
             loop().cancel(silence_timer_);
@@ -79,47 +81,52 @@ void PipelinedConnection::on_turn_end() {
             loop().schedule(silence_timer_, timeouts_.read);
         }
     }
+
     write_stable(std::string_view(outgoing_).substr(0, size));
     loop().flush();
     if (gone_) return;
     written_ += size;
     outgoing_.erase(0, size);
-    if (outgoing_.empty() && outgoing_.capacity() > kKeptMax) std::string().swap(outgoing_);
-    for (; begun_ < count; ++begun_) {
-        on_request_sending(queue_[begun_].id);
-        if (queue_[begun_].handler == nullptr) on_request_abandoned(queue_[begun_].id);
+    if (outgoing_.empty() && outgoing_.capacity() > kIdleBufferMax) std::string().swap(outgoing_);
+    for (; begun_count_ < count; ++begun_count_) {
+        on_request_sending(queue_[begun_count_].id);
+        if (queue_[begun_count_].handler == nullptr) on_request_abandoned(queue_[begun_count_].id);
     }
     if (was_idle) restart_stall_timer();
-    note_sent();
+    report_sent_requests();
 }
 
-void PipelinedConnection::note_sent() {
+// Calls on_request_sent() for each further request whose last byte the kernel has taken.
+void PipelinedConnection::report_sent_requests() {
     // With TLS, kept() counts ciphertext, which is longer. A request then counts as sent a little late.
     const std::uint64_t handed_over = written_ - (blocked() ? std::min<std::uint64_t>(kept(), written_) : 0);
-    for (; sent_ < begun_ && queue_[sent_].end <= handed_over; ++sent_)
-        on_request_sent(queue_[sent_].id);
+    for (; sent_count_ < begun_count_ && queue_[sent_count_].end <= handed_over; ++sent_count_)
+        on_request_sent(queue_[sent_count_].id);
 }
 
 void PipelinedConnection::on_drained() {
-    note_sent();
+    report_sent_requests();
 }
 
 void PipelinedConnection::cancel_request(Id id) {
-    for (PendingFailure& l : pending_failures_) {
-        if (l.id == id) l.handler = nullptr;
+    for (PendingFailure& pending : pending_failures_) {
+        if (pending.id == id) pending.handler = nullptr;
     }
+
     if (gone_) return;
+
     // An unwritten request gets no response. If it stayed in the queue, it would take the next request's.
-    if (queue_.size() > begun_ && queue_.back().id == id && queue_.back().end == 0) {
+    if (queue_.size() > begun_count_ && queue_.back().id == id && queue_.back().end == 0) {
         queue_.pop_back();
         on_request_abandoned(id);
         return;
     }
+
     for (std::size_t i = 0; i < queue_.size(); ++i) {
         if (queue_[i].id != id) continue;
         queue_[i].handler = nullptr;
-        if (i < begun_) on_request_abandoned(id);  // otherwise when it is written
-        if (i == 0) read_enable(id);               // discards its response
+        if (i < begun_count_) on_request_abandoned(id);  // otherwise when it is written
+        if (i == 0) read_enable(id);                     // discards its response
         return;
     }
 }
@@ -132,7 +139,7 @@ bool PipelinedConnection::has_waiting_requests() const {
 void PipelinedConnection::read_disable(Id id) {
     if (!responding_ || queue_.front().id != id || read_disabled_) return;
     read_disabled_ = true;
-    held_ = 0;
+    held_bytes_ = 0;
 }
 
 void PipelinedConnection::read_enable(Id id) {
@@ -141,35 +148,41 @@ void PipelinedConnection::read_enable(Id id) {
     if (!read_stalled_) return;
     read_stalled_ = false;
     start_reading();
-    arm_timeout();
+    restart_silence_timer();
 }
 
 // ---- responses --------------------------------------------------------------------------------------------
 
 // The read timeout runs while a sent request is outstanding and we are reading.
-void PipelinedConnection::arm_timeout() {
-    if (gone_ || read_stalled_ || broken_) return;
-    const Duration wait = begun_ > 0 ? timeouts_.read : timeouts_.idle;
-    if (wait == Duration(0)) return loop().cancel(silence_timer_);
-    loop().schedule(silence_timer_, begun_ > 0 ? wait : std::min(wait, announced_.idle_max()));
+void PipelinedConnection::restart_silence_timer() {
+    if (gone_ || read_stalled_ || write_failed_) return;
+    const Duration wait = begun_count_ > 0 ? timeouts_.read : timeouts_.idle;
+    if (wait == Duration(0)) {
+        loop().cancel(silence_timer_);
+        return;
+    }
+    loop().schedule(silence_timer_, begun_count_ > 0 ? wait : std::min(wait, announced_.idle_max()));
 }
 
 void PipelinedConnection::restart_stall_timer() {
-    const bool due = begun_ > 0 && timeouts_.stall != Duration(0);
-    if (due) return loop().schedule(stall_timer_, timeouts_.stall);
+    const bool due = begun_count_ > 0 && timeouts_.stall != Duration(0);
+    if (due) {
+        loop().schedule(stall_timer_, timeouts_.stall);
+        return;
+    }
     loop().cancel(stall_timer_);
 }
 
 void PipelinedConnection::on_read(std::string_view data) {
-    if (blocked()) note_sent();
+    if (blocked()) report_sent_requests();
     read_responses(data);
-    arm_timeout();
+    restart_silence_timer();
     deliver_failures();
 }
 
 void PipelinedConnection::read_responses(std::string_view data) {
     while (!gone_) {
-        if (begun_ == 0) {  // unsolicited bytes
+        if (begun_count_ == 0) {  // unsolicited bytes
             if (!data.empty()) {
                 end_message_ = "the upstream sent unsolicited data";
                 finish(EndReason::kUnexpectedData);
@@ -210,11 +223,14 @@ bool PipelinedConnection::on_head() {
         finish(EndReason::kUnexpectedData);
         return false;
     }
-    // Only the timeout is followed. The requests above `max` are already sent, and are safe to resend.
+
+    // Only the announced timeout is obeyed. Requests beyond the announced `max` may be sent already, and are
+    // safe to resend.
     announced_.on_response(head);
     responding_ = true;
     read_disabled_ = false;
-    held_ = dropped_ = 0;
+    held_bytes_ = 0;
+    discarded_bytes_ = 0;
     if (ClientHandler* handler = queue_.front().handler) handler->on_response_head(head);
     return !gone_;
 }
@@ -225,8 +241,10 @@ bool PipelinedConnection::on_informational(ResponseHead& head) {
         finish(EndReason::kConnectionLost);
         return false;
     }
+
     informational_bytes_ += head.bytes_size;
-    if (++informational_ > kInformationalMax || informational_bytes_ > kInformationalBytesMax) {
+    ++informational_count_;
+    if (informational_count_ > kInformationalMax || informational_bytes_ > kInformationalBytesMax) {
         fail_front(ClientError::kProtocol, "too many informational responses");
         finish(EndReason::kConnectionLost);
         return false;
@@ -240,13 +258,17 @@ void PipelinedConnection::on_body() {
     for (const std::string_view s : parser_.body())
         size += s.size();
     if (ClientHandler* handler = queue_.front().handler) {
-        if (read_disabled_) held_ += size;
+        if (read_disabled_) held_bytes_ += size;
         handler->on_response_body(parser_.body());
-        if (gone_ || !read_disabled_ || read_stalled_ || held_ <= kHeldMax) return;
+        if (gone_ || !read_disabled_ || read_stalled_ || held_bytes_ <= kHeldMax) return;
         read_stalled_ = true;
         stop_reading();
         loop().cancel(silence_timer_);
-    } else if ((dropped_ += size) > kDroppedMax) {
+        return;
+    }
+
+    discarded_bytes_ += size;
+    if (discarded_bytes_ > kDroppedMax) {
         end_message_ = "an earlier response, whose client had left, was too large to discard";
         finish(EndReason::kCanceled);
     }
@@ -257,21 +279,24 @@ bool PipelinedConnection::on_end() {
     ClientHandler* handler = queue_.front().handler;
     const bool goes_on = on_response_complete() && parser_.error() == ParseError::kNone;
     queue_.pop_front();
-    --begun_;
-    if (sent_ > 0) --sent_;
+    --begun_count_;
+    if (sent_count_ > 0) --sent_count_;
     restart_stall_timer();
     if (!outgoing_.empty()) loop().add_turn_end(*this);
-    responding_ = read_disabled_ = false;
-    informational_ = 0;
+    responding_ = false;
+    read_disabled_ = false;
+    informational_count_ = 0;
     informational_bytes_ = 0;
     if (read_stalled_) {
         read_stalled_ = false;
         start_reading();
     }
-    // The trailers live in the parser. `ending_` keeps a push() from within the handler from resetting it.
-    ending_ = true;
+
+    // The trailers live in the parser. `delivering_end_` keeps a push() from within the handler from
+    // resetting it.
+    delivering_end_ = true;
     if (handler != nullptr) handler->on_response_end(parser_.trailers());
-    ending_ = false;
+    delivering_end_ = false;
     if (gone_) return false;
     if (!goes_on) {
         finish(EndReason::kCanceled);
@@ -309,7 +334,7 @@ void PipelinedConnection::on_write_error(int os_error) {
         on_error(os_error);
         return;
     }
-    broken_ = true;
+    write_failed_ = true;
     loop().schedule(silence_timer_, kWriteErrorGrace);
 }
 
@@ -343,10 +368,10 @@ void PipelinedConnection::on_silence_timeout() {
     const uv::Loop::Event event(loop());
     if (queue_.empty()) {
         finish(EndReason::kCanceled);
-    } else if (broken_) {
+    } else if (write_failed_) {
         on_connection_lost("the upstream closed the connection");
     } else {
-        const bool taken = sent_ > 0;
+        const bool taken = sent_count_ > 0;
         fail_front(
             taken ? ClientError::kReadTimeout : ClientError::kWriteTimeout,
             taken ? "the upstream did not respond in time" : "the upstream did not take the request in time");
@@ -375,7 +400,8 @@ void PipelinedConnection::fail_front(ClientError error, const char* reason) {
     PipelinedRequest& front = queue_.front();
     end_message_ = reason;
     if (front.handler == nullptr) return;
-    pending_failures_.push_back({front.id, front.handler, {error, true, true, reason, false}});
+    pending_failures_.push_back(
+        {front.id, front.handler, {.error = error, .request_sent = true, .reused = true, .reason = reason}});
     front.handler = nullptr;
     on_request_abandoned(front.id);
 }
@@ -388,7 +414,8 @@ void PipelinedConnection::finish(EndReason why) {
 
 void PipelinedConnection::drop() {
     gone_ = true;
-    begun_ = sent_ = 0;
+    begun_count_ = 0;
+    sent_count_ = 0;
     outgoing_.clear();
     loop().cancel(connect_timer_);
     loop().cancel(silence_timer_);
@@ -398,13 +425,15 @@ void PipelinedConnection::drop() {
 }
 
 void PipelinedConnection::return_request(Id id) {
-    remove_request(id, {ClientError::kReset, true, true, end_message_, true});
+    remove_request(id,
+                   {.error = ClientError::kReset, .reused = true, .reason = end_message_, .returned = true});
 }
 
 void PipelinedConnection::fail_request(Id id) {
     const bool begun = responding_ && queue_.front().id == id;
-    remove_request(id,
-                   {begun ? ClientError::kIncomplete : ClientError::kReset, true, true, end_message_, false});
+    remove_request(id, {.error = begun ? ClientError::kIncomplete : ClientError::kReset,
+                        .reused = true,
+                        .reason = end_message_});
 }
 
 void PipelinedConnection::remove_request(Id id, const ClientFailure& failure) {
@@ -412,9 +441,9 @@ void PipelinedConnection::remove_request(Id id, const ClientFailure& failure) {
         PipelinedRequest& request = queue_[i];
         if (request.id != id) continue;
         pending_failures_.push_back({id, request.handler, failure});
-        pending_failures_.back().failure.request_sent = i < begun_ && !tls_refused();
+        pending_failures_.back().failure.request_sent = i < begun_count_ && !tls_refused();
         // Unsent requests are always removed together, so the whole output buffer is discarded.
-        if (i >= begun_) outgoing_.clear();
+        if (i >= begun_count_) outgoing_.clear();
         // The entry stays queued until its response arrives or the connection ends.
         request.handler = nullptr;
         return;
@@ -423,16 +452,17 @@ void PipelinedConnection::remove_request(Id id, const ClientFailure& failure) {
 
 // This runs last in an event, because a handler may retry on another connection or end other requests.
 void PipelinedConnection::deliver_failures() {
-    if (delivering_) return;
-    delivering_ = true;
+    if (delivering_failures_) return;
+    delivering_failures_ = true;
     for (std::size_t i = 0; i < pending_failures_.size(); ++i) {  // may grow
         const ClientFailure failure = pending_failures_[i].failure;
-        if (ClientHandler* handler = std::exchange(pending_failures_[i].handler, nullptr))
-            handler->on_failed(failure);
+        ClientHandler* const handler = std::exchange(pending_failures_[i].handler, nullptr);
+        if (handler != nullptr) handler->on_failed(failure);
     }
+
     pending_failures_.clear();
     if (gone_) queue_.clear();
-    delivering_ = false;
+    delivering_failures_ = false;
 }
 
 }  // namespace outrider::http

@@ -10,14 +10,14 @@
 // connection is being established, and while sends_alone() holds them back.
 //
 // Invariants
-//   * responses match requests in order. A response without a sent request is discarded and ends the
-//     connection
+//   * responses match requests in order. A response without a sent request is discarded
+//     and ends the connection
 //   * a handler gets a complete response or on_failed(), and nothing after cancel_request(). It is never
 //     called from within push(), cancel_request(), read_disable() or read_enable()
 //   * bytes that arrive in the turn that collected a request are not its response, because it is still unsent
-//   * after read_disable(), a handler gets at most kHeldMax more bytes, plus the current read. Then reading
-//     stops
-// Source: RFC 9112 sections 9.3 to 9.6. Memory: an idle connection holds no buffer above kKeptMax.
+//   * after read_disable(), a handler gets at most kHeldMax more bytes, plus the current
+//     read. Then reading stops
+// Source: RFC 9112 sections 9.3 to 9.6. Memory: an idle connection holds no buffer above kIdleBufferMax.
 #pragma once
 
 #include <cstdint>
@@ -35,21 +35,32 @@ class PipelinedConnection : public uv::TcpStream, private uv::TurnEnd {
   public:
     // The caller chooses each request's id, and never reuses one on a connection.
     using Id = std::uint64_t;
+
+    // After read_disable(), reading goes on for this many bytes, so that a small response does not hold up
+    // the responses behind it.
     static constexpr std::size_t kHeldMax = 64 * 1024;
+
     // At most this much of an abandoned response is discarded to save the connection.
     static constexpr std::size_t kDroppedMax = 1024 * 1024;
 
     struct Timeouts {
         Duration connect = std::chrono::seconds(1);
-        Duration read{};   // longest silence; 0 = none
-        Duration idle{};   // 0 = none
-        Duration stall{};  // longest response; 0 = none
+        // The upstream may be silent for this long while a request is in flight. 0 means no limit.
+        Duration read{};
+
+        // The connection closes after this time without a request. 0 means no limit.
+        Duration idle{};
+
+        // If one response takes longer than this, on_pipeline_stalled() is called. 0 means no limit.
+        Duration stall{};
     };
 
+    // All arguments must outlive the connection. `limits` apply to responses.
     PipelinedConnection(uv::Loop& loop, const ParserLimits& limits, ParserScratch& scratch);
     ~PipelinedConnection() override = default;
 
-    // on_opened() or on_gone() follows. If connecting fails, each request gets the connect error.
+    // Starts to connect; on_opened() or on_gone() follows later. If connecting fails, each request gets
+    // the connect error.
     void open(const uv::SocketAddress& to, const Timeouts& timeouts, const tls::Options& tls = {});
 
     // Appends a request, after open(). The caller writes the whole request at once: to the stream, or
@@ -60,15 +71,19 @@ class PipelinedConnection : public uv::TcpStream, private uv::TurnEnd {
 
     // Detaches the handler. A request that was written is still sent, and its response is discarded.
     virtual void cancel_request(Id id);
-    // These apply back-pressure to the current response, whose client is slow.
+
+    // These pause and resume the response that is being read. They do nothing for any other request.
     void read_disable(Id id);
     void read_enable(Id id);
+
     // Closes the connection. on_pipeline_end() decides what happens to its requests.
     void cancel();
 
     bool connected() const { return connected_; }
-    // A request would have to wait for a client or for the kernel's buffer.
-    bool congested() const { return blocked() || read_stalled_ || broken_; }
+
+    // Returns true if a new request would be held up: by a full socket, a paused response or a failed write.
+    bool congested() const { return blocked() || read_stalled_ || write_failed_; }
+
     // Returns true if any handler still waits for a response.
     bool has_waiting_requests() const;
 
@@ -78,38 +93,49 @@ class PipelinedConnection : public uv::TcpStream, private uv::TurnEnd {
         kUnexpectedData,  // unsolicited bytes
         kCanceled,        // cancel(), a timeout, or idleness
     };
+
     // These hooks run in event order. They may call only return_request() and fail_request() on this class.
     virtual void on_opened() {}
     virtual void on_request_sending(Id id) = 0;  // first byte reached the kernel
     virtual void on_request_sent(Id id) = 0;     // last byte reached the kernel
+
     // The handler has detached, and its request has been sent at least in part, or was never written.
     virtual void on_request_abandoned(Id id) = 0;
-    // The first request's final response begins. Returning false rejects the response and ends the
-    // connection.
+
+    // The first request's final response begins. Returning false rejects the response
+    // and ends the connection.
     virtual bool accept_response(std::uint8_t version_minor, bool keep_alive) = 0;
+
     // The response is complete. Returning false ends the connection.
     virtual bool on_response_complete() = 0;
-    // The first request's response has been due for the stall timeout, because of the upstream or a slow
-    // client.
+
+    // The first request's response has been due for the stall timeout, because of the upstream
+    // or a slow client.
     virtual void on_pipeline_stalled() {}
+
     // The connection is ending. The hook must return or fail every queued request.
     virtual void on_pipeline_end(EndReason why) = 0;
-    virtual void on_gone() = 0;  // it is closing; forget it
 
-    // While this is true, only the first request is sent.
+    // The connection is closing, and takes no more requests.
+    virtual void on_gone() = 0;
+
+    // While this returns true, a request is sent only after the previous response is complete.
     virtual bool sends_alone() const { return false; }
 
-    // These remove a request from the pipeline. Its handler gets on_failed() at the end of the event.
+    // These remove a request from the pipeline. Its handler gets on_failed() at the end of the event. With
+    // return_request(), the failure says that the request may be resent (ClientFailure::returned).
     void return_request(Id id);
     void fail_request(Id id);
 
   private:
-    static constexpr std::size_t kKeptMax = 64 * 1024;
+    static constexpr std::size_t kIdleBufferMax = 64 * 1024;
+
     // Represents one request in the pipeline.
     class PipelinedRequest final : public Http1ClientStream {
       public:
-        PipelinedRequest(PipelinedConnection& on, Id its_id, ClientHandler& its_handler, bool is_head)
-            : connection(on), id(its_id), handler(&its_handler), head(is_head) {}
+        PipelinedRequest(PipelinedConnection& owner, Id request_id, ClientHandler& request_handler,
+                         bool is_head)
+            : connection(owner), id(request_id), handler(&request_handler), head(is_head) {}
 
         bool connected() const override { return true; }
         bool behind_another() const override { return connection.queue_.front().id != id; }
@@ -123,7 +149,11 @@ class PipelinedConnection : public uv::TcpStream, private uv::TurnEnd {
         PipelinedConnection& connection;
         const Id id;
         ClientHandler* handler;  // null once detached
-        std::uint64_t end = 0;   // output offset; 0: unwritten
+
+        // The request ends at this offset of the connection's output. The offset
+        // is 0 until request_written().
+        std::uint64_t end = 0;
+
         const bool head;
 
       private:
@@ -152,8 +182,8 @@ class PipelinedConnection : public uv::TcpStream, private uv::TurnEnd {
     bool on_informational(ResponseHead& head);
     void on_body();
     bool on_end();
-    void note_sent();
-    void arm_timeout();
+    void report_sent_requests();
+    void restart_silence_timer();
     void restart_stall_timer();
     void on_connect_failed();
     void on_silence_timeout();
@@ -182,26 +212,26 @@ class PipelinedConnection : public uv::TcpStream, private uv::TurnEnd {
 
     // The entries outlive the connection's end, until all handlers have been notified.
     std::deque<PipelinedRequest> queue_;
-    std::size_t begun_ = 0;  // requests at least partly sent
-    std::size_t sent_ = 0;   // requests completely sent
+    std::size_t begun_count_ = 0;  // requests at least partly sent
+    std::size_t sent_count_ = 0;   // requests completely sent
     std::string outgoing_;
     std::size_t reserved_at_ = 0;                   // offset in outgoing_
     std::uint64_t written_ = 0;                     // bytes before outgoing_
     std::vector<PendingFailure> pending_failures_;  // delivered after the event
     const char* end_message_ = "";
-    std::size_t held_ = 0;     // bytes delivered after read_disable()
-    std::size_t dropped_ = 0;  // bytes of an abandoned response
+    std::size_t held_bytes_ = 0;       // bytes delivered after read_disable()
+    std::size_t discarded_bytes_ = 0;  // bytes of an abandoned response
     std::size_t informational_bytes_ = 0;
     int open_error_ = 0;  // immediate error from connect()
-    std::uint8_t informational_ = 0;
+    std::uint8_t informational_count_ = 0;
     bool connected_ = false;
     bool gone_ = false;
     bool responding_ = false;     // reading a final response
     bool read_disabled_ = false;  // by its handler
     bool read_stalled_ = false;   // reading stopped by backpressure
-    bool broken_ = false;         // write failed; still reading
-    bool ending_ = false;
-    bool delivering_ = false;
+    bool write_failed_ = false;   // write failed; still reading
+    bool delivering_end_ = false;
+    bool delivering_failures_ = false;
 };
 
 }  // namespace outrider::http

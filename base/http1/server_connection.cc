@@ -9,19 +9,13 @@ namespace outrider::http {
 namespace {
 using namespace std::chrono_literals;
 
-constexpr std::uint64_t kNotMeasured = ~std::uint64_t{0};
-constexpr Duration kDrainIdle = 1s;                // idle timeout while draining
-constexpr Duration kDisconnectCheckInterval = 1s;  // used while reading is stopped
-constexpr std::size_t kPendingMax = 64 * 1024;
-// Below this size, unread output in the kernel is too small to be worth an attack.
-constexpr std::uint64_t kUnsentWatch = 16 * 1024;
+// Reading stops when this much input waits to be parsed.
+constexpr std::size_t kPendingMax = 32 * 1024;
 
 // Above this many held response bytes, no further pipelined request starts.
 constexpr std::size_t kHeldMax = 64 * 1024;
 
-std::uint64_t bytes_in(Duration window, std::uint64_t rate) {
-    return rate * static_cast<std::uint64_t>(millis_of(window)) / 1000;
-}
+constexpr Duration kTlsWarningInterval = 10s;
 }  // namespace
 
 ServerConnection::ServerConnection(uv::Loop& loop, ServerHandler& handler, ParserScratch& scratch)
@@ -32,6 +26,7 @@ ServerConnection::ServerConnection(uv::Loop& loop, ServerHandler& handler, Parse
     defer_small_writes();
 }
 
+// Adopts the owner's newest limits, but only between requests.
 void ServerConnection::renew_limits() {
     const auto& newest = handler_.limits();
     if (limits_ == newest || front_ != nullptr || !parser_.idle()) return;
@@ -45,20 +40,22 @@ Result<void> ServerConnection::start(int fd) {
     peer_ip_ = peer().ip();
     phase_began_ = loop().now();
     start_reading();
-    arm();
+    schedule_deadline_check();
     return {};
 }
 
 // ---- input ------------------------------------------------------------------------------------------------
 
 void ServerConnection::on_read(std::string_view data) {
-    // A connection that was refused before its first byte may exceed the limit, and must not stay longer.
+    // Input extends the lingering. The exception is a connection that was refused before its first byte,
+    // because that connection may exceed the listener's limit.
     if (state_ == State::kLingering && version_ != Version::kUndecided)
         linger_.on_input(loop().now(), data.size());
-    if (state_ != State::kOpen) return;  // closing: input is discarded
+    if (state_ != State::kOpen) return;  // input is discarded
     renew_limits();
-    if (!has_had_request_ && input_ != Input::kHead && data.front() == tls::kHandshakeRecord &&
-        limits_->tls.identity && !secured())
+
+    const bool is_first_input = !has_had_request_ && input_ != Input::kHead;
+    if (is_first_input && data.front() == tls::kHandshakeRecord && limits_->tls.identity && !secured())
         warn_of_tls();
     if (version_ == Version::kUndecided && try_switch_to_http2(data)) [[unlikely]]
         return;
@@ -68,20 +65,21 @@ void ServerConnection::on_read(std::string_view data) {
         front_->handler_->on_request_body({&data, 1});
         return;
     }
+
     if (pending_) {
-        keep_pending(data);
+        buffer_input(data);
         process_pending();
     } else {
         process(data);
     }
-    if (!closing()) arm();
+    if (!closing()) schedule_deadline_check();
 }
 
 // The parser causes a 400 and a close. A TLS client cannot read that response, so the reason is logged.
 void ServerConnection::warn_of_tls() {
     thread_local Instant quiet_until{};
     if (loop().now() >= quiet_until) {
-        quiet_until = loop().now() + 10s;
+        quiet_until = loop().now() + kTlsWarningInterval;
         log_warning(
             "closed the connection from {}: the client speaks TLS, and {} speaks plain text (tls = \"off\")",
             peer_ip_, local().text());
@@ -98,10 +96,14 @@ bool ServerConnection::try_switch_to_http2(std::string_view data) {
         preface_seen_ = static_cast<std::uint8_t>(preface_seen_ + data.size());
         return false;
     }
+
     version_ = Version::kHttp1;
+
     // ALPN's choice holds even if a reload has since disabled HTTP/2.
-    if (undecided ? !limits_->http2 || !data.starts_with(missing) : protocol() != tls::Protocol::kHttp2)
-        return false;
+    const bool is_http2 =
+        undecided ? limits_->http2 && data.starts_with(missing) : protocol() == tls::Protocol::kHttp2;
+    if (!is_http2) return false;
+
     AcceptedConnection* const next = handler_.switch_to_http2(*this, kPreface.substr(0, preface_seen_), data);
     if (next == nullptr) return false;
     version_ = Version::kHttp2;
@@ -114,22 +116,25 @@ std::size_t ServerConnection::large_read_limit() {
     return delivers_body() && back_ != nullptr ? back_->handler_->request_capacity() : kRead;
 }
 
-bool ServerConnection::must_wait() const {
+bool ServerConnection::must_pause_parsing() const {
     if (waits_to_start_) return true;
+    if (input_ == Input::kBody) return false;
+
     // After an upgrade request, either another request or tunnel data may follow (RFC 9110 section 7.8).
-    if (back_ != nullptr && input_ != Input::kBody && back_->request_.upgrade && input_ != Input::kTunnel &&
-        !back_->response_finished_)
-        return true;
+    const bool upgrade_is_undecided =
+        back_ != nullptr && back_->request_.upgrade && input_ != Input::kTunnel && !back_->response_finished_;
+    if (upgrade_is_undecided) return true;
+
     // A client that sends requests without reading must not make us buffer its responses.
-    if (input_ != Input::kBody && blocked()) return true;
-    return input_ != Input::kBody && !may_take_more();
+    return blocked() || !has_room_for_request();
 }
 
 // A client that pipelines and does not read must not cost much more than any other.
-bool ServerConnection::may_take_more() const {
+bool ServerConnection::has_room_for_request() const {
     return stream_count_ < std::min(limits_->pipelined_first + prompt_responses_, limits_->pipelined_max);
 }
 
+// Parses `input`, and calls the handlers. Input that cannot be parsed yet is buffered.
 void ServerConnection::process(std::string_view input) {
     parsing_ = Parsing::kAtEndOfInput;
     for (;;) {
@@ -138,8 +143,8 @@ void ServerConnection::process(std::string_view input) {
             if (!input.empty()) front_->handler_->on_request_body({&input, 1});
             break;
         }
-        if (must_wait()) {
-            keep_pending(input);
+        if (must_pause_parsing()) {
+            buffer_input(input);
             break;
         }
         const Step step = parser_.step(input);
@@ -149,6 +154,7 @@ void ServerConnection::process(std::string_view input) {
         advance_queue();
         if (!more) break;
     }
+
     parsing_ = Parsing::kInactive;
     if (closing()) return;
     advance_queue();
@@ -212,16 +218,17 @@ Http1ServerStream& ServerConnection::add_stream() {
     stream->began_ = loop().now();
     if (front_ == nullptr) {
         front_ = stream;
-        stream->front_ = true;
+        stream->is_front_ = true;
     } else {
         back_->next_ = stream;
     }
+
     back_ = stream;
     ++stream_count_;
     return *stream;
 }
 
-// The stream has already been removed from the queue.
+// Closes the handler of a stream that has left the queue, and returns the stream to its pool.
 void ServerConnection::release(Http1ServerStream& stream) {
     --stream_count_;
     stream.handler_->on_closed();
@@ -242,7 +249,7 @@ void ServerConnection::begin_stream() {
     body_read_disabled_ = false;
     window_ = RateWindow::kNone;
     stream.handler_ = &handler_.new_handler(*this, stream);
-    if (!stream.front_) stream.count_memory();
+    if (!stream.is_front_) stream.count_memory();
     if (may_start(stream)) {
         stream.started_ = true;
         stream.handler_->on_request();
@@ -254,6 +261,7 @@ void ServerConnection::begin_stream() {
 bool ServerConnection::may_start(const Http1ServerStream& stream) {
     if (&stream == front_) return true;
     if (serial) return false;
+
     // Requests run in parallel only if all are safe (RFC 9112 section 9.3.2) and none is an upgrade.
     std::size_t held = 0;
     for (const Http1ServerStream* other = front_; other != nullptr; other = other->next_) {
@@ -262,6 +270,7 @@ bool ServerConnection::may_start(const Http1ServerStream& stream) {
         if (!is_safe(other->request_.method) || other->request_.upgrade) return false;
         if (!other->keep_alive_ && other != &stream) return false;
     }
+
     // HTTP/1.1 cannot refuse one stream, so the request waits for an earlier response.
     if (!loop().budget().above(Budget::Level::kNewStream)) return true;
     loop().budget().record_shortage(loop().now());
@@ -272,7 +281,7 @@ void ServerConnection::disable_body_timeouts(const Http1ServerStream& stream) {
     if (&stream != back_ || input_ != Input::kBody) return;
     body_timeouts_disabled_ = true;
     window_ = RateWindow::kNone;
-    arm();
+    schedule_deadline_check();
 }
 
 // From now on the body timeouts apply to the body that the client held back.
@@ -280,10 +289,10 @@ void ServerConnection::continue_sent(const Http1ServerStream& stream) {
     if (&stream != back_ || !awaits_continue_) return;
     awaits_continue_ = false;
     window_ = RateWindow::kNone;
-    arm();
+    schedule_deadline_check();
 }
 
-void ServerConnection::start_waiting() {
+void ServerConnection::start_waiting_request() {
     if (!waits_to_start_ || back_ == nullptr || !may_start(*back_)) return;
     waits_to_start_ = false;
     window_ = RateWindow::kNone;  // the body's timing starts now
@@ -291,7 +300,7 @@ void ServerConnection::start_waiting() {
     back_->handler_->on_request();
 }
 
-void ServerConnection::keep_pending(std::string_view input) {
+void ServerConnection::buffer_input(std::string_view input) {
     if (input.empty()) return;
     if (!pending_) pending_ = std::make_unique<std::string>();
     pending_->append(input);
@@ -306,7 +315,7 @@ void ServerConnection::process_pending() {
 
 void ServerConnection::update_reading() {
     const bool body_paused = body_read_disabled_ && delivers_body();
-    const bool has_room = !pending_ || pending_->size() < kPendingMax / 2;
+    const bool has_room = !pending_ || pending_->size() < kPendingMax;
     if (!fin_received_ && !body_paused && has_room) {
         start_reading();
     } else if (reading()) {
@@ -320,7 +329,7 @@ void ServerConnection::read_disable_body(Http1ServerStream& stream) {
     body_read_disabled_ = true;
     window_ = RateWindow::kNone;
     update_reading();
-    if (parsing_ == Parsing::kInactive) arm();
+    if (parsing_ == Parsing::kInactive) schedule_deadline_check();
 }
 
 void ServerConnection::read_enable_body(Http1ServerStream& stream) {
@@ -328,7 +337,7 @@ void ServerConnection::read_enable_body(Http1ServerStream& stream) {
     body_read_disabled_ = false;
     window_ = RateWindow::kNone;  // restarts the grace period
     update_reading();
-    if (parsing_ == Parsing::kInactive) arm();
+    if (parsing_ == Parsing::kInactive) schedule_deadline_check();
 }
 
 void ServerConnection::stop_taking_requests() {
@@ -339,6 +348,7 @@ void ServerConnection::stop_receiving_body() {
     if (input_ == Input::kBody) input_ = Input::kBetweenRequests;
 }
 
+// Stops parsing, and lets a handler respond with `status`. An invalid head gets a new stream for that.
 void ServerConnection::reject(int status, const char* reason) {
     stop_taking_requests();
     if (input_ == Input::kHead) input_ = Input::kBetweenRequests;
@@ -350,6 +360,7 @@ void ServerConnection::reject(int status, const char* reason) {
         back_->handler_->on_bad_request(status, reason);
         return;
     }
+
     Http1ServerStream& stream = add_stream();
     stream.request_ = {};  // clears a pooled stream's head
     stream.keep_alive_ = false;
@@ -367,7 +378,7 @@ void ServerConnection::enter_tunnel() {
     if (parsing_ == Parsing::kInactive) tunnel_input_ended();
 }
 
-// The client had ended its direction, perhaps before there was a tunnel.
+// Tells a tunnel's handler of the client's FIN, once. The FIN may have arrived before the tunnel began.
 void ServerConnection::tunnel_input_ended() {
     if (input_ != Input::kTunnel || !fin_received_ || closing() || front_ == nullptr ||
         front_->request_complete_)
@@ -387,6 +398,7 @@ void ServerConnection::response_done(Http1ServerStream& stream) {
         stop_taking_requests();
         stream.keep_alive_ = false;
     }
+
     if (parsing_ == Parsing::kInactive) {
         advance_queue();
         if (closing()) return;
@@ -394,7 +406,7 @@ void ServerConnection::response_done(Http1ServerStream& stream) {
         if (fin_received_ && input_ != Input::kTunnel && !closing()) input_ended();
         if (!closing()) {
             if (state_ != State::kLingering) update_reading();
-            arm();
+            schedule_deadline_check();
         }
     }
 }
@@ -424,17 +436,17 @@ void ServerConnection::advance_queue() {
             if (draining_ && peer_expired()) stop_taking_requests();
             break;
         }
-        front_->front_ = true;
+        front_->is_front_ = true;
         front_->charge_.clear();
         if (!front_->held_.empty()) {
             write_copy(front_->held_);
             std::string().swap(front_->held_);
             if (!front_->response_finished_) front_->handler_->on_response_drained();
         }
-        start_waiting();
+        start_waiting_request();
     }
-    const bool no_more = state_ != State::kOpen || (fin_received_ && !pending_);
-    if (front_ == nullptr && !closing() && no_more && parsing_ == Parsing::kInactive) linger();
+    const bool no_request_follows = state_ != State::kOpen || (fin_received_ && !pending_);
+    if (front_ == nullptr && !closing() && no_request_follows && parsing_ == Parsing::kInactive) linger();
 }
 
 void ServerConnection::abort_stream(Http1ServerStream& stream, bool reset) {
@@ -446,6 +458,7 @@ void ServerConnection::abort_stream(Http1ServerStream& stream, bool reset) {
         stream.keep_alive_ = false;
         return;
     }
+
     Http1ServerStream* done = front_;
     front_ = done->next_;
     if (front_ == nullptr) back_ = nullptr;
@@ -453,7 +466,7 @@ void ServerConnection::abort_stream(Http1ServerStream& stream, bool reset) {
     abort_all(AbortReason::kShutdown);
     stop_taking_requests();
     if (reset) {
-        close(true);
+        close(/*reset=*/true);
     } else {
         linger();
     }
@@ -471,6 +484,7 @@ void ServerConnection::abort_all(AbortReason reason) {
     back_ = nullptr;
 }
 
+// Sends our FIN, and discards input until the client closes or its time is up.
 void ServerConnection::linger() {
     if (closing() || state_ == State::kLingering) return;
     state_ = State::kLingering;
@@ -482,7 +496,7 @@ void ServerConnection::linger() {
         return;
     }
     if (!fin_received_) start_reading();
-    arm();
+    schedule_deadline_check();
 }
 
 void ServerConnection::on_eof() {
@@ -493,31 +507,14 @@ void ServerConnection::on_eof() {
         if (queued() == 0) close();
         return;
     }
+
     if (input_ == Input::kTunnel && front_ != nullptr) {
         tunnel_input_ended();
-        if (!closing()) arm();
+        if (!closing()) schedule_deadline_check();
         return;
     }
     input_ended();
-    if (!closing()) arm();
-}
-
-// Only a read reveals a disconnect, so a connection that is not reading must check for one.
-bool ServerConnection::needs_disconnect_check() const {
-    return front_ != nullptr && !reading();
-}
-
-Instant ServerConnection::next_disconnect_check() const {
-    if (!needs_disconnect_check()) return Instant::max();
-    return disconnect_checked_at_ + (fin_received_ ? limits_->fin_grace : kDisconnectCheckInterval);
-}
-
-// A client that has closed both directions replies to our next bytes with a reset. So after a FIN, only bytes
-// that were written without a reset show that the client still reads.
-bool ServerConnection::client_seems_gone() const {
-    if (peer_gone(false)) return true;
-    if (!fin_received_ || input_ == Input::kTunnel || limits_->half_close || blocked()) return false;
-    return !front_->response_started_ || bytes_written() == written_at_fin_;
+    if (!closing()) schedule_deadline_check();
 }
 
 // A half-closed client still gets its responses. An incomplete request gets none.
@@ -527,6 +524,7 @@ void ServerConnection::input_ended() {
         if (front_ != nullptr) front_->handler_->on_client_ended();
         return;
     }
+
     if (input_ != Input::kBody) {
         if (front_ == nullptr) {
             linger();
@@ -535,25 +533,27 @@ void ServerConnection::input_ended() {
         }
         return;
     }
+
     constexpr auto kGone = AbortReason::kClientGone;
     if (back_ == front_) {
         const bool reset = truncation_undetectable();
         abort_all(kGone);
         if (reset) {
-            close(true);
+            close(/*reset=*/true);
         } else {
             linger();
         }
         return;
     }
+
     stop_receiving_body();
     waits_to_start_ = false;
     body_read_disabled_ = false;
-    Http1ServerStream& broken = *back_;
-    std::string().swap(broken.held_);
-    broken.response_finished_ = true;
-    broken.keep_alive_ = false;
-    if (broken.started_) broken.handler_->on_aborted(kGone);
+    Http1ServerStream& truncated = *back_;
+    std::string().swap(truncated.held_);
+    truncated.response_finished_ = true;
+    truncated.keep_alive_ = false;
+    if (truncated.started_) truncated.handler_->on_aborted(kGone);
 }
 
 // The client cannot detect the truncation of a body that is delimited by the connection's close.
@@ -562,9 +562,11 @@ bool ServerConnection::truncation_undetectable() const {
 }
 
 void ServerConnection::on_error(int) {
-    if (const tls::Failure failure = tls_failure();
-        failure.kind == tls::FailureKind::kPlainText && state_ == State::kOpen)
-        return refuse(400, failure.reason);
+    const tls::Failure failure = tls_failure();
+    if (failure.kind == tls::FailureKind::kPlainText && state_ == State::kOpen) {
+        refuse(400, failure.reason);
+        return;
+    }
     abort_all(AbortReason::kClientGone);
     close();
 }
@@ -585,14 +587,15 @@ void ServerConnection::refuse(int status, const char* reason) {
 void ServerConnection::drain() {
     if (draining_) return;
     draining_ = true;
+
     // The deadline may now be nearer than the timer knows.
-    if (!closing()) arm();
+    if (!closing()) schedule_deadline_check();
 }
 
 void ServerConnection::on_blocked() {
     prompt_responses_ = 0;
     window_ = RateWindow::kNone;
-    arm();
+    schedule_deadline_check();
     if (front_ != nullptr && !front_->response_finished_) front_->handler_->on_response_blocked();
 }
 
@@ -606,12 +609,13 @@ void ServerConnection::on_drained() {
             return;
         }
     }
+
     if (front_ != nullptr && !front_->response_finished_) front_->handler_->on_response_drained();
     if (closing()) return;
     process_pending();
     if (closing()) return;
     if (state_ != State::kLingering) update_reading();
-    arm();
+    schedule_deadline_check();
 }
 
 void ServerConnection::on_closed() {
@@ -621,142 +625,6 @@ void ServerConnection::on_closed() {
     } else {
         handler_.on_connection_closed(*this);
     }
-}
-
-// ---- deadlines --------------------------------------------------------------------------------------------
-
-// Returns the request body bytes received, or else the response bytes that the client has acknowledged.
-std::uint64_t ServerConnection::progress() const {
-    return expects_body() ? body_received_ : bytes_written() - unsent();
-}
-
-bool ServerConnection::has_unread_output() const {
-    if (blocked()) return true;
-    // The kernel has all output, but the client may not be reading. Only the timer checks that.
-    return front_ == nullptr && bytes_written() - idle_written_ > kUnsentWatch;
-}
-
-void ServerConnection::begin_window(Instant now) {
-    window_ = RateWindow::kGrace;
-    window_began_ = progress_at_ = now;
-    if (expects_body() || blocked()) {
-        window_base_ = progress();
-    } else {
-        // Between requests, measuring starts only when the timer fires. That saves a system call per request.
-        window_base_ = kNotMeasured;
-        window_ = RateWindow::kSteady;
-    }
-}
-
-Instant ServerConnection::next_deadline() {
-    const Instant now = loop().now();
-    const bool sending = has_unread_output();
-    if (expects_body() || sending) {
-        if (window_ == RateWindow::kNone) begin_window(now);
-    }
-    Instant deadline = next_disconnect_check();
-    if (window_ != RateWindow::kNone && (expects_body() || sending))
-        deadline = std::min(deadline, window_began_ + window_length());
-    if (expects_body()) deadline = std::min(deadline, progress_at_ + limits_->body_idle_timeout);
-    if (state_ == State::kLingering && !blocked())
-        return std::min(deadline,
-                        linger_.deadline(handler_.connections_scarce() ? limits_->body_rate_min : 0));
-    // A client that rests before the end of its response is not idle.
-    if (input_ != Input::kHead && (blocked() || (sending && window_base_ != kNotMeasured && !draining_)))
-        return deadline;
-    if (front_ == nullptr && state_ != State::kLingering) {
-        Duration allowed = has_had_request_ ? limits_->idle_timeout
-                                            : std::max(limits_->first_byte_timeout, limits_->header_timeout);
-        if (input_ == Input::kHead) allowed = limits_->header_timeout;
-        if (draining_ && input_ != Input::kHead) allowed = std::min(allowed, kDrainIdle);
-        deadline = std::min(deadline, phase_began_ + allowed);
-    } else if (input_ == Input::kHead) {
-        deadline = std::min(deadline, phase_began_ + limits_->header_timeout);
-    } else if (input_ == Input::kTunnel && front_->response_finished_) {
-        deadline = std::min(deadline, phase_began_ + limits_->idle_timeout);
-    }
-    return deadline;
-}
-
-void ServerConnection::arm() {
-    const Instant deadline = next_deadline();
-    if (deadline == Instant::max()) {
-        loop().cancel(deadline_check_);
-    } else {
-        loop().timers().schedule(deadline_check_, deadline);
-    }
-}
-
-void ServerConnection::body_timed_out(AbortReason reason) {
-    if (expects_body() && !back_->response_started_) {
-        reject(408, "the request body came too slowly");
-        advance_queue();
-        return;
-    }
-    abort_all(reason);
-    close(true);
-}
-
-void ServerConnection::check_deadlines(Instant now) {
-    if (closing()) return;
-    renew_limits();
-    if (now >= next_disconnect_check()) {
-        if (client_seems_gone()) {
-            kill(AbortReason::kClientGone);
-            return;
-        }
-        disconnect_checked_at_ = now;
-        // The FIN lies behind unread bytes, which may complete the request.
-        if (!fin_received_ && input_ != Input::kTunnel && peer_gone(true)) {
-            front_->handler_->on_client_ended();
-            if (closing()) return;
-        }
-    }
-    const bool sending = has_unread_output();
-    if (expects_body() && now >= progress_at_ + limits_->body_idle_timeout) {
-        body_timed_out(AbortReason::kBodyTimeout);
-        return;
-    }
-    if (window_ != RateWindow::kNone && (expects_body() || sending) &&
-        now >= window_began_ + window_length()) {
-        const std::uint64_t done = progress();
-        const std::uint64_t moved = done - window_base_;
-        const std::uint64_t rate = expects_body() ? limits_->body_rate_min : limits_->read_rate_min;
-        const bool all_gone = !expects_body() && unsent() == 0;
-        if (all_gone) {
-            idle_written_ = bytes_written();
-            window_ = RateWindow::kNone;
-        } else {
-            if (moved != 0) progress_at_ = now;
-            const std::uint64_t bytes_min =
-                handler_.connections_scarce() ? bytes_in(window_length(), rate) : 0;
-            const bool measured = window_base_ != kNotMeasured;
-            const Duration rest_max = limits_->rest_max(front_ != nullptr && front_->place_is_needed());
-            if ((measured && moved < bytes_min) || now - progress_at_ >= rest_max) {
-                body_timed_out(expects_body() ? AbortReason::kBodyTimeout : AbortReason::kReadTimeout);
-                return;
-            }
-            window_began_ = now;
-            window_base_ = done;
-            window_ = RateWindow::kSteady;
-        }
-    }
-    if (now >= next_deadline()) {
-        if (state_ == State::kLingering) {
-            close();
-            return;
-        }
-        if (input_ == Input::kHead) {
-            reject(408, "the request head came too slowly");
-            advance_queue();
-            return;
-        }
-        if (front_ == nullptr || input_ == Input::kTunnel) {
-            kill(AbortReason::kShutdown);
-            return;
-        }
-    }
-    arm();
 }
 
 }  // namespace outrider::http

@@ -1,4 +1,5 @@
-// The server's end of an HTTP/1.1 connection: requests in, responses out in the same order.
+// The server's end of an HTTP/1.1 connection. It reads requests, and writes their responses in the same
+// order. A client may pipeline requests, so they form a queue whose front writes to the socket.
 //
 // A ServerConnection does the reading and framing. Each request is a ServerStream with a RequestHandler.
 //
@@ -31,48 +32,63 @@
 
 namespace outrider::http {
 
+// The limits and timeouts that a listener applies to its clients, in HTTP/1.1 and HTTP/2.
 struct ServerLimits {
     ParserLimits parser;
-    // This limits the whole head, measured from its first byte.
+
+    // A head must be complete within this time after its first byte.
     Duration header_timeout{};
+
     // A new connection may wait this long for its first request, and at least header_timeout.
     Duration first_byte_timeout{};
-    // This applies between requests, and in a tunnel where only the client's direction is open.
+
+    // A client may be silent for this long between requests, and in a tunnel whose other direction has ended.
     Duration idle_timeout{};
-    // This is the longest time without a body byte, or without progress of the reader.
+
+    // A client may pause for this long while it sends a body or reads a response.
     Duration body_idle_timeout{};
-    // This is the initial grace period. Later rate windows are 3/5 as long.
+
+    // Rates are measured in windows of time. The first has this length, and later ones are 3/5 as long.
     Duration rate_window = std::chrono::seconds(5);
-    // A request body must bring this many bytes per second in each window; 0 = off.
+
+    // In each window, a client must send its body and read its response with this many bytes per second. 0
+    // means no minimum. See ServerHandler::connections_scarce().
     std::uint64_t body_rate_min = 500;
-    std::uint64_t read_rate_min = 500;  // the same for reading responses
+    std::uint64_t read_rate_min = 500;
+
     // At most this many requests of one connection are in flight.
     unsigned pipelined_max = 16;
-    // A new connection starts with this limit. Each response read without delay adds one, up to
-    // pipelined_max.
+
+    // A new connection starts with this limit. Each response read without delay adds
+    // one, up to pipelined_max.
     unsigned pipelined_first = 16;
-    bool http2 = true;  // if the owner supports it
+
+    // Clients may speak HTTP/2, if the owner implements ServerHandler::switch_to_http2().
+    bool http2 = true;
+
     // At most this many HTTP/2 streams of one connection are open.
     std::uint32_t streams_max = 1000;
-    // A gRPC call over HTTP/2 may have an :authority that is no host. Set this only if no route matches
-    // hosts.
+
+    // A gRPC call over HTTP/2 may have an :authority that is no host. Set this only if
+    // no route matches hosts.
     bool any_grpc_authority = false;
+
     // A FIN does not say whether the client still reads. If true, the client gets its responses however long
-    // they take. If false, the client counts as gone unless a response is in progress `fin_grace` after its
-    // FIN.
+    // they take. If false, the client counts as gone unless a response is in progress
+    // `fin_grace` after its FIN.
     bool half_close = true;
     Duration fin_grace = std::chrono::seconds(1);
     tls::Options tls{};  // for new connections
 
-    // Returns how long a client may rest in a transfer (see RequestHandler::place_is_needed).
-    Duration rest_max(bool place_is_needed) const {
-        return place_is_needed ? std::min(body_idle_timeout, 2 * rate_window) : body_idle_timeout;
+    // Returns how long a client may pause in a transfer (see RequestHandler::blocks_other_requests).
+    Duration pause_max(bool blocks_other_requests) const {
+        return blocks_other_requests ? std::min(body_idle_timeout, 2 * rate_window) : body_idle_timeout;
     }
 };
 
 class ServerConnection;
 
-// One request of the connection, and how its response is framed (RFC 9112 sections 6 and 7).
+// One request in the connection's queue. The stream frames its response (RFC 9112 sections 6 and 7).
 class Http1ServerStream final : public ServerStream, private BodyWriter {
   public:
     std::string_view peer_ip() const override;
@@ -99,6 +115,7 @@ class Http1ServerStream final : public ServerStream, private BodyWriter {
     char* reserve(std::size_t size);
     void commit(std::size_t size);
     void write(std::string_view data, bool stable) override;
+
     // Resets the stream for reuse by the pool.
     void recycle();
     void count_memory();
@@ -107,8 +124,8 @@ class Http1ServerStream final : public ServerStream, private BodyWriter {
     Http1ServerStream* next_ = nullptr;
     std::string held_;  // output waiting for earlier responses
     std::size_t held_reserved_at_ = 0;
-    Charge charge_;  // only behind other requests
-    bool front_ = false;
+    Charge charge_;          // only behind other requests
+    bool is_front_ = false;  // writes to the socket
     bool started_ = false;   // on_request() was called
     bool bodiless_ = false;  // HEAD, 204, 304
     bool until_close_ = false;
@@ -122,14 +139,23 @@ class ServerHandler {
   public:
     // Returns the current limits. A connection adopts them between requests, so a request keeps its limits.
     virtual const std::shared_ptr<const ServerLimits>& limits() const = 0;
+
+    // Returns the handler for a new stream. The handler must live until it gets on_closed().
     virtual RequestHandler& new_handler(AcceptedConnection& connection, ServerStream& stream) = 0;
-    virtual void on_connection_closed(AcceptedConnection& connection) = 0;  // delete it
-    // The client speaks HTTP/2 and has sent these two pieces. Returns the socket's new connection, or null.
-    virtual AcceptedConnection* switch_to_http2(ServerConnection&, std::string_view, std::string_view) {
+
+    // The socket is closed, and all streams have ended. The owner deletes the connection now.
+    virtual void on_connection_closed(AcceptedConnection& connection) = 0;
+
+    // The client speaks HTTP/2, and `from` has read `earlier` and then `data`. Returns the connection that
+    // takes over the socket, and `from` later deletes itself. Returns null if the owner has no HTTP/2.
+    virtual AcceptedConnection* switch_to_http2(ServerConnection& /*from*/, std::string_view /*earlier*/,
+                                                std::string_view /*data*/) {
         return nullptr;
     }
-    // body_rate_min and read_rate_min are enforced only while slow clients could lock others out.
+
+    // Returns true while slow clients could lock others out. Only then are the minimum rates enforced.
     virtual bool connections_scarce() const { return true; }
+
     // A handshake has succeeded (FailureKind::kNone), or a TLS failure has ended a connection.
     virtual void count_tls(tls::FailureKind) {}
 
@@ -143,10 +169,12 @@ class ServerHandler {
 
 class ServerConnection final : public uv::TcpStream, public AcceptedConnection {
   public:
+    // Create the connection with new. All arguments must outlive it.
     ServerConnection(uv::Loop& loop, ServerHandler& handler, ParserScratch& scratch);
     ~ServerConnection() override = default;
 
-    // Takes over an accepted socket and begins to read.
+    // Takes over an accepted socket, and begins to read. If libuv cannot use the socket, returns an error,
+    // and the caller must call close().
     Result<void> start(int fd);
 
     bool idle() const { return front_ == nullptr; }
@@ -155,13 +183,18 @@ class ServerConnection final : public uv::TcpStream, public AcceptedConnection {
         return idle() && !closing() && state_ != State::kLingering && !blocked() ? std::optional(phase_began_)
                                                                                  : std::nullopt;
     }
+
     std::optional<Instant> stalled_since() override {
         return stream_count_ == 1 ? front_->stalled_since() : std::nullopt;
     }
+
     unsigned in_flight() const override { return stream_count_; }
     void drain() override;
-    // Responds with this status regardless of the request, and closes.
+
+    // Refuses a new connection without reading a request. A handler gets on_bad_request(status, reason), and
+    // the connection closes after that handler's response.
     void refuse(int status, const char* reason);
+
     void kill(AbortReason reason) override;
     const std::string& peer_ip() const { return peer_ip_; }
 
@@ -215,24 +248,27 @@ class ServerConnection final : public uv::TcpStream, public AcceptedConnection {
     void on_closed() override;
     std::size_t large_read_limit() override;
 
-    // Input.
+    // These functions read and parse requests.
+    void renew_limits();
     void warn_of_tls();
     bool try_switch_to_http2(std::string_view data);
     void process(std::string_view input);
     bool handle_step(const Step& step);
     void process_pending();
-    void keep_pending(std::string_view input);
-    bool must_wait() const;
-    bool may_take_more() const;
+    void buffer_input(std::string_view input);
+    bool must_pause_parsing() const;
+    bool has_room_for_request() const;
+
     // Returns true if bytes of a further request have been read.
     bool has_next_request() const {
         return parsing_ == Parsing::kBeforeMoreInput || pending_ != nullptr || input_ == Input::kHead;
     }
+
     Http1ServerStream& add_stream();
     void release(Http1ServerStream& stream);
     void begin_stream();
     bool may_start(const Http1ServerStream& stream);
-    void start_waiting();
+    void start_waiting_request();
     void stop_taking_requests();
     void stop_receiving_body();
     bool delivers_body() const { return input_ == Input::kBody || input_ == Input::kTunnel; }
@@ -245,56 +281,78 @@ class ServerConnection final : public uv::TcpStream, public AcceptedConnection {
     void enter_tunnel();
     void tunnel_input_ended();
 
-    // Ends.
+    // These functions end streams and the connection.
     void response_done(Http1ServerStream& stream);
     void advance_queue();
     void abort_stream(Http1ServerStream& stream, bool reset);
     void abort_all(AbortReason reason);
     void linger();
     void input_ended();
-    bool needs_disconnect_check() const;
-    bool client_seems_gone() const;
-    Instant next_disconnect_check() const;
     bool truncation_undetectable() const;
-    void body_timed_out(AbortReason reason);
 
-    // Deadlines.
-    void renew_limits();
-    void arm();
+    // These functions enforce the deadlines (server_deadlines.cc).
+    void schedule_deadline_check();
     void begin_window(Instant now);
-    // The first window is longer: it is the grace period, and includes filling the kernel's buffers.
+
+    // The first window is a grace period. It is longer, because it includes filling the kernel's buffers.
     Duration window_length() const {
         return window_ == RateWindow::kSteady ? limits_->rate_window * 3 / 5 : limits_->rate_window;
     }
+
     std::uint64_t progress() const;
+
+    // Returns true while we wait for body bytes, and the body's timeouts apply.
     bool expects_body() const {
         return input_ == Input::kBody && !waits_to_start_ && !body_read_disabled_ && !awaits_continue_ &&
                !body_timeouts_disabled_;
     }
+
     bool has_unread_output() const;
+    Instant window_end() const { return window_began_ + window_length(); }
+    Instant body_idle_deadline() const { return progress_at_ + limits_->body_idle_timeout; }
+    Instant phase_deadline(bool sending) const;
     Instant next_deadline();
+    bool needs_disconnect_check() const;
+    Instant next_disconnect_check() const;
+    bool client_seems_gone() const;
+    void check_for_disconnect(Instant now);
+    bool advance_window(Instant now);
+    void transfer_timed_out(AbortReason reason);
     void check_deadlines(Instant now);
 
     ServerHandler& handler_;
     std::shared_ptr<const ServerLimits> limits_;
     Http1Parser parser_;
+
+    // The queue of streams is linked from the oldest to the newest. Only the newest receives input.
     Http1ServerStream* front_ = nullptr;
     Http1ServerStream* back_ = nullptr;
     std::unique_ptr<std::string> pending_;  // input not yet parsed
     std::string peer_ip_;
-    Instant phase_began_{};   // head or idle phase
+
+    // The current head, or the current idle period, began at this time.
+    Instant phase_began_{};
+
     Instant window_began_{};  // current rate window
     Instant progress_at_{};   // last progress in a window
     Instant disconnect_checked_at_{};
     Linger linger_;
+
+    // This is progress() at the start of the current rate window.
     std::uint64_t window_base_ = 0;
+
     std::uint64_t body_received_ = 0;
+
     // This is bytes_written() at the time when the client had last acknowledged everything.
-    std::uint64_t idle_written_ = 0;
+    std::uint64_t acknowledged_bytes_ = 0;
     std::uint64_t written_at_fin_ = 0;
     std::uint16_t stream_count_ = 0;
-    std::uint16_t prompt_responses_ = 0;  // consecutive, read without delay
-    std::uint8_t preface_seen_ = 0;       // bytes that may begin HTTP/2
+
+    // Counts the responses since the output was last blocked (see ServerLimits::pipelined_first).
+    std::uint16_t prompt_responses_ = 0;
+
+    // This many of the first bytes have matched the preface of HTTP/2.
+    std::uint8_t preface_seen_ = 0;
 
     // All deadlines follow from the state, so this timer only wakes the connection at the nearest one.
     MemberTimer<&ServerConnection::check_deadlines> deadline_check_{*this};

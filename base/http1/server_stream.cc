@@ -1,11 +1,19 @@
-// How one response is framed and written (RFC 9112 sections 6 and 7).
+// Frames and writes one response (RFC 9112 sections 6 and 7). A stream behind earlier requests holds its
+// output until it reaches the front of the queue.
 #include "base/check.h"
 #include "base/http1/server_connection.h"
 
 namespace outrider::http {
 
 namespace {
-constexpr std::size_t kHeldKept = 4096;  // largest buffer kept when pooled
+constexpr std::size_t kPooledHeadMax = 4096;  // largest buffer kept when pooled
+
+// A pooled stream keeps a buffer for held output only up to this capacity.
+constexpr std::size_t kPooledOutputMax = 64;
+
+// These bound what a head has besides its reason and its fields: the status line, framing and Connection.
+constexpr std::size_t kInformationalOverheadMax = 40;
+constexpr std::size_t kResponseOverheadMax = 160;
 
 void write_status(HeadWriter& head, int status, std::string_view reason) {
     head.text("HTTP/1.1 ");
@@ -17,15 +25,24 @@ void write_status(HeadWriter& head, int status, std::string_view reason) {
 }  // namespace
 
 void Http1ServerStream::recycle() {
-    storage_.clear_if_larger_than(kHeldKept);
-    if (held_.capacity() > 64) std::string().swap(held_);
+    storage_.clear_if_larger_than(kPooledHeadMax);
+    if (held_.capacity() > kPooledOutputMax) std::string().swap(held_);
     held_.clear();
     charge_.clear();
     next_ = nullptr;
-    response_bytes_ = request_bytes_ = 0;
+    response_bytes_ = 0;
+    request_bytes_ = 0;
     status_ = 0;
-    front_ = started_ = request_complete_ = response_started_ = response_finished_ = false;
-    bodiless_ = chunked_ = until_close_ = keeps_receiving_ = tunnel_ = false;
+    is_front_ = false;
+    started_ = false;
+    request_complete_ = false;
+    response_started_ = false;
+    response_finished_ = false;
+    bodiless_ = false;
+    chunked_ = false;
+    until_close_ = false;
+    keeps_receiving_ = false;
+    tunnel_ = false;
     keep_alive_ = true;
 }
 
@@ -35,28 +52,29 @@ void Http1ServerStream::count_memory() {
 }
 
 char* Http1ServerStream::reserve(std::size_t size) {
-    if (front_) return connection_->reserve(size);
+    if (is_front_) return connection_->reserve(size);
     held_reserved_at_ = held_.size();
     held_.resize(held_reserved_at_ + size);
     return held_.data() + held_reserved_at_;
 }
 
 void Http1ServerStream::commit(std::size_t size) {
-    if (front_) return connection_->commit(size);
+    if (is_front_) {
+        connection_->commit(size);
+        return;
+    }
     held_.resize(held_reserved_at_ + size);
 }
 
 void Http1ServerStream::write(std::string_view data, bool stable) {
     response_bytes_ += data.size();
-    if (!front_) {
+    if (!is_front_) {
         held_.append(data);
         count_memory();
+    } else if (stable) {
+        connection_->write_stable(data);
     } else {
-        if (stable) {
-            connection_->write_stable(data);
-        } else {
-            connection_->write_copy(data);
-        }
+        connection_->write_copy(data);
     }
 }
 
@@ -65,7 +83,7 @@ void Http1ServerStream::send_informational(const ResponseHead& head) {
     if (request_.version_minor == 0) return;
     if (head.status == 100) connection_->continue_sent(*this);
     const std::string_view reason = head.reason().empty() ? reason_phrase(head.status) : head.reason();
-    HeadWriter out(reserve(HeadWriter::bound(head) + reason.size() + 40));
+    HeadWriter out(reserve(HeadWriter::bound(head) + reason.size() + kInformationalOverheadMax));
     write_status(out, head.status, reason);
     out.fields(head);
     out.text("\r\n");
@@ -78,11 +96,11 @@ HeadWriter Http1ServerStream::begin_head(int status, std::string_view reason, Fr
     response_started_ = true;
     status_ = status;
     bodiless_ = request_.method == Method::kHead || status == 204 || status == 304 || status == 101;
-    const bool unknown = !bodiless_ && body != Framing::kNone && body != Framing::kLength;
-    chunked_ = unknown && request_.version_minor == 1;
-    until_close_ = unknown && request_.version_minor == 0;
+    const bool length_is_unknown = !bodiless_ && body != Framing::kNone && body != Framing::kLength;
+    chunked_ = length_is_unknown && request_.version_minor == 1;
+    until_close_ = length_is_unknown && request_.version_minor == 0;
     if (until_close_ || (!request_complete_ && !keeps_receiving_)) keep_alive_ = false;
-    HeadWriter head(reserve(fields_bound + reason.size() + 160));
+    HeadWriter head(reserve(fields_bound + reason.size() + kResponseOverheadMax));
     write_status(head, status, reason);
     return head;
 }
@@ -97,6 +115,7 @@ void Http1ServerStream::end_head(HeadWriter& head, Framing body, std::uint64_t l
     } else if (body == Framing::kNone && !bodiless_) {
         head.text("Content-Length: 0\r\n");
     }
+
     // While draining, the last response closes the connection. Requests already received are served first.
     if (connection_->draining_ && !keeps_receiving_ && next_ == nullptr && !connection_->has_next_request())
         keep_alive_ = false;
@@ -134,7 +153,7 @@ void Http1ServerStream::end_early(std::span<const Field> trailers) {
 
 void Http1ServerStream::abort() {
     keep_alive_ = false;
-    connection_->abort_stream(*this, until_close_);
+    connection_->abort_stream(*this, /*reset=*/until_close_);
 }
 
 void Http1ServerStream::start_tunnel() {
@@ -161,11 +180,11 @@ void Http1ServerStream::read_enable_request() {
 }
 
 std::size_t Http1ServerStream::response_capacity() const {
-    return front_ ? connection_->read_limit_for_sink() : uv::TcpStream::kRead;
+    return is_front_ ? connection_->read_limit_for_sink() : uv::TcpStream::kRead;
 }
 
 bool Http1ServerStream::blocked() const {
-    return front_ ? connection_->blocked() : !held_.empty();
+    return is_front_ ? connection_->blocked() : !held_.empty();
 }
 
 }  // namespace outrider::http

@@ -9,6 +9,7 @@ namespace outrider::http2 {
 namespace {
 constexpr Duration kFrameInterval = Duration(std::chrono::seconds(1)) / 33;
 constexpr std::int64_t kUsefulFrameCredit = 10;
+
 // A client may acknowledge a long run of DATA frames late. But a day of traffic must not pay for a flood.
 constexpr std::int64_t kBudgetMax = 100'000;
 constexpr std::uint32_t kPaddingMax = 256;
@@ -23,28 +24,33 @@ std::optional<ErrorCode> FrameMonitor::read(std::string_view bytes, Instant now)
     refilled_ += earned * kFrameInterval;
     if (budget_ < kBurst) budget_ = std::min(kBurst, budget_ + earned);
     for (;;) {
-        const std::size_t skipped = std::min<std::size_t>(skip_, bytes.size());
-        skip_ -= static_cast<std::uint32_t>(skipped);
+        const std::size_t skipped = std::min<std::size_t>(bytes_to_skip_, bytes.size());
+        bytes_to_skip_ -= static_cast<std::uint32_t>(skipped);
         bytes.remove_prefix(skipped);
-        if (skip_ == 0 && head_ends_) head_began_.reset();
-        const std::size_t taken = std::min(front_.size() - front_size_, bytes.size());
-        std::copy_n(bytes.begin(), taken, front_.begin() + front_size_);
-        front_size_ = static_cast<std::uint8_t>(front_size_ + taken);
+        if (bytes_to_skip_ == 0 && head_ends_) head_began_.reset();
+        const std::size_t taken = std::min(frame_header_.size() - frame_header_size_, bytes.size());
+        std::copy_n(bytes.begin(), taken, frame_header_.begin() + frame_header_size_);
+        frame_header_size_ = static_cast<std::uint8_t>(frame_header_size_ + taken);
         bytes.remove_prefix(taken);
-        if (front_size_ < front_.size()) return std::nullopt;
-        front_size_ = 0;
+        if (frame_header_size_ < frame_header_.size()) return std::nullopt;
+        frame_header_size_ = 0;
         if (const auto error = begin_frame(now)) return error;
     }
 }
 
-// RFC 9113 section 4.1.
+// Interprets a frame's header (RFC 9113 section 4.1). It has three bytes of length, one of type, one of
+// flags, and four of stream id.
 std::optional<ErrorCode> FrameMonitor::begin_frame(Instant now) {
-    skip_ = big_endian(front_.data()) >> 8;
-    const std::uint8_t type = front_[3];
-    const auto has = [&](std::uint8_t flag) { return (front_[4] & flag) != 0; };
-    const std::uint32_t id = big_endian(front_.data() + 5) & INT32_MAX;
+    bytes_to_skip_ = big_endian(frame_header_.data()) >> 8;
+    const std::uint8_t type = frame_header_[3];
+    const auto has = [&](std::uint8_t flag) { return (frame_header_[4] & flag) != 0; };
+    const std::uint32_t id = big_endian(frame_header_.data() + 5) & INT32_MAX;
+
     // Payload is free even on a stream that we have reset: the client may not know yet.
-    if (type != NGHTTP2_DATA || skip_ <= (has(NGHTTP2_FLAG_PADDED) ? kPaddingMax : 0)) --budget_;
+    const bool carries_body =
+        type == NGHTTP2_DATA && bytes_to_skip_ > (has(NGHTTP2_FLAG_PADDED) ? kPaddingMax : 0);
+    if (!carries_body) --budget_;
+
     head_ends_ = (type == NGHTTP2_HEADERS || type == NGHTTP2_CONTINUATION) && has(NGHTTP2_FLAG_END_HEADERS);
     if (type == NGHTTP2_PRIORITY && id == 0) return ErrorCode::kProtocol;
     if (head_began_ || id % 2 == 0) return std::nullopt;  // nghttp2 judges these
@@ -65,7 +71,8 @@ std::optional<ErrorCode> FrameMonitor::begin_frame(Instant now) {
 
 FloodAction FrameMonitor::judge(std::uint32_t useful_frames) {
     budget_ = std::min(kBudgetMax, budget_ + useful_frames * kUsefulFrameCredit);
-    return budget_ >= 0 ? FloodAction::kNone : budget_ >= -kBurst ? FloodAction::kDrain : FloodAction::kEnd;
+    if (budget_ >= 0) return FloodAction::kNone;
+    return budget_ >= -kBurst ? FloodAction::kDrain : FloodAction::kEnd;
 }
 
 FloodAction EarlyResets::record(std::uint32_t number) {
@@ -73,6 +80,7 @@ FloodAction EarlyResets::record(std::uint32_t number) {
         if (number >= *drained_at_) ++later_resets_;
         return later_resets_ < kStreams ? FloodAction::kDrain : FloodAction::kEnd;
     }
+
     if (opened_ - number <= kStreams) reset_[number % kStreams] = true;
     if (reset_.count() < kStreams / 2) return FloodAction::kNone;
     drained_at_ = opened_;
@@ -90,6 +98,7 @@ std::optional<Instant> RateMonitor::check(Instant now, std::uint64_t bytes, cons
         window_base_ = bytes;
         running_ = true;
     }
+
     const Instant silent_at = rule.idle_max ? progress_at_ + *rule.idle_max : Instant::max();
     if (now >= silent_at) return std::nullopt;
     return std::min(silent_at, window_began_ + window_);

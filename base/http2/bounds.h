@@ -13,22 +13,25 @@
 
 namespace outrider::http2 {
 
-// An honest client can exceed a limit, and its open streams must survive. So the connection is first drained.
-// Only a client that continues after the GOAWAY loses its streams.
+// Says what to do with a connection whose client exceeds a limit. An honest client can exceed one too, so the
+// connection is first drained. Only a client that continues after the GOAWAY loses its streams.
 enum class FloodAction : std::uint8_t { kNone, kDrain, kEnd };
 
 // Reads the nine-byte header of each client frame, because nghttp2 does not report frames that it ignores.
 //
 // Frames that advance no request have a budget: a burst of 1,000, then 33 per second. Each useful frame
-// allows 10 more, since Go's gRPC clients send a PING for each response. A second burst ends the
-// connection.
+// allows 10 more, since Go's gRPC clients send a PING for each response. A second
+// burst ends the connection.
 class FrameMonitor {
   public:
     // Takes the connection's next bytes, starting with the preface. Returns a connection error that nghttp2
     // misses because it forgets closed streams and ignores priorities (RFC 9113 sections 5.1, 5.1.1 and 6.3).
     std::optional<ErrorCode> read(std::string_view bytes, Instant now);
-    // `useful_frames`: HEADERS, and DATA with payload, of both sides since the last call.
+
+    // Credits the budget, and returns what to do with the connection. `useful_frames` counts the HEADERS and
+    // the non-empty DATA frames that both sides have sent since the last call.
     FloodAction judge(std::uint32_t useful_frames);
+
     // Returns when the unfinished header block began, if there is one.
     std::optional<Instant> head_began() const { return head_began_; }
 
@@ -39,27 +42,34 @@ class FrameMonitor {
     std::optional<Instant> head_began_;
     Instant refilled_{};
     std::int64_t budget_ = kBurst;
-    std::uint32_t skip_ = 24;  // the preface, then each payload
+    std::uint32_t bytes_to_skip_ = 24;  // the preface, then each payload
     std::uint32_t highest_id_ = 0;
-    std::uint32_t ended_id_ = 0;  // the client ended it last
-    // The ids between these two are the last that the client skipped.
+
+    // The client has most recently ended or reset the stream with this id.
+    std::uint32_t ended_id_ = 0;
+
+    // When the client last skipped stream ids, it skipped those between these two. It must not
+    // use them later.
     std::uint32_t gap_above_ = 0;
     std::uint32_t gap_below_ = 0;
-    std::array<std::uint8_t, 9> front_{};
-    std::uint8_t front_size_ = 0;
-    bool head_ends_ = false;  // with this frame
+    std::array<std::uint8_t, 9> frame_header_{};
+    std::uint8_t frame_header_size_ = 0;
+
+    // The current frame completes a header block.
+    bool head_ends_ = false;
 };
 
 // Counts how many of the last 1,000 streams were reset early (CVE-2023-44487, CVE-2025-8671).
 class EarlyResets {
   public:
-    // Returns the new stream's number.
+    // Records a new stream, and returns the number that identifies it in record().
     std::uint32_t opened() {
         reset_[opened_ % kStreams] = false;
         return opened_++;
     }
-    // Records an early reset. Half of the last 1,000 streams drain the connection. After that only streams
-    // that were opened later count, and 1,000 of them end the connection.
+
+    // Records that a stream was reset early. Returns kDrain once half of the last 1,000 streams were reset.
+    // From then on only newer streams count, and the result is kEnd after 1,000 resets of those.
     FloodAction record(std::uint32_t number);
 
   private:
@@ -74,13 +84,19 @@ class EarlyResets {
 class RateMonitor {
   public:
     struct Rule {
+        // The client may make no progress for this long. nullopt means no limit.
         std::optional<Duration> idle_max;
-        Duration grace{};            // later windows: 3/5 of it
+
+        // The rate is measured in windows. The first has this length, and later ones are 3/5 as long.
+        Duration grace{};
+
         std::uint64_t rate_min = 0;  // bytes a second
     };
-    // `bytes` counts all progress so far. Returns the time of the next check, or nullopt if the client is too
-    // slow.
+
+    // `bytes` counts all progress so far. Returns the time of the next check, or nullopt if the
+    // client is too slow.
     std::optional<Instant> check(Instant now, std::uint64_t bytes, const Rule& rule);
+
     // Stops measuring. The next check() starts a new grace period.
     void suspend() { running_ = false; }
 

@@ -14,10 +14,12 @@ namespace {
 constexpr http::ClientFailure kNoSettings{.error = http::ClientError::kReadTimeout,
                                           .reason = "the upstream sent no SETTINGS of HTTP/2 in time",
                                           .unprocessed = true};
-// The names of the pseudo-fields, and Content-Length.
+
+// The names of the pseudo-fields and the Content-Length line take at most this many bytes.
 constexpr std::size_t kOwnLinesMax = 96;
 }  // namespace
 
+// One request and its response. The inherited timer is the read timeout.
 class ClientConnection::Request final : public Stream, public http::ClientStream, private Timer {
   public:
     void bind(ClientConnection& connection, http::ClientHandler& handler, Duration read_timeout) {
@@ -26,19 +28,26 @@ class ClientConnection::Request final : public Stream, public http::ClientStream
         state_ = {
             .began = connection.loop().now(), .read_timeout = read_timeout, .connected = connection.ready_};
     }
-    // The connection is ready. Without `room` the request fails as unprocessed.
-    void on_ready(bool room) {
+
+    // The peer's SETTINGS have arrived. Without a free stream, the request fails as unprocessed.
+    void on_ready(bool has_free_stream) {
         state_.connected = true;
-        if (room) return handler_->on_connected();
+        if (has_free_stream) {
+            handler_->on_connected();
+            return;
+        }
         reset(ErrorCode::kCancel);
     }
-    // A busy server gets as long for its SETTINGS as for a response, and a suspect one as long as for a PING.
+
+    // Returns true if the request goes on waiting for overdue SETTINGS. The wait ends at the read timeout, or
+    // after PingMonitor::kAckWait if the server is suspect.
     bool waits_for_settings(Instant now) {
         const Duration waited = now - state_.began;
         if (state_.read_timeout != Duration(0) && waited >= state_.read_timeout) return false;
         if (connection_->pings_.suspect() && waited >= PingMonitor::kAckWait) return false;
         return handler_->waits_for_busy_server();
     }
+
     void give_up_on_settings() {
         state_.settings_overdue = true;
         reset(ErrorCode::kCancel);
@@ -52,28 +61,32 @@ class ClientConnection::Request final : public Stream, public http::ClientStream
     void write_body(std::span<const std::string_view> slices, bool) override {
         send_body(slices);
         count_output();
-        arm_timeout();
+        restart_read_timeout();
         if (send_blocked()) handler_->on_request_blocked();
     }
+
     void finish(std::span<const http::Field> trailers) override {
         send_end(trailers);
         state_.finished = true;
-        arm_timeout();
+        restart_read_timeout();
         if (unsent_bytes() == 0 || send_blocked()) return;
         // Even a small body may wait for a window, and the handler must learn when the body has left.
-        wire().is.blocked = true;
+        wire().state.blocked = true;
         handler_->on_request_blocked();
     }
+
     void read_disable_response() override {
         if (state_.response_ended) return;
         hold_window();
-        arm_timeout();
+        restart_read_timeout();
     }
+
     void read_enable_response() override {
         if (!window_held()) return;
         release_window();
-        arm_timeout();
+        restart_read_timeout();
     }
+
     void abandon() override { detach_handler(); }
 
   private:
@@ -81,7 +94,7 @@ class ClientConnection::Request final : public Stream, public http::ClientStream
         Instant began{};
         Duration read_timeout{};
         bool connected = false;
-        bool to_head = false;
+        bool is_head_request = false;
         bool too_large = false;
         bool settings_overdue = false;
         bool finished = false;
@@ -103,40 +116,51 @@ class ClientConnection::Request final : public Stream, public http::ClientStream
         out.fields(head);
         return out;
     }
+
     void end_head(http::HeadWriter& out, const http::RequestHead& head) override {
         const bool bodiless = head.framing == http::Framing::kNone;
-        wire().is.grpc = grpc::is_call(head);
+        wire().state.grpc = grpc::is_call(head);
         // Some servers respond 411 to a POST without a length.
         if (head.framing == http::Framing::kLength || (bodiless && !http::is_safe(head.method))) {
             out.text("content-length: ");
             out.number(head.content_length);
             out.text("\r\n");
         }
-        state_.to_head = head.method == http::Method::kHead;
-        // Some servers end the connection for such a head, and with it the requests of other clients.
+        state_.is_head_request = head.method == http::Method::kHead;
+        // Some servers end the connection for a head above their limit, which would fail
+        // other clients' requests.
         state_.too_large = fields_exceed(out, connection_->peer_head_bytes_max());
-        if (state_.too_large) return reset(ErrorCode::kCancel);
+        if (state_.too_large) {
+            reset(ErrorCode::kCancel);
+            return;
+        }
         send_head(out, bodiless);
     }
 
     void on_stream_head(FieldBlock& block, bool more) override;
     void on_stream_body(std::span<const std::string_view> slices, std::size_t) override {
         connection_->pings_.on_response();
-        arm_timeout();
+        restart_read_timeout();
         handler_->on_response_body(slices);
     }
+
     void on_stream_end(std::span<const http::Field> trailers) override {
         // An upstream that wants no more of the request resets the stream (RFC 9113 section 8.1).
         state_.response_ended = !end_sent() && !stream_closed() && handler_->on_early_response_end(trailers);
-        if (state_.response_ended) return read_enable_response();
+        if (state_.response_ended) {
+            read_enable_response();
+            return;
+        }
         detach_handler().on_response_end(trailers);
     }
+
     void on_stream_drained() override {
         count_output();
         if (handler_ == nullptr) return;
-        arm_timeout();
+        restart_read_timeout();
         handler_->on_request_drained();
     }
+
     void on_stream_closed(ErrorCode code) override {
         if (handler_ != nullptr && state_.response_ended) detach_handler().on_response_end({});
         if (handler_ != nullptr && state_.settings_overdue) detach_handler().on_failed(kNoSettings);
@@ -147,13 +171,15 @@ class ClientConnection::Request final : public Stream, public http::ClientStream
         output_.clear();
         connection_->scratch_.requests.give(this);
     }
+
     void on_timeout(Instant now) override;
 
     // Back-pressure bounds each stream's buffer, and the budget refuses new streams when the sum grows.
     void count_output() { output_.set(connection_->loop().budget(), wire().body_out.capacity()); }
+
     // The read timeout runs once the request is sent or blocked, or the response has begun. It stops while we
     // pause the response.
-    void arm_timeout() {
+    void restart_read_timeout() {
         if (state_.read_timeout == Duration(0) || stream_closed()) return;
         state_.sent_before = payload_sent();
         if (!window_held() && (state_.finished || state_.response_begun || send_blocked())) {
@@ -162,8 +188,9 @@ class ClientConnection::Request final : public Stream, public http::ClientStream
             connection_->loop().cancel(*this);
         }
     }
-    // Ends the stream. The object lives until on_stream_closed(), or until the returned handler retires the
-    // connection.
+
+    // Ends the stream. The object lives until on_stream_closed(), or until the returned
+    // handler retires the connection.
     http::ClientHandler& detach_handler() {
         if (!stream_closed() && head_sent()) {
             ++connection_->resets_;
@@ -174,10 +201,12 @@ class ClientConnection::Request final : public Stream, public http::ClientStream
         --connection_->requests_;
         return *std::exchange(handler_, nullptr);
     }
+
     void fail(http::ClientError error, const char* reason) {
         detach_handler().on_failed({.error = error, .request_sent = head_sent(), .reason = reason});
     }
-    void stall(http::ClientError error, const char* reason) {
+
+    void report_stall(http::ClientError error, const char* reason) {
         state_.read_timeout = Duration(0);
         if (!handler_->on_stalled({.error = error, .request_sent = head_sent(), .reason = reason}))
             fail(error, reason);
@@ -193,34 +222,49 @@ void ClientConnection::Request::on_stream_head(FieldBlock& block, bool more) {
     connection_->last_responded_id_ = std::max(connection_->last_responded_id_, id());
     connection_->pings_.on_response();
     http::ParserScratch& scratch = connection_->scratch_.parser;
-    if (const std::optional<BadHead> bad = block.to_response(more, state_.to_head, scratch))
-        return fail(http::ClientError::kProtocol, bad->reason);
+    if (const std::optional<BadHead> bad = block.to_response(more, state_.is_head_request, scratch)) {
+        fail(http::ClientError::kProtocol, bad->reason);
+        return;
+    }
+
     http::ResponseHead& head = scratch.response;
     if (head.status < 200) {
         state_.informational_bytes += http::HeadWriter::bound(head);
-        if (head.status == 101 || ++state_.informational > http::kInformationalMax ||
-            state_.informational_bytes > http::kInformationalBytesMax)
-            return fail(http::ClientError::kProtocol, "too many informational responses");
+        if (head.status != 101) ++state_.informational;
+        if (head.status == 101 || state_.informational > http::kInformationalMax ||
+            state_.informational_bytes > http::kInformationalBytesMax) {
+            fail(http::ClientError::kProtocol, "too many informational responses");
+            return;
+        }
     } else {
-        state_.response_begun = connection_->got_response_ = true;
+        state_.response_begun = true;
+        connection_->got_response_ = true;
         // Trailers may follow "Content-Length: 0".
-        const bool bodiless = state_.to_head || head.status == 204 || head.status == 304;
+        const bool bodiless = state_.is_head_request || head.status == 204 || head.status == 304;
         if (more && !bodiless && head.framing == http::Framing::kNone) head.framing = http::Framing::kChunked;
     }
-    arm_timeout();
+    restart_read_timeout();
     handler_->on_response_head(head);
 }
 
 void ClientConnection::Request::on_timeout(Instant now) {
     // A large body is still leaving, window by window.
-    if (unsent_bytes() != 0 && payload_sent() != state_.sent_before) return arm_timeout();
-    if (state_.response_ended) return detach_handler().on_response_end({});
+    if (unsent_bytes() != 0 && payload_sent() != state_.sent_before) {
+        restart_read_timeout();
+        return;
+    }
+
+    if (state_.response_ended) {
+        detach_handler().on_response_end({});
+        return;
+    }
+
     // Further requests must not follow into a connection that may be dead.
     if (now - connection_->last_read_ >= state_.read_timeout / 2) connection_->stop_accepting();
     if (unsent_bytes() != 0 && !state_.response_begun) {
-        stall(http::ClientError::kWriteTimeout, "the upstream did not take the request in time");
+        report_stall(http::ClientError::kWriteTimeout, "the upstream did not take the request in time");
     } else {
-        stall(http::ClientError::kReadTimeout, "the upstream did not respond in time");
+        report_stall(http::ClientError::kReadTimeout, "the upstream did not respond in time");
     }
 }
 
@@ -230,7 +274,7 @@ ClientScratch::~ClientScratch() = default;
 // ---- the connection ---------------------------------------------------------------------------------------
 
 const http::ParserLimits& ClientConnection::head_limits() const {
-    // A head that is accepted can be recorded.
+    // The limit on fields ensures that a store of idempotency keys can hold each accepted head.
     static constexpr http::ParserLimits kLimits{.head_bytes_max = 256 * 1024,
                                                 .fields_max = http::kStoredFieldsMax};
     return kLimits;
@@ -248,6 +292,7 @@ void ClientConnection::open(const uv::SocketAddress& to, tls::Options tls, Durat
         loop().schedule(connect_timer_, Duration(0));  // open() never calls back
         return;
     }
+
     secure_ = tls.mode != tls::Mode::kOff;
     tls.offer = tls::Offer::kHttp2;
     secure(tls);
@@ -265,13 +310,21 @@ http::ClientStream& ClientConnection::begin_request(http::ClientHandler& handler
 }
 
 void ClientConnection::stop_accepting() {
-    if (!std::exchange(retired_, true)) on_retired();
+    if (retired_) return;
+    retired_ = true;
+    on_retired();
+}
+
+void ClientConnection::notify_gone() {
+    if (gone_) return;
+    gone_ = true;
+    on_gone();
 }
 
 void ClientConnection::retire() {
     stop_accepting();
     if (requests_ != 0) return;
-    if (!std::exchange(gone_, true)) on_gone();
+    notify_gone();
     end_with(ErrorCode::kNoError);
 }
 
@@ -291,7 +344,7 @@ void ClientConnection::on_read(std::string_view data) {
     Session::on_read(data);
 }
 
-void ClientConnection::on_settled() {
+void ClientConnection::on_events_dispatched() {
     if (!ready_ && settings_received()) start_waiting_requests();
     if (!accepting()) retire();
     if (gone_) return;
@@ -303,6 +356,7 @@ void ClientConnection::on_settled() {
 void ClientConnection::start_waiting_requests() {
     ready_ = true;
     loop().cancel(settings_timer_);
+
     // A handler may end or begin other requests, so each search starts from the beginning.
     const auto next_waiting = [this]() -> Request* {
         for (Stream& stream : streams()) {
@@ -311,8 +365,11 @@ void ClientConnection::start_waiting_requests() {
         return nullptr;
     };
     std::uint32_t started = 0;
-    while (Request* const request = next_waiting())
-        request->on_ready(takes_requests() && ++started <= peer_streams_max());
+    while (Request* const request = next_waiting()) {
+        const bool has_free_stream = takes_requests() && started < peer_streams_max();
+        if (has_free_stream) ++started;
+        request->on_ready(has_free_stream);
+    }
 }
 
 // The requests that will not wait fail at the turn's end. The connection stays for the others.
@@ -322,9 +379,13 @@ void ClientConnection::on_settings_overdue(Instant now) {
         auto& request = static_cast<Request&>(stream);
         if (!request.waits_for_settings(now)) leaving.push_back(&request);
     }
+
     for (Request* const request : leaving)
         request->give_up_on_settings();
-    if (open_streams() == 0) return end_with(ErrorCode::kNoError);
+    if (open_streams() == 0) {
+        end_with(ErrorCode::kNoError);
+        return;
+    }
     loop().schedule(settings_timer_, connect_timeout_);
 }
 
@@ -346,7 +407,8 @@ void ClientConnection::check_peer(Instant now) {
     const PingMonitor::Step step = pings_.check(now, last_read_, ping_acked());
     if (step.frozen) {
         frozen_reason_ = "the upstream is frozen or gone: it did not acknowledge a PING in time";
-        return end_with(ErrorCode::kNoError);
+        end_with(ErrorCode::kNoError);
+        return;
     }
     if (step.ping) send_ping();
     loop().timers().schedule(ping_timer_, step.next);
@@ -389,7 +451,11 @@ void ClientConnection::on_error(int os_error) {
 
 // Responses and a GOAWAY may still wait to be read. They say which requests were not processed.
 void ClientConnection::on_write_error(int os_error) {
-    if (!connected_) return on_error(os_error);
+    if (!connected_) {
+        on_error(os_error);
+        return;
+    }
+
     stop_accepting();
     if (ready_) {
         loop().cancel(idle_timer_);
@@ -414,7 +480,7 @@ void ClientConnection::on_ended() {
     loop().cancel(settings_timer_);
     loop().cancel(idle_timer_);
     loop().cancel(write_error_timer_);
-    if (!std::exchange(gone_, true)) on_gone();
+    notify_gone();
     close();
 }
 

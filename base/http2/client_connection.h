@@ -27,25 +27,37 @@ class ClientConnection : public Session {
   public:
     class Request;
 
-    // `connect_timeout` applies to connecting with the TLS handshake, and again to the peer's SETTINGS.
-    // A request may wait longer for those (http::ClientHandler::waits_for_busy_server).
+    // Starts to connect, and never calls back. A failure reaches each request's handler later.
+    // `connect_timeout` applies to connecting with the TLS handshake, and again to the peer's SETTINGS. A
+    // request may choose to wait longer for the SETTINGS (http::ClientHandler::waits_for_busy_server).
+    // The connection closes after `idle_timeout` without a request.
     void open(const uv::SocketAddress& to, tls::Options tls, Duration connect_timeout, Duration idle_timeout);
-    // Requires accepting(). `read_timeout` is the longest stall in the awaited direction; 0 = none.
+
+    // Returns a new stream, which the connection owns. Requires accepting(). `handler` must live until the
+    // stream ends. The upstream may make no progress for `read_timeout`; 0 means no limit.
     http::ClientStream& begin_request(http::ClientHandler& handler, Duration read_timeout);
+
     // Stops accepting requests and closes after the last one. An idle connection calls on_gone() at once.
     void retire();
-    // A suspect peer with open requests must acknowledge a PING, or the connection ends. This never calls
-    // back.
+
+    // Says whether the peer may be frozen. A suspect peer with open requests must acknowledge a PING, or the
+    // connection ends. This function never calls back.
     void set_suspect(bool suspect);
 
+    // Returns true if begin_request() may be called. The peer's limit on concurrent streams is not checked.
     bool accepting() const { return !retired_ && takes_requests() && !peer_expired(); }
-    // The peer's SETTINGS have arrived.
+
+    // Returns true once the peer's SETTINGS have arrived.
     bool ready() const { return ready_; }
-    // Requests whose handler still waits.
+
+    // Returns the number of requests whose handler still waits.
     std::uint32_t requests() const { return requests_; }
-    // Streams that we have reset.
+
+    // Returns how many streams we have reset after sending their head.
     std::uint32_t resets() const { return resets_; }
-    // We have reset a request, and no response shows that the peer accepted its head.
+
+    // Returns true if we have reset a request, and no response shows that the peer accepted its head. The
+    // peer may still end the connection because of that head.
     bool has_unconfirmed_head() const { return last_reset_id_ > last_responded_id_; }
 
   protected:
@@ -56,11 +68,13 @@ class ClientConnection : public Session {
     // Shortens the idle timeout until the next request. Requires that no request is open.
     void close_when_idle_for(Duration time);
 
-    // A request may have ended, or the peer may allow another number of streams.
+    // There may be room for more streams, because a request has ended or the peer has changed its limit.
     virtual void on_room() {}
-    // The connection takes no new request any more. Called once, and before on_gone().
+
+    // The connection takes no more requests. This call comes once, before on_gone().
     virtual void on_retired() {}
-    // The connection is closing. Called once.
+
+    // The connection is closing, and will delete itself. This call comes once.
     virtual void on_gone() {}
 
   private:
@@ -70,13 +84,14 @@ class ClientConnection : public Session {
     void on_error(int os_error) override;
     void on_write_error(int os_error) override;
     void on_peer_expiring() override { retire(); }
-    void on_settled() override;
+    void on_events_dispatched() override;
     void on_ended() override;
     void on_closed() override { delete this; }
 
     void on_connect_failed();
     void end_without_error() { end_with(ErrorCode::kNoError); }
     void stop_accepting();
+    void notify_gone();
     void start_waiting_requests();
     void on_settings_overdue(Instant now);
     void check_peer_soon();
@@ -111,7 +126,7 @@ class ClientConnection : public Session {
     bool gone_ = false;
 };
 
-// Memory that connections of one thread may share, so that a request allocates none.
+// The connections of one thread may share this memory, so that a request needs no allocation.
 struct ClientScratch {
     ClientScratch();
     ~ClientScratch();

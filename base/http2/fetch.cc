@@ -34,7 +34,7 @@ class OneShotHttp1 final : private ClientOwner {
 
 class OneShotHttp2 final : private http2::ClientScratch, public http2::ClientConnection {
   public:
-    explicit OneShotHttp2(uv::Loop& on) : ClientConnection(on, *this) {}
+    explicit OneShotHttp2(uv::Loop& event_loop) : ClientConnection(event_loop, *this) {}
 };
 
 }  // namespace
@@ -48,17 +48,27 @@ NamedHost::NamedHost(uv::Loop& loop, std::string host, std::uint16_t port)
 }
 
 void NamedHost::find(std::function<void(const Result<uv::SocketAddress>&)> found) {
-    if (loop_.now() < valid_until_) return found(addresses_[next_ % addresses_.size()]);
+    if (loop_.now() < valid_until_) {
+        found(addresses_[next_ % addresses_.size()]);
+        return;
+    }
+
     if (!resolver_) resolver_.emplace(loop_.raw());
     resolver_->resolve_addresses(host_, [this, done = std::move(found)](const uv::Resolution& result) {
         const uv::Loop::Event event(loop_);
-        if (const auto* error = std::get_if<uv::ResolveError>(&result)) return done(Error{error->message});
+        if (const auto* error = std::get_if<uv::ResolveError>(&result)) {
+            done(Error{error->message});
+            return;
+        }
         const auto& resolved = std::get<uv::ResolvedAddresses>(result);
         addresses_.clear();
         for (const std::string& ip : resolved.ips) {
             if (const auto address = uv::SocketAddress::parse(ip, port_)) addresses_.push_back(*address);
         }
-        if (addresses_.empty()) return done(Error{host_ + ": no usable address"});
+        if (addresses_.empty()) {
+            done(Error{host_ + ": no usable address"});
+            return;
+        }
         valid_until_ = loop_.now() + std::max(resolved.ttl, kNameTtlMin);
         done(addresses_[next_ % addresses_.size()]);
     });
@@ -73,7 +83,10 @@ class Fetch::Call final : public std::enable_shared_from_this<Call>, private Cli
 
     void start() {
         if (request_.timeout) loop_.schedule(deadline_, *request_.timeout);
-        if (const auto* address = std::get_if<uv::SocketAddress>(&target_.server)) return connect(*address);
+        if (const auto* address = std::get_if<uv::SocketAddress>(&target_.server)) {
+            connect(*address);
+            return;
+        }
         std::get<std::shared_ptr<NamedHost>>(target_.server)
             ->find([weak = weak_from_this()](const Result<uv::SocketAddress>& found) {
                 const std::shared_ptr<Call> self = weak.lock();
@@ -85,17 +98,19 @@ class Fetch::Call final : public std::enable_shared_from_this<Call>, private Cli
                 }
             });
     }
+
     void cancel() {
         ended_ = true;
         loop_.cancel(deadline_);
         loop_.cancel(stay_open_timer_);
         if (stream_ != nullptr) std::exchange(stream_, nullptr)->abandon();
     }
+
     bool ended() const { return ended_; }
 
   private:
     void connect(const uv::SocketAddress& address) {
-        // A connection always has a timeout. Without one in the request, the deadline must come first.
+        // A connection needs a connect timeout. If the request has none, this one expires after the deadline.
         const Duration timeout = request_.connect_timeout ? *request_.connect_timeout
                                                           : *request_.timeout + std::chrono::seconds(1);
         if (target_.http2) {
@@ -114,17 +129,21 @@ class Fetch::Call final : public std::enable_shared_from_this<Call>, private Cli
 
     void on_connected() override {
         if (request_.connect_only) {
-            if (request_.stay_open == Duration(0)) return finish();
+            if (request_.stay_open == Duration(0)) {
+                finish();
+                return;
+            }
             loop_.cancel(deadline_);
             loop_.schedule(stay_open_timer_, request_.stay_open);
             return;
         }
         RequestHead head;
         head.bytes = request_.method.data();
-        head.bytes_size = head.method_size = static_cast<std::uint16_t>(request_.method.size());
-        head.method = request_.method == "GET"    ? Method::kGet
-                      : request_.method == "HEAD" ? Method::kHead
-                                                  : Method::kOther;
+        head.method_size = static_cast<std::uint16_t>(request_.method.size());
+        head.bytes_size = head.method_size;
+        head.method = Method::kOther;
+        if (request_.method == "GET") head.method = Method::kGet;
+        if (request_.method == "HEAD") head.method = Method::kHead;
         if (!is_safe(head.method) || !request_.body.empty()) {
             // HTTP/2's frames delimit the body, and gRPC's requests carry no Content-Length.
             head.framing = target_.http2 ? Framing::kChunked : Framing::kLength;
@@ -133,7 +152,7 @@ class Fetch::Call final : public std::enable_shared_from_this<Call>, private Cli
         stream_->start_request(head, request_.path, request_.authority, request_.fields.size(),
                                [this](HeadWriter& out) { out.text(request_.fields); });
         if (const std::string_view body = request_.body; !body.empty())
-            stream_->write_body({&body, 1}, false);
+            stream_->write_body({&body, 1}, /*stable=*/false);
         stream_->finish({});
     }
 

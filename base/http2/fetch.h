@@ -25,14 +25,16 @@
 
 namespace outrider::http {
 
-// A server as a user names it: a DNS name, a literal address, "localhost" or "unix:/path". Fetches that share
-// one NamedHost share its addresses for their TTL.
+// Resolves a server as a user names it: a DNS name, a literal address, "localhost" or "unix:/path". Fetches
+// that share one NamedHost share its addresses for their TTL.
 class NamedHost {
   public:
     NamedHost(uv::Loop& loop, std::string host, std::uint16_t port);
 
-    // Calls `found` at once if an address is known.
+    // Calls `found` with one address, or with the resolver's error. If an address is cached, the call comes
+    // before find() returns.
     void find(std::function<void(const Result<uv::SocketAddress>&)> found);
+
     // Makes later fetches use the name's next address.
     void rotate() { ++next_; }
 
@@ -46,6 +48,7 @@ class NamedHost {
     std::size_t next_ = 0;
 };
 
+// Says where a fetch connects, and with which protocol.
 struct FetchTarget {
     std::variant<uv::SocketAddress, std::shared_ptr<NamedHost>> server;
     tls::Options tls{};
@@ -58,15 +61,21 @@ struct FetchRequest {
     std::string authority{};
     std::string fields{};  // lines that end in CRLF
     std::string body{};
-    // The deadline of the whole fetch, with DNS. A fetch without one needs a connect_timeout, and TCP's
-    // keepalive finds a server that has vanished.
+
+    // This limits the whole fetch, including DNS. Without it, connect_timeout must be set.
     std::optional<Duration> timeout{};
+
     std::optional<Duration> connect_timeout{};  // includes the TLS handshake
     Duration read_timeout{};                    // longest stall; 0 = none
+
+    // If the collected response body exceeds this size, the fetch fails with kBodyTooLarge.
     std::size_t body_bytes_max = 64 * 1024;
+
     // The fetch sends nothing, and succeeds as soon as it is connected.
     bool connect_only = false;
-    // With connect_only, the connection must also stay open this long. The deadline ends at the connect.
+
+    // With connect_only, the connection must also stay open for this long. `timeout` does not
+    // cover that time.
     Duration stay_open{};
 };
 
@@ -82,26 +91,34 @@ struct FetchFailure {
     ClientFailure connection{};  // with kConnection
 };
 
-// The head and the trailers are valid until on_done() returns.
+// Holds what has arrived of the response. The head and the trailers are valid until on_done() returns.
 struct FetchResult {
     ResponseHead head;  // status 0: none arrived
     std::string body;
     std::span<const Field> trailers;
-    std::optional<FetchFailure> failure;  // independent of the status
+
+    // A status such as 500 is no failure, and a failure may follow a head with status 200.
+    std::optional<FetchFailure> failure;
 };
 
 // kStop ends the fetch without a failure, and without reading the rest of the response.
 enum class FetchStep : std::uint8_t { kContinue, kStop };
 
+// Holds the callbacks of a fetch. Only on_done is required.
 struct FetchSink {
-    // Optional. Sees the final head, before the body.
+    // Gets the final head, before the body.
     std::function<FetchStep(const ResponseHead&)> on_head{};
-    // Optional. Takes the body of a 200 response as it arrives, without a bound. Every other body is
-    // collected in the result.
+
+    // Gets the body of a 200 response as it arrives, without a limit on its size. A body that does not go to
+    // this callback is collected in the result.
     std::function<FetchStep(std::string_view)> on_body{};
+
+    // Gets the result, after success and after failure.
     std::function<void(FetchResult&)> on_done;
+
     // on_body() gets at most one line end in a call, so a sink that cancels the fetch sees no further line.
     bool by_line = false;
+
     // on_body() also takes the body of a response other than 200.
     bool any_status = false;
 };
@@ -114,8 +131,10 @@ class [[nodiscard]] Fetch {
     Fetch& operator=(Fetch&& other) noexcept;
     ~Fetch() { cancel(); }
 
-    // Returns false from the start of on_done().
+    // Returns true until the fetch is canceled, or on_done() begins.
     bool in_flight() const;
+
+    // Ends the fetch without a callback. Does nothing if no fetch is in flight.
     void cancel();
 
   private:
@@ -124,6 +143,7 @@ class [[nodiscard]] Fetch {
     std::shared_ptr<Call> call_;
 };
 
+// Starts a fetch, which runs as long as the caller keeps the result. Every failure goes to `sink.on_done`.
 Fetch fetch(uv::Loop& loop, FetchTarget target, FetchRequest request, FetchSink sink);
 
 }  // namespace outrider::http

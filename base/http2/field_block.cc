@@ -6,12 +6,12 @@
 namespace outrider::http2 {
 
 namespace {
-constexpr std::size_t kFieldOverhead = 32;   // RFC 9113 section 6.5.2
 constexpr std::size_t kHardLimitFactor = 4;  // times the limits
 
 // add() has applied the limits on size and count. The lines that this file adds must not count against them.
 http::ParserLimits without_head_limits(http::ParserLimits limits) {
-    limits.head_bytes_max = limits.fields_max = INT32_MAX;
+    limits.head_bytes_max = INT32_MAX;
+    limits.fields_max = INT32_MAX;
     return limits;
 }
 
@@ -46,14 +46,17 @@ std::string with_encoded_ends(std::string_view message) {
     facts_.size += name.size() + value.size() + kFieldOverhead;
     if (facts_.too_large || facts_.size > limits.head_bytes_max) {
         facts_.too_large = true;
-        return facts_.size < kHardLimitFactor * limits.head_bytes_max &&
-               ++facts_.lines < kHardLimitFactor * limits.fields_max;
+        if (facts_.size >= kHardLimitFactor * limits.head_bytes_max) return false;
+        ++facts_.lines;
+        return facts_.lines < kHardLimitFactor * limits.fields_max;
     }
+
     if (name.starts_with(':')) {
         add_pseudo(name, value);
         return true;
     }
-    start();
+
+    write_start_line();
     if (const std::string_view trimmed = trim_ows(value); trimmed.size() == value.size()) {
         add_field(name, value);
     } else {
@@ -69,7 +72,7 @@ void FieldBlock::add_field(std::string_view name, std::string_view value) {
         if (!cookies_.empty() && !value.empty()) cookies_ += "; ";
         cookies_ += value;
     } else if (name == "host" && facts_.authority.size != 0) {
-        facts_.other_host |= !iequals(value, part(facts_.authority));
+        facts_.host_differs |= !iequals(value, part(facts_.authority));
     } else {
         facts_.has_length |= name == "content-length";
         facts_.grpc |= name == "content-type" && grpc::is_content_type(value);
@@ -77,12 +80,17 @@ void FieldBlock::add_field(std::string_view name, std::string_view value) {
     }
 }
 
+// Returns null for a pseudo-field that an HTTP/1.1 head does not need.
+FieldBlock::Part* FieldBlock::pseudo_part(std::string_view name) {
+    if (name == ":method") return &facts_.method;
+    if (name == ":path") return &facts_.path;
+    if (name == ":authority") return &facts_.authority;
+    if (name == ":status") return &facts_.status;
+    return nullptr;
+}
+
 void FieldBlock::add_pseudo(std::string_view name, std::string_view value) {
-    Part* const known = name == ":method"      ? &facts_.method
-                        : name == ":path"      ? &facts_.path
-                        : name == ":authority" ? &facts_.authority
-                        : name == ":status"    ? &facts_.status
-                                               : nullptr;
+    Part* const known = pseudo_part(name);
     if (known == nullptr || facts_.started) return;
     *known = {static_cast<std::uint32_t>(text_.size()), static_cast<std::uint32_t>(value.size())};
     text_ += value;
@@ -93,8 +101,8 @@ void FieldBlock::add_line(std::string_view name, std::string_view value) {
     ++facts_.lines;
 }
 
-// Writes what the pseudo-fields say. Trailers have none.
-void FieldBlock::start() {
+// Turns the pseudo-fields into a request line or a status line, once. Trailers have neither.
+void FieldBlock::write_start_line() {
     if (facts_.started) return;
     facts_.started = true;
     facts_.head_begin = text_.size();
@@ -111,9 +119,10 @@ void FieldBlock::start() {
 
 std::optional<BadHead> FieldBlock::parse(bool more, http::Http1Parser& parser, http::Head& head) {
     if (facts_.too_large) return BadHead{431, "header fields larger or more than the limit"};
-    start();
+    write_start_line();
     if (!cookies_.empty()) add_line("cookie", cookies_);
     if (more && !facts_.has_length) add_line("transfer-encoding", "chunked");
+
     // Some HTTP/1.1 servers respond 411 without a length (RFC 9110 section 8.6).
     const std::string_view method = part(facts_.method);
     if (!more && !facts_.has_length && (method == "POST" || method == "PUT" || method == "PATCH"))
@@ -123,11 +132,13 @@ std::optional<BadHead> FieldBlock::parse(bool more, http::Http1Parser& parser, h
     const http::Step step = parser.step(text);
     if (step.kind == http::Step::Kind::kError)
         return BadHead{http::status_for(parser.error()), parser.error_reason()};
+
     // Line ends within a field were rejected earlier. This check does not rely on that.
     if (step.kind != http::Step::Kind::kHead || step.consumed != text.size() ||
         head.field_count != facts_.lines) {
         return BadHead{400, "a header field holds a line end"};
     }
+
     head.http2 = true;
     if (!more) head.framing = http::Framing::kNone;
     return std::nullopt;
@@ -135,24 +146,26 @@ std::optional<BadHead> FieldBlock::parse(bool more, http::Http1Parser& parser, h
 
 std::optional<BadHead> FieldBlock::to_request(bool more, const http::ParserLimits& limits,
                                               bool any_grpc_authority, http::ParserScratch& scratch) {
-    if (facts_.other_host) return BadHead{400, "Host differs from :authority"};
-    http::ParserLimits rest = without_head_limits(limits);
-    // gRPC clients send the path of a Unix socket, or a list of addresses. A call goes upstream only in
-    // HTTP/2.
-    rest.check_host = !(any_grpc_authority && facts_.grpc);
-    http::Http1Parser parser(http::Http1Parser::Side::kRequest, rest, scratch);
+    if (facts_.host_differs) return BadHead{400, "Host differs from :authority"};
+    http::ParserLimits parser_limits = without_head_limits(limits);
+
+    // As their authority, gRPC clients may send the path of a Unix socket, or a list of addresses. That value
+    // never reaches an HTTP/1.1 upstream, because calls are forwarded only in HTTP/2.
+    parser_limits.check_host = !(any_grpc_authority && facts_.grpc);
+    http::Http1Parser parser(http::Http1Parser::Side::kRequest, parser_limits, scratch);
     if (const auto bad = parse(more, parser, scratch.request)) return bad;
-    if (!rest.check_host && !grpc::is_call(scratch.request) &&
+    if (!parser_limits.check_host && !grpc::is_call(scratch.request) &&
         !http::is_host_and_port(scratch.request.authority()))
         return BadHead{400, "invalid Host"};
+
     // RequestRules checks the path only for the schemes http and https.
     if (scratch.request.absolute_form) return BadHead{400, ":path is not a path"};
     return std::nullopt;
 }
 
 std::optional<BadHead> FieldBlock::to_response(bool more, bool to_head, http::ParserScratch& scratch) {
-    const http::ParserLimits rest = without_head_limits({});
-    http::Http1Parser parser(http::Http1Parser::Side::kResponse, rest, scratch);
+    const http::ParserLimits parser_limits = without_head_limits({});
+    http::Http1Parser parser(http::Http1Parser::Side::kResponse, parser_limits, scratch);
     parser.reset(to_head);
     const auto bad = parse(more && !interim(), parser, scratch.response);
     scratch.response.keep_alive = true;

@@ -17,6 +17,10 @@
 
 namespace outrider::http2 {
 
+// Each field counts with this many bytes besides its name and value (RFC 9113 section 6.5.2).
+inline constexpr std::size_t kFieldOverhead = 32;
+
+// Says why a head is invalid. A server responds with `status`; `reason` is a static text.
 struct BadHead {
     int status = 400;  // for a request
     const char* reason = "";
@@ -24,34 +28,46 @@ struct BadHead {
 
 class FieldBlock {
   public:
-    // Takes the next field; pseudo-fields come first. False: the block has reached four times its limits.
+    // Takes the next field; pseudo-fields come first. Above `limits`, the block becomes too_large(). At four
+    // times the limits this returns false, and the caller ends the connection.
     bool add(std::string_view name, std::string_view value, const http::ParserLimits& limits);
+
     bool too_large() const { return facts_.too_large; }
-    // A value began or ended with white space. add() has trimmed it.
+
+    // Returns true if a value began or ended with white space, which add() has removed.
     bool padded() const { return facts_.padded; }
+
+    // Returns true if the block has gRPC's content type.
     bool is_grpc() const { return facts_.grpc; }
-    // The block is the head of a 1xx response.
+
+    // Returns true if the block is the head of a 1xx response.
     bool interim() const { return part(facts_.status).starts_with('1'); }
 
-    // One of the next three is called, once. Its result points into this block.
+    // Call only one of the next three functions, and only once. The output points into this block.
     //
-    // Fills `scratch.request`. `more` says that a body or trailers may follow; without a Content-Length the
-    // framing is then kChunked. With `any_grpc_authority`, the authority of a gRPC call need not be a host.
+    // Fills `scratch.request` and returns nullopt, or returns why the head is invalid. `more` says that a
+    // body or trailers may follow; without a Content-Length the framing is then kChunked. With
+    // `any_grpc_authority`, the authority of a gRPC call need not be a host.
     std::optional<BadHead> to_request(bool more, const http::ParserLimits& limits, bool any_grpc_authority,
                                       http::ParserScratch& scratch);
-    // Fills `scratch.response` in the same way. `to_head`: the request's method was HEAD.
+
+    // Fills `scratch.response` in the same way. `to_head` says that the request's method was HEAD.
     std::optional<BadHead> to_response(bool more, bool to_head, http::ParserScratch& scratch);
-    // Appends the fields that may be forwarded as trailers behind `head`.
+
+    // Appends to `out` the fields that may be forwarded as trailers. `head` is the same
+    // message's first block.
     void to_trailers(const FieldBlock& head, std::vector<http::Field>& out) const;
 
-    // Keeps a small buffer for the next use.
+    // Empties the block, and keeps a small buffer for the next use.
     void clear();
 
   private:
+    // Locates the value of a pseudo-field in text_.
     struct Part {
         std::uint32_t begin = 0;
         std::uint32_t size = 0;
     };
+
     struct Facts {
         Part method, path, authority, status;
         std::size_t head_begin = 0;  // behind the pseudo-fields' values
@@ -60,19 +76,22 @@ class FieldBlock {
         bool started = false;
         bool too_large = false;
         bool has_length = false;
-        bool other_host = false;
+        bool host_differs = false;
         bool padded = false;
         bool grpc = false;
     };
 
     std::string_view part(Part p) const { return {text_.data() + p.begin, p.size}; }
     void add_field(std::string_view name, std::string_view value);
+    Part* pseudo_part(std::string_view name);
     void add_pseudo(std::string_view name, std::string_view value);
     void add_line(std::string_view name, std::string_view value);
-    void start();
+    void write_start_line();
     std::optional<BadHead> parse(bool more, http::Http1Parser& parser, http::Head& head);
 
+    // Holds the values of the pseudo-fields, followed by the head in HTTP/1.1 syntax.
     std::string text_;
+
     std::string cookies_;
     Facts facts_;
 };
@@ -89,7 +108,7 @@ void for_each_line(std::string_view lines, F&& f) {
     }
 }
 
-// Empties a buffer of an object that goes back to its pool.
+// Empties a buffer that will be reused. A large buffer also gives its memory back.
 inline void clear_buffer(std::string& text) {
     constexpr std::size_t kKeptMax = 4096;
     if (text.capacity() > kKeptMax) std::string().swap(text);

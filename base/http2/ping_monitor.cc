@@ -15,12 +15,14 @@ PingMonitor::Step PingMonitor::check(Instant now, Instant last_read, bool acked)
         const Instant deadline = std::max({*pinged_at_, *suspect_since_, last_read}) + kAckWait;
         return now >= deadline ? Step{.frozen = true} : Step{.next = deadline};
     }
-    const Instant free_at = pinged_since_response_ ? *pinged_at_ + kWithoutStrike : now;
+
+    const Instant strike_free_at = pinged_since_response_ ? *pinged_at_ + kWithoutStrike : now;
+
     // Only a new suspicion is worth a strike.
-    const bool may_strike = pinged_since_response_ && !struck_ && *suspect_since_ > *pinged_at_;
-    const Instant due = std::max(last_read + kQuiet, may_strike ? now : free_at);
+    const bool may_strike = pinged_since_response_ && !has_strike_ && *suspect_since_ > *pinged_at_;
+    const Instant due = std::max(last_read + kQuiet, may_strike ? now : strike_free_at);
     if (now < due) return {.next = due};
-    if (now < free_at) struck_ = true;
+    if (now < strike_free_at) has_strike_ = true;
     pinged_at_ = now;
     pinged_since_response_ = true;
     return {.ping = true, .next = now + kAckWait};

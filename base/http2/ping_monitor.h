@@ -1,5 +1,5 @@
-// Decides when a client sends PING to a suspect server, and when that server counts as frozen. Pure: time is
-// an argument.
+// Decides when a client sends a PING, and when the server counts as frozen. A server is suspect while the
+// caller has a reason to doubt that it still works. Pure: time is an argument.
 //
 // gRPC servers end a connection with "too_many_pings" (gRFC A8). They count a strike for each PING within
 // five minutes of the previous one, tolerate two strikes, and forget all when they send HEADERS or DATA.
@@ -21,28 +21,37 @@ class PingMonitor {
   public:
     // A server that has sent bytes within this time needs no PING.
     static constexpr Duration kQuiet = std::chrono::seconds(5);
+
+    // A server that stays silent for this long after a PING is frozen.
     static constexpr Duration kAckWait = std::chrono::seconds(20);
+
+    // A PING that follows the previous one after this time earns no strike.
     static constexpr Duration kWithoutStrike = std::chrono::seconds(310);
 
     void set_suspect(bool is_suspect, Instant now);
     bool suspect() const { return suspect_since_.has_value(); }
-    // The server has sent HEADERS or DATA.
-    void on_response() { pinged_since_response_ = struck_ = false; }
+
+    // Call this when the server has sent HEADERS or DATA.
+    void on_response() {
+        pinged_since_response_ = false;
+        has_strike_ = false;
+    }
 
     struct Step {
         bool ping = false;    // send one now
         bool frozen = false;  // end the connection
         Instant next = Instant::max();
     };
-    // `acked` says whether the last PING was acknowledged. The caller checks again at `next`, and after
-    // each read.
+
+    // Returns what to do now. `last_read` is when the server last sent bytes, and `acked` says whether it has
+    // acknowledged the last PING. The caller checks again at Step::next, and after each read.
     Step check(Instant now, Instant last_read, bool acked);
 
   private:
     std::optional<Instant> suspect_since_;
     std::optional<Instant> pinged_at_;
     bool pinged_since_response_ = false;
-    bool struck_ = false;
+    bool has_strike_ = false;
 };
 
 }  // namespace outrider::http2

@@ -1,9 +1,10 @@
-// Sizes the receive windows of streams. Pure: time is an argument.
+// Sizes the receive windows of streams. A window is the number of body bytes that the peer may send before it
+// must wait for us (RFC 9113 section 5.2). Pure: time is an argument.
 //
 // A stream carries at most one window in each round trip. So the window grows when most of it was forwarded
 // within two round trips, as in QUIC's auto-tuning. A stream with a slow sender or a slow consumer keeps its
-// window. HTTP/2 cannot take back what it granted to one stream, but only from all streams of a connection
-// (InitialWindow).
+// window. HTTP/2 cannot take back what it granted to one stream, but only from all streams
+// of a connection (InitialWindow).
 #pragma once
 
 #include <algorithm>
@@ -18,11 +19,15 @@ namespace outrider::http2 {
 inline constexpr std::uint32_t kStreamWindow = 65'535;
 inline constexpr std::uint32_t kStreamWindowMax = 8 << 20;
 
+// Tracks the window of one stream. All sizes are in bytes.
 class ReceiveWindow {
   public:
     std::uint32_t size() const { return size_; }
+
     // Returns the bytes above the initial window.
     std::uint32_t growth() const { return size_ - kStreamWindow; }
+
+    // Records the size that the session has granted to the peer.
     void grow_to(std::uint32_t bytes) { size_ = bytes; }
 
     // Returns a window that would have carried this stream without a stall. The connection's next stream may
@@ -40,15 +45,18 @@ class ReceiveWindow {
         if (forwarded_ < size_ / 4 * 3) return size_;
         forwarded_ = 0;
         if (now - began_ >= 2 * round_trip) return size_;
-        // One byte for each nanosecond allows 1 GB/s. So a near peer gets no large window.
+
+        // A window of one byte per nanosecond of the round trip allows 1 GB/s. A nearby peer needs no more.
         const auto useful = static_cast<std::uint64_t>(round_trip / std::chrono::nanoseconds(1));
-        const std::uint64_t wanted = std::min<std::uint64_t>({useful, kFactor * size_, kStreamWindowMax});
+
+        const std::uint64_t wanted =
+            std::min<std::uint64_t>({useful, kGrowthFactor * size_, kStreamWindowMax});
         return std::max(size_, static_cast<std::uint32_t>(wanted));
     }
 
   private:
     // Each step costs a round trip, and two steps reach the largest window.
-    static constexpr std::uint64_t kFactor = 16;
+    static constexpr std::uint64_t kGrowthFactor = 16;
 
     Instant began_{};
     std::uint64_t total_ = 0;
@@ -74,21 +82,22 @@ class InitialWindow {
     bool narrow() const { return narrow_; }
     std::uint32_t size() const { return narrow_ ? kNarrow : kStreamWindow; }
 
-    // Returns true if size() has changed.
+    // Narrows the window when memory is short and many streams are paused. Widens it again a second after
+    // that has ended. Returns true if size() has changed.
     bool update(Instant now, Load load) {
         const bool was_narrow = narrow_;
         if (load.memory_is_short && load.held_streams >= kHeldStreamsMin) {
             narrow_ = true;
             needed_at_ = now;
-        } else if (load.settings_acked && now - needed_at_ >= kCalm) {
+        } else if (load.settings_acked && now - needed_at_ >= kNarrowTimeMin) {
             narrow_ = false;
         }
         return narrow_ != was_narrow;
     }
 
-    // Takes the result of stream.on_forwarded(), and returns the size that the stream may have. A large
-    // message whose consumer keeps up leaves its narrow window behind. That is rationed, or a whole burst
-    // would do so.
+    // Takes the result of stream.on_forwarded() as `wanted`, and returns the size that the stream may have.
+    // While windows are narrow, a large message whose consumer keeps up may still grow its window. Only one
+    // stream in each kGrowthPause may do so, or a whole burst would.
     std::uint32_t allow(Instant now, const ReceiveWindow& stream, std::uint32_t wanted) {
         if (!narrow_) return wanted;
         if (stream.needed() >= kStreamWindow) wanted = std::max(wanted, 2 * kStreamWindow);
@@ -98,10 +107,12 @@ class InitialWindow {
     }
 
   private:
-    // A connection with fewer waiting streams holds little, and does not pay for the burst of another.
+    // A connection with fewer paused streams holds little memory, so it keeps its full windows.
     static constexpr std::uint32_t kHeldStreamsMin = 8;
-    // Peers take frequent SETTINGS for an attack.
-    static constexpr Duration kCalm = std::chrono::seconds(1);
+
+    // Windows stay narrow for at least this long, because peers treat frequent SETTINGS as an attack.
+    static constexpr Duration kNarrowTimeMin = std::chrono::seconds(1);
+
     static constexpr Duration kGrowthPause = std::chrono::milliseconds(100);
 
     Instant grown_at_{};

@@ -1,7 +1,6 @@
 #include "base/http2/request_rules.h"
 
 #include <algorithm>
-#include <utility>
 
 #include <nghttp2/nghttp2.h>
 
@@ -14,7 +13,7 @@ bool passes(int (*syntax)(const std::uint8_t*, std::size_t), std::string_view te
     return syntax(reinterpret_cast<const std::uint8_t*>(text.data()), text.size()) != 0;
 }
 
-// RFC 3986 section 3.1.
+// RFC 3986 section 3.1 has this grammar.
 bool is_scheme(std::string_view text) {
     const auto is_letter = [](char c) { return ascii_lower(c) >= 'a' && ascii_lower(c) <= 'z'; };
     return !text.empty() && is_letter(text.front()) && std::all_of(text.begin(), text.end(), [&](char c) {
@@ -26,14 +25,14 @@ bool is_visible_ascii(std::string_view text) {
     return std::all_of(text.begin(), text.end(), [](char c) { return c > ' ' && c <= '~'; });
 }
 
-// RFC 9113 section 8.2.2.
+// RFC 9113 section 8.2.2 forbids these fields.
 bool is_connection_specific(std::string_view name, std::string_view value) {
     return name == "connection" || name == "keep-alive" || name == "proxy-connection" ||
            name == "transfer-encoding" || name == "upgrade" || (name == "te" && !iequals(value, "trailers"));
 }
 }  // namespace
 
-// RFC 9113 section 8.2.1. This runs for every field, so its comparisons are inlined.
+// Applies RFC 9113 section 8.2.1. This function runs for every field, so its comparisons are inlined.
 [[gnu::flatten]] bool RequestRules::add_field(std::string_view name, std::string_view value) {
     if (name.starts_with(':')) return !pseudo_ended_ && add_pseudo(name, value);
     pseudo_ended_ = true;
@@ -47,17 +46,19 @@ bool is_connection_specific(std::string_view name, std::string_view value) {
     return !is_connection_specific(name, value);
 }
 
-// RFC 9113 section 8.3.1.
+// RFC 9113 section 8.3.1 defines the pseudo-fields of a request.
 bool RequestRules::add_pseudo(std::string_view name, std::string_view value) {
     if (name == ":method") {
         is_connect_ = value == "CONNECT";
         is_options_ = value == "OPTIONS";
         return add_once(kMethod, value) && passes(nghttp2_check_method, value);
     }
+
     if (name == ":scheme") {
         is_http_ = iequals(value, "http") || iequals(value, "https");
         return add_once(kScheme, value) && is_scheme(value);
     }
+
     if (name == ":path") {
         path_is_absolute_ = value.starts_with('/');
         path_is_asterisk_ = value == "*";
@@ -72,7 +73,7 @@ bool RequestRules::add_once(Field field, std::string_view value) {
     return true;
 }
 
-// RFC 9113 sections 8.3.1 and 8.5.
+// Returns true if the head has the fields that RFC 9113 sections 8.3.1 and 8.5 require.
 bool RequestRules::head_is_complete() const {
     if (is_connect_) return has(kAuthority) && !has(kScheme) && !has(kPath);
     if (!has(kMethod) || !has(kScheme) || !has(kPath) || !(has(kAuthority) || has(kHost))) return false;
@@ -82,7 +83,8 @@ bool RequestRules::head_is_complete() const {
 // A second block holds the trailers, and must end the stream (RFC 9113 section 8.1).
 bool RequestRules::end_block(bool last) {
     pseudo_ended_ = true;
-    const bool valid = std::exchange(head_ended_, true) ? last : head_is_complete();
+    const bool valid = head_ended_ ? last : head_is_complete();
+    head_ended_ = true;
     return valid && (!last || end_request());
 }
 

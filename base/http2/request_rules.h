@@ -1,8 +1,8 @@
 // Decides whether a client's request is malformed (RFC 9113 section 8.1.1). Pure.
 //
 // nghttp2 has the same rules, but it also rejects the :authority that gRPC clients send over Unix sockets,
-// and its rules can only be disabled all together. FieldBlock::to_request() judges the authority's syntax
-// instead.
+// and its rules can only be disabled all together. FieldBlock::to_request() judges
+// the authority's syntax instead.
 //
 // Each function returns false for a malformed request. The caller then resets the stream.
 #pragma once
@@ -13,14 +13,20 @@
 
 namespace outrider::http2 {
 
+// Checks the frames of one request, in the order of their arrival.
 class RequestRules {
   public:
     // Takes the next field of the head, or of the trailers.
     bool add_field(std::string_view name, std::string_view value);
-    // `last` says that the block's frame has ended the stream.
+
+    // Call this after the last field of the head or of the trailers. `last` says that the
+    // frame has END_STREAM.
     bool end_block(bool last);
+
+    // Counts body bytes, which must not exceed the Content-Length.
     bool add_data(std::uint64_t bytes);
-    // The client has ended the stream.
+
+    // Call this when a DATA frame ends the stream. The body must then match the Content-Length.
     bool end_request() const { return !length_ || *length_ == received_; }
 
   private:

@@ -6,15 +6,17 @@ namespace outrider::http2 {
 
 http::ServerLimits page_limits(Duration idle_timeout) {
     http::ServerLimits limits;
-    limits.header_timeout = limits.body_idle_timeout = std::chrono::seconds(10);
+    limits.header_timeout = std::chrono::seconds(10);
+    limits.body_idle_timeout = std::chrono::seconds(10);
     limits.idle_timeout = idle_timeout;
+
     // With HTTP/1 only, the connection limit also bounds how many pages are built at once.
     limits.http2 = false;
     return limits;
 }
 
 Result<void> Server::listen(const uv::SocketAddress& address, uv::Descriptors from) {
-    const auto fd = uv::open_listening_socket(address, false);
+    const auto fd = uv::open_listening_socket(address, /*reuse_port=*/false);
     if (!fd) return fd.error();
     acceptor_ = new uv::Acceptor(loop_, *fd, [this](int accepted) { serve(accepted); }, from);
     return {};
@@ -28,39 +30,44 @@ Result<void> Server::listen_inherited(int fd, uv::Descriptors from) {
     return {};
 }
 
-// Returns false if the port stays full.
+// Evicts connections in favour of the newly accepted `fd`. Returns false if the server stays full.
 bool Server::make_room(int fd) {
     // Each port gets a third of the reserved descriptors, and the rest keeps accept() working. Only a
     // reserved descriptor is worth closing a connection for; any listener could take a lower one.
     const uv::OpenFiles& files = capacity_.files;
     if (files.all > files.shared && std::cmp_greater_equal(fd, files.shared)) {
-        std::uint64_t scarce = 0;
-        for (const http::AcceptedConnection& c : connections_)
-            scarce += std::cmp_greater_equal(c.transport().fd(), files.shared) ? 1 : 0;
-        if (scarce >= (files.all - files.shared) / 3) evict(files.shared);
+        std::uint64_t reserved_in_use = 0;
+        for (const http::AcceptedConnection& connection : connections_)
+            reserved_in_use += std::cmp_greater_equal(connection.transport().fd(), files.shared) ? 1 : 0;
+        if (reserved_in_use >= (files.all - files.shared) / 3) evict(files.shared);
     }
+
     if (connection_count_ < capacity_.connections_max) return true;
+
     // The count includes connections that are closing. Refused ones that linger may exceed the limit.
     std::size_t open = 0;
-    for (const http::AcceptedConnection& c : connections_)
-        open += c.transport().closing() ? 0 : 1;
+    for (const http::AcceptedConnection& connection : connections_)
+        open += connection.transport().closing() ? 0 : 1;
     while (open >= capacity_.connections_max && evict(0))
         --open;
     return open < capacity_.connections_max;
 }
 
+// Closes one connection whose descriptor is at least `fd_min`. Returns false if none may be evicted.
 bool Server::evict(std::uint64_t fd_min) {
     http::AcceptedConnection* victim = nullptr;
-    for (http::AcceptedConnection& c : connections_) {
-        if (c.transport().closing() || std::cmp_less(c.transport().fd(), fd_min)) continue;
-        if (c.in_flight() == 0) {
-            victim = &c;
+    for (http::AcceptedConnection& connection : connections_) {
+        if (connection.transport().closing() || std::cmp_less(connection.transport().fd(), fd_min)) continue;
+        if (connection.in_flight() == 0) {
+            victim = &connection;
             break;
         }
-        if (victim == nullptr && (capacity_.evicts_busy || c.stalled_since())) victim = &c;
+        if (victim == nullptr && (capacity_.evicts_busy || connection.stalled_since())) victim = &connection;
     }
+
     if (victim == nullptr) return false;
     victim->kill(http::AbortReason::kShutdown);
+
     // The first call makes HTTP/2 send GOAWAY and wait for the client.
     if (!victim->transport().closing()) victim->kill(http::AbortReason::kShutdown);
     return true;

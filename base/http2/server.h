@@ -1,6 +1,6 @@
-// A listening socket and its HTTP/1.1 and HTTP/2 connections. The admin interface, the API and the demo
-// derive from it and supply the handlers. Proxy workers manage their own connections, since they migrate
-// them.
+// A listening socket with its HTTP/1.1 and HTTP/2 connections. The admin endpoint, the quorum's API and the
+// demo derive from Server, and implement new_handler(). The proxy's workers do not use this class, because
+// they pass connections between threads.
 #pragma once
 
 #include <functional>
@@ -18,14 +18,17 @@ namespace outrider::http2 {
 inline constexpr std::size_t kPageConnectionsMax = 256;
 http::ServerLimits page_limits(Duration idle_timeout = std::chrono::seconds(5));
 
-// Says what a full port does, so that slow and idle clients lock no probe out. It closes the connection
-// without a request whose last request began first; or else a stalled one
-// (http::RequestHandler::stalled_since).
+// Limits a server's connections, so that slow and idle clients cannot lock a probe out. A full server evicts
+// the least recently used connection that has no request in flight.
 struct Capacity {
     std::size_t connections_max = std::numeric_limits<std::size_t>::max();
-    // If all connections are busy, true closes the oldest, and false responds to the new one with 503.
+
+    // This applies if every connection has a request. If true, the least recently used connection is evicted.
+    // If false, only a stalled one is (http::RequestHandler::stalled_since), or else the new client gets 503.
     bool evicts_busy = true;
-    uv::OpenFiles files{};  // for Descriptors::kReserved
+
+    // A server that listens with uv::Descriptors::kReserved needs the process's limits on open files.
+    uv::OpenFiles files{};
 };
 
 class Server : public ServerHandler {
@@ -34,19 +37,27 @@ class Server : public ServerHandler {
         : loop_(loop), limits_(std::make_shared<http::ServerLimits>(limits)), capacity_(capacity) {}
     ~Server() override { stop_listening(); }
 
+    // Starts to accept connections, or returns why the address cannot be bound. `from` says whether
+    // connections may use the process's reserved file descriptors.
     Result<void> listen(const uv::SocketAddress& address, uv::Descriptors from = uv::Descriptors::kShared);
-    // Listens on a copy of an inherited socket.
+
+    // Works like listen(), on a duplicate of an inherited listening socket. The caller keeps `fd`.
     Result<void> listen_inherited(int fd, uv::Descriptors from);
-    uv::SocketAddress address() const { return acceptor_->address(); }  // while it listens
+
+    // Returns the bound address. Call this only while the server listens.
+    uv::SocketAddress address() const { return acceptor_->address(); }
+
     std::size_t connections() const { return connection_count_; }
 
-    // Stops listening. Each connection ends after its responses. Calls `done` once when none is left.
+    // Stops listening, and closes each connection after its responses. Calls `done` when no connection is
+    // left, which may be during this call.
     void drain(std::function<void()> done);
+
     // Stops listening, and aborts every connection.
     void kill();
 
   protected:
-    // Call this for each request.
+    // Makes the connection the last candidate for eviction. A subclass calls this for each request.
     void mark_used(http::AcceptedConnection& connection) { connections_.push_back(connection); }
 
     uv::Loop& loop_;
@@ -58,6 +69,7 @@ class Server : public ServerHandler {
     void on_connection_replaced(http::AcceptedConnection& connection) override {
         connections_.push_back(connection);
     }
+
     void serve(int fd);
     bool make_room(int fd);
     bool evict(std::uint64_t fd_min);

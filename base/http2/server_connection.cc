@@ -23,7 +23,11 @@ http::AcceptedConnection* ServerHandler::switch_to_http2(http::ServerConnection&
 void ServerConnection::start(http::ServerConnection& from, std::string_view earlier, std::string_view data) {
     peer_ip_ = from.peer_ip();
     idle_since_ = loop().now();
-    if (!take_over(from)) return drop(http::AbortReason::kShutdown);
+    if (!take_over(from)) {
+        drop(http::AbortReason::kShutdown);
+        return;
+    }
+
     keep_alive();  // streams may idle for hours
     announce_streams_max(owner_.limits()->streams_max);
     begin();
@@ -34,17 +38,20 @@ void ServerConnection::start(http::ServerConnection& from, std::string_view earl
 
 void ServerConnection::on_read(std::string_view data) {
     if (ended()) return;
-    if (const auto error = frames_.read(data, loop().now())) return end_with(*error, Violation::kProtocol);
+    if (const auto error = frames_.read(data, loop().now())) {
+        end_with(*error, Violation::kProtocol);
+        return;
+    }
     Session::on_read(data);
 }
 
 void ServerConnection::on_parsed() {
-    if (!survives(frames_.judge(take_useful_frames()), Violation::kFrameFlood))
+    if (!apply_flood_action(frames_.judge(take_useful_frames()), Violation::kFrameFlood))
         end_with(ErrorCode::kEnhanceYourCalm, Violation::kFrameFlood);
 }
 
 // Drains the connection if `action` says so. Returns false if the caller must end the connection.
-bool ServerConnection::survives(FloodAction action, Violation kind) {
+bool ServerConnection::apply_flood_action(FloodAction action, Violation kind) {
     if (action == FloodAction::kDrain && !draining_) {
         owner_.on_violation(kind);
         drain();
@@ -73,12 +80,15 @@ Stream* ServerConnection::accept_stream() {
         drain();
         return nullptr;
     }
+
     if (open_streams() + (slots_ ? slots_->count : 0) >= streams_max()) return nullptr;
+
     // With HPACK one read can hold many large heads, and they are charged only when they are dispatched.
     if (open_streams() != 0 && loop().budget().above(Budget::Level::kNewStream, decoded_bytes())) {
         loop().budget().record_shortage(loop().now());
         return nullptr;
     }
+
     ServerStream* const stream = owner_.stream_pool().take([] { return new ServerStream; });
     stream->open(*this, resets_.opened());
     owner_.on_streams_changed(1);
@@ -88,10 +98,12 @@ Stream* ServerConnection::accept_stream() {
 bool ServerConnection::tolerates_reset(Stream* stream) {
     if (stream == nullptr) {
         owner_.on_violation(Violation::kRefusedStream);
-        return survives(resets_.record(resets_.opened()), Violation::kResets);
+        return apply_flood_action(resets_.record(resets_.opened()), Violation::kResets);
     }
+
     const auto& ours = static_cast<const ServerStream&>(*stream);
-    return !ours.early(loop().now()) || survives(resets_.record(ours.number()), Violation::kResets);
+    return !ours.reset_is_early(loop().now()) ||
+           apply_flood_action(resets_.record(ours.number()), Violation::kResets);
 }
 
 void ServerConnection::release(ServerStream& stream) {
@@ -126,7 +138,9 @@ bool ServerConnection::has_stream_that_may_stall() {
 
 RateMonitor::Rule ServerConnection::rate_rule(std::uint64_t http::ServerLimits::* rate_min) const {
     const http::ServerLimits& limits = *owner_.limits();
-    return {limits.body_idle_timeout, limits.rate_window, owner_.connections_scarce() ? limits.*rate_min : 0};
+    return {.idle_max = limits.body_idle_timeout,
+            .grace = limits.rate_window,
+            .rate_min = owner_.connections_scarce() ? limits.*rate_min : 0};
 }
 
 void ServerConnection::on_flushed() {
@@ -137,6 +151,7 @@ void ServerConnection::on_flushed() {
     if (!ended()) loop().timers().schedule(deadline_check_, next);
 }
 
+// Like the other checks, this enforces what is due now, and returns the time of the next check.
 Instant ServerConnection::check_streams(Instant now) {
     // A handler that is notified of a limit may add any stream to the watch list again.
     List<ServerStream::Watched> due;
@@ -163,6 +178,7 @@ Instant ServerConnection::check_connection(Instant now) {
         next = idle_since_ + limits.idle_timeout;
         if (now >= next) drain();
     }
+
     if (goaway_at_ != Instant::max() && (ping_acked() || now >= goaway_at_)) {
         goaway_at_ = Instant::max();
         send_goaway();
@@ -170,19 +186,22 @@ Instant ServerConnection::check_connection(Instant now) {
     return std::min(next, goaway_at_);
 }
 
-// The client has not read everything that was written to the socket.
+// Enforces the minimum read rate on a client that has not read everything from the socket.
 Instant ServerConnection::check_socket(Instant now) {
     RateMonitor::Rule rule = rate_rule(&http::ServerLimits::read_rate_min);
     for (const Stream& stream : streams()) {
-        if (static_cast<const ServerStream&>(stream).place_is_needed())
-            rule.idle_max = owner_.limits()->rest_max(true);
+        if (static_cast<const ServerStream&>(stream).blocks_other_requests())
+            rule.idle_max = owner_.limits()->pause_max(/*blocks_other_requests=*/true);
     }
+
     if (const auto next = socket_rate_.check(now, bytes_written() - unsent(), rule)) return *next;
+
     // A consumer that pauses may stop reading its socket before its windows are used up.
     if (has_stream_that_may_stall()) {
         socket_rate_.suspend();
         return now + rule.grace;
     }
+
     owner_.on_violation(Violation::kSlowReader);
     drop(http::AbortReason::kReadTimeout);
     return Instant::max();
@@ -201,7 +220,10 @@ void ServerConnection::check_deadlines_soon() {
 // The session has ended. The socket stays open while an honest client still reads our last bytes.
 void ServerConnection::on_linger_timeout(Instant now) {
     if (closing()) return;
-    if (violation() || unsent() == 0) return close(blocked());
+    if (violation() || unsent() == 0) {
+        close(/*reset=*/blocked());
+        return;
+    }
     loop().timers().schedule(linger_timer_, std::min(check_socket(now), now + kLingerAfterStream));
 }
 
@@ -212,7 +234,8 @@ std::optional<Instant> ServerConnection::idle_since() const {
 }
 
 void ServerConnection::drain() {
-    if (ended() || std::exchange(draining_, true)) return;
+    if (ended() || draining_) return;
+    draining_ = true;
     goaway_at_ = loop().now() + kPingWait;
     announce_goaway();
 }
@@ -220,8 +243,11 @@ void ServerConnection::drain() {
 void ServerConnection::kill(http::AbortReason reason) {
     if (closing()) return;
     flush();  // responses finished in this turn
-    if (ended()) return drop(reason);
-    killed_ = reason;
+    if (ended()) {
+        drop(reason);
+        return;
+    }
+    abort_reason_ = reason;
     end_with(ErrorCode::kNoError);
 }
 
@@ -230,17 +256,24 @@ void ServerConnection::on_error(int) {
     drop(http::AbortReason::kClientGone);
 }
 
-// Closes without another byte.
+// Closes the connection without sending a GOAWAY.
 void ServerConnection::drop(http::AbortReason reason) {
-    killed_ = reason;
-    if (ended()) return close(blocked() || reason == http::AbortReason::kReadTimeout);
+    abort_reason_ = reason;
+    if (ended()) {
+        close(/*reset=*/blocked() || reason == http::AbortReason::kReadTimeout);
+        return;
+    }
     end();
 }
 
 void ServerConnection::on_ended() {
     loop().cancel(deadline_check_);
     if (violation()) owner_.on_violation(*violation());
-    if (killed_ || (violation() && blocked())) return close(blocked());
+    if (abort_reason_ || (violation() && blocked())) {
+        close(/*reset=*/blocked());
+        return;
+    }
+
     shutdown_write();
     loop().timers().schedule(linger_timer_,
                              std::max(loop().now() + kLingerMin, idle_since_ + kLingerAfterStream));

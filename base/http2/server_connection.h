@@ -2,8 +2,8 @@
 // when ALPN or the preface selects HTTP/2. docs/explanations/http2.md lists the limits.
 //
 // Invariants:
-//   * REFUSED_STREAM, or an id above GOAWAY's last, means that no handler saw the request (RFC 9113 section
-//     8.7)
+//   * REFUSED_STREAM, or an id above GOAWAY's last, means that no handler saw the request
+//     (RFC 9113 section 8.7)
 //   * a request that is reset in the read that brought it never starts
 //   * the owner's new limits apply at once, since the connection may never be idle
 //   * streams count in the loop's Budget. A connection's only stream is never refused or ended for its bytes,
@@ -20,17 +20,22 @@
 
 namespace outrider::http2 {
 
-// An owner of connections that also takes HTTP/2.
+// Extends the owner of HTTP/1.1 connections, so that its clients may also speak HTTP/2.
 class ServerHandler : public http::ServerHandler {
   public:
+    // A client has broken a rule or reached a limit. The connection reacts by itself; the owner may count.
     virtual void on_violation(Violation) {}
-    virtual void on_streams_changed(int) {}
 
+    // A stream has opened (1) or closed (-1).
+    virtual void on_streams_changed(int /*change*/) {}
+
+    // All connections of this owner share this memory.
     http::ParserScratch& scratch() { return scratch_; }
     Pool<ServerStream>& stream_pool() { return stream_pool_; }
 
   protected:
-    // `connection` replaces one that has been unlinked. The owner gets no more callbacks for the old one.
+    // `connection` replaces an HTTP/1.1 connection, and the owner adds it to its list. The old connection has
+    // left that list, and deletes itself without a callback.
     virtual void on_connection_replaced(http::AcceptedConnection& connection) = 0;
 
   private:
@@ -46,7 +51,8 @@ class ServerConnection final : public Session, public http::AcceptedConnection {
     ServerConnection(uv::Loop& loop, ServerHandler& owner) : Session(loop, Side::kServer), owner_(owner) {}
     ~ServerConnection() override = default;
 
-    // Takes the socket of `from`, which has read `earlier` and then `data`.
+    // Takes over the socket of `from`, which has read `earlier` and then `data`. If that fails, this
+    // connection closes, and the owner gets on_connection_closed().
     void start(http::ServerConnection& from, std::string_view earlier, std::string_view data);
 
     const uv::TcpStream& transport() const override { return *this; }
@@ -56,14 +62,25 @@ class ServerConnection final : public Session, public http::AcceptedConnection {
     void drain() override;
     void kill(http::AbortReason reason) override;
 
-    // The rest is for ServerStream.
+    // Only ServerStream uses the remaining public functions.
     ServerHandler& owner() { return owner_; }
     const std::string& peer_ip() const { return peer_ip_; }
-    http::AbortReason abort_reason() const { return killed_.value_or(http::AbortReason::kCanceled); }
+
+    // Returns the reason that a handler gets when its stream closes before the response is finished.
+    http::AbortReason abort_reason() const { return abort_reason_.value_or(http::AbortReason::kCanceled); }
+
+    // Returns the current rule for one direction. `rate_min` selects body_rate_min or read_rate_min.
     RateMonitor::Rule rate_rule(std::uint64_t http::ServerLimits::* rate_min) const;
-    // The stream is checked at the turn's end, when its output has left.
+
+    // Calls the stream's check() at the end of this turn, after the output has left, and again when
+    // it is due.
     void watch(ServerStream::Watched& stream);
+
+    // Counts one more stream against the limit while the result is held. The result may
+    // outlive the connection.
     Ref<RefCounted> hold_stream_slot();
+
+    // Returns a closed stream to the owner's pool.
     void release(ServerStream& stream);
 
   private:
@@ -85,7 +102,7 @@ class ServerConnection final : public Session, public http::AcceptedConnection {
     void on_drained() override;
     void on_closed() override { owner_.on_connection_closed(*this); }
 
-    bool survives(FloodAction action, Violation kind);
+    bool apply_flood_action(FloodAction action, Violation kind);
     bool has_stream_that_may_stall();
     void drop(http::AbortReason reason);
     Instant check_streams(Instant now);
@@ -100,10 +117,13 @@ class ServerConnection final : public Session, public http::AcceptedConnection {
     EarlyResets resets_;
     RateMonitor socket_rate_;
     List<ServerStream::Watched> watched_;
-    Ref<HeldSlots> slots_;                // null until first used
-    Instant idle_since_{};                // the last stream's end
-    Instant goaway_at_ = Instant::max();  // of the second GOAWAY
-    std::optional<http::AbortReason> killed_;
+    Ref<HeldSlots> slots_;  // null until first used
+    Instant idle_since_{};  // the last stream's end
+
+    // While draining, the second and final GOAWAY is sent at this time at the latest.
+    Instant goaway_at_ = Instant::max();
+
+    std::optional<http::AbortReason> abort_reason_;
     bool draining_ = false;
 
     // Wakes the connection at the nearest deadline of the connection or of a stream.

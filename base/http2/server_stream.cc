@@ -6,7 +6,7 @@
 namespace outrider::http2 {
 
 namespace {
-constexpr std::size_t kHeadKept = 4096;  // in the pool
+constexpr std::size_t kPooledHeadMax = 4096;  // in the pool
 // The end of an early response waits this long for a client that has stopped sending.
 constexpr Duration kHeldEndSilence = std::chrono::seconds(1);
 constexpr BadHead kNoMemory{503, "too many bytes of requests wait for their upstreams"};
@@ -19,9 +19,11 @@ void ServerStream::open(ServerConnection& connection, std::uint32_t number) {
     body_rate_.suspend();
     reader_rate_.suspend();
     began_ = connection.loop().now();
-    response_bytes_ = request_bytes_ = 0;
+    response_bytes_ = 0;
+    request_bytes_ = 0;
     status_ = 0;
-    response_started_ = response_finished_ = false;
+    response_started_ = false;
+    response_finished_ = false;
 }
 
 std::string_view ServerStream::peer_ip() const {
@@ -37,7 +39,8 @@ Ref<RefCounted> ServerStream::hold_stream_slot() {
     return response_finished_ ? Ref<RefCounted>() : connection_->hold_stream_slot();
 }
 
-// A handler that ends its response within its own event lives until that event returns.
+// Calls f(handler), and closes the handler if its response is finished. Only the outermost call closes, so a
+// handler that finishes inside a callback lives until that callback returns.
 template <typename F>
 void ServerStream::call_handler(F&& f) {
     if (handler_ == nullptr) return;
@@ -46,7 +49,7 @@ void ServerStream::call_handler(F&& f) {
     state_.in_callback = nested;
     if (!response_finished_ || nested) return;
     std::exchange(handler_, nullptr)->on_closed();
-    storage_.clear_if_larger_than(kHeadKept);
+    storage_.clear_if_larger_than(kPooledHeadMax);
     state_.field_bytes = 0;
 }
 
@@ -55,15 +58,19 @@ void ServerStream::call_handler(F&& f) {
 void ServerStream::on_stream_head(FieldBlock& head, bool more) {
     ServerHandler& owner = connection_->owner();
     Budget& budget = connection_->loop().budget();
+
     // The earlier streams of this read have taken their memory and sockets since this one was accepted.
     if (connection_->open_streams() > 1 && budget.above(Budget::Level::kNewStream)) {
         budget.record_shortage(began_);
         owner.on_violation(Violation::kRefusedStream);
-        return reset(ErrorCode::kRefusedStream);
+        reset(ErrorCode::kRefusedStream);
+        return;
     }
+
     const http::ParserLimits& limits = owner.limits()->parser;
     std::optional<BadHead> bad =
         head.to_request(more, limits, owner.limits()->any_grpc_authority, owner.scratch());
+
     // With HPACK a large head costs the client only a few bytes.
     if (!bad) state_.field_bytes = owner.scratch().request.bytes_size;
     if (!count_memory()) bad = kNoMemory;
@@ -77,7 +84,10 @@ void ServerStream::on_stream_head(FieldBlock& head, bool more) {
     state_.body_bytes_max = limits.body_bytes_max;
     if (state_.receiving) connection_->watch(watched_);
     handler_ = &owner.new_handler(*connection_, *this);
-    if (!bad) return call_handler([](http::RequestHandler& handler) { handler.on_request(); });
+    if (!bad) {
+        call_handler([](http::RequestHandler& handler) { handler.on_request(); });
+        return;
+    }
     if (bad->status == 431) owner.on_violation(Violation::kLargeHead);
     reject(bad->status, bad->reason);
 }
@@ -88,20 +98,27 @@ void ServerStream::on_stream_body(std::span<const std::string_view> slices, std:
     if (!state_.receiving) return;
     request_bytes_ += bytes;
     if (state_.end_held_since) state_.end_held_since = connection_->loop().now();
-    if (state_.body_bytes_max != 0 && request_bytes_ > state_.body_bytes_max)
-        return reject(413, "body larger than the limit");
+    if (state_.body_bytes_max != 0 && request_bytes_ > state_.body_bytes_max) {
+        reject(413, "body larger than the limit");
+        return;
+    }
     connection_->watch(watched_);
     call_handler([&](http::RequestHandler& handler) { handler.on_request_body(slices); });
 }
 
 void ServerStream::on_stream_end(std::span<const http::Field> trailers) {
-    if (!std::exchange(state_.receiving, false)) return;
+    if (!state_.receiving) return;
+    state_.receiving = false;
     request_complete_ = true;
     for (const http::Field& f : trailers)
         state_.field_bytes += f.name.size() + f.value.size();
     if (!trailers.empty()) check_memory();
-    if (wire().is.muted) return;
-    if (std::exchange(state_.end_held_since, std::nullopt)) send_end({});
+    if (wire().state.muted) return;
+
+    if (state_.end_held_since) {
+        state_.end_held_since.reset();
+        send_end({});
+    }
     call_handler([&](http::RequestHandler& handler) { handler.on_request_end(trailers); });
 }
 
@@ -130,7 +147,8 @@ void ServerStream::reject(int status, const char* reason) {
 // ---- the response -----------------------------------------------------------------------------------------
 
 http::HeadWriter ServerStream::begin_status(int status, std::size_t fields_bound) {
-    http::HeadWriter head = begin_fields(fields_bound + 96);
+    constexpr std::size_t kStatusAndLengthMax = 96;
+    http::HeadWriter head = begin_fields(fields_bound + kStatusAndLengthMax);
     head.text(":status: ");
     head.number(static_cast<std::uint64_t>(status));
     head.text("\r\n");
@@ -139,7 +157,11 @@ http::HeadWriter ServerStream::begin_status(int status, std::size_t fields_bound
 
 void ServerStream::send_informational(const http::ResponseHead& head) {
     if (response_started_) return;
-    if (head.status == 100 && std::exchange(state_.awaits_continue, false)) connection_->watch(watched_);
+    if (head.status == 100 && state_.awaits_continue) {
+        state_.awaits_continue = false;
+        connection_->watch(watched_);
+    }
+
     http::HeadWriter out = begin_status(head.status, http::HeadWriter::bound(head));
     out.fields(head);
     send_interim(out);
@@ -152,6 +174,7 @@ http::HeadWriter ServerStream::begin_head(int status, std::string_view, http::Fr
     status_ = status;
     state_.bodiless = body == http::Framing::kNone || request_.method == http::Method::kHead ||
                       status == 204 || status == 304;
+
     // Stops counting the withheld bytes of a complete request, which no handler resumes.
     if (request_complete_) read_enable_request();
     return begin_status(status, fields_bound);
@@ -193,7 +216,10 @@ bool ServerStream::keep_receiving() {
 
 // Many clients stop their upload at END_STREAM, and curl 7 then hangs. So that flag waits while they send.
 void ServerStream::end_early(std::span<const http::Field> trailers) {
-    if (!state_.receiving || !trailers.empty()) return send_end(trailers);
+    if (!state_.receiving || !trailers.empty()) {
+        send_end(trailers);
+        return;
+    }
     state_.end_held_since = connection_->loop().now();
     connection_->watch(watched_);
 }
@@ -210,6 +236,7 @@ void ServerStream::close_after() {
 void ServerStream::end_response() {
     response_finished_ = true;
     state_.end_held_since.reset();
+
     // The rest of the request is discarded. A client that reads only after writing must be able to write.
     state_.receiving = false;
     release_window();
@@ -225,13 +252,15 @@ void ServerStream::abort_with(http::AbortReason reason) {
 }
 
 void ServerStream::on_stream_closed(ErrorCode) {
-    if (http::RequestHandler* const handler = std::exchange(handler_, nullptr)) {
+    http::RequestHandler* const handler = std::exchange(handler_, nullptr);
+    if (handler != nullptr) {
         handler->on_aborted(state_.aborted.value_or(connection_->abort_reason()));
         handler->on_closed();
     }
+
     watched_.leave_list();
     charge_.clear();
-    storage_.clear_if_larger_than(kHeadKept);
+    storage_.clear_if_larger_than(kPooledHeadMax);
     connection_->release(*this);
 }
 
@@ -242,13 +271,16 @@ Instant ServerStream::check(Instant now) {
     if (stream_closed()) return Instant::max();
     check_memory();
     if (end_sent() && response_finished_) return check_linger(now);
-    if (send_blocked() && !std::exchange(state_.blocked_notified, true))
+    if (send_blocked() && !state_.blocked_notified) {
+        state_.blocked_notified = true;
         call_handler([](http::RequestHandler& handler) { handler.on_response_blocked(); });
+    }
     const Instant body = check_body(now);
     return std::min({body, check_reader(now), check_held_end(now)});
 }
 
-// A client may send the rest only after the response's end, or never. A slow upstream silences it too.
+// Sends a held END_STREAM once the upload has stopped, because the client may be waiting for that flag. While
+// we pause the upload ourselves, the wait is longer.
 Instant ServerStream::check_held_end(Instant now) {
     if (!state_.end_held_since) return Instant::max();
     const Instant due = *state_.end_held_since + (window_held() ? http::Linger::kMax : kHeldEndSilence);
@@ -258,11 +290,12 @@ Instant ServerStream::check_held_end(Instant now) {
     return Instant::max();
 }
 
+// Charges the stream's memory to the budget. Returns false if the budget has no room.
 bool ServerStream::count_memory() {
     // The growth of a window was charged when it was granted.
     const std::size_t withheld = withheld_bytes() - std::min(withheld_bytes(), window_growth());
-    const std::size_t bytes =
-        http::kStreamBytes + withheld + shrink_output() + std::max(state_.field_bytes, kHeadKept) - kHeadKept;
+    const std::size_t bytes = http::kStreamBytes + withheld + shrink_output() +
+                              std::max(state_.field_bytes, kPooledHeadMax) - kPooledHeadMax;
     Budget& budget = connection_->loop().budget();
     if (connection_->open_streams() == 1) charge_.set(budget, bytes);
     if (charge_.try_set(budget, bytes, Budget::Level::kStream)) return true;
@@ -271,9 +304,13 @@ bool ServerStream::count_memory() {
     return false;
 }
 
+// Ends the request if its memory does not fit the budget.
 void ServerStream::check_memory() {
     if (count_memory()) return;
-    if (response_started_) return abort_with(http::AbortReason::kReadTimeout);
+    if (response_started_) {
+        abort_with(http::AbortReason::kReadTimeout);
+        return;
+    }
     reject(kNoMemory.status, kNoMemory.reason);
 }
 
@@ -283,7 +320,7 @@ Instant ServerStream::check_body(Instant now) {
         (disabled.request_idle && disabled.request_rate))
         return Instant::max();
     RateMonitor::Rule rule = connection_->rate_rule(&http::ServerLimits::body_rate_min);
-    rule.idle_max = connection_->owner().limits()->rest_max(place_is_needed());
+    rule.idle_max = connection_->owner().limits()->pause_max(blocks_other_requests());
     if (disabled.request_idle) rule.idle_max.reset();
     if (disabled.request_rate) rule.rate_min = 0;
     if (const auto next = body_rate_.check(now, request_bytes_, rule)) return *next;
@@ -302,11 +339,12 @@ bool ServerStream::may_stall(Instant now) const {
 Instant ServerStream::check_reader(Instant now) {
     // Even the end of a body waits for the window.
     const bool waits = !stream_closed() && (unsent_bytes() != 0 || response_finished_);
+
     // While only the socket holds a stream back, the connection is judged as a whole.
     if (!waits || connection_->window_is_open(*this)) reader_rate_.suspend();
     if (!waits) return Instant::max();
     RateMonitor::Rule rule = connection_->rate_rule(&http::ServerLimits::read_rate_min);
-    rule.idle_max = connection_->owner().limits()->rest_max(place_is_needed());
+    rule.idle_max = connection_->owner().limits()->pause_max(blocks_other_requests());
     if (state_.disabled.response_idle) rule.idle_max.reset();
     if (may_stall(now)) rule.rate_min = 0;
     if (const auto next = reader_rate_.check(now, payload_sent(), rule)) return *next;
@@ -323,7 +361,7 @@ Instant ServerStream::check_linger(Instant now) {
     const Instant end =
         state_.linger->deadline(connection_->rate_rule(&http::ServerLimits::body_rate_min).rate_min);
     const bool full = connection_->loop().budget().above(Budget::Level::kStalled);
-    if (now < end && !wire().is.grpc && !state_.awaits_continue && !full) return end;
+    if (now < end && !wire().state.grpc && !state_.awaits_continue && !full) return end;
     reset(ErrorCode::kNoError);
     return Instant::max();
 }

@@ -19,18 +19,24 @@ class ServerStream final : public http::ServerStream, public Stream {
   public:
     // Links the stream into its connection's list of streams that wait for the client or hold memory.
     struct Watched final : Linked {
-        explicit Watched(ServerStream& of) : stream(of) {}
+        explicit Watched(ServerStream& owner) : stream(owner) {}
         ServerStream& stream;
     };
 
-    // `number` comes from EarlyResets::opened().
+    // Prepares a new or pooled object for a request. `number` comes from EarlyResets::opened().
     void open(ServerConnection& connection, std::uint32_t number);
+
     std::uint32_t number() const { return state_.number; }
-    // A reset now would come within a second, and before the response.
-    bool early(Instant now) const { return !head_sent() && now - began_ <= std::chrono::seconds(1); }
+
+    // Returns true within the stream's first second, unless the response's head was sent. A reset then counts
+    // as a sign of a flood.
+    bool reset_is_early(Instant now) const { return !head_sent() && now - began_ <= std::chrono::seconds(1); }
+
     // Returns true while the client may leave the response unread, however long.
     bool may_stall(Instant now) const;
-    // Applies the bounds on time and memory. Returns when to call it again at the latest.
+
+    // Enforces the limits on time and memory, which may call the handler or reset the stream. Returns the
+    // time of the next check, or Instant::max() if none is needed.
     Instant check(Instant now);
 
     std::string_view peer_ip() const override;
@@ -46,6 +52,7 @@ class ServerStream final : public http::ServerStream, public Stream {
     void end_early(std::span<const http::Field> trailers) override;
     void abort() override;
     void close_after() override;
+
     // A request of HTTP/2 cannot ask for an upgrade.
     void start_tunnel() override { abort(); }
     bool blocked() const override { return send_blocked() || stream_closed(); }
@@ -80,9 +87,12 @@ class ServerStream final : public http::ServerStream, public Stream {
         std::size_t field_bytes = 0;       // of head and trailers
         std::uint32_t number = 0;
         std::optional<http::AbortReason> aborted;
-        std::optional<http::Linger> linger;     // after an early response
-        std::optional<Instant> end_held_since;  // or since the last progress
-        http::DisabledTimeouts disabled{false, false};
+        std::optional<http::Linger> linger;  // after an early response
+
+        // This is set while end_early() holds END_STREAM back. Each progress of the upload renews the time.
+        std::optional<Instant> end_held_since;
+
+        http::DisabledTimeouts disabled{.request_idle = false, .request_rate = false};
         bool receiving = false;  // the handler wants more body
         bool awaits_continue = false;
         bool keeps_receiving = false;

@@ -14,6 +14,7 @@ namespace {
 // Limits the frames queued for a peer that does not read, besides two for each open stream. nghttp2 itself
 // limits only PING and SETTINGS acks.
 constexpr std::size_t kQueuedFramesMax = 4000;
+
 // The connection's window holds no memory, and must not slow down streams whose windows have grown.
 constexpr std::int32_t kGrownConnectionWindow = 8 * kStreamWindowMax;
 
@@ -24,9 +25,10 @@ void append_big_endian(std::string& out, std::uint32_t number) {
 
 // After a fatal error nghttp2 sends nothing more, so GOAWAY is built by hand (RFC 9113 section 6.8).
 std::string goaway_frame(std::int32_t last_id, ErrorCode code, std::string_view text) {
+    constexpr std::size_t kIdAndCodeSize = 8;
     std::string frame;
-    append_big_endian(frame, static_cast<std::uint32_t>(8 + text.size()) << 8 | NGHTTP2_GOAWAY);
-    frame.append(5, '\0');
+    append_big_endian(frame, static_cast<std::uint32_t>(kIdAndCodeSize + text.size()) << 8 | NGHTTP2_GOAWAY);
+    frame.append(5, '\0');  // no flags, stream 0
     append_big_endian(frame, static_cast<std::uint32_t>(last_id));
     append_big_endian(frame, static_cast<std::uint32_t>(code));
     return frame.append(text);
@@ -84,7 +86,10 @@ void Session::begin() {
 }
 
 void Session::announce_streams_max(std::uint32_t count) {
-    if (std::exchange(streams_max_, count) == count || !begun_) return;
+    if (streams_max_ == count) return;
+    streams_max_ = count;
+    if (!begun_) return;
+
     const nghttp2_settings_entry setting{NGHTTP2_SETTINGS_MAX_CONCURRENT_STREAMS, count};
     nghttp2_submit_settings(session_.get(), NGHTTP2_FLAG_NONE, &setting, 1);
     ++settings_sent_;
@@ -107,50 +112,56 @@ bool Session::takes_requests() const {
 
 void Session::attach(Stream& stream) {
     require(!ended_, "a session that has ended gets no stream");
-    stream.wire().is = {};
-    stream.wire().is.session = this;
+    stream.wire().state = {};
+    stream.wire().state.session = this;
     streams_.push_back(stream);
     ++open_streams_;
 }
 
 void Session::mark_pending(Stream& stream) {
-    if (std::exchange(stream.wire().is.pending, true)) return;
+    if (stream.wire().state.pending) return;
+    stream.wire().state.pending = true;
     pending_streams_.push_back(&stream);
     send_later();
 }
 
-// nghttp2 may know the stream for longer, but does not find the object any more.
+// Detaches the stream from nghttp2, which may keep the id for longer. on_stream_closed() follows later.
 void Session::mark_closed(Stream& stream, ErrorCode code) {
-    Stream::Wire::State& is = stream.wire().is;
-    if (is.id != 0) nghttp2_session_set_stream_user_data(session_.get(), is.id, nullptr);
+    Stream::Wire::State& state = stream.wire().state;
+    if (state.id != 0) nghttp2_session_set_stream_user_data(session_.get(), state.id, nullptr);
     if (decoding_ == &stream) decoding_ = nullptr;
-    is.closed = true;
-    is.code = code;
-    if (is.window.growth() != 0) last_window_needed_ = is.window.needed();
+    state.closed = true;
+    state.code = code;
+    if (state.window.growth() != 0) last_window_needed_ = state.window.needed();
+
     // A client still wants the partial response. A server must not start a request that was canceled.
     // After an early response, the frame that closes the stream brings the last bytes of the request.
-    const bool completed = code == ErrorCode::kNoError && is.end_sent && is.end_received;
-    if (side_ == Side::kServer && !completed) is.muted = true;
+    const bool completed = code == ErrorCode::kNoError && state.end_sent && state.end_received;
+    if (side_ == Side::kServer && !completed) state.muted = true;
     stream.leave_list();
     --open_streams_;
-    if (is.window_held) on_window_released();
+    if (state.window_held) on_window_released();
     mark_pending(stream);
 }
 
 void Session::submit_reset(Stream& stream, ErrorCode code) {
     mark_closed(stream, code);
-    if (const std::int32_t id = stream.wire().is.id; id != 0)
+    if (const std::int32_t id = stream.wire().state.id; id != 0)
         nghttp2_submit_rst_stream(session_.get(), NGHTTP2_FLAG_NONE, id, static_cast<std::uint32_t>(code));
 }
 
 void Session::open_window(Stream& stream, std::size_t bytes) {
-    nghttp2_session_consume_stream(session_.get(), stream.wire().is.id, bytes);
+    nghttp2_session_consume_stream(session_.get(), stream.wire().state.id, bytes);
     if (initial_window_.narrow()) refill_narrow_window(stream);
-    ReceiveWindow& window = stream.wire().is.window;
+    ReceiveWindow& window = stream.wire().state.window;
     const std::uint32_t useful = window.on_forwarded(bytes, loop().now(), round_trip_);
     const std::uint32_t wanted = initial_window_.allow(loop().now(), window, useful);
+
     // A series of large messages saves a round trip for each message after the first.
-    if (wanted != window.size()) grow_window(stream, std::max(wanted, std::exchange(last_window_needed_, 0)));
+    if (wanted != window.size()) {
+        grow_window(stream, std::max(wanted, last_window_needed_));
+        last_window_needed_ = 0;
+    }
     count_window(stream);
     send_later();
 }
@@ -159,11 +170,11 @@ void Session::open_window(Stream& stream, std::size_t bytes) {
 void Session::grow_window(Stream& stream, std::uint32_t wanted) {
     Stream::Wire& wire = stream.wire();
     // A step that does not double the window is not worth a frame.
-    for (; wanted / 2 >= wire.is.window.size(); wanted /= 2) {
+    for (; wanted / 2 >= wire.state.window.size(); wanted /= 2) {
         if (!wire.window_charge.try_set(loop().budget(), wanted - kStreamWindow, Budget::Level::kOptional))
             continue;
-        wire.is.window.grow_to(wanted);
-        nghttp2_session_set_local_window_size(session_.get(), NGHTTP2_FLAG_NONE, wire.is.id,
+        wire.state.window.grow_to(wanted);
+        nghttp2_session_set_local_window_size(session_.get(), NGHTTP2_FLAG_NONE, wire.state.id,
                                               static_cast<std::int32_t>(wanted));
         nghttp2_session_set_local_window_size(session_.get(), NGHTTP2_FLAG_NONE, 0, kGrownConnectionWindow);
         return;
@@ -180,15 +191,15 @@ void Session::adjust_initial_window() {
     nghttp2_submit_settings(session_.get(), NGHTTP2_FLAG_NONE, nullptr, 0);  // see kEmptySettings
     ++settings_sent_;
     for (Stream& stream : streams_) {
-        const Stream::Wire::State& is = stream.wire().is;
-        if (is.withheld == 0 && !is.end_received) refill_narrow_window(stream);
+        const Stream::Wire::State& state = stream.wire().state;
+        if (state.withheld == 0 && !state.end_received) refill_narrow_window(stream);
     }
 }
 
-// Requires that the stream withholds nothing. nghttp2 would wait for half of a full window, which never
-// comes.
+// Sends a WINDOW_UPDATE once half of a narrow window is used. nghttp2 would wait for half of a full window,
+// which the peer cannot send. The stream must have no withheld bytes.
 void Session::refill_narrow_window(Stream& stream) {
-    const std::int32_t id = stream.wire().is.id;
+    const std::int32_t id = stream.wire().state.id;
     const std::int32_t used = nghttp2_session_get_stream_effective_recv_data_length(session_.get(), id);
     if (std::cmp_greater_equal(used, InitialWindow::kNarrow / 2))
         nghttp2_submit_window_update(session_.get(), NGHTTP2_FLAG_NONE, id, used);
@@ -197,46 +208,55 @@ void Session::refill_narrow_window(Stream& stream) {
 // A response's withheld bytes wait at the connection to its client, which counts them.
 void Session::count_window(Stream& stream) {
     Stream::Wire& wire = stream.wire();
-    const std::size_t growth = wire.is.window.growth();
+    const std::size_t growth = wire.state.window.growth();
     if (growth != 0 && side_ == Side::kClient)
-        wire.window_charge.set(loop().budget(), growth - std::min(growth, wire.is.withheld));
+        wire.window_charge.set(loop().budget(), growth - std::min(growth, wire.state.withheld));
 }
 
 bool Session::window_is_open(Stream& stream) const {
     return nghttp2_session_get_remote_window_size(session_.get()) > 0 &&
-           nghttp2_session_get_stream_remote_window_size(session_.get(), stream.wire().is.id) > 0;
+           nghttp2_session_get_stream_remote_window_size(session_.get(), stream.wire().state.id) > 0;
 }
 
 void Session::submit(Stream& stream) {
-    Stream::Wire::State& is = stream.wire().is;
-    if (is.blocked && side_ == Side::kServer) {
-        // Large responses are interleaved. By default nghttp2 prefers the oldest stream and starves the
-        // others.
-        const nghttp2_extpri in_turns{NGHTTP2_EXTPRI_DEFAULT_URGENCY, 1};
-        nghttp2_session_change_extpri_stream_priority(session_.get(), is.id, &in_turns, 1);
+    Stream::Wire::State& state = stream.wire().state;
+    if (state.blocked && side_ == Side::kServer) {
+        // Large responses are interleaved. By default nghttp2 prefers the oldest stream
+        // and starves the others.
+        const nghttp2_extpri in_turns{.urgency = NGHTTP2_EXTPRI_DEFAULT_URGENCY, .inc = 1};
+        nghttp2_session_change_extpri_stream_priority(session_.get(), state.id, &in_turns,
+                                                      /*ignore_client_signal=*/1);
     }
-    if (is.head_ready && !std::exchange(is.head_submitted, true)) {
+
+    if (state.head_ready && !state.head_submitted) {
+        state.head_submitted = true;
         submit_head(stream);
         clear_buffer(stream.wire().head_out);
-    } else if (is.deferred && (stream.wire().unsent() != 0 || is.end_ready || is.aborting)) {
-        is.deferred = false;
-        nghttp2_session_resume_data(session_.get(), is.id);
+    } else if (state.deferred && (stream.wire().unsent() != 0 || state.end_ready || state.aborting)) {
+        state.deferred = false;
+        nghttp2_session_resume_data(session_.get(), state.id);
     }
 }
 
 // Dispatches the events of each pending stream, and submits its output to nghttp2.
-void Session::settle() {
-    if (std::exchange(settling_, true)) return;
+void Session::dispatch_pending() {
+    if (dispatching_) return;
+    dispatching_ = true;
     for (std::size_t i = 0; i < pending_streams_.size(); ++i) {  // the list may grow
         Stream& stream = *pending_streams_[i];
         stream.dispatch_events(trailers_);
-        if (!stream.wire().is.closed) submit(stream);
-        stream.wire().is.pending = false;
-        if (stream.wire().is.closed) stream.dispatch_close();
+        if (!stream.wire().state.closed) submit(stream);
+        stream.wire().state.pending = false;
+        if (stream.wire().state.closed) stream.dispatch_close();
     }
+
     pending_streams_.clear();
-    settling_ = false;
-    if (ended_ && !std::exchange(end_notified_, true)) on_ended();
+    dispatching_ = false;
+
+    if (ended_ && !end_notified_) {
+        end_notified_ = true;
+        on_ended();
+    }
 }
 
 // ---- the socket -------------------------------------------------------------------------------------------
@@ -252,30 +272,44 @@ void Session::on_read(std::string_view data) {
         nghttp2_session_get_outbound_queue_size(session_.get()) > kQueuedFramesMax + 2 * open_streams_) {
         violation_ = blocked() ? Violation::kUnreadResponses : Violation::kFrameFlood;
     }
-    if (violation_) return end_with(ErrorCode::kEnhanceYourCalm, violation_);
-    if (result < 0) return end_with(ErrorCode::kProtocol, Violation::kProtocol);
+
+    if (violation_) {
+        end_with(ErrorCode::kEnhanceYourCalm, violation_);
+        return;
+    }
+
+    if (result < 0) {
+        end_with(ErrorCode::kProtocol, Violation::kProtocol);
+        return;
+    }
+
     on_parsed();
+
     // nghttp2 reveals some errors only by the frame that it sends. Such a request should not start.
     if (suspect_frames_ != 0 && side_ == Side::kServer) send();
-    settle();
+    dispatch_pending();
     if (ended_) return;
     send_later();
-    on_settled();
+    on_events_dispatched();
 }
 
 void Session::flush() {
-    if (settling_) return;
-    settle();
+    if (dispatching_) return;
+    dispatch_pending();
     adjust_initial_window();
     send();
+
     // Frames that this submits are sent in another round of this turn's end.
-    settle();
+    dispatch_pending();
     if (ended_) return;
-    settling_ = true;
+    dispatching_ = true;
     on_flushed();
-    settling_ = false;
-    if (ended_) return settle();
-    on_settled();
+    dispatching_ = false;
+    if (ended_) {
+        dispatch_pending();
+        return;
+    }
+    on_events_dispatched();
 }
 
 void Session::send() {
@@ -283,7 +317,10 @@ void Session::send() {
     while (!blocked()) {
         const std::uint8_t* bytes = nullptr;
         const auto size = nghttp2_session_mem_send(session_.get(), &bytes);
-        if (size < 0) return end_with(ErrorCode::kInternal);
+        if (size < 0) {
+            end_with(ErrorCode::kInternal);
+            return;
+        }
         if (size == 0) break;
         const std::string_view frame(reinterpret_cast<const char*>(bytes), static_cast<std::size_t>(size));
         if (frame == kEmptySettings) {
@@ -292,9 +329,13 @@ void Session::send() {
             write_copy(frame);
         }
     }
+
     loop().flush();  // writes point into stream buffers
     unflushed_ = 0;
-    if (violation_ == Violation::kResets) return end_with(ErrorCode::kEnhanceYourCalm, violation_);
+    if (violation_ == Violation::kResets) {
+        end_with(ErrorCode::kEnhanceYourCalm, violation_);
+        return;
+    }
     if (nghttp2_session_want_read(session_.get()) == 0 && nghttp2_session_want_write(session_.get()) == 0)
         end();
 }
@@ -333,10 +374,11 @@ void Session::end_with(ErrorCode code, std::optional<Violation> violation) {
 }
 
 void Session::end() {
-    if (std::exchange(ended_, true)) return;
+    if (ended_) return;
+    ended_ = true;
     while (Stream* const stream = streams_.front())
         mark_closed(*stream, ErrorCode::kCancel);
-    settle();
+    dispatch_pending();
 }
 
 }  // namespace outrider::http2

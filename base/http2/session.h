@@ -1,5 +1,5 @@
-// One HTTP/2 connection (RFC 9113): nghttp2 over a TcpStream. Client and server derive from it and from
-// Stream.
+// Runs one HTTP/2 connection (RFC 9113) with nghttp2 over a TcpStream. This class has what client and server
+// share. Each of them derives its connection from Session, and its requests from Stream.
 //
 // Invariants:
 //   * nghttp2's callbacks only record events. Streams get them after the whole socket read is parsed
@@ -42,28 +42,43 @@ enum class Violation : std::uint8_t {
     kNoMemory,
 };
 inline constexpr std::size_t kViolationKinds = 10;
-// The label in metrics, and the text in GOAWAY.
+
+// Returns the static name of a violation, which is its label in metrics and its text in GOAWAY.
 const char* violation_name(Violation violation);
 
 class Session : public uv::TcpStream, private uv::TurnEnd {
   public:
-    // These are for Stream.
+    // The public functions are for this session's streams.
+    //
+    // Queues the stream, so that its events are dispatched and its output is submitted within this turn.
     void mark_pending(Stream& stream);
+
+    // Sends a 1xx head. `lines` comes from a HeadWriter, and is copied.
     void submit_interim(Stream& stream, std::string_view lines);
+
+    // Closes the stream, and sends RST_STREAM if the stream has an id.
     void submit_reset(Stream& stream, ErrorCode code);
+
+    // Lets the peer send `bytes` more on this stream. The window may also grow (ReceiveWindow).
     void open_window(Stream& stream, std::size_t bytes);
+
     // Updates the budget after the stream's withheld bytes have changed.
     void count_window(Stream& stream);
+
+    // These count the streams that are paused by Stream::hold_window().
     void on_window_held() { ++held_streams_; }
     void on_window_released() { --held_streams_; }
+
+    // Returns true while the budget cannot afford a full window for each stream.
     bool memory_is_short() { return loop().budget().memory_above(Budget::Level::kFullWindows); }
-    // The peer's windows allow the stream to send.
+
+    // Returns true if the peer's windows, for the connection and for the stream, allow the stream to send.
     bool window_is_open(Stream& stream) const;
 
-    // Streams that are not closed.
     std::uint32_t open_streams() const { return open_streams_; }
     bool ended() const { return ended_; }
-    // Why the connection has ended, if the peer broke a rule.
+
+    // Returns the rule that the peer broke, if that has ended the connection.
     std::optional<Violation> violation() const { return violation_; }
 
   protected:
@@ -71,58 +86,84 @@ class Session : public uv::TcpStream, private uv::TurnEnd {
     Session(uv::Loop& loop, Side side);
     ~Session() override;
 
-    // Call this once the socket is connected. It sends the preface and any earlier output, and starts
-    // reading.
+    // Call this once the socket is connected. It sends the preface and any earlier
+    // output, and starts reading.
     void begin();
+
     // Tells the client how many streams it may open. A server calls this before begin(), and may repeat it.
     void announce_streams_max(std::uint32_t count);
     std::uint32_t streams_max() const { return streams_max_; }
+
     // Returns the bytes of all fields that the current socket read has decoded so far.
     std::size_t decoded_bytes() const { return decoded_bytes_; }
-    // Adds a stream for one of our requests. The session must not have ended. The object may be a recycled
-    // one.
+
+    // Adds a stream for one of our requests. The session must not have ended. The object may
+    // be a recycled one.
     void attach(Stream& stream);
     List<Stream>& streams() { return streams_; }
+
     // Ends the session now. Streams are notified before this returns, or after the stream event in progress.
     void end();
-    // Sends GOAWAY, and ends the session now.
+
+    // Sends GOAWAY with `code` and the name of `violation`, and calls end(). Does nothing after the end.
     void end_with(ErrorCode code, std::optional<Violation> violation = {});
-    // Sends GOAWAY with the highest id, and a PING (RFC 9113 section 6.8). Only a server does.
+
+    // Begins a server's graceful shutdown with a GOAWAY that refuses no stream yet, followed by a PING (RFC
+    // 9113 section 6.8).
     void announce_goaway();
+
     // Sends GOAWAY with the last id served. The session ends with its last stream.
     void send_goaway();
-    // ping_acked() is false until the peer acknowledges it.
+
+    // Sends a PING. ping_acked() is false until the peer acknowledges that PING.
     void send_ping();
+
     // Flushes the output now, instead of at the turn's end. It does nothing within a stream's event.
     void flush();
+
+    // Calls flush() at the end of this turn of the loop.
     void send_later() { loop().add_turn_end(*this); }
 
     bool settings_received() const { return settings_received_; }
     bool ping_acked() const { return ping_acked_; }
-    // The peer's SETTINGS_MAX_CONCURRENT_STREAMS.
+
+    // Returns the peer's SETTINGS_MAX_CONCURRENT_STREAMS.
     std::uint32_t peer_streams_max() const;
-    // The peer's SETTINGS_MAX_HEADER_LIST_SIZE.
+
+    // Returns the peer's SETTINGS_MAX_HEADER_LIST_SIZE.
     std::uint32_t peer_head_bytes_max() const;
-    // False after a GOAWAY, when the ids are used up, and after the end.
+
+    // Returns false after a GOAWAY, when the stream ids are used up, and after end().
     bool takes_requests() const;
+
     // Returns how many HEADERS, and DATA with payload, both sides have sent since the last call.
     std::uint32_t take_useful_frames() { return std::exchange(useful_frames_, 0); }
 
+    // Returns the limits for the heads and trailers that the peer sends.
     virtual const http::ParserLimits& head_limits() const = 0;
+
     // A socket read is parsed, and its events have not been dispatched yet.
     virtual void on_parsed() {}
+
     // All events of a read or a turn's end have been dispatched, and the session continues.
-    virtual void on_settled() {}
+    virtual void on_events_dispatched() {}
+
     // All possible output has been sent. No stream gets on_stream_closed() during this call.
     virtual void on_flushed() {}
+
+    // The session has ended, and all streams are closed. The subclass closes the socket, now or later.
     virtual void on_ended() = 0;
+
     // The peer has sent GOAWAY without an error, which it may do twice. This runs inside nghttp2, so it must
     // not use this session.
     virtual void on_graceful_goaway() {}
+
     // The next two are for servers. They run inside nghttp2, so they may only record state.
     // Returns the object for a client's new stream. Null refuses the stream.
     virtual Stream* accept_stream() { return nullptr; }
-    // The peer reset a stream or broke a rule on it; null means a refused stream. False ends the connection.
+
+    // The peer has reset a stream, or has broken a rule on it. The argument is null for a refused stream.
+    // Returning false ends the connection.
     virtual bool tolerates_reset(Stream*) { return true; }
 
     void on_read(std::string_view data) override;
@@ -137,14 +178,15 @@ class Session : public uv::TcpStream, private uv::TurnEnd {
     };
 
     void on_turn_end() override { flush(); }
-    void settle();
+    void dispatch_pending();
     void submit(Stream& stream);
     void grow_window(Stream& stream, std::uint32_t wanted);
     void adjust_initial_window();
     void refill_narrow_window(Stream& stream);
     void send();
     void mark_closed(Stream& stream, ErrorCode code);
-    // session_callbacks.cc has these two.
+
+    // These two are defined in session_callbacks.cc.
     nghttp2_session* new_session();
     void submit_head(Stream& stream);
 
@@ -154,7 +196,10 @@ class Session : public uv::TcpStream, private uv::TurnEnd {
     std::vector<Stream*> pending_streams_;
     std::vector<http::Field> trailers_;
     Stream* decoding_ = nullptr;  // whose HEADERS is being read
-    std::size_t unflushed_ = 0;   // bytes
+
+    // Counts the body bytes written since the loop's output was last flushed.
+    std::size_t unflushed_ = 0;
+
     std::size_t decoded_bytes_ = 0;
     std::uint32_t streams_max_ = 0;
     std::uint32_t open_streams_ = 0;
@@ -163,14 +208,21 @@ class Session : public uv::TcpStream, private uv::TurnEnd {
     std::uint32_t settings_acked_ = 0;
     InitialWindow initial_window_;
     std::uint32_t useful_frames_ = 0;
-    std::uint32_t suspect_frames_ = 0;  // invalid or unfinished, this read
+
+    // Counts the frames of the current read that were invalid, and its DATA frames that have not completed.
+    std::uint32_t suspect_frames_ = 0;
+
     Instant begun_at_{};
+
     // The acknowledgement of our first SETTINGS measures this without a PING, also through TCP relays.
     Duration round_trip_{};
-    std::uint32_t last_window_needed_ = 0;  // by a grown stream
+
+    // The last stream that closed with a grown window needed this size. The next growth starts from there.
+    std::uint32_t last_window_needed_ = 0;
+
     std::optional<Violation> violation_;
     bool begun_ = false;
-    bool settling_ = false;
+    bool dispatching_ = false;
     bool ended_ = false;
     bool end_notified_ = false;
     bool settings_received_ = false;

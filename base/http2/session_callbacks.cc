@@ -13,10 +13,18 @@ namespace outrider::http2 {
 namespace {
 constexpr std::size_t kContinuationsMax = 8;
 constexpr std::size_t kUnreadResponsesMax = 1000;
-constexpr std::size_t kInterimMax = 16;         // 1xx per stream and read
-constexpr std::size_t kSentHeadMax = 4 << 20;   // above any accepted head
-constexpr std::size_t kFlushEvery = 256 << 10;  // bounds copying when blocked
-constexpr std::size_t kCopiedMax = 2048;        // cheaper than another iovec
+
+// One read may bring this many 1xx heads for a stream.
+constexpr std::size_t kInterimMax = 16;
+
+// This limit on outgoing heads is larger than any head that we accept.
+constexpr std::size_t kSentHeadMax = 4 << 20;
+
+// Output is flushed after this many body bytes, so that little must be copied if the socket blocks.
+constexpr std::size_t kFlushEvery = 256 << 10;
+
+// Up to this size, copying a payload is cheaper than another iovec.
+constexpr std::size_t kCopiedMax = 2048;
 constexpr std::size_t kFrameHeadSize = 9;
 
 std::string_view text_of(const std::uint8_t* bytes, std::size_t size) {
@@ -27,7 +35,8 @@ std::uint8_t* bytes_of(std::string_view text) {
     return reinterpret_cast<std::uint8_t*>(const_cast<char*>(text.data()));
 }
 
-// The result is valid until the thread's next call. nghttp2 copies the fields, and lowers their names.
+// Converts a HeadWriter's lines for nghttp2, which copies the fields and lower-cases their names. The result
+// is valid until the thread's next call.
 [[gnu::flatten]] std::span<const nghttp2_nv> fields_of(std::string_view lines) {
     thread_local std::vector<nghttp2_nv> memory;
     std::vector<nghttp2_nv>& fields = memory;
@@ -69,18 +78,21 @@ struct Session::Callbacks {
     static Stream* find(nghttp2_session* raw, std::int32_t id) {
         return static_cast<Stream*>(nghttp2_session_get_stream_user_data(raw, id));
     }
+
     static void count_reset(Session& session, Stream* stream) {
         if (!session.tolerates_reset(stream)) session.violation_ = Violation::kResets;
         if (stream != nullptr && session.side_ == Side::kServer) stream->wire().drop_input();
     }
+
     static void reset_for_error(Session& session, Stream& stream, ErrorCode code) {
         count_reset(session, &stream);
         session.submit_reset(stream, code);
     }
+
     // Resets the stream and returns true if a client's request fails `rule`. nghttp2 checks responses.
     template <typename Rule>
     static bool reset_if_malformed(Session& session, Stream& stream, Rule&& rule) {
-        if (session.side_ == Side::kClient || rule(stream.wire().is.rules)) return false;
+        if (session.side_ == Side::kClient || rule(stream.wire().state.rules)) return false;
         reset_for_error(session, stream, ErrorCode::kProtocol);
         return true;
     }
@@ -100,14 +112,15 @@ struct Session::Callbacks {
             session.decoding_ = find(raw, id);
             return 0;
         }
-        Stream* const stream = session.decoding_ = session.accept_stream();
+        Stream* const stream = session.accept_stream();
+        session.decoding_ = stream;
         if (stream == nullptr) {
             count_reset(session, nullptr);
             nghttp2_submit_rst_stream(raw, NGHTTP2_FLAG_NONE, id, NGHTTP2_REFUSED_STREAM);
             return NGHTTP2_ERR_TEMPORAL_CALLBACK_FAILURE;
         }
         session.attach(*stream);
-        stream->wire().is.id = id;
+        stream->wire().state.id = id;
         nghttp2_session_set_stream_user_data(raw, id, stream);
         return 0;
     }
@@ -125,7 +138,7 @@ struct Session::Callbacks {
             return NGHTTP2_ERR_TEMPORAL_CALLBACK_FAILURE;
         session.decoded_bytes_ += name_size + value_size;
         Stream::Wire& wire = session.decoding_->wire();
-        FieldBlock& block = wire.is.head_received ? wire.trailers_in : wire.head_in;
+        FieldBlock& block = wire.state.head_received ? wire.trailers_in : wire.head_in;
         if (block.add(name, value, session.head_limits())) return 0;
         session.violation_ = Violation::kLargeHead;
         return NGHTTP2_ERR_CALLBACK_FAILURE;
@@ -136,17 +149,21 @@ struct Session::Callbacks {
         ++session.useful_frames_;
         if (reset_if_malformed(session, stream, [&](RequestRules& rules) { return rules.end_block(last); }))
             return;
-        wire.is.grpc |= wire.head_in.is_grpc();
-        if (wire.trailers_in.too_large() || wire.interim_in.size() == kInterimMax)
-            return reset_for_error(session, stream, ErrorCode::kEnhanceYourCalm);
+        wire.state.grpc |= wire.head_in.is_grpc();
+        if (wire.trailers_in.too_large() || wire.interim_in.size() == kInterimMax) {
+            reset_for_error(session, stream, ErrorCode::kEnhanceYourCalm);
+            return;
+        }
         // RFC 9113 section 8.2.1 forbids white space at the ends of a value, but gRPC's libraries send it.
-        if ((wire.head_in.padded() || wire.trailers_in.padded()) && !wire.is.grpc)
-            return reset_for_error(session, stream, ErrorCode::kProtocol);
+        if ((wire.head_in.padded() || wire.trailers_in.padded()) && !wire.state.grpc) {
+            reset_for_error(session, stream, ErrorCode::kProtocol);
+            return;
+        }
         if (wire.head_in.interim()) {
             wire.interim_in.push_back(std::exchange(wire.head_in, {}));
         } else {
-            wire.is.head_received = true;
-            wire.is.end_received = last;
+            wire.state.head_received = true;
+            wire.state.end_received = last;
         }
         session.mark_pending(stream);
     }
@@ -168,15 +185,17 @@ struct Session::Callbacks {
         Session& session = self(user);
         switch (frame->hd.type) {
             case NGHTTP2_HEADERS:
-                if (Stream* const stream = std::exchange(session.decoding_, nullptr))
+                if (Stream* const stream = session.decoding_) {
+                    session.decoding_ = nullptr;
                     on_fields_complete(session, *stream, ends_stream(*frame));
+                }
                 break;
             case NGHTTP2_DATA:
                 if (session.suspect_frames_ != 0) --session.suspect_frames_;
                 if (frame->hd.length > frame->data.padlen) ++session.useful_frames_;
                 if (Stream* const stream = ends_stream(*frame) ? find(raw, frame->hd.stream_id) : nullptr) {
                     if (reset_if_malformed(session, *stream, std::mem_fn(&RequestRules::end_request))) break;
-                    stream->wire().is.end_received = true;
+                    stream->wire().state.end_received = true;
                     session.mark_pending(*stream);
                 }
                 break;
@@ -212,7 +231,7 @@ struct Session::Callbacks {
     static int on_stream_closed(nghttp2_session* raw, std::int32_t id, std::uint32_t code, void* user) {
         Stream* const stream = find(raw, id);
         if (stream == nullptr) return 0;
-        if (!stream->wire().is.head_sent) count_reset(self(user), stream);
+        if (!stream->wire().state.head_sent) count_reset(self(user), stream);
         self(user).mark_closed(*stream, static_cast<ErrorCode>(code));
         return 0;
     }
@@ -225,12 +244,12 @@ struct Session::Callbacks {
         Stream* const stream = find(raw, id);
         if (stream == nullptr) return NGHTTP2_ERR_DEFERRED;  // RST_STREAM is queued
         Stream::Wire& wire = stream->wire();
-        if (wire.unsent() == 0 && !wire.is.end_ready) {
-            wire.is.deferred = true;
-            return wire.is.aborting ? NGHTTP2_ERR_TEMPORAL_CALLBACK_FAILURE : NGHTTP2_ERR_DEFERRED;
+        if (wire.unsent() == 0 && !wire.state.end_ready) {
+            wire.state.deferred = true;
+            return wire.state.aborting ? NGHTTP2_ERR_TEMPORAL_CALLBACK_FAILURE : NGHTTP2_ERR_DEFERRED;
         }
         if (wire.unsent() != 0) *flags |= NGHTTP2_DATA_FLAG_NO_COPY;
-        if (wire.unsent() <= room && wire.is.end_ready) {
+        if (wire.unsent() <= room && wire.state.end_ready) {
             *flags |= NGHTTP2_DATA_FLAG_EOF;
             if (!wire.trailers_out.empty()) {
                 *flags |= NGHTTP2_DATA_FLAG_NO_END_STREAM;
@@ -247,17 +266,17 @@ struct Session::Callbacks {
         Session& session = self(user);
         Stream& stream = *static_cast<Stream*>(source->ptr);
         Stream::Wire& wire = stream.wire();
-        const std::string_view payload(wire.body_out.data() + wire.is.body_begin, size);
+        const std::string_view payload(wire.body_out.data() + wire.state.body_begin, size);
         session.write_copy(text_of(head, kFrameHeadSize));
         if (size <= kCopiedMax) {
             session.write_copy(payload);
         } else {
             session.write_stable(payload);
         }
-        wire.is.body_begin += size;
-        wire.is.payload_sent += size;
+        wire.state.body_begin += size;
+        wire.state.payload_sent += size;
         ++session.useful_frames_;
-        if (wire.is.blocked && wire.unsent() == 0) session.mark_pending(stream);
+        if (wire.state.blocked && wire.unsent() == 0) session.mark_pending(stream);
         session.unflushed_ += size;
         if (session.unflushed_ >= kFlushEvery) {
             session.unflushed_ = 0;
@@ -285,12 +304,12 @@ struct Session::Callbacks {
         if (frame->hd.type != NGHTTP2_HEADERS && frame->hd.type != NGHTTP2_DATA) return 0;
         Stream* const stream = find(raw, frame->hd.stream_id);
         if (stream == nullptr) return 0;
-        Stream::Wire::State& is = stream->wire().is;
+        Stream::Wire::State& state = stream->wire().state;
         if (frame->hd.type == NGHTTP2_HEADERS) {
             ++session.useful_frames_;
-            is.head_sent = is.head_submitted;  // otherwise it was a 1xx
+            state.head_sent = state.head_submitted;  // otherwise it was a 1xx
         }
-        if (ends_stream(*frame)) is.end_sent = true;
+        if (ends_stream(*frame)) state.end_sent = true;
         return 0;
     }
 
@@ -304,37 +323,41 @@ struct Session::Callbacks {
 };
 
 nghttp2_session* Session::new_session() {
-    nghttp2_session_callbacks* calls = nullptr;
+    nghttp2_session_callbacks* callbacks = nullptr;
     nghttp2_option* options = nullptr;
-    require(nghttp2_session_callbacks_new(&calls) == 0, "memory for nghttp2's callbacks");
+    require(nghttp2_session_callbacks_new(&callbacks) == 0, "memory for nghttp2's callbacks");
     require(nghttp2_option_new(&options) == 0, "memory for nghttp2's options");
+
     // No callback is set for invalid fields: with one, nghttp2 would drop the field and accept the message.
-    nghttp2_session_callbacks_set_on_begin_frame_callback(calls, Callbacks::on_frame_begins);
-    nghttp2_session_callbacks_set_on_begin_headers_callback(calls, Callbacks::on_fields_begin);
-    nghttp2_session_callbacks_set_on_header_callback(calls, Callbacks::on_field);
-    nghttp2_session_callbacks_set_on_data_chunk_recv_callback(calls, Callbacks::on_data);
-    nghttp2_session_callbacks_set_on_frame_recv_callback(calls, Callbacks::on_frame);
-    nghttp2_session_callbacks_set_on_invalid_frame_recv_callback(calls, Callbacks::on_invalid_frame);
-    nghttp2_session_callbacks_set_on_stream_close_callback(calls, Callbacks::on_stream_closed);
-    nghttp2_session_callbacks_set_send_data_callback(calls, Callbacks::write_data);
-    nghttp2_session_callbacks_set_on_frame_send_callback(calls, Callbacks::on_frame_sent);
-    nghttp2_session_callbacks_set_on_frame_not_send_callback(calls, Callbacks::on_frame_not_sent);
+    nghttp2_session_callbacks_set_on_begin_frame_callback(callbacks, Callbacks::on_frame_begins);
+    nghttp2_session_callbacks_set_on_begin_headers_callback(callbacks, Callbacks::on_fields_begin);
+    nghttp2_session_callbacks_set_on_header_callback(callbacks, Callbacks::on_field);
+    nghttp2_session_callbacks_set_on_data_chunk_recv_callback(callbacks, Callbacks::on_data);
+    nghttp2_session_callbacks_set_on_frame_recv_callback(callbacks, Callbacks::on_frame);
+    nghttp2_session_callbacks_set_on_invalid_frame_recv_callback(callbacks, Callbacks::on_invalid_frame);
+    nghttp2_session_callbacks_set_on_stream_close_callback(callbacks, Callbacks::on_stream_closed);
+    nghttp2_session_callbacks_set_send_data_callback(callbacks, Callbacks::write_data);
+    nghttp2_session_callbacks_set_on_frame_send_callback(callbacks, Callbacks::on_frame_sent);
+    nghttp2_session_callbacks_set_on_frame_not_send_callback(callbacks, Callbacks::on_frame_not_sent);
     nghttp2_option_set_no_auto_window_update(options, 1);
     nghttp2_option_set_no_closed_streams(options, 1);
+
     // RequestRules checks requests instead.
     nghttp2_option_set_no_http_messaging(options, side_ == Side::kServer ? 1 : 0);
+
     // Callbacks::on_fields_complete() checks this instead.
     nghttp2_option_set_no_rfc9113_leading_and_trailing_ws_validation(options, 1);
     nghttp2_option_set_max_continuations(options, kContinuationsMax);
     nghttp2_option_set_max_outbound_ack(options, kUnreadResponsesMax);
     nghttp2_option_set_max_send_header_block_length(options, kSentHeadMax);
+
     // nghttp2's own limit of 33 resets a second ends honest connections with many cancelled calls.
     nghttp2_option_set_stream_reset_rate_limit(options, UINT32_MAX, UINT32_MAX);
     nghttp2_session* made = nullptr;
     const auto make = side_ == Side::kServer ? nghttp2_session_server_new2 : nghttp2_session_client_new2;
-    require(make(&made, calls, this, options) == 0, "memory for an HTTP/2 session");
+    require(make(&made, callbacks, this, options) == 0, "memory for an HTTP/2 session");
     nghttp2_option_del(options);
-    nghttp2_session_callbacks_del(calls);
+    nghttp2_session_callbacks_del(callbacks);
     return made;
 }
 
@@ -342,24 +365,27 @@ void Session::submit_head(Stream& stream) {
     Stream::Wire& wire = stream.wire();
     const auto fields = fields_of(wire.head_out);
     const nghttp2_data_provider provider{{.ptr = &stream}, Callbacks::measure_data};
+
     // An empty DATA frame behind a head that is the whole response breaks gRPC clients.
-    const bool whole = wire.is.end_ready && wire.unsent() == 0 && wire.trailers_out.empty();
+    const bool whole = wire.state.end_ready && wire.unsent() == 0 && wire.trailers_out.empty();
+
     // A gRPC request must end with a DATA frame, even an empty one: grpc-go waits for that frame.
-    const bool grpc_request = side_ == Side::kClient && wire.is.grpc;
+    const bool grpc_request = side_ == Side::kClient && wire.state.grpc;
     const nghttp2_data_provider* const body = whole && !grpc_request ? nullptr : &provider;
     if (side_ == Side::kServer) {
-        if (nghttp2_submit_response(session_.get(), wire.is.id, fields.data(), fields.size(), body) != 0)
+        if (nghttp2_submit_response(session_.get(), wire.state.id, fields.data(), fields.size(), body) != 0)
             submit_reset(stream, ErrorCode::kInternal);
         return;
     }
-    wire.is.id = std::max(
+
+    wire.state.id = std::max(
         0, nghttp2_submit_request(session_.get(), nullptr, fields.data(), fields.size(), body, &stream));
-    if (wire.is.id == 0) mark_closed(stream, ErrorCode::kRefusedStream);
+    if (wire.state.id == 0) mark_closed(stream, ErrorCode::kRefusedStream);
 }
 
 void Session::submit_interim(Stream& stream, std::string_view lines) {
     const auto fields = fields_of(lines);
-    nghttp2_submit_headers(session_.get(), NGHTTP2_FLAG_NONE, stream.wire().is.id, nullptr, fields.data(),
+    nghttp2_submit_headers(session_.get(), NGHTTP2_FLAG_NONE, stream.wire().state.id, nullptr, fields.data(),
                            fields.size(), nullptr);
     send_later();
 }

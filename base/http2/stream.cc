@@ -22,38 +22,47 @@ void Stream::Wire::drop_input() {
 }
 
 void Stream::dispatch_events(std::vector<http::Field>& trailers) {
-    Wire::State& is = wire_.is;
+    Wire::State& state = wire_.state;
     for (FieldBlock& interim : wire_.interim_in) {
-        if (!is.muted) on_stream_head(interim, true);
+        if (!state.muted) on_stream_head(interim, /*more=*/true);
     }
+
     wire_.interim_in.clear();
     trailers.clear();
-    if (is.end_received && !is.end_dispatched) wire_.trailers_in.to_trailers(wire_.head_in, trailers);
-    if (!is.muted && is.head_received && !std::exchange(is.head_dispatched, true))
-        on_stream_head(wire_.head_in, !is.end_received || !wire_.body_in.empty() || !trailers.empty());
-    if (!is.muted && !wire_.body_in.empty()) {
+    if (state.end_received && !state.end_dispatched) wire_.trailers_in.to_trailers(wire_.head_in, trailers);
+    if (!state.muted && state.head_received && !state.head_dispatched) {
+        state.head_dispatched = true;
+        const bool more = !state.end_received || !wire_.body_in.empty() || !trailers.empty();
+        on_stream_head(wire_.head_in, more);
+    }
+
+    if (!state.muted && !wire_.body_in.empty()) {
         std::size_t bytes = 0;
         for (const std::string_view slice : wire_.body_in)
             bytes += slice.size();
-        is.withheld += bytes;
+        state.withheld += bytes;
         on_stream_body(wire_.body_in, bytes);
-        if (is.window_held) {
-            is.session->count_window(*this);
+        if (state.window_held) {
+            state.session->count_window(*this);
         } else {
             release_window();
         }
     }
+
     wire_.body_in.clear();
     if (wire_.body_in.capacity() > kSlicesKept) std::vector<std::string_view>().swap(wire_.body_in);
-    if (!is.muted && is.end_received && !std::exchange(is.end_dispatched, true)) {
+
+    if (!state.muted && state.end_received && !state.end_dispatched) {
+        state.end_dispatched = true;
         on_stream_end(trailers);
         wire_.trailers_in.clear();
     }
-    if (!is.closed && is.blocked && wire_.unsent() == 0) {
-        is.blocked = false;
+
+    if (!state.closed && state.blocked && wire_.unsent() == 0) {
+        state.blocked = false;
         // A stream may be silent for hours behind one large message.
         clear_buffer(wire_.body_out);
-        is.body_begin = 0;
+        state.body_begin = 0;
         on_stream_drained();
     }
 }
@@ -63,9 +72,9 @@ void Stream::dispatch_close() {
     clear_buffer(wire_.head_out);
     clear_buffer(wire_.body_out);
     clear_buffer(wire_.trailers_out);
-    wire_.is.body_begin = 0;
+    wire_.state.body_begin = 0;
     wire_.window_charge.clear();
-    on_stream_closed(wire_.is.code);
+    on_stream_closed(wire_.state.code);
 }
 
 http::HeadWriter Stream::begin_fields(std::size_t bound) {
@@ -74,77 +83,89 @@ http::HeadWriter Stream::begin_fields(std::size_t bound) {
 }
 
 bool Stream::fields_exceed(const http::HeadWriter& fields, std::size_t bytes_max) const {
-    if (8 * fields.size() < bytes_max) return false;  // safe even with shortest lines
+    // Even the shortest line counts for less than eight times its text, so a small head needs no exact count.
+    if (8 * fields.size() < bytes_max) return false;
     std::size_t bytes = 0;
     for_each_line({wire_.head_out.data(), fields.size()}, [&](std::string_view name, std::string_view value) {
-        bytes += name.size() + value.size() + 32;
+        bytes += name.size() + value.size() + kFieldOverhead;
     });
     return bytes > bytes_max;
 }
 
 void Stream::send_head(const http::HeadWriter& fields, bool bodiless) {
     wire_.head_out.resize(fields.size());
-    if (bodiless || wire_.is.closed) return;
-    wire_.is.head_ready = true;
-    wire_.is.session->mark_pending(*this);
+    if (bodiless || wire_.state.closed) return;
+    wire_.state.head_ready = true;
+    wire_.state.session->mark_pending(*this);
 }
 
 void Stream::send_interim(const http::HeadWriter& fields) {
-    if (!wire_.is.closed) wire_.is.session->submit_interim(*this, {wire_.head_out.data(), fields.size()});
+    if (!wire_.state.closed)
+        wire_.state.session->submit_interim(*this, {wire_.head_out.data(), fields.size()});
 }
 
 std::size_t Stream::send_body(std::span<const std::string_view> slices) {
-    if (wire_.is.closed) return 0;
+    if (wire_.state.closed) return 0;
     const std::size_t before = wire_.unsent();
-    if (wire_.is.body_begin > before) wire_.body_out.erase(0, std::exchange(wire_.is.body_begin, 0));
+    if (wire_.state.body_begin > before) {
+        wire_.body_out.erase(0, wire_.state.body_begin);
+        wire_.state.body_begin = 0;
+    }
+
     for (const std::string_view slice : slices)
         wire_.body_out += slice;
     if (wire_.unsent() >= kBlockedAt ||
-        (wire_.unsent() >= kBlockedEarlyAt && wire_.is.session->memory_is_short()))
-        wire_.is.blocked = true;
-    wire_.is.session->mark_pending(*this);
+        (wire_.unsent() >= kBlockedEarlyAt && wire_.state.session->memory_is_short()))
+        wire_.state.blocked = true;
+    wire_.state.session->mark_pending(*this);
     return wire_.unsent() - before;
 }
 
 std::size_t Stream::shrink_output() {
     // An append doubles the capacity. Undoing that at once would copy a large backlog twice for each read.
     if (wire_.body_out.size() > 2 * wire_.unsent() + kSlack ||
-        wire_.body_out.capacity() > 4 * wire_.unsent() + kSlack)
-        wire_.body_out.substr(std::exchange(wire_.is.body_begin, 0)).swap(wire_.body_out);
+        wire_.body_out.capacity() > 4 * wire_.unsent() + kSlack) {
+        wire_.body_out.substr(wire_.state.body_begin).swap(wire_.body_out);
+        wire_.state.body_begin = 0;
+    }
     return wire_.unsent() == 0 ? 0 : wire_.body_out.size();
 }
 
 void Stream::send_end(std::span<const http::Field> trailers) {
-    if (wire_.is.closed) return;
+    if (wire_.state.closed) return;
     for (const http::Field& f : trailers)
         wire_.trailers_out.append(f.name).append(": ").append(f.value).append("\r\n");
-    wire_.is.head_ready = wire_.is.end_ready = true;
-    wire_.is.session->mark_pending(*this);
+    wire_.state.head_ready = true;
+    wire_.state.end_ready = true;
+    wire_.state.session->mark_pending(*this);
 }
 
 void Stream::send_abort() {
-    if (wire_.is.closed) return;
-    if (!wire_.is.head_ready || (wire_.is.head_sent && wire_.unsent() == 0))
-        return reset(ErrorCode::kInternal);
-    wire_.is.aborting = true;
-    wire_.is.session->mark_pending(*this);
+    if (wire_.state.closed) return;
+    if (!wire_.state.head_ready || (wire_.state.head_sent && wire_.unsent() == 0)) {
+        reset(ErrorCode::kInternal);
+        return;
+    }
+    wire_.state.aborting = true;
+    wire_.state.session->mark_pending(*this);
 }
 
 void Stream::reset(ErrorCode code) {
-    wire_.is.muted = true;
-    if (!wire_.is.closed) wire_.is.session->submit_reset(*this, code);
+    wire_.state.muted = true;
+    if (!wire_.state.closed) wire_.state.session->submit_reset(*this, code);
 }
 
 void Stream::hold_window() {
-    if (!wire_.is.window_held && !wire_.is.closed) wire_.is.session->on_window_held();
-    wire_.is.window_held = true;
+    if (!wire_.state.window_held && !wire_.state.closed) wire_.state.session->on_window_held();
+    wire_.state.window_held = true;
 }
 
 void Stream::release_window() {
-    if (wire_.is.window_held && !wire_.is.closed) wire_.is.session->on_window_released();
-    wire_.is.window_held = false;
-    const std::size_t bytes = std::exchange(wire_.is.withheld, 0);
-    if (bytes != 0 && !wire_.is.closed && !wire_.is.end_received) wire_.is.session->open_window(*this, bytes);
+    if (wire_.state.window_held && !wire_.state.closed) wire_.state.session->on_window_released();
+    wire_.state.window_held = false;
+    const std::size_t bytes = std::exchange(wire_.state.withheld, 0);
+    if (bytes != 0 && !wire_.state.closed && !wire_.state.end_received)
+        wire_.state.session->open_window(*this, bytes);
 }
 
 }  // namespace outrider::http2

@@ -27,7 +27,7 @@ namespace outrider::http2 {
 
 class Session;
 
-// RFC 9113 section 7. A peer may send any other number, too.
+// These are the codes of RST_STREAM and GOAWAY that we use (RFC 9113 section 7). A peer may send others.
 enum class ErrorCode : std::uint32_t {
     kNoError = 0,
     kProtocol = 1,
@@ -43,41 +43,63 @@ inline constexpr std::uint32_t kConnectionWindow = 1 << 20;
 // The session keeps its streams in a List.
 class Stream : public Linked {
   public:
-    // Only the session and this class use this part; subclasses do not.
+    // Holds the protocol state and the buffers, which the session reads and writes.
     struct Wire {
+        // Session::attach() resets this part for each request. The buffers keep their memory.
         struct State {
             Session* session = nullptr;
             std::int32_t id = 0;  // 0: not submitted yet
             ErrorCode code = ErrorCode::kNoError;
-            std::size_t body_begin = 0;  // of the unsent rest
+            // The unsent part of body_out begins at this offset.
+            std::size_t body_begin = 0;
+
+            // Counts the received body bytes for which the window has not been reopened.
             std::size_t withheld = 0;
+
             std::uint64_t payload_sent = 0;
             ReceiveWindow window;
             bool pending = false;  // queued for dispatch
             bool closed = false;
             bool muted = false;  // only its close is dispatched
-            bool head_received = false, head_dispatched = false;
-            bool end_received = false, end_dispatched = false;
-            bool head_ready = false, head_submitted = false, head_sent = false;
-            bool end_ready = false, end_sent = false, aborting = false;
+
+            // Input is first received from nghttp2, and then dispatched to the subclass.
+            bool head_received = false;
+            bool head_dispatched = false;
+            bool end_received = false;
+            bool end_dispatched = false;
+
+            // Output is made ready by the subclass, submitted to nghttp2, and then sent to the socket.
+            bool head_ready = false;
+            bool head_submitted = false;
+            bool head_sent = false;
+            bool end_ready = false;
+            bool end_sent = false;
+
+            bool aborting = false;  // see send_abort()
             bool deferred = false;  // nghttp2 awaits more body
             bool blocked = false;
             bool window_held = false;
             bool grpc = false;   // a gRPC call
             RequestRules rules;  // only a server's
-        } is;
+        };
+
+        State state;
         std::vector<FieldBlock> interim_in;
         FieldBlock head_in, trailers_in;
         std::vector<std::string_view> body_in;  // in the loop's read buffer
         std::string head_out, body_out, trailers_out;
         Charge window_charge;
 
-        std::size_t unsent() const { return body_out.size() - is.body_begin; }
+        std::size_t unsent() const { return body_out.size() - state.body_begin; }
         void drop_input();
     };
+
     Wire& wire() { return wire_; }
-    // Dispatches the recorded events. `trailers` is scratch space.
+
+    // The session calls this to deliver the recorded events to the subclass. `trailers` is scratch space.
     void dispatch_events(std::vector<http::Field>& trailers);
+
+    // Empties the buffers, and calls on_stream_closed().
     void dispatch_close();
 
   protected:
@@ -86,12 +108,16 @@ class Stream : public Linked {
 
     // Delivers a request's head, or each head of a response. `more` is false if no body or trailers follow.
     virtual void on_stream_head(FieldBlock& head, bool more) = 0;
-    // The slices stay valid until the current event ends.
+
+    // Delivers `bytes` bytes of the body, which stay valid until the current event ends.
     virtual void on_stream_body(std::span<const std::string_view> slices, std::size_t bytes) = 0;
-    // The peer's message is whole. It also follows a head without `more`.
+
+    // The peer's message is complete. This call also follows a head without `more`.
     virtual void on_stream_end(std::span<const http::Field> trailers) = 0;
+
     // send_blocked() was true, and all of the body has left now.
     virtual void on_stream_drained() = 0;
+
     // The object may now be deleted or pooled. `code` is kRefusedStream above a GOAWAY's last id, and kCancel
     // when the connection has ended.
     virtual void on_stream_closed(ErrorCode code) = 0;
@@ -99,40 +125,54 @@ class Stream : public Linked {
     // Returns room for `bound` bytes of lines. Pseudo-fields come first: field(":status", "200"). Names may
     // have any case. Connection-specific fields, except "te", are omitted when the head is sent.
     http::HeadWriter begin_fields(std::size_t bound);
-    // Counts as RFC 9113 section 6.5.2 does.
+
+    // Returns true if the fields are larger than `bytes_max`, counted as in RFC 9113 section 6.5.2.
     bool fields_exceed(const http::HeadWriter& fields, std::size_t bytes_max) const;
-    // A `bodiless` head waits for send_end(), so that both share one frame. Other heads wait for the turn's
-    // end.
+
+    // Sends the fields from begin_fields() at the end of the turn. A `bodiless` head waits for send_end(), so
+    // that head and end share one frame.
     void send_head(const http::HeadWriter& fields, bool bodiless);
+
     // Sends the fields as a 1xx response.
     void send_interim(const http::HeadWriter& fields);
-    // Copies the slices, and returns their size.
+
+    // Copies the slices into the output. Returns their size in bytes, or 0 if the stream is closed.
     std::size_t send_body(std::span<const std::string_view> slices);
+
+    // Ends our message after the buffered body. The trailers are copied.
     void send_end(std::span<const http::Field> trailers);
+
     // Sends what was given so far, and then RST_STREAM(INTERNAL_ERROR).
     void send_abort();
-    // Nothing more is sent, and only on_stream_closed() follows. An unsent head is never sent.
+
+    // Closes the stream with `code`, and discards all unsent output, even the head.
+    // Only on_stream_closed() follows.
     void reset(ErrorCode code);
 
-    // The producer should pause until on_stream_drained(). Only send_body() makes it true.
-    bool send_blocked() const { return wire_.is.blocked; }
+    // Returns true while the producer should pause. on_stream_drained() ends the pause.
+    bool send_blocked() const { return wire_.state.blocked; }
+
     std::size_t unsent_bytes() const { return wire_.unsent(); }
+
     // Frees the sent part of the body once it is the larger part. Returns the body bytes that stay in memory.
     std::size_t shrink_output();
-    std::uint64_t payload_sent() const { return wire_.is.payload_sent; }
-    // The head was given to the socket.
-    bool head_sent() const { return wire_.is.head_sent; }
-    bool end_sent() const { return wire_.is.end_sent; }
-    std::int32_t id() const { return wire_.is.id; }
-    bool stream_closed() const { return wire_.is.closed; }
 
-    // Applies back-pressure: the current and later body bytes do not reopen the window.
+    // These say what has been written to the socket: how many body bytes, the final head, and END_STREAM.
+    std::uint64_t payload_sent() const { return wire_.state.payload_sent; }
+    bool head_sent() const { return wire_.state.head_sent; }
+    bool end_sent() const { return wire_.state.end_sent; }
+    std::int32_t id() const { return wire_.state.id; }
+    bool stream_closed() const { return wire_.state.closed; }
+
+    // Applies back-pressure. The current and later body bytes are withheld: they reopen the window
+    // only at release_window().
     void hold_window();
     void release_window();
-    bool window_held() const { return wire_.is.window_held; }
-    std::size_t withheld_bytes() const { return wire_.is.withheld; }
-    // The budget already counts this many of a server's withheld bytes.
-    std::size_t window_growth() const { return wire_.is.window.growth(); }
+    bool window_held() const { return wire_.state.window_held; }
+    std::size_t withheld_bytes() const { return wire_.state.withheld; }
+
+    // Returns by how many bytes the window has grown. A server's budget was charged for them at that time.
+    std::size_t window_growth() const { return wire_.state.window.growth(); }
 
   private:
     Wire wire_;

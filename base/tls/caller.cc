@@ -44,16 +44,20 @@ std::string_view trust_domain(std::string_view name) {
 
 CallerResult caller_of(std::span<const std::string> uris, std::span<const std::string> dns_names,
                        std::string_view own_domain) {
-    if (uris.size() > 1) return {{}, "the certificate has more than one URI name"};
+    if (uris.size() > 1) return {.caller = {}, .refusal = "the certificate has more than one URI name"};
     if (!uris.empty()) {
-        if (!is_spiffe_id(uris[0])) return {{}, "the certificate's URI name is not a valid SPIFFE id"};
+        if (!is_spiffe_id(uris[0]))
+            return {.caller = {}, .refusal = "the certificate's URI name is not a valid SPIFFE id"};
         if (!own_domain.empty() && trust_domain(uris[0]) != own_domain)
-            return {{}, "the certificate belongs to another trust domain"};
+            return {.caller = {}, .refusal = "the certificate belongs to another trust domain"};
         return {uris[0]};
     }
+
     if (dns_names.empty()) return {};
+
     // This also keeps a DNS name from looking like a SPIFFE id.
-    if (!is_dns_name(dns_names[0], "*")) return {{}, "the certificate's first DNS name is not valid"};
+    if (!is_dns_name(dns_names[0], "*"))
+        return {.caller = {}, .refusal = "the certificate's first DNS name is not valid"};
     return {to_lower(dns_names[0])};
 }
 

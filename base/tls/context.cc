@@ -16,11 +16,11 @@ namespace outrider::tls {
 namespace {
 
 template <auto kFree>
-struct Freed {
+struct Deleter {
     void operator()(auto* object) const { kFree(object); }
 };
-using OwnedBio = std::unique_ptr<BIO, Freed<BIO_free>>;
-using OwnedX509 = std::unique_ptr<X509, Freed<X509_free>>;
+using OwnedBio = std::unique_ptr<BIO, Deleter<BIO_free>>;
+using OwnedX509 = std::unique_ptr<X509, Deleter<X509_free>>;
 
 OwnedBio reader_of(const std::string& text) {
     return OwnedBio(BIO_new_mem_buf(text.data(), static_cast<int>(text.size())));
@@ -61,12 +61,12 @@ Certificate describe(const X509* certificate) {
     const auto text_of = [](const X509_NAME* name) {
         return printed([&](BIO* out) { X509_NAME_print_ex(out, name, 0, XN_FLAG_RFC2253); });
     };
-    return {text_of(X509_get_subject_name(certificate)),
-            text_of(X509_get_issuer_name(certificate)),
-            printed([&](BIO* out) { i2a_ASN1_INTEGER(out, X509_get0_serialNumber(certificate)); }),
-            names_of(certificate),
-            wall_time_of(X509_get0_notBefore(certificate)),
-            expiry_of(certificate)};
+    return {.subject = text_of(X509_get_subject_name(certificate)),
+            .issuer = text_of(X509_get_issuer_name(certificate)),
+            .serial = printed([&](BIO* out) { i2a_ASN1_INTEGER(out, X509_get0_serialNumber(certificate)); }),
+            .names = names_of(certificate),
+            .not_before = wall_time_of(X509_get0_notBefore(certificate)),
+            .not_after = expiry_of(certificate)};
 }
 
 Error unusable_certificate() {
@@ -79,7 +79,7 @@ Error unusable_certificate() {
 
 Names names_of(const X509* certificate) {
     Names out;
-    const std::unique_ptr<GENERAL_NAMES, Freed<GENERAL_NAMES_free>> all(
+    const std::unique_ptr<GENERAL_NAMES, Deleter<GENERAL_NAMES_free>> all(
         static_cast<GENERAL_NAMES*>(X509_get_ext_d2i(certificate, NID_subject_alt_name, nullptr, nullptr)));
     for (int i = 0; i < sk_GENERAL_NAME_num(all.get()); ++i) {
         const GENERAL_NAME* const name = sk_GENERAL_NAME_value(all.get(), i);
@@ -103,8 +103,9 @@ Context::Context() : raw_(SSL_CTX_new(TLS_method())) {
             "OpenSSL must have ciphers for TLS 1.2");
     SSL_CTX_set_ciphersuites(raw_,
                              "TLS_AES_128_GCM_SHA256:TLS_AES_256_GCM_SHA384:TLS_CHACHA20_POLY1305_SHA256");
-    // The default includes finite-field groups, which let a client make a handshake 100 times as costly
-    // (CVE-2002-20001).
+
+    // The default includes finite-field groups, which let a client make a handshake 100
+    // times as costly (CVE-2002-20001).
     SSL_CTX_set1_groups_list(raw_, OPENSSL_VERSION_NUMBER >= 0x30500000
                                        ? "?*X25519MLKEM768/*X25519:P-256:P-384"
                                        : "X25519:P-256:P-384");
@@ -112,8 +113,10 @@ Context::Context() : raw_(SSL_CTX_new(TLS_method())) {
                                   SSL_OP_CIPHER_SERVER_PREFERENCE | SSL_OP_PRIORITIZE_CHACHA);
     SSL_CTX_set_num_tickets(raw_, 0);
     SSL_CTX_set_session_cache_mode(raw_, SSL_SESS_CACHE_OFF);
+
     // The chain is sent as the file has it. OpenSSL would otherwise build one in every handshake.
     SSL_CTX_set_mode(raw_, SSL_MODE_RELEASE_BUFFERS | SSL_MODE_NO_AUTO_CHAIN);
+
     // An intermediate certificate in `ca` is trusted like a root.
     X509_VERIFY_PARAM_set_flags(SSL_CTX_get0_param(raw_), X509_V_FLAG_PARTIAL_CHAIN);
     Session::install_callbacks(raw_);
@@ -152,7 +155,7 @@ const Context& Context::system() {
 Result<void> Context::use_certificate(const Files& texts, WallTime now) {
     const std::vector<OwnedX509> all = read_certificates(texts.certificate);
     if (all.empty()) return Error{"the certificate file has no certificate in PEM form, or a damaged one"};
-    const std::unique_ptr<EVP_PKEY, Freed<EVP_PKEY_free>> key(
+    const std::unique_ptr<EVP_PKEY, Deleter<EVP_PKEY_free>> key(
         PEM_read_bio_PrivateKey(reader_of(texts.key).get(), nullptr, no_password, nullptr));
     if (!key) return Error{"the key file has no private key in PEM form without a password"};
     if (X509_check_private_key(all[0].get(), key.get()) != 1)
@@ -167,6 +170,7 @@ Result<void> Context::use_certificate(const Files& texts, WallTime now) {
         if (now.unix_micros >= one.not_after.unix_micros) return Error{which + " has expired"};
         if (one.not_after.unix_micros < expiry_.unix_micros) expiry_ = one.not_after;
     }
+
     CallerResult named = caller_of(leaf.names.uris, leaf.names.dns, {});
     if (named.refusal != nullptr) return Error{named.refusal};
     caller_ = std::move(named.caller);

@@ -24,11 +24,14 @@ struct Names {
     std::vector<std::string> uris;
     std::vector<std::string> dns;
 };
-// The subject alternative names, byte for byte.
+
+// Returns the certificate's subject alternative names, without validating them.
 Names names_of(const x509_st* certificate);
+
+// Returns the certificate's notAfter, or the Unix epoch if that time cannot be read.
 WallTime expiry_of(const x509_st* certificate);
 
-// What operators see of a certificate.
+// Describes a certificate for operators.
 struct Certificate {
     std::string subject;
     std::string issuer;
@@ -40,23 +43,28 @@ struct Certificate {
 
 class Context {
   public:
-    // Fails unless every PEM text is complete, the key matches, and the chain is valid at `now`. An error
-    // never quotes a text.
+    // Builds a context from the contents of the PEM files. Fails if a text is damaged, the key does
+    // not match, the leaf's name is refused, or the chain is not valid at `now`. An error never
+    // quotes a PEM text.
     static Result<std::shared_ptr<const Context>> make(const Files& texts, WallTime now);
-    // Trusts the system's roots and has no certificate. The first call reads the disk, so the main thread
-    // makes it.
+
+    // Returns a context that trusts the system's roots, and has no certificate. The first call reads the
+    // disk, so that call belongs on the main thread.
     static const Context& system();
 
     ~Context();
     Context(const Context&) = delete;
     Context& operator=(const Context&) = delete;
 
-    // Peers know this process by this name (caller.h).
+    // Returns the name by which peers know this process (caller.h), or an empty text if there is none.
     const std::string& caller() const { return caller_; }
+
     const std::vector<Certificate>& chain() const { return chain_; }  // the leaf first
     const std::vector<Certificate>& roots() const { return roots_; }
-    // When the first certificate of the chain expires. Without one it is the end of time.
+
+    // Returns the earliest expiry in the chain, or the maximum time if there is no certificate.
     WallTime expiry() const { return expiry_; }
+
     ssl_ctx_st* raw() const { return raw_; }
 
   private:
@@ -71,14 +79,16 @@ class Context {
     std::vector<Certificate> roots_;
 };
 
-// Holds the current Context. It is thread-safe.
+// Holds the current Context, which is replaced when the certificate files change. Any thread may use it.
 class Identity {
   public:
-    // Null until there have been usable files.
+    // Returns null until usable files have been loaded.
     std::shared_ptr<const Context> context() const {
         const std::lock_guard lock(mutex_);
         return context_;
     }
+
+    // Makes later handshakes use `next`. Open connections keep their certificates.
     void renew(std::shared_ptr<const Context> next) {
         const std::lock_guard lock(mutex_);
         context_.swap(next);

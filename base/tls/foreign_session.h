@@ -3,8 +3,8 @@
 
 namespace outrider::tls {
 
-// True if the session has decrypted bytes that the library has not read. No poll of the socket reports them.
-// `session` is OpenSSL's object, or null.
+// Returns true if the session holds decrypted bytes that the library has not read. Polling the socket would
+// not report those bytes. `session` is OpenSSL's SSL object, or null.
 bool has_unread_plaintext(const void* session);
 
 }  // namespace outrider::tls

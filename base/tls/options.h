@@ -14,33 +14,45 @@ class Identity;
 
 enum class Mode : std::uint8_t {
     kOff,
-    kOptional,  // server also accepts plain text
-    kMutual,    // `ca` signed the peer's certificate
-    kPublic,    // server certificate only
+    // A server accepts both plain text and mutual TLS.
+    kOptional,
+    // Both ends show a certificate, which a root in `ca` must have signed.
+    kMutual,
+    // Only the server shows a certificate. A client trusts the system's roots.
+    kPublic,
 };
 
-// Lists the protocols that one end offers by ALPN (RFC 7301). With kHttp2 a client fails unless the server
-// agrees.
+// Lists the protocols that one end offers by ALPN (RFC 7301). With kHttp2 a client fails
+// unless the server agrees.
 enum class Offer : std::uint8_t { kNone, kHttp1, kHttp2, kBoth };
+
+// Says which protocol ALPN has selected.
 enum class Protocol : std::uint8_t { kNone, kHttp1, kHttp2 };
 
+// Configures TLS for one end of a connection.
 struct Options {
     Mode mode = Mode::kOff;
-    // Each handshake uses the certificates that are current then. A client with kPublic needs none.
+
+    // Supplies this process's certificate and roots to each handshake. A client with kPublic may
+    // leave it null.
     std::shared_ptr<const Identity> identity{};
+
     Offer offer = Offer::kHttp1;
-    // A client requires this DNS name, IP address or SPIFFE id. If empty, the server must have this process's
-    // identity.
+
+    // A client requires this DNS name, IP address or SPIFFE id in the server's certificate. If the name is
+    // empty, the server must be the same caller as this process (caller.h).
     std::string server_name{};
+
     // The server is another node of this quorum, so our own SPIFFE id is accepted too. A wildcard counts only
     // if our certificate has the same one.
     bool to_member = false;
+
     // If set, a client trusts these roots instead of those that `mode` implies.
     std::shared_ptr<const Identity> roots{};
     friend bool operator==(const Options&, const Options&) = default;
 };
 
-// The paths of the three PEM files, or their texts. An empty one is not used.
+// Holds either the paths of the three PEM files, or their contents. An empty member is not used.
 struct Files {
     std::string certificate;
     std::string key;
@@ -48,29 +60,34 @@ struct Files {
     friend bool operator==(const Files&, const Files&) = default;
 };
 
-// Why TLS ended a connection.
+// Says why TLS ended a connection.
 enum class FailureKind : std::uint8_t {
     kNone,
-    kCertificate,  // peer's is missing or rejected
-    kAlert,        // the peer refused the handshake
+    // The peer's certificate is missing, or we rejected it.
+    kCertificate,
+    kAlert,  // the peer refused the handshake
     kProtocol,
     kClosed,  // by the peer, mid-handshake
     kTimeout,
     kOverflow,   // too many unfinished handshakes
     kPlainText,  // on a port for TLS
+    // This process has no usable certificate or roots.
     kNoIdentity,
+    // The peer exceeded Session::kKeyUpdatesMax.
     kKeyUpdates,
     kRenegotiation,
 };
-// The values of the metric's label `outcome`.
+
+// These are the values of the metric label `outcome`, in the order of FailureKind.
 inline constexpr std::array<std::string_view, 11> kOutcomes{
     "ok",       "certificate", "alert",       "protocol",    "closed",       "timeout",
     "overflow", "plain_text",  "no_identity", "key_updates", "renegotiation"};
 static_assert(static_cast<std::size_t>(FailureKind::kRenegotiation) + 1 == kOutcomes.size());
 
+// Converts to true if TLS has failed. `reason` is a static text for logs.
 struct Failure {
     FailureKind kind = FailureKind::kNone;
-    const char* reason = "";  // static
+    const char* reason = "";
     explicit operator bool() const { return kind != FailureKind::kNone; }
 };
 

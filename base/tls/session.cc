@@ -14,7 +14,7 @@
 namespace outrider::tls {
 namespace {
 
-// Each name follows its length (RFC 7301 section 3.1). The first is preferred.
+// Returns the protocols in order of preference, each after a length byte (RFC 7301 section 3.1).
 std::string_view alpn_list(Offer offer) {
     switch (offer) {
         case Offer::kHttp1:
@@ -40,14 +40,15 @@ bool is_ip_address(const std::string& host) {
 }
 
 // Certificates and SNI write a fully qualified name without its last dot.
-std::string without_root(const std::string& host) {
+std::string without_final_dot(const std::string& host) {
     return host.ends_with('.') ? host.substr(0, host.size() - 1) : host;
 }
 
 bool has_host(X509* certificate, const std::string& host, bool wildcards) {
     if (is_ip_address(host)) return X509_check_ip_asc(certificate, host.c_str(), 0) == 1;
-    const std::string name = without_root(host);
-    // To OpenSSL a leading dot means every name below.
+    const std::string name = without_final_dot(host);
+
+    // OpenSSL would let a name with a leading dot match every subdomain.
     if (name.empty() || name.front() == '.') return false;
     return X509_check_host(certificate, name.data(), name.size(),
                            (wildcards ? X509_CHECK_FLAG_NO_PARTIAL_WILDCARDS : X509_CHECK_FLAG_NO_WILDCARDS) |
@@ -55,12 +56,13 @@ bool has_host(X509* certificate, const std::string& host, bool wildcards) {
                            nullptr) == 1;
 }
 
-// An ingress with "*.internal" is no member. But the pods of one set may share a wildcard.
+// Accepts a wildcard only if our own certificate has the same one. The pods of one StatefulSet may share a
+// wildcard, but an ingress with "*.internal" must not pass as a member.
 bool has_member_host(const SSL* ssl, X509* certificate, const std::string& host) {
     X509* const own = SSL_get_certificate(ssl);
     const std::size_t dot = host.find('.');
-    const bool shared =
-        own != nullptr && dot != std::string::npos && has_host(own, '*' + host.substr(dot), false);
+    const bool shared = own != nullptr && dot != std::string::npos &&
+                        has_host(own, '*' + host.substr(dot), /*wildcards=*/false);
     return has_host(certificate, host, shared);
 }
 
@@ -74,38 +76,40 @@ bool refuses_handshake(int alert) {
 }  // namespace
 
 struct Session::Callbacks {
-    static Session& of(const SSL* ssl) { return *static_cast<Session*>(SSL_get_ex_data(ssl, 0)); }
-    static Session& of(BIO* bio) { return *static_cast<Session*>(BIO_get_data(bio)); }
+    static Session& session_of(const SSL* ssl) { return *static_cast<Session*>(SSL_get_ex_data(ssl, 0)); }
+    static Session& session_of(BIO* bio) { return *static_cast<Session*>(BIO_get_data(bio)); }
 
     // This BIO works on the caller's buffers. A pair of memory BIOs would copy everything once more.
     static const BIO_METHOD* method() {
         static const BIO_METHOD* const kept = [] {
             BIO_METHOD* const made = BIO_meth_new(BIO_get_new_index() | BIO_TYPE_SOURCE_SINK, "outrider");
-            BIO_meth_set_read_ex(made, take);
-            BIO_meth_set_write_ex(made, give);
+            BIO_meth_set_read_ex(made, read_input);
+            BIO_meth_set_write_ex(made, write_output);
             BIO_meth_set_ctrl(
                 made, [](BIO*, int command, long, void*) { return command == BIO_CTRL_FLUSH ? 1L : 0L; });
             return made;
         }();
         return kept;
     }
-    static int take(BIO* bio, char* to, std::size_t room, std::size_t* taken) {
-        Session& session = of(bio);
+
+    static int read_input(BIO* bio, char* to, std::size_t room, std::size_t* taken) {
+        Session& session = session_of(bio);
         *taken = session.in_.copy(to, room);
         session.in_.remove_prefix(*taken);
         BIO_clear_retry_flags(bio);
         if (*taken == 0) BIO_set_retry_read(bio);
         return *taken != 0 ? 1 : 0;
     }
-    static int give(BIO* bio, const char* data, std::size_t size, std::size_t* given) {
-        of(bio).out_->append(data, size);
+
+    static int write_output(BIO* bio, const char* data, std::size_t size, std::size_t* given) {
+        session_of(bio).out_->append(data, size);
         *given = size;
         return 1;
     }
 
     static int choose_protocol(SSL* ssl, const unsigned char** chosen, unsigned char* size,
                                const unsigned char* theirs, unsigned their_size, void*) {
-        const Offer offer = of(ssl).options_.offer;
+        const Offer offer = session_of(ssl).options_.offer;
         const std::string_view ours = offer == Offer::kHttp1 ? "\x08http/1.1\x08http/1.0" : alpn_list(offer);
         if (ours.empty()) return SSL_TLSEXT_ERR_NOACK;
         const int found =
@@ -115,8 +119,8 @@ struct Session::Callbacks {
     }
 
     static int verify(X509_STORE_CTX* store, void*) {
-        Session& session =
-            of(static_cast<SSL*>(X509_STORE_CTX_get_ex_data(store, SSL_get_ex_data_X509_STORE_CTX_idx())));
+        Session& session = session_of(
+            static_cast<SSL*>(X509_STORE_CTX_get_ex_data(store, SSL_get_ex_data_X509_STORE_CTX_idx())));
         if (X509_verify_cert(store) != 1) {
             session.fail(FailureKind::kCertificate,
                          X509_verify_cert_error_string(X509_STORE_CTX_get_error(store)));
@@ -129,11 +133,20 @@ struct Session::Callbacks {
         }
         const auto* const chain = X509_STORE_CTX_get0_chain(store);
         for (int i = 0; i < sk_X509_num(chain); ++i)
-            session.expiry_ = {
-                std::min(session.expiry_.unix_micros, expiry_of(sk_X509_value(chain, i)).unix_micros)};
+            session.peer_expiry_ = {
+                std::min(session.peer_expiry_.unix_micros, expiry_of(sk_X509_value(chain, i)).unix_micros)};
         session.verified_ = true;
         return 1;
     }
+
+    static bool has_server_name(const Session& session, X509* leaf) {
+        const std::string& wanted = session.options_.server_name;
+        if (wanted.starts_with(kSpiffe)) return session.caller_ == wanted;
+        if (session.options_.to_member) return has_member_host(session.ssl_, leaf, wanted);
+        return has_host(leaf, wanted, /*wildcards=*/true);
+    }
+
+    // Records the peer's name. Returns why the peer is refused, or null if its names are acceptable.
     static const char* check_names(Session& session, X509* leaf) {
         const Names names = names_of(leaf);
         CallerResult named = caller_of(names.uris, names.dns, trust_domain(session.own_caller_));
@@ -141,30 +154,29 @@ struct Session::Callbacks {
         session.caller_ = std::move(named.caller);
         if (session.end_ == End::kServer || (session.options_.to_member && session.peer_has_own_spiffe_id()))
             return nullptr;
-        const std::string& wanted = session.options_.server_name;
-        if (wanted.empty())
+        if (session.options_.server_name.empty())
             return session.peer_has_own_identity()
                        ? nullptr
                        : "the server must have the same SPIFFE id or first DNS name as this process";
-        const bool fits = wanted.starts_with(kSpiffe)  ? session.caller_ == wanted
-                          : session.options_.to_member ? has_member_host(session.ssl_, leaf, wanted)
-                                                       : has_host(leaf, wanted, true);
-        return fits ? nullptr
-                    : "the certificate is not valid for the server's name; check server_name (in `outrider "
-                      "ctl`, --server-name)";
+        return has_server_name(session, leaf)
+                   ? nullptr
+                   : "the certificate is not valid for the server's name; check server_name (in `outrider "
+                     "ctl`, --server-name)";
     }
 
-    // Watches the messages after the handshake. OpenSSL alone would reply to renegotiations and key updates
-    // forever.
-    static void watch(int sent, int, int type, const void* data, std::size_t size, SSL* ssl, void*) {
-        if (sent != 0 || size == 0 || !of(ssl).established_) return;
+    // Watches the messages after the handshake. OpenSSL alone would reply to renegotiations
+    // and key updates forever.
+    static void on_message(int sent, int, int type, const void* data, std::size_t size, SSL* ssl, void*) {
+        if (sent != 0 || size == 0 || !session_of(ssl).established_) return;
         const char first = *static_cast<const char*>(data);
         if (type == SSL3_RT_HEADER && first == kHandshakeRecord)
-            of(ssl).fail(FailureKind::kRenegotiation, "the peer tried to renegotiate");
-        if (type == SSL3_RT_HANDSHAKE && first == SSL3_MT_KEY_UPDATE &&
-            ++of(ssl).key_updates_ > kKeyUpdatesMax)
-            of(ssl).fail(FailureKind::kKeyUpdates,
-                         "the peer changed its keys more than 32 times in a minute");
+            session_of(ssl).fail(FailureKind::kRenegotiation, "the peer tried to renegotiate");
+        if (type != SSL3_RT_HANDSHAKE || first != SSL3_MT_KEY_UPDATE) return;
+
+        ++session_of(ssl).key_updates_;
+        if (session_of(ssl).key_updates_ > kKeyUpdatesMax)
+            session_of(ssl).fail(FailureKind::kKeyUpdates,
+                                 "the peer changed its keys more than 32 times in a minute");
     }
 };
 
@@ -182,12 +194,14 @@ Session::Session(Options options, End end, WallTime now) : options_(std::move(op
         fail(FailureKind::kNoIdentity, "the ca file cannot be used");
         return;
     }
+
     const Context* context = own.get();
     if (is_public && end == End::kClient) context = roots ? roots.get() : &Context::system();
     if (context == nullptr) {
         fail(FailureKind::kNoIdentity, "this process has no usable certificate");
         return;
     }
+
     own_expiry_ = context->expiry();
     ssl_ = SSL_new(context->raw());
     BIO* const bio = BIO_new(Callbacks::method());
@@ -196,21 +210,24 @@ Session::Session(Options options, End end, WallTime now) : options_(std::move(op
     BIO_set_init(bio, 1);
     SSL_set_bio(ssl_, bio, bio);
     SSL_set_ex_data(ssl_, 0, this);
+
     // OpenSSL 3.5 shows no record headers to a callback that is set after the handshake.
-    SSL_set_msg_callback(ssl_, Callbacks::watch);
+    SSL_set_msg_callback(ssl_, Callbacks::on_message);
     X509_VERIFY_PARAM_set_time(SSL_get0_param(ssl_), now.unix_seconds());
     if (end == End::kServer) {
         SSL_set_accept_state(ssl_);
         if (!is_public) SSL_set_verify(ssl_, SSL_VERIFY_PEER | SSL_VERIFY_FAIL_IF_NO_PEER_CERT, nullptr);
         return;
     }
+
     SSL_set_connect_state(ssl_);
     SSL_set_verify(ssl_, SSL_VERIFY_PEER, nullptr);
     if (roots) SSL_set1_verify_cert_store(ssl_, SSL_CTX_get_cert_store(roots->raw()));
     const std::string_view offer = alpn_list(options_.offer);
     SSL_set_alpn_protos(ssl_, unsigned_bytes(offer), static_cast<unsigned>(offer.size()));
+
     // SNI carries only DNS names (RFC 6066 section 3).
-    std::string name = without_root(options_.server_name);
+    std::string name = without_final_dot(options_.server_name);
     if (!name.empty() && !name.starts_with(kSpiffe) && !is_ip_address(name))
         SSL_ctrl(ssl_, SSL_CTRL_SET_TLSEXT_HOSTNAME, TLSEXT_NAMETYPE_host_name, name.data());
 }
@@ -222,6 +239,7 @@ Session::~Session() {
 void Session::begin(std::string_view in, std::string& out) {
     in_ = in;
     out_ = &out;
+
     // The thread has one queue of errors, and an old entry would count against this session.
     if (ERR_peek_error() != 0) ERR_clear_error();
 }
@@ -230,9 +248,10 @@ std::string_view Session::continue_handshake(std::string_view in, std::string& o
     if (failure_) return {};
     begin(in, out);
     if (const int result = SSL_do_handshake(ssl_); result != 1) {
-        note_stop(result);
+        handle_ssl_error(result);
         return {};
     }
+
     const unsigned char* name = nullptr;
     unsigned size = 0;
     SSL_get0_alpn_selected(ssl_, &name, &size);
@@ -253,8 +272,10 @@ std::size_t Session::read(std::string_view in, std::span<char> plain, std::strin
         minute_began_ = now;
         key_updates_ = 0;
     }
+
     begin(in, out);
     std::size_t size = 0;
+
     // OpenSSL does not read ahead, and each record fits. So it buffers no record once the input is consumed.
     while (!in_.empty() && !failure_ && !peer_closed_) {
         const int result = SSL_read(ssl_, plain.data() + size, static_cast<int>(plain.size() - size));
@@ -262,7 +283,7 @@ std::size_t Session::read(std::string_view in, std::span<char> plain, std::strin
             size += static_cast<std::size_t>(result);
             got_plain_text_ = true;
         } else {
-            note_stop(result);
+            handle_ssl_error(result);
         }
     }
     return size;
@@ -279,19 +300,22 @@ bool Session::write(std::string_view plain, std::string& out) {
 }
 
 void Session::close(std::string& out) {
-    if (!established_ || failure_ || std::exchange(closed_, true)) return;
+    if (!established_ || failure_ || closed_) return;
+    closed_ = true;
     begin({}, out);
     SSL_shutdown(ssl_);
 }
 
-// Finds out why OpenSSL did not go on.
-void Session::note_stop(int result) {
+// Interprets an OpenSSL call that did not succeed: it needs more input, the peer has closed, or
+// TLS has failed.
+void Session::handle_ssl_error(int result) {
     const int kind = SSL_get_error(ssl_, result);
     if (kind == SSL_ERROR_WANT_READ) return;
     if (kind == SSL_ERROR_ZERO_RETURN && established_) {
         peer_closed_ = true;
         return;
     }
+
     const unsigned long error = ERR_peek_error();
     const int code = ERR_GET_LIB(error) == ERR_LIB_SSL ? ERR_GET_REASON(error) : 0;
     const char* reason = error != 0 ? ERR_reason_error_string(error) : nullptr;
@@ -300,7 +324,8 @@ void Session::note_stop(int result) {
     const int alert = code - SSL_AD_REASON_OFFSET;
     const bool refused_late =
         SSL_version(ssl_) == TLS1_3_VERSION && !got_plain_text_ && refuses_handshake(alert);
-    if (established_ ? refused_late : alert >= 0 && alert <= 255) {
+    const bool is_alert = alert >= 0 && alert <= UINT8_MAX;
+    if (established_ ? refused_late : is_alert) {
         fail(FailureKind::kAlert, reason);
     } else if (code == SSL_R_PEER_DID_NOT_RETURN_A_CERTIFICATE) {
         fail(FailureKind::kCertificate, "the peer showed no certificate");

@@ -1,6 +1,7 @@
-// One end of one TLS connection. It turns bytes into bytes, and knows no socket, file or clock.
+// One end of a TLS connection. It converts between plain text and ciphertext in the caller's buffers, and
+// uses no socket, file or clock. uv::TcpStream connects it to a socket.
 //
-// Every function appends what the peer must get to `out`, also an alert after a failure.
+// Functions append ciphertext to `out`. The caller sends it even after a failure, since it may be an alert.
 //
 // Invariants:
 //   * no plain text passes in either direction before the peer's certificate is accepted
@@ -29,51 +30,67 @@ class Session {
     static constexpr std::size_t kRecordMax = 16 * 1024;  // bytes of plain text
     static constexpr unsigned kKeyUpdatesMax = 32;        // from the peer, per minute
 
-    // The peer's certificate must be valid at `now`. A session without its required certificates fails at
-    // once.
+    // The peer's certificate must be valid at `now`. If `options` lacks a required certificate, failure() is
+    // set from the start.
     Session(Options options, End end, WallTime now);
     ~Session();
     Session(const Session&) = delete;
     Session& operator=(const Session&) = delete;
 
-    // Continues the handshake, and returns the bytes of `in` that follow it. A client starts with an empty
-    // `in`.
+    // Takes the peer's next bytes; a client starts with an empty `in`. Check failure() and
+    // established() afterwards. Once the handshake is complete, returns the rest of `in`, which the
+    // caller passes to read().
     std::string_view continue_handshake(std::string_view in, std::string& out);
-    // Decrypts all of `in` and returns the plain text's size. `plain` must hold in.size() + kRecordMax bytes.
+
+    // Decrypts `in` into `plain`, and returns the size of the plain text. Requires established(), and room
+    // for in.size() + kRecordMax bytes. Check failure() and peer_closed() afterwards.
     std::size_t read(std::string_view in, std::span<char> plain, std::string& out, Instant now);
-    // False after close() or a failure.
+
+    // Encrypts `plain`. Requires established(). Returns false after close() or a failure.
     bool write(std::string_view plain, std::string& out);
+
     // Ends our direction with close_notify, once.
     void close(std::string& out);
 
     bool established() const { return established_; }
     bool peer_closed() const { return peer_closed_; }  // by close_notify
-    // In TLS 1.3 a client may get FailureKind::kAlert once established. The server has read no plain text
-    // then.
+
+    // Returns the first failure, if any. In TLS 1.3, a client may learn of a refused handshake
+    // (FailureKind::kAlert) after established(). The server has read no plain text in that case.
     Failure failure() const { return failure_; }
 
-    // The rest describes the peer of an established session.
+    // The following functions describe an established session.
     Protocol protocol() const { return protocol_; }
+
+    // Returns true if the peer has shown a certificate, and we have accepted it.
     bool peer_verified() const { return verified_; }
+
+    // Returns the peer's name (caller.h), or an empty text if it has none.
     const std::string& caller() const { return caller_; }
-    // The peer is the same caller as this process.
+
+    // Returns true if the peer is the same caller as this process.
     bool peer_has_own_identity() const { return !caller_.empty() && caller_ == own_caller_; }
+
+    // Returns true if the peer has the same SPIFFE id as this process. An equal DNS name is not enough.
     bool peer_has_own_spiffe_id() const;
-    // Checks the peer's certificate for this DNS name or IP address. A wildcard counts only if ours has the
-    // same one.
+
+    // Returns true if the peer's certificate is valid for this DNS name or IP address. A wildcard counts only
+    // if our certificate has the same wildcard.
     bool peer_has_host(const std::string& host) const;
+
     // Returns the earliest expiry in the peer's chain, or the maximum time without a certificate.
-    WallTime peer_expiry() const { return expiry_; }
-    // The same for the chain that this end showed.
+    WallTime peer_expiry() const { return peer_expiry_; }
+
+    // Returns the earliest expiry in the chain that this end has shown.
     WallTime own_expiry() const { return own_expiry_; }
 
-    // A Context calls this once.
+    // Installs the ALPN selection and the certificate check. Each Context calls this once.
     static void install_callbacks(ssl_ctx_st* context);
 
   private:
     struct Callbacks;
     void begin(std::string_view in, std::string& out);
-    void note_stop(int result);
+    void handle_ssl_error(int result);
     void fail(FailureKind kind, const char* reason);
 
     const Options options_;
@@ -82,7 +99,7 @@ class Session {
     std::string* out_ = nullptr;  // during a call
     std::string own_caller_;
     std::string caller_;
-    WallTime expiry_{INT64_MAX};
+    WallTime peer_expiry_{INT64_MAX};
     WallTime own_expiry_;
     Failure failure_;
     Instant minute_began_{};
@@ -91,7 +108,7 @@ class Session {
     const End end_;
     bool established_ = false;
     bool verified_ = false;
-    bool got_plain_text_ = false;  // some plain text has come
+    bool got_plain_text_ = false;
     bool peer_closed_ = false;
     bool closed_ = false;
 };

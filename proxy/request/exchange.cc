@@ -433,7 +433,7 @@ void Exchange::on_timeout(Instant) {
     response_->expire();
 }
 
-bool Exchange::place_is_needed() const {
+bool Exchange::blocks_other_requests() const {
     const Budget& budget = worker_.budget();
     if (budget.above(Budget::Level::kStalled) || budget.in_shortage(worker_.loop().now())) return true;
     return request_->endpoint && request_->worker_cluster()->keeps_requests_out();
