@@ -1,4 +1,4 @@
-// Any bytes as the JSON body, and as the gRPC message, of a call of the quorum's API.
+// Reads the input as a call of the quorum's API: first as a JSON body, and then as a gRPC message.
 //
 // Properties:
 //   * A body is parsed, or refused with a 4xx status and JSON.
@@ -41,7 +41,7 @@ void apply(const store::Command& command, api::Call call) {
 
     store::Store store;
     store::Command seed;
-    seed.request = store::PutRequest{"a", "1", {}, false, false, false};
+    seed.request = store::PutRequest{.key = "a", .value = "1", .lease = {}};
     store.apply(1, seed);
     if (store.admit(*decoded, limits) != store::Status::kOk) return;
     const auto applied = store.apply(2, *decoded);

@@ -1,4 +1,4 @@
-// Any bytes as a line of a backup's stream, and as a backup with a valid SHA-256.
+// Reads the input as a line of a backup's stream, and as a backup file, to which it adds a valid SHA-256.
 //
 // A backup that passes can be restored, and the restored directory can be saved again. snapshot_fuzz.cc
 // reaches deeper into the key space's part.

@@ -3,8 +3,8 @@
 // Properties:
 //   * An admitted member is one value that cannot corrupt others: placed between two members, it splits out
 //     again unchanged.
-//   * A response splits into one JSON value per member, in the response's order (JSON-RPC: with the ids
-//     restored).
+//   * A response splits into one JSON value per member, in the response's order (JSON-RPC:
+//     with the ids restored).
 //   * Joined lines or items can be joined again, and their counts add up.
 //   * Nothing is read outside of the input.
 //
@@ -18,6 +18,7 @@
 #include <vector>
 
 #include "base/check.h"
+#include "base/contains.h"
 #include "filters/batch/batch_format.h"
 #include "filters/batch/batch_lines.h"
 #include "filters/batch/batch_request.h"
@@ -30,12 +31,22 @@ using BatchFit = BatchAdmission::BatchFit;
 constexpr FormatLimits kLimits{
     .depth_max = 32, .member_bytes_max = {1 << 16}, .response_bytes_max = {1 << 17}};
 
-BatchItem known(BatchFormat format, BatchAdmission& admission) {
-    return admission
-        .decide(format == BatchFormat::kJsonRpc  ? R"({"jsonrpc":"2.0","method":"m","id":"x"})"
-                : format == BatchFormat::kInflux ? R"(m s="a" 1)"
-                                                 : R"({"a":[{"i":0}]})")
-        .item;
+// These are the parts of the input's first byte.
+constexpr unsigned kFormatMask = 0x03;
+constexpr unsigned kOptionBit = 0x04;
+constexpr unsigned kMembersShift = 3;
+constexpr unsigned kMembersMask = 0x07;
+constexpr unsigned kJoinedFormatBit = 0x40;
+
+// A call in a joined format looks like a single request.
+constexpr BatchFormat kListFormats[] = {BatchFormat::kJsonArray, BatchFormat::kNdjson, BatchFormat::kJsonRpc};
+constexpr BatchFormat kJoinedFormats[] = {BatchFormat::kJsonField, BatchFormat::kLines, BatchFormat::kInflux};
+
+BatchItem valid_item(BatchFormat format, BatchAdmission& admission) {
+    std::string_view body = R"({"a":[{"i":0}]})";
+    if (format == BatchFormat::kJsonRpc) body = R"({"jsonrpc":"2.0","method":"m","id":"x"})";
+    if (format == BatchFormat::kInflux) body = R"(m s="a" 1)";
+    return admission.decide(body).item;
 }
 
 // Checks the formats whose call looks like a request.
@@ -48,14 +59,14 @@ void check_joined(const BatchShape& shape, std::string_view body, BatchAdmission
     const bool stamped = admission.decide(body).fit == BatchFit::kBypass;
     require((batch_body(shape.format, std::vector{&item}) != body) == (stamped || decision.single_text),
             "only timestamps and brackets change a member");
-    const BatchItem other = known(shape.format, admission);
+    const BatchItem other = valid_item(shape.format, admission);
     const std::vector<const BatchItem*> items{&item, &other, &item};
     const std::string call = batch_body(shape.format, items);
     const auto again = BatchAdmission(shape).decide(call);
     require(again.fit == BatchFit::kMember && again.item.count == 2 * item.count + 1, "the counts add up");
     require(again.rest == decision.rest, "a call has the rest of its first member");
     if (shape.format != BatchFormat::kJsonField || !shape.renumber.empty()) return;
-    const auto parts = splitter.split(items, call);  // as if an application echoed it
+    const auto parts = splitter.split(items, call);  // an echoed call
     require(parts.ok(), "a call comes apart");
     require(admission.decide(parts->parts[1].joined()).item.piece() == other.piece(),
             "a member leaves the others as they are");
@@ -71,11 +82,11 @@ void check_member(BatchFormat format, std::string_view body, BatchAdmission& adm
     const auto again = admission.decide(item.text);
     require(again.fit == BatchFit::kMember && again.item.text == item.text, "a member stays one");
 
-    const BatchItem other = known(format, admission);
+    const BatchItem other = valid_item(format, admission);
     const std::vector<const BatchItem*> items{&other, &item, &other};
     const std::string call = batch_body(format, items);
     BatchSplitter splitter({format}, kLimits);
-    const auto parts = splitter.split(items, call);  // as if an application echoed it
+    const auto parts = splitter.split(items, call);  // an echoed call
     require(parts.ok() && parts->parts.size() == 3, "a call comes apart");
     require(parts->parts[0].joined() == other.text && parts->parts[2].joined() == other.text,
             "a member leaves the others as they are");
@@ -89,7 +100,7 @@ void check_member(BatchFormat format, std::string_view body, BatchAdmission& adm
 
 void check_response(BatchFormat format, std::size_t members, std::string_view response,
                     BatchAdmission& admission, BatchSplitter& splitter) {
-    const BatchItem item = known(format, admission);
+    const BatchItem item = valid_item(format, admission);
     const std::vector<const BatchItem*> items(members, &item);
     const auto parts = splitter.split(items, response);
     if (!parts) {
@@ -97,7 +108,7 @@ void check_response(BatchFormat format, std::size_t members, std::string_view re
         return;
     }
     require(parts->parts.size() == members, "each member has its part");
-    if (format > BatchFormat::kJsonRpc) return;
+    if (contains(kJoinedFormats, format)) return;
     BatchAdmission check({},
                          {.depth_max = 33, .member_bytes_max = {1 << 17}, .response_bytes_max = {1 << 17}});
     std::size_t from = 0;
@@ -126,18 +137,23 @@ void check_request(std::string_view text) {
 
 extern "C" int LLVMFuzzerTestOneInput(const std::uint8_t* data, std::size_t size) {
     if (size == 0) return 0;
-    const std::uint8_t how = data[0];
+    const std::uint8_t choices = data[0];
     const std::string_view text(reinterpret_cast<const char*>(data) + 1, size - 1);
-    const auto format = static_cast<BatchFormat>((how & 3) % 3 + ((how & 64) != 0 ? 3 : 0));
-    const bool option = (how & 4) != 0;
+    const auto& formats = (choices & kJoinedFormatBit) != 0 ? kJoinedFormats : kListFormats;
+    const BatchFormat format = formats[(choices & kFormatMask) % std::size(formats)];
+    const bool option = (choices & kOptionBit) != 0;
     const BatchShape shape{format, option, "/a", "/a", option ? "i" : ""};
     const std::size_t zero = std::min(text.find('\0'), text.size());
 
     check_request(text);
     BatchAdmission admission(shape, kLimits);
     BatchSplitter splitter(shape, kLimits);
-    format > BatchFormat::kJsonRpc ? check_joined(shape, text.substr(0, zero), admission, splitter)
-                                   : check_member(format, text.substr(0, zero), admission);
-    check_response(format, (how >> 3) & 7, text.substr(std::min(zero + 1, text.size())), admission, splitter);
+    if (contains(kJoinedFormats, format)) {
+        check_joined(shape, text.substr(0, zero), admission, splitter);
+    } else {
+        check_member(format, text.substr(0, zero), admission);
+    }
+    check_response(format, (choices >> kMembersShift) & kMembersMask,
+                   text.substr(std::min(zero + 1, text.size())), admission, splitter);
     return 0;
 }

@@ -1,4 +1,5 @@
-// The names in a peer's certificate, which become a header field and decide who may call.
+// Reads the input as a name in a peer's certificate. An accepted name must be safe in a header field, and
+// must not pass as a caller of another kind or trust domain.
 #include <algorithm>
 #include <cstdint>
 

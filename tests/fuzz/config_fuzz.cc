@@ -1,5 +1,5 @@
-// Any bytes as a configuration file: never a crash, and either settings or a reason. What parses is
-// written as TOML and must read back as the same settings.
+// Reads the input as a configuration file. The result is either settings or a diagnostic. Settings are
+// written as TOML, and must read back unchanged.
 #include <cstddef>
 #include <cstdint>
 #include <string>

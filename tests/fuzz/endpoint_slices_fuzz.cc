@@ -9,10 +9,12 @@
 
 extern "C" int LLVMFuzzerTestOneInput(const std::uint8_t* data, std::size_t size) {
     using namespace outrider;
-    kubernetes::EndpointSlices all[] = {{{"ledger", "", "http", 0}, false}, {{"ledger", "", "", 8080}, true}};
+    kubernetes::EndpointSlices all[] = {
+        kubernetes::EndpointSlices({"ledger", "", "http", 0}, /*prefer_ipv6=*/false),
+        kubernetes::EndpointSlices({"ledger", "", "", 8080}, /*prefer_ipv6=*/true)};
     std::istringstream lines(std::string(reinterpret_cast<const char*>(data), size));
     for (std::string line; std::getline(lines, line);) {
-        const auto value = nlohmann::json::parse(line, nullptr, false);
+        const auto value = nlohmann::json::parse(line, nullptr, /*allow_exceptions=*/false);
         for (kubernetes::EndpointSlices& slices : all) {
             if (value.contains("items")) {
                 slices.replace(value);

@@ -1,4 +1,4 @@
-// Any bytes at the port of gossip, and any messages from a holder of a key.
+// Reads the input as a stranger's bytes at the gossip port, and as messages from a member that has the key.
 //
 // Properties:
 //   * A sender without a key is never accepted.
@@ -15,6 +15,15 @@
 #include "control/swim/swim.h"
 #include "control/swim/wire.h"
 
+namespace {
+// These are the parts of a message's first byte. The lowest bits serve several purposes.
+constexpr unsigned kVersionMask = 0x01;
+constexpr unsigned kSenderMask = 0x03;
+constexpr unsigned kKindMask = 0x07;
+constexpr unsigned kMarkEndpointBit = 0x08;
+constexpr unsigned kElapsedShift = 4;
+}  // namespace
+
 extern "C" int LLVMFuzzerTestOneInput(const std::uint8_t* data, std::size_t size) {
     using namespace outrider;
     std::string_view input(reinterpret_cast<const char*>(data), size);
@@ -30,13 +39,13 @@ extern "C" int LLVMFuzzerTestOneInput(const std::uint8_t* data, std::size_t size
     Instant now{};
     swim::Swim member({.id = swim::id_of(own), .name = "a", .address = "a:1"}, 1, now);
     while (input.size() >= 2) {
-        const unsigned how = static_cast<unsigned char>(input[0]);
+        const unsigned choices = static_cast<unsigned char>(input[0]);
         const std::string_view bytes = input.substr(2, static_cast<unsigned char>(input[1]));
         input.remove_prefix(2 + bytes.size());
         if (connected) {
             const std::string frame =
                 caller.wrap(callee.process() ? std::string_view(own) : mesh::kAnyReceiver,
-                            static_cast<mesh::Kind>(how & 7), bytes);
+                            static_cast<mesh::Kind>(choices & kKindMask), bytes);
             connected =
                 callee
                     .read(std::string{static_cast<char>(frame.size() >> 8), static_cast<char>(frame.size())} +
@@ -47,13 +56,15 @@ extern "C" int LLVMFuzzerTestOneInput(const std::uint8_t* data, std::size_t size
         if (const auto message = swim::decode(bytes, now)) {
             require(swim::decode(swim::encode(*message, now), now) == message, "a message reads back");
             member.on_message(
-                {swim::id_of(std::string(mesh::kIdSize, static_cast<char>('b' + (how & 3)))), "b:1"},
+                {swim::id_of(std::string(mesh::kIdSize, static_cast<char>('b' + (choices & kSenderMask)))),
+                 "b:1"},
                 *message, now);
         }
-        if ((how & 8) != 0) member.mark("e:1", std::chrono::seconds(1), now);
-        member.announce({how & 1, true, "commit"}, true);
-        member.publish_health(how, true);
-        now += std::chrono::milliseconds(100) * (how >> 4);
+        if ((choices & kMarkEndpointBit) != 0) member.mark("e:1", std::chrono::seconds(1), now);
+        member.announce({.serves = choices & kVersionMask, .registered = true, .commit = "commit"},
+                        /*spreads=*/true);
+        member.publish_health(choices, /*healthy=*/true);
+        now += std::chrono::milliseconds(100) * (choices >> kElapsedShift);
         member.on_time(now);
         require(member.living().find(member.self().id) != nullptr, "a member lives in its own eyes");
         for (const auto& datagram : member.take_effects().send) {

@@ -1,4 +1,4 @@
-// Any bytes as HTTP/1.1 requests or responses.
+// Parses the input as HTTP/1.1 requests or responses.
 //
 // Properties:
 //   * Cutting the input into pieces never changes what is parsed.
@@ -29,14 +29,25 @@ using namespace outrider::http;
 
 using Fields = std::vector<std::pair<std::string, std::string>>;
 
+// The input's first byte has these bits.
+constexpr unsigned kResponseBit = 0x01;
+constexpr unsigned kToHeadBit = 0x02;
+constexpr unsigned kThenEndBit = 0x04;
+
+// This mask applies to the second byte.
+constexpr unsigned kCutCountMask = 0x0F;
+
 struct Options {
     Http1Parser::Side side = Http1Parser::Side::kRequest;
     bool to_head = false;
-    bool then_end = false;  // the peer ends its direction behind the bytes
+
+    // The peer sends its FIN after the input.
+    bool then_end = false;
 };
 
 ParserLimits limits() {
-    ParserLimits out;  // small, so that the limits themselves are reached
+    // The limits are small, so that the fuzzer reaches them.
+    ParserLimits out;
     out.head_bytes_max = 1024;
     out.fields_max = 16;
     out.target_bytes_max = 256;
@@ -45,7 +56,7 @@ ParserLimits limits() {
     return out;
 }
 
-// One message as it was read.
+// Holds a copy of one parsed message.
 struct Message {
     std::string start;  // method and target, or status and reason
     std::string authority;
@@ -61,7 +72,9 @@ struct Message {
     std::string body;
     Fields trailers;
     bool complete = false;
-    std::string written;  // its head as outrider would send it on; not compared
+
+    // Holds the field lines as outrider would forward them.
+    std::string written;
     std::string method_text;
 
     friend bool operator==(const Message& a, const Message& b) {
@@ -98,7 +111,8 @@ void note_fields(Message& m, const Head& head) {
     m.version_minor = head.version_minor;
     m.keep_alive = head.keep_alive;
     m.upgrade = head.upgrade;
-    // As an exchange writes a head: the bound is all it may rely on.
+
+    // The block has exactly the size of the bound, so the sanitizer finds any write beyond it.
     const std::size_t bound = HeadWriter::bound(head);
     const std::unique_ptr<char[]> room(new char[bound]);
     HeadWriter writer(room.get());
@@ -130,7 +144,7 @@ Message note_response(const ResponseHead& head) {
     return m;
 }
 
-// The whole input as a connection would read it: message after message until an error.
+// Parses message after message until an error, as a connection does. `cuts` are the offsets between reads.
 Reading read(std::string_view input, const Options& options, const std::vector<std::size_t>& cuts) {
     const ParserLimits bounds = limits();
     ParserScratch scratch;
@@ -142,7 +156,8 @@ Reading read(std::string_view input, const Options& options, const std::vector<s
     for (std::size_t i = 0; i <= cuts.size(); ++i) {
         const std::size_t end = i < cuts.size() ? cuts[i] : input.size();
         const std::size_t size = end - begin;
-        const std::unique_ptr<char[]> piece(new char[size]);  // exactly: the sanitizer guards its ends
+        // The block has exactly the piece's size, so the sanitizer guards both ends.
+        const std::unique_ptr<char[]> piece(new char[size]);
         if (size != 0) std::memcpy(piece.get(), input.data() + begin, size);
         begin = end;
         std::string_view rest(piece.get(), size);
@@ -182,7 +197,7 @@ Reading read(std::string_view input, const Options& options, const std::vector<s
                 require(out.error != ParseError::kNone, "a failure has its kind");
                 require(*parser.error_reason() != '\0', "a failure has a reason");
                 require(status_for(out.error) >= 400, "a failure has a status");
-                // What of an unfinished body came before the failure depends on the cuts.
+                // The cuts decide how much of an unfinished body arrives before the failure.
                 if (within) out.messages.back().body.clear();
                 return out;
             } else {
@@ -195,7 +210,7 @@ Reading read(std::string_view input, const Options& options, const std::vector<s
     return out;
 }
 
-// The message as outrider sends it on.
+// Returns the message as outrider would forward it.
 std::string write(const Message& m, const Options& options) {
     const bool request = options.side == Http1Parser::Side::kRequest;
     std::string out = request ? m.start + " HTTP/1.1\r\n" : "HTTP/1.1 " + m.start + "\r\n";
@@ -203,7 +218,8 @@ std::string write(const Message& m, const Options& options) {
     if (m.framing == Framing::kLength) out += "Content-Length: " + std::to_string(m.content_length) + "\r\n";
     if (m.framing == Framing::kNone && !request && !options.to_head && m.status >= 200 && m.status != 204 &&
         m.status != 304) {
-        out += "Content-Length: 0\r\n";  // or it would last until the connection's end
+        // Without a length, the body would last until the connection closes.
+        out += "Content-Length: 0\r\n";
     }
     if (m.framing == Framing::kChunked) out += "Transfer-Encoding: chunked\r\n";
     out += "\r\n";
@@ -228,7 +244,9 @@ void check_written(const Message& m, const Options& options) {
     Options again = options;
     again.then_end = m.framing == Framing::kUntilClose;
     const std::string written = write(m, options);
-    if (written.size() > limits().head_bytes_max) return;  // rebuilt lines may be a little longer
+
+    // Rebuilt lines may be a little longer than the original ones.
+    if (written.size() > limits().head_bytes_max) return;
     const Reading back = read(written, again, {});
     require(back.error == ParseError::kNone, "what outrider writes is accepted");
     require(back.messages.size() == 1, "one message is written as one message");
@@ -248,7 +266,8 @@ bool is_limit(ParseError error) {
            error == ParseError::kFramingFlood;
 }
 
-// What is malformed beyond a limit may be refused for either; what is refused whole is refused in pieces.
+// Input that is both malformed and beyond a limit may fail with either error. But the cuts never decide
+// whether the input fails.
 bool same_result(ParseError a, ParseError b) {
     if (a == b) return true;
     return a != ParseError::kNone && b != ParseError::kNone && (is_limit(a) || is_limit(b));
@@ -259,10 +278,10 @@ bool same_result(ParseError a, ParseError b) {
 extern "C" int LLVMFuzzerTestOneInput(const std::uint8_t* data, std::size_t size) {
     if (size < 2) return 0;
     Options options;
-    options.side = (data[0] & 1) != 0 ? Http1Parser::Side::kResponse : Http1Parser::Side::kRequest;
-    options.to_head = (data[0] & 2) != 0 && options.side == Http1Parser::Side::kResponse;
-    options.then_end = (data[0] & 4) != 0;
-    const std::size_t cut_count = std::min<std::size_t>(data[1] & 15, size - 2);
+    options.side = (data[0] & kResponseBit) != 0 ? Http1Parser::Side::kResponse : Http1Parser::Side::kRequest;
+    options.to_head = (data[0] & kToHeadBit) != 0 && options.side == Http1Parser::Side::kResponse;
+    options.then_end = (data[0] & kThenEndBit) != 0;
+    const std::size_t cut_count = std::min<std::size_t>(data[1] & kCutCountMask, size - 2);
     const std::string_view input(reinterpret_cast<const char*>(data) + 2 + cut_count, size - 2 - cut_count);
 
     const Reading whole = read(input, options, {});

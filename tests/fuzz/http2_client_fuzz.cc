@@ -1,4 +1,5 @@
-// The input is what an HTTP/2 upstream sends, over a real socket. Its first byte says in which pieces.
+// Sends the input to an HTTP/2 client over a real socket, as its upstream would. The first byte chooses the
+// size of the pieces.
 //
 // Properties: each request ends once, and no field contains a line end. Every body has its announced length.
 // No request with a response counts as unprocessed.
@@ -16,12 +17,29 @@
 namespace outrider {
 namespace {
 
-// Its number chooses how it behaves.
-class Asker final : public http::ClientHandler {
+enum class Behaviour : std::uint8_t {
+    kPlain,
+    kSendLargeBody,
+    kNeverFinish,
+    kPauseResponse,
+    kAbandonAtHead,
+    kAbandonAtBody,
+    kRetireAtEnd,
+};
+
+// Each run sends one request of each kind. The order gives the stream ids, on which the corpus depends.
+constexpr Behaviour kBehaviours[] = {
+    Behaviour::kPlain,         Behaviour::kSendLargeBody, Behaviour::kNeverFinish, Behaviour::kPauseResponse,
+    Behaviour::kAbandonAtHead, Behaviour::kAbandonAtBody, Behaviour::kRetireAtEnd};
+
+// Sends one request, and checks the events of its response.
+class Requester final : public http::ClientHandler {
   public:
-    Asker(http2::ClientConnection& connection, int manner)
-        : connection_(connection), stream_(&connection.begin_request(*this, Duration(0))), manner_(manner) {}
-    ~Asker() { require(stream_ == nullptr, "each request ends"); }
+    Requester(http2::ClientConnection& connection, Behaviour behaviour)
+        : connection_(connection),
+          stream_(&connection.begin_request(*this, Duration(0))),
+          behaviour_(behaviour) {}
+    ~Requester() { require(stream_ == nullptr, "each request ends"); }
 
   private:
     void on_connected() override {
@@ -30,9 +48,9 @@ class Asker final : public http::ClientHandler {
         head.method_size = 3;
         head.framing = http::Framing::kChunked;
         stream_->start_request(head, "/", "a", 0, [](http::HeadWriter&) {});
-        if (manner_ == 1)
-            stream_->write_body(std::array<std::string_view, 1>{std::string(70'000, 'x')}, false);
-        if (manner_ != 2) stream_->finish({});
+        if (behaviour_ == Behaviour::kSendLargeBody)
+            stream_->write_body(std::array<std::string_view, 1>{std::string(70'000, 'x')}, /*stable=*/false);
+        if (behaviour_ != Behaviour::kNeverFinish) stream_->finish({});
     }
     void on_response_head(http::ResponseHead& head) override {
         require(stream_ != nullptr && !begun_, "no head follows the final one");
@@ -40,24 +58,24 @@ class Asker final : public http::ClientHandler {
             check({head.name(f), head.value(f)});
         begun_ = head.status >= 200;
         if (begun_ && head.framing != http::Framing::kChunked)
-            left_ = head.framing == http::Framing::kLength ? head.content_length : 0;
-        if (manner_ == 3) stream_->read_disable_response();
-        if (manner_ == 4) end().abandon();
+            body_bytes_left_ = head.framing == http::Framing::kLength ? head.content_length : 0;
+        if (behaviour_ == Behaviour::kPauseResponse) stream_->read_disable_response();
+        if (behaviour_ == Behaviour::kAbandonAtHead) end().abandon();
     }
     void on_response_body(std::span<const std::string_view> slices) override {
         require(stream_ != nullptr && begun_, "a body follows its head");
         for (const std::string_view slice : slices) {
-            require(slice.size() <= left_.value_or(slice.size()), "a body is not too long");
-            if (left_) *left_ -= slice.size();
+            require(slice.size() <= body_bytes_left_.value_or(slice.size()), "a body is not too long");
+            if (body_bytes_left_) *body_bytes_left_ -= slice.size();
         }
-        if (manner_ == 5) end().abandon();
+        if (behaviour_ == Behaviour::kAbandonAtBody) end().abandon();
     }
     void on_response_end(std::span<const http::Field> trailers) override {
-        require(begun_ && left_.value_or(0) == 0, "a body is not too short");
+        require(begun_ && body_bytes_left_.value_or(0) == 0, "a body is not too short");
         for (const http::Field& f : trailers)
             check(f);
         end();
-        if (manner_ == 6) connection_.retire();
+        if (behaviour_ == Behaviour::kRetireAtEnd) connection_.retire();
     }
     void on_failed(const http::ClientFailure& failure) override {
         require(!begun_ || !failure.unprocessed, "a request with a response was processed");
@@ -73,8 +91,8 @@ class Asker final : public http::ClientHandler {
 
     http2::ClientConnection& connection_;
     http::ClientStream* stream_;
-    const int manner_;
-    std::optional<std::uint64_t> left_;
+    const Behaviour behaviour_;
+    std::optional<std::uint64_t> body_bytes_left_;
     bool begun_ = false;
 };
 
@@ -83,7 +101,7 @@ struct Connection final : http2::ClientConnection {
     ~Connection() override { loop().stop(); }
 };
 
-// Returns the upstream's end.
+// Connects `connection` to a new Unix socket, and returns the descriptor of the upstream's end.
 int open_to_self(Connection& connection) {
     const std::string path =
         std::filesystem::temp_directory_path() / ("http2-fuzz-" + std::to_string(::getpid()));
@@ -103,22 +121,27 @@ void run(std::string_view input, std::size_t piece) {
     http2::ClientScratch scratch;
     auto* const connection = new Connection(loop, scratch);
     const int upstream = open_to_self(*connection);
-    std::deque<Asker> askers;
-    for (int manner = 0; manner < 7; ++manner)
-        askers.emplace_back(*connection, manner);
+    std::deque<Requester> requesters;
+    for (const Behaviour behaviour : kBehaviours)
+        requesters.emplace_back(*connection, behaviour);
     int turn = 0;
-    std::function<void()> go_on = [&] {
-        if (input.empty()) return void(::shutdown(upstream, SHUT_WR));
-        // The requests need some turns to leave behind the first piece.
-        if (++turn == 1 || turn > 5) {
+    std::function<void()> send_next_piece = [&] {
+        if (input.empty()) {
+            ::shutdown(upstream, SHUT_WR);
+            return;
+        }
+
+        // The first piece brings the SETTINGS. The requests then need a few turns to be sent.
+        ++turn;
+        if (turn == 1 || turn > 5) {
             const std::string_view bytes = input.substr(0, piece);
             ::send(upstream, bytes.data(), bytes.size(), 0);
             input.remove_prefix(bytes.size());
             piece += piece / 2;
         }
-        loop.post(go_on);
+        loop.post(send_next_piece);
     };
-    loop.post(go_on);
+    loop.post(send_next_piece);
     loop.run();
     ::close(upstream);
 }

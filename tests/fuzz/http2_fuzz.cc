@@ -1,7 +1,8 @@
-// The input is what a client sends after its preface, over a real socket. The first byte chooses the pieces.
+// Sends a client's preface and then the input to an HTTP/2 server, over a real socket. The first byte chooses
+// the size of the pieces.
 //
-// Properties: no head contains a line end, every body has its announced length, and every handler and byte is
-// released.
+// Properties: no head contains a line end, every body has its announced length, and every handler
+// and byte is released.
 #include <csignal>
 
 #include <sys/socket.h>
@@ -14,7 +15,21 @@
 namespace outrider {
 namespace {
 
-// The length of the request's target chooses the response.
+// Says what the handler does after the response's head. The length of the request's target chooses the
+// reaction, so the corpus depends on this order.
+enum class Reaction : std::uint8_t {
+    kEcho,
+    kAlsoEcho,
+    kPauseRequest,
+    kDrainConnection,
+    kKillConnection,
+    kAbortStream,
+    kSendLargeBody,
+    kFinishEarly,
+};
+constexpr std::size_t kReactions = static_cast<std::size_t>(Reaction::kFinishEarly) + 1;
+
+// Responds with the fields, the body and the trailers of the request.
 class Echo final : public http::RequestHandler {
   public:
     Echo(http::AcceptedConnection& connection, http::ServerStream& stream)
@@ -26,21 +41,40 @@ class Echo final : public http::RequestHandler {
         require(!head.upgrade && !head.absolute_form, "a request has a path, and opens no tunnel");
         for (const http::FieldRef& f : head.all())
             check({head.name(f), head.value(f)});
-        const std::size_t manner = head.target().size() % 8;
+        const auto reaction = static_cast<Reaction>(head.target().size() % kReactions);
         stream_.send_continue();
         stream_.start_response(200, "", http::Framing::kChunked, 0, http::HeadWriter::bound(head),
                                [&](http::HeadWriter& out) { out.fields(head); });
-        if (manner == 2) stream_.read_disable_request();
-        if (manner == 3) connection_.drain();
-        if (manner == 4) return connection_.kill(http::AbortReason::kShutdown);
-        if (manner == 5) return stream_.abort();
-        if (manner == 6) on_request_body(std::array<std::string_view, 1>{std::string(300'000, 'x')});
-        if (manner == 7 || stream_.request_complete()) stream_.finish();
+
+        switch (reaction) {
+            case Reaction::kEcho:
+            case Reaction::kAlsoEcho:
+                break;
+            case Reaction::kPauseRequest:
+                stream_.read_disable_request();
+                break;
+            case Reaction::kDrainConnection:
+                connection_.drain();
+                break;
+            case Reaction::kKillConnection:
+                connection_.kill(http::AbortReason::kShutdown);
+                return;
+            case Reaction::kAbortStream:
+                stream_.abort();
+                return;
+            case Reaction::kSendLargeBody:
+                on_request_body(std::array<std::string_view, 1>{std::string(300'000, 'x')});
+                break;
+            case Reaction::kFinishEarly:
+                stream_.finish();
+                return;
+        }
+        if (stream_.request_complete()) stream_.finish();
     }
     void on_request_body(std::span<const std::string_view> slices) override {
         require(!has_length() || stream_.request_bytes() <= stream_.request().content_length,
                 "a body is not too long");
-        stream_.write_body(slices, false);
+        stream_.write_body(slices, /*stable=*/false);
     }
     void on_request_end(std::span<const http::Field> trailers) override {
         require(!has_length() || stream_.request_bytes() == stream_.request().content_length,
@@ -50,8 +84,11 @@ class Echo final : public http::RequestHandler {
         stream_.finish(trailers);
     }
     void on_bad_request(int status, const char* reason) override {
-        stream_.response_started() ? stream_.abort()
-                                   : stream_.respond(status, reason, 0, [](http::HeadWriter&) {});
+        if (stream_.response_started()) {
+            stream_.abort();
+        } else {
+            stream_.respond(status, reason, 0, [](http::HeadWriter&) {});
+        }
     }
     void on_aborted(http::AbortReason) override {}
     void on_closed() override { delete this; }
@@ -74,13 +111,15 @@ class Run final : public http2::ServerHandler {
         small.any_grpc_authority = true;
         small.parser = {
             .head_bytes_max = 1024, .fields_max = 8, .target_bytes_max = 64, .body_bytes_max = 512};
-        small.header_timeout = small.idle_timeout = small.body_idle_timeout = std::chrono::hours(1);
+        small.header_timeout = std::chrono::hours(1);
+        small.idle_timeout = std::chrono::hours(1);
+        small.body_idle_timeout = std::chrono::hours(1);
         limits_ = std::make_shared<http::ServerLimits>(small);
         require(::socketpair(AF_UNIX, SOCK_STREAM | SOCK_NONBLOCK, 0, ends_) == 0, "sockets can be made");
         require(bool((new http::ServerConnection(loop_, *this, scratch()))->start(ends_[0])),
                 "a socket is adopted");
         write({"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\4\0\0\0\0\0", 33});
-        loop_.post([this] { go_on(); });
+        loop_.post([this] { send_next_piece(); });
         loop_.run();
         ::close(ends_[1]);
         require(streams_ == 0 && loop_.budget().bytes() == 0, "every stream and byte is given back");
@@ -88,7 +127,7 @@ class Run final : public http2::ServerHandler {
 
   private:
     void write(std::string_view bytes) { ::send(ends_[1], bytes.data(), bytes.size(), 0); }
-    void go_on() {
+    void send_next_piece() {
         if (input_.empty()) {
             ::shutdown(ends_[1], SHUT_WR);
             return;
@@ -96,7 +135,7 @@ class Run final : public http2::ServerHandler {
         write(input_.substr(0, piece_));
         input_.remove_prefix(std::min(piece_, input_.size()));
         piece_ += piece_ / 8;  // long inputs end soon
-        loop_.post([this] { go_on(); });
+        loop_.post([this] { send_next_piece(); });
     }
 
     const std::shared_ptr<const http::ServerLimits>& limits() const override { return limits_; }

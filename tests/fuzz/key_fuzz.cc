@@ -25,8 +25,9 @@ void check_json(std::string_view body) {
     constexpr std::string_view kPointers[] = {"/id", "/a/id", "/a/1", "/0/a~1b", "/"};
     (void)outrider::read_body_values({body, "application/x-www-form-urlencoded"}, kPointers);
     const std::vector<BodyValue> values = outrider::read_body_values({body}, kPointers);
+
     // The other parser refuses huge numbers and lone surrogates, and takes a zero byte for the end.
-    const auto other = nlohmann::json::parse(body, nullptr, false);
+    const auto other = nlohmann::json::parse(body, nullptr, /*allow_exceptions=*/false);
     if (other.is_discarded() || body.find('\0') != std::string_view::npos) return;
     for (std::size_t i = 0; i < values.size(); ++i) {
         const nlohmann::json::json_pointer pointer{std::string(kPointers[i])};

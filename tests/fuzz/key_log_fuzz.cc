@@ -1,5 +1,6 @@
-// Any records in the log of an idempotency store: each is refused with a reason, or makes a key that can be
-// written and read again. The table's counts, indexes and memory agree with the keys that it has loaded.
+// Reads the input as the records in the log of an idempotency store. Each record is refused with a reason, or
+// yields a key that can be written and read again. The table's counts, indexes and memory must agree with the
+// keys that it has loaded.
 //
 // The input: for each record a length of two bytes, then the record.
 #include <chrono>
@@ -37,7 +38,10 @@ void check(IdempotencyTable& table) {
         return true;
     });
     std::size_t unknown = 0;
-    table.visit_unknown(std::nullopt, [&](const Digest&, const KeyState&) { return ++unknown != 0; });
+    table.visit_unknown(std::nullopt, [&](const Digest&, const KeyState&) {
+        ++unknown;
+        return true;
+    });
     require(unknown == table.counts().unknown, "the index has every unknown key");
     table.advance(Instant::max(), table.counts().all());
     require(table.bytes() == 0, "a table without keys holds no memory");

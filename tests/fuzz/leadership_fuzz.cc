@@ -1,5 +1,5 @@
-// Any bytes as an election message or a status from another sidecar, as a message between a wrapper and
-// its sidecar, as a record in the quorum, and as a Kubernetes Lease.
+// Reads the input as each message of leadership: an election message, a sidecar's status, a message between a
+// wrapper and its sidecar, a record in the quorum, and a Kubernetes Lease.
 //
 // The bytes are refused, or they are a message that survives encoding and decoding.
 #include <cstddef>
@@ -28,7 +28,8 @@ extern "C" int LLVMFuzzerTestOneInput(const std::uint8_t* data, std::size_t size
         require(leadership::status_from_json(status_to_json(*status)) == status, "its JSON comes back, too");
     if (const auto datagram = leadership::decode_status_message(bytes))
         require(leadership::decode_status_message(encode(*datagram)).has_value(), "a datagram comes back");
-    if (const auto lease = leadership::decode_lease(nlohmann::json::parse(bytes, nullptr, false))) {
+    if (const auto lease =
+            leadership::decode_lease(nlohmann::json::parse(bytes, nullptr, /*allow_exceptions=*/false))) {
         const std::string put = encode_lease(*lease, "name");
         const auto back = leadership::decode_lease(nlohmann::json::parse(put));
         require(back && encode_lease(*back, "name") == put, "a Lease comes back as it was");
@@ -38,6 +39,7 @@ extern "C" int LLVMFuzzerTestOneInput(const std::uint8_t* data, std::size_t size
     const std::string record = leadership::with_proof(secrets, "key", 1, bytes);
     require(leadership::is_proven(secrets, "key", 1, record), "a member's record is proven");
     require(!leadership::is_proven(secrets, "key", 2, record), "a proof holds for one lease");
+
     // The key depends on the input, so that the fuzzer cannot learn a proof from the comparisons.
     require(!leadership::is_proven(secrets, bytes, 1, bytes), "other bytes prove nothing");
     const auto message = leadership::decode(bytes);

@@ -1,4 +1,4 @@
-// Any datagrams from the network, and any content from a holder of the secret.
+// Reads the input as datagrams from strangers, and as the content of datagrams from holders of the secret.
 //
 // Properties: a datagram is accepted once, and replies are few and fit a datagram. After any input, a newly
 // started member can be reached.
@@ -20,7 +20,16 @@ using namespace outrider::mesh;
 
 constexpr std::string_view kSecret = "a secret of thirty-two characters";
 
-// 0: any receiver, 1: the process under test.
+// A datagram's first byte holds the numbers of its sender and its receiver.
+constexpr unsigned kSenderMask = 0x07;
+constexpr unsigned kReceiverShift = 3;
+constexpr unsigned kReceiverMask = 0x03;
+
+constexpr unsigned kSenderWithoutSecret = 0;
+constexpr unsigned kProcessUnderTest = 1;
+constexpr unsigned kNewProcess = 100;
+
+// Returns the id of a process. As a receiver, number 0 addresses any process.
 std::string id(unsigned number) {
     return std::string(kIdSize, static_cast<char>(number));
 }
@@ -38,21 +47,23 @@ Sessions::Received receive(Sessions& to, const std::string& datagram) {
 
 extern "C" int LLVMFuzzerTestOneInput(const std::uint8_t* data, std::size_t size) {
     std::string_view input(reinterpret_cast<const char*>(data), size);
-    Sessions us("a", {std::string(kSecret)}, id(1));
+    Sessions us("a", {std::string(kSecret)}, id(kProcessUnderTest));
     us.add("b");
     us.add("c");
     us.announce("a notice");
     std::uint64_t counter = 0;
     while (input.size() >= 2) {
-        const unsigned sender = static_cast<unsigned char>(input[0]) & 7;
-        const unsigned receiver = static_cast<unsigned char>(input[0]) >> 3 & 3;
+        const unsigned sender = static_cast<unsigned char>(input[0]) & kSenderMask;
+        const unsigned receiver = static_cast<unsigned char>(input[0]) >> kReceiverShift & kReceiverMask;
         const std::string content(input.substr(2, static_cast<unsigned char>(input[1])));
         input.remove_prefix(2 + content.size());
         (void)us.send("b", "waits, or leaves");
-        receive(us, sender == 0 ? content : seal(kSecret, id(sender), ++counter, id(receiver) + content));
+        receive(us, sender == kSenderWithoutSecret
+                        ? content
+                        : seal(kSecret, id(sender), ++counter, id(receiver) + content));
     }
 
-    Sessions started("b", {std::string(kSecret)}, id(100));
+    Sessions started("b", {std::string(kSecret)}, id(kNewProcess));
     started.add("a");
     const auto ack = receive(us, started.pings().front());
     const auto response = receive(started, ack.replies.at(0));

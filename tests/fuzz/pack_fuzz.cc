@@ -1,5 +1,5 @@
-// Any bytes as the files of an archive of idempotency keys: each is refused, or stays within its bounds.
-// An index that was built from any file of keys can be read, and leads to sound entries.
+// Reads the input as the files of an archive of idempotency keys. Each file is refused, or stays within its
+// bounds. An index that was built from any file of keys can be read, and leads to valid entries.
 //
 // The input is read as each kind of file. It gets a valid check first, which no fuzzer would find.
 #include <cstddef>
@@ -17,7 +17,7 @@ namespace {
 using namespace outrider;
 using namespace outrider::idempotency;
 
-// The salt and the pack's id are 0, and so is the seed.
+// Prepends a valid checksum. The salt and the pack's id are 0, so the checksum's seed is 0 too.
 std::string with_check(std::string_view bytes) {
     std::string file(kPackWordBytes, '\0');
     store_little<std::uint64_t>(file.data(), XXH3_64bits(bytes.data(), bytes.size()));

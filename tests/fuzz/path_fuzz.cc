@@ -1,5 +1,9 @@
-// No path passes a route's protection by a second reading, and no harmless path is changed. The oracle shares
-// no code with choose_path(): it works on lists of segments, and has its routes written out as conditions.
+// Reads the input as a request's path. A reading is one way in which an application might interpret that
+// path, and its owner is the route that it matches. All readings of an accepted path must have one owner, and
+// a harmless path must stay unchanged.
+//
+// The oracle shares no code with choose_path(). It works on lists of segments, and has its routes written
+// out as conditions.
 #include <cctype>
 #include <cstddef>
 #include <cstdint>
@@ -35,8 +39,13 @@ Segments split(const Segments& parts, char separator) {
     Segments out;
     for (const std::string& part : parts) {
         out.emplace_back();
-        for (const char c : part)
-            c == separator ? (void)out.emplace_back() : out.back().push_back(c);
+        for (const char c : part) {
+            if (c == separator) {
+                out.emplace_back();
+            } else {
+                out.back().push_back(c);
+            }
+        }
     }
     return out;
 }
@@ -64,7 +73,7 @@ void explore(int decodings, const Segments& path, Readings& seen) {
     for (const std::string& segment : path) {
         bare.push_back(segment.substr(0, segment.find(';')));
         if (!segment.empty() || &segment == &path.back()) merged.push_back(segment);
-        decoded.push_back(unescaped(segment, false));
+        decoded.push_back(unescaped(segment, /*strict=*/false));
     }
     explore(decodings, bare, seen);
     explore(decodings, merged, seen);
@@ -90,7 +99,7 @@ std::string owner_of(int decodings, const Segments& path) {
     if (path.size() == 3 && path[0] == "m" && !path[1].empty() && path[2] == "open") return "id";
     if (path[0] != "k") return "rest";
     if (path.size() == 1 || path[1].empty()) return "no key";
-    return unescaped(path[1], true) < "m" ? "low" : "high";
+    return unescaped(path[1], /*strict=*/true) < "m" ? "low" : "high";
 }
 
 bool has_one_safe_owner(const Readings& readings) {
@@ -116,7 +125,7 @@ std::string path_from(const std::uint8_t* data, std::size_t size) {
     return path;
 }
 
-// True if the rule may refuse the path for its "%u" or for the number of its readings.
+// Returns true if even a harmless path may be refused, because it has "%u" or too many readings.
 bool may_be_refused(const Readings& readings) {
     for (const auto& [decodings, segments] : readings) {
         for (const std::string& segment : segments) {

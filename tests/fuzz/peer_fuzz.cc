@@ -1,4 +1,4 @@
-// Any bytes from another node.
+// Reads the input as the bytes that one node of the quorum receives from another.
 //
 // Properties: a stream of frames yields the same payloads however it is cut. A Raft frame is refused with a
 // reason, or survives encoding and decoding. The same holds for the file `peers`, which is one frame.
@@ -44,7 +44,7 @@ void use(const std::string& payload) {
     control::node::Frame frame;
     if (!frame.ParseFromString(payload)) return;
     static const std::vector<std::string> secrets{"secret"};
-    PeerProof proof(secrets, false, false);
+    PeerProof proof(secrets, /*allow_anonymous=*/false, /*dials=*/false);
     for (int round = 0; round < 2; ++round)
         require(proof.check(frame) != PeerProof::Step::kAccept, "no frame passes without the secret");
     if (!frame.has_raft()) return;
@@ -69,13 +69,14 @@ extern "C" int LLVMFuzzerTestOneInput(const std::uint8_t* data, std::size_t size
     if (size == 0) return 0;
     std::string_view input(reinterpret_cast<const char*>(data) + 1, size - 1);
     std::string stream(input);
-    if (data[0] != 0) {
+    const bool is_raw = data[0] == 0;
+    if (!is_raw) {
         stream.clear();
         while (input.size() >= 2) {
-            const std::size_t want =
+            const std::size_t length =
                 static_cast<unsigned char>(input[0]) | static_cast<unsigned char>(input[1]) << 8;
             input.remove_prefix(2);
-            const std::string_view payload = input.substr(0, want);
+            const std::string_view payload = input.substr(0, length);
             input.remove_prefix(payload.size());
             if (!payload.empty()) append_frame(payload, stream);
         }

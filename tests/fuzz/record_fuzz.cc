@@ -1,4 +1,5 @@
-// Any records in a node's log: they are refused with a reason, or make a state that holds together.
+// Reads the input as the records in a node's log. They are refused with a reason, or yield
+// a consistent state.
 //
 // The input: for each record its type and a length of two bytes, then the payload.
 #include <cstddef>
@@ -36,10 +37,10 @@ extern "C" int LLVMFuzzerTestOneInput(const std::uint8_t* data, std::size_t size
     LogReplay replay;
     while (input.size() >= 3) {
         const auto type = static_cast<std::uint8_t>(input[0]);
-        const std::size_t want = static_cast<unsigned char>(input[1]) | static_cast<unsigned char>(input[2])
-                                                                            << 8;
+        const std::size_t length = static_cast<unsigned char>(input[1]) | static_cast<unsigned char>(input[2])
+                                                                              << 8;
         input.remove_prefix(3);
-        const std::string_view payload = input.substr(0, want);
+        const std::string_view payload = input.substr(0, length);
         input.remove_prefix(payload.size());
         if (const auto added = replay.add(type, payload); !added) {
             require(!added.error().message.empty(), "a refusal has a reason");

@@ -1,4 +1,5 @@
-// Any bytes from a Redis: every parser takes every reply, and no reply needs much more memory than its bytes.
+// Reads the input as replies from Redis, and gives each reply to every parser. No parser may crash, and no
+// reply may need much more memory than its bytes.
 #include <cstddef>
 #include <cstdint>
 

@@ -1,4 +1,4 @@
-// Any bytes as a snapshot of the key space.
+// Reads the input as a snapshot of the key space.
 //
 // The snapshot is refused with a reason, or yields a working store. That store's own snapshot restores to the
 // same bytes, and the store survives puts, deletions and a full compaction.
@@ -29,10 +29,10 @@ std::string framed(std::string_view input) {
     std::string out;
     std::uint64_t check = 0;
     for (std::uint32_t ordinal = 0; input.size() >= 2; ++ordinal) {
-        const std::size_t want = static_cast<unsigned char>(input[0]) | static_cast<unsigned char>(input[1])
-                                                                            << 8;
+        const std::size_t length = static_cast<unsigned char>(input[0]) | static_cast<unsigned char>(input[1])
+                                                                              << 8;
         input.remove_prefix(2);
-        const std::string_view payload = input.substr(0, want);
+        const std::string_view payload = input.substr(0, length);
         input.remove_prefix(payload.size());
         check = XXH3_64bits_withSeed(payload.data(), payload.size(), check + ordinal);
         put_little(out, payload.size(), 4);
@@ -72,13 +72,13 @@ void use(Store& store) {
         store.apply(++index, command);
     };
     if (store.revision().value > INT64_MAX - 9) return;
-    run(PutRequest{"k", "v", {}, true, false, false});
-    run(DeleteRequest{{std::string(1, '\0'), std::string(1, '\0')}, true});
+    run(PutRequest{.key = "k", .value = "v", .lease = {}, .prev_kv = true});
+    run(DeleteRequest{.range = {std::string(1, '\0'), std::string(1, '\0')}, .prev_kv = true});
     for (const auto& [id, lease] : store.leases().all()) {
-        run(LeaseRevokeRequest{id, false});
+        run(LeaseRevokeRequest{.id = id, .expired = false});
         break;
     }
-    run(PutRequest{"k", "v", {}, true, false, false});
+    run(PutRequest{.key = "k", .value = "v", .lease = {}, .prev_kv = true});
     run(CompactRequest{store.revision()});
     require(store.key_count() == 1 && store.record_count() == 1, "one key is left of all");
 }
@@ -88,7 +88,8 @@ void use(Store& store) {
 extern "C" int LLVMFuzzerTestOneInput(const std::uint8_t* data, std::size_t size) {
     if (size == 0) return 0;
     const std::string_view input(reinterpret_cast<const char*>(data) + 1, size - 1);
-    const auto store = restore(data[0] == 0 ? std::string(input) : framed(input));
+    const bool is_raw = data[0] == 0;
+    const auto store = restore(is_raw ? std::string(input) : framed(input));
     if (store == nullptr) return 0;
     const std::string bytes = snapshot_of(*store);
     const auto again = restore(bytes);

@@ -1,4 +1,4 @@
-// Any bytes as a segment of the write-ahead log.
+// Reads the input as a segment of the write-ahead log. The offsets in this file follow base/wal/format.h.
 //
 // Properties:
 //   * Nothing is read outside of the segment.
@@ -30,6 +30,11 @@ using namespace outrider::wal;
 
 using Kind = SegmentReader::Kind;
 
+// The input's first byte has these bits.
+constexpr unsigned kLastSegmentBit = 0x01;
+constexpr unsigned kRepairHeaderBit = 0x02;
+constexpr unsigned kRepairRecordsBit = 0x04;
+
 template <typename T>
 T at(const std::string& bytes, std::size_t offset) {
     T value;
@@ -48,7 +53,7 @@ void repair_header(std::string& bytes) {
     put<std::uint64_t>(bytes, 40, XXH3_64bits(bytes.data(), 40));
 }
 
-// Each record's checks over whatever its fields say, as far as the lengths lead.
+// Gives each record valid checksums, until a record's length leads beyond the segment.
 void repair_records(std::string& bytes) {
     if (bytes.size() < kSegmentHeaderBytes) return;
     const auto header = at<std::uint64_t>(bytes, 40);
@@ -109,7 +114,7 @@ Reading read(const SegmentHeader& header, const std::string& bytes, bool last) {
 }
 
 void read_around_damage(const SegmentHeader& header, const std::string& bytes, bool last, std::size_t sound) {
-    SegmentReader reader(header, bytes, last, true);
+    SegmentReader reader(header, bytes, last, /*skips_damage=*/true);
     std::size_t records = 0;
     std::uint64_t next = kSegmentHeaderBytes;
     for (auto step = reader.next(); step.kind == Kind::kRecord || step.kind == Kind::kCorrupt;
@@ -130,10 +135,10 @@ void read_around_damage(const SegmentHeader& header, const std::string& bytes, b
 
 extern "C" int LLVMFuzzerTestOneInput(const std::uint8_t* data, std::size_t size) {
     if (size == 0) return 0;
-    const bool last = (data[0] & 1) != 0;
+    const bool last = (data[0] & kLastSegmentBit) != 0;
     std::string bytes(reinterpret_cast<const char*>(data) + 1, size - 1);
-    if ((data[0] & 2) != 0) repair_header(bytes);
-    if ((data[0] & 4) != 0) repair_records(bytes);
+    if ((data[0] & kRepairHeaderBit) != 0) repair_header(bytes);
+    if ((data[0] & kRepairRecordsBit) != 0) repair_records(bytes);
 
     const auto header = decode_segment_header(bytes);
     if (!header) {
