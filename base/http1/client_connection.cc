@@ -160,7 +160,8 @@ void ClientConnection::on_connected() {
             fail(ClientError::kReset, "the upstream closed the connection");
             return;
         }
-        return fail(ClientError::kProtocol, "the upstream sent data before the request");
+        fail(ClientError::kProtocol, "the upstream sent data before the request");
+        return;
     }
 
     start_reading();

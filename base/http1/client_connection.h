@@ -114,15 +114,15 @@ class ClientConnection : public uv::TcpStream, public Http1ClientStream, public 
   private:
     // The life of the connection. An open connection serves one exchange after the other.
     //
-    //   kConnecting -> kOpen   the socket is connected, and the TLS handshake has ended
-    //   both -> kClosing       drop() tells the owner, and closes the socket
+    //   kConnecting -> kOpen             the socket is connected, and the TLS handshake has ended
+    //   kConnecting, kOpen -> kClosing   drop() tells the owner, and closes the socket
     enum class State : std::uint8_t { kConnecting, kOpen, kClosing };
 
     // The writing side of an exchange. bind() resets it.
     //
-    //   kNotBegun -> kWriting   the handler has written the first byte
-    //   both -> kFinished       the handler has written the last byte, which may still be queued
-    //   kFinished -> kWriting   a write has failed, so the upstream lacks a part of the request
+    //   kNotBegun -> kWriting              the handler has written the first byte
+    //   kNotBegun, kWriting -> kFinished   the handler has written the last byte, which may still be queued
+    //   kFinished -> kWriting              a write has failed, so the upstream lacks a part of the request
     enum class Request : std::uint8_t { kNotBegun, kWriting, kFinished };
 
     // The reading side of an exchange. bind() resets it.

@@ -203,9 +203,9 @@ class ServerConnection final : public uv::TcpStream, public AcceptedConnection {
 
     // The life of the connection. TcpStream::close() may follow in any state.
     //
-    //   kOpen -> kFinishing   invalid input, a timeout, an early response, or an expired certificate
-    //   kFinishing -> kOpen   a tunnel starts
-    //   both -> kLingering    the last stream has ended, and no further request will be served
+    //   kOpen -> kFinishing               a rejected request, an early response, or an expired certificate
+    //   kFinishing -> kOpen               a tunnel starts
+    //   kOpen, kFinishing -> kLingering   the last stream has ended, and no further request will be served
     enum class State : std::uint8_t {
         // Input is parsed, or passed to the tunnel.
         kOpen,
@@ -217,8 +217,8 @@ class ServerConnection final : public uv::TcpStream, public AcceptedConnection {
 
     // Says what the client's next bytes belong to.
     //
-    //   kBetweenRequests -> kHead   a part of a head has arrived
-    //   both -> kBody               the head is complete, and announces a body
+    //   kBetweenRequests -> kHead            a part of a head has arrived
+    //   kBetweenRequests, kHead -> kBody     the head is complete, and announces a body
     //   kHead, kBody -> kBetweenRequests     the request is complete or rejected, or its body is abandoned
     //   kBetweenRequests, kBody -> kTunnel   the handler has accepted an upgrade; this state is final
     enum class Input : std::uint8_t { kBetweenRequests, kHead, kBody, kTunnel };

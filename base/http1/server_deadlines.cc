@@ -36,7 +36,7 @@ Instant ServerConnection::next_disconnect_check() const {
 // A client that has closed both directions replies to our next bytes with a reset. So after a FIN, only bytes
 // that were written without a reset show that the client still reads.
 bool ServerConnection::client_seems_gone() const {
-    if (peer_gone(false)) return true;
+    if (peer_gone(/*fin_counts=*/false)) return true;
     if (!fin_received_ || input_ == Input::kTunnel || limits_->half_close || blocked()) return false;
     return !front_->response_started_ || bytes_written() == written_at_fin_;
 }
@@ -128,7 +128,8 @@ void ServerConnection::check_for_disconnect(Instant now) {
     disconnect_checked_at_ = now;
 
     // A FIN may wait behind unread bytes. Those bytes may complete the request, so the stream goes on.
-    if (!fin_received_ && input_ != Input::kTunnel && peer_gone(true)) front_->handler_->on_client_ended();
+    if (!fin_received_ && input_ != Input::kTunnel && peer_gone(/*fin_counts=*/true))
+        front_->handler_->on_client_ended();
 }
 
 // Ends the current rate window, and begins the next if needed. Returns false if the client was too slow.

@@ -7,6 +7,7 @@
 #include "base/http/grpc.h"
 #include "base/http/stored_head.h"
 #include "base/http1/client_connection.h"
+#include "base/timer_wheel.h"
 
 namespace outrider::http2 {
 

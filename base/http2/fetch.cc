@@ -202,7 +202,8 @@ class Fetch::Call final : public std::enable_shared_from_this<Call>, private Cli
 
     void on_stayed_open() {
         // A loop that was held up has not read the close yet. That read will fail the fetch.
-        if (target_.http2 || !static_cast<ClientConnection*>(stream_)->peer_gone(true)) finish();
+        if (target_.http2 || !static_cast<ClientConnection*>(stream_)->peer_gone(/*fin_counts=*/true))
+            finish();
     }
 
     void on_deadline() {

@@ -6,7 +6,7 @@
 namespace outrider::http2 {
 
 namespace {
-constexpr std::size_t kPooledHeadMax = 4096;  // in the pool
+constexpr std::size_t kPooledHeadMax = 4096;
 // The end of an early response waits this long for a client that has stopped sending.
 constexpr Duration kHeldEndSilence = std::chrono::seconds(1);
 constexpr BadHead kNoMemory{503, "too many bytes of requests wait for their upstreams"};

@@ -50,6 +50,7 @@ class Stream : public Linked {
             Session* session = nullptr;
             std::int32_t id = 0;  // 0: not submitted yet
             ErrorCode code = ErrorCode::kNoError;
+
             // The unsent part of body_out begins at this offset.
             std::size_t body_begin = 0;
 

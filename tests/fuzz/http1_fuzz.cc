@@ -58,7 +58,7 @@ ParserLimits limits() {
 
 // Holds a copy of one parsed message.
 struct Message {
-    std::string start;  // method and target, or status and reason
+    std::string start;  // first line, without the version
     std::string authority;
     std::string path_and_query;
     Fields fields;  // those that are forwarded
