@@ -1,5 +1,6 @@
-// Deliberate bugs that prove the simulator finds them. Only the builds sim_raft_bugs and sim_store_bugs
-// define OUTRIDER_BUGS, which puts each bug behind a switch. In every other build bug() is constantly false.
+// Lists deliberate bugs in the Raft core, which prove that the simulator finds real ones. Only the
+// simulator's `_bugs` programs define OUTRIDER_BUGS, which puts each bug behind a switch. In every other
+// build, bug() is always false.
 #pragma once
 
 #include "base/deliberate_bug.h"
@@ -29,6 +30,7 @@ enum class Bug : int {
     kSnapshotKeepsLog = 11,
     // Learners count for commits and elections.
     kLearnerCounted = 12,
+    // A pre-candidate raises its term.
     kPreVoteRaisesTerm = 13,
     // A leader changes membership before it has committed in its term (the published bug).
     kChangeBeforeCommit = 14,

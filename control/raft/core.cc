@@ -1,5 +1,4 @@
-// Implements step(), terms, commit and apply. Elections, followers, leaders and requests have their own
-// files.
+// Implements the parts that all roles share: step(), terms, and committing and applying entries.
 #include "control/raft/core.h"
 
 #include <algorithm>
@@ -13,10 +12,12 @@ namespace outrider::raft {
 
 namespace {
 
-constexpr std::uint64_t kSpreadMax = 16;  // election timeouts
-// These divide the election timeout into the delays that apply after LeaderGone.
-constexpr int kContactSkewShare = 16;  // skew between voters' last contacts
-constexpr int kGoneShare = 4;          // spread of the campaigns
+// The random part of an election deadline is at most this many election timeouts.
+constexpr std::uint64_t kSpreadMax = 16;
+// After LeaderGone, a follower allows 1/16 of an election timeout for voters that heard the leader later.
+constexpr int kContactSkewDivisor = 16;
+// The follower then waits for a random time of up to 1/4 of an election timeout.
+constexpr int kLeaderGoneJitterDivisor = 4;
 
 }  // namespace
 
@@ -46,37 +47,42 @@ Effects Core::step(Instant now, Event event) {
     effects_ = Effects{};
     const RoleChange before{role_, hard_state_.term, leader_};
     const Configuration* configuration_before = configuration_.get();
+
     std::visit([this](auto& what) { on(what); }, event);
     finish(before, configuration_before);
     return std::move(effects_);
 }
 
+// Completes the step's effects with everything that follows from the changed state.
 void Core::finish(const RoleChange& before, const Configuration* configuration_before) {
     if (hard_state_ != hard_state_written_) {
         effects_.hard_state = hard_state_;
         hard_state_written_ = hard_state_;
     }
+
     const bool writes = effects_.hard_state || effects_.chunk || effects_.install ||
                         effects_.truncate_after || !effects_.append.empty();
     if (writes) {
-        effects_.write = write();
+        effects_.write = next_write_id();
         log_.written(*effects_.write);
         if (effects_.hard_state) {
             hard_state_write_ = effects_.write;
             hard_state_begun_ = now_;
         }
     }
+
     for (const LogIndex end = std::min(commit_, log_.durable_index()); applied_ < end;) {
         applied_ = applied_ + 1;
         effects_.apply.push_back(log_.at(applied_));
     }
+
     if (role_ != before.role || hard_state_.term != before.term || leader_ != before.leader) {
         effects_.role = RoleChange{role_, hard_state_.term, leader_};
     }
     if (configuration_.get() != configuration_before) effects_.configuration = configuration_;
 }
 
-WriteId Core::write() {
+WriteId Core::next_write_id() {
     return WriteId{++writes_};
 }
 
@@ -84,6 +90,7 @@ std::optional<Instant> Core::next_deadline() const {
     if (role_ == Role::kLearner) return std::nullopt;
     if (role_ != Role::kLeader)
         return hard_state_pending() ? std::nullopt : std::optional(election_deadline_);
+
     Instant next = heartbeat_due_;
     if (const auto contact = quorum_contact()) next = std::min(next, *contact + options_.election_timeout);
     if (transfer_) next = std::min(next, transfer_->until);
@@ -94,56 +101,62 @@ void Core::on(const Tick& tick) {
     if (role_ == Role::kLeader) {
         tick_leader(tick);
     } else if (role_ != Role::kLearner && !hard_state_pending() && now_ >= election_deadline_) {
-        campaign(false);
+        campaign(/*transfer=*/false);
     }
 }
 
 void Core::on(Message& message) {
     if (message.to != id_ || message.from == id_ || message.from == kNoNode) return;
-    if (!admit(message)) return;
+    if (!check_term(message)) return;
     std::visit([&](auto& body) { on_body(message, body); }, message.body);
 }
 
 // Checks the message's term (thesis 3.3). Returns false if the message must be dropped.
-bool Core::admit(const Message& message) {
+bool Core::check_term(const Message& message) {
     const auto* vote = std::get_if<VoteRequest>(&message.body);
     if (vote != nullptr) {
-        // The term is not adopted either, or a partitioned node would depose the leader (4.2.3).
+        // A node with a live leader ignores the request and its term. Otherwise a partitioned candidate would
+        // depose that leader (thesis 4.2.3).
         if (!vote->transfer && has_recent_leader()) return false;
         if (vote->pre) return true;  // its handler compares the terms
     }
-    const bool of_leader = std::holds_alternative<AppendRequest>(message.body) ||
-                           std::holds_alternative<Heartbeat>(message.body) ||
-                           std::holds_alternative<SnapshotChunk>(message.body);
+
+    const bool from_leader = std::holds_alternative<AppendRequest>(message.body) ||
+                             std::holds_alternative<Heartbeat>(message.body) ||
+                             std::holds_alternative<SnapshotChunk>(message.body);
     if (message.term > hard_state_.term) {
-        become_follower(message.term, of_leader ? message.from : kNoNode);
+        become_follower(message.term, from_leader ? message.from : kNoNode);
         return true;
     }
     if (message.term == hard_state_.term) return true;
+
     // The leader must learn of the higher term, because this node may be unable to start an election.
-    if (of_leader) send(message.from, StaleTerm{});
+    if (from_leader) send(message.from, StaleTerm{});
     if (vote != nullptr)
         send(message.from, VoteResponse{.pre = false, .granted = false, .asked = message.term});
+
     // A read index stays valid in later terms, and a node in an older term may grant a pre-vote.
     const auto* response = std::get_if<VoteResponse>(&message.body);
-    const bool counts = response != nullptr && (response->pre || bug(Bug::kVoteOfAnyTerm));
-    return std::holds_alternative<ReadResponse>(message.body) || counts;
+    const bool is_valid_vote = response != nullptr && (response->pre || bug(Bug::kVoteOfAnyTerm));
+    return std::holds_alternative<ReadResponse>(message.body) || is_valid_vote;
 }
 
 void Core::become_follower(Term term, NodeId leader) {
     require(term >= hard_state_.term, "terms never fall");
-    const bool led = role_ == Role::kLeader;
+    const bool was_leader = role_ == Role::kLeader;
     if (term > hard_state_.term) hard_state_ = {term, kNoNode};
     role_ = may_campaign() ? Role::kFollower : Role::kLearner;
     leader_ = leader;
-    pre_granted_.clear();
-    granted_.clear();
+
+    pre_votes_.clear();
+    votes_.clear();
     matched_ = {};
     response_owed_ = false;
-    receiving_.reset();
+    incoming_snapshot_.reset();
     peers_.clear();
     transfer_.reset();
-    if (led) refuse_all_reads();
+
+    if (was_leader) refuse_all_reads();
     reset_election_deadline();
 }
 
@@ -162,7 +175,7 @@ void Core::update_role() {
     }
 }
 
-// The spread grows with each leaderless term, because some voters may have slow disks.
+// The random part of the deadline grows with each leaderless term, because some voters may have slow disks.
 void Core::reset_election_deadline() {
     const std::uint64_t leaderless_terms = hard_state_.term.value - last_term_with_leader_.value;
     const auto spread = static_cast<std::int64_t>(std::clamp<std::uint64_t>(leaderless_terms, 1, kSpreadMax));
@@ -197,12 +210,12 @@ void Core::advance_commit(LogIndex commit) {
 }
 
 std::size_t Core::majority() const {
-    const Configuration& now = configuration();
+    const Configuration& current = configuration();
     if (bug(Bug::kChangeCountsOldMajority) && log_.configuration_index() > commit_) {
         return majority_of(log_.previous_configuration()->voters());
     }
-    if (bug(Bug::kLearnerCounted)) return majority_of(now.members.size());
-    return majority_of(now.voters());
+    if (bug(Bug::kLearnerCounted)) return majority_of(current.members.size());
+    return majority_of(current.voters());
 }
 
 void Core::on(const Persisted& persisted) {
@@ -216,14 +229,14 @@ void Core::on(const Persisted& persisted) {
             // says little about the peers.
             const auto wait_max = static_cast<std::int64_t>(kSpreadMax) * options_.election_timeout;
             election_deadline_ += std::min<Duration>(now_ - hard_state_begun_, wait_max);
-            granted_.push_back(id_);
+            votes_.push_back(id_);
             count_votes();
         }
     }
     if (role_ == Role::kLeader) {
-        count_commits();
+        maybe_commit();
     } else if (response_owed_) {
-        send_append_response(true);
+        send_append_response(/*allow_partial=*/true);
     }
 }
 
@@ -238,9 +251,11 @@ void Core::on(const Compact& compact) {
 // ends. Jitter keeps two followers from campaigning together.
 void Core::on(const LeaderGone& gone) {
     if (role_ != Role::kFollower || gone.leader == kNoNode || gone.leader != leader_) return;
+
     leader_gone_ = true;
-    const Duration t = options_.election_timeout;
-    const Instant soon = std::max(leader_heard_ + t, now_) + t / kContactSkewShare + jitter(t / kGoneShare);
+    const Duration timeout = options_.election_timeout;
+    const Instant soon = std::max(leader_heard_ + timeout, now_) + timeout / kContactSkewDivisor +
+                         jitter(timeout / kLeaderGoneJitterDivisor);
     election_deadline_ = std::min(election_deadline_, soon);
 }
 

@@ -2,6 +2,10 @@
 // section numbers refer to it), with etcd's flow control. Pure: time and events come in, Effects come out.
 // The core reads no clock, owns no socket, file or thread, and throws nothing.
 //
+// The "shell" is the caller, which owns the disk, the sockets and the timer (control/node/node.h). "Hard
+// state" is the current term and vote. A "learner" is a member that receives the log but does not count
+// for a majority.
+//
 // Guarantees, with any minority of voters down and on any network:
 //   * Election safety: a term has at most one leader.
 //   * Log matching: two entries with the same index and term are equal, and so are all earlier entries.
@@ -12,12 +16,12 @@
 //     election timeouts. If a sync takes longer than that, the election takes a few syncs (election.cc).
 //
 // Extensions of the basic algorithm:
-//   * Pre-vote (9.6): a node polls the voters before it raises its term, so a partitioned node causes no
-//     disruption.
+//   * Pre-vote (9.6): a node polls the voters before it raises its term, so a partitioned node
+//     causes no disruption.
 //   * Leader stickiness (4.2.3): a node grants no vote within an election timeout after hearing a leader. A
 //     restarted node acts as if it had just heard one, because it has forgotten its last contact.
-//   * A follower that loses its connection to the leader (LeaderGone) campaigns soon after one election
-//     timeout.
+//   * A follower that loses its connection to the leader (LeaderGone) campaigns soon after
+//     one election timeout.
 //   * Check-quorum (6.2): a leader that has not heard a majority within an election timeout steps down.
 //   * Leadership transfer (3.10): a leader that removes itself also hands over before it leaves.
 //   * Membership (chapter 4): one voter changes at a time, and new members start as learners. A change takes
@@ -44,24 +48,36 @@
 
 namespace outrider::raft {
 
-// The durable state, and this node's id.
+// The state with which a Core starts: the node's id, its options, and everything that the shell
+// read from disk.
 struct Start {
     NodeId id;
-    // Seeds the election timeouts. It must differ on each node and at each start.
+
+    // The seed randomizes the election timeouts. It must differ on each node and at each start.
     std::uint64_t seed = 0;
-    Options options;  // validate() has passed
+
+    // The options must have passed validate().
+    Options options;
+
     HardState hard_state;
-    SnapshotMeta snapshot;  // applied
+
+    // The state machine has already loaded this snapshot.
+    SnapshotMeta snapshot;
+
+    // The durable log, without gaps. Entries that the snapshot covers are ignored.
     std::vector<Entry> entries;
 };
 
 class Core {
   public:
+    // Starts as a follower or learner that knows no leader. An invalid `start` is a programming error.
     Core(Start start, Instant now);
+
     Core(const Core&) = delete;
     Core& operator=(const Core&) = delete;
 
-    // `now` never goes back.
+    // Handles one event, and returns what the shell must do next (effects.h). `now` must never decrease from
+    // one call to the next. Each step may change next_deadline().
     Effects step(Instant now, Event event);
 
     // Returns when the next Tick is due, or nothing while only messages or Persisted can change this node.
@@ -70,32 +86,51 @@ class Core {
     NodeId id() const { return id_; }
     Role role() const { return role_; }
     Term term() const { return hard_state_.term; }
+
+    // Returns the candidate that has this node's vote in the current term, or kNoNode.
     NodeId vote() const { return hard_state_.vote; }
+
+    // Returns the leader of the current term, or kNoNode if none is known.
     NodeId leader() const { return leader_; }
+
     LogIndex commit_index() const { return commit_; }
+
+    // Returns the last index that the shell was told to apply, or that its snapshot covers.
     LogIndex applied_index() const { return applied_; }
+
     const Log& log() const { return log_; }
     const Options& options() const { return options_; }
-    const std::vector<Progress>& peers() const { return peers_; }  // empty unless leader
-    // Returns the last entry that every replicating peer already has, or last_index() on a non-leader. The
-    // shell derives Compact::first_kept from it, within a limit of its own.
+
+    // Returns the replication state of each other member. The list is empty unless this node leads.
+    const std::vector<Progress>& peers() const { return peers_; }
+
+    // Returns the last index that all peers in the state kReplicate have, or the end of the log if there is
+    // no such peer. The shell uses this index to choose Compact::first_kept.
     LogIndex low_water_mark() const;
-    // Returns whether the learner is close enough to this leader to be promoted (Options::promotion_lag_max).
+
+    // Returns whether the learner lags by at most Options::promotion_lag_max entries, and so may be promoted.
+    // Returns false if this node does not lead.
     bool caught_up(NodeId learner) const;
 
   private:
+    // A ReadIndex request that waits at the leader.
     struct PendingRead {
         std::uint64_t context = 0;
         NodeId from{};  // id_ for a local read
         LogIndex index{};
-        std::uint64_t round = 0;  // the round that confirms it
+
+        // The read is confirmed once a majority has acknowledged this round of heartbeats.
+        std::uint64_t round = 0;
     };
+
     struct LeaderTransfer {
         NodeId to{};
         Instant until{};
         bool timeout_now_sent = false;
     };
-    struct Receiving {  // a snapshot
+
+    // The snapshot that a follower is receiving, and the offset of the next chunk.
+    struct IncomingSnapshot {
         SnapshotMeta meta{};
         std::uint64_t offset = 0;
     };
@@ -106,18 +141,20 @@ class Core {
     void on(const Persisted& persisted);
     void on(const Compact& compact);
     void on(const LeaderGone& gone);
-    bool admit(const Message& message);
+    bool check_term(const Message& message);
     void finish(const RoleChange& before, const Configuration* configuration_before);
-    WriteId write();
+    WriteId next_write_id();
     void send(NodeId to, Body body);
     void become_follower(Term term, NodeId leader);
     void reset_election_deadline();
     Duration jitter(Duration bound);
     bool voter() const { return configuration().voter(id_); }
     bool may_campaign() const;
+
     // True while the term or vote is being persisted. Messages wait for that write (effects.h), so no peer
     // would hear of a campaign.
     bool hard_state_pending() const { return hard_state_write_.has_value(); }
+
     void update_role();
     const Configuration& configuration() const { return *configuration_; }
     void append(Entry entry);
@@ -153,14 +190,14 @@ class Core {
     Progress* peer(NodeId id);
     const Progress* peer(NodeId id) const;
     Entry next_entry(EntryType type) const;
-    void append_own(Entry entry);
+    void append_as_leader(Entry entry);
     void broadcast_append();
     void send_appends(Progress& peer, bool send_if_empty);
     bool send_append(Progress& peer, bool send_if_empty);
     void send_chunk(Progress& peer);
     void resend_chunk(Progress& peer);
     void broadcast_heartbeat();
-    void count_commits();
+    void maybe_commit();
     std::optional<Instant> quorum_contact() const;
     void on_body(const Message& message, const AppendResponse& response);
     void on_body(const Message& message, const HeartbeatResponse& response);
@@ -175,14 +212,14 @@ class Core {
     Refusal refusal(const ChangeMembership& change) const;
     Refusal refusal(const TransferLeadership& transfer) const;
     void try_transfer();
-    void leave();
+    void step_down_after_removal();
     void on_body(const Message& message, const ReadRequest& request);
     void start_read(std::uint64_t context, NodeId from);
     void complete_read(const PendingRead& read);
     void refuse_read(std::uint64_t context, NodeId from);
     void refuse_all_reads();
-    void confirm_reads();
-    void release_reads();
+    void start_read_round();
+    void complete_confirmed_reads();
     bool committed_in_term() const;
 
     const NodeId id_;
@@ -193,39 +230,69 @@ class Core {
 
     HardState hard_state_;
     HardState hard_state_written_;
+
     // The last term in which this node knew a leader.
     Term last_term_with_leader_;
+
     Log log_;
-    ConfigurationRef configuration_;  // log_'s
+
+    // This caches log_.configuration().
+    ConfigurationRef configuration_;
+
     LogIndex commit_;
     LogIndex applied_;
     std::uint64_t writes_ = 0;
 
     Role role_ = Role::kFollower;
     NodeId leader_;
-    Instant leader_heard_;       // stickiness counts from it
-    Instant election_deadline_;  // while not leading
-    bool leader_gone_ = false;   // until another is heard
 
-    std::vector<NodeId> pre_granted_;  // while a pre-candidate
-    std::vector<NodeId> granted_;      // this term's; see has_open_candidacy()
-    // The hard state write in flight. A candidate's own vote counts once it is durable.
+    // The last contact with a leader. Leader stickiness counts from this time.
+    Instant leader_heard_;
+
+    Instant election_deadline_;  // while not leading
+
+    // True from a LeaderGone event until this node knows a live leader again.
+    bool leader_gone_ = false;
+
+    // The nodes that granted this node a pre-vote for the next term.
+    std::vector<NodeId> pre_votes_;
+
+    // The nodes that voted for this node in the current term.
+    std::vector<NodeId> votes_;
+
+    // The write of the term and vote that is in flight. A candidate's own vote counts once this
+    // write is durable.
     std::optional<WriteId> hard_state_write_;
+
     Instant hard_state_begun_;
 
     // A follower's log matches that of this term's leader up to this index.
     LogIndex matched_;
-    bool response_owed_ = false;
-    std::optional<Receiving> receiving_;
 
-    std::vector<Progress> peers_;  // leader: other members, by id
-    LogIndex term_start_;          // leader: its no-op
+    // True while the follower holds matching entries that it may acknowledge only after Persisted.
+    bool response_owed_ = false;
+
+    std::optional<IncomingSnapshot> incoming_snapshot_;
+
+    // Only a leader uses the members from here on. The peers are sorted by id.
+    std::vector<Progress> peers_;
+
+    // The index of the no-op entry with which this leader began its term.
+    LogIndex term_start_;
+
     Instant heartbeat_due_;
+
+    // Numbers the rounds of heartbeats in this term.
     std::uint64_t round_ = 0;
+
     std::uint64_t uncommitted_bytes_ = 0;
     std::optional<LeaderTransfer> transfer_;
-    std::vector<PendingRead> reads_waiting_;    // for a round to begin
-    std::deque<PendingRead> reads_confirming_;  // by round
+
+    // The reads that wait for the next round of heartbeats to begin.
+    std::vector<PendingRead> reads_waiting_;
+
+    // The reads whose round is in flight, oldest first.
+    std::deque<PendingRead> reads_confirming_;
 };
 
 }  // namespace outrider::raft

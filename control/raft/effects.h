@@ -1,4 +1,5 @@
-// The core's inputs and outputs.
+// Defines the events that the Raft core (core.h) takes, and the effects that it returns. The "shell" is the
+// core's caller, which owns the disk and the network.
 //
 // The shell's contract
 //   * The shell executes effects in the order of the members of Effects, and one step after the other.
@@ -32,17 +33,18 @@ struct WriteId {
 
 enum class Role : std::uint8_t { kFollower, kPreCandidate, kCandidate, kLeader, kLearner };
 
-// ---- in ----
+// ---- events ----
 
-// Due at next_deadline(). An earlier Tick does nothing.
+// The shell sends a Tick at Core::next_deadline(). An earlier Tick does nothing.
 struct Tick {};
 
-// Holds commands in log order. Batching all pending commands into one event costs one message per peer and
-// one write.
+// Asks the leader to append these commands, in this order. Effects::outcome says how many it accepted. One
+// event with many commands needs only one write, and shares its messages to the peers.
 struct Propose {
     std::vector<Command> commands;
 };
 
+// Asks the leader to change one member. Effects::outcome holds the result.
 struct ChangeMembership {
     enum class Kind : std::uint8_t {
         kAddLearner,  // a non-member
@@ -50,11 +52,16 @@ struct ChangeMembership {
         kRemove,      // any member, even the leader
         kUpdate,      // changes only the address
     };
+
     Kind kind = Kind::kAddLearner;
     NodeId node{};
-    std::string address{};  // kAddLearner, kUpdate
+
+    // Only kAddLearner and kUpdate use the address.
+    std::string address{};
 };
 
+// Asks the leader to hand over to the voter `to`. The leader refuses commands meanwhile, and abandons the
+// transfer after an election timeout.
 struct TransferLeadership {
     NodeId to{};
 };
@@ -66,14 +73,14 @@ struct BeginRead {
     std::uint64_t context = 0;
 };
 
-// That write, and all before it, are durable.
+// Reports that `write` and all earlier writes are durable.
 struct Persisted {
     WriteId write{};
 };
 
-// Reports that a snapshot at index `snapshot` is durable, so entries before `first_kept` can be dropped.
-// `snapshot` is applied and not older than an earlier snapshot; `first_kept` is at most snapshot + 1. Keeping
-// some entries lets a slow follower catch up without the snapshot (Core::low_water_mark).
+// Reports that a snapshot at index `snapshot` is durable, so the entries before `first_kept` can be dropped.
+// `snapshot` must be applied, and `first_kept` must be at most snapshot + 1. The core ignores the event if it
+// has a newer snapshot. Keeping some entries lets a slow follower catch up without the snapshot.
 struct Compact {
     LogIndex snapshot{};
     LogIndex first_kept{};
@@ -89,31 +96,50 @@ struct LeaderGone {
 using Event = std::variant<Tick, Message, Propose, ChangeMembership, TransferLeadership, BeginRead, Persisted,
                            Compact, LeaderGone>;
 
-// ---- out ----
+// ---- effects ----
 
+// Says why the core refused a request. Nodes send these numbers to each other, so the order is fixed.
 enum class Refusal : std::uint8_t {
     kNone,
-    kNotLeader,         // Core::leader() may know better
-    kTransferring,      // leadership is about to move
-    kTooLarge,          // command_bytes_max
-    kUncommittedFull,   // uncommitted_bytes_max
-    kChangeInProgress,  // the previous change is uncommitted
+    // This node does not lead. Core::leader() names the leader, if one is known.
+    kNotLeader,
+    // A leadership transfer is in progress.
+    kTransferring,
+    // The command exceeds Options::command_bytes_max.
+    kTooLarge,
+    // The uncommitted entries would exceed Options::uncommitted_bytes_max.
+    kUncommittedFull,
+    // The previous membership change is not committed yet.
+    kChangeInProgress,
     // This leader has not committed an entry of its term yet.
     kNotReady,
-    kNotCaughtUp,  // the learner exceeds promotion_lag_max
+    // The learner lags by more than Options::promotion_lag_max.
+    kNotCaughtUp,
+    // The node to add is already a member, or the node to promote is already a voter.
     kAlreadyMember,
-    kNotMember,  // or the wrong member kind
+    // The node is not a member, or the target of a transfer is not a voter.
+    kNotMember,
+    // The removal would leave too few voters.
     kLastVoter,
-    kTooManyMembers,  // kMembersMax
+    // The configuration already has kMembersMax members.
+    kTooManyMembers,
 };
+
+// Returns the role's name for log lines, such as "pre-candidate".
 const char* to_string(Role role);
 
 // The result of Propose, ChangeMembership or TransferLeadership.
 struct Outcome {
-    Refusal refusal = Refusal::kNone;  // for the first refused command
-    std::size_t accepted = 0;          // how many commands were appended
-    LogIndex first_index{};            // of the first accepted command
-    // An entry of another term at that index is not this proposal.
+    // The reason for the first refusal. Later commands of the same Propose were not tried.
+    Refusal refusal = Refusal::kNone;
+
+    // The number of entries that were appended, from `first_index` on.
+    std::size_t accepted = 0;
+
+    LogIndex first_index{};
+
+    // The term of the appended entries. If an entry of another term is committed at their index, a later
+    // leader has overwritten them.
     Term term{};
 };
 
@@ -136,25 +162,37 @@ struct RoleChange {
     NodeId leader{};  // kNoNode: not known
 };
 
+// Everything that the shell must do after one step, in this order.
 struct Effects {
-    // Has a value exactly when one of the next five members is set.
+    // Identifies this step's write to disk. It has a value exactly when any of the next five members is set.
     std::optional<WriteId> write;
+
     std::optional<HardState> hard_state;
     std::optional<StoreChunk> chunk;
+
     // The chunks are complete: the snapshot replaces the whole log and the state machine's state.
     std::optional<SnapshotMeta> install;
+
     std::optional<LogIndex> truncate_after;  // later entries are dropped
     std::vector<Entry> append;
 
     std::vector<Message> send;
 
-    // These entries are committed, locally durable and contiguous.
+    // The entries for the state machine. They are committed, durable on this node, and contiguous.
     std::vector<Entry> apply;
+
     std::vector<Read> reads;
+
     // Lists the contexts of refused reads: there is no leader, leadership was lost, or too many reads wait.
     std::vector<std::uint64_t> reads_refused;
-    std::optional<RoleChange> role;                 // role, term or leader changed
-    std::optional<ConfigurationRef> configuration;  // in force, not yet committed
+
+    // Has a value if the role, the term or the leader has changed.
+    std::optional<RoleChange> role;
+
+    // Has a value if the members have changed. The new configuration is in force, but may be uncommitted.
+    std::optional<ConfigurationRef> configuration;
+
+    // Has a value after Propose, ChangeMembership and TransferLeadership.
     std::optional<Outcome> outcome;
 };
 

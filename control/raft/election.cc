@@ -1,4 +1,4 @@
-// Elections: thesis 3.4, pre-vote 9.6, stickiness 4.2.3, TimeoutNow 3.10.
+// Implements elections (thesis 3.4), with pre-vote (9.6), leader stickiness (4.2.3) and transfer (3.10).
 //
 // If a sync takes longer than an election timeout, every vote arrives late. A leader is still elected:
 //   * A node does not campaign while its term or vote is being persisted (hard_state_pending), because its
@@ -9,6 +9,7 @@
 //     the term before slow voters have responded.
 #include <algorithm>
 
+#include "base/contains.h"
 #include "control/raft/bugs.h"
 #include "control/raft/core.h"
 
@@ -18,32 +19,38 @@ bool Core::has_recent_leader() const {
     return role_ == Role::kLeader || now_ < leader_heard_ + options_.election_timeout;
 }
 
+// Starts a pre-vote. With `transfer`, the leader has asked for the election, so the pre-vote is skipped.
 void Core::campaign(bool transfer) {
     if (!may_campaign()) return;
-    std::vector<NodeId> granted = std::move(granted_);
+
+    std::vector<NodeId> granted = std::move(votes_);
     become_follower(hard_state_.term, kNoNode);  // resets the previous role
     if (transfer) {
-        request_votes(false, true);
+        request_votes(/*pre=*/false, /*transfer=*/true);
         return;
     }
-    pre_granted_.assign(1, id_);
-    granted_ = std::move(granted);
+
+    pre_votes_.assign(1, id_);
+    votes_ = std::move(granted);
     if (bug(Bug::kPreVoteRaisesTerm)) hard_state_ = {{hard_state_.term.value + 1}, kNoNode};
-    request_votes(true, false);
+    request_votes(/*pre=*/true, /*transfer=*/false);
 }
 
 void Core::request_votes(bool pre, bool transfer) {
     role_ = pre ? Role::kPreCandidate : Role::kCandidate;
     if (!pre) {
-        // A node may lead a term only once the term is durable: in a one-node cluster no peer remembers it.
-        pre_granted_.clear();
-        granted_.clear();
+        // The node's own vote counts only after Persisted. Otherwise a sole voter could lead a term that it
+        // forgets in a crash.
+        pre_votes_.clear();
+        votes_.clear();
         hard_state_ = {{hard_state_.term.value + 1}, id_};
     }
+
     reset_election_deadline();
     // A voter that heard the leader later may refuse. Retrying a pre-vote is always safe.
     const Duration retry_delay = options_.election_timeout / 4;
     if (pre && leader_gone_) election_deadline_ = now_ + retry_delay + jitter(retry_delay);
+
     for (const Member& member : configuration().members) {
         const bool votes = member.voter || bug(Bug::kLearnerCounted);
         if (!votes || member.id == id_) continue;
@@ -53,16 +60,16 @@ void Core::request_votes(bool pre, bool transfer) {
 }
 
 void Core::count_votes() {
-    const auto elects = [this](const std::vector<NodeId>& granted) {
+    const auto is_majority = [this](const std::vector<NodeId>& granted) {
         const auto votes = std::count_if(granted.begin(), granted.end(), [this](NodeId id) {
             return configuration().voter(id) || bug(Bug::kLearnerCounted);
         });
         return static_cast<std::size_t>(votes) >= majority();
     };
-    if (has_open_candidacy() && elects(granted_)) {
+    if (has_open_candidacy() && is_majority(votes_)) {
         become_leader();
-    } else if (role_ == Role::kPreCandidate && elects(pre_granted_)) {
-        request_votes(false, false);
+    } else if (role_ == Role::kPreCandidate && is_majority(pre_votes_)) {
+        request_votes(/*pre=*/false, /*transfer=*/false);
     }
 }
 
@@ -70,7 +77,7 @@ void Core::count_votes() {
 // voters cannot vote twice in this term, and its term and log are unchanged. Changing either takes a higher
 // term or a leader of this term, and both end the campaign (become_follower).
 bool Core::has_open_candidacy() const {
-    return role_ == Role::kCandidate || (role_ == Role::kPreCandidate && !granted_.empty());
+    return role_ == Role::kCandidate || (role_ == Role::kPreCandidate && !votes_.empty());
 }
 
 void Core::on_body(const Message& message, const VoteRequest& request) {
@@ -79,36 +86,40 @@ void Core::on_body(const Message& message, const VoteRequest& request) {
                                                                   : request.last_index >= log_.last_index();
     if (request.pre) {
         const Term asked{message.term.value + 1};
-        send(message.from, VoteResponse{true, up_to_date && asked > hard_state_.term, asked});
+        const bool would_vote = up_to_date && asked > hard_state_.term;
+        send(message.from, VoteResponse{.pre = true, .granted = would_vote, .asked = asked});
         return;
     }
-    // A learner votes as well: it may be a voter and not know it yet.
-    const bool idle = role_ == Role::kFollower || role_ == Role::kLearner;
-    const bool free = hard_state_.vote == kNoNode || hard_state_.vote == message.from || bug(Bug::kTwoVotes);
-    const bool granted = up_to_date && idle && free;
+
+    // A learner votes as well, because it may not have received the entry that promoted it.
+    const bool is_not_campaigning = role_ == Role::kFollower || role_ == Role::kLearner;
+    const bool vote_is_available =
+        hard_state_.vote == kNoNode || hard_state_.vote == message.from || bug(Bug::kTwoVotes);
+    const bool granted = up_to_date && is_not_campaigning && vote_is_available;
     if (granted) {
         hard_state_.vote = message.from;
         if (bug(Bug::kVoteNotPersisted)) hard_state_written_.vote = message.from;
         reset_election_deadline();
     }
-    send(message.from, VoteResponse{false, granted, message.term});
+    send(message.from, VoteResponse{.pre = false, .granted = granted, .asked = message.term});
 }
 
 void Core::on_body(const Message& message, const VoteResponse& response) {
-    const bool of_term = response.asked == term() || bug(Bug::kVoteOfAnyTerm);
+    const bool is_for_this_term = response.asked == term() || bug(Bug::kVoteOfAnyTerm);
     const bool awaited = response.pre
                              ? role_ == Role::kPreCandidate && response.asked.value == term().value + 1
-                             : has_open_candidacy() && of_term;
+                             : has_open_candidacy() && is_for_this_term;
     if (!awaited || !response.granted) return;
-    std::vector<NodeId>& granted = response.pre ? pre_granted_ : granted_;
-    if (std::find(granted.begin(), granted.end(), message.from) != granted.end()) return;
+
+    std::vector<NodeId>& granted = response.pre ? pre_votes_ : votes_;
+    if (contains(granted, message.from)) return;
     granted.push_back(message.from);
     count_votes();
 }
 
 void Core::on_body(const Message& message, const TimeoutNow&) {
-    if (message.from != leader_) return;  // admit() has checked the term
-    campaign(true);
+    if (message.from != leader_) return;  // check_term() has checked the term
+    campaign(/*transfer=*/true);
 }
 
 void Core::become_leader() {
@@ -116,19 +127,21 @@ void Core::become_leader() {
     leader_ = id_;
     last_term_with_leader_ = term();
     leader_gone_ = false;
-    pre_granted_.clear();
-    granted_.clear();
+    pre_votes_.clear();
+    votes_.clear();
     round_ = 0;
+
     uncommitted_bytes_ = 0;
     for (LogIndex index = commit_ + 1; index <= log_.last_index(); index = index + 1) {
         uncommitted_bytes_ += log_.at(index).bytes();
     }
+
     refresh_configuration(log_.last_index() + 1);
     term_start_ = log_.last_index() + 1;
-    append_own(next_entry(EntryType::kNoop));
+    append_as_leader(next_entry(EntryType::kNoop));
     heartbeat_due_ = now_ + options_.heartbeat;
     broadcast_append();
-    count_commits();
+    maybe_commit();
 }
 
 }  // namespace outrider::raft

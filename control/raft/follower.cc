@@ -8,7 +8,7 @@
 
 namespace outrider::raft {
 
-// The sender leads this term: admit() has compared terms, and there is one leader in a term.
+// The sender leads this term: check_term() has compared terms, and there is one leader in a term.
 void Core::note_leader_contact(NodeId leader) {
     if (role_ == Role::kPreCandidate || role_ == Role::kCandidate || leader_ != leader) {
         become_follower(hard_state_.term, leader);
@@ -19,15 +19,16 @@ void Core::note_leader_contact(NodeId leader) {
     reset_election_deadline();
 }
 
+// Returns whether the entries are contiguous, have plausible terms, and carry the payload of their type.
 bool Core::well_formed(const Message& message, const AppendRequest& request) const {
     LogIndex index = request.prev_index;
-    Term at = request.prev_term;
+    Term previous_term = request.prev_term;
     for (const Entry& entry : request.entries) {
-        if (entry.index != index + 1 || entry.term < at || entry.term > message.term) return false;
+        if (entry.index != index + 1 || entry.term < previous_term || entry.term > message.term) return false;
         if ((entry.type == EntryType::kCommand) != (entry.command.data != nullptr)) return false;
         if ((entry.type == EntryType::kConfiguration) != (entry.configuration != nullptr)) return false;
         index = entry.index;
-        at = entry.term;
+        previous_term = entry.term;
     }
     return request.prev_term <= message.term;
 }
@@ -35,11 +36,13 @@ bool Core::well_formed(const Message& message, const AppendRequest& request) con
 void Core::on_body(const Message& message, AppendRequest& request) {
     if (role_ == Role::kLeader || !well_formed(message, request)) return;
     note_leader_contact(message.from);
-    // Committed entries already match (leader completeness), and the window may no longer hold them.
+
+    // Committed entries are skipped. They already match (leader completeness), and may have been compacted.
     std::size_t skip = 0;
     if (request.prev_index < commit_) {
         skip = std::min<std::uint64_t>(request.entries.size(), commit_.value - request.prev_index.value);
     }
+
     const LogIndex prev = request.prev_index + skip;
     if (prev > commit_) {
         const Term prev_term = skip > 0 ? request.entries[skip - 1].term : request.prev_term;
@@ -47,16 +50,19 @@ void Core::on_body(const Message& message, AppendRequest& request) {
             bug(Bug::kAppendWithoutPrevTerm) ? prev <= log_.last_index() : log_.matches(prev, prev_term);
         if (!matches) {
             const LogIndex hint = log_.last_with_term_at_most(prev, prev_term);
-            send(message.from,
-                 AppendResponse{true, request.prev_index, hint, log_.term(hint).value_or(Term{})});
+            send(message.from, AppendResponse{.rejected = true,
+                                              .index = request.prev_index,
+                                              .hint_index = hint,
+                                              .hint_term = log_.term(hint).value_or(Term{})});
             return;
         }
     }
+
     append_entries(request, skip);
     const LogIndex last = prev + (request.entries.size() - skip);
     matched_ = std::max({matched_, last, commit_});
     advance_commit(std::min(request.commit, last));
-    send_append_response(false);
+    send_append_response(/*allow_partial=*/false);
 }
 
 // Appends the entries after `skip`. Matching entries are kept, because the request may be stale (3.5).
@@ -70,10 +76,12 @@ void Core::append_entries(AppendRequest& request, std::size_t skip) {
             commit_ = std::min(commit_, end);
         }
     }
+
     while (i < request.entries.size() && log_.matches(request.entries[i].index, request.entries[i].term)) {
         ++i;
     }
     if (i == request.entries.size()) return;
+
     const LogIndex after = request.entries[i].index - 1;
     if (after < log_.last_index()) {
         require(bug(Bug::kAppendWithoutPrevTerm) || after >= commit_, "a committed entry is never replaced");
@@ -82,12 +90,14 @@ void Core::append_entries(AppendRequest& request, std::size_t skip) {
         matched_ = std::min(matched_, after);
         refresh_configuration(log_.last_index());
     }
+
     for (; i < request.entries.size(); ++i) {
         append(std::move(request.entries[i]));
     }
 }
 
-// Acknowledges only durable entries. The rest is acknowledged when Persisted arrives.
+// Acknowledges the matching entries if all of them are durable. Otherwise the response waits for Persisted.
+// With `allow_partial`, a durable prefix is acknowledged too, provided that it reaches the commit index.
 void Core::send_append_response(bool allow_partial) {
     const LogIndex durable = bug(Bug::kAckBeforePersist) ? log_.last_index() : log_.durable_index();
     if (leader_ == kNoNode || leader_ == id_) return;
@@ -99,7 +109,7 @@ void Core::send_append_response(bool allow_partial) {
 void Core::on_body(const Message& message, const Heartbeat& heartbeat) {
     if (role_ == Role::kLeader) return;
     note_leader_contact(message.from);
-    // This node has acknowledged that much in this term, perhaps before a restart.
+    // The logs match up to heartbeat.commit: the leader limits it to what this node has acknowledged.
     advance_commit(std::min(heartbeat.commit, log_.last_index()));
     send(message.from, HeartbeatResponse{heartbeat.round});
 }
@@ -107,43 +117,46 @@ void Core::on_body(const Message& message, const Heartbeat& heartbeat) {
 void Core::on_body(const Message& message, const SnapshotChunk& chunk) {
     if (role_ == Role::kLeader || chunk.meta.configuration == nullptr || chunk.data == nullptr) return;
     note_leader_contact(message.from);
+
     const LogIndex index = chunk.meta.index;
     if (index <= commit_ || log_.matches(index, chunk.meta.term)) {
         // The log already covers the snapshot, so the log is kept (thesis 5.1, figure 5.3 step 6).
-        receiving_.reset();
+        incoming_snapshot_.reset();
         matched_ = std::max(matched_, std::max(index, commit_));
         advance_commit(index);
-        send_append_response(false);
+        send_append_response(/*allow_partial=*/false);
         // The write is still pending. Respond now, so that the leader does not assume its snapshot is gone.
         if (response_owed_) send(message.from, SnapshotResponse{index, chunk.offset});
         return;
     }
-    if (chunk.offset == 0) receiving_ = Receiving{chunk.meta, 0};
-    const bool known =
-        receiving_ && receiving_->meta.index == index && receiving_->meta.term == chunk.meta.term;
-    if (!known) {
+
+    if (chunk.offset == 0) incoming_snapshot_ = IncomingSnapshot{chunk.meta, 0};
+    const bool continues_transfer = incoming_snapshot_ && incoming_snapshot_->meta.index == index &&
+                                    incoming_snapshot_->meta.term == chunk.meta.term;
+    if (!continues_transfer) {
         send(message.from, SnapshotResponse{index, 0});
         return;
     }
-    if (receiving_->offset == chunk.offset) {
-        receiving_->offset += chunk.data->size();
+
+    if (incoming_snapshot_->offset == chunk.offset) {
+        incoming_snapshot_->offset += chunk.data->size();
         effects_.chunk = StoreChunk{chunk.meta, chunk.offset, chunk.data};
         if (chunk.last) {
             install(chunk.meta);
             return;
         }
     }
-    send(message.from, SnapshotResponse{index, receiving_->offset});
+    send(message.from, SnapshotResponse{index, incoming_snapshot_->offset});
 }
 
 void Core::install(const SnapshotMeta& meta) {
-    receiving_.reset();
+    incoming_snapshot_.reset();
     effects_.install = meta;
     log_.reset(meta);
     commit_ = meta.index;
     applied_ = meta.index;
     matched_ = meta.index;
-    response_owed_ = true;  // when it is durable
+    response_owed_ = true;  // sent after Persisted
     refresh_configuration(log_.last_index());
 }
 

@@ -18,11 +18,12 @@ void Core::tick_leader(const Tick&) {
     if (now_ >= heartbeat_due_) broadcast_heartbeat();
 }
 
-// Call this whenever the log's configuration may have changed.
+// Adopts the log's current configuration. A leader starts to replicate to new members at `next_of_new_peers`.
 void Core::refresh_configuration(LogIndex next_of_new_peers) {
     configuration_ = log_.configuration();
     update_role();
     if (role_ != Role::kLeader) return;
+
     std::vector<Progress> peers;
     for (const Member& member : configuration_->members) {
         if (member.id == id_) continue;
@@ -56,14 +57,14 @@ Entry Core::next_entry(EntryType type) const {
     return entry;
 }
 
-void Core::append_own(Entry entry) {
+void Core::append_as_leader(Entry entry) {
     uncommitted_bytes_ += entry.bytes();
     append(std::move(entry));
 }
 
 void Core::broadcast_append() {
     for (Progress& peer : peers_) {
-        send_appends(peer, false);
+        send_appends(peer, /*send_if_empty=*/false);
     }
 }
 
@@ -74,10 +75,12 @@ void Core::send_appends(Progress& peer, bool send_if_empty) {
     }
 }
 
-// Returns whether another append may follow.
+// Sends one append, or starts a snapshot if the peer needs compacted entries. Returns whether another append
+// may follow at once.
 bool Core::send_append(Progress& peer, bool send_if_empty) {
     if (!peer.ready(options_)) return false;
     if (!send_if_empty && peer.next() > log_.last_index()) return false;
+
     const LogIndex prev = peer.next() - 1;
     const auto prev_term = log_.term(prev);
     if (!prev_term) {
@@ -85,11 +88,13 @@ bool Core::send_append(Progress& peer, bool send_if_empty) {
         send_chunk(peer);
         return false;
     }
+
     auto entries = log_.batch(peer.next(), options_.message_entries_max, options_.message_bytes_max.value);
     std::uint64_t bytes = 0;
     for (const Entry& entry : entries) {
         bytes += entry.bytes();
     }
+
     const LogIndex last = prev + entries.size();
     const bool more = last < log_.last_index() && peer.state() == Progress::State::kReplicate;
     send(peer.id(), AppendRequest{prev, *prev_term, std::move(entries), commit_});
@@ -115,7 +120,7 @@ void Core::resend_chunk(Progress& peer) {
     send_chunk(peer);
 }
 
-// A heartbeat begins the round that confirms the waiting reads, too.
+// Starts a round of heartbeats. The responses also confirm the leadership for the reads that wait now.
 void Core::broadcast_heartbeat() {
     heartbeat_due_ = now_ + options_.heartbeat;
     ++round_;
@@ -127,33 +132,38 @@ void Core::broadcast_heartbeat() {
         }
         reads_waiting_.clear();
     }
+
     for (const Progress& peer : peers_) {
         send(peer.id(), Heartbeat{std::min(peer.match(), commit_), round_});
     }
-    release_reads();
+    complete_confirmed_reads();
 }
 
 // An entry of this term is committed once a majority has persisted it. Earlier entries follow (3.6.2).
-void Core::count_commits() {
+void Core::maybe_commit() {
     Quorum quorum(majority());
     const LogIndex own = bug(Bug::kLeaderCountsUnpersisted) ? log_.last_index() : log_.durable_index();
     if (voter()) quorum.add(own.value);
     for (const Progress& peer : peers_) {
         if (configuration().voter(peer.id()) || bug(Bug::kLearnerCounted)) quorum.add(peer.match().value);
     }
+
     const LogIndex reached{quorum.reached()};
     if (reached <= commit_ || reached > log_.last_index()) return;
     if (log_.term(reached) != term() && !bug(Bug::kCommitOldTerm)) return;
+
     advance_commit(reached);
     if (!voter() && log_.configuration_index() <= commit_) {
-        leave();
+        step_down_after_removal();
         return;
     }
+
     for (Progress& peer : peers_) {
-        const bool news = peer.state() == Progress::State::kReplicate && peer.commit_sent < commit_;
-        send_appends(peer, news);
+        const bool lacks_commit_index =
+            peer.state() == Progress::State::kReplicate && peer.commit_sent < commit_;
+        send_appends(peer, lacks_commit_index);
     }
-    confirm_reads();
+    start_read_round();
 }
 
 // Returns when a majority, including this leader, was last heard. Returns nothing for a sole voter.
@@ -172,19 +182,21 @@ void Core::on_body(const Message& message, const AppendResponse& response) {
     Progress* from = peer(message.from);
     if (from == nullptr || response.index > log_.last_index()) return;
     from->note_contact(now_);
+
     if (response.rejected) {
         // The peer cannot hold entries of this log that lie after the hint or have a later term.
         const LogIndex guess = log_.last_with_term_at_most(response.hint_index, response.hint_term);
-        if (from->rejected(response.index, guess)) send_appends(*from, true);
+        if (from->rejected(response.index, guess)) send_appends(*from, /*send_if_empty=*/true);
         return;
     }
+
     if (from->accepted(response.index, log_.base_index())) {
-        count_commits();
-        from = peer(message.from);  // count_commits() may end the leadership
+        maybe_commit();
+        from = peer(message.from);  // maybe_commit() may end the leadership
         if (from == nullptr) return;
         try_transfer();
     }
-    send_appends(*from, false);
+    send_appends(*from, /*send_if_empty=*/false);
 }
 
 void Core::on_body(const Message& message, const HeartbeatResponse& response) {
@@ -193,20 +205,22 @@ void Core::on_body(const Message& message, const HeartbeatResponse& response) {
     from->note_contact(now_);
     from->acknowledged(response.round);
     from->resume(response.round, options_);
+
     if (auto& transfer = from->snapshot()) {
         if (response.round > transfer->round) resend_chunk(*from);
     } else {
-        // A lost append is not reported. An empty append after it provokes a rejection.
+        // The peer cannot report an append that was lost. An empty append makes the peer notice the gap.
         const bool behind = from->state() == Progress::State::kProbe || from->match() < log_.last_index();
         send_appends(*from, behind);
     }
-    release_reads();
+    complete_confirmed_reads();
 }
 
 void Core::on_body(const Message& message, const SnapshotResponse& response) {
     Progress* from = peer(message.from);
     if (from == nullptr) return;
     from->note_contact(now_);
+
     auto& transfer = from->snapshot();
     if (!transfer || transfer->meta.index != response.index) return;
     transfer->resent = false;

@@ -58,12 +58,14 @@ void Log::reset(SnapshotMeta snapshot) {
         kept.assign(entries_.begin() + static_cast<std::ptrdiff_t>(snapshot.index.value - base_index_.value),
                     entries_.end());
     }
+
     snapshot_ = std::move(snapshot);
     base_index_ = snapshot_.index;
     base_term_ = snapshot_.term;
     entries_ = std::move(kept);
     configurations_.clear();
     configurations_.push_back({snapshot_.index, snapshot_.configuration});
+
     durable_index_ = {};
     for (Write& write : writes_) {
         write.last = {};
@@ -74,8 +76,10 @@ void Log::compact(LogIndex snapshot, LogIndex first_kept) {
     require(snapshot >= snapshot_.index, "snapshots never go back");
     require(snapshot <= durable_index_, "a snapshot covers durable entries only");
     require(first_kept <= snapshot + 1, "compaction must keep all entries after the snapshot");
+
     snapshot_ = {snapshot, *term(snapshot), configuration_at(snapshot)};
     if (first_kept <= first_index()) return;
+
     const LogIndex base = first_kept - 1;
     base_term_ = *term(base);
     entries_.erase(entries_.begin(),

@@ -1,4 +1,5 @@
-// The in-memory window of the log: the entries after the last compaction.
+// Holds the Raft log in memory, and tracks how much of it is durable. The "window" is the part that remains
+// after the last compaction. A call that breaks a stated precondition ends the process.
 //
 // Invariants
 //   * Entries have the contiguous indexes base_index() + 1 … last_index(), and terms never decrease.
@@ -28,21 +29,34 @@ class Log {
     LogIndex last_index() const { return base_index_ + entries_.size(); }
     Term last_term() const { return entries_.empty() ? base_term_ : entries_.back().term; }
     LogIndex durable_index() const { return durable_index_; }
-    // Returns nothing outside base_index() … last_index().
+
+    // Returns the term of the entry at `index`, or nothing outside base_index() … last_index().
     std::optional<Term> term(LogIndex index) const;
+
     bool matches(LogIndex index, Term at) const { return term(index) == at; }
+
+    // Returns the entry at `index`, which must lie in first_index() … last_index().
     const Entry& at(LogIndex index) const;
+
     const SnapshotMeta& snapshot() const { return snapshot_; }
 
+    // Appends an entry. Its index must be last_index() + 1, and its term at least last_term().
     void append(Entry entry);
-    // `index` must not be below base_index().
+
+    // Drops all entries after `index`, which must not be below base_index().
     void truncate_after(LogIndex index);
-    // The snapshot replaces everything.
+
+    // Replaces the whole log with a snapshot from the leader.
     void reset(SnapshotMeta snapshot);
+
+    // Records this node's own snapshot at the durable index `snapshot`, and drops the entries before
+    // `first_kept`. `first_kept` must be at most snapshot + 1.
     void compact(LogIndex snapshot, LogIndex first_kept);
 
-    // Records that `write` persists the log's current state.
+    // Records that the shell was asked to write the log's current state as `write`.
     void written(WriteId write);
+
+    // Advances durable_index(), because `write` and all earlier writes are durable.
     void persisted(WriteId write);
 
     // Returns the last index up to `from` whose term is at most `term`, or base_index() if there is none. No
@@ -52,10 +66,14 @@ class Log {
     // Returns as many entries from `first` on as the limits allow, but at least one if any exists.
     std::vector<Entry> batch(LogIndex first, std::size_t entries_max, std::uint64_t bytes_max) const;
 
+    // These return the configuration in force, which may be uncommitted, and the index where it began.
     ConfigurationRef configuration() const { return configurations_.back().configuration; }
     LogIndex configuration_index() const { return configurations_.back().index; }
+
     // Returns the configuration before the current one, or the current one if there is no other.
     ConfigurationRef previous_configuration() const;
+
+    // Returns the configuration that was in force at `index`, or the oldest known one for an earlier index.
     ConfigurationRef configuration_at(LogIndex index) const;
 
   private:
@@ -63,6 +81,7 @@ class Log {
         LogIndex index;
         ConfigurationRef configuration;
     };
+
     struct Write {
         WriteId id;
         LogIndex last;  // last index it makes durable
@@ -72,8 +91,10 @@ class Log {
     LogIndex base_index_;
     Term base_term_;
     std::deque<Entry> entries_;
+
     // Never empty. The first is the snapshot's configuration, or an earlier one.
     std::deque<ConfigurationAt> configurations_;
+
     LogIndex durable_index_;
     std::deque<Write> writes_;  // not durable yet
 };

@@ -30,21 +30,22 @@ void Progress::sent(LogIndex last, std::uint64_t bytes, std::uint64_t round) {
 }
 
 bool Progress::accepted(LogIndex match, LogIndex base) {
-    const bool news = match > match_;
+    const bool match_advanced = match > match_;
     match_ = std::max(match_, match);
     next_ = std::max(next_, match_ + 1);
     free_inflight(match);
+
     // From `base` on the peer needs only entries, even if a newer snapshot is in flight.
     const bool past_snapshot =
         state_ == State::kSnapshot && (match_ >= snapshot_->meta.index || match_ >= base);
-    const bool caught_up = state_ == State::kProbe || past_snapshot;
-    if (caught_up) {
+    const bool starts_replicating = state_ == State::kProbe || past_snapshot;
+    if (starts_replicating) {
         state_ = State::kReplicate;
         next_ = match_ + 1;
         snapshot_.reset();
         probe_sent_ = false;
     }
-    return news || caught_up;
+    return match_advanced || starts_replicating;
 }
 
 bool Progress::rejected(LogIndex rejected, LogIndex match_hint) {
@@ -52,11 +53,13 @@ bool Progress::rejected(LogIndex rejected, LogIndex match_hint) {
     // The response is stale, or the peer has lost acknowledged entries, which cannot be repaired. The retry
     // waits for a heartbeat (resume), because immediate retries would spin at network speed.
     if (rejected <= match_) return false;
+
     if (state_ == State::kReplicate) {
         become_probe();
         next_ = std::max(std::min(rejected, match_hint + 1), match_ + 1);
         return true;
     }
+
     if (next_ != rejected + 1) return false;
     next_ = std::max(std::min(rejected, match_hint + 1), match_ + 1);
     probe_sent_ = false;

@@ -13,17 +13,19 @@ namespace outrider::raft {
 // because it runs for every response.
 class Quorum {
   public:
-    // `majority` is counted among the configuration's voters.
+    // `majority` is the number of voters that form a majority; see majority_of().
     explicit Quorum(std::size_t majority) : majority_(majority) {}
 
+    // Adds one voter's value, such as its match index. At most kMembersMax values may be added.
     void add(std::uint64_t value);
-    // The largest v such that a majority has at least v; 0 when there are no voters.
+
+    // Returns the highest value that a majority has reached, or 0 if fewer than `majority` values were added.
     std::uint64_t reached() const;
 
   private:
     std::size_t majority_;
     std::size_t count_ = 0;
-    std::array<std::uint64_t, kMembersMax> values_{};  // falling
+    std::array<std::uint64_t, kMembersMax> values_{};  // in descending order
 };
 
 constexpr std::size_t majority_of(std::size_t voters) {

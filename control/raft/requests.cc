@@ -1,4 +1,4 @@
-// The shell's requests: commands, changes of members, transfers, reads.
+// Handles the requests of the core's caller: commands, membership changes, leadership transfers and reads.
 #include <algorithm>
 #include <utility>
 
@@ -24,13 +24,14 @@ void Core::on(Propose& propose) {
         if (outcome.refusal != Refusal::kNone) break;
         Entry entry = next_entry(EntryType::kCommand);
         entry.command = std::move(command);
-        append_own(std::move(entry));
+        append_as_leader(std::move(entry));
         ++outcome.accepted;
     }
+
     effects_.outcome = outcome;
     if (outcome.accepted == 0) return;
     broadcast_append();
-    if (bug(Bug::kLeaderCountsUnpersisted)) count_commits();
+    if (bug(Bug::kLeaderCountsUnpersisted)) maybe_commit();
 }
 
 Refusal Core::refusal(const ChangeMembership& change) const {
@@ -38,8 +39,9 @@ Refusal Core::refusal(const ChangeMembership& change) const {
     if (role_ != Role::kLeader) return Refusal::kNotLeader;
     if (transfer_) return Refusal::kTransferring;
     if (log_.configuration_index() > commit_) return Refusal::kChangeInProgress;
-    // Otherwise an earlier leader's uncommitted change may still survive on some node.
+    // Until this leader has committed in its term, an earlier leader's uncommitted change may still win.
     if (!committed_in_term() && !bug(Bug::kChangeBeforeCommit)) return Refusal::kNotReady;
+
     const Member* member = configuration().find(change.node);
     if (change.kind == Kind::kAddLearner) {
         if (change.node == kNoNode) return Refusal::kNotMember;
@@ -47,6 +49,7 @@ Refusal Core::refusal(const ChangeMembership& change) const {
         if (configuration().members.size() == kMembersMax) return Refusal::kTooManyMembers;
         return Refusal::kNone;
     }
+
     if (member == nullptr) return Refusal::kNotMember;
     if (change.kind == Kind::kUpdate) return Refusal::kNone;
     if (change.kind == Kind::kRemove) {
@@ -69,11 +72,12 @@ void Core::on(ChangeMembership& change) {
         effects_.outcome = outcome;
         return;
     }
+
     Configuration next = configuration();
     const auto at = std::find_if(next.members.begin(), next.members.end(),
                                  [&](const Member& member) { return member.id >= change.node; });
     if (change.kind == Kind::kAddLearner) {
-        next.members.insert(at, {change.node, false, std::move(change.address)});
+        next.members.insert(at, {.id = change.node, .voter = false, .address = std::move(change.address)});
     } else if (change.kind == Kind::kPromote) {
         at->voter = true;
     } else if (change.kind == Kind::kUpdate) {
@@ -81,13 +85,15 @@ void Core::on(ChangeMembership& change) {
     } else {
         next.members.erase(at);
     }
+
     Entry entry = next_entry(EntryType::kConfiguration);
     entry.configuration = std::make_shared<const Configuration>(std::move(next));
-    append_own(std::move(entry));
+    append_as_leader(std::move(entry));
     outcome.accepted = 1;
     effects_.outcome = outcome;
+
     broadcast_append();
-    count_commits();
+    maybe_commit();
 }
 
 Refusal Core::refusal(const TransferLeadership& transfer) const {
@@ -100,11 +106,12 @@ Refusal Core::refusal(const TransferLeadership& transfer) const {
 void Core::on(const TransferLeadership& transfer) {
     effects_.outcome = Outcome{.refusal = refusal(transfer), .term = term()};
     if (effects_.outcome->refusal != Refusal::kNone || transfer.to == id_) return;
-    // If the transfer has not succeeded by then, this node resumes leading (3.10).
+    // After an election timeout, the leader abandons the transfer and accepts commands again (thesis 3.10).
     transfer_ = LeaderTransfer{.to = transfer.to, .until = now_ + options_.election_timeout};
     try_transfer();
 }
 
+// Tells the target of the transfer to campaign, once its log is complete.
 void Core::try_transfer() {
     if (!transfer_ || transfer_->timeout_now_sent) return;
     const Progress* to = peer(transfer_->to);
@@ -115,7 +122,7 @@ void Core::try_transfer() {
 
 // The leader's own removal is committed (4.2.2). The most up-to-date voter takes over, which saves an
 // election timeout.
-void Core::leave() {
+void Core::step_down_after_removal() {
     const Progress* best = nullptr;
     for (const Progress& peer : peers_) {
         if (!configuration().voter(peer.id())) continue;
@@ -154,29 +161,32 @@ void Core::start_read(std::uint64_t context, NodeId from) {
         return;
     }
     reads_waiting_.push_back({.context = context, .from = from});
-    confirm_reads();
+    start_read_round();
 }
 
 // Starts a round for the waiting reads. While a round is in flight, new reads are batched into the next one.
-void Core::confirm_reads() {
-    const bool may = committed_in_term() || bug(Bug::kReadBeforeTermCommit);
-    if (reads_waiting_.empty() || !reads_confirming_.empty() || !may) return;
+void Core::start_read_round() {
+    const bool commit_index_is_current = committed_in_term() || bug(Bug::kReadBeforeTermCommit);
+    if (reads_waiting_.empty() || !reads_confirming_.empty() || !commit_index_is_current) return;
     broadcast_heartbeat();
 }
 
-void Core::release_reads() {
+// Completes the reads whose round of heartbeats a majority has acknowledged.
+void Core::complete_confirmed_reads() {
     if (reads_confirming_.empty()) return;
+
     Quorum quorum(majority());
     if (voter()) quorum.add(round_);
     for (const Progress& peer : peers_) {
         if (configuration().voter(peer.id())) quorum.add(peer.acknowledged_round());
     }
+
     const std::uint64_t confirmed = quorum.reached();
     while (!reads_confirming_.empty() && reads_confirming_.front().round <= confirmed) {
         complete_read(reads_confirming_.front());
         reads_confirming_.pop_front();
     }
-    confirm_reads();
+    start_read_round();
 }
 
 void Core::complete_read(const PendingRead& read) {

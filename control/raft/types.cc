@@ -22,10 +22,11 @@ std::size_t Configuration::voters() const {
 }
 
 std::uint64_t Entry::bytes() const {
-    constexpr std::uint64_t kFrame = 64;
-    if (command.data != nullptr) return kFrame + command.data->size();
-    if (configuration != nullptr) return kFrame + 64 * configuration->members.size();
-    return kFrame;
+    constexpr std::uint64_t kOverheadBytes = 64;
+    constexpr std::uint64_t kBytesPerMember = 64;
+    if (command.data != nullptr) return kOverheadBytes + command.data->size();
+    if (configuration != nullptr) return kOverheadBytes + kBytesPerMember * configuration->members.size();
+    return kOverheadBytes;
 }
 
 }  // namespace outrider::raft

@@ -1,4 +1,5 @@
-// The values that consensus is about: terms, indexes, nodes, log entries, configurations, snapshots.
+// Defines Raft's basic values: terms, indexes, nodes, log entries, configurations and snapshots. "Thesis"
+// means Ongaro's (see core.h).
 #pragma once
 
 #include <compare>
@@ -10,13 +11,13 @@
 
 namespace outrider::raft {
 
-// A generation of leadership: at most one leader each. 0: before the first election.
+// Numbers the elections. Each term has at most one leader. The term is 0 before the first election.
 struct Term {
     std::uint64_t value = 0;
     friend constexpr auto operator<=>(const Term&, const Term&) = default;
 };
 
-// The position of an entry in the log, from 1 on. 0: before the first.
+// The position of an entry in the log. The first entry has index 1, so 0 means no entry.
 struct LogIndex {
     std::uint64_t value = 0;
     friend constexpr auto operator<=>(const LogIndex&, const LogIndex&) = default;
@@ -30,6 +31,7 @@ struct NodeId {
     std::uint64_t value = 0;
     friend constexpr auto operator<=>(const NodeId&, const NodeId&) = default;
 };
+
 inline constexpr NodeId kNoNode{};
 
 struct Member {
@@ -42,26 +44,34 @@ struct Member {
 // Bounds the members of one configuration.
 inline constexpr std::size_t kMembersMax = 32;
 
-// The members of a cluster. Sorted by id, no id twice, at most kMembersMax.
+// The members of a cluster. They are sorted by id, have distinct ids, and number at most kMembersMax.
 struct Configuration {
     std::vector<Member> members;
 
+    // Returns the member with this id, or null.
     const Member* find(NodeId id) const;
+
+    // Returns false for a learner, and for a node that is not a member.
     bool voter(NodeId id) const;
+
+    // Returns the number of voters.
     std::size_t voters() const;
+
     friend bool operator==(const Configuration&, const Configuration&) = default;
 };
+
 using ConfigurationRef = std::shared_ptr<const Configuration>;  // never null
 
 enum class EntryType : std::uint8_t {
     // A leader's first entry, which commits the entries of earlier terms (thesis 6.4 step 1).
     kNoop = 0,
-    kCommand = 1,        // for the state machine
-    kConfiguration = 2,  // takes effect when appended (thesis 4.1)
+    kCommand = 1,  // for the state machine
+    // A new list of members, which takes effect as soon as it is appended (thesis 4.1).
+    kConfiguration = 2,
 };
 
-// A client's command, opaque to consensus. The state machine uses `client` and `sequence` to deduplicate
-// retries (thesis 6.3).
+// A command for the state machine. Raft interprets none of its fields. The node that proposed the command
+// uses `client` and `sequence` to find the request that waits for the result.
 struct Command {
     std::uint64_t client = 0;
     std::uint64_t sequence = 0;
@@ -72,10 +82,14 @@ struct Entry {
     Term term{};
     LogIndex index{};
     EntryType type = EntryType::kNoop;
-    Command command{};                                     // kCommand; else null data
-    std::shared_ptr<const Configuration> configuration{};  // kConfiguration; else null
 
-    // The entry's size for the limits in bytes: its data, or an estimate, and 64 for the frame.
+    // `command.data` is null unless the type is kCommand.
+    Command command{};
+
+    // `configuration` is null unless the type is kConfiguration.
+    std::shared_ptr<const Configuration> configuration{};
+
+    // Returns the estimated encoded size, which counts against the byte limits in Options.
     std::uint64_t bytes() const;
 };
 
@@ -86,8 +100,8 @@ struct HardState {
     friend bool operator==(const HardState&, const HardState&) = default;
 };
 
-// Describes a snapshot, which replaces every entry up to `index`. Index 0 is the empty state at bootstrap.
-// Its configuration lists the founders, and is empty on a node that joins later.
+// Describes a snapshot, which replaces every entry up to `index`. Index 0 is the empty state of a new node.
+// That state's configuration lists the cluster's initial members, and is empty on a node that joins later.
 struct SnapshotMeta {
     LogIndex index{};
     Term term{};
