@@ -18,6 +18,7 @@ enum class Bug : int {
     kProgressWhileBehind = 105,
     // Watchers miss the changes in an installed snapshot.
     kRestoreUnnoticed = 106,
+    // A snapshot omits the client sessions.
     kSnapshotWithoutSessions = 107,
     // A retried command is applied twice.
     kRetryTakesEffect = 108,

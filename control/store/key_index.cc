@@ -5,20 +5,22 @@
 namespace outrider::store {
 
 KeyIndex::Cursor KeyIndex::lower_bound(std::string_view key) const {
-    // Cursor::replace() is not const. The cast is safe because the store exposes neither the index nor a
-    // cursor.
+    // Cursor::replace() is not const. The cast is safe because the store exposes neither the index
+    // nor a cursor.
     auto* self = const_cast<KeyIndex*>(this);
-    const auto after =
-        std::upper_bound(blocks_.begin(), blocks_.end(), key,
-                         [](std::string_view k, const auto& block) { return k < block->slots[0]->key(); });
+    const auto after = std::upper_bound(
+        blocks_.begin(), blocks_.end(), key,
+        [](std::string_view wanted, const auto& block) { return wanted < block->slots[0]->key(); });
     if (after == blocks_.begin()) return {self, 0, 0};
+
     const auto block = static_cast<std::size_t>(after - blocks_.begin()) - 1;
-    const Block& b = *blocks_[block];
-    const auto* end = b.slots.data() + b.count;
-    const auto* slot = std::lower_bound(b.slots.data(), end, key,
-                                        [](const Record* r, std::string_view k) { return r->key() < k; });
+    const Block& leaf = *blocks_[block];
+    const auto* end = leaf.slots.data() + leaf.count;
+    const auto* slot = std::lower_bound(
+        leaf.slots.data(), end, key,
+        [](const Record* record, std::string_view wanted) { return record->key() < wanted; });
     if (slot == end) return {self, block + 1, 0};
-    return {self, block, static_cast<std::uint32_t>(slot - b.slots.data())};
+    return {self, block, static_cast<std::uint32_t>(slot - leaf.slots.data())};
 }
 
 KeyIndex::Cursor KeyIndex::find(std::string_view key) const {
@@ -33,11 +35,13 @@ void KeyIndex::split(Cursor& at) {
     // An append after the last key starts a new block, because more ascending keys are likely to follow.
     const bool appends = block + 1 == blocks_.size() && at.slot_ == full.count;
     const std::uint32_t keep = appends ? full.count : full.count / 2;
+
     auto upper = std::make_unique<Block>();
     upper->count = full.count - keep;
     std::copy(full.slots.begin() + keep, full.slots.begin() + full.count, upper->slots.begin());
     full.count = keep;
     blocks_.insert(blocks_.begin() + static_cast<std::ptrdiff_t>(block) + 1, std::move(upper));
+
     if (at.slot_ > keep || appends) {
         ++at.block_;
         at.slot_ -= keep;
@@ -54,22 +58,27 @@ void KeyIndex::insert(Cursor at, Record* record) {
         --at.block_;
         at.slot_ = blocks_[at.block_]->count;
     }
+
     if (blocks_[at.block_]->count == kSlots) split(at);
-    Block& b = *blocks_[at.block_];
-    std::copy_backward(b.slots.begin() + at.slot_, b.slots.begin() + b.count, b.slots.begin() + b.count + 1);
-    b.slots[at.slot_] = record;
-    ++b.count;
+    Block& leaf = *blocks_[at.block_];
+    std::copy_backward(leaf.slots.begin() + at.slot_, leaf.slots.begin() + leaf.count,
+                       leaf.slots.begin() + leaf.count + 1);
+    leaf.slots[at.slot_] = record;
+    ++leaf.count;
 }
 
 void KeyIndex::erase(Cursor at) {
     --size_;
-    Block& b = *blocks_[at.block_];
-    std::copy(b.slots.begin() + at.slot_ + 1, b.slots.begin() + b.count, b.slots.begin() + at.slot_);
-    if (--b.count == 0) {
+    Block& leaf = *blocks_[at.block_];
+    std::copy(leaf.slots.begin() + at.slot_ + 1, leaf.slots.begin() + leaf.count,
+              leaf.slots.begin() + at.slot_);
+    --leaf.count;
+    if (leaf.count == 0) {
         blocks_.erase(blocks_.begin() + static_cast<std::ptrdiff_t>(at.block_));
         return;
     }
-    if (b.count >= kSlots / 4) return;
+
+    if (leaf.count >= kSlots / 4) return;
     if (at.block_ + 1 < blocks_.size())
         merge_with_next(at.block_);
     else if (at.block_ > 0)
@@ -77,12 +86,12 @@ void KeyIndex::erase(Cursor at) {
 }
 
 void KeyIndex::merge_with_next(std::size_t block) {
-    Block& b = *blocks_[block];
+    Block& leaf = *blocks_[block];
     const Block& next = *blocks_[block + 1];
     // Leave some room, or the next insert would split the block again.
-    if (b.count + next.count > kSlots * 3 / 4) return;
-    std::copy(next.slots.begin(), next.slots.begin() + next.count, b.slots.begin() + b.count);
-    b.count += next.count;
+    if (leaf.count + next.count > kSlots * 3 / 4) return;
+    std::copy(next.slots.begin(), next.slots.begin() + next.count, leaf.slots.begin() + leaf.count);
+    leaf.count += next.count;
     blocks_.erase(blocks_.begin() + static_cast<std::ptrdiff_t>(block) + 1);
 }
 

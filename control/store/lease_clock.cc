@@ -7,8 +7,8 @@
 namespace outrider::store {
 namespace {
 
-// A TTL may be nine billion seconds. A century is long enough, and can be added to any instant without
-// overflow.
+// A TTL may be nine billion seconds. A century is long enough, and can be added to any
+// instant without overflow.
 Duration duration_of(std::int64_t ttl_seconds) {
     constexpr std::int64_t kCentury = std::int64_t{100} * 365 * 24 * 3600;
     return std::chrono::seconds(std::min(ttl_seconds, kCentury));
@@ -24,7 +24,7 @@ void LeaseClock::set_deadline(LeaseId id, Entry& entry, Instant deadline) {
 
 void LeaseClock::lead(Instant now, const LeaseTable& leases, Duration election_timeout) {
     step_down();
-    awake_at_ = now;
+    last_stall_check_ = now;
     for (const auto& [id, lease] : leases.all()) {
         if (bug(Bug::kLeaderKeepsDeadlines) && leases_.contains(id)) continue;
         granted(now, id, lease.ttl_seconds);
@@ -40,7 +40,7 @@ void LeaseClock::step_down() {
 }
 
 Duration LeaseClock::compensate_stall(Instant now, Duration gap_max) {
-    const Duration gap = now - std::exchange(awake_at_, now);
+    const Duration gap = now - std::exchange(last_stall_check_, now);
     if (gap <= gap_max || leases_.empty()) return {};
     for (auto& [id, entry] : leases_) {
         // A lease whose time was over before the gap stays expired, since its deadline stays in the past.
@@ -65,10 +65,12 @@ void LeaseClock::revoked(LeaseId id) {
 
 std::optional<std::int64_t> LeaseClock::keep_alive(Instant now, LeaseId id) {
     const auto it = leases_.find(id);
-    // A lease past its deadline has expired, even if expired() has not reported it yet.
     if (it == leases_.end()) return std::nullopt;
+
+    // A lease past its deadline has expired, even if expired() has not reported it yet.
     const bool expired = it->second.expired || it->second.deadline <= now;
     if (expired && !bug(Bug::kExpiredIsRenewed)) return std::nullopt;
+
     set_deadline(id, it->second, now + duration_of(it->second.ttl_seconds));
     return it->second.ttl_seconds;
 }
@@ -84,6 +86,7 @@ std::vector<LeaseId> LeaseClock::expired(Instant now, std::size_t max) {
     for (auto it = by_deadline_.begin(); it != by_deadline_.end() && it->first <= now && due.size() < max;
          ++it)
         due.push_back(it->second);
+
     for (const LeaseId id : due) {
         Entry& entry = leases_[id];
         entry.expired = true;

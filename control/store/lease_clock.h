@@ -29,28 +29,37 @@ class LeaseClock {
   public:
     static constexpr Duration kRetryAfter = std::chrono::seconds(3);
 
-    // Starts the clock when this member becomes the leader.
+    // Starts the clock when this member becomes the leader. Each of `leases` gets its
+    // TTL plus `election_timeout`.
     void lead(Instant now, const LeaseTable& leases, Duration election_timeout);
+
     // Stops the clock, so that no lease expires on this member.
     void step_down();
 
-    // Detects a stall: more than `gap_max` since the last call. No holder could renew during a stall, so all
-    // leases are extended by its length, which is returned. Call this before the functions below, and more
-    // often than every `gap_max`.
+    // Detects a stall of this process, which is more than `gap_max` between two calls. No holder could renew
+    // during a stall, so all leases are extended by its length. Returns that extension, or zero. Call this
+    // before the functions below, and more often than every `gap_max`.
     Duration compensate_stall(Instant now, Duration gap_max);
 
-    // Call these after the command has been applied.
+    // These start and stop a lease's countdown. Call them after the store has applied the
+    // grant or revocation.
     void granted(Instant now, LeaseId id, std::int64_t ttl_seconds);
     void revoked(LeaseId id);
 
-    // Renews the lease and returns its TTL, or nothing if the lease is unknown or has expired.
+    // Renews the lease and returns its TTL in seconds. Returns nothing if the lease is unknown
+    // or has expired.
     std::optional<std::int64_t> keep_alive(Instant now, LeaseId id);
-    // Whole seconds left, rounded down as etcd does; -1 when it is unknown or has expired.
+
+    // Returns the remaining seconds, rounded down as in etcd, or -1 if the lease is unknown or has expired.
     std::int64_t seconds_left(Instant now, LeaseId id) const;
 
-    // Returns at most `max` leases to revoke, the longest overdue first.
+    // Marks at most `max` overdue leases as expired and returns them, the longest overdue first. The caller
+    // proposes their revocation.
     std::vector<LeaseId> expired(Instant now, std::size_t max);
+
+    // Returns when expired() will next have a result, or nothing if there are no leases.
     std::optional<Instant> next_deadline() const;
+
     std::size_t size() const { return leases_.size(); }
 
   private:
@@ -59,13 +68,14 @@ class LeaseClock {
         std::int64_t ttl_seconds = 0;
         bool expired = false;
     };
+
     struct Hash {
         std::size_t operator()(LeaseId id) const { return std::hash<std::int64_t>()(id.value); }
     };
 
     void set_deadline(LeaseId id, Entry& entry, Instant deadline);
 
-    Instant awake_at_{};
+    Instant last_stall_check_{};
     std::unordered_map<LeaseId, Entry, Hash> leases_;
     std::set<std::pair<Instant, LeaseId>> by_deadline_;
 };

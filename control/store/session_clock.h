@@ -21,9 +21,11 @@ class SessionClock {
 
     // Starts the clock when this member becomes the leader.
     void lead(Instant now) { reported_at_ = now; }
+
     void step_down() { reported_at_.reset(); }
 
-    // Returns the elapsed milliseconds to propose, once per kInterval.
+    // Returns the milliseconds since the last report, at most twice kInterval. Returns nothing before
+    // kInterval has passed, or if this member does not lead.
     std::optional<std::int64_t> tick(Instant now) {
         if (!reported_at_ || now - *reported_at_ < kInterval) return std::nullopt;
         const Duration passed = std::min(now - *reported_at_, 2 * kInterval);

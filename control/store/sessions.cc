@@ -8,6 +8,10 @@ namespace {
 
 constexpr int kResponseDepthMax = 32;
 
+// A stored body begins with its index in the variant Response::body, or OpResponse::body.
+enum class BodyTag : std::uint8_t { kNone, kPut, kDelete, kTxn, kLeaseGrant };
+enum class OpBodyTag : std::uint8_t { kNone, kRange, kPut, kDelete, kTxn };
+
 void encode(Encoder& out, const KeyValue& kv) {
     out.text(kv.key);
     out.signed_number(kv.create_revision.value);
@@ -28,23 +32,23 @@ void encode(Encoder& out, const TxnResponse& txn);
 struct BodyEncoder {
     Encoder& out;
     void operator()(std::monostate) const {}
-    void operator()(const RangeResponse& r) const {
-        encode(out, r.kvs);
-        out.byte(r.more ? 1 : 0);
-        out.signed_number(r.count);
+    void operator()(const RangeResponse& response) const {
+        encode(out, response.kvs);
+        out.byte(response.more ? 1 : 0);
+        out.signed_number(response.count);
     }
-    void operator()(const PutResponse& r) const {
-        out.byte(r.prev_kv ? 1 : 0);
-        if (r.prev_kv) encode(out, *r.prev_kv);
+    void operator()(const PutResponse& response) const {
+        out.byte(response.prev_kv ? 1 : 0);
+        if (response.prev_kv) encode(out, *response.prev_kv);
     }
-    void operator()(const DeleteResponse& r) const {
-        out.signed_number(r.deleted);
-        encode(out, r.prev_kvs);
+    void operator()(const DeleteResponse& response) const {
+        out.signed_number(response.deleted);
+        encode(out, response.prev_kvs);
     }
-    void operator()(const TxnResponse& r) const { encode(out, r); }
-    void operator()(const LeaseGrantResponse& r) const {
-        out.signed_number(r.id.value);
-        out.signed_number(r.ttl_seconds);
+    void operator()(const TxnResponse& response) const { encode(out, response); }
+    void operator()(const LeaseGrantResponse& response) const {
+        out.signed_number(response.id.value);
+        out.signed_number(response.ttl_seconds);
     }
 };
 
@@ -93,27 +97,27 @@ RangeResponse decode_range(Decoder& in) {
     return {.kvs = decode_kvs(in), .more = in.byte() != 0, .count = in.signed_number()};
 }
 
-TxnResponse decode_txn(Decoder& in, int depth) {
+TxnResponse decode_txn(Decoder& in, int depth_left) {
     TxnResponse txn;
-    if (depth == 0) in.fail();
+    if (depth_left == 0) in.fail();
     txn.succeeded = in.byte() != 0;
     for (std::uint64_t n = in.number(); n > 0 && in.ok(); --n) {
         OpResponse op;
         op.revision = {in.signed_number()};
-        switch (in.byte()) {
-            case 0:
+        switch (static_cast<OpBodyTag>(in.byte())) {
+            case OpBodyTag::kNone:
                 break;
-            case 1:
+            case OpBodyTag::kRange:
                 op.body = decode_range(in);
                 break;
-            case 2:
+            case OpBodyTag::kPut:
                 op.body = decode_put(in);
                 break;
-            case 3:
+            case OpBodyTag::kDelete:
                 op.body = decode_delete(in);
                 break;
-            case 4:
-                op.body = decode_txn(in, depth - 1);
+            case OpBodyTag::kTxn:
+                op.body = decode_txn(in, depth_left - 1);
                 break;
             default:
                 in.fail();
@@ -144,19 +148,20 @@ std::optional<Response> decode_stored_response(std::string_view bytes) {
     response.status = static_cast<Status>(status);
     response.revision = {in.signed_number()};
     response.session = {in.number()};
-    switch (in.byte()) {
-        case 0:
+
+    switch (static_cast<BodyTag>(in.byte())) {
+        case BodyTag::kNone:
             break;
-        case 1:
+        case BodyTag::kPut:
             response.body = decode_put(in);
             break;
-        case 2:
+        case BodyTag::kDelete:
             response.body = decode_delete(in);
             break;
-        case 3:
+        case BodyTag::kTxn:
             response.body = decode_txn(in, kResponseDepthMax);
             break;
-        case 4:
+        case BodyTag::kLeaseGrant:
             response.body = LeaseGrantResponse{.id = {in.signed_number()}, .ttl_seconds = in.signed_number()};
             break;
         default:

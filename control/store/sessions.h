@@ -1,5 +1,5 @@
-// The table of client sessions, which makes a retried command take effect once (Ongaro's thesis, section
-// 6.3).
+// The table of client sessions, which makes a retried command take effect once (Ongaro's
+// thesis, section 6.3).
 //
 // A session's id is the log index of the command that opened it, so ids are never reused. A command in an
 // unknown session is always refused: a retry can fail, but never takes effect twice. A client has one command
@@ -26,35 +26,64 @@ inline constexpr std::size_t kSessionsMax = 16'384;
 inline constexpr std::int64_t kSessionIdleMillis = 3'600'000;
 inline constexpr std::size_t kStoredResponseBytesMax = 4'096;
 
-// Encodes a response for storage. The result is empty if the response is too large.
+// Encodes a response for storage. Returns "" if the result would exceed kStoredResponseBytesMax.
 std::string encode_stored_response(const Response& response);
+
+// Reverses encode_stored_response(). Returns nothing if `bytes` is empty or malformed.
 std::optional<Response> decode_stored_response(std::string_view bytes);
 
 class SessionTable {
   public:
     struct Session {
-        std::uint64_t sequence = 0;  // last command's; 0: none yet
+        // The sequence number of the last applied command, or 0 before the first one.
+        std::uint64_t sequence = 0;
+
+        // The store's time at the last use.
         std::int64_t used_millis = 0;
-        Revision revision;            // after the last command
-        std::string stored_response;  // empty: too large
+
+        // The store's revision after the last command.
+        Revision revision;
+
+        // The encoded response to the last command. It is empty if the response was too large.
+        std::string stored_response;
     };
-    enum class DedupResult : std::uint8_t { kApply, kDuplicate, kStale, kUnknown };
+
+    enum class DedupResult : std::uint8_t {
+        kApply,      // a new command
+        kDuplicate,  // retries the last command
+        kStale,      // precedes the last command
+        kUnknown,    // the session is not open
+    };
 
     const std::map<SessionId, Session>& all() const { return sessions_; }
 
+    // Opens a session at the store's time `now_millis`. Returns false if kSessionsMax sessions are open.
     bool open(SessionId id, std::int64_t now_millis);
+
+    // Closes a session. An unknown id is ignored.
     void close(SessionId id);
-    // Classifies a command that carries a session.
+
+    // Decides whether the command with this sequence number may be applied. It changes nothing.
     DedupResult check_duplicate(SessionId id, std::uint64_t sequence) const;
+
+    // Returns the stored response after kDuplicate. Its status is kSessionResponseGone if it was too
+    // large to store.
     Response replay(SessionId id) const;
+
+    // Stores the response to an applied command, and marks the session as used.
     void record_response(SessionId id, std::uint64_t sequence, std::int64_t now_millis,
                          const Response& response);
+
+    // Closes the sessions that have been idle for more than kSessionIdleMillis.
     void expire(std::int64_t now_millis);
+
     // Restores a session from a snapshot.
     void restore(SessionId id, Session session);
 
   private:
     std::map<SessionId, Session> sessions_;
+
+    // Orders the sessions by `used_millis`, for expire().
     std::set<std::pair<std::int64_t, SessionId>> by_use_;
 };
 

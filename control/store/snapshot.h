@@ -34,8 +34,15 @@
 
 namespace outrider::store {
 
+// These are the size of a frame's header and the offsets of its fields, as listed above.
 inline constexpr std::size_t kFrameHeaderBytes = 16;
+inline constexpr std::size_t kFrameOrdinalOffset = 4;
+inline constexpr std::size_t kFrameChecksumOffset = 8;
+
+// The writer ends a frame once its payload has reached this size.
 inline constexpr std::size_t kFrameBytes = std::size_t{256} << 10;
+
+// The reader refuses a larger payload.
 inline constexpr std::size_t kFrameBytesMax = std::size_t{32} << 20;
 
 // Writes the current state one frame at a time while the store keeps applying commands; later records are
@@ -43,46 +50,60 @@ inline constexpr std::size_t kFrameBytesMax = std::size_t{32} << 20;
 // they are copied immediately.
 class SnapshotWriter {
   public:
-    // Collects the store first, so no other walk may be active while the store is collecting().
+    // Finishes the store's garbage collection first. So the store must not be both collecting() and pinned().
+    // The store must outlive the writer.
     explicit SnapshotWriter(Store& store);
+
     ~SnapshotWriter();
     SnapshotWriter(const SnapshotWriter&) = delete;
     SnapshotWriter& operator=(const SnapshotWriter&) = delete;
 
     std::uint64_t applied_index() const { return applied_index_; }
     Revision revision() const { return revision_; }
-    // Appends the next frame; false when there is none.
+
+    // Appends the next frame to `out`. Returns false, and appends nothing, once the snapshot is complete.
     bool next(std::string& out);
 
   private:
     void write_tables();
     bool write_records();
     void write_record(const Record& record, bool same_key);
-    void begin(char kind);
-    void end();
+    void begin_frame(char kind);
+    void end_frame();
 
     const Store& store_;
     const std::uint64_t applied_index_;
     const Revision revision_;
     std::uint32_t ordinal_ = 0;
-    std::uint64_t check_ = 0;
+    std::uint64_t checksum_ = 0;
     std::string payload_;
-    std::string ready_;                 // whole frames
-    std::size_t taken_ = 0;             // of ready_, by next()
-    std::vector<const Record*> chain_;  // unwritten records, newest first
-    bool same_key_ = false;             // chain_ is partly written
-    std::string next_key_;              // resume at this key
+
+    // Complete frames, of which next() has returned the first `taken_` bytes.
+    std::string ready_;
+
+    std::size_t taken_ = 0;
+
+    // The unwritten records of the current key, newest first.
+    std::vector<const Record*> chain_;
+
+    // True if a record of the current key has been written, so that the next one omits the key.
+    bool same_key_ = false;
+
+    std::string next_key_;  // resume at this key
     bool at_end_ = false;
 };
 
-// Accepts the bytes in pieces of any size. Errors are sticky.
+// Rebuilds a store from the bytes of a snapshot, which may be damaged. After an error in add(), every call
+// returns that error.
 class SnapshotReader {
   public:
     SnapshotReader();
     ~SnapshotReader();
 
+    // Reads the next piece, which may have any size. The error names the damaged frame.
     Result<void> add(std::string_view bytes);
-    // The stream has ended.
+
+    // Returns the store after the last piece, or an error if the snapshot is incomplete. Call this once.
     Result<std::unique_ptr<Store>> finish();
 
   private:
@@ -92,7 +113,7 @@ class SnapshotReader {
     Result<void> read_sessions(std::string_view items);
     Result<void> read_records(std::string_view items);
     Result<void> read_end(std::string_view items);
-    Result<void> place(const Record::Fields& fields, bool same_key);
+    Result<void> add_record(const Record::Fields& fields, bool same_key);
     Error frame_error(std::string_view what) const;
 
     std::unique_ptr<Store> store_;
@@ -100,7 +121,7 @@ class SnapshotReader {
     std::string error_;
     std::string pending_;
     std::uint32_t ordinal_ = 0;
-    std::uint64_t check_ = 0;
+    std::uint64_t checksum_ = 0;
     char last_kind_ = 0;
     std::uint64_t records_expected_ = 0;
 };

@@ -26,28 +26,31 @@ Error SnapshotReader::frame_error(std::string_view what) const {
 
 Result<void> SnapshotReader::add(std::string_view bytes) {
     if (!error_.empty()) return Error{error_};
+
     pending_.append(bytes);
-    std::size_t done = 0;
+    std::size_t consumed = 0;
     Result<void> result;
-    while (result.ok() && pending_.size() - done >= kFrameHeaderBytes) {
-        const char* header = pending_.data() + done;
+    while (result.ok() && pending_.size() - consumed >= kFrameHeaderBytes) {
+        const char* header = pending_.data() + consumed;
         const std::uint64_t size = load_little<std::uint32_t>(header);
         if (size == 0 || size > kFrameBytesMax) {
             result = frame_error("its length is out of bounds");
-        } else if (load_little<std::uint32_t>(header + 4) != ordinal_) {
+        } else if (load_little<std::uint32_t>(header + kFrameOrdinalOffset) != ordinal_) {
             result = frame_error("another frame was expected");
-        } else if (pending_.size() - done - kFrameHeaderBytes < size) {
+        } else if (pending_.size() - consumed - kFrameHeaderBytes < size) {
             break;
         } else {
             const std::string_view payload(header + kFrameHeaderBytes, size);
-            check_ = XXH3_64bits_withSeed(payload.data(), payload.size(), check_ + ordinal_);
-            result = check_ == load_little<std::uint64_t>(header + 8) ? read_frame(payload)
-                                                                      : frame_error("its checksum is wrong");
-            done += kFrameHeaderBytes + size;
+            checksum_ = XXH3_64bits_withSeed(payload.data(), payload.size(), checksum_ + ordinal_);
+            result = checksum_ == load_little<std::uint64_t>(header + kFrameChecksumOffset)
+                         ? read_frame(payload)
+                         : frame_error("its checksum is wrong");
+            consumed += kFrameHeaderBytes + size;
             ++ordinal_;
         }
     }
-    pending_.erase(0, done);
+
+    pending_.erase(0, consumed);
     if (!result.ok()) error_ = result.error().message;
     return result;
 }
@@ -57,11 +60,12 @@ Result<void> SnapshotReader::read_frame(std::string_view payload) {
     const char kind = payload.front();
     const std::size_t rank = kKinds.find(kind);
     if (rank == std::string_view::npos) return frame_error("its kind is unknown");
-    const bool once = kind == 'H' || kind == 'E';
-    const bool follows = last_kind_ == 0
-                             ? kind == 'H'
-                             : rank > kKinds.find(last_kind_) || (rank == kKinds.find(last_kind_) && !once);
-    if (!follows) return frame_error("its kind is not allowed at this place");
+    const bool occurs_once = kind == 'H' || kind == 'E';
+    const bool is_in_order =
+        last_kind_ == 0 ? kind == 'H'
+                        : rank > kKinds.find(last_kind_) || (rank == kKinds.find(last_kind_) && !occurs_once);
+    if (!is_in_order) return frame_error("its kind is not allowed at this place");
+
     last_kind_ = kind;
     payload.remove_prefix(1);
     switch (kind) {
@@ -84,12 +88,14 @@ Result<void> SnapshotReader::read_header(std::string_view items) {
     if (const std::uint64_t version = in.number(); in.ok() && version != 1)
         return frame_error("its format has version " + std::to_string(version) +
                            "; this version of outrider reads version 1");
+
     store_->applied_index_ = in.number();
     store_->revision_ = {in.signed_number()};
     store_->compacted_ = {in.signed_number()};
     store_->collected_ = store_->compacted_;
     store_->time_millis_ = in.signed_number();
     records_expected_ = in.number();
+
     const bool sane = store_->revision_.value >= 1 && store_->revision_.value < INT64_MAX &&
                       store_->compacted_.value >= 0 && store_->compacted_ <= store_->revision_ &&
                       store_->time_millis_ >= 0;
@@ -103,9 +109,12 @@ Result<void> SnapshotReader::read_leases(std::string_view items) {
         const LeaseId id{in.signed_number()};
         const std::int64_t ttl = in.signed_number();
         const std::uint64_t granted = in.number();
+
         const auto& all = store_->leases_.all();
-        if (id.value == 0 || ttl < kLeaseTtlSecondsMin || ttl > kLeaseTtlSecondsMax || granted == 0 ||
-            granted > store_->applied_index_ || (!all.empty() && all.rbegin()->first >= id)) {
+        const bool id_is_valid = id.value != 0 && (all.empty() || all.rbegin()->first < id);
+        const bool ttl_is_valid = ttl >= kLeaseTtlSecondsMin && ttl <= kLeaseTtlSecondsMax;
+        const bool grant_is_applied = granted != 0 && granted <= store_->applied_index_;
+        if (!id_is_valid || !ttl_is_valid || !grant_is_applied) {
             return frame_error("a lease is malformed");
         }
         store_->leases_.grant(id, ttl, granted);
@@ -124,9 +133,11 @@ Result<void> SnapshotReader::read_sessions(std::string_view items) {
         session.used_millis = in.signed_number();
         session.revision = {in.signed_number()};
         session.stored_response = in.text();
+
         const auto& all = store_->sessions_.all();
-        if (id.value == 0 || all.size() >= kSessionsMax || (!all.empty() && all.rbegin()->first >= id) ||
-            session.used_millis < 0 || session.stored_response.size() > kStoredResponseBytesMax) {
+        const bool id_is_valid = id.value != 0 && (all.empty() || all.rbegin()->first < id);
+        if (!id_is_valid || all.size() >= kSessionsMax || session.used_millis < 0 ||
+            session.stored_response.size() > kStoredResponseBytesMax) {
             return frame_error("a session is malformed");
         }
         store_->sessions_.restore(id, std::move(session));
@@ -138,51 +149,52 @@ Result<void> SnapshotReader::read_sessions(std::string_view items) {
 Result<void> SnapshotReader::read_records(std::string_view items) {
     Decoder in(items);
     while (in.ok() && !in.at_end()) {
-        Record::Fields f;
-        f.key = in.text();
-        f.mod = {in.signed_number()};
+        Record::Fields fields;
+        fields.key = in.text();
+        fields.mod = {in.signed_number()};
         const std::uint64_t sub = in.number();
         const std::uint8_t kind = in.byte();
         if (sub > UINT32_MAX || kind > 1) return frame_error("a record is malformed");
-        f.sub = static_cast<std::uint32_t>(sub);
-        f.tombstone = kind == 1;
-        if (!f.tombstone) {
-            f.create = {in.signed_number()};
-            f.version = in.signed_number();
-            f.lease = {in.signed_number()};
-            f.value = in.text();
-            if (f.create.value < 1 || f.create > f.mod || f.version < 1)
+        fields.sub = static_cast<std::uint32_t>(sub);
+        fields.tombstone = kind == 1;
+        if (!fields.tombstone) {
+            fields.create = {in.signed_number()};
+            fields.version = in.signed_number();
+            fields.lease = {in.signed_number()};
+            fields.value = in.text();
+            if (fields.create.value < 1 || fields.create > fields.mod || fields.version < 1)
                 return frame_error("a record is malformed");
         }
-        if (!in.ok() || f.mod.value < 1 || f.mod > store_->revision_)
+        if (!in.ok() || fields.mod.value < 1 || fields.mod > store_->revision_)
             return frame_error("a record is malformed");
-        if (Result<void> placed = place(f, f.key.empty()); !placed.ok()) return placed;
+        if (Result<void> placed = add_record(fields, fields.key.empty()); !placed.ok()) return placed;
     }
     return {};
 }
 
-// Appends a record after all earlier ones.
-Result<void> SnapshotReader::place(const Record::Fields& fields, bool same_key) {
+// Checks the record's order and adds it to the store. With `same_key`, it has the previous record's key.
+Result<void> SnapshotReader::add_record(const Record::Fields& decoded, bool same_key) {
     KeyIndex& index = store_->index_;
-    Record::Fields f = fields;
+    Record::Fields fields = decoded;
     Record* before = index.size() > 0 ? index.last() : nullptr;
     if (same_key) {
         if (before == nullptr) return frame_error("the first record has no key");
-        f.key = before->key();
-        const bool rises = before->mod() != f.mod ? before->mod() < f.mod : before->fields().sub < f.sub;
-        // A key has at most one record below the compacted revision, and only if it has none at that
-        // revision.
-        if (!rises || f.mod <= store_->compacted_) {
-            if (!rises || before->mod() < store_->compacted_)
-                return frame_error("a key's records are out of order");
-        }
-    } else if (before != nullptr && before->key() >= f.key) {
+        fields.key = before->key();
+        const bool is_newer =
+            before->mod() != fields.mod ? before->mod() < fields.mod : before->fields().sub < fields.sub;
+        // A key has at most one record below the compacted revision, and only if it has none
+        // at that revision.
+        const bool previous_is_garbage =
+            fields.mod <= store_->compacted_ && before->mod() < store_->compacted_;
+        if (!is_newer || previous_is_garbage) return frame_error("a key's records are out of order");
+    } else if (before != nullptr && before->key() >= fields.key) {
         return frame_error("keys are out of order");
     }
-    if (f.tombstone && f.mod < store_->compacted_)
+    if (fields.tombstone && fields.mod < store_->compacted_)
         return frame_error("a deletion is older than the compaction");
-    Record* record = Record::make(f, same_key ? before : nullptr);
-    store_->count(same_key ? before : nullptr, *record);
+
+    Record* record = Record::make(fields, same_key ? before : nullptr);
+    store_->account_for(same_key ? before : nullptr, *record);
     if (same_key)
         index.replace_last(record);
     else
@@ -196,13 +208,15 @@ Result<void> SnapshotReader::read_end(std::string_view items) {
     const std::uint64_t frames = in.number();
     if (!in.ok() || !in.at_end() || frames != ordinal_ || store_->records_ != records_expected_)
         return frame_error("its end does not match what came before it");
+
     if (!bug(Bug::kRestoredHistoryByKey)) std::sort(history_.begin(), history_.end(), earlier);
     for (std::size_t i = 0; i < history_.size() && !bug(Bug::kRestoredHistoryByKey); ++i) {
-        const bool goes_on = i > 0 && history_[i - 1]->mod() == history_[i]->mod();
-        const std::uint32_t expected = goes_on ? history_[i - 1]->fields().sub + 1 : 0;
+        const bool same_revision = i > 0 && history_[i - 1]->mod() == history_[i]->mod();
+        const std::uint32_t expected = same_revision ? history_[i - 1]->fields().sub + 1 : 0;
         if (history_[i]->fields().sub != expected)
             return frame_error("the changes of a revision are not numbered from 0 without a gap");
     }
+
     store_->history_.assign(history_.begin(), history_.end());
     history_ = {};
     for (auto at = store_->index_.begin(); at.valid() && !bug(Bug::kSnapshotLosesLeaseKeys); at.next())

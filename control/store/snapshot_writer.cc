@@ -20,23 +20,25 @@ SnapshotWriter::~SnapshotWriter() {
     --store_.walks_;
 }
 
-void SnapshotWriter::begin(char kind) {
+void SnapshotWriter::begin_frame(char kind) {
     payload_.assign(1, kind);
 }
 
-void SnapshotWriter::end() {
-    check_ = XXH3_64bits_withSeed(payload_.data(), payload_.size(), check_ + ordinal_);
+void SnapshotWriter::end_frame() {
+    checksum_ = XXH3_64bits_withSeed(payload_.data(), payload_.size(), checksum_ + ordinal_);
     char header[kFrameHeaderBytes];
     store_little(header, static_cast<std::uint32_t>(payload_.size()));
-    store_little(header + 4, ordinal_);
-    store_little(header + 8, check_);
+    store_little(header + kFrameOrdinalOffset, ordinal_);
+    store_little(header + kFrameChecksumOffset, checksum_);
     ++ordinal_;
     ready_.append(header, sizeof header).append(payload_);
 }
 
+// Writes the frames of the header, the leases and the sessions. A payload of one byte has only its kind, and
+// is not written.
 void SnapshotWriter::write_tables() {
     Encoder out(payload_);
-    begin('H');
+    begin_frame('H');
     out.text("OUTRIDER-KV");
     out.number(1);
     out.number(applied_index_);
@@ -44,20 +46,20 @@ void SnapshotWriter::write_tables() {
     out.signed_number(store_.compacted_.value);
     out.signed_number(store_.time_millis_);
     out.number(store_.records_);
-    end();
+    end_frame();
 
-    begin('L');
+    begin_frame('L');
     for (const auto& [id, lease] : store_.leases_.all()) {
         out.signed_number(id.value);
         out.signed_number(lease.ttl_seconds);
         out.number(lease.granted);
         if (payload_.size() < kFrameBytes) continue;
-        end();
-        begin('L');
+        end_frame();
+        begin_frame('L');
     }
-    if (payload_.size() > 1) end();
+    if (payload_.size() > 1) end_frame();
 
-    begin('S');
+    begin_frame('S');
     for (const auto& [id, session] : store_.sessions_.all()) {
         if (bug(Bug::kSnapshotWithoutSessions)) break;
         out.number(id.value);
@@ -66,36 +68,37 @@ void SnapshotWriter::write_tables() {
         out.signed_number(session.revision.value);
         out.text(session.stored_response);
         if (payload_.size() < kFrameBytes) continue;
-        end();
-        begin('S');
+        end_frame();
+        begin_frame('S');
     }
-    if (payload_.size() > 1) end();
+    if (payload_.size() > 1) end_frame();
 }
 
 void SnapshotWriter::write_record(const Record& record, bool same_key) {
     Encoder out(payload_);
-    const Record::Fields f = record.fields();
-    out.text(same_key ? std::string_view() : f.key);
-    out.signed_number(f.mod.value);
-    out.number(f.sub);
-    out.byte(f.tombstone ? 1 : 0);
-    if (f.tombstone) return;
-    out.signed_number(f.create.value);
-    out.signed_number(f.version);
-    out.signed_number(f.lease.value);
-    out.text(f.value);
+    const Record::Fields fields = record.fields();
+    out.text(same_key ? std::string_view() : fields.key);
+    out.signed_number(fields.mod.value);
+    out.number(fields.sub);
+    out.byte(fields.tombstone ? 1 : 0);
+    if (fields.tombstone) return;
+    out.signed_number(fields.create.value);
+    out.signed_number(fields.version);
+    out.signed_number(fields.lease.value);
+    out.text(fields.value);
 }
 
 // Writes one frame. Returns false when no record is left.
 bool SnapshotWriter::write_records() {
-    begin('K');
+    begin_frame('K');
     auto at = store_.index_.lower_bound(next_key_);
     while (payload_.size() < kFrameBytes) {
         if (chain_.empty()) {
             if (!at.valid()) break;
-            for (const Record* r = at_revision(at.record(), revision_); r != nullptr; r = r->prev())
-                chain_.push_back(r);
-            next_key_.assign(at.record()->key()).push_back('\0');  // the least key above it
+            for (const Record* record = at_revision(at.record(), revision_); record != nullptr;
+                 record = record->prev())
+                chain_.push_back(record);
+            next_key_.assign(at.record()->key()).push_back('\0');  // the smallest later key
             same_key_ = false;
             at.next();
             continue;
@@ -105,7 +108,7 @@ bool SnapshotWriter::write_records() {
         chain_.pop_back();
     }
     if (payload_.size() == 1) return false;
-    end();
+    end_frame();
     return true;
 }
 
@@ -116,9 +119,9 @@ bool SnapshotWriter::next(std::string& out) {
         if (at_end_) return false;
         if (!write_records()) {
             Encoder items(payload_);
-            begin('E');
+            begin_frame('E');
             items.number(ordinal_);
-            end();
+            end_frame();
             at_end_ = true;
         }
     }

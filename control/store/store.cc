@@ -9,6 +9,18 @@
 #include "control/store/transaction.h"
 
 namespace outrider::store {
+namespace {
+
+// Returns a positive id that looks random. It derives from the log index, so every member chooses the same.
+LeaseId unused_lease_id(const LeaseTable& leases, std::uint64_t index) {
+    constexpr std::uint64_t kGoldenRatio = 0x9e3779b97f4a7c15ULL;
+    for (std::uint64_t seed = index;; ++seed) {
+        const LeaseId id{static_cast<std::int64_t>(mix64(seed + kGoldenRatio) >> 1)};
+        if (id.value != 0 && !leases.contains(id)) return id;
+    }
+}
+
+}  // namespace
 
 Store::~Store() {
     require(walks_ == 0, "a store outlives the walks over it");
@@ -26,21 +38,22 @@ void Store::skip(std::uint64_t index) {
 Store::Applied Store::apply(std::uint64_t index, const Command& command) {
     skip(index);
     events_.clear();
-    if (command.session.value == 0) return {execute(index, command), events_, false};
+    if (command.session.value == 0) return {.response = execute(index, command), .events = events_};
 
     switch (sessions_.check_duplicate(command.session, command.sequence)) {
         case SessionTable::DedupResult::kDuplicate:
-            return {sessions_.replay(command.session), {}, true};
+            return {.response = sessions_.replay(command.session), .events = {}, .replayed = true};
         case SessionTable::DedupResult::kStale:
-            return {status_response(Status::kSessionStale), {}, true};
+            return {.response = status_response(Status::kSessionStale), .events = {}, .replayed = true};
         case SessionTable::DedupResult::kUnknown:
-            return {status_response(Status::kSessionUnknown), {}, true};
+            return {.response = status_response(Status::kSessionUnknown), .events = {}, .replayed = true};
         case SessionTable::DedupResult::kApply:
             break;
     }
+
     Response response = execute(index, command);
     sessions_.record_response(command.session, command.sequence, time_millis_, response);
-    return {std::move(response), events_, false};
+    return {.response = std::move(response), .events = events_};
 }
 
 Response Store::status_response(Status status) const {
@@ -67,6 +80,7 @@ Response Store::execute(std::uint64_t index, const Command& command) {
         sessions_.expire(time_millis_);
         return status_response(Status::kOk);
     }
+
     Response response = status_response(Status::kOk);
     response.session = {index | (std::get<SessionOpenRequest>(request).reserved ? SessionId::kReserved : 0)};
     if (!sessions_.open(response.session, time_millis_)) return status_response(Status::kSessionsFull);
@@ -76,6 +90,7 @@ Response Store::execute(std::uint64_t index, const Command& command) {
 Response Store::execute(const PutRequest& put) {
     Transaction transaction(*this);
     if (const Status status = transaction.check(put); status != Status::kOk) return status_response(status);
+
     Response response;
     response.body = transaction.put(put);
     transaction.commit();
@@ -87,6 +102,7 @@ Response Store::execute(const DeleteRequest& request) {
     Transaction transaction(*this);
     if (const Status status = transaction.check(request); status != Status::kOk)
         return status_response(status);
+
     Response response;
     response.body = transaction.erase(request);
     transaction.commit();
@@ -104,18 +120,19 @@ Response Store::execute(const TxnRequest& txn) {
 Response Store::execute(const CompactRequest& request) {
     if (request.revision <= compacted_) return status_response(Status::kCompacted);
     if (request.revision > revision_) return status_response(Status::kFutureRevision);
+
     compacted_ = request.revision;
-    boundary_ = 0;
+    boundary_visited_ = 0;
     collect(kCollectedAtOnce);
     return status_response(Status::kOk);
 }
 
 Response Store::execute(std::uint64_t index, const LeaseGrantRequest& request) {
     if (request.ttl_seconds > kLeaseTtlSecondsMax) return status_response(Status::kLeaseTtlTooLarge);
-    LeaseId id = request.id;
-    for (std::uint64_t draw = index; id.value == 0 || (request.id.value == 0 && leases_.contains(id)); ++draw)
-        id.value = static_cast<std::int64_t>(mix64(draw + 0x9e3779b97f4a7c15ULL) >> 1);
+
+    const LeaseId id = request.id.value != 0 ? request.id : unused_lease_id(leases_, index);
     if (leases_.contains(id)) return status_response(Status::kLeaseExists);
+
     const std::int64_t ttl = std::max(request.ttl_seconds, kLeaseTtlSecondsMin);
     leases_.grant(id, ttl, index);
     bytes_ += kLeaseCharge;
@@ -126,14 +143,15 @@ Response Store::execute(std::uint64_t index, const LeaseGrantRequest& request) {
 
 LeaseRevokeRequest Store::expiry(LeaseId id) const {
     const LeaseTable::Lease* lease = leases_.find(id);
-    return {id, true, lease == nullptr ? 0 : lease->granted};
+    return {.id = id, .expired = true, .granted = lease == nullptr ? 0 : lease->granted};
 }
 
 Response Store::execute(const LeaseRevokeRequest& request) {
     const LeaseTable::Lease* lease = leases_.find(request.id);
     if (lease == nullptr) return status_response(request.expired ? Status::kOk : Status::kLeaseNotFound);
-    const bool another = request.granted != 0 && request.granted != lease->granted;
-    if (another && !bug(Bug::kExpiryTakesNextGrant)) return status_response(Status::kOk);
+    const bool was_granted_again = request.granted != 0 && request.granted != lease->granted;
+    if (was_granted_again && !bug(Bug::kExpiryTakesNextGrant)) return status_response(Status::kOk);
+
     Transaction transaction(*this);
     for (const std::string& key : leases_.keys(request.id))
         transaction.erase({.range = {.key = key, .end = {}}});

@@ -1,4 +1,4 @@
-// Checks that refuse a command before it is proposed.
+// Implements the checks that refuse a command before it is proposed.
 #include <algorithm>
 #include <set>
 #include <string>
@@ -33,7 +33,7 @@ Status check_op(const Op& op, const Limits& limits, std::size_t ops_left, std::s
     return Status::kKeyNotFound;  // as etcd does
 }
 
-// A level's largest list counts against the budget that the outer levels left, as in etcd.
+// As in etcd, each level of nesting uses up as many of `ops_left` as its longest list has elements.
 Status check_request(const TxnRequest& txn, const Limits& limits, std::size_t ops_left,
                      std::size_t depth_left) {
     const std::size_t ops = std::max({txn.compare.size(), txn.success.size(), txn.failure.size()});
@@ -61,16 +61,17 @@ struct Writes {
             return range.single() ? key == range.key : key >= range.key && key < range.end;
         });
     }
+    // Returns false if the branch already puts or deletes the key.
     bool add_put(const std::string& key) { return !deletes_key(key) && puts.insert(key).second; }
 };
 
-bool gather(const std::vector<Op>& ops, Writes& out);
+bool collect_writes(const std::vector<Op>& ops, Writes& out);
 
 // Gathers both branches of a nested transaction. They may put the same keys, because only one runs.
-bool gather_inner(const TxnRequest& txn, Writes& out) {
+bool collect_nested_writes(const TxnRequest& txn, Writes& out) {
     Writes success;
     Writes failure;
-    if (!gather(txn.success, success) || !gather(txn.failure, failure)) return false;
+    if (!collect_writes(txn.success, success) || !collect_writes(txn.failure, failure)) return false;
     for (const std::string& key : success.puts) {
         if (!out.add_put(key)) return false;
     }
@@ -85,13 +86,13 @@ bool gather_inner(const TxnRequest& txn, Writes& out) {
 
 // Returns false if a key would be put twice, or put and deleted, in one revision. The order decides what
 // passes, and follows etcd's checkIntervals: this level's deletions, nested transactions, this level's puts.
-bool gather(const std::vector<Op>& ops, Writes& out) {
+bool collect_writes(const std::vector<Op>& ops, Writes& out) {
     for (const Op& op : ops) {
         if (const auto* erase = std::get_if<DeleteRequest>(&op.request)) out.deletes.push_back(erase->range);
     }
     for (const Op& op : ops) {
         const auto* inner = std::get_if<TxnRequest>(&op.request);
-        if (inner != nullptr && !gather_inner(*inner, out)) return false;
+        if (inner != nullptr && !collect_nested_writes(*inner, out)) return false;
     }
     return std::all_of(ops.begin(), ops.end(), [&](const Op& op) {
         const auto* put = std::get_if<PutRequest>(&op.request);
@@ -102,15 +103,15 @@ bool gather(const std::vector<Op>& ops, Writes& out) {
 std::size_t size_of(const TxnRequest& txn);
 
 std::size_t size_of(const Op& op) {
-    constexpr std::size_t kAround = 16;
+    constexpr std::size_t kOpOverheadBytes = 16;
     if (const auto* put = std::get_if<PutRequest>(&op.request))
-        return kAround + put->key.size() + put->value.size();
+        return kOpOverheadBytes + put->key.size() + put->value.size();
     if (const auto* range = std::get_if<RangeRequest>(&op.request))
-        return kAround + range->range.key.size() + range->range.end.size();
+        return kOpOverheadBytes + range->range.key.size() + range->range.end.size();
     if (const auto* erase = std::get_if<DeleteRequest>(&op.request))
-        return kAround + erase->range.key.size() + erase->range.end.size();
-    if (const auto* inner = std::get_if<TxnRequest>(&op.request)) return kAround + size_of(*inner);
-    return kAround;
+        return kOpOverheadBytes + erase->range.key.size() + erase->range.end.size();
+    if (const auto* inner = std::get_if<TxnRequest>(&op.request)) return kOpOverheadBytes + size_of(*inner);
+    return kOpOverheadBytes;
 }
 
 std::size_t size_of(const TxnRequest& txn) {
@@ -133,9 +134,9 @@ std::size_t size_of(const Command& command) {
     return 0;
 }
 
-bool writes(const TxnRequest& txn) {
+bool contains_put(const TxnRequest& txn) {
     const auto puts = [](const Op& op) {
-        if (const auto* inner = std::get_if<TxnRequest>(&op.request)) return writes(*inner);
+        if (const auto* inner = std::get_if<TxnRequest>(&op.request)) return contains_put(*inner);
         return std::holds_alternative<PutRequest>(op.request);
     };
     return std::any_of(txn.success.begin(), txn.success.end(), puts) ||
@@ -156,7 +157,7 @@ Status Store::check(const Command& command, const Limits& limits) {
     if (status != Status::kOk) return status;
     for (const auto* list : {&txn->success, &txn->failure}) {
         Writes branch;
-        if (!gather(*list, branch)) return Status::kDuplicateKey;
+        if (!collect_writes(*list, branch)) return Status::kDuplicateKey;
     }
     return Status::kOk;
 }
@@ -168,7 +169,7 @@ Status Store::admit(const Command& command, const Limits& limits) const {
     const bool grows = std::holds_alternative<PutRequest>(command.request) ||
                        std::holds_alternative<LeaseGrantRequest>(command.request) ||
                        std::holds_alternative<SessionOpenRequest>(command.request) ||
-                       (txn != nullptr && writes(*txn));
+                       (txn != nullptr && contains_put(*txn));
     return grows ? Status::kNoSpace : Status::kOk;
 }
 

@@ -36,7 +36,7 @@ void Store::for_each_usage(std::string_view key, FunctionRef<void(Usage&)> chang
     }
 }
 
-void Store::count(const Record* before, const Record& record) {
+void Store::account_for(const Record* before, const Record& record) {
     bytes_ += record.charge();
     ++records_;
     if (record.tombstone()) history_bytes_ += record.charge();
@@ -48,7 +48,6 @@ void Store::count(const Record* before, const Record& record) {
     });
 }
 
-// Only history is ever dropped.
 void Store::drop(Record* record) {
     bytes_ -= record->charge();
     history_bytes_ -= record->charge();
@@ -57,11 +56,11 @@ void Store::drop(Record* record) {
     Record::release(record);
 }
 
-void Store::drop_below(Record* record) {
+void Store::drop_predecessor(Record* record) {
     Record* below = record->prev();
     if (below == nullptr) return;
     tombstones_.erase(below);
-    record->cut(nullptr);
+    record->set_prev(nullptr);
     drop(below);
 }
 
@@ -74,7 +73,7 @@ void Store::drop_tombstone(Record* record) {
         Record* newer = at.record();
         while (newer->prev() != record)
             newer = newer->prev();
-        newer->cut(nullptr);
+        newer->set_prev(nullptr);
     }
     drop(record);
 }
@@ -83,36 +82,40 @@ void Store::bump_revision(std::int64_t revisions) {
     require(revisions > 0 && !pinned(), "a revision bump must be positive and needs an unpinned store");
     revision_ = revision_ + revisions;
     compacted_ = revision_;
-    boundary_ = 0;
+    boundary_visited_ = 0;
     collect(SIZE_MAX);
 }
 
-// Each record below compacted() hides its predecessor from all permitted readers. Older records of the key
-// were already dropped, by this pass or an earlier one. All records at the compacted revision stay, for
-// watchers that start there. A later compaction continues where this one stands.
+// Garbage collection has three phases, and resumes where the last call stopped, even after a new compaction.
 void Store::collect(std::size_t records) {
     if (!collecting() || pinned()) return;
+
+    // Phase 1: a record below compacted() hides its predecessor from every permitted read. The key's still
+    // older records have already been dropped.
     for (; !history_.empty(); --records) {
         Record* record = history_.front();
         if (record->mod() >= compacted_) break;
         if (records == 0) return;
         history_.pop_front();
-        drop_below(record);
+        drop_predecessor(record);
         if (record->tombstone()) tombstones_.insert(record);
     }
+
+    // Phase 2: the records at compacted() stay, for watchers that start there. Their older versions go.
     const Revision last = bug(Bug::kCompactionDropsVisible) ? compacted_ + 1 : compacted_;
-    for (; boundary_ < history_.size(); --records) {
-        Record* record = history_[boundary_];
+    for (; boundary_visited_ < history_.size(); --records) {
+        Record* record = history_[boundary_visited_];
         if (record->mod() > last) break;
         if (records == 0) return;
-        ++boundary_;
-        if (record->prev() != nullptr && record->prev()->mod() != compacted_) drop_below(record);
+        ++boundary_visited_;
+        if (record->prev() != nullptr && record->prev()->mod() != compacted_) drop_predecessor(record);
     }
     if (bug(Bug::kCompactionTakesBoundary)) {
         while (!history_.empty() && history_.front()->mod() == compacted_)
             history_.pop_front();
     }
-    // The order is arbitrary, because it is not observable.
+
+    // Phase 3: the remaining deletions go. Their order is arbitrary, because it is not observable.
     for (; !tombstones_.empty(); --records) {
         if (records == 0) return;
         Record* record = *tombstones_.begin();
@@ -146,32 +149,33 @@ void HashWalk::add(const Record& record) {
         std::int64_t mod, create, version, lease;
         std::uint64_t key_bytes, value_bytes, sub, tombstone;
     };
-    const Record::Fields f = record.fields();
-    const Packed packed{f.mod.value,  f.create.value, f.version, f.lease.value,
-                        f.key.size(), f.value.size(), f.sub,     f.tombstone ? 1U : 0U};
+    const Record::Fields fields = record.fields();
+    const Packed packed{fields.mod.value,  fields.create.value, fields.version, fields.lease.value,
+                        fields.key.size(), fields.value.size(), fields.sub,     fields.tombstone ? 1U : 0U};
     XXH3_64bits_update(state_->hash, &packed, sizeof packed);
-    XXH3_64bits_update(state_->hash, f.key.data(), f.key.size());
-    XXH3_64bits_update(state_->hash, f.value.data(), f.value.size());
+    XXH3_64bits_update(state_->hash, fields.key.data(), fields.key.size());
+    XXH3_64bits_update(state_->hash, fields.value.data(), fields.value.size());
 }
 
 bool HashWalk::next(std::size_t records) {
     auto at = store_.index_.lower_bound(next_key_);
-    for (; records > 0 && (rest_ != nullptr || at.valid()); --records) {
-        if (rest_ == nullptr) {
-            rest_ = at_revision(at.record(), revision_);
+    for (; records > 0 && (next_record_ != nullptr || at.valid()); --records) {
+        if (next_record_ == nullptr) {
+            next_record_ = at_revision(at.record(), revision_);
             at_boundary_ = false;
             next_key_.assign(at.record()->key()).push_back('\0');
             at.next();
-            if (rest_ == nullptr) continue;
+            if (next_record_ == nullptr) continue;
         }
-        // A record below the compacted revision may remain on this member after other members have collected
-        // it.
-        const bool below = rest_->mod() < compacted_;
-        if (!below || (!at_boundary_ && !rest_->tombstone())) add(*rest_);
-        at_boundary_ = at_boundary_ || rest_->mod() == compacted_;
-        rest_ = below ? nullptr : rest_->prev();
+
+        // The hash skips garbage, which other members may already have collected. A record below the
+        // compacted revision counts only if it is the value that is visible at that revision.
+        const bool below = next_record_->mod() < compacted_;
+        if (!below || (!at_boundary_ && !next_record_->tombstone())) add(*next_record_);
+        at_boundary_ = at_boundary_ || next_record_->mod() == compacted_;
+        next_record_ = below ? nullptr : next_record_->prev();
     }
-    return rest_ != nullptr || at.valid();
+    return next_record_ != nullptr || at.valid();
 }
 
 std::uint64_t HashWalk::digest() const {

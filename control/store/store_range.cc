@@ -1,4 +1,4 @@
-// Reading at a revision.
+// Implements the reading of ranges: at once for Store::range(), and in steps for RangeRead.
 #include <algorithm>
 
 #include "control/store/range_read.h"
@@ -8,9 +8,9 @@
 namespace outrider::store {
 namespace {
 
-bool pruned(const RangeRequest& request, const Record::Fields& kv) {
-    const auto below = [](Revision have, Revision min) { return min.value != 0 && have < min; };
-    const auto above = [](Revision have, Revision max) { return max.value != 0 && have > max; };
+bool fails_revision_filter(const RangeRequest& request, const Record::Fields& kv) {
+    const auto below = [](Revision actual, Revision min) { return min.value != 0 && actual < min; };
+    const auto above = [](Revision actual, Revision max) { return max.value != 0 && actual > max; };
     return below(kv.mod, request.min_mod_revision) || above(kv.mod, request.max_mod_revision) ||
            below(kv.create, request.min_create_revision) || above(kv.create, request.max_create_revision);
 }
@@ -73,12 +73,15 @@ Store::RangeResult Store::range(const RangeRequest& request, const Limits& limit
 
 bool Store::find_more(const RangeRequest& request, Revision revision, const PlannedWrites* planned,
                       std::size_t keys, Found& found) const {
-    const bool prunes = request.min_mod_revision.value != 0 || request.max_mod_revision.value != 0 ||
-                        request.min_create_revision.value != 0 || request.max_create_revision.value != 0;
+    const bool has_revision_filter =
+        request.min_mod_revision.value != 0 || request.max_mod_revision.value != 0 ||
+        request.min_create_revision.value != 0 || request.max_create_revision.value != 0;
     const std::size_t limit = limit_of(request);
     // One record beyond the limit shows that there are more. Sorting and filtering need all records.
-    const bool needs_all = prunes || request.order != RangeRequest::Order::kNone || limit == SIZE_MAX;
-    const std::size_t wanted = request.count_only ? 0 : needs_all ? SIZE_MAX : limit + 1;
+    const bool needs_all =
+        has_revision_filter || request.order != RangeRequest::Order::kNone || limit == SIZE_MAX;
+    std::size_t wanted = needs_all ? SIZE_MAX : limit + 1;
+    if (request.count_only) wanted = 0;
 
     auto at = index_.lower_bound(found.next_key.empty() ? request.range.key : found.next_key);
     for (; at.valid() && request.range.contains(at.record()->key()); at.next(), --keys) {
@@ -91,7 +94,7 @@ bool Store::find_more(const RangeRequest& request, Revision revision, const Plan
         if (planned != nullptr && planned->touches(record->key())) continue;
         ++found.count;
         if (found.records.size() >= wanted) continue;
-        if (prunes && pruned(request, record->fields())) continue;
+        if (has_revision_filter && fails_revision_filter(request, record->fields())) continue;
         found.records.push_back(record);
     }
     found.more = found.records.size() > limit;
@@ -107,16 +110,16 @@ Store::Found Store::find(const RangeRequest& request, const PlannedWrites* plann
 }
 
 RangeResponse Store::range_at(const RangeRequest& request) const {
-    const Found found = find(request, nullptr);
+    const Found found = find(request, /*planned=*/nullptr);
     RangeResponse response;
     response.count = found.count;
     response.more = found.more;
     response.kvs.reserve(found.records.size());
     for (const Record* record : found.records) {
-        const Record::Fields f = record->fields();
+        const Record::Fields fields = record->fields();
         KeyValue& kv = response.kvs.emplace_back();
-        kv = {std::string(f.key), f.create, f.mod, f.version, {}, f.lease};
-        if (!request.keys_only) kv.value = f.value;
+        kv = {std::string(fields.key), fields.create, fields.mod, fields.version, {}, fields.lease};
+        if (!request.keys_only) kv.value = fields.value;
     }
     return response;
 }
@@ -125,24 +128,28 @@ RangeResponse Store::range_at(const RangeRequest& request) const {
 
 bool RangeRead::scan(const Store& store, std::size_t keys) {
     if (complete_) return true;
-    const bool again = revision_.value != 0 && overtaken(store);
-    if (again) {
+
+    const bool restarts = revision_.value != 0 && overtaken(store);
+    if (restarts) {
         release(records().size());
         found_ = {};
         released_ = 0;
     }
-    if (again || revision_.value == 0) {
+    if (restarts || revision_.value == 0) {
         revision_ = store.revision();
         status_ = store.check_revision(request_);
         complete_ = status_ != Status::kOk;
         if (complete_) return true;
     }
+
     std::vector<const Record*>& list = found_.records;
     const std::size_t held = list.size();
-    complete_ = store.find_more(request_, revision_read(), nullptr, again ? SIZE_MAX : keys, found_);
+    complete_ =
+        store.find_more(request_, revision_read(), /*planned=*/nullptr, restarts ? SIZE_MAX : keys, found_);
     for (const Record* record : records().subspan(held))
         record->hold();
     if (!complete_) return false;
+
     sort(request_, list);
     for (; list.size() > limit_of(request_); list.pop_back())
         Record::release(list.back());

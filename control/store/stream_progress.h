@@ -7,8 +7,8 @@
 // Invariants
 //   * A notification is due only while every watch of the stream is WatchHub::up_to_date().
 //   * Every request leads to a notification, even if no watch ever gets an event.
-//   * Requests that arrive before the pending notification share it, because each costs a pass over all
-//     watches.
+//   * Requests that arrive before the pending notification share it, because each costs a pass
+//     over all watches.
 #pragma once
 
 #include <cstdint>
@@ -24,7 +24,8 @@ class StreamProgress {
     // Maps the client's ids to those of the hub.
     using Watches = std::map<std::int64_t, WatchId>;
 
-    // Returns true if the notification is due now.
+    // Handles the client's progress request by asking each watch to report. Returns true if the notification
+    // is due at once, which means that the stream has no watches.
     bool request(WatchHub& hub, const Watches& watches) {
         if (!awaited_.empty()) return false;
         for (const auto& [watch_id, id] : watches)
@@ -32,11 +33,12 @@ class StreamProgress {
         return awaited_.empty();
     }
 
-    // True if this watch's next kProgress batch belongs to the stream's request, and not to the client.
+    // Returns true if this watch's next kProgress batch is such a report. Pass it to settle(), not
+    // to the client.
     bool awaits(std::int64_t watch_id) const { return awaited_.contains(watch_id); }
 
-    // The watch has reported its progress, or has left `watches`. Returns true if the notification is due
-    // now.
+    // Records that the watch has reported its progress, or has left `watches`. Returns true if the stream's
+    // notification is due now.
     bool settle(WatchHub& hub, const Store& store, const Watches& watches, std::int64_t watch_id) {
         if (awaited_.erase(watch_id) == 0 || !awaited_.empty()) return false;
         // A watch may have fallen behind since its report, or may be newer than the request.

@@ -19,25 +19,25 @@ bool satisfies(Compare::Result wanted, std::strong_ordering order) {
     return false;
 }
 
-bool holds_for(const Compare& compare, const Record::Fields& kv) {
-    std::int64_t have = 0;
+bool compare_with(const Compare& compare, const Record::Fields& kv) {
+    std::int64_t actual = 0;
     switch (compare.target) {
         case Compare::Target::kValue:
             return satisfies(compare.result, kv.value <=> std::string_view(compare.value));
         case Compare::Target::kVersion:
-            have = kv.version;
+            actual = kv.version;
             break;
         case Compare::Target::kCreate:
-            have = kv.create.value;
+            actual = kv.create.value;
             break;
         case Compare::Target::kMod:
-            have = kv.mod.value;
+            actual = kv.mod.value;
             break;
         case Compare::Target::kLease:
-            have = kv.lease.value;
+            actual = kv.lease.value;
             break;
     }
-    return satisfies(compare.result, have <=> compare.number);
+    return satisfies(compare.result, actual <=> compare.number);
 }
 
 }  // namespace
@@ -66,32 +66,32 @@ Status Transaction::check(const PutRequest& put) const {
 
 Status Transaction::check(const DeleteRequest& request) {
     plan(request);
-    return room();
+    return check_response_size();
 }
 
-void Transaction::count(const Record& record, bool keys_only) {
-    const Record::Fields f = record.fields();
-    response_bytes_ += kTxnResponseKeyCharge + f.key.size() + (keys_only ? 0 : f.value.size());
+void Transaction::add_to_response_size(const Record& record, bool keys_only) {
+    const Record::Fields fields = record.fields();
+    response_bytes_ += kTxnResponseKeyCharge + fields.key.size() + (keys_only ? 0 : fields.value.size());
 }
 
 void Transaction::plan(const PutRequest& put) {
     const auto at = store_.index_.find(put.key);
     const Record* before = at.valid() && !at.record()->tombstone() ? at.record() : nullptr;
-    if (put.prev_kv && before != nullptr) count(*before, false);
-    const bool keeps = put.ignore_value && before != nullptr;
-    planned_.put(put.key, keeps ? before->fields().value.size() : put.value.size());
+    if (put.prev_kv && before != nullptr) add_to_response_size(*before, /*keys_only=*/false);
+    const bool keeps_value = put.ignore_value && before != nullptr;
+    planned_.put(put.key, keeps_value ? before->fields().value.size() : put.value.size());
 }
 
-// Counts all earlier writes as if they were returned, and the stored keys as if those writes did not exist.
-// That is an upper bound of the response for any order and limit.
+// The estimate adds all earlier puts in the range to the stored keys that no earlier write touches. That sum
+// is an upper bound of the response, for any order and limit.
 void Transaction::plan(const RangeRequest& range) {
     const bool newest = range.revision.value <= 0;
     const Store::Found found = store_.find(range, newest ? &planned_ : nullptr);
     response_bytes_ += kTxnScanCharge * static_cast<std::uint64_t>(found.count);
     if (range.count_only) return;
     for (const Record* record : found.records) {
-        count(*record, range.keys_only);
-        if (room() != Status::kOk) return;
+        add_to_response_size(*record, range.keys_only);
+        if (check_response_size() != Status::kOk) return;
     }
     if (newest) response_bytes_ += planned_.put_bytes(range.range, range.keys_only);
 }
@@ -101,14 +101,15 @@ void Transaction::plan(const DeleteRequest& request) {
     if (first && !request.prev_kv) return;
     for (auto at = store_.index_.lower_bound(request.range.key); at.valid(); at.next()) {
         const Record* before = at.record();
-        if (!request.range.contains(before->key()) || room() != Status::kOk) break;
+        if (!request.range.contains(before->key()) || check_response_size() != Status::kOk) break;
         if (before->tombstone()) continue;
         if (!first) response_bytes_ += kTxnScanCharge;
-        if (request.prev_kv) count(*before, false);
+        if (request.prev_kv) add_to_response_size(*before, /*keys_only=*/false);
     }
-    if (request.prev_kv) response_bytes_ += planned_.put_bytes(request.range, false);
+    if (request.prev_kv) response_bytes_ += planned_.put_bytes(request.range, /*keys_only=*/false);
 }
 
+// Makes a new record the newest of its key. `before` is the key's record at `at`, or null for a new key.
 void Transaction::write(KeyIndex::Cursor at, Record* before, Record::Fields fields) {
     fields.mod = base_ + 1;
     fields.sub = sub_++;
@@ -117,16 +118,18 @@ void Transaction::write(KeyIndex::Cursor at, Record* before, Record::Fields fiel
         at.replace(record);
     else
         store_.index_.insert(at, record);
+
     store_.history_.push_back(record);
     store_.events_.push_back(record);
     store_.leases_.replaced(before, record);
-    store_.count(before, *record);
+    store_.account_for(before, *record);
 }
 
 PutResponse Transaction::put(const PutRequest& put) {
     PutResponse response;
     const auto at = store_.index_.lower_bound(put.key);
     Record* before = at.valid() && at.record()->key() == put.key ? at.record() : nullptr;
+
     Record::Fields fields;
     fields.key = put.key;
     fields.value = put.value;
@@ -141,6 +144,7 @@ PutResponse Transaction::put(const PutRequest& put) {
         if (put.ignore_lease) fields.lease = old.lease;
         if (put.prev_kv) response.prev_kv = before->key_value();
     }
+
     write(at, before, fields);
     return response;
 }
@@ -162,38 +166,40 @@ DeleteResponse Transaction::erase(const DeleteRequest& request) {
 }
 
 RangeResponse Transaction::range(const RangeRequest& request) const {
-    RangeRequest unbounded = request;
+    RangeRequest resolved = request;
     // The transaction's own changes are above revision_, so it reads the newest records.
-    if (unbounded.revision.value <= 0) unbounded.revision = {INT64_MAX};
-    return store_.range_at(unbounded);
+    if (resolved.revision.value <= 0) resolved.revision = {INT64_MAX};
+    return store_.range_at(resolved);
 }
 
-bool Transaction::holds(const Compare& compare) {
-    bool any = false;
+bool Transaction::evaluate(const Compare& compare) {
+    bool found_key = false;
     for (auto at = store_.index_.lower_bound(compare.range.key); at.valid(); at.next()) {
         const Record* record = at.record();
         if (!compare.range.contains(record->key())) break;
         if (record->tombstone()) continue;
-        any = true;
+        found_key = true;
         response_bytes_ += kTxnScanCharge;
-        if (room() != Status::kOk) return false;
-        if (!holds_for(compare, record->fields())) return false;
+        if (check_response_size() != Status::kOk) return false;
+        if (!compare_with(compare, record->fields())) return false;
     }
-    if (any) return true;
-    return compare.target != Compare::Target::kValue && holds_for(compare, {});
+    if (found_key) return true;
+    return compare.target != Compare::Target::kValue && compare_with(compare, {});
 }
 
-void Transaction::choose(const TxnRequest& txn, Path& path) {
+void Transaction::choose_branches(const TxnRequest& txn, Path& path) {
     const bool success =
-        std::all_of(txn.compare.begin(), txn.compare.end(), [this](const Compare& c) { return holds(c); });
+        std::all_of(txn.compare.begin(), txn.compare.end(), [this](const Compare& c) { return evaluate(c); });
     path.push_back(success);
     for (const Op& op : success ? txn.success : txn.failure) {
-        if (const auto* inner = std::get_if<TxnRequest>(&op.request)) choose(*inner, path);
+        if (const auto* inner = std::get_if<TxnRequest>(&op.request)) choose_branches(*inner, path);
     }
 }
 
 Status Transaction::check(const TxnRequest& txn, const Path& path, std::size_t& next) {
-    for (const Op& op : path[next++] ? txn.success : txn.failure) {
+    const bool succeeded = path[next];
+    ++next;
+    for (const Op& op : succeeded ? txn.success : txn.failure) {
         if (const Status status = check(op, path, next); status != Status::kOk) return status;
     }
     return Status::kOk;
@@ -209,7 +215,7 @@ Status Transaction::check(const Op& op, const Path& path, std::size_t& next) {
         if (const Status status = store_.check_revision(*range_op); status != Status::kOk) return status;
         plan(*range_op);
     }
-    return room();
+    return check_response_size();
 }
 
 OpResponse Transaction::run(const Op& op, const Path& path, std::size_t& next) {
@@ -235,10 +241,11 @@ TxnResponse Transaction::run(const TxnRequest& txn, const Path& path, std::size_
 
 Response Transaction::run(const TxnRequest& txn) {
     Path path;
-    choose(txn, path);
+    choose_branches(txn, path);
+
     std::size_t next = 0;
     Response response;
-    response.status = room();
+    response.status = check_response_size();
     if (response.status == Status::kOk) response.status = check(txn, path, next);
     if (response.status == Status::kOk) {
         next = 0;

@@ -28,6 +28,7 @@ std::optional<WatchId> WatchHub::add(const Store& store, WatchRequest request) {
 void WatchHub::remove(WatchId id) {
     const auto it = watchers_.find(id.value);
     if (it == watchers_.end()) return;
+
     const KeyRange& range = it->second.request.range;
     if (range.single()) {
         const auto group = by_key_.find(range.key);
@@ -38,7 +39,7 @@ void WatchHub::remove(WatchId id) {
         group->second.erase(id);
         if (group->second.empty()) by_range_.erase(group);
     }
-    early_.erase({it->second.request.start, id});
+    future_watchers_.erase({it->second.request.start, id});
     watchers_.erase(it);  // next_ready() skips removed ids
 }
 
@@ -52,9 +53,11 @@ void WatchHub::wake(WatchId id) {
     if (const auto it = watchers_.find(id.value); it != watchers_.end()) wake(id, it->second);
 }
 
-void WatchHub::wake_early(Revision reached) {
-    for (; !early_.empty() && early_.begin()->first <= reached + 1; early_.erase(early_.begin()))
-        wake(early_.begin()->second);
+void WatchHub::wake_future_watchers(Revision reached) {
+    while (!future_watchers_.empty() && future_watchers_.begin()->first <= reached + 1) {
+        wake(future_watchers_.begin()->second);
+        future_watchers_.erase(future_watchers_.begin());
+    }
 }
 
 bool WatchHub::up_to_date(const Store& store, WatchId id) const {
@@ -67,7 +70,7 @@ bool WatchHub::wants(const Watcher& watcher, const Record& record) {
     return record.tombstone() ? !watcher.request.no_delete : !watcher.request.no_put;
 }
 
-void WatchHub::notice(const Record& record, const Ids& ids) {
+void WatchHub::wake_for_change(const Record& record, const Ids& ids) {
     for (const WatchId id : ids) {
         Watcher& watcher = watchers_.at(id.value);
         // An unsynced watcher finds the change later, in the history.
@@ -83,14 +86,15 @@ void WatchHub::notice(const Record& record, const Ids& ids) {
 void WatchHub::applied(std::span<const Record* const> events) {
     for (const Record* record : events) {
         key_.assign(record->fields().key);
-        if (const auto group = by_key_.find(key_); group != by_key_.end()) notice(*record, group->second);
+        if (const auto group = by_key_.find(key_); group != by_key_.end())
+            wake_for_change(*record, group->second);
         for (const auto& [range, ids] : by_range_) {
             if (key_ < range.first) break;  // sorted by range start
             const bool unbounded = range.second.size() == 1 && range.second[0] == '\0';
-            if (unbounded || key_ < range.second) notice(*record, ids);
+            if (unbounded || key_ < range.second) wake_for_change(*record, ids);
         }
     }
-    if (!events.empty()) wake_early(events.back()->mod());
+    if (!events.empty()) wake_future_watchers(events.back()->mod());
 }
 
 void WatchHub::restored(Revision before, const Store& store) {
@@ -102,7 +106,7 @@ void WatchHub::restored(Revision before, const Store& store) {
         watcher.synced = watcher.next > store.revision();
         if (!watcher.synced) wake({id}, watcher);
     }
-    wake_early(store.revision());
+    wake_future_watchers(store.revision());
 }
 
 std::optional<WatchId> WatchHub::next_ready() {
@@ -122,6 +126,7 @@ WatchBatch WatchHub::poll(const Store& store, WatchId id) {
     batch.revision = store.revision();
     const auto it = watchers_.find(id.value);
     if (it == watchers_.end()) return batch;
+
     Watcher& watcher = it->second;
     if (!watcher.synced && watcher.next < store.compacted() && !bug(Bug::kWatchJumpsCompaction)) {
         batch.kind = WatchBatch::Kind::kCancelled;
@@ -129,20 +134,24 @@ WatchBatch WatchHub::poll(const Store& store, WatchId id) {
         remove(id);
         return batch;
     }
+
     if (!watcher.synced) batch = read_history(store, id, watcher);
     if (batch.kind == WatchBatch::Kind::kEvents) watcher.quiet = false;
-    if (!watcher.progress) return batch;
+
+    if (!watcher.progress_owed) return batch;
     if (!up_to_date(store, id)) {
-        if (watcher.synced) early_.emplace(watcher.request.start, id);
+        if (watcher.synced) future_watchers_.emplace(watcher.request.start, id);
     } else if (batch.kind == WatchBatch::Kind::kNothing) {
         batch.kind = WatchBatch::Kind::kProgress;
-        watcher.progress = false;
+        watcher.progress_owed = false;
     } else {
         wake(id, watcher);
     }
     return batch;
 }
 
+// Collects an unsynced watcher's events, up to the limits of one batch. The watcher becomes synced at the end
+// of the history.
 WatchBatch WatchHub::read_history(const Store& store, WatchId id, Watcher& watcher) {
     WatchBatch batch;
     batch.revision = store.revision();
@@ -155,23 +164,26 @@ WatchBatch WatchHub::read_history(const Store& store, WatchId id, Watcher& watch
 
     std::size_t bytes = 0;
     std::size_t scanned = 0;
-    Revision last;  // of the last event taken
+    Revision last_event_revision;
     for (; i < size; ++i) {
         const Record* record = history[i];
-        const Record::Fields f = record->fields();
-        const bool wanted = watcher.request.range.contains(f.key) && wants(watcher, *record);
-        const bool same_revision = !batch.events.empty() && record->mod() == last;
+        const Record::Fields fields = record->fields();
+        const bool wanted = watcher.request.range.contains(fields.key) && wants(watcher, *record);
+        const bool same_revision = !batch.events.empty() && record->mod() == last_event_revision;
         // A batch ends within a revision only before a change that the next fragment will carry.
         const bool may_stop = !same_revision || (watcher.request.fragment && wanted);
         if (may_stop && (bytes >= options_.batch_bytes || scanned >= options_.scan_max)) break;
         ++scanned;
         if (!wanted) continue;
+
         const Record* prev = watcher.request.prev_kv ? record->prev() : nullptr;
         if (prev != nullptr && prev->tombstone()) prev = nullptr;
         batch.events.push_back({record, prev});
-        bytes += f.key.size() + f.value.size() + (prev != nullptr ? prev->fields().value.size() : 0);
-        last = record->mod();
+        bytes +=
+            fields.key.size() + fields.value.size() + (prev != nullptr ? prev->fields().value.size() : 0);
+        last_event_revision = record->mod();
     }
+
     if (!batch.events.empty()) batch.kind = WatchBatch::Kind::kEvents;
     if (i == size) {
         watcher.synced = true;
@@ -180,7 +192,7 @@ WatchBatch WatchHub::read_history(const Store& store, WatchId id, Watcher& watch
     } else {
         watcher.next = history[i]->mod();
         watcher.next_sub = history[i]->fields().sub;
-        batch.fragment = !batch.events.empty() && watcher.next == last;
+        batch.fragment = !batch.events.empty() && watcher.next == last_event_revision;
         wake(id, watcher);
     }
     return batch;
@@ -189,7 +201,7 @@ WatchBatch WatchHub::read_history(const Store& store, WatchId id, Watcher& watch
 void WatchHub::progress_round() {
     for (auto& [id, watcher] : watchers_) {
         if (watcher.request.progress_notify && watcher.synced && watcher.quiet) {
-            watcher.progress = true;
+            watcher.progress_owed = true;
             wake({id}, watcher);
         }
         watcher.quiet = true;
@@ -199,7 +211,7 @@ void WatchHub::progress_round() {
 void WatchHub::request_progress(WatchId id) {
     const auto it = watchers_.find(id.value);
     if (it == watchers_.end()) return;
-    it->second.progress = true;
+    it->second.progress_owed = true;
     wake(id, it->second);
 }
 
