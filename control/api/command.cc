@@ -54,6 +54,7 @@ Result<store::Command> decode_command(std::string_view bytes) {
     v3::Command in;
     if (bytes.size() > INT32_MAX || !in.ParseFromArray(bytes.data(), static_cast<int>(bytes.size())))
         return Error{"a log entry is not a valid command"};
+
     store::Command out;
     out.session = {in.session()};
     out.sequence = in.sequence();
@@ -74,11 +75,11 @@ Result<store::Command> decode_command(std::string_view bytes) {
             out.request = store::LeaseGrantRequest{{in.lease_grant().id()}, in.lease_grant().ttl()};
             break;
         case v3::Command::kLeaseRevoke:
-            out.request = store::LeaseRevokeRequest{{in.lease_revoke().id()}, false};
+            out.request = store::LeaseRevokeRequest{.id = {in.lease_revoke().id()}};
             break;
         case v3::Command::kLeaseExpire:
-            out.request =
-                store::LeaseRevokeRequest{{in.lease_expire().id()}, true, in.lease_expire().granted()};
+            out.request = store::LeaseRevokeRequest{
+                .id = {in.lease_expire().id()}, .expired = true, .granted = in.lease_expire().granted()};
             break;
         case v3::Command::kSessionOpen:
             out.request = store::SessionOpenRequest{in.session_open().reserved()};

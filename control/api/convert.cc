@@ -206,14 +206,14 @@ void to_proto(const store::KeyValue& in, v3::KeyValue& out) {
 }
 
 void to_proto(const store::Record& in, v3::KeyValue& out, bool keys_only) {
-    const store::Record::Fields f = in.fields();
-    out.set_key(f.key.data(), f.key.size());
-    out.set_mod_revision(f.mod.value);
-    if (f.tombstone) return;
-    out.set_create_revision(f.create.value);
-    out.set_version(f.version);
-    if (!keys_only) out.set_value(f.value.data(), f.value.size());
-    out.set_lease(f.lease.value);
+    const store::Record::Fields fields = in.fields();
+    out.set_key(fields.key.data(), fields.key.size());
+    out.set_mod_revision(fields.mod.value);
+    if (fields.tombstone) return;
+    out.set_create_revision(fields.create.value);
+    out.set_version(fields.version);
+    if (!keys_only) out.set_value(fields.value.data(), fields.value.size());
+    out.set_lease(fields.lease.value);
 }
 
 void to_proto(const store::RangeResponse& in, v3::RangeResponse& out) {

@@ -9,7 +9,7 @@
 namespace outrider::api {
 namespace {
 
-store::Compare created(const std::string& key, store::Revision revision) {
+store::Compare create_revision_equals(const std::string& key, store::Revision revision) {
     store::Compare compare;
     compare.range.key = key;
     compare.target = store::Compare::Target::kCreate;
@@ -37,9 +37,11 @@ store::TxnRequest enter(const Candidate& candidate) {
     put.key = candidate.key();
     put.value = candidate.value;
     put.lease = candidate.lease;
+
     store::RangeRequest own;
     own.range.key = put.key;
     own.keys_only = true;
+
     store::TxnRequest txn;
     txn.success = {{put}, {own}};
     return txn;
@@ -54,14 +56,15 @@ Entered entered_at(const store::Response& response) {
 }
 
 store::TxnRequest withdraw(const Candidate& candidate, Entered entered) {
-    store::Compare no_later_call = created(candidate.key(), entered.written);
+    store::Compare no_later_call = create_revision_equals(candidate.key(), entered.written);
     no_later_call.target = store::Compare::Target::kMod;
     store::TxnRequest erase;
     erase.compare = {no_later_call};
-    erase.success = {{store::DeleteRequest{{candidate.key(), {}}, false}}};
+    erase.success = {{store::DeleteRequest{.range = {candidate.key(), {}}}}};
     if (entered.created == entered.written) return erase;
-    // The earlier call may have got the lock, unless an older key still exists.
-    store::Compare first_in_line = created({}, {entered.created.value - 1});
+
+    // An earlier call created the key. If the key is first in line, that call may hold the lock.
+    store::Compare first_in_line = create_revision_equals({}, {entered.created.value - 1});
     first_in_line.range = election_range(candidate.name);
     first_in_line.result = store::Compare::Result::kGreater;
     store::TxnRequest txn;
@@ -86,7 +89,7 @@ store::KeyRange election_range(const std::string& name) {
 
 store::TxnRequest if_created_at(const std::string& key, store::Revision entered, store::Op op) {
     store::TxnRequest txn;
-    txn.compare = {created(key, entered)};
+    txn.compare = {create_revision_equals(key, entered)};
     txn.success = {std::move(op)};
     return txn;
 }

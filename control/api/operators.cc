@@ -14,6 +14,7 @@ bool reaches_into(const store::KeyRange& range, const std::string& folder) {
     return range.key.starts_with(folder) || range.contains(folder);
 }
 
+// Visits a request or one of its parts. Each overload returns true if that part is reserved for operators.
 struct NeedsOperator {
     std::span<const std::string> prefixes;
     const store::LeaseTable& leases;
@@ -28,20 +29,22 @@ struct NeedsOperator {
         return belongs_to && !belongs_to(service_of(range, prefixes));
     }
     // Another service's lease is refused too: with this key attached, its owner could not renew the lease.
-    bool attaches(const std::string& key, store::LeaseId lease) const {
+    bool check_key_and_lease(const std::string& key, store::LeaseId lease) const {
         return (*this)(key) || (belongs_to && (*this)(lease));
     }
     bool operator()(const std::string& key) const { return (*this)(store::KeyRange{key, {}}); }
-    bool operator()(const store::PutRequest& put) const { return attaches(put.key, put.lease); }
+    bool operator()(const store::PutRequest& put) const { return check_key_and_lease(put.key, put.lease); }
     bool operator()(const store::DeleteRequest& erase) const { return (*this)(erase.range); }
-    bool operator()(const Candidate& candidate) const { return attaches(candidate.key(), candidate.lease); }
+    bool operator()(const Candidate& candidate) const {
+        return check_key_and_lease(candidate.key(), candidate.lease);
+    }
     bool operator()(const store::Op& op) const { return std::visit(*this, op.request); }
     bool operator()(const store::TxnRequest& txn) const { return any(txn.success) || any(txn.failure); }
     bool operator()(store::LeaseId id) const { return leases.find(id) != nullptr && any(leases.keys(id)); }
     bool operator()(const store::LeaseRevokeRequest& revoke) const { return (*this)(revoke.id); }
-    // A trial must end with the command that leads it.
+    // A trial rollout ends with the lease of the operator's command, so no other caller may renew that lease.
     bool operator()(const LeaseKeepAlive& keep) const { return (*this)(keep.id); }
-    // Until a lease has a key, only its unknown id protects it from other services.
+    // Services may not list leases. A lease without keys is protected only by the secrecy of its id.
     bool operator()(const LeaseLeases&) const { return belongs_to != nullptr; }
     // A new request type needs an operator until it is listed below.
     template <typename T>
@@ -62,8 +65,9 @@ std::string service_of(const store::KeyRange& range, std::span<const std::string
             const std::string folder = prefix + name;
             const std::size_t slash = range.key.find('/', folder.size());
             if (!range.key.starts_with(folder) || slash == std::string::npos) continue;
-            const std::string own = range.key.substr(0, slash);
-            return range.contains(own + char{'/' + 1}) ? "" : own.substr(folder.size());
+            const std::string service_path = range.key.substr(0, slash);
+            const std::string first_key_after = service_path + char{'/' + 1};
+            return range.contains(first_key_after) ? "" : service_path.substr(folder.size());
         }
     }
     return {};

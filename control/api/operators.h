@@ -20,12 +20,15 @@ inline constexpr Problem kPermissionDenied{Code::kPermissionDenied, "etcdserver:
 // quorum lists no services.
 using BelongsTo = std::function<bool(const std::string& name)>;
 
+// A service owns the keys below PREFIX + folder + "NAME/", for each of these folders.
 inline constexpr const char* kServiceFolders[] = {"registry/", "reports/", "seen/", "leadership/"};
-// Returns NAME if the whole range lies below a prefix, one of kServiceFolders and "NAME/", and else "".
+
+// Returns the name of the service that owns every key in the range, or "" if no single service does.
 std::string service_of(const store::KeyRange& range, std::span<const std::string> prefixes);
 
-// Under each of `prefixes`, configuration lives in "versions/" and "rollouts/". Both branches of a
-// transaction are checked. A lease is checked by the keys that are currently attached to it.
+// Returns true if only an operator may make this request. Under each of `prefixes`, configuration lives in
+// "versions/" and "rollouts/". Both branches of a transaction are checked. A lease is checked by the keys
+// that are currently attached to it.
 bool needs_operator(const Request& request, std::span<const std::string> prefixes,
                     const store::LeaseTable& leases, const BelongsTo& belongs_to);
 

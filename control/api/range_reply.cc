@@ -20,15 +20,15 @@ std::uint64_t text_field_bytes(std::uint64_t size) {
 
 // Measures an element of RangeResponse.kvs without copying its value.
 std::uint64_t element_bytes(const store::Record& record, bool keys_only) {
-    const store::Record::Fields f = record.fields();
-    return text_field_bytes(text_field_bytes(f.key.size()) + number_field_bytes(f.create.value) +
-                            number_field_bytes(f.mod.value) + number_field_bytes(f.version) +
-                            text_field_bytes(keys_only ? 0 : f.value.size()) +
-                            number_field_bytes(f.lease.value));
+    const store::Record::Fields fields = record.fields();
+    return text_field_bytes(text_field_bytes(fields.key.size()) + number_field_bytes(fields.create.value) +
+                            number_field_bytes(fields.mod.value) + number_field_bytes(fields.version) +
+                            text_field_bytes(keys_only ? 0 : fields.value.size()) +
+                            number_field_bytes(fields.lease.value));
 }
 
 // Returns the text without the given numbers of bytes at its two ends.
-std::string_view inner(const std::string& text, std::size_t front, std::size_t back) {
+std::string_view without_ends(const std::string& text, std::size_t front, std::size_t back) {
     return std::string_view(text).substr(front, text.size() - front - back);
 }
 
@@ -59,7 +59,8 @@ std::uint64_t RangeReply::memory_bytes(const store::Store& store) const {
 // Protobuf merges concatenated messages. In JSON the pieces are cut out of complete objects.
 std::string RangeReply::next(const Identity& identity) {
     require(prepared_ && status() == store::Status::kOk && !done(), "a reply has a next piece");
-    const bool first = !std::exchange(begun_, true);
+    const bool first = !begun_;
+    begun_ = true;
     std::string out = first ? opening(identity) : std::string();
 
     const bool keys_only = read_.request().keys_only;
@@ -77,9 +78,11 @@ std::string RangeReply::next(const Identity& identity) {
     if (encoding_ == Encoding::kGrpc) {
         piece.AppendToString(&out);
     } else if (piece.kvs_size() != 0) {
-        constexpr std::string_view kList = R"("kvs":[)";
+        // Only the first piece opens the list of keys, and only the last piece closes it.
+        const std::string_view dropped_front = first ? "{" : R"({"kvs":[)";
+        const std::string_view dropped_back = done() ? "}" : "]}";
         out += ',';
-        out += inner(to_json(piece), first ? 1 : 1 + kList.size(), done() ? 1 : 2);
+        out += without_ends(to_json(piece), dropped_front.size(), dropped_back.size());
     }
     if (done()) out += closing();
     return out;
@@ -88,7 +91,8 @@ std::string RangeReply::next(const Identity& identity) {
 std::string RangeReply::opening(const Identity& identity) const {
     v3::RangeResponse message;
     write_header(identity, read_.revision(), *message.mutable_header());
-    if (encoding_ == Encoding::kJson) return std::string(inner(to_json(message), 0, 1));
+    if (encoding_ == Encoding::kJson)
+        return std::string(without_ends(to_json(message), /*front=*/0, /*back=*/1));
     std::string out;
     grpc::append_prefix(out, message.ByteSizeLong() + unsent_bytes_ + closing().size());
     message.AppendToString(&out);

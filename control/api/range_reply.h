@@ -18,23 +18,33 @@ class RangeReply {
   public:
     // The default steps take about a millisecond with gRPC, and several with JSON.
     struct Limits {
+        // One prepare() scans and measures at most this many keys.
         std::size_t step_keys = 10'000;
-        std::size_t piece_bytes = std::size_t{512} << 10;  // one key may exceed it
+
+        // A piece ends with the key that brings its size, as protobuf, to this many bytes.
+        std::size_t piece_bytes = std::size_t{512} << 10;
+
         // Protobuf's parsers refuse a larger message.
         std::uint64_t grpc_bytes_max = INT32_MAX - 1024;
     };
 
+    // The request must have passed store::Store::check().
     RangeReply(store::RangeRequest request, Encoding encoding)
         : RangeReply(std::move(request), encoding, Limits()) {}
+
     RangeReply(store::RangeRequest request, Encoding encoding, Limits limits)
         : read_(std::move(request)), encoding_(encoding), limits_(limits) {}
 
     // Does one step of finding and measuring the keys. Returns true once status() is known.
     bool prepare(const store::Store& store);
+
+    // Returns kOk, kCompacted or kFutureRevision, or kResponseTooLarge above Limits::grpc_bytes_max.
     store::Status status() const;
 
-    // Returns the next piece. status() must be kOk, and done() false.
+    // Returns the next piece of the body. prepare() must have returned true, status() must be kOk, and done()
+    // must be false. `identity` goes into the header in the first piece.
     std::string next(const Identity& identity);
+
     bool done() const { return begun_ && read_.records().empty(); }
 
     // Returns an upper bound of the memory that only this reply keeps in use.
@@ -48,9 +58,14 @@ class RangeReply {
     const Encoding encoding_;
     const Limits limits_;
     bool prepared_ = false;
-    std::size_t measured_ = 0;        // records
-    std::uint64_t unsent_bytes_ = 0;  // of measured records, as protobuf
-    std::uint64_t held_bytes_ = 0;    // their size in the store
+
+    // Counts the records that prepare() has measured.
+    std::size_t measured_ = 0;
+
+    // These are the sizes of the measured records that are not sent yet: as protobuf, and in the store.
+    std::uint64_t unsent_bytes_ = 0;
+    std::uint64_t held_bytes_ = 0;
+
     bool begun_ = false;
 };
 

@@ -94,6 +94,10 @@ constexpr std::pair<std::string_view, Call> kGrpcCalls[] = {
     {"/grpc.health.v1.Health/Check", Call::kHealth},
 };
 
+// These bound the text from a client that an error message repeats.
+constexpr std::size_t kParseErrorBytesMax = 200;
+constexpr std::size_t kQuotedPathBytesMax = 100;
+
 struct Encoded {
     std::string_view bytes;
     Encoding encoding;
@@ -136,8 +140,9 @@ Result<std::string> first_object(std::string_view body) {
     if (body.size() > kBodyBytesMax) return Error{"the request is larger than this server reads"};
     while (!body.empty() && is_space(body.front()))
         body.remove_prefix(1);
-    if (body.empty() || body.substr(0, 4) == "null") return std::string();
+    if (body.empty() || body.starts_with("null")) return std::string();
     if (body.front() != '{') return Error{"the request is not a JSON object"};
+
     MessageSplitter splitter;
     splitter.add(body);
     auto object = splitter.next();
@@ -171,7 +176,10 @@ std::string without_line_breaks(std::string_view object) {
     constexpr std::array<std::string_view, 6> kBreaks{"\\n",     "\\r",     "\\u000a",
                                                       "\\u000A", "\\u000d", "\\u000D"};
     std::string out;
-    for (std::size_t escape = 0; (escape = object.find('\\')) != std::string_view::npos;) {
+    while (true) {
+        const std::size_t escape = object.find('\\');
+        if (escape == std::string_view::npos) break;
+
         out.append(object.substr(0, escape));
         object.remove_prefix(escape);
         const auto found = std::find_if(kBreaks.begin(), kBreaks.end(),
@@ -190,9 +198,11 @@ Result<Message> parse(Encoded body) {
         if (const auto read = read_grpc(body.bytes, message); !read) return read.error();
         return message;
     }
+
     Result<std::string> object = first_object(body.bytes);
     if (!object) return object.error();
     if (object->empty()) return message;
+
     auto status = read_json(*object, message);
     // Go's base64 decoder, and so etcd, skips line breaks. Protobuf's decoder does not.
     if (!status.ok()) {
@@ -200,7 +210,7 @@ Result<Message> parse(Encoded body) {
         if (const std::string joined = without_line_breaks(*object); joined.size() < object->size())
             status = read_json(joined, message);
     }
-    if (!status.ok()) return Error{std::string(status.message()).substr(0, 200)};
+    if (!status.ok()) return Error{std::string(status.message()).substr(0, kParseErrorBytesMax)};
     return message;
 }
 
@@ -267,7 +277,7 @@ Parsed parse_lease_call(Call call, Encoded body) {
                 body, [](const auto& in) { return store::LeaseGrantRequest{{in.id()}, in.ttl()}; });
         case Call::kLeaseRevoke:
             return parse_as<v3::LeaseRevokeRequest>(
-                body, [](const auto& in) { return store::LeaseRevokeRequest{{in.id()}, false}; });
+                body, [](const auto& in) { return store::LeaseRevokeRequest{.id = {in.id()}}; });
         case Call::kLeaseKeepAlive:
             return parse_as<v3::LeaseKeepAliveRequest>(
                 body, [](const auto& in) { return LeaseKeepAlive{{in.id()}}; });
@@ -296,7 +306,7 @@ Parsed parse_election_call(Call call, Encoded body) {
                 body, [](const auto& in) { return Candidate{in.name(), {in.lease()}, {}}; });
         case Call::kUnlock:
             return parse_as<v3::UnlockRequest>(
-                body, [](const auto& in) { return store::DeleteRequest{{in.key(), {}}, false}; });
+                body, [](const auto& in) { return store::DeleteRequest{.range = {in.key(), {}}}; });
         case Call::kCampaign:
             return parse_as<v3::CampaignRequest>(
                 body, [](const auto& in) { return Candidate{in.name(), {in.lease()}, in.value()}; });
@@ -310,7 +320,7 @@ Parsed parse_election_call(Call call, Encoded body) {
             });
         case Call::kResign:
             return parse_leaders_change<v3::ResignRequest>(
-                body, [](const auto& in) { return store::DeleteRequest{{in.leader().key(), {}}, false}; });
+                body, [](const auto& in) { return store::DeleteRequest{.range = {in.leader().key(), {}}}; });
         default:
             return parse_as<v3::LeaderRequest>(body, [](const auto& in) { return leader_of(in.name()); });
     }
@@ -342,6 +352,7 @@ std::variant<Call, HttpResponse> find_call(std::string_view method, std::string_
     std::string path(target.substr(0, target.find('?')));
     constexpr std::string_view kOldPrefix = "/v3beta/";  // etcd 3.3's
     if (path.starts_with(kOldPrefix)) path.replace(0, kOldPrefix.size(), "/v3/");
+
     const auto it =
         std::find_if(kCalls.begin(), kCalls.end(), [&path](const auto& row) { return row.first == path; });
     constexpr std::string_view kText = "text/plain; charset=utf-8";
@@ -357,7 +368,7 @@ std::variant<Call, HttpResponse> find_grpc_call(std::string_view method, std::st
         if (method == "POST" && path == known) return call;
     }
     return refuse(Code::kUnimplemented,
-                  "outrider's quorum does not serve " + std::string(path.substr(0, 100)));
+                  "outrider's quorum does not serve " + std::string(path.substr(0, kQuotedPathBytesMax)));
 }
 
 std::variant<Request, HttpResponse> parse_request(Call call, std::string_view bytes, Encoding encoding) {
@@ -452,9 +463,20 @@ Result<std::size_t> MessageSplitter::object_size(std::string_view rest) {
                 in_string_ = false;
             continue;
         }
-        if (c == '"') in_string_ = true;
-        if ((c == '{' || c == '[') && ++depth_ > kJsonDepthMax) return Error{"the JSON is nested too deep"};
-        if ((c == '}' || c == ']') && --depth_ == 0) return std::exchange(scanned_, 0) + 1;
+
+        if (c == '"') {
+            in_string_ = true;
+        } else if (c == '{' || c == '[') {
+            ++depth_;
+            if (depth_ > kJsonDepthMax) return Error{"the JSON is nested too deep"};
+        } else if (c == '}' || c == ']') {
+            --depth_;
+            if (depth_ == 0) {
+                const std::size_t size = scanned_ + 1;
+                scanned_ = 0;
+                return size;
+            }
+        }
     }
     if (rest.size() > kBodyBytesMax) return Error{"a message is larger than this server reads"};
     return std::size_t{0};

@@ -31,8 +31,10 @@ namespace outrider::api {
 
 // Bounds a body, or one message of a stream. It fits etcd's 1.5 MiB request in base64, with headroom.
 inline constexpr std::size_t kBodyBytesMax = std::size_t{4} << 20;
+
 inline constexpr std::size_t kJsonDepthMax = 64;
 
+// Lists the methods of the API. A "stream" has many request and response messages.
 enum class Call : std::uint8_t {
     kRange,
     kPut,
@@ -70,33 +72,44 @@ enum class Call : std::uint8_t {
     kHealth,      // only in gRPC
 };
 
-// etcd implements these calls as clients of its other services. They keep an error's text but lose its code.
+// Returns true for the calls of locks and elections. etcd implements them as clients of its other services,
+// so their errors keep the text but lose the code.
 constexpr bool is_election(Call call) {
     return call >= Call::kLock && call <= Call::kObserve;
 }
 
-// A client's token is a proof of this text (base/sha256.h). So it holds at every node and across restarts.
+// A client's token is derived from the quorum's secret and this text (proofs_of() in base/sha256.h). So the
+// token is valid at every node, and across restarts.
 inline constexpr std::string_view kTokenText = "outrider quorum client";
-// Probes make these calls without the secret, and so do etcd's clients before they authenticate.
+
+// Returns true for the calls that need no token. Probes make them, and so do etcd's clients
+// before they authenticate.
 constexpr bool is_open(Call call) {
     return call == Call::kAuthenticate || call == Call::kMemberList || call == Call::kHealth;
 }
 
+// The following structs are the parsed requests that have no type in control/store/types.h.
 struct LeaseKeepAlive {
     store::LeaseId id;
 };
+
 struct LeaseTimeToLive {
     store::LeaseId id;
+
+    // If true, the response lists the lease's keys.
     bool keys = false;
 };
+
 struct LeaseLeases {};
 struct WatchCreate {
     store::WatchRequest request;
     std::int64_t watch_id = 0;  // 0: the server chooses
 };
+
 struct WatchCancel {
     std::int64_t watch_id = 0;
 };
+
 struct WatchProgress {};
 struct WatchNothing {};  // empty message; etcd ignores it
 struct StatusCall {};
@@ -107,29 +120,37 @@ struct SnapshotCall {};
 struct MemberList {
     bool linearizable = false;
 };
+
 struct MemberAdd {
     std::vector<std::string> peer_urls;
     bool learner = false;
 };
+
 struct MemberRemove {
     std::uint64_t id = 0;
 };
+
 struct MemberUpdate {
     std::uint64_t id = 0;
     std::vector<std::string> peer_urls;
 };
+
 struct MemberPromote {
     std::uint64_t id = 0;
 };
+
 struct MoveLeader {
     std::uint64_t id = 0;
 };
+
 struct Authenticate {
     std::string password;
 };
+
 struct SessionOpen {};
 struct SessionClose {
-    std::uint64_t name = 0;  // session_name()
+    // The session as clients know it (session_name() in session.h).
+    std::uint64_t name = 0;
 };
 
 using Request = std::variant<store::RangeRequest, store::PutRequest, store::DeleteRequest, store::TxnRequest,
@@ -139,21 +160,32 @@ using Request = std::variant<store::RangeRequest, store::PutRequest, store::Dele
                              SnapshotCall, MemberList, MemberAdd, MemberRemove, MemberUpdate, MemberPromote,
                              SessionOpen, SessionClose, Authenticate, Candidate, MoveLeader>;
 
-// Returns the call, or a 404 or 405 with etcd's text. The query string is ignored.
+// Returns the JSON call for a target such as "/v3/kv/range", or a 404 or 405 response with etcd's text. The
+// query string is ignored.
 std::variant<Call, HttpResponse> find_call(std::string_view method, std::string_view target);
+
 // Returns the call for a path such as "/etcdserverpb.KV/Range", or UNIMPLEMENTED.
 std::variant<Call, HttpResponse> find_grpc_call(std::string_view method, std::string_view path);
 
-// Parses a unary call's body, or one message of a stream. For gRPC, `body` is exactly one prefixed message.
+// Parses a unary call's body, or one message of a stream. For gRPC, `body` must be exactly one message with
+// its length prefix. Returns the request, or the error response for a malformed or oversized body.
 std::variant<Request, HttpResponse> parse_request(Call call, std::string_view body,
                                                   Encoding encoding = Encoding::kJson);
 
 // Splits the body of a stream into messages. Input may arrive in pieces of any size.
 class MessageSplitter {
   public:
-    // Returns the next complete message, if any. After an error, every call returns that error.
+    // Returns the next message for parse_request(), or nothing if more input is needed. Fails if the message
+    // is too large, too deeply nested, compressed or not an object. The caller must then end the stream.
     Result<std::optional<std::string>> next(Encoding encoding = Encoding::kJson);
-    void add(std::string_view bytes) { pending_.erase(0, std::exchange(consumed_, 0)).append(bytes); }
+
+    // Appends a copy of `bytes` to the input.
+    void add(std::string_view bytes) {
+        pending_.erase(0, consumed_);
+        consumed_ = 0;
+        pending_.append(bytes);
+    }
+
     // Counts the buffered bytes that next() has not returned.
     std::size_t pending() const { return pending_.size() - consumed_; }
 

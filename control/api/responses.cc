@@ -9,6 +9,9 @@
 namespace outrider::api {
 namespace {
 
+// etcd uses this id in a message that concerns no single watch.
+constexpr std::int64_t kNoWatchId = -1;
+
 template <typename Message>
 Message with_header(const Identity& identity, store::Revision revision) {
     Message message;
@@ -44,8 +47,8 @@ void write_header(const Identity& identity, store::Revision revision, v3::Respon
 
 HttpResponse refuse(Call call, const Problem& problem) {
     // kUnavailable is kept even for elections, because another node may be able to serve the call.
-    const bool lost = is_election(call) && problem.code != Code::kUnavailable;
-    return refuse(lost ? Code::kUnknown : problem.code, problem.text);
+    const bool loses_code = is_election(call) && problem.code != Code::kUnavailable;
+    return refuse(loses_code ? Code::kUnknown : problem.code, problem.text);
 }
 
 std::string Responder::streamed(const google::protobuf::Message& message) const {
@@ -64,7 +67,8 @@ template <typename Message, typename Body>
 HttpResponse Responder::respond_with_body(const store::Response& response) const {
     auto message = with_header<Message>(identity_, response.revision);
     const auto* body = std::get_if<Body>(&response.body);
-    if (body == nullptr) return refuse(kSequenceReused);  // a session's stored response
+    // A body of another type is the stored response to another call with the same session and sequence.
+    if (body == nullptr) return refuse(kSequenceReused);
     to_proto(*body, message);
     return respond(message);
 }
@@ -223,7 +227,7 @@ std::string Responder::watch_created(store::Revision revision, std::int64_t watc
 
 std::string Responder::watch_refused(store::Revision revision, std::string_view reason) const {
     auto message = with_header<v3::WatchResponse>(identity_, revision);
-    message.set_watch_id(-1);
+    message.set_watch_id(kNoWatchId);
     message.set_created(true);
     message.set_canceled(true);
     message.set_cancel_reason(reason.data(), reason.size());
@@ -239,7 +243,7 @@ std::string Responder::watch_cancelled(store::Revision revision, std::int64_t wa
 
 std::string Responder::watch_progress(store::Revision revision) const {
     auto message = with_header<v3::WatchResponse>(identity_, revision);
-    message.set_watch_id(-1);
+    message.set_watch_id(kNoWatchId);
     return streamed(message);
 }
 

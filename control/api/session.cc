@@ -38,11 +38,13 @@ std::variant<SessionUse, HttpResponse> session_use(Call call, std::span<const st
             "grant and revoke of leases");
     if (sessions.size() != 1 || sequences.size() != 1)
         return invalid_argument("outrider-session and outrider-sequence go together, each once");
+
     const auto name = parse_decimal(sessions.front());
     if (!name) return invalid_argument("outrider-session must be the number that /v3/session/open returned");
     const auto sequence = parse_decimal(sequences.front());
     if (!sequence || *sequence == 0)
         return invalid_argument("outrider-sequence must be a number of at least 1");
+
     const store::SessionId session = session_from_name(*name, cluster_id);
     if (session.value == 0) return refuse(store::Status::kSessionUnknown);  // 0 means no session
     return SessionUse{session, *sequence};

@@ -1,11 +1,11 @@
-// Reads a request's client session and sequence number (store/sessions.h). They travel in two HTTP header
-// fields, because the bodies are etcd's.
+// Reads a request's client session and sequence number (control/store/sessions.h). They travel in two HTTP
+// header fields, because the bodies are etcd's.
 //
 // A request has both fields or neither, each once, in decimal. The sequence starts at 1. Malformed fields are
 // refused, never ignored: the client would otherwise retry a write that cannot be deduplicated. For the same
 // reason the fields are refused on calls that take no session. A read has no effect to deduplicate, and the
-// store does not record membership changes. A transaction with these fields is a command even if it only
-// reads.
+// store does not record membership changes. A transaction with these fields is a command even if
+// it only reads.
 //
 // The store's session id is a log index. Clients see that id mixed with the cluster id. A cluster restored
 // from a backup continues at the backup's index, and may reuse an index that the old cluster gave out later.
@@ -26,7 +26,7 @@ namespace outrider::api {
 inline constexpr std::string_view kSessionHeader = "outrider-session";
 inline constexpr std::string_view kSequenceHeader = "outrider-sequence";
 
-// Both fields are 0 for a request without a session.
+// The session and sequence number of one request. Both are 0 for a request without a session.
 struct SessionUse {
     store::SessionId session;
     std::uint64_t sequence = 0;
@@ -35,12 +35,14 @@ struct SessionUse {
 // Says whether the call is a write that the store deduplicates by session.
 bool takes_session(Call call);
 
-// Parses the values of the two header fields, given in the order of their arrival.
+// Parses all values of kSessionHeader and kSequenceHeader in one request. Returns an error response if they
+// break the rules above. Whether the session is open is checked later, by the store.
 std::variant<SessionUse, HttpResponse> session_use(Call call, std::span<const std::string_view> sessions,
                                                    std::span<const std::string_view> sequences,
                                                    std::uint64_t cluster_id);
 
-// These functions are inverses of each other. Their results are below 2^63.
+// These convert between the store's id and the "name", which is the number that clients see. Both
+// are below 2^63.
 std::uint64_t session_name(store::SessionId session, std::uint64_t cluster_id);
 store::SessionId session_from_name(std::uint64_t name, std::uint64_t cluster_id);
 

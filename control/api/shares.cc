@@ -35,7 +35,8 @@ bool Shares::reserve(const Charges& charges, store::Store& store) {
                 total += full ? usage.bytes : usage.newest_bytes;
             }
         }
-        if (total > options_.store_bytes_max / 2 / options_.services) return false;
+        const std::uint64_t key_share = options_.store_bytes_max / 2 / options_.services;
+        if (total > key_share) return false;
     }
     for (const auto& [service, bytes] : charges)
         in_flight_[service] += bytes;
@@ -49,7 +50,8 @@ void Shares::release(const Charges& charges) {
 
 bool Shares::add_lease(Instant now, const std::string& service, store::LeaseId id, const store::Store& store,
                        std::size_t nodes) {
-    // Each call checks only a few earlier leases, so a flood of refused calls stays cheap.
+    // Leases that no longer exist stop counting. Each call checks only a few, so a flood of
+    // calls stays cheap.
     constexpr std::size_t kCheckedMax = 16;
     std::deque<Grant>& grants = grants_[service];
     for (std::size_t left = std::min(kCheckedMax, grants.size()); left > 0; --left) {
@@ -58,8 +60,9 @@ bool Shares::add_lease(Instant now, const std::string& service, store::LeaseId i
         if (now < grant.proposed + options_.request_timeout || store.leases().contains(grant.id))
             grants.push_back(grant);
     }
-    if (grants.size() * nodes * store::kLeaseCharge >= options_.store_bytes_max / 4 / options_.services)
-        return false;
+
+    const std::uint64_t lease_share = options_.store_bytes_max / 4 / options_.services;
+    if (grants.size() * nodes * store::kLeaseCharge >= lease_share) return false;
     grants.push_back({id, now});
     return true;
 }
