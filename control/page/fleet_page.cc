@@ -19,11 +19,14 @@ namespace {
 using rollout::Fleet;
 using Severity = Fleet::Severity;
 
+// At most this many unhealthy services are expanded when the page opens.
 constexpr std::size_t kServicesOpenMax = 5;
 // A service shows this many sidecars at once. The others are folded away.
 constexpr std::size_t kRowsOpenMax = 5;
-constexpr std::size_t kItemsMax = 5;  // of a list in one line or cell
+// A list within one line or cell shows at most this many items.
+constexpr std::size_t kItemsMax = 5;
 constexpr std::size_t kShownBytesMax = 500;
+constexpr std::size_t kStateBytesMax = 120;
 // Folded rows have their own budget, so that one large service cannot displace the other services.
 constexpr std::size_t kFoldedBytesMax = std::size_t{1} << 20;
 // Once the page is this large, each further service gets one line and no table.
@@ -31,7 +34,8 @@ constexpr std::size_t kTablesBytesMax = std::size_t{2} << 20;
 // Once the page is this large, it only counts the remaining services.
 constexpr std::size_t kLinesBytesMax = kFleetPageBytesMax - kFoldedBytesMax;
 
-std::string shown(std::string_view text, std::size_t bytes_max = kShownBytesMax) {
+// Makes untrusted text safe for HTML, and shortens it.
+std::string html_text(std::string_view text, std::size_t bytes_max = kShownBytesMax) {
     return escaped(printable_text(text, bytes_max));
 }
 
@@ -39,20 +43,21 @@ std::string plural(std::size_t number, std::string_view noun) {
     return fmt::format("{} {}{}", rollout::with_commas(number), noun, number == 1 ? "" : "s");
 }
 
-// Lists the first names, and counts the others of `total`.
-std::string some_names(const std::vector<std::string>& names, std::size_t total) {
+// Returns a list such as "a, b and 7 more". `total` may exceed the number of `names`.
+std::string abbreviated_list(const std::vector<std::string>& names, std::size_t total) {
     const std::size_t listed = std::min(names.size(), kItemsMax);
     std::string out;
     for (std::size_t i = 0; i < listed; ++i)
-        out += (i == 0 ? "" : ", ") + shown(names[i]);
+        out += (i == 0 ? "" : ", ") + html_text(names[i]);
     return total > listed ? out + " and " + rollout::with_commas(total - listed) + " more" : out;
 }
 
-const char* tone_of(Severity severity) {
+const char* css_class_of(Severity severity) {
     if (severity == Severity::kFailing) return "bad";
     return severity == Severity::kWarning ? "warn" : "good";
 }
 
+// Returns the query of a link to `service`, escaped for HTML. The link keeps the request's ?prefix=.
 std::string query_of(const FleetContext& context, std::string_view service) {
     std::string out;
     for (const auto& [name, value] :
@@ -77,17 +82,18 @@ std::string version_name(const Fleet::Sidecar& sidecar) {
 std::string sidecar_row(const Fleet::Sidecar& sidecar) {
     std::string problems;
     for (const rollout::Health::Alert& problem : sidecar.problems)
-        problems +=
-            fmt::format(R"(<li class="{}">{}</li>)", problem.failing ? "bad" : "warn", shown(problem.what));
+        problems += fmt::format(R"(<li class="{}">{}</li>)", problem.failing ? "bad" : "warn",
+                                html_text(problem.what));
+
     const char* const unready = sidecar.draining ? "draining" : "not ready";
     const bool known = sidecar.application != rollout::Health::Application::kUnknown;
     return fmt::format(
         R"(<tr><td>{}<small>{}</small><td><span class="dot {}">{}</span><small>{}{}</small>)"
         R"(<td data-label="version">{}{}<small>{}{}</small><td data-label="leads">{}<td>{}</tr>)",
-        shown(sidecar.name), shown(sidecar.address), tone_of(sidecar.severity),
+        html_text(sidecar.name), html_text(sidecar.address), css_class_of(sidecar.severity),
         sidecar.ready ? "ready" : unready, known ? "app " : "", known ? name_of(sidecar.application) : "",
         version_name(sidecar), sidecar.canary ? ", canary" : "", sidecar.outrider.empty() ? "" : "outrider ",
-        shown(sidecar.outrider), some_names(sidecar.leads, sidecar.leads.size()),
+        html_text(sidecar.outrider), abbreviated_list(sidecar.leads, sidecar.leads.size()),
         problems.empty() ? "" : "<ul>" + problems + "</ul>");
 }
 
@@ -121,7 +127,7 @@ std::vector<SharedProblem> shared_problems(const Fleet::Service& service) {
 std::string service_state(const Fleet::Service& service, const std::vector<SharedProblem>& problems) {
     const bool failing_problem = !problems.empty() && problems.front().first->failing;
     if (service.severity == Severity::kFailing && !failing_problem) return "No sidecar is ready";
-    if (!problems.empty()) return shown(problems.front().first->what, 120);
+    if (!problems.empty()) return html_text(problems.front().first->what, kStateBytesMax);
     if (!service.left_behind.empty()) return plural(service.left_behind.size(), "sidecar") + " left behind";
     if (service.vanished_count != 0) return plural(service.vanished_count, "sidecar") + " vanished";
     if (!service.rollout.empty()) return "a rollout runs";
@@ -130,31 +136,34 @@ std::string service_state(const Fleet::Service& service, const std::vector<Share
 
 std::string service_notes(const Fleet::Service& service, const std::vector<SharedProblem>& problems) {
     std::string out;
-    if (!service.rollout.empty()) out += "<p>" + shown(service.rollout) + "</p>";
+    if (!service.rollout.empty()) out += "<p>" + html_text(service.rollout) + "</p>";
+
     std::vector<std::string> names;
     for (const Fleet::Vanished& gone : service.vanished)
         names.push_back(gone.address.empty() ? gone.name : gone.name + " (" + gone.address + ")");
     if (!names.empty()) {
         out += R"(<p><span class="warn">Vanished within the last hour, without a drain:</span> )" +
-               some_names(names, service.vanished_count) + "</p>";
+               abbreviated_list(names, service.vanished_count) + "</p>";
     }
     if (!service.left_behind.empty()) {
         out += R"(<p><span class="warn">Alive in gossip, but without the current version:</span> )" +
-               some_names(service.left_behind, service.left_behind.size()) + "</p>";
+               abbreviated_list(service.left_behind, service.left_behind.size()) + "</p>";
     }
+
     if (service.sidecars.size() <= kRowsOpenMax) return out;
     // The remaining lines sum up what the folded rows would hide.
     for (const SharedProblem& problem : std::span(problems).first(std::min(problems.size(), kItemsMax))) {
         out +=
             fmt::format(R"(<p><span class="{}">{}:</span> {}</p>)", problem.first->failing ? "bad" : "warn",
-                        plural(problem.sidecars, "sidecar"), shown(problem.first->what));
+                        plural(problem.sidecars, "sidecar"), html_text(problem.first->what));
     }
+
     names.clear();
     for (const Fleet::Sidecar& sidecar : service.sidecars) {
         for (const std::string& group : sidecar.leads)
             names.push_back(sidecar.name + " leads " + group);
     }
-    return names.empty() ? out : out + "<p>" + some_names(names, names.size()) + "</p>";
+    return names.empty() ? out : out + "<p>" + abbreviated_list(names, names.size()) + "</p>";
 }
 
 class ServiceList {
@@ -171,7 +180,8 @@ class ServiceList {
             add(services[listed], services.size() == 1 || (unwell && listed < kServicesOpenMax));
         }
         out_ += "</div>";
-        if (listed < services.size()) out_ += left_out(plural(services.size() - listed, "more service"), "");
+        if (listed < services.size())
+            out_ += omission_note(plural(services.size() - listed, "more service"), "");
         return std::move(out_);
     }
 
@@ -182,39 +192,46 @@ class ServiceList {
         out_ += fmt::format(
             R"(<details id="{0}:{1}"{2}><summary><span>{1}</span><span class="dot {3}">{4}</span>)"
             R"(<span class="wide">{5} of {6}</span><span class="wide">{7}</span></summary><div class="inside">)",
-            name_of(service.severity), shown(service.name), open ? " open" : "",
+            name_of(service.severity), html_text(service.name), open ? " open" : "",
             service.sidecars.empty() && service.severity == Severity::kWell ? "soft"
-                                                                            : tone_of(service.severity),
+                                                                            : css_class_of(service.severity),
             service_state(service, problems), rollout::with_commas(service.ready),
             rollout::with_commas(service.sidecars.size()),
             service.version == 0 ? "own files" : std::to_string(service.version));
+
         std::span<const Fleet::Sidecar> rest = service.sidecars;
         if (out_.size() < kTablesBytesMax) {
             out_ += service_notes(service, problems);
             add_tables(rest);
         }
-        if (!rest.empty()) out_ += left_out(plural(rest.size(), "more sidecar"), service.name);
+        if (!rest.empty()) out_ += omission_note(plural(rest.size(), "more sidecar"), service.name);
         out_ += "</div></details>\n";
     }
 
-    // Removes from `rest` the sidecars that it adds.
+    // Adds a table of the first sidecars, and a folded table of further ones. `rest` keeps those that
+    // do not fit.
     void add_tables(std::span<const Fleet::Sidecar>& rest) {
         std::string rows;
-        for (std::size_t i = 0; i < kRowsOpenMax && !rest.empty(); ++i, rest = rest.subspan(1))
+        for (std::size_t i = 0; i < kRowsOpenMax && !rest.empty(); ++i) {
             rows += sidecar_row(rest.front());
+            rest = rest.subspan(1);
+        }
         if (!rows.empty()) out_ += sidecars_table(rows);
+
         rows.clear();
         std::size_t folded = 0;
-        for (; folded_bytes_ + rows.size() < kFoldedBytesMax && !rest.empty();
-             ++folded, rest = rest.subspan(1))
+        while (folded_bytes_ + rows.size() < kFoldedBytesMax && !rest.empty()) {
             rows += sidecar_row(rest.front());
+            rest = rest.subspan(1);
+            ++folded;
+        }
         folded_bytes_ += rows.size();
         if (folded != 0)
             out_ += "<details><summary>Show " + plural(folded, "more sidecar") + "</summary>" +
                     sidecars_table(rows) + "</details>";
     }
 
-    std::string left_out(const std::string& what, std::string_view service) const {
+    std::string omission_note(const std::string& what, std::string_view service) const {
         if (service.empty() || !context_.service.empty())
             return R"(<p class="note">Not shown: )" + what +
                    ". <code>outrider ctl fleet</code> lists all.</p>";
@@ -235,27 +252,29 @@ std::string node_alerts(const FleetContext& context) {
         out +=
             fmt::format(R"(<li class="{}"><b>{}</b><p>{}</p></li>)", failing ? "failing" : "", what, action);
     };
+
     if (context.leader.empty()) {
-        add(true, "This node knows no leader of the quorum",
+        add(/*failing=*/true, "This node knows no leader of the quorum",
             "The services below are as this node last knew them. Open the page of another node, or start the "
             "nodes that are down.");
     } else if (!context.obstacle.empty()) {
-        add(false, "This node is not ready: " + shown(context.obstacle),
+        add(/*failing=*/false, "This node is not ready: " + html_text(context.obstacle),
             "The services below may be out of date. Open the page of another node.");
     }
     if (!context.silent_voters.empty()) {
-        add(false,
+        add(/*failing=*/false,
             "No connection to these voters of the quorum: " +
-                some_names(context.silent_voters, context.silent_voters.size()),
+                abbreviated_list(context.silent_voters, context.silent_voters.size()),
             "The quorum stops without a majority of its voters. Start these nodes, or check the network.");
     }
     if (context.incomplete) {
-        add(false, "The quorum has more or larger reports than this page reads",
+        add(/*failing=*/false, "The quorum has more or larger reports than this page reads",
             "Sidecars or their reports are missing below. Run <code>outrider ctl fleet SERVICE</code>.");
     }
     return out.empty() ? out : R"(<ul class="alerts">)" + out + "</ul>";
 }
 
+// Returns the CSS class and the text of the page's heading.
 std::pair<const char*, std::string> headline(const Fleet& fleet, const FleetContext& context,
                                              bool node_alerts) {
     const auto count = [&](Severity severity) {
@@ -280,6 +299,7 @@ std::string totals(const Fleet& fleet, const FleetContext& context) {
         return "Sidecars need [control] and node.service. If their control.prefix is not in this node's "
                "control.prefixes, add ?prefix= to the address. " +
                time;
+
     std::size_t sidecars = 0;
     std::size_t ready = 0;
     std::size_t vanished = 0;
@@ -297,7 +317,7 @@ std::string totals(const Fleet& fleet, const FleetContext& context) {
 
 Document fleet_page(const Fleet& fleet, const FleetContext& context, std::string_view nonce) {
     const std::string alerts = node_alerts(context);
-    const auto [tone, title] = headline(fleet, context, !alerts.empty());
+    const auto [css_class, title] = headline(fleet, context, !alerts.empty());
     const std::string body = fmt::format(
         R"(<main id="page" class="fleet"><section id="now"><header><b>Fleet</b><span>quorum node {}</span>)"
         R"(<span>{}</span><span>outrider {}</span><span class="live dot good">live</span></header>)"
@@ -307,8 +327,8 @@ Document fleet_page(const Fleet& fleet, const FleetContext& context, std::string
         "\n"
         R"(<footer><a href="/fleet{}">all services</a><a href="/fleet.json{}">this page as JSON</a>)"
         R"(<a href="/metrics">metrics</a></footer>)",
-        shown(context.node), context.leader.empty() ? "no leader" : "leader " + shown(context.leader),
-        shown(context.outrider), tone, title, totals(fleet, context), alerts,
+        html_text(context.node), context.leader.empty() ? "no leader" : "leader " + html_text(context.leader),
+        html_text(context.outrider), css_class, title, totals(fleet, context), alerts,
         fleet.services.empty() ? "" : ServiceList(context).render(fleet.services), query_of(context, ""),
         query_of(context, context.service));
     return make_document(title + " · fleet", body, kFleetScript, nonce);

@@ -1,10 +1,11 @@
-// Renders the fleet as the quorum's page, worst first (docs/recipes/fleet.md). Pure.
+// Renders the quorum's web page, which shows the "fleet": all services and their sidecars. The least healthy
+// services come first (docs/recipes/fleet.md). Pure.
 //
 // The HTML is complete without scripts. Its script only fetches the page again.
 //
 // Invariants:
 //   * Every text from a key or a peer passes escaped().
-//   * The page has at most kFleetPageBytesMax. It says what it leaves out, and that is the healthiest part.
+//   * The page has at most kFleetPageBytesMax. It omits the healthiest part first, and says so.
 #pragma once
 
 #include <cstddef>
@@ -18,7 +19,8 @@
 
 namespace outrider::page {
 
-extern const char* const kFleetScript;  // fleet_page.js
+// The build embeds fleet_page.js as this text.
+extern const char* const kFleetScript;
 
 inline constexpr std::size_t kFleetPageBytesMax = std::size_t{4} << 20;
 
@@ -27,14 +29,25 @@ struct FleetContext {
     std::string node{};
     std::string outrider{};  // the program's version
     WallTime now{};
-    std::string leader{};    // empty: none is known
-    std::string obstacle{};  // why the node is not ready
+
+    // The name of the quorum's leader, or "" if none is known.
+    std::string leader{};
+
+    // The reason why this node is not ready, or "" if it is ready.
+    std::string obstacle{};
+
+    // The names of the voters to which this node has no connection.
     std::vector<std::string> silent_voters{};
+
     bool incomplete = false;  // not all keys were read
-    std::string prefix{};     // of ?prefix=, or empty
-    std::string service{};    // of ?service=, or empty
+
+    // These are the query parameters ?prefix= and ?service=, or "" where they are absent.
+    std::string prefix{};
+    std::string service{};
 };
 
+// Returns the page and its Content-Security-Policy. `nonce` admits the page's own script and style, and
+// must be unpredictable.
 Document fleet_page(const rollout::Fleet& fleet, const FleetContext& context, std::string_view nonce);
 
 // Combines the fleets of several prefixes, worst first. With more than one prefix, a service's name begins

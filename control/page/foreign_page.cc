@@ -4,12 +4,12 @@
 
 namespace outrider::page {
 
-bool is_for_foreign_page(const RequestOrigin& visit) {
+bool is_for_foreign_page(const RequestOrigin& request) {
     bool browser = false;
-    for (const auto& [name, value] : visit.fields) {
+    for (const auto& [name, value] : request.fields) {
         if (iequals(name, "Origin")) {
             const std::size_t scheme = value.find("://");
-            if (scheme == std::string_view::npos || !iequals(value.substr(scheme + 3), visit.authority))
+            if (scheme == std::string_view::npos || !iequals(value.substr(scheme + 3), request.authority))
                 return true;
             browser = true;
         } else if (iequals(name, "Sec-Fetch-Site")) {
@@ -17,10 +17,10 @@ bool is_for_foreign_page(const RequestOrigin& visit) {
             browser = true;
         } else if (iequals(name, "User-Agent") && value.starts_with("Mozilla/")) {
             // Uptime monitors and PowerShell call themselves Mozilla too.
-            browser |= !visit.probe && value.find("PowerShell/") == std::string_view::npos;
+            browser |= !request.probe && value.find("PowerShell/") == std::string_view::npos;
         }
     }
-    return browser && !visit.own_name;
+    return browser && !request.own_name;
 }
 
 }  // namespace outrider::page

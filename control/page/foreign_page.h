@@ -1,10 +1,11 @@
 // Detects the requests that a browser sends to the quorum for a foreign web page: cross-site request forgery
 // (CSRF) and DNS rebinding. Pure.
 //
-// A browser sends Origin with every POST, and so with every call of the API. After DNS
-// rebinding the Origin agrees with the Host, but both have the attacker's name. etcd's clients may use any
-// name, so the name counts only in a request with a browser's fields. Sec-Fetch-Mode is none of those: Node's
-// fetch sends it.
+// A browser sends Origin with every POST, and so with every call of the API. An Origin that differs from the
+// Host reveals CSRF. After DNS rebinding the two agree, but the Host is not one of this node's names.
+//
+// etcd's clients may use any name, so the Host is checked only if other header fields reveal a browser.
+// Sec-Fetch-Mode does not reveal one, because the fetch() of Node.js sends it too.
 #pragma once
 
 #include <span>
@@ -15,13 +16,20 @@
 namespace outrider::page {
 
 struct RequestOrigin {
+    // The request's Host, with its port.
     std::string_view authority{};
-    std::span<const NamedField> fields{};  // dropped ones too
-    // The host is an IP address, localhost or a configured name, or TLS has proved it.
+
+    // All header fields, including those that a Connection field names.
+    std::span<const NamedField> fields{};
+
+    // True if the host is an IP address, localhost or a configured name, or if the connection uses TLS.
     bool own_name = false;
-    bool probe = false;  // /health, /ready or /live
+
+    // True if the path is /health, /ready or /live.
+    bool probe = false;
 };
 
-bool is_for_foreign_page(const RequestOrigin& visit);
+// Returns true if the request must be refused, because another site's page may have caused it.
+bool is_for_foreign_page(const RequestOrigin& request);
 
 }  // namespace outrider::page

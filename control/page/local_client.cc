@@ -19,7 +19,7 @@ bool is_loopback_ipv4(std::string_view text) {
     return text.starts_with("127.") && text.find_first_not_of("0123456789.") == std::string_view::npos;
 }
 
-// An empty authority is that of HTTP/1.0, which no browser speaks.
+// An empty authority is accepted too. Only HTTP/1.0 allows it, which no browser speaks.
 bool names_loopback(std::string_view authority) {
     const std::size_t colon = authority.find_last_not_of("0123456789");
     const bool has_port = colon != std::string_view::npos && authority[colon] == ':';
@@ -35,6 +35,7 @@ std::string_view local_client_refusal(std::string_view peer_ip, std::string_view
     if (!local || peer_ip == kIstioInbound)
         return "the fleet is shown only to clients on loopback; use kubectl port-forward, ssh -L, or "
                "outrider ctl fleet";
+
     bool own_name = names_loopback(authority);
     for (const NamedField& field : fields) {
         const auto is_named = [&](std::string_view name) { return iequals(field.first, name); };

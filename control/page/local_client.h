@@ -13,8 +13,9 @@ namespace outrider::page {
 
 using NamedField = std::pair<std::string_view, std::string_view>;  // name and value
 
-// Returns why the request is refused, or "" if it is admitted. `peer_ip` is as SocketAddress::ip() writes it,
-// which unwraps IPv4-mapped addresses. `fields` includes those that a Connection field drops.
+// Returns a static text that says why the request is refused, or "" if it is admitted. `peer_ip` comes from
+// SocketAddress::ip(), which unwraps IPv4-mapped addresses. `fields` must hold all header fields, including
+// those that a Connection field names.
 std::string_view local_client_refusal(std::string_view peer_ip, std::string_view authority,
                                       std::span<const NamedField> fields);
 
