@@ -38,23 +38,6 @@ Node::Node(NodeLoop& loop, std::unique_ptr<NodePeers> peers, std::unique_ptr<Nod
       history_clock_(settings_.history, settings_.max_store.value),
       peers_(std::move(peers)),
       next_context_(mix64(options.seed + 2)),
-      raft_alarm_([this](Instant) { step(raft::Tick{}); }),
-      lease_alarm_([this](Instant) { expire_leases(); }),
-      housekeeping_([this](Instant) { on_housekeeping(); }),
-      progress_alarm_([this](Instant) {
-          hub_.progress_round();
-          loop_.schedule(progress_alarm_, kProgressInterval);
-          schedule_turn();
-      }),
-      hand_over_alarm_([this](Instant) {
-          if (handed_over_) std::exchange(handed_over_, nullptr)();
-      }),
-      leave_alarm_([this](Instant) {
-          fail(
-              "this node was removed from the cluster, so its data directory is useless. To use the node "
-              "again, empty the directory and add the node as a new member (outrider ctl member add)",
-              End::kPermanent);
-      }),
       storage_(std::move(storage)) {
     LogReplay::State& state = storage_->found().state;
     const raft::ConfigurationRef known = [&] {
@@ -81,17 +64,21 @@ Result<void> Node::start() {
     if (auto listening = peers_->listen(*this); !listening) return listening;
     storage_->start(*this, [this](std::function<void()> task) { loop_.post(std::move(task)); });
     peers_->follow(members());
-    loop_.schedule(housekeeping_, settings_.heartbeat);
-    loop_.schedule(progress_alarm_, kProgressInterval);
+    loop_.schedule(housekeeping_timer_, settings_.heartbeat);
+    loop_.schedule(watch_progress_timer_, kProgressInterval);
     arm();
     return {};
 }
 
 void Node::close(std::function<void()> done) {
     closed_ = true;
-    for (Alarm* alarm :
-         {&raft_alarm_, &lease_alarm_, &housekeeping_, &progress_alarm_, &hand_over_alarm_, &leave_alarm_})
-        loop_.cancel(*alarm);
+    loop_.cancel(raft_timer_);
+    loop_.cancel(lease_expiry_timer_);
+    loop_.cancel(housekeeping_timer_);
+    loop_.cancel(watch_progress_timer_);
+    loop_.cancel(hand_over_deadline_);
+    loop_.cancel(removal_timer_);
+
     for (const std::uint64_t sequence : requests_.all())
         refuse(sequence, api::kStopped);
     end_walks();
@@ -140,24 +127,24 @@ void Node::post(raft::Message message) {
     peers_->send(message.to, outgoing_);
 }
 
+std::string Node::name_of(raft::NodeId node) const {
+    if (node == identity_.node) return identity_.name;
+    if (node == raft::kNoNode) return "unknown";
+    return peers_->status(node).name;
+}
+
 void Node::on_role(const raft::RoleChange& change) {
     leader_known_ = leader_known_ || change.leader != raft::kNoNode;
-    if (change.leader != raft::kNoNode) {
-        leader_lost_at_.reset();
-    } else if (!leader_lost_at_) {
-        leader_lost_at_ = loop_.now();
-    }
+    contact_tracker_.on_leader(loop_.now(), change.leader);
     if (metrics_.leader_changes != nullptr) metrics_.leader_changes->add();
-    const std::string leader = change.leader == identity_.node  ? identity_.name
-                               : change.leader == raft::kNoNode ? "unknown"
-                                                                : peers_->status(change.leader).name;
     log_info("term {}: this node is a {}, the leader is {}", change.term.value, raft::to_string(change.role),
-             leader);
+             name_of(change.leader));
+
     if (change.role != raft::Role::kLeader) {
         lease_leading_ = false;
         session_clock_.step_down();
         lease_clock_.step_down();
-        loop_.cancel(lease_alarm_);
+        loop_.cancel(lease_expiry_timer_);
         if (handed_over_) loop_.post(std::exchange(handed_over_, nullptr));
     }
     // ReadIndex requests to the previous leader may never get a response.
@@ -178,14 +165,14 @@ void Node::on_durable(raft::WriteId last) {
 void Node::arm() {
     if (closed_) return;
     if (const auto deadline = core_->next_deadline(); deadline && !bootstrap_) {
-        loop_.schedule(raft_alarm_, std::max(*deadline - loop_.now(), Duration(0)));
+        loop_.schedule(raft_timer_, std::max(*deadline - loop_.now(), Duration(0)));
     } else {
-        loop_.cancel(raft_alarm_);
+        loop_.cancel(raft_timer_);
     }
     if (const auto deadline = lease_clock_.next_deadline()) {
-        loop_.schedule(lease_alarm_, std::max(*deadline - loop_.now(), Duration(0)));
+        loop_.schedule(lease_expiry_timer_, std::max(*deadline - loop_.now(), Duration(0)));
     } else {
-        loop_.cancel(lease_alarm_);
+        loop_.cancel(lease_expiry_timer_);
     }
 }
 
@@ -253,10 +240,11 @@ void Node::on_frame(raft::NodeId from, proto::Frame& frame) {
             on_member_tell(frame.member_tell());
             break;
         case proto::Frame::kHeardAsk:
-            on_heard_ask(from);
+            contact_tracker_.on_request(from, members());
+            schedule_turn();
             break;
         case proto::Frame::kHeardTell:
-            on_heard_tell(from, frame.heard_tell());
+            contact_tracker_.on_response(from, frame.heard_tell());
             break;
         default:
             break;  // sent by a newer version
@@ -270,7 +258,7 @@ void Node::on_peer_connected(raft::NodeId) {
 // Requests to this peer may be lost, so reads and lease requests are retried. A command's outcome is known
 // once it is applied or another leader starts.
 void Node::on_peer_lost(raft::NodeId peer, bool replaced) {
-    heard_by_.erase(peer);
+    contact_tracker_.on_peer_lost(peer);
     if (closed_ || peer != core_->leader()) return;
     if (!replaced) step(raft::LeaderGone{peer});
     retry_reads(Duration(0));

@@ -33,15 +33,17 @@
 #include <string>
 #include <vector>
 
+#include "base/member_timer.h"
 #include "base/metrics/metrics.h"
 #include "config/settings/control.h"
-#include "control/node/environment/alarm.h"
+#include "control/node/contact_tracker.h"
 #include "control/node/environment/environment.h"
 #include "control/node/peers/bootstrap.h"
 #include "control/node/read_rounds.h"
 #include "control/node/readiness.h"
 #include "control/node/request.h"
 #include "control/node/request_table.h"
+#include "control/node/state_hasher.h"
 #include "control/raft/core.h"
 #include "control/store/history_clock.h"
 #include "control/store/lease_clock.h"
@@ -115,18 +117,13 @@ class Node final : private PeersHandler, private StorageHandler, private TurnHan
 
     // Asks the connected voters which members they hear. contacts() shows their responses later.
     void ask_who_is_heard();
-    Contacts contacts() const;
+    Contacts contacts() const { return contact_tracker_.contacts(members(), core_->leader()); }
 
     // Writes the current state, once collected, to an unlinked file (Storage::save_backup). Returns false
     // while another snapshot is being written.
     bool backup(NodeStorage::OnBackup done);
-    // Holds the hash of the state when the walk started. The callback gets nothing if the node stops.
-    struct Hashed {
-        store::Revision revision;
-        std::uint32_t digest = 0;
-    };
-    using OnHash = std::function<void(const std::optional<Hashed>&)>;
-    void hash(OnHash done);
+    // Hashes the whole store over several turns. `done` gets nothing if the node stops first.
+    void hash(StateHasher::Done done);
 
     const store::Store& store() const { return *store_; }
     store::Store& store() { return *store_; }
@@ -167,6 +164,8 @@ class Node final : private PeersHandler, private StorageHandler, private TurnHan
     void post(raft::Message message);
     void on_role(const raft::RoleChange& change);
     void arm();
+    void tick() { step(raft::Tick{}); }
+    std::string name_of(raft::NodeId node) const;
     void on_turn_end() override;
     void fail(const std::string& reason, End end = End::kFailed);
     void on_frame(raft::NodeId from, proto::Frame& frame) override;
@@ -194,6 +193,7 @@ class Node final : private PeersHandler, private StorageHandler, private TurnHan
     void on_installed(const raft::SnapshotMeta& meta, std::unique_ptr<store::Store> store) override;
     void on_saved(const std::optional<raft::SnapshotMeta>& meta) override;
     void pump_watches();
+    void notify_watch_progress();
     Instant lease_time();
     void expire_leases();
     void age_sessions();
@@ -240,8 +240,8 @@ class Node final : private PeersHandler, private StorageHandler, private TurnHan
     void tell_if_removed(raft::NodeId from);
     void leave();
     void promote_ready();
-    void on_heard_ask(raft::NodeId from);
-    void on_heard_tell(raft::NodeId from, const proto::HeardTell& tell);
+    void on_hand_over_deadline();
+    void stop_after_removal();
 
     NodeLoop& loop_;
     const config::ControlSettings settings_;
@@ -251,9 +251,7 @@ class Node final : private PeersHandler, private StorageHandler, private TurnHan
     Identity identity_;
     const std::uint64_t client_id_;  // tags this node's proposals
     std::unique_ptr<store::Store> store_;
-    std::unique_ptr<store::HashWalk> hash_walk_;
-    std::vector<OnHash> hashing_;
-    std::vector<OnHash> hash_waiting_;
+    StateHasher hasher_;
     NodeStorage::OnBackup backup_waiting_;
     store::WatchHub hub_;
     store::LeaseClock lease_clock_;
@@ -262,6 +260,7 @@ class Node final : private PeersHandler, private StorageHandler, private TurnHan
     WatchSink* sink_ = nullptr;
     std::unique_ptr<raft::Core> core_;
     std::unique_ptr<NodePeers> peers_;
+    ContactTracker contact_tracker_{identity_.node, *peers_};
     std::optional<Bootstrap> bootstrap_;  // until it may join consensus
     proto::Frame outgoing_;
 
@@ -271,8 +270,6 @@ class Node final : private PeersHandler, private StorageHandler, private TurnHan
     std::uint64_t bytes_since_snapshot_ = 0;
     Instant no_snapshot_before_{};  // backoff after a failed snapshot
     bool leader_known_ = false;     // at least once since startup
-    std::optional<Instant> leader_lost_at_;
-    std::map<raft::NodeId, std::vector<raft::NodeId>> heard_by_;  // told on the open connection
     bool lease_leading_ = false;
     bool member_ = false;   // in the last applied configuration
     bool retired_ = false;  // removed, and about to stop
@@ -291,12 +288,12 @@ class Node final : private PeersHandler, private StorageHandler, private TurnHan
     std::map<std::uint64_t, std::int64_t> lease_results_;       // by sequence, until readable
     std::function<void()> handed_over_;
 
-    Alarm raft_alarm_;
-    Alarm lease_alarm_;
-    Alarm housekeeping_;
-    Alarm progress_alarm_;
-    Alarm hand_over_alarm_;
-    Alarm leave_alarm_;
+    MemberTimer<&Node::tick> raft_timer_{*this};
+    MemberTimer<&Node::expire_leases> lease_expiry_timer_{*this};
+    MemberTimer<&Node::on_housekeeping> housekeeping_timer_{*this};
+    MemberTimer<&Node::notify_watch_progress> watch_progress_timer_{*this};
+    MemberTimer<&Node::on_hand_over_deadline> hand_over_deadline_{*this};
+    MemberTimer<&Node::stop_after_removal> removal_timer_{*this};
     // Declared last, so that its threads stop before the members that they report to are destroyed.
     std::unique_ptr<NodeStorage> storage_;
 };

@@ -118,6 +118,12 @@ void Node::pump_watches() {
     schedule_turn();
 }
 
+void Node::notify_watch_progress() {
+    hub_.progress_round();
+    loop_.schedule(watch_progress_timer_, kProgressInterval);
+    schedule_turn();
+}
+
 // Returns the time for the lease clock, after compensating for any stall of this process. Otherwise a frozen
 // machine would end every registration and every leadership at once.
 Instant Node::lease_time() {

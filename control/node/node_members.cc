@@ -104,7 +104,14 @@ void Node::leave() {
         requests_.take(sequence)->request->on_members(raft::Refusal::kNone);
     }
     // A leader that removed itself must still notify its peers and respond to its clients.
-    loop_.schedule(leave_alarm_, settings_.election_timeout);
+    loop_.schedule(removal_timer_, settings_.election_timeout);
+}
+
+void Node::stop_after_removal() {
+    fail(
+        "this node was removed from the cluster, so its data directory is useless. To use the node "
+        "again, empty the directory and add the node as a new member (outrider ctl member add)",
+        End::kPermanent);
 }
 
 void Node::on_member_tell(const proto::MemberTell& tell) {
@@ -159,49 +166,18 @@ void Node::hand_over(std::function<void()> done) {
     }
     handed_over_ = std::move(done);
     log_info("handing the leadership to {}", peers_->status(best->id()).name);
-    loop_.schedule(hand_over_alarm_, settings_.election_timeout);
+    loop_.schedule(hand_over_deadline_, settings_.election_timeout);
     step(raft::TransferLeadership{best->id()});
 }
 
-// ---- contacts (readiness.h) ----
+void Node::on_hand_over_deadline() {
+    const auto done = std::exchange(handed_over_, nullptr);
+    if (done) done();
+}
 
 void Node::ask_who_is_heard() {
-    outgoing_.Clear();
-    outgoing_.mutable_heard_ask();
-    for (const raft::Member& member : members().members) {
-        if (member.voter && member.id != identity_.node) peers_->send(member.id, outgoing_);
-    }
+    contact_tracker_.ask_voters(members());
     schedule_turn();
-}
-
-void Node::on_heard_ask(raft::NodeId from) {
-    outgoing_.Clear();
-    proto::HeardTell& tell = *outgoing_.mutable_heard_tell();
-    for (const raft::Member& member : members().members) {
-        if (peers_->status(member.id).two_way) tell.add_members(member.id.value);
-    }
-    peers_->send(from, outgoing_);
-    schedule_turn();
-}
-
-void Node::on_heard_tell(raft::NodeId from, const proto::HeardTell& tell) {
-    if (tell.members_size() > static_cast<int>(raft::kMembersMax)) return;
-    std::vector<raft::NodeId>& heard = heard_by_[from];
-    heard.clear();
-    for (const std::uint64_t id : tell.members())
-        heard.push_back({id});
-}
-
-Contacts Node::contacts() const {
-    Contacts out{.self = identity_.node, .leader = core_->leader(), .leader_lost_at = leader_lost_at_};
-    for (const raft::Member& member : members().members) {
-        if (!member.voter) continue;
-        const NodePeers::Status status = peers_->status(member.id);
-        Contacts::Voter voter{.id = member.id, .name = status.name, .two_way = status.two_way};
-        if (const auto told = heard_by_.find(member.id); told != heard_by_.end()) voter.hears = told->second;
-        out.voters.push_back(std::move(voter));
-    }
-    return out;
 }
 
 }  // namespace outrider::node

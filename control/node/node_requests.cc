@@ -335,7 +335,7 @@ void Node::on_housekeeping() {
     compact_history();
     if (!parked_.empty()) unpark();
     if (reads_.waiting()) schedule_turn();
-    loop_.schedule(housekeeping_, settings_.heartbeat);
+    loop_.schedule(housekeeping_timer_, settings_.heartbeat);
 }
 
 }  // namespace outrider::node

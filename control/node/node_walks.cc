@@ -15,12 +15,12 @@ constexpr std::size_t kCollectedATurn = 2000;
 
 }  // namespace
 
-void Node::hash(OnHash done) {
+void Node::hash(StateHasher::Done done) {
     if (failed_ || closed_) {
         done(std::nullopt);
         return;
     }
-    hash_waiting_.push_back(std::move(done));
+    hasher_.add(std::move(done));
     schedule_turn();
 }
 
@@ -48,35 +48,25 @@ bool Node::walk_on() {
         if (backup_waiting_ && !storage_->saving())
             storage_->save_backup(*store_, applied_meta(), std::exchange(backup_waiting_, nullptr));
         consider_snapshot();
-        if (!hash_walk_ && !hash_waiting_.empty()) {
-            hash_walk_ = std::make_unique<store::HashWalk>(*store_, store_->revision());
-            hashing_ = std::exchange(hash_waiting_, {});
-        }
+        hasher_.maybe_start(*store_);
     }
-    if (hash_walk_ && !hash_walk_->next(kHashedATurn)) {
-        const Hashed hashed{hash_walk_->revision(), static_cast<std::uint32_t>(hash_walk_->digest())};
-        hash_walk_.reset();
-        for (const OnHash& done : std::exchange(hashing_, {}))
-            done(hashed);
-    }
+    hasher_.step(kHashedATurn);
+
     // Walks that wait for a snapshot go on when the snapshot is saved.
-    return hash_walk_ != nullptr || (!store_->pinned() && (store_->collecting() || !hash_waiting_.empty()));
+    return hasher_.running() || (!store_->pinned() && (store_->collecting() || hasher_.has_waiting()));
 }
 
 // Call this before the store is replaced.
 void Node::restart_walks() {
     storage_->cancel_save();
-    hash_walk_.reset();
-    for (OnHash& done : hashing_)
-        hash_waiting_.push_back(std::move(done));
-    hashing_.clear();
+    hasher_.interrupt();
 }
 
 void Node::end_walks() {
     restart_walks();
-    if (backup_waiting_) std::exchange(backup_waiting_, nullptr)(nullptr, 0, {});
-    for (const OnHash& done : std::exchange(hash_waiting_, {}))
-        done(std::nullopt);
+    const auto backup_done = std::exchange(backup_waiting_, nullptr);
+    if (backup_done) backup_done(/*file=*/nullptr, /*bytes=*/0, /*problem=*/{});
+    hasher_.cancel();
 }
 
 }  // namespace outrider::node

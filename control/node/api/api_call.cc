@@ -151,7 +151,7 @@ void ApiCall::respond(const api::HttpResponse& response) {
 }
 
 void ApiCall::refuse(const api::Problem& problem) {
-    if (problem.text == api::kNoSpace.text)
+    if (problem.kind == api::Problem::Kind::kStoreFull)
         respond(api::refuse_no_space(Bytes{node().limits().store_bytes_max}, is_service()));
     else
         respond(api::refuse(call_, problem));

@@ -19,12 +19,12 @@
 #include <string_view>
 
 #include "base/http/server_stream.h"
+#include "base/member_timer.h"
 #include "control/api/requests.h"
 #include "control/api/responses.h"
 #include "control/api/session.h"
 #include "control/node/api/api_server.h"
 #include "control/node/api/transport.h"
-#include "control/node/environment/alarm.h"
 #include "control/node/request.h"
 
 namespace outrider::node {
@@ -112,7 +112,7 @@ class ApiCall : public http::RequestHandler, public Request {
     const bool admitted_;  // within the bound on calls
     std::uint64_t reserved_bytes_ = 0;
     api::Shares::Charges charges_;
-    Alarm leader_poll_{[this](Instant) { check_leader(); }};
+    MemberTimer<&ApiCall::check_leader> leader_poll_{*this};
     unsigned leaderless_polls_ = 0;
 };
 

@@ -12,7 +12,7 @@ namespace {
 
 // Returns true if the node may succeed later, with another leader.
 bool awaits_leader(const api::Problem& problem) {
-    return problem.code == api::Code::kUnavailable && problem.text != api::kStopped.text;
+    return problem.code == api::Code::kUnavailable && problem.kind != api::Problem::Kind::kNodeStopped;
 }
 
 // Writes a candidate's key for a call, and deletes the key if the call ends without the lock. Otherwise the
@@ -46,7 +46,7 @@ class Candidacy final : private Request {
     }
     void on_refused(const api::Problem& problem) override {
         if (call_ != nullptr) {
-            if (problem.text == api::kLeaderChanged.text) return enter();
+            if (problem.kind == api::Problem::Kind::kNewLeader) return enter();
             return call_->on_refused(problem);
         }
         if (!awaits_leader(problem)) entered_.reset();

@@ -184,7 +184,7 @@ void ApiServer::note_credentials() {
 }
 
 void ApiServer::run_later(std::function<void()> step) {
-    if (steps_.empty()) loop_.schedule(steps_alarm_, kStepsInterval);
+    if (steps_.empty()) loop_.schedule(steps_timer_, kStepsInterval);
     steps_.push_back(std::move(step));
 }
 
@@ -198,7 +198,7 @@ void ApiServer::run_steps() {
         // The call's next step must see whether its client is blocked.
         loop_.flush();
     }
-    if (!steps_.empty()) loop_.schedule(steps_alarm_, kStepsInterval);
+    if (!steps_.empty()) loop_.schedule(steps_timer_, kStepsInterval);
 }
 
 api::Identity ApiServer::identity() const {

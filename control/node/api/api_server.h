@@ -21,6 +21,7 @@
 #include <vector>
 
 #include "base/http2/server.h"
+#include "base/member_timer.h"
 #include "base/metrics/metrics.h"
 #include "base/result.h"
 #include "base/sha256.h"
@@ -137,7 +138,7 @@ class ApiServer final : private WatchSink {
     std::unordered_set<ApiCall*> streams_;
     std::uint64_t reserved_bytes_ = 0;
     std::deque<std::function<void()>> steps_;
-    Alarm steps_alarm_{[this](Instant) { run_steps(); }};
+    MemberTimer<&ApiServer::run_steps> steps_timer_{*this};
     std::size_t calls_ = 0;
     std::size_t candidacies_ = 0;
     bool credentials_noted_ = false;

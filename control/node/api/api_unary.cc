@@ -180,7 +180,7 @@ void UnaryCall::on_lease(std::int64_t seconds) {
 }
 
 void UnaryCall::begin_hash() {
-    node().hash([this, still_active = active_flag()](const std::optional<Node::Hashed>& hashed) {
+    node().hash([this, still_active = active_flag()](const std::optional<StateHasher::Hash>& hashed) {
         if (!*still_active) return;
         const uv::Loop::Event event(server_.loop());
         if (!hashed) return refuse(api::kStopped);

@@ -28,7 +28,7 @@ void ReadinessCheck::on_readable() {
 }
 
 void ReadinessCheck::on_refused(const api::Problem& problem) {
-    if (problem.text != api::kStopped.text) loop_.schedule(*this, interval_);
+    if (problem.kind != api::Problem::Kind::kNodeStopped) loop_.schedule(*this, interval_);
 }
 
 }  // namespace outrider::node

@@ -8,12 +8,12 @@
 
 #include "base/log.h"
 #include "base/log_throttle.h"
+#include "base/member_timer.h"
 #include "base/uv/identity_files.h"
 #include "base/uv/loop.h"
 #include "base/uv/resolver.h"
 #include "base/uv/tcp_stream.h"
 #include "config/text/syntax.h"
-#include "control/node/environment/alarm.h"
 #include "control/node/environment/frame.h"
 #include "control/node/environment/wire.h"
 #include "control/node/peers/peer_proof.h"
@@ -35,11 +35,10 @@ class JoinCall final : public uv::TcpStream {
         : TcpStream(loop),
           own_address_(config::to_string(settings.peers.at(settings.name))),
           proof_(settings.secrets, settings.allow_anonymous, true),
-          done_(std::move(done)),
-          alarm_([this](Instant) { end(Error{"no response"}); }) {}
+          done_(std::move(done)) {}
 
     void ask(const uv::SocketAddress& peer, const tls::Options& options) {
-        loop().schedule(alarm_, kJoinTimeout);
+        loop().schedule(response_deadline_, kJoinTimeout);
         if (const int error = connect(peer); error != 0) return end(Error{uv::error_text(error)});
         secure(options);
     }
@@ -48,10 +47,11 @@ class JoinCall final : public uv::TcpStream {
     ~JoinCall() override = default;
     void end(Result<proto::JoinTell> result) {
         if (closing()) return;
-        loop().cancel(alarm_);
+        loop().cancel(response_deadline_);
         result_ = std::move(result);
         close();
     }
+    void on_deadline() { end(Error{"no response"}); }
     void on_connected() override {
         start_reading();
         send_request();
@@ -96,7 +96,7 @@ class JoinCall final : public uv::TcpStream {
     const Done done_;
     FrameReader reader_;
     std::optional<Result<proto::JoinTell>> result_;
-    Alarm alarm_;
+    MemberTimer<&JoinCall::on_deadline> response_deadline_{*this};
 };
 
 Result<proto::JoinTell> ask(const config::HostPort& peer, const config::ControlSettings& settings,

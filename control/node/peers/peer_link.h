@@ -8,6 +8,7 @@
 #include <utility>
 #include <vector>
 
+#include "base/member_timer.h"
 #include "base/uv/tcp_stream.h"
 #include "control/node/environment/frame.h"
 #include "control/node/peers/peer_proof.h"
@@ -17,6 +18,8 @@ namespace outrider::node {
 
 // Above this many queued bytes, a link writes without waiting for the end of the turn.
 inline constexpr std::size_t kLinkBufferKept = std::size_t{1} << 20;
+
+inline constexpr int kPingsPerSilenceTimeout = 3;
 
 class Peers::Link final : public uv::TcpStream {
   public:
@@ -35,7 +38,10 @@ class Peers::Link final : public uv::TcpStream {
         peer_ = peer;
         open_ = true;
         keep_alive();
-        watch();
+
+        loop().cancel(handshake_deadline_);
+        heard_ = loop().now();
+        schedule_ping();
     }
     // Stores the peer's Hello, and buffers all further frames until release_held().
     void hold(const proto::Hello& peer_hello) {
@@ -55,11 +61,8 @@ class Peers::Link final : public uv::TcpStream {
             if (!take(payload)) return;
         }
     }
-    // Restarts the timeout for the handshake or, once the link is open, for silence.
-    void watch() {
-        heard_ = loop().now();
-        loop().schedule(watch_, open_ ? owner_.silence_timeout_ / 3 : owner_.silence_timeout_);
-    }
+    // Ends the link unless it opens within the silence timeout. Input does not extend this deadline.
+    void start_handshake_deadline() { loop().schedule(handshake_deadline_, owner_.silence_timeout_); }
     void queue(const proto::Frame& frame) {
         if (closing()) return;
         if (outgoing_.empty()) owner_.unsent_.push_back(this);
@@ -87,7 +90,8 @@ class Peers::Link final : public uv::TcpStream {
     }
     void end(const std::string& why) {
         if (closing()) return;
-        loop().cancel(watch_);
+        loop().cancel(handshake_deadline_);
+        loop().cancel(ping_timer_);
         close();
         owner_.ended(*this, why);
     }
@@ -95,15 +99,24 @@ class Peers::Link final : public uv::TcpStream {
   private:
     ~Link() override = default;
 
-    void on_watch(Instant now) {
+    void on_handshake_deadline() {
+        if (closing()) return;
+        const uv::Loop::Event event(loop());
+        end("no response");
+    }
+
+    void schedule_ping() { loop().schedule(ping_timer_, owner_.silence_timeout_ / kPingsPerSilenceTimeout); }
+
+    // Pings the peer, unless the peer has been silent for so long that the link must end.
+    void on_ping_timer(Instant now) {
         if (closing()) return;
         if (now >= heard_ + owner_.silence_timeout_) {
             const uv::Loop::Event event(loop());
-            end(open_ ? "the peer was silent for too long" : "no response");
+            end("the peer was silent for too long");
             return;
         }
-        loop().schedule(watch_, open_ ? owner_.silence_timeout_ / 3 : heard_ + owner_.silence_timeout_ - now);
-        if (!open_) return;
+
+        schedule_ping();
         proto::Frame frame;
         frame.mutable_ping();
         const uv::Loop::Event event(loop());
@@ -126,7 +139,6 @@ class Peers::Link final : public uv::TcpStream {
     }
     void on_peer_expiring() override { end("a certificate of the connection expires"); }
     void on_read(std::string_view data) override {
-        // Input does not extend the handshake's deadline.
         if (open_) heard_ = loop().now();
         const bool like_tls = !open_ && data.starts_with("\x16\x03");
         reader_.add(data);
@@ -189,7 +201,8 @@ class Peers::Link final : public uv::TcpStream {
     Instant heard_{};
     FrameReader reader_{kHandshakeBytesMax};
     std::string outgoing_;
-    Alarm watch_{[this](Instant now) { on_watch(now); }};
+    MemberTimer<&Link::on_handshake_deadline> handshake_deadline_{*this};
+    MemberTimer<&Link::on_ping_timer> ping_timer_{*this};
 };
 
 }  // namespace outrider::node

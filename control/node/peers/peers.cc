@@ -59,12 +59,7 @@ const Peers::Peer* Peers::find(raft::NodeId id) const {
 }
 
 Peers::Peer& Peers::peer(raft::NodeId id) {
-    Peer& peer = peers_[id];
-    if (peer.redial == nullptr) {
-        peer.id = id;
-        peer.redial = std::make_unique<Alarm>([this, id](Instant) { dial(id); });
-    }
-    return peer;
+    return peers_.try_emplace(id, *this, id).first->second;
 }
 
 void Peers::follow(const raft::Configuration& members) {
@@ -80,10 +75,10 @@ void Peers::follow(const raft::Configuration& members) {
         known.address = where;
         if (known.name.empty()) known.name = address.name.empty() ? address.peer : address.name;
         if (news) known.failures = 0;
-        if (news || !known.redial->scheduled()) dial_later(known, true);
+        if (news || !known.dial_timer.scheduled()) dial_later(known, true);
     }
     for (auto& [id, peer] : peers_) {
-        if (!peer.listed) loop_.cancel(*peer.redial);
+        if (!peer.listed) loop_.cancel(peer.dial_timer);
     }
 }
 
@@ -91,7 +86,7 @@ void Peers::dial_later(Peer& peer, bool at_once) {
     if (closing_ || !peer.listed || peer.link != nullptr || peer.dialling != nullptr) return;
     Duration wait = at_once ? Duration(0) : backoff(peer.failures, kReconnectMin, kReconnectMax, random_);
     if (self_.id > peer.id) wait += kHigherIdDialDelay;
-    loop_.schedule(*peer.redial, wait);
+    loop_.schedule(peer.dial_timer, wait);
 }
 
 void Peers::dial(raft::NodeId id) {
@@ -126,7 +121,7 @@ void Peers::connect(Peer& peer, const std::string& ip) {
     auto* link = new Link(*this, peer.id);
     links_.push_back(link);
     peer.dialling = link;
-    link->watch();
+    link->start_handshake_deadline();
     if (const int error = link->connect(*address); error != 0) return link->end(uv::error_text(error));
     if (!std::exchange(peer.plain_next, false)) link->secure(self_.tls.to_dial(peer.address));
 }
@@ -169,7 +164,7 @@ void Peers::accept(int fd) {
     }
     link->secure(self_.tls.to_accept());
     link->start_reading();
-    link->watch();
+    link->start_handshake_deadline();
 }
 
 // Members that were added later count like those of control.peers.
@@ -249,7 +244,7 @@ void Peers::close(std::function<void()> done) {
     resolver_.close();
     if (acceptor_ != nullptr) uv::Acceptor::close(std::exchange(acceptor_, nullptr));
     for (auto& [id, peer] : peers_)
-        loop_.cancel(*peer.redial);
+        loop_.cancel(peer.dial_timer);
     if (links_.empty()) {
         done();
         return;

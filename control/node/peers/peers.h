@@ -28,12 +28,12 @@
 #include <vector>
 
 #include "base/log_throttle.h"
+#include "base/member_timer.h"
 #include "base/random.h"
 #include "base/result.h"
 #include "base/uv/acceptor.h"
 #include "base/uv/loop.h"
 #include "base/uv/resolver.h"
-#include "control/node/environment/alarm.h"
 #include "control/node/environment/environment.h"
 #include "control/node/environment/known_logs.h"
 #include "control/node/environment/wire.h"
@@ -89,7 +89,11 @@ class Peers final : public NodePeers {
     class Link;
     friend class Link;
     struct Peer {
-        raft::NodeId id;
+        Peer(Peers& peers, raft::NodeId node) : owner(peers), id(node) {}
+        void dial() { owner.dial(id); }
+
+        Peers& owner;
+        const raft::NodeId id;
         bool listed = false;  // in the configuration
         config::HostPort address;
         std::string name;
@@ -102,7 +106,7 @@ class Peers final : public NodePeers {
         std::string last_problem;  // last connection failure
         LogThrottle problems;
         LogThrottle lost_log;  // rejections for a lost log
-        std::unique_ptr<Alarm> redial;
+        MemberTimer<&Peer::dial> dial_timer{*this};
     };
 
     Peer& peer(raft::NodeId id);

@@ -229,7 +229,7 @@ void Peers::opened(Link& link, const proto::Hello& peer_hello) {
     known.failures = 0;
     known.last_problem.clear();
     known.problems.clear();
-    loop_.cancel(*known.redial);
+    loop_.cancel(known.dial_timer);
     link.become_open(id);
     proto::Frame frame;
     if (link.dialled()) {
